@@ -47,7 +47,7 @@ pub fn run(data: &[u8]) {
             named(name);
         }
         assert!(response.id.len() < data.len());
-        let _ = response.counts();
+        let _ = response.staple_period();
         assert!(response.signed.len() < data.len());
         response.delegates().for_each(|it| named(&it.subject));
     }

@@ -8,10 +8,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use haproxy_cfg::{Config, Memory, Options, load};
-use proxy::api::say;
+use proxy::api::run_for_script;
 use proxy::listen::Listeners;
 use proxy::restore_states;
-use proxy::state::World;
+use proxy::state::Generation;
 use proxy::{Running, Token};
 
 const CONFIG: &str = "\
@@ -53,24 +53,24 @@ pub fn run(data: &[u8]) {
             None => (&*text, None),
         };
         if let ("", Some(states)) = (line, &payload) {
-            restore_states(&proxy.world(), Some(states));
+            restore_states(&proxy.generation(), Some(states));
             continue;
         }
         let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
-        let _ = say(&words, payload.as_deref(), proxy.world().generation, &proxy);
+        let _ = run_for_script(&words, payload.as_deref(), proxy.generation().id, &proxy);
     }
     let state = || {
         let words = ["show", "servers", "state"].map(str::to_owned);
-        say(&words, None, proxy.world().generation, &proxy)
+        run_for_script(&words, None, proxy.generation().id, &proxy)
     };
     let before = state();
     assert!(before.starts_with("1\n"));
-    restore_states(&proxy.world(), Some(&before));
+    restore_states(&proxy.generation(), Some(&before));
     assert_eq!(state().lines().count(), before.lines().count());
 }
 
 /// A proxy that serves nobody.
-struct Still(Mutex<Arc<World>>);
+struct Still(Mutex<Arc<Generation>>);
 
 thread_local! {
     static FIRST: Arc<Config> = Arc::new(first());
@@ -90,12 +90,12 @@ fn first() -> Config {
 impl Still {
     fn new() -> Self {
         let process = Arc::new(proxy::new_process());
-        Self(Mutex::new(Arc::new(World::new(FIRST.with(Arc::clone), process, None, 1))))
+        Self(Mutex::new(Arc::new(Generation::new(FIRST.with(Arc::clone), process, None, 1))))
     }
 }
 
 impl Running for Still {
-    fn world(&self) -> Arc<World> {
+    fn generation(&self) -> Arc<Generation> {
         Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -103,25 +103,25 @@ impl Running for Still {
         Listeners::default()
     }
 
-    fn change(&self, config: Config, from: u64) -> bool {
-        let old = self.world();
+    fn try_apply(&self, config: Config, from: u64) -> bool {
+        let old = self.generation();
         let process = Arc::clone(&old.process);
-        let new = World::new(Arc::new(config), process, Some(&old), from + 1);
+        let new = Generation::new(Arc::new(config), process, Some(&old), from + 1);
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
         true
     }
 
-    fn amend(&self, change: &mut dyn FnMut(&mut Config)) -> Result<(), String> {
-        let old = self.world();
+    fn modify_config(&self, change: &mut dyn FnMut(&mut Config)) -> Result<(), String> {
+        let old = self.generation();
         let mut config = (*old.config).clone();
         change(&mut config);
-        self.change(config, old.generation);
+        self.try_apply(config, old.id);
         Ok(())
     }
 
-    fn threads(&self) -> Vec<u32> {
+    fn connections_per_thread(&self) -> Vec<u32> {
         vec![0]
     }
 
-    fn catch_up(&self, _: Token) {}
+    fn sync_threads(&self, _: Token) {}
 }

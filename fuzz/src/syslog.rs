@@ -6,23 +6,23 @@
 use std::time::Duration;
 
 use haproxy_cfg::model::log::LineFormat;
-use proxy::log::message::{Message, first};
+use proxy::log::message::{Message, split_message};
 
 pub fn run(data: &[u8]) {
     forward(data);
-    if let Some((line, rest)) = first(data) {
+    if let Some((line, rest)) = split_message(data) {
         assert!(rest.len() < data.len());
-        assert_eq!(first(&data[..data.len() - rest.len()]), Some((line, &[][..])));
+        assert_eq!(split_message(&data[..data.len() - rest.len()]), Some((line, &[][..])));
         forward(line);
     }
 }
 
 fn forward(line: &[u8]) {
-    use LineFormat::{Iso, Local, Priority, Raw, Rfc3164, Rfc5424, Short, Timed, Usual};
+    use LineFormat::{Default, Iso, Local, Priority, Raw, Rfc3164, Rfc5424, Short, Timed};
     let message = Message::read(line);
     let write = |format| message.write(format, message.priority.unwrap_or(14), Duration::ZERO);
     let text = write(Raw);
-    for format in [Iso, Local, Priority, Rfc3164, Rfc5424, Short, Timed, Usual] {
+    for format in [Iso, Local, Priority, Rfc3164, Rfc5424, Short, Timed, Default] {
         assert!(write(format).ends_with(&text), "{format:?}");
     }
 }

@@ -207,7 +207,7 @@ impl<'a> Subject<'a> {
                 continue;
             }
             told.push(ip);
-            let place = self.proxy.span(bind.place);
+            let place = self.proxy.span(bind.span);
             let message = format!("{ip} is neither an address of this machine nor a virtual IP");
             let mut finding = Finding::warning(Node::Nowhere, message)
                 .at(place, "the proxy fails to start, or receives no traffic here");
@@ -247,7 +247,7 @@ impl<'a> Subject<'a> {
         found.push(
             // Who runs Standfast's proxy may have HAProxy installed all the same.
             Finding::advice(Node::NeedsNonlocal, message)
-                .at(self.proxy.span(bind.place), "only the MASTER has this address")
+                .at(self.proxy.span(bind.span), "only the MASTER has this address")
                 .help(format!(
                     "only for the original HAProxy: run sysctl -w net.{family}.ip_nonlocal_bind=1, and \
                      add the setting to /etc/sysctl.d"
@@ -432,7 +432,7 @@ impl<'a> Subject<'a> {
             .at(place, "fails, unless another program listens there");
         if let Some(other) = self.listeners().find(opens) {
             finding = finding.also(
-                self.proxy.span(other.bind.place),
+                self.proxy.span(other.bind.span),
                 format!("port {port} of {} only", other.address.ip()),
             );
         }
@@ -457,7 +457,7 @@ impl<'a> Subject<'a> {
                     Node::LostSticking,
                     format!("after a failover, clients of '{}' lose their server", section.name),
                 )
-                .at(self.proxy.span(rule.when.place), "the table is not replicated to the other node")
+                .at(self.proxy.span(rule.when.span), "the table is not replicated to the other node")
                 .help("add a `peers` section with both nodes, and `peers NAME` to the `stick-table` line"),
             );
         }

@@ -99,7 +99,7 @@ impl Pair<'_> {
                     }
                     _ => vec![*address],
                 };
-                let place = side.span(bind.place);
+                let place = side.span(bind.span);
                 let Some(lacking) = asked.iter().find(|it| served(lacks, **it).is_none()) else {
                     let twin = asked.first().and_then(|it| served(lacks, *it));
                     if let Some(twin) = twin.filter(|it| it.tls.is_none() && bind.tls.is_some()) {
@@ -108,7 +108,7 @@ impl Pair<'_> {
                         let message = format!("port {} uses TLS on one node only", address.port());
                         found.push(
                             Finding::error(Group::Encrypts, message)
-                                .at(there.span(twin.place), "without `ssl`")
+                                .at(there.span(twin.span), "without `ssl`")
                                 .also(place, "with `ssl`"),
                         );
                     }
@@ -135,7 +135,7 @@ impl Pair<'_> {
                         Kind::Listen => "listen",
                     };
                     let message = format!("{word} '{}' exists on one node only", section.name);
-                    let place = side.span(section.place);
+                    let place = side.span(section.span);
                     found.push(Finding::warning(Group::Missing, message).at(place, ""));
                     continue;
                 };
@@ -158,13 +158,13 @@ impl Pair<'_> {
             };
             let message = format!("'{}' has a different mode on the other node", one.name);
             let finding = Finding::error(Group::Mode, message);
-            found.push(both(finding, (one.place, word(one.mode)), (other.place, word(other.mode))));
+            found.push(both(finding, (one.span, word(one.mode)), (other.span, word(other.mode))));
         }
         self.servers(one, other, found);
         let names = [one, other].map(|it| it.cookie.as_ref().map(|it| it.name.as_str()));
         if names[0] != names[1] {
             let [a, b] = [(one, names[0]), (other, names[1])].map(|(section, name)| {
-                let place = section.places.cookie.unwrap_or(section.place);
+                let place = section.spans.cookie.unwrap_or(section.span);
                 (place, name.map_or("no cookie".to_owned(), |name| format!("cookie {name}")))
             });
             let message = format!("clients of '{}' lose their server after a failover", one.name);
@@ -180,13 +180,13 @@ impl Pair<'_> {
             let Some(server) = counted.find(|it| !has_address(twins, it)) else { continue };
             let namesake = twins.servers.iter().find(|it| it.name == server.name);
             let (place, text) = match namesake {
-                Some(other) => (other.place, "same name, different address"),
-                None => (twins.place, "the section on the other node"),
+                Some(other) => (other.span, "same name, different address"),
+                None => (twins.span, "the section on the other node"),
             };
             let message = format!("'{}' has different servers on the other node", one.name);
             found.push(
                 Finding::warning(Group::Servers, message)
-                    .at(here.span(server.place), "not on the other node")
+                    .at(here.span(server.span), "not on the other node")
                     .also(there.span(place), text),
             );
             break;
@@ -206,8 +206,8 @@ impl Pair<'_> {
                 );
                 found.push(
                     Finding::warning(Group::Cookies, message)
-                        .at(self.other.span(twin.place), text(twin))
-                        .also(self.one.span(server.place), text(server)),
+                        .at(self.other.span(twin.span), text(twin))
+                        .also(self.one.span(server.span), text(server)),
                 );
                 break;
             }
@@ -218,7 +218,7 @@ impl Pair<'_> {
     fn limits(&self, found: &mut Vec<Finding>) {
         let limit = |side: &Side<'_>| {
             let global = &side.config.global;
-            Some((global.maxconn?, side.span(global.maxconn_place?)))
+            Some((global.maxconn?, side.span(global.maxconn_span?)))
         };
         let (Some((one, a)), Some((other, b))) = (limit(self.one), limit(self.other)) else {
             return;

@@ -18,12 +18,12 @@ use crate::global::socket;
 use crate::keyword::{Keyword, Table, allowed_in::ANY, field, ignored, key, option};
 use crate::lexer::Word;
 use crate::model::Config;
-use crate::model::acme::{Ca, Managed, Ready};
-use crate::model::bind::{Certificate, OwnTls};
+use crate::model::acme::{AcmeCertificate, Ca, ChallengeReady};
+use crate::model::bind::{Certificate, CrtListOptions};
 use crate::reader::Section;
 use crate::reference::{Entry, entries};
 use crate::small_sections::{lines, resolvers};
-use crate::tls::based;
+use crate::tls::resolve_path;
 use crate::value::{CHOICE, Choice, NAME, ON_OFF, SECONDS, set, text, words};
 
 /// An `acme` section being parsed.
@@ -33,7 +33,7 @@ struct Draft {
     account: Option<String>,
     contact: Option<String>,
     challenge: ChallengeKind,
-    ready: Option<Ready>,
+    ready: Option<ChallengeReady>,
     delay: Option<Duration>,
     dns_timeout: Option<Duration>,
     rsa: bool,
@@ -88,12 +88,12 @@ static SECTION: Table<Draft> = &[&[
     field("challenge", CHOICE, |it| &mut it.challenge),
     key("challenge-ready", "cli|dns|delay[,…]|none", ANY, |_, it, args| {
         let word = args.need("'cli', 'dns', 'delay' or 'none'")?;
-        let mut ready = Ready { told: false, delayed: false, seen: false };
+        let mut ready = ChallengeReady { cli: false, delay: false, dns: false };
         for part in word.text.split(',') {
             match part {
-                "cli" => ready.told = true,
-                "delay" => ready.delayed = true,
-                "dns" => ready.seen = true,
+                "cli" => ready.cli = true,
+                "delay" => ready.delay = true,
+                "dns" => ready.dns = true,
                 "none" if word.text == "none" => {}
                 _ => {
                     let message =
@@ -173,7 +173,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut
     let mut report_error = |code: crate::Code, message: String| {
         context.findings.push(Finding::error(code, message).at(span, ""));
     };
-    if config.authorities.iter().any(|it| *it.name == *name.text) {
+    if config.acme_cas.iter().any(|it| *it.name == *name.text) {
         let message = format!("acme section '{}' already exists", name.text);
         return report_error(Consistency::Duplicate.into(), message);
     }
@@ -182,7 +182,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut
         return report_error(Usage::Arguments.into(), message);
     };
     let account = draft.account.unwrap_or_else(|| format!("{}.account.key", name.text));
-    let account = based(context.crt_base.as_ref(), &account);
+    let account = resolve_path(context.crt_base.as_ref(), &account);
     let pem = match context.environment.read(&account) {
         Ok(bytes) => match account_key(&account, &bytes) {
             Ok(pem) => Some(pem.into()),
@@ -195,8 +195,8 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut
         }
     };
     for node in draft.nodes {
-        if !config.nodes.contains(&node) {
-            config.nodes.push(node);
+        if !config.acme_nodes.contains(&node) {
+            config.acme_nodes.push(node);
         }
     }
     let (id, key, mac) = draft.external;
@@ -205,8 +205,8 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut
         false => KeyKind::Ecdsa(draft.curve.unwrap_or(Curve::P384)),
     };
     let is_manual = draft.challenge == ChallengeKind::Dns;
-    let ready = Ready { told: is_manual, delayed: false, seen: false };
-    config.authorities.push(Arc::new(Ca {
+    let ready = ChallengeReady { cli: is_manual, delay: false, dns: false };
+    config.acme_cas.push(Arc::new(Ca {
         name: name.text.as_str().into(),
         account_file: context.overlay.resolve(&account),
         account: pem,
@@ -219,7 +219,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut
         reuses_key: draft.reuses_key,
         map: draft.map,
         profile: draft.profile,
-        external: id.zip(key).map(|(id, key)| ExternalAccount { id, key, mac }),
+        external_account: id.zip(key).map(|(id, key)| ExternalAccount { id, key, mac }),
         resolvers: resolvers("default"),
         address: hosts_address(context, &directory.text),
         directory: directory.text,
@@ -250,20 +250,19 @@ fn hosts_address(context: &Context<'_>, url: &str) -> Option<std::net::IpAddr> {
 /// section exists and suits it.
 pub(crate) fn finish(context: &mut Context<'_>, config: &mut Config) {
     config.managed = std::mem::take(&mut context.managed);
-    if config.authorities.is_empty() && config.managed.is_empty() {
+    if config.acme_cas.is_empty() && config.managed.is_empty() {
         return;
     }
     config.other_paths = other_paths(context, &config.managed);
-    let resolvers =
-        config.resolvers_of_own_requests().cloned().unwrap_or_else(|| resolvers("default"));
-    for ca in &mut config.authorities {
+    let resolvers = config.http_client_resolvers().cloned().unwrap_or_else(|| resolvers("default"));
+    for ca in &mut config.acme_cas {
         Arc::make_mut(ca).resolvers.clone_from(&resolvers);
     }
     for managed in &config.managed {
-        let message = match config.authorities.iter().find(|it| it.name == managed.authority) {
+        let message = match config.acme_cas.iter().find(|it| it.name == managed.ca) {
             None => format!(
                 "acme '{0}' was used on a crt line, but no '{0}' section exists!",
-                managed.authority
+                managed.ca
             ),
             Some(ca) if ca.challenge != ChallengeKind::Dns => {
                 let is_wildcard =
@@ -273,14 +272,15 @@ pub(crate) fn finish(context: &mut Context<'_>, config: &mut Config) {
             }
             Some(_) => continue,
         };
-        context
-            .findings
-            .push(Finding::error(Consistency::Undefined, message).at(managed.place, ""));
+        context.findings.push(Finding::error(Consistency::Undefined, message).at(managed.span, ""));
     }
 }
 
 /// Builds [`Config::other_paths`]. The same file may be named by a relative path, an absolute path or a link.
-fn other_paths(context: &Context<'_>, managed: &[Arc<Managed>]) -> BTreeMap<PathBuf, PathBuf> {
+fn other_paths(
+    context: &Context<'_>,
+    managed: &[Arc<AcmeCertificate>],
+) -> BTreeMap<PathBuf, PathBuf> {
     let real = |file: &Path| context.overlay.outer.real_path(file);
     let own: BTreeMap<_, _> = managed.iter().map(|it| (real(&it.file), &it.file)).collect();
     let other = |path: &PathBuf| {
@@ -294,7 +294,7 @@ fn other_paths(context: &Context<'_>, managed: &[Arc<Managed>]) -> BTreeMap<Path
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AcmeOptions {
     /// `acme`
-    pub authority: Option<String>,
+    pub ca: Option<String>,
     /// `domains` and `ips`
     pub subjects: Vec<Subject>,
 }
@@ -304,9 +304,9 @@ pub(crate) trait HasAcmeOptions {
     fn acme(&mut self) -> &mut AcmeOptions;
 }
 
-impl HasAcmeOptions for OwnTls {
+impl HasAcmeOptions for CrtListOptions {
     fn acme(&mut self) -> &mut AcmeOptions {
-        &mut self.wish
+        &mut self.acme
     }
 }
 
@@ -320,7 +320,7 @@ impl HasAcmeOptions for AcmeOptions {
 pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
     [
         option("acme", "<name>", |_, it, args| {
-            set(&mut it.acme().authority, args.text("the name of an acme section"))
+            set(&mut it.acme().ca, args.text("the name of an acme section"))
         }),
         option("domains", "<domains>", |_, it, args| {
             let word = args.need("a comma-separated list of domains")?;
@@ -378,10 +378,10 @@ fn placeholder(name: PathBuf, file: PathBuf, span: Span) -> Certificate {
         pem: Arc::from([]),
         settings: None,
         names: Vec::new(),
-        place: span,
-        response: None,
+        span,
+        ocsp_response: None,
         ocsp_update: None,
-        listed: None,
+        list_entry: None,
         managed: None,
         is_default: false,
     }
@@ -396,7 +396,7 @@ pub(crate) fn load_or_manage(
     acme: &AcmeOptions,
     read: impl FnOnce(&mut Context<'_>) -> Result<Vec<Certificate>, Fault>,
 ) -> Result<Vec<Certificate>, Fault> {
-    let Some(ca) = &acme.authority else {
+    let Some(ca) = &acme.ca else {
         if acme.subjects.is_empty() {
             return read(context);
         }
@@ -408,19 +408,17 @@ pub(crate) fn load_or_manage(
         return Err(bad(word, message));
     }
     let text = context.environment.text(file);
-    let managed = Managed {
+    let managed = AcmeCertificate {
         name: name.clone(),
         file: context.overlay.resolve(file),
         pem: text.as_deref().unwrap_or_default().into(),
-        authority: ca.as_str().into(),
+        ca: ca.as_str().into(),
         subjects: acme.subjects.clone(),
-        place: word.span,
+        span: word.span,
     };
     let known = context.managed.iter().find(|it| it.file == managed.file).cloned();
     let managed = match known {
-        Some(known)
-            if known.authority != managed.authority || known.subjects != managed.subjects =>
-        {
+        Some(known) if known.ca != managed.ca || known.subjects != managed.subjects => {
             let message =
                 format!("'{}' has conflicting 'acme', 'domains' or 'ips' settings", file.display());
             return Err(bad(word, message));

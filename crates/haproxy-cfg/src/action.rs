@@ -15,7 +15,7 @@ use std::time::Duration;
 use sample::{Expression, Format, variables};
 
 pub use edit::{Edit, Message, Refused};
-pub use headers::replace_fields;
+pub use headers::replace_headers;
 
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
@@ -128,7 +128,7 @@ pub enum Action {
     SendGroup(String, String),
 
     /// `auth-request`
-    AskService(Box<AuthRequest>),
+    AuthRequest(Box<AuthRequest>),
 
     /// `do-resolve(var,resolvers[,ipv4|ipv6])`
     Resolve {
@@ -331,8 +331,8 @@ static SERVICES: &[Row] = &[
                     break;
                 }
             }
-            let request = AuthRequest { backend, path, method, taken: request_headers, given: response_headers, trusts: trust_forwarded, goes_on: continue_on_deny };
-            Ok(Action::AskService(Box::new(request)))
+            let request = AuthRequest { backend, path, method, request_headers, response_headers, trust_forwarded, continue_on_deny };
+            Ok(Action::AuthRequest(Box::new(request)))
         }
     )
     .note("exists only in Standfast"),

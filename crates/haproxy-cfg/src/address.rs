@@ -98,7 +98,11 @@ fn parse_plain(text: &str) -> Result<Address, String> {
         "ipv4" | "tcp4" | "mptcp4" => (Some(false), None),
         "ipv6" | "tcp6" | "mptcp6" => (Some(true), None),
         "unix" | "uxst" | "uxdg" => return local(Host::Unix(path())),
-        "abns" => return local(Host::Abstract(crate::model::bind::padded(rest).into_bytes())),
+        "abns" => {
+            return local(Host::Abstract(
+                crate::model::bind::padded_abstract_name(rest).into_bytes(),
+            ));
+        }
         "abnsz" => return local(Host::Abstract(rest.as_bytes().to_vec())),
         "fd" => {
             let number =

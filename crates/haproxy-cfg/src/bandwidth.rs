@@ -52,12 +52,12 @@ pub(crate) fn filter(
     let (period, shared) = (period.unwrap_or(Duration::ZERO), key.map(|key| (key, table)));
     Ok(Arc::new(BandwidthLimit {
         name,
-        place: args.span,
+        span: args.span,
         upload,
         limit,
         period,
         shared,
-        least: min,
+        min_size: min,
     }))
 }
 
@@ -91,7 +91,8 @@ fn bytes(context: &mut Context<'_>, word: &Word) -> Result<Expression, Fault> {
 /// Links rules to the filters of their own proxy. A frontend and its backend may use the same filter name.
 pub(crate) fn link_filters(proxy: &mut Proxy) {
     let http_rules = proxy.request_rules.iter_mut().chain(&mut proxy.response_rules);
-    for rule in http_rules.chain(&mut proxy.content_rules.0).chain(&mut proxy.answer_rules.0) {
+    for rule in http_rules.chain(&mut proxy.content_rules.0).chain(&mut proxy.tcp_response_rules.0)
+    {
         if let Action::LimitBandwidth { name, filter, .. } = &mut rule.action {
             *filter = proxy.bandwidth.iter().find(|it| it.name == *name).cloned();
         }
@@ -107,7 +108,7 @@ pub(crate) fn check(context: &mut Context<'_>, config: &Config) {
         for rule in proxy.rules_on_content() {
             if let Action::LimitBandwidth { name, filter: None, .. } = &rule.action {
                 let message = format!("unable to find a bandwidth limitation filter '{name}'");
-                report_error(rule.place, message);
+                report_error(rule.span, message);
             }
         }
         for limit in &proxy.bandwidth {
@@ -127,7 +128,7 @@ pub(crate) fn check(context: &mut Context<'_>, config: &Config) {
                     limit.name,
                     data.word()
                 );
-                report_error(limit.place, message);
+                report_error(limit.span, message);
             }
         }
     }

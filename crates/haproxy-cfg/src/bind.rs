@@ -89,7 +89,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     .note("other protocols have no effect"),
     md5_signature(),
     // ---- HTTP/3 -------------------------------------------------------------------------------
-    field("quic-force-retry", ON, |it| &mut it.quic.proof),
+    field("quic-force-retry", ON, |it| &mut it.quic.force_retry),
     option("quic-cc-algo", "cubic|newreno|bbr[(<window>)]", |context, it: &mut Draft, args| {
         let mut word = args.need("an algorithm")?.clone();
         if let Some((name, _)) = word.text.split_once('(') {
@@ -108,7 +108,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
         it.tls
             .certificates
             .extend(tls::certificates(context, word, &[], &acme)?.into_iter().map(Arc::new));
-        let path = tls::based(context.crt_base.as_ref(), &word.text);
+        let path = tls::resolve_path(context.crt_base.as_ref(), &word.text);
         it.tls.lists.extend(context.environment.folder(&path).map(|_| tls::list_name(&path)));
         Ok(())
     }),
@@ -132,11 +132,11 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("alpn", PROTOCOLS, |it| &mut it.tls.alpn),
     option("no-alpn", "", |_, it, _| {
         it.tls.alpn.clear();
-        put(&mut it.tls.no_usual_alpn, true)
+        put(&mut it.tls.no_alpn, true)
     }),
     field("verify", CHOICE, |it| &mut it.tls.verify),
-    field("ca-file", FILE, |it| &mut it.tls.authorities),
-    field("crl-file", FILE, |it| &mut it.tls.revoked),
+    field("ca-file", FILE, |it| &mut it.tls.ca_file),
+    field("crl-file", FILE, |it| &mut it.tls.crl_file),
     option("crt-ignore-err", "all|<errors>", |_, it, args| {
         ignored_errors(&mut it.tls.ignored_errors, args)
     }),
@@ -156,13 +156,13 @@ static OPTIONS: &[Keyword<Draft>] = &[
         it.tls.ticket_keys = Some(TicketKeys { path: word.text.as_str().into(), keys });
         Ok(())
     }),
-    field("ca-verify-file", FILE, |it| &mut it.tls.unnamed_authorities),
-    field("no-ca-names", ON, |it| &mut it.tls.no_names),
+    field("ca-verify-file", FILE, |it| &mut it.tls.ca_verify_file),
+    field("no-ca-names", ON, |it| &mut it.tls.no_ca_names),
     option("generate-certificates", "", |_, it, args| put(&mut it.generates, Some(args.span))),
     option("ca-sign-file", "<file>", |context, it, args| {
-        set(&mut it.tls.issuer, tls::issuer(context, args))
+        set(&mut it.tls.ca_sign_file, tls::issuer(context, args))
     }),
-    field("prefer-client-ciphers", ON, |it| &mut it.tls.client_order),
+    field("prefer-client-ciphers", ON, |it| &mut it.tls.prefer_client_ciphers),
     // ---- accepted, but without effect ---------------------------------------------------------
     ignored_option("nice", "<number>").because("connections have no scheduling priority"),
     ignored_option("process", "<set>").because(reason::ONE_PROCESS),
@@ -237,11 +237,11 @@ fn draft(context: &Context<'_>, span: Span) -> Draft {
         generates: None,
         quic: Quic::default(),
         tls: ServerTls {
-            client_order: context.bind_tls.client_order,
+            prefer_client_ciphers: context.bind_tls.prefer_client_ciphers,
             no_tickets: context.bind_tls.no_tickets,
             strict_sni: context.bind_tls.strict_sni,
-            captured: context.bind_tls.captured,
-            record: context.bind_tls.record,
+            capture_size: context.bind_tls.capture_size,
+            max_record: context.bind_tls.max_record,
             ..ServerTls::default()
         },
     }
@@ -292,17 +292,17 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
             // With `strict-sni` no default certificate is needed, and the runtime API may add the first one.
             context.findings.push(Finding::warning(Usage::Arguments, message).at(word.span, ""));
         }
-        let has_ca_file = tls.authorities.is_some() || tls.unnamed_authorities.is_some();
+        let has_ca_file = tls.ca_file.is_some() || tls.ca_verify_file.is_some();
         if tls.verify != Verify::None && !has_ca_file {
             let message = format!("{what} : 'verify' is enabled but no CA file specified");
             return Err(Box::new(Finding::error(Usage::Arguments, message).at(word.span, "")));
         }
         if tls.verify != Verify::None {
-            let files = [tls.authorities.as_ref(), tls.unnamed_authorities.as_ref()];
+            let files = [tls.ca_file.as_ref(), tls.ca_verify_file.as_ref()];
             tls::check_root_ca(context, word, &files);
         }
         match generates {
-            Some(span) if tls.issuer.is_none() => {
+            Some(span) if tls.ca_sign_file.is_none() => {
                 let message = format!(
                     "Proxy '{}': cannot enable certificate generation, no CA certificate File configured",
                     context.name
@@ -311,16 +311,16 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
                 return Err(Box::new(fault.help("specify the CA with 'ca-sign-file'")));
             }
             Some(_) => {}
-            None => tls.issuer = None,
+            None => tls.ca_sign_file = None,
         }
-        if !tls.versions.settle(&context.bind_tls.versions) {
+        if !tls.versions.apply_defaults(&context.bind_tls.versions) {
             context.findings.push(tls::ignored_version_flag(word));
         }
         context.findings.append(&mut context.default_tls_warnings[0]);
         tls.versions.curves = tls.versions.curves.take().or(curve);
         if bind.quic.is_some() {
             // QUIC always uses TLS 1.3, whichever versions are allowed for TCP.
-            (tls.versions.least, tls.versions.most) = (None, None);
+            (tls.versions.min, tls.versions.max) = (None, None);
         }
         bind.tls = Some(Box::new(tls));
     } else if tls.verify == Verify::Required {
@@ -349,7 +349,7 @@ pub(crate) fn api(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bind
     options(TABLES, "'stats socket'", context, &mut draft, args)?;
     if draft.ssl || draft.tls.verify != Verify::None {
         let what = if draft.ssl { "ssl" } else { "verify" };
-        let mut fault = unenforced(what, draft.bind.place, "a stats socket does not support TLS");
+        let mut fault = unenforced(what, draft.bind.span, "a stats socket does not support TLS");
         let help = "use a unix socket, and forward to it from a 'listen' section with TLS";
         fault.help.push(help.to_owned());
         return Err(fault);

@@ -17,10 +17,10 @@ use crate::value::{NUMBER, put, range};
 static KEYWORDS: Table<Cache> = &[&[
     // The size is in mebibytes until the end of the section.
     field("total-max-size", range(0, 4095), |it| &mut it.size),
-    field("max-object-size", NUMBER, |it| &mut it.largest),
+    field("max-object-size", NUMBER, |it| &mut it.max_object_size),
     key("max-age", "<seconds>", ANY, |_, it, args| {
         if args.blank("0") {
-            return put(&mut it.longest, Duration::ZERO);
+            return put(&mut it.max_age, Duration::ZERO);
         }
         // As in HAProxy, an invalid number is not an error.
         let word = args.need("a number of seconds")?;
@@ -33,11 +33,11 @@ static KEYWORDS: Table<Cache> = &[&[
             );
             args.warnings.push(Finding::warning(Usage::Value, message).at(word.span, ""));
         }
-        put(&mut it.longest, Duration::from_secs(seconds.into()))
+        put(&mut it.max_age, Duration::from_secs(seconds.into()))
     }),
     key("process-vary", "on|off", ANY, |_, it, args| {
-        it.varies = args.flag("on");
-        if !it.varies && !args.flag("off") {
+        it.process_vary = args.flag("on");
+        if !it.process_vary && !args.flag("off") {
             let message =
                 "'process-vary' expects \"on\" or \"off\" (enable or disable vary processing)";
             args.warnings.push(Finding::warning(Usage::Value, message).at(args.span, ""));
@@ -54,11 +54,11 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     let mut cache = Cache {
         name: name.text.as_str().into(),
         size: 0,
-        largest: 0,
-        longest: Duration::from_secs(60),
-        varies: false,
+        max_object_size: 0,
+        max_age: Duration::from_secs(60),
+        process_vary: false,
         variants: 10,
-        keeps_more: context.global.written_for.is_at_least(3, 0),
+        haproxy_3_rules: context.global.written_for.is_at_least(3, 0),
     };
     let errors = |context: &Context<'_>| {
         context.findings.iter().filter(|finding| finding.class == HaproxyLevel::Alert).count()
@@ -72,7 +72,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     } else if whole == 0 && errors(context) == before {
         let message = format!("Size not specified for cache '{}'", name.text);
         Some((Usage::Arguments.into(), message))
-    } else if cache.largest > whole / 2 && whole > 0 {
+    } else if cache.max_object_size > whole / 2 && whole > 0 {
         let half = whole / 2;
         let message =
             format!("\"max-object-size\" is limited to an half of \"total-max-size\" => {half}");
@@ -85,8 +85,8 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
         context.findings.push(Finding::error(code, message).at(span, ""));
     }
     cache.size = whole;
-    if cache.largest == 0 {
-        cache.largest = whole / 256;
+    if cache.max_object_size == 0 {
+        cache.max_object_size = whole / 256;
     }
     context.caches.push(Arc::new(cache));
 }

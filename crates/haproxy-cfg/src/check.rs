@@ -48,7 +48,7 @@ pub enum CheckKind {
 macro_rules! check {
     ($name:literal, $arguments:literal, $read:expr) => {
         key($name, $arguments, BACK, |context, draft: &mut proxy::Draft, args| {
-            draft.proxy.places.checks = Some(args.span);
+            draft.proxy.spans.checks = Some(args.span);
             draft.checks.kind = match args.on() {
                 true => $read(context, &mut draft.checks, args)?,
                 false => CheckKind::Connect,
@@ -229,13 +229,13 @@ fn first_request(steps: &mut [Step]) -> Option<&mut HttpRequest> {
     })
 }
 
-fn expect(what: Expected) -> Expect {
+fn expect(pattern: Expected) -> Expect {
     Expect {
         negated: false,
-        what,
-        least: None,
+        pattern,
+        min_recv: None,
         statuses: (None, None, None),
-        texts: (None, None),
+        messages: (None, None),
         code: None,
     }
 }

@@ -18,7 +18,7 @@ use crate::crt_store::Stored;
 use crate::diagnostics::{Consistency, Finding, Findings, Usage};
 use crate::keyword::Indexes;
 use crate::lexer::Word;
-use crate::model::acme::Managed;
+use crate::model::acme::AcmeCertificate;
 use crate::model::bind::{Certificate, PemFile, ServerTls, Versions};
 use crate::model::check::Checks;
 use crate::model::fcgi::Application;
@@ -63,7 +63,7 @@ pub(crate) struct Context<'a> {
     /// The CA files that have been checked for a root CA. Thousands of servers may name the same file.
     pub(crate) checked_ca_files: BTreeSet<String>,
     /// The certificates that are issued through ACME.
-    pub(crate) managed: Vec<Arc<Managed>>,
+    pub(crate) managed: Vec<Arc<AcmeCertificate>>,
     /// The files of all certificates that were read.
     pub(crate) certificate_files: BTreeSet<PathBuf>,
     /// The type and name of the current section.
@@ -180,7 +180,7 @@ impl<'a> Context<'a> {
             bind_tls: ServerTls::default(),
             server_versions: Versions::default(),
             server_no_tickets: false,
-            verify_servers: !options.trusts_servers,
+            verify_servers: !options.no_server_verify,
             unix: UnixBind::default(),
             needs_net_admin: false,
             missing: Needs::empty(),
@@ -460,7 +460,7 @@ impl<'a> Context<'a> {
 
     /// Like [`Self::condition`], with the line's location.
     pub(crate) fn when(&mut self, args: &mut Args<'_>) -> Result<When, Fault> {
-        Ok(When { place: args.span, condition: self.condition(args)? })
+        Ok(When { span: args.span, condition: self.condition(args)? })
     }
 
     /// Adds a line to a named ACL.

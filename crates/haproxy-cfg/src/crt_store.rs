@@ -14,7 +14,7 @@ use crate::pem;
 use crate::reader::Section;
 use crate::reference::{Entry, entries};
 use crate::small_sections::lines;
-use crate::tls::{self, based};
+use crate::tls::{self, resolve_path};
 use crate::value::{NAME, ON_OFF, put, set, text};
 
 /// A certificate of a store.
@@ -97,7 +97,7 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
     let mut load = Load::default();
     options(LOAD, "'load'", context, &mut load, args)?;
     let word = load.file.ok_or_else(|| args.missing("'crt' with a file"))?;
-    let file = based(store.crt_base.as_ref(), &word.text);
+    let file = resolve_path(store.crt_base.as_ref(), &word.text);
     let own = |name: &str| format!("@{}/{name}", store.name);
     let mut names = vec![own(&word.text)];
     if store.name.is_empty() {
@@ -107,7 +107,7 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
     // The certificate's name in the runtime API.
     let name = load.alias.as_ref().or((!store.name.is_empty()).then_some(&word.text));
     let name = name.map_or_else(|| file.clone(), |name| own(name).into());
-    let key = load.key.as_ref().map(|key| based(store.key_base.as_ref(), key));
+    let key = load.key.as_ref().map(|key| resolve_path(store.key_base.as_ref(), key));
     let api_name = name.clone();
     let read = |context: &mut Context<'_>| {
         let mut found = tls::certificate(context, &word, (&file, key.as_deref()), &[])?;
@@ -118,12 +118,12 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
     };
     let mut certificates = acme::load_or_manage(context, &word, (name, &file), &load.acme, read)?;
     if let (Some(path), [one]) = (&load.response, &mut certificates[..]) {
-        let response =
-            context.binary_file(&word, &based(store.crt_base.as_ref(), path).to_string_lossy())?;
-        one.response = Some(response).filter(|der| !der.is_empty());
+        let response = context
+            .binary_file(&word, &resolve_path(store.crt_base.as_ref(), path).to_string_lossy())?;
+        one.ocsp_response = Some(response).filter(|der| !der.is_empty());
     }
     if let Some(path) = &load.issuer {
-        let pem = pem::named_file(context, &word, &based(store.crt_base.as_ref(), path))?;
+        let pem = pem::named_file(context, &word, &resolve_path(store.crt_base.as_ref(), path))?;
         context.issuers.insert(pem.into());
     }
     certificates.iter_mut().for_each(|it| it.ocsp_update = load.ocsp_update);
@@ -165,6 +165,6 @@ mod tests {
         let here = Memory::new().with("/cfg", text).with("/a.pem", pem).with("/a.der", "good");
         let config = crate::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
         let tls = config.proxies[0].binds[0].tls.as_ref().unwrap();
-        assert_eq!(tls.certificates[0].response.as_deref(), Some(&b"good"[..]));
+        assert_eq!(tls.certificates[0].ocsp_response.as_deref(), Some(&b"good"[..]));
     }
 }

@@ -69,7 +69,7 @@ impl Defaults {
         let proxy = &self.draft.proxy;
         let connection_rules = [&proxy.connection_rules, &proxy.session_rules];
         let connection_rules = connection_rules.iter().any(|rules| !rules.is_empty());
-        let has_response_rules = !proxy.answer_rules.0.is_empty();
+        let has_response_rules = !proxy.tcp_response_rules.0.is_empty();
         let rules = self.has_rules();
         let message = match kind {
             None if rules => {
@@ -118,7 +118,7 @@ impl Defaults {
 
     fn has_rules(&self) -> bool {
         let proxy = &self.draft.proxy;
-        let others = [&proxy.connection_rules, &proxy.session_rules, &proxy.answer_rules.0];
+        let others = [&proxy.connection_rules, &proxy.session_rules, &proxy.tcp_response_rules.0];
         self.rules().chain(others.into_iter().flatten()).next().is_some()
     }
 
@@ -139,7 +139,7 @@ impl Defaults {
         let message = format!(
             "Proxy '{name}': unable to find table '{name}' referenced by a 'track-sc' rule"
         );
-        let finding = Finding::error(Consistency::Undefined, message).at(rule.place, "");
+        let finding = Finding::error(Consistency::Undefined, message).at(rule.span, "");
         Some(finding.help("specify a table: 'track-sc0 src table <backend>'"))
     }
 }

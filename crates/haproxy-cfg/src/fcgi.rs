@@ -37,7 +37,7 @@ static KEYWORDS: &[&[Keyword<AppDraft>]] = &[&[
     }),
     key("pass-header", "<name> [if|unless <condition>]", ANY, |context, it, args| {
         let name = args.text("<name> as arguments")?.to_lowercase();
-        it.application.passed.push((name, context.condition(args)?));
+        it.application.pass_headers.push((name, context.condition(args)?));
         Ok(())
     }),
     key("set-param", "<name> <format> [if|unless <condition>]", ANY, |context, it, args| {
@@ -57,13 +57,13 @@ static KEYWORDS: &[&[Keyword<AppDraft>]] = &[&[
     key("log-stderr", log::ARGUMENTS, ANY, |context, it, args| {
         log::line(context, args, &mut it.application.logs.targets, &mut it.log_global)
     }),
-    field("option keep-conn", SWITCH, |it| &mut it.application.keep),
-    field("option get-values", SWITCH, |it| &mut it.application.ask),
+    field("option keep-conn", SWITCH, |it| &mut it.application.keep_conn),
+    field("option get-values", SWITCH, |it| &mut it.application.get_values),
     field("option mpxs-conns", SWITCH, |it| &mut it.application.multiplexes),
     key("option max-reqs", "<number>", ANY, |_, it, args| {
         let word = args.need("an integer argument")?;
         let number = word.text.parse().ok().filter(|number| (1..=65535).contains(number));
-        it.application.requests = number.ok_or_else(|| {
+        it.application.max_requests = number.ok_or_else(|| {
             bad(
                 word,
                 "option 'max-reqs' expects a strictly positive integer argument, up to 65535.",
@@ -84,7 +84,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     if let Some(first) = context.applications.iter().find(|it| *it.name == *name.text) {
         let message = format!("fcgi-app section '{}' has the same name as another one", name.text);
         let finding = Finding::error(Consistency::Duplicate, message).at(span, "");
-        let finding = finding.also(first.place, "declared here");
+        let finding = finding.also(first.span, "declared here");
         context.findings.push(finding);
         return;
     }
@@ -93,10 +93,10 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     context.missing = Needs::RESPONSE;
     let application = Application {
         name: name.text.as_str().into(),
-        place: span,
+        span,
         logs: Logging { tag: Some(name.text.clone()), ..Logging::default() },
-        keep: true,
-        requests: 1,
+        keep_conn: true,
+        max_requests: 1,
         ..Application::default()
     };
     let mut draft = AppDraft { application, log_global: false };
@@ -117,7 +117,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
         let message = format!("fcgi-app '{}': no docroot configured.", name.text);
         context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));
     }
-    if application.requests > 1 && !application.multiplexes && !application.ask {
+    if application.max_requests > 1 && !application.multiplexes && !application.get_values {
         let message = format!(
             "fcgi-app '{}': multiplexing not supported, ignore the option 'max-reqs'.",
             name.text
@@ -157,7 +157,7 @@ pub(crate) fn finish(draft: &mut Draft, context: &mut Context<'_>) {
     let is_fcgi = |protocol: &Option<String>| protocol.as_deref() == Some("fcgi");
     for bind in proxy.binds.iter().filter(|bind| is_fcgi(&bind.protocol)) {
         let message = format!("proxy '{name}' : MUX protocol 'fcgi' is not usable for 'bind'");
-        report_error(bind.place, message);
+        report_error(bind.span, message);
     }
     if proxy.kind == Kind::Frontend {
         return;
@@ -168,7 +168,7 @@ pub(crate) fn finish(draft: &mut Draft, context: &mut Context<'_>) {
             "proxy '{name}' : MUX protocol 'fcgi' is not usable for server '{}'",
             server.name
         );
-        report_error(server.place, message);
+        report_error(server.span, message);
     }
     for server in proxy.servers.iter().filter(|server| is_fcgi(&server.check.protocol)) {
         let message = format!(
@@ -176,7 +176,7 @@ pub(crate) fn finish(draft: &mut Draft, context: &mut Context<'_>) {
             server.name
         );
         if !matches!(proxy.checks_of(server).kind, crate::model::check::CheckKind::Http(_)) {
-            report_error(server.place, message);
+            report_error(server.span, message);
         }
     }
     let Some(word) = draft.application.take() else {
@@ -185,7 +185,7 @@ pub(crate) fn finish(draft: &mut Draft, context: &mut Context<'_>) {
                 "proxy '{name}': FCGI server '{}' has no FCGI app configured.",
                 server.name
             );
-            report_error(server.place, message);
+            report_error(server.span, message);
         }
         return;
     };

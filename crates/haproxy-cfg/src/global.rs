@@ -38,12 +38,12 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("daemon", ON, |it| &mut it.daemon),
     key("master-worker", "[no-exit-on-failure]", ANY, |_, it: &mut Global, args| {
         it.master_worker = args.on();
-        it.outlives_programs = args.flag("no-exit-on-failure");
+        it.no_exit_on_failure = args.flag("no-exit-on-failure");
         Ok(())
     })
     .negatable(),
     key("maxconn", "<number>", ANY, |_, it: &mut Global, args| {
-        it.maxconn_place = Some(args.span);
+        it.maxconn_span = Some(args.span);
         put(&mut it.maxconn, Some(args.amount(u32::MAX.into())? as u32).filter(|max| *max > 0))
     }),
     field("maxconnrate", AMOUNT, |it| &mut it.max_connection_rate),
@@ -125,7 +125,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         context.overlay.ipv4_first.set(true);
         Ok(())
     }),
-    field("noreuseport", ON, |it| &mut it.own_ports),
+    field("noreuseport", ON, |it| &mut it.no_reuse_port),
     key("dns-accept-family", "ipv4|ipv6|auto[,…]", ANY, |_, it, args| {
         let word = args.need("'ipv4', 'ipv6' or 'auto'")?;
         let has = |wanted: &str| word.text.split(',').any(|part| part == wanted);
@@ -141,33 +141,33 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     key("http-err-codes", CODES, ANY, |_, it, args| codes(&mut it.counted_codes[0], args)),
     key("http-fail-codes", CODES, ANY, |_, it, args| codes(&mut it.counted_codes[1], args)),
-    field("fd-hard-limit", LIMIT, |it| &mut it.most_descriptors),
-    field("pp2-never-send-local", ON, |it| &mut it.checks_as_clients),
+    field("fd-hard-limit", LIMIT, |it| &mut it.fd_hard_limit),
+    field("pp2-never-send-local", ON, |it| &mut it.pp2_never_send_local),
     field("h2-workaround-bogus-websocket-clients", SWITCH, |it| &mut it.tune.h2_no_websockets),
     field("httpclient.ssl.verify", words(&[("none", true), ("required", false)]), |it| {
-        &mut it.tls.trusting_scripts
+        &mut it.tls.http_client_no_verify
     }),
     key("httpclient.resolvers.id", "<section>", ANY, |_, it, args| {
-        set(&mut it.own_resolvers, args.text("a 'resolvers' section").map(|it| (it, args.span)))
+        set(&mut it.http_client_resolvers, args.text("a 'resolvers' section").map(|it| (it, args.span)))
     }),
     key("httpclient.resolvers.prefer", "ipv4|ipv6", ANY, |_, it, args| {
-        set(&mut it.own_ipv4_first, args.choice(&[("ipv4", true), ("ipv6", false)]))
+        set(&mut it.http_client_prefer_ipv4, args.choice(&[("ipv4", true), ("ipv6", false)]))
     }),
-    field("httpclient.retries", UNSIGNED, |it| &mut it.own_retries),
-    field("httpclient.timeout.connect", TIME, |it| &mut it.own_connect_timeout),
-    field("httpclient.ssl.ca-file", FILE, |it| &mut it.tls.authorities_of_scripts),
+    field("httpclient.retries", UNSIGNED, |it| &mut it.http_client_retries),
+    field("httpclient.timeout.connect", TIME, |it| &mut it.http_client_connect_timeout),
+    field("httpclient.ssl.ca-file", FILE, |it| &mut it.tls.http_client_ca_file),
     key("tune.ssl.maxrecord", "<bytes>", ANY, |context, _: &mut Global, args| {
-        put(&mut context.bind_tls.record, args.amount(16384)? as usize)
+        put(&mut context.bind_tls.max_record, args.amount(16384)? as usize)
     })
     .also(&["tune.ssl.hard-maxrecord"]),
     key(
         "cpu-map",
         "[auto:]<group>[/<threads>] <processors>…",
         ANY,
-        |_, it: &mut Global, args| it.processors.line(args),
+        |_, it: &mut Global, args| it.cpu_map.line(args),
     ),
     field("acme.scheduler", words(&[("auto", false), ("off", true)]), |it| {
-        &mut it.orders_no_certificates
+        &mut it.acme_scheduler_off
     }),
     field("grace", TIME, |it| &mut it.grace),
     field("spread-checks", range(0, 50), |it| &mut it.spread_checks),
@@ -250,7 +250,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     key("ca-base", "<folder>", ANY, |context, _, args| set(&mut context.ca_base, path(args))),
     key("crt-base", "<folder>", ANY, |context, it, args| {
         set(&mut context.crt_base, path(args))?;
-        it.certificate_folder.clone_from(&context.crt_base);
+        it.crt_base.clone_from(&context.crt_base);
         Ok(())
     }),
     key("key-base", "<folder>", ANY, |context, _, args| set(&mut context.key_base, path(args))),
@@ -322,7 +322,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
                 true
             }
             "prefer-client-ciphers" => {
-                all.client_order = true;
+                all.prefer_client_ciphers = true;
                 true
             }
             _ => false,
@@ -381,12 +381,12 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     .also(&["ssl-propquery"]),
     field("tune.ssl.cachesize", NUMBER, |it| &mut it.tls.sessions),
     key("tune.ssl.capture-buffer-size", "<bytes>", ANY, |context, _: &mut Global, args| {
-        put(&mut context.bind_tls.captured, args.amount(65536)? as usize)
+        put(&mut context.bind_tls.capture_size, args.amount(65536)? as usize)
     })
     .also(&["tune.ssl.capture-cipherlist-size"]),
     field("tune.ssl.keylog", ON_OFF, |it| &mut it.tls.key_log),
     field("tune.ssl.lifetime", SECONDS.or_none(), |it| &mut it.tls.lifetime),
-    key("ocsp-update.mode", "on|off", ANY, |_, it, args| lenient(&mut it.tls.ocsp.usual, args)),
+    key("ocsp-update.mode", "on|off", ANY, |_, it, args| lenient(&mut it.tls.ocsp.on_by_default, args)),
     key("ocsp-update.disable", "on|off", ANY, |_, it, args| {
         lenient(&mut it.tls.ocsp.disabled, args)
     }),
@@ -394,10 +394,10 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
         set(&mut it.tls.ocsp.proxy, socket(context, args, Some(80)))
     }),
     field("ocsp-update.mindelay", SECONDS.or_none(), |it: &mut Global| {
-        &mut it.tls.ocsp.least_delay
+        &mut it.tls.ocsp.min_delay
     })
     .also(&["tune.ssl.ocsp-update.mindelay"]),
-    field("ocsp-update.maxdelay", SECONDS.or_none(), |it: &mut Global| &mut it.tls.ocsp.most_delay)
+    field("ocsp-update.maxdelay", SECONDS.or_none(), |it: &mut Global| &mut it.tls.ocsp.max_delay)
         .also(&["tune.ssl.ocsp-update.maxdelay"]),
     // ---- buffers and limits -------------------------------------------------------------------
     key("tune.bufsize", "<size>", ANY, |_, it, args| {
@@ -405,7 +405,7 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     }),
     field("tune.maxrewrite", SIZE, |it| &mut it.tune.rewrite),
     field("harden.reject-privileged-ports.tcp", ON_OFF, |it| &mut it.rejects_privileged_ports),
-    field("tune.http.maxhdr", range(1, 32767), |it| &mut it.tune.header_fields),
+    field("tune.http.maxhdr", range(1, 32767), |it| &mut it.tune.max_headers),
     field("maxcomprate", AMOUNT, |it| &mut it.max_compression),
     field("maxcompcpuusage", range(0, 100), |it| &mut it.max_compression_cpu),
     field("maxzlibmem", AMOUNT, |it| &mut it.max_compression_memory),
@@ -432,8 +432,8 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     .also(&["tune.quic.conn-tx-buffers.limit"]),
     field("tune.quic.retry-threshold", NUMBER, |it: &mut Global| &mut it.tune.quic.retry)
         .also(&["tune.quic.fe.sec.retry-threshold"]),
-    field("tune.quic.disable-udp-gso", ON, |it| &mut it.tune.quic.single),
-    field("tune.quic.fe.tx.udp-gso", OFF_ON, |it| &mut it.tune.quic.single),
+    field("tune.quic.disable-udp-gso", ON, |it| &mut it.tune.quic.no_gso),
+    field("tune.quic.fe.tx.udp-gso", OFF_ON, |it| &mut it.tune.quic.no_gso),
     field("tune.quic.listen", OFF_ON, |it| &mut it.tune.quic.off),
     field("tune.http.logurilen", NUMBER, |it| &mut it.tune.logged_uri),
     field("tune.http.cookielen", AMOUNT, |it| &mut it.tune.captured_cookie),
@@ -818,8 +818,8 @@ fn tls_options(
             continue;
         }
         match word.text.as_str() {
-            "ssl-min-ver" => versions.least = Some(tls::min_version(args)?),
-            "ssl-max-ver" => versions.most = Some(tls::version(args)?),
+            "ssl-min-ver" => versions.min = Some(tls::min_version(args)?),
+            "ssl-max-ver" => versions.max = Some(tls::version(args)?),
             _ => {
                 let message = format!(
                     "unknown option '{}' on global statement '{}'",

@@ -98,7 +98,7 @@ pub use lua_files::{change_list as change_list_for_scripts, proxies as proxies_f
 pub use model::Config;
 pub use outline::Outline;
 pub use state_file::{States, publication_line, restore_publication, restore_tls};
-pub use tls::{based, system_authorities};
+pub use tls::{resolve_path, system_cas};
 
 /// The HAProxy version that Standfast reports. `version_atleast()` compares with it, unless the file specifies another.
 pub const VERSION: &str = "2.6.12";
@@ -130,9 +130,9 @@ pub struct Options {
     /// `-N`: the default `maxconn` of proxies.
     pub proxy_maxconn: Option<u32>,
     /// `-dV`: like `ssl-server-verify none` before the first line.
-    pub trusts_servers: bool,
+    pub no_server_verify: bool,
     /// `-dR`: like `noreuseport`.
-    pub own_ports: bool,
+    pub no_reuse_port: bool,
     /// `-dG`: like `nogetaddrinfo`.
     pub ipv4_first: bool,
     /// `-4`: like `dns-accept-family ipv4` after the last line.
@@ -140,9 +140,9 @@ pub struct Options {
     /// For a line that is added at run time: the version of the running configuration. `None`: the text specifies it.
     pub written_for: Option<WrittenFor>,
     /// For a `server` line that is added at run time: the backend's checks specify their own ports.
-    pub checks_name_ports: bool,
+    pub checks_specify_ports: bool,
     /// `-c`: the configuration will not run, so the functions of `core.register_init` are not called.
-    pub only_checks: bool,
+    pub check_only: bool,
 }
 
 /// The result of loading a configuration.
@@ -161,9 +161,9 @@ pub struct Loaded {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The configuration is valid.
-    Good,
+    Valid,
     /// There are errors.
-    Wrong,
+    Invalid,
     /// There is no error, and nothing to listen on.
     NoListener,
 }
@@ -173,8 +173,8 @@ impl Verdict {
     #[must_use]
     pub fn exit_code(self) -> u8 {
         match self {
-            Self::Good => 0,
-            Self::Wrong => 1,
+            Self::Valid => 0,
+            Self::Invalid => 1,
             Self::NoListener => 2,
         }
     }
@@ -184,13 +184,13 @@ impl Loaded {
     /// Whether the program can start with this configuration.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
-        let Some(config) = &self.config else { return Verdict::Wrong };
+        let Some(config) = &self.config else { return Verdict::Invalid };
         if self.refused_warnings().is_some() {
-            Verdict::Wrong
+            Verdict::Invalid
         } else if !config.listens() {
             Verdict::NoListener
         } else {
-            Verdict::Good
+            Verdict::Valid
         }
     }
 
@@ -280,7 +280,7 @@ pub fn is_read_from_folder(file: &Path) -> bool {
 
 /// Whether this word starts a section.
 #[must_use]
-pub fn begins_section(word: &str) -> bool {
+pub fn starts_section(word: &str) -> bool {
     small_sections::KINDS.contains(&word)
 }
 
@@ -288,7 +288,7 @@ pub fn begins_section(word: &str) -> bool {
 ///
 /// # Errors
 /// The syntax error, with its position (from 1).
-pub fn holds(condition: &str, environment: &dyn Environment) -> Result<bool, String> {
+pub fn evaluate_condition(condition: &str, environment: &dyn Environment) -> Result<bool, String> {
     let variable = |name: &str| environment.variable(name);
     let wrong = |(at, message): lexer::SyntaxError| {
         format!("{message} '{condition}' at position {}", at + 1)

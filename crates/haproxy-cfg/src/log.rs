@@ -130,7 +130,7 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
         sample: None,
         facility: 0,
         level: 7,
-        least_level: 0,
+        min_level: 0,
     };
     loop {
         if args.flag("len") {
@@ -155,7 +155,7 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
         target.level = number(args, LEVELS, "optional log level")?;
     }
     if args.has_more() {
-        target.least_level = number(args, LEVELS, "optional minimum log level")?;
+        target.min_level = number(args, LEVELS, "optional minimum log level")?;
     }
     Ok(target)
 }

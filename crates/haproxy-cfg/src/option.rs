@@ -100,7 +100,7 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     // ---- headers ------------------------------------------------------------------------------
     key("option forwardfor", FORWARDED, ALL, |context, draft, args| {
         draft.proxy.options.forwarded_for = forwarded(context, args, "x-forwarded-for")?;
-        draft.proxy.places.forwarded_for = Some(args.span);
+        draft.proxy.spans.forwarded_for = Some(args.span);
         Ok(())
     }),
     key("option originalto", FORWARDED, ALL, |context, draft, args| {
@@ -151,7 +151,7 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     switch!("option dontlognull", FRONT, dont_log_null),
     switch!("option dontlog-normal", FRONT, dont_log_normal),
     switch!("option logasap", FRONT, log_early),
-    switch!("option log-separate-errors", FRONT, log_errors_apart),
+    switch!("option log-separate-errors", FRONT, log_separate_errors),
     switch!("option log-health-checks", BACK, log_checks),
     switch!("option socket-stats", FRONT, socket_stats),
     switch!("option contstats", FRONT, continuous_stats),

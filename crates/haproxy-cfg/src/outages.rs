@@ -66,7 +66,7 @@ pub fn descriptors(connections: u32) -> u64 {
 }
 
 /// The minimum number of file descriptors with which the process starts for this many connections.
-pub fn least_descriptors(connections: u32) -> u64 {
+pub fn min_descriptors(connections: u32) -> u64 {
     u64::from(connections) * PER_CONNECTION + MIN_RESERVE
 }
 
@@ -102,12 +102,12 @@ fn warning(code: Outages, span: Span, message: String) -> Finding {
 /// Finds a statistics page that `stats auth` in `defaults` only appears to protect.
 fn open_statistics(proxy: &Proxy) -> Option<Finding> {
     let page = proxy.stats.as_ref().filter(|_| !proxy.disabled)?;
-    (page.hides_users && page.users.is_empty() && page.rules.is_empty()).then(|| {
+    (page.drops_inherited_auth && page.users.is_empty() && page.rules.is_empty()).then(|| {
         let message = format!(
             "the statistics page of '{}' requires no password: it does not inherit `stats auth` from `defaults`",
             proxy.name
         );
-        warning(Outages::OpenStatistics, proxy.place, message)
+        warning(Outages::OpenStatistics, proxy.span, message)
             .help("repeat `stats auth` in this section")
     })
 }
@@ -130,7 +130,7 @@ fn open_administration(proxy: &Proxy) -> Option<Finding> {
     let bind = proxy.binds.iter().find(|bind| is_open && is_public(bind))?;
     let message =
         format!("anyone who can reach the statistics page of '{}' can disable servers", proxy.name);
-    let finding = warning(Outages::OpenAdministration, bind.place, message);
+    let finding = warning(Outages::OpenAdministration, bind.span, message);
     Some(finding.help("add `stats auth USER:PASSWORD`, or use `stats admin if LOCALHOST`"))
 }
 
@@ -158,7 +158,7 @@ fn same_addresses(config: &Config) -> Vec<Finding> {
             });
             for (endpoint, address) in endpoints {
                 let key = (endpoint, &bind.network);
-                let (other, span) = *first.entry(key).or_insert((index, bind.place));
+                let (other, span) = *first.entry(key).or_insert((index, bind.span));
                 if other == index {
                     continue;
                 }
@@ -174,7 +174,7 @@ fn same_addresses(config: &Config) -> Vec<Finding> {
                     Endpoint::Unix(_) => "only the last one gets clients",
                     _ => "the kernel assigns each new connection to either one",
                 };
-                let finding = warning(Outages::SameAddress, bind.place, message);
+                let finding = warning(Outages::SameAddress, bind.span, message);
                 findings.push(finding.also(span, "the other listener").help(effect));
                 break;
             }
@@ -185,7 +185,7 @@ fn same_addresses(config: &Config) -> Vec<Finding> {
 
 /// Finds a global `maxconn` that exceeds the file descriptor limit.
 fn too_many_connections(config: &Config, environment: &dyn Environment) -> Option<Finding> {
-    let (maxconn, span) = config.global.maxconn.zip(config.global.maxconn_place)?;
+    let (maxconn, span) = config.global.maxconn.zip(config.global.maxconn_span)?;
     let needs = descriptors(maxconn);
     // A low `ulimit-n` does not matter: the proxy raises the limit to what `maxconn` needs.
     let text = environment.read(Path::new("/proc/sys/fs/nr_open")).ok()?;
@@ -199,7 +199,7 @@ fn too_many_connections(config: &Config, environment: &dyn Environment) -> Optio
 /// Finds a proxy's `maxconn` that exceeds the global one. It is reported once, because it usually
 /// comes from `defaults`.
 fn unreachable_limit(config: &Config) -> Option<Finding> {
-    let (max, span) = config.global.maxconn.zip(config.global.maxconn_place)?;
+    let (max, span) = config.global.maxconn.zip(config.global.maxconn_span)?;
     let fronts = config.proxies.iter().filter(|it| !it.disabled && it.kind.is_frontend());
     let (proxy, own) = fronts.filter_map(|it| Some((it, it.maxconn?))).find(|(_, it)| *it > max)?;
     let message = format!(
@@ -207,12 +207,12 @@ fn unreachable_limit(config: &Config) -> Option<Finding> {
         kind(proxy.kind),
         proxy.name
     );
-    let finding = Finding::advice(Outages::ProxyLimit, message).at(proxy.place, "");
+    let finding = Finding::advice(Outages::ProxyLimit, message).at(proxy.span, "");
     Some(finding.also(span, "the process-wide limit"))
 }
 
 /// Finds `bind` addresses that this host does not have and will not get.
-pub fn absent(config: &Config, has: impl Fn(SocketAddr) -> bool) -> Vec<Finding> {
+pub fn absent_addresses(config: &Config, has: impl Fn(SocketAddr) -> bool) -> Vec<Finding> {
     let proxies = config.proxies.iter().filter(|it| !it.disabled);
     let binds = proxies.flat_map(|it| &it.binds).filter(|it| !it.transparent);
     let lacking = binds.filter_map(|bind| {
@@ -220,7 +220,7 @@ pub fn absent(config: &Config, has: impl Fn(SocketAddr) -> bool) -> Vec<Finding>
             Endpoint::Ip(address) => Some(*address),
             _ => None,
         });
-        Some((addresses.find(|it| !has(*it))?, bind.place))
+        Some((addresses.find(|it| !has(*it))?, bind.span))
     });
     let finding = |(address, span): (SocketAddr, Span)| {
         let message =
@@ -257,7 +257,7 @@ fn unused(config: &Config) -> Vec<Finding> {
     all.filter(|(_, it)| !it.disabled && !tracked(&it.name))
         .map(|(_, it)| {
             let message = format!("no frontend uses backend '{}'", it.name);
-            Finding::advice(Consistency::Unused, message).at(it.place, "")
+            Finding::advice(Consistency::Unused, message).at(it.span, "")
         })
         .collect()
 }
@@ -275,7 +275,7 @@ fn unchecked(proxy: &Proxy) -> Option<Finding> {
             format!("{many} servers of '{}' receive traffic even when they are down", proxy.name)
         }
     };
-    let finding = warning(Outages::Unchecked, first.place, message);
+    let finding = warning(Outages::Unchecked, first.span, message);
     Some(finding.help("add `check` to each server, or `default-server check` above them"))
 }
 
@@ -287,7 +287,7 @@ fn blocked_checks(proxy: &Proxy) -> Option<Finding> {
         return None;
     }
     let message = format!("the databases of '{}' may block this proxy", proxy.name);
-    let span = proxy.places.checks.unwrap_or(proxy.place);
+    let span = proxy.spans.checks.unwrap_or(proxy.span);
     let finding = warning(Outages::BlockedChecks, span, message);
     Some(
         finding
@@ -302,7 +302,7 @@ fn blocked_checks(proxy: &Proxy) -> Option<Finding> {
 
 /// Finds FastCGI applications that may get more connections than they have processes.
 fn held_processes(proxy: &Proxy) -> Option<Finding> {
-    let application = proxy.application.as_ref().filter(|it| it.keep && !it.multiplexes)?;
+    let application = proxy.application.as_ref().filter(|it| it.keep_conn && !it.multiplexes)?;
     let is_fcgi = |it: &&Arc<Server>| it.protocol.as_deref() == Some("fcgi") && !it.disabled;
     let all_reused = proxy.reuse == Reuse::Always;
     let server = proxy.servers.iter().filter(is_fcgi).find(|it| it.maxconn == 0 || !all_reused)?;
@@ -310,7 +310,7 @@ fn held_processes(proxy: &Proxy) -> Option<Finding> {
         "server '{}' may get more connections than '{}' has processes, so clients can time out",
         server.name, application.name
     );
-    let finding = warning(Outages::HeldProcesses, server.place, message);
+    let finding = warning(Outages::HeldProcesses, server.span, message);
     Some(
         finding
             .help("set `maxconn` on the server to the number of processes (pm.max_children)")
@@ -332,10 +332,10 @@ fn returning_writer(proxy: &Proxy) -> Option<Finding> {
         "when '{}' recovers, it gets all new connections while existing ones still write to '{}'",
         writer.name, backup.name
     );
-    let finding = warning(Outages::ReturningWriter, writer.place, message);
+    let finding = warning(Outages::ReturningWriter, writer.span, message);
     Some(
         finding
-            .also(backup.place, "keeps its existing connections")
+            .also(backup.span, "keeps its existing connections")
             .help("to stay on the backup until it fails: `stick-table type ip size 1` and `stick on dst`")
             .help("to switch all connections back at once: `on-marked-up shutdown-backup-sessions` on the primary"),
     )

@@ -97,7 +97,7 @@ const PHASES: &[&str] = &["tcp-request", "http-request", "redirect", "use_backen
 impl Draft {
     /// A proxy with default settings.
     pub(crate) fn new() -> Self {
-        let proxy = Proxy { own_connections: 5, retries: 3, ..Proxy::default() };
+        let proxy = Proxy { max_session_server_connections: 5, retries: 3, ..Proxy::default() };
         Self { proxy, server: server::Draft::new(), ..Self::default() }
     }
 
@@ -161,7 +161,7 @@ macro_rules! removed {
 pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("mode", "tcp|http|udp|log|spop", ALL, |context, draft: &mut Draft, args| {
         let word = args.need("a mode: 'tcp' or 'http'")?;
-        draft.proxy.takes_logs = word.text == "log";
+        draft.proxy.is_log_backend = word.text == "log";
         draft.proxy.mode = match word.text.as_str() {
             "tcp" | "spop" | "log" => Mode::Tcp,
             "http" => Mode::Http,
@@ -231,9 +231,9 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     rules!("tcp-request connection", "tcp-request", list::CONNECTION, |it| it.connection_rules),
     rules!("tcp-request session", "tcp-request", list::SESSION, |it| it.session_rules),
     rules!("tcp-request content", "tcp-request", list::CONTENT, |it| it.content_rules.0),
-    rules!("tcp-response content", "", list::TCP_RESPONSE, |it| it.answer_rules.0),
+    rules!("tcp-response content", "", list::TCP_RESPONSE, |it| it.tcp_response_rules.0),
     field_in("tcp-request inspect-delay", ALL, TIME, |it| &mut it.proxy.content_rules.1),
-    field_in("tcp-response inspect-delay", BACK, TIME, |it| &mut it.proxy.answer_rules.1),
+    field_in("tcp-response inspect-delay", BACK, TIME, |it| &mut it.proxy.tcp_response_rules.1),
     key("redirect", rule::REDIRECT, OWN, |context, draft, args| {
         draft.phase("redirect", args);
         context.list = list::REQUEST;
@@ -291,7 +291,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     ),
     // ---- server selection ---------------------------------------------------------------------
     key("balance", balancing::ARGUMENTS, BACK, |context, draft: &mut Draft, args| {
-        draft.proxy.places.balance = Some(args.span);
+        draft.proxy.spans.balance = Some(args.span);
         draft.proxy.balance = balancing::balance(context, args)?;
         Ok(())
     })
@@ -311,7 +311,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     field_in("hash-preserve-affinity", BACK, CHOICE, |it| &mut it.proxy.affinity),
     field_in("hash-balance-factor", BACK, range(0, 100_000), |it| &mut it.proxy.balance_factor),
     key("cookie", balancing::COOKIE, BACK, |context, draft, args| {
-        draft.proxy.places.cookie = Some(args.span);
+        draft.proxy.spans.cookie = Some(args.span);
         let before = draft.proxy.cookie.take();
         set(&mut draft.proxy.cookie, balancing::cookie(context, args, before))
     }),
@@ -325,9 +325,9 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         };
         let name = name.ok_or_else(|| args.missing("'rdp-cookie' or 'rdp-cookie(<name>)'"))?;
         let cookie = word.with_text(format!("req.rdp_cookie({name})"));
-        set(&mut draft.proxy.desktop_cookie, context.expression(&cookie))
+        set(&mut draft.proxy.rdp_cookie, context.expression(&cookie))
     }),
-    field_in("max-session-srv-conns", FRONT, AMOUNT, |it| &mut it.proxy.own_connections),
+    field_in("max-session-srv-conns", FRONT, AMOUNT, |it| &mut it.proxy.max_session_server_connections),
     field_in("retries", BACK, AMOUNT, |it| &mut it.proxy.retries),
     key("retry-on", "<event>…", BACK, |context, draft: &mut Draft, args| {
         put(&mut draft.proxy.retry_on, balancing::retry_on(context, args)?)
@@ -494,11 +494,11 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         let action = crate::model::action::Action::Deny(Box::new(reply));
         let condition = Some(needed_condition(context, args)?);
         draft.proxy.request_rules.push(crate::model::action::Rule {
-            place: args.span,
+            span: args.span,
             action,
             condition,
             needs: sample::Needs::empty(),
-            takes: Vec::new(),
+            expressions: Vec::new(),
         });
         Ok(())
     })
@@ -596,7 +596,7 @@ impl Draft {
             return Err(Box::new(finding.also(*first, "here")));
         }
         if server.id == 0 {
-            self.unnumbered.insert(Arc::clone(&server.name), server.place);
+            self.unnumbered.insert(Arc::clone(&server.name), server.span);
         }
         self.proxy.servers.push(Arc::new(server));
         Ok(())
@@ -604,7 +604,7 @@ impl Draft {
 }
 
 fn needed(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<When, Fault> {
-    Ok(When { place: args.span, condition: Some(needed_condition(context, args)?) })
+    Ok(When { span: args.span, condition: Some(needed_condition(context, args)?) })
 }
 
 fn needed_condition(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Condition, Fault> {
@@ -653,10 +653,10 @@ fn added(
     let action = crate::action::headers::add(name.trim().to_owned(), value)?;
     context.list = list::REQUEST;
     Ok(crate::model::action::Rule {
-        place: args.span,
+        span: args.span,
         action,
         condition: context.condition(args)?,
         needs: sample::Needs::empty(),
-        takes: Vec::new(),
+        expressions: Vec::new(),
     })
 }

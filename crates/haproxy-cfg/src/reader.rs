@@ -111,7 +111,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
         sections::configuration(&sections, options, (&environment, &sources), &mut findings);
     match environment.variable(RELOAD).as_deref() {
         None | Some("") => {}
-        Some("new-worker") => config.global.renews_worker = true,
+        Some("new-worker") => config.global.new_worker_on_reload = true,
         Some(other) => {
             let message = format!("{RELOAD} is '{other}': the only valid value is 'new-worker'");
             let finding = Finding::error(Usage::Value, message);

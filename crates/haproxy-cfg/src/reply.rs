@@ -202,7 +202,7 @@ pub(crate) fn errorloc(
     let code = status(context, args)?;
     let url = args.text("<status_code> and <url> as arguments")?;
     let (location, headers) = split_headers(&url);
-    let mut reply = reply(redirect, Content::Elsewhere(location.to_owned()));
+    let mut reply = reply(redirect, Content::Redirect(location.to_owned()));
     let header = |(name, value): (&str, _)| (name.to_ascii_lowercase(), Format::literal(value));
     reply.headers = headers.into_iter().map(header).collect();
     Ok(code.map(|code| (code, reply)))

@@ -61,7 +61,7 @@ pub(crate) fn resolve_proxies(
         .enumerate()
         .filter(|(_, draft)| draft.proxy.kind.is_backend())
         .map(|(at, draft)| {
-            (Arc::clone(&draft.proxy.name), (at, draft.proxy.mode, draft.proxy.place))
+            (Arc::clone(&draft.proxy.name), (at, draft.proxy.mode, draft.proxy.span))
         })
         .collect();
     let used = explicit_ids(drafts.iter().map(|draft| draft.proxy.id));
@@ -71,8 +71,8 @@ pub(crate) fn resolve_proxies(
         overlay.within(folder, || resolve_proxy(&mut draft, &backends, context, config));
         let proxy = &mut draft.proxy;
         bandwidth::link_filters(proxy);
-        proxy.id_is_given = proxy.id > 0;
-        if !proxy.id_is_given {
+        proxy.id_is_explicit = proxy.id > 0;
+        if !proxy.id_is_explicit {
             while used.contains_key(&next) {
                 next += 1;
             }
@@ -83,7 +83,7 @@ pub(crate) fn resolve_proxies(
                 kind(proxy.kind),
                 proxy.name
             );
-            report_error(context, Consistency::Duplicate, proxy.place, message);
+            report_error(context, Consistency::Duplicate, proxy.span, message);
         }
         // A proxy with an explicit `id` also consumes a number.
         next += 1;
@@ -115,7 +115,7 @@ fn report_error(context: &mut Context<'_>, code: Consistency, span: Span, messag
 fn offer_http2(proxy: &mut Proxy) {
     let open = proxy.binds.iter_mut().filter(|bind| bind.protocol.as_deref() != Some("h1"));
     for tls in open.filter_map(|bind| bind.tls.as_mut()) {
-        if tls.alpn.is_empty() && !tls.no_usual_alpn {
+        if tls.alpn.is_empty() && !tls.no_alpn {
             tls.alpn = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         }
     }
@@ -129,7 +129,7 @@ fn resolve_proxy(
     config: &Config,
 ) {
     let (what, name) = (kind(draft.proxy.kind), Arc::clone(&draft.proxy.name));
-    let (span, has_bind) = (draft.proxy.place, draft.has_bind);
+    let (span, has_bind) = (draft.proxy.span, draft.has_bind);
     context.start_section(what, &name);
     resolve_filters(draft, backends, context);
     context.start_section(what, &name);
@@ -166,7 +166,7 @@ fn resolve_proxy(
         Err(_) => {}
     }
     if let (Some(at), Some(Dispatch::Address(_))) =
-        (draft.proxy.places.balance, &draft.proxy.dispatch)
+        (draft.proxy.spans.balance, &draft.proxy.dispatch)
     {
         let message =
             format!("dispatch address of {what} '{name}' will be ignored in balance mode");
@@ -180,7 +180,7 @@ fn resolve_proxy(
             let message = format!(
                 "'cookie … dynamic' of backend '{name}' has no effect without 'dynamic-cookie-key'"
             );
-            let at = draft.proxy.places.cookie.unwrap_or(span);
+            let at = draft.proxy.spans.cookie.unwrap_or(span);
             let finding = Finding::warning(Consistency::Undefined, message).at(at, "").unnoticed();
             context.findings.push(finding.help("the runtime API can set one"));
         }
@@ -199,13 +199,13 @@ fn resolve_proxy(
     let proxy = &mut draft.proxy;
     if !http {
         if proxy.cookie.is_some() && proxy.kind.is_backend() {
-            let at = proxy.places.cookie.unwrap_or(span);
+            let at = proxy.spans.cookie.unwrap_or(span);
             let message = format!("cookie will be ignored for {what} '{name}' (needs 'mode http')");
             warn(context, Consistency::NeedsHttp, at, message);
             proxy.cookie = None;
         }
         if proxy.balance.needs_http() && proxy.kind.is_backend() {
-            let at = proxy.places.balance.unwrap_or(span);
+            let at = proxy.spans.balance.unwrap_or(span);
             let message = format!(
                 "Layer 7 hash not possible for {what} '{name}' (needs 'mode http'). Falling back to round robin"
             );
@@ -242,7 +242,7 @@ fn resolve_proxy(
         );
         warn(context, Consistency::Undefined, span, message);
     }
-    let serves = proxy.kind.is_backend() && !proxy.servers.is_empty() && !proxy.takes_logs;
+    let serves = proxy.kind.is_backend() && !proxy.servers.is_empty() && !proxy.is_log_backend;
     let mut times = proxy.timeouts.clone();
     if !http && times.tunnel.is_some() {
         times.server = times.server.or(times.tunnel);
@@ -265,10 +265,10 @@ fn resolve_proxy(
 fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_>) {
     let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
     let firsts = [
-        ("http-request", proxy.request_rules.first().map(|it| it.place)),
-        ("http-response", proxy.response_rules.first().map(|it| it.place)),
-        ("http-after-response", proxy.after_rules.first().map(|it| it.place)),
-        ("redirect", proxy.redirects.first().map(|(_, when)| when.place)),
+        ("http-request", proxy.request_rules.first().map(|it| it.span)),
+        ("http-response", proxy.response_rules.first().map(|it| it.span)),
+        ("http-after-response", proxy.after_rules.first().map(|it| it.span)),
+        ("redirect", proxy.redirects.first().map(|(_, when)| when.span)),
     ];
     let has_rules = firsts.iter().any(|(_, first)| first.is_some());
     let has_options = proxy.options.forwarded_for.is_some()
@@ -283,15 +283,15 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
     if reaches_http && context.global.written_for.is_at_least(3, 0) {
         return;
     }
-    let forwarded_for = proxy.places.forwarded_for.unwrap_or(proxy.place);
+    let forwarded_for = proxy.spans.forwarded_for.unwrap_or(proxy.span);
     // Without an HTTP backend these two options change nothing, so they need no warning.
     let original_to = proxy.options.original_to.take().filter(|_| reaches_http);
     let was_lenient = std::mem::take(&mut proxy.options.accept_invalid_request) && reaches_http;
     let dropped = [
-        ("'stats' statement", proxy.stats.take().map(|_| proxy.place)),
+        ("'stats' statement", proxy.stats.take().map(|_| proxy.span)),
         ("'option forwardfor'", proxy.options.forwarded_for.take().map(|_| forwarded_for)),
-        ("'option originalto'", original_to.map(|_| proxy.place)),
-        ("'option accept-invalid-http-request'", was_lenient.then_some(proxy.place)),
+        ("'option originalto'", original_to.map(|_| proxy.span)),
+        ("'option accept-invalid-http-request'", was_lenient.then_some(proxy.span)),
     ];
     for (keyword, span) in dropped {
         let Some(span) = span else { continue };
@@ -346,21 +346,21 @@ fn resolve_udp(proxy: &mut Proxy, context: &mut Context<'_>) {
             match endpoint {
                 Endpoint::Ip(address) => *endpoint = Endpoint::Datagram(*address),
                 Endpoint::Datagram(_) => {}
-                _ => refuse(proxy.place, "listeners on anything but IP addresses"),
+                _ => refuse(proxy.span, "listeners on anything but IP addresses"),
             }
         }
         if bind.tls.is_some() || bind.accept_proxy {
-            refuse(proxy.place, "'ssl' or 'accept-proxy' on 'bind'");
+            refuse(proxy.span, "'ssl' or 'accept-proxy' on 'bind'");
         }
         if bind.accept_netscaler.is_some() {
-            refuse(bind.place, "'accept-netscaler-cip'");
+            refuse(bind.span, "'accept-netscaler-cip'");
         }
     }
     for rule in proxy.connection_rules.iter().chain(&proxy.content_rules.0) {
         match rule.action {
-            Action::ExpectProxy => refuse(rule.place, "'expect-proxy'"),
-            Action::ExpectNetscaler => refuse(rule.place, "'expect-netscaler-cip'"),
-            Action::SwitchToHttp(_) => refuse(rule.place, "'switch-mode'"),
+            Action::ExpectProxy => refuse(rule.span, "'expect-proxy'"),
+            Action::ExpectNetscaler => refuse(rule.span, "'expect-netscaler-cip'"),
+            Action::SwitchToHttp(_) => refuse(rule.span, "'switch-mode'"),
             _ => {}
         }
     }
@@ -370,7 +370,7 @@ fn resolve_udp(proxy: &mut Proxy, context: &mut Context<'_>) {
         let unix = matches!(server.address.host, Host::Unix(_) | Host::Abstract(_));
         let traffic = server.tls.as_ref().is_some_and(|tls| tls.traffic);
         if unix || traffic || server.send_proxy.is_some() || server.socks4.is_some() {
-            refuse(proxy.place, "unix sockets, 'ssl', 'send-proxy' or 'socks4' on 'server'");
+            refuse(proxy.span, "unix sockets, 'ssl', 'send-proxy' or 'socks4' on 'server'");
         }
     }
     // A UDP client does not signal that it has left.
@@ -382,7 +382,7 @@ fn check_quic(proxy: &mut Proxy, off: bool, context: &mut Context<'_>) {
     let Some(bind) = proxy.binds.iter().find(|bind| bind.quic.is_some()) else { return };
     if proxy.mode != Mode::Http {
         let message = format!("Proxy '{}': QUIC addresses need 'mode http'.", proxy.name);
-        report_error(context, Consistency::Modes, bind.place, message);
+        report_error(context, Consistency::Modes, bind.span, message);
     }
     if off {
         proxy.binds.retain(|bind| bind.quic.is_none());
@@ -393,7 +393,7 @@ fn check_quic(proxy: &mut Proxy, off: bool, context: &mut Context<'_>) {
 fn check_auth_backends(proxy: &Proxy, backends: &Backends, context: &mut Context<'_>) {
     let stats_rules = proxy.stats.iter().flat_map(|page| &page.rules);
     for rule in proxy.request_rules.iter().chain(stats_rules) {
-        let Action::AskService(request) = &rule.action else { continue };
+        let Action::AuthRequest(request) = &rule.action else { continue };
         let problem = match backends.get(request.backend.as_str()) {
             Some((_, Mode::Http, _)) => continue,
             Some(_) => "is not in 'mode http'",
@@ -403,19 +403,19 @@ fn check_auth_backends(proxy: &Proxy, backends: &Backends, context: &mut Context
             "Proxy '{}': the backend '{}' of 'http-request auth-request' {problem}.",
             proxy.name, request.backend
         );
-        report_error(context, Consistency::Undefined, rule.place, message);
+        report_error(context, Consistency::Undefined, rule.span, message);
     }
 }
 
 /// Checks that a health check with `connect ssl` has a CA file, as traffic must.
 fn check_ca_files(proxy: &Proxy, context: &mut Context<'_>) {
     for server in &proxy.servers {
-        if proxy.checks_of(server).lack_authorities(server, context.verify_servers) {
+        if proxy.checks_of(server).lack_ca_file(server, context.verify_servers) {
             let message = format!(
                 "'server {}/{}' : verify is enabled by default but no CA file specified",
                 proxy.name, server.name
             );
-            let finding = Finding::error(Usage::Arguments, message).at(server.place, "");
+            let finding = Finding::error(Usage::Arguments, message).at(server.span, "");
             context
                 .findings
                 .push(finding.help("add 'ca-file <file>' or 'verify none' to the server"));
@@ -441,7 +441,7 @@ fn check_captures(proxy: &Proxy, context: &mut Context<'_>) {
                 "Proxy '{}': unable to find capture id '{slot}' referenced by {keyword} capture rule.",
                 proxy.name
             );
-            report_error(context, Consistency::Undefined, rule.place, message);
+            report_error(context, Consistency::Undefined, rule.span, message);
         }
     }
 }
@@ -465,8 +465,8 @@ fn check_unreachable(rules: &[Rule], context: &mut Context<'_>) {
         && let Some(next) = rules.get(end + 1)
     {
         let message = "this rule is unreachable: an earlier rule always stops the evaluation";
-        let finding = Finding::advice(Consistency::Unreachable, message).at(next.place, "");
-        context.findings.push(finding.also(rules[end].place, "has no condition"));
+        let finding = Finding::advice(Consistency::Unreachable, message).at(next.span, "");
+        context.findings.push(finding.also(rules[end].span, "has no condition"));
     }
 }
 
@@ -488,7 +488,7 @@ fn resolve_filters(draft: &mut Draft, backends: &Backends, context: &mut Context
             kind(proxy.kind),
             proxy.name
         );
-        report_error(context, Consistency::Undefined, proxy.place, message);
+        report_error(context, Consistency::Undefined, proxy.span, message);
     }
     for rule in proxy.rules_on_content() {
         let (engine, group) = match &rule.action {
@@ -498,7 +498,7 @@ fn resolve_filters(draft: &mut Draft, backends: &Backends, context: &mut Context
             {
                 let message =
                     format!("require an explicit filter declaration to use the cache '{cache}'");
-                report_error(context, Consistency::Undefined, rule.place, message);
+                report_error(context, Consistency::Undefined, rule.span, message);
                 continue;
             }
             _ => continue,
@@ -508,7 +508,7 @@ fn resolve_filters(draft: &mut Draft, backends: &Backends, context: &mut Context
             let message = format!(
                 "unable to find SPOE group '{group}' of the engine '{engine}' in this proxy"
             );
-            report_error(context, Consistency::Undefined, rule.place, message);
+            report_error(context, Consistency::Undefined, rule.span, message);
         }
     }
 }
@@ -544,7 +544,7 @@ fn resolve_switching(draft: &mut Draft, backends: &Backends, context: &mut Conte
         Some(*at)
     };
     if let Some(word) = draft.default_backend.take() {
-        proxy.places.default_backend = Some(word.span);
+        proxy.spans.default_backend = Some(word.span);
         proxy.default_backend = find(&word, "default_backend", "as its default backend", context);
     }
     for (word, when) in std::mem::take(&mut draft.switches) {
@@ -675,46 +675,44 @@ fn logs_early(proxy: &Proxy) -> bool {
 /// Checks that `log backend@…` names `mode log` backends, and that only these use log-specific settings.
 fn check_log_backends(context: &mut Context<'_>, config: &Config) {
     for word in std::mem::take(&mut context.log_backends) {
-        if !config.proxies.iter().any(|it| it.takes_logs && *it.name == word.text) {
+        if !config.proxies.iter().any(|it| it.is_log_backend && *it.name == word.text) {
             let message = format!("there is no backend '{}' with 'mode log'", word.text);
             report_error(context, Consistency::Undefined, word.span, message);
         }
     }
     for proxy in &config.proxies {
-        if proxy.balance.name == "sticky" && !proxy.takes_logs {
-            let span = proxy.places.balance.unwrap_or(proxy.place);
+        if proxy.balance.name == "sticky" && !proxy.is_log_backend {
+            let span = proxy.spans.balance.unwrap_or(proxy.span);
             context.warn_no_effect("balance sticky (it is 'first')", span);
         }
         for server in &proxy.servers {
-            if proxy.takes_logs && server.send_proxy.is_some() {
-                context.warn_no_effect("send-proxy in 'mode log'", server.place);
+            if proxy.is_log_backend && server.send_proxy.is_some() {
+                context.warn_no_effect("send-proxy in 'mode log'", server.span);
             }
-            if proxy.takes_logs && server.socks4.is_some() {
-                context.warn_no_effect("socks4 in 'mode log'", server.place);
+            if proxy.is_log_backend && server.socks4.is_some() {
+                context.warn_no_effect("socks4 in 'mode log'", server.span);
             }
-            if proxy.takes_logs && server.namespace.is_some() {
-                context.warn_no_effect("namespace in 'mode log'", server.place);
+            if proxy.is_log_backend && server.namespace.is_some() {
+                context.warn_no_effect("namespace in 'mode log'", server.span);
             }
             let is_ip = matches!(server.address.host, Host::Ip(_) | Host::Name(..));
-            let why = match proxy.takes_logs {
+            let why = match proxy.is_log_backend {
                 true if !is_ip => "'mode log' needs an IP address or a host name",
-                true if server.takes_datagrams
-                    && server.tls.as_ref().is_some_and(|it| it.traffic) =>
-                {
+                true if server.is_udp && server.tls.as_ref().is_some_and(|it| it.traffic) => {
                     "'ssl' is not supported with 'udp@'"
                 }
-                false if server.takes_datagrams => "'udp@' is supported only in 'mode log'",
+                false if server.is_udp => "'udp@' is supported only in 'mode log'",
                 _ => continue,
             };
             let message = format!("'server {}/{}' : {why}", proxy.name, server.name);
-            report_error(context, Consistency::Modes, server.place, message);
+            report_error(context, Consistency::Modes, server.span, message);
         }
     }
 }
 
 /// Reports servers that have a health check but no port for it.
 fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
-    if context.options.checks_name_ports {
+    if context.options.checks_specify_ports {
         return;
     }
     for server in &proxy.servers {
@@ -723,7 +721,7 @@ fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
         let lacks = matches!(server.address.host, Host::Ip(_))
             && matches!(server.address.port, Port::Offset(_))
             && server.check.port.is_none()
-            && !checks.name_all_ports();
+            && !checks.specify_all_ports();
         if lacks && server.check.enabled && server.track.is_none() {
             let message = format!(
                 "'server {}/{}' : has neither service port nor check port{}",
@@ -737,7 +735,7 @@ fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
                     _ => " nor tcp_check rule 'connect' with port information",
                 }
             );
-            report_error(context, Consistency::Undefined, server.place, message);
+            report_error(context, Consistency::Undefined, server.span, message);
         }
     }
 }
@@ -749,8 +747,8 @@ fn resolve_servers(draft: &mut Draft, context: &mut Context<'_>) {
     let mut next = 1;
     for server in &mut proxy.servers {
         let server = Arc::make_mut(server);
-        server.id_is_given = server.id > 0;
-        if !server.id_is_given {
+        server.id_is_explicit = server.id > 0;
+        if !server.id_is_explicit {
             while used.contains_key(&next) {
                 next += 1;
             }
@@ -760,7 +758,7 @@ fn resolve_servers(draft: &mut Draft, context: &mut Context<'_>) {
                 "'server {}/{}' : custom id {} already used",
                 proxy.name, server.name, server.id
             );
-            report_error(context, Consistency::Duplicate, server.place, message);
+            report_error(context, Consistency::Duplicate, server.span, message);
         }
         // A server with an explicit `id` also consumes a number.
         next += 1;
@@ -800,7 +798,7 @@ fn rename_duplicates(proxy: &mut Proxy, context: &mut Context<'_>) {
         );
         context
             .findings
-            .push(Finding::warning(Consistency::Duplicate, message).at(server.place, ""));
+            .push(Finding::warning(Consistency::Duplicate, message).at(server.span, ""));
         Arc::make_mut(server).name = name;
     }
 }
@@ -845,7 +843,7 @@ fn check_tracking(context: &mut Context<'_>, config: &Config) {
                 continue;
             };
             let message = format!("'server {}/{}' : {problem}", proxy.name, server.name);
-            report_error(context, Consistency::Undefined, server.place, message);
+            report_error(context, Consistency::Undefined, server.span, message);
         }
         if let CheckKind::External { .. } = proxy.checks.kind
             && let Some(keyword) = config.global.missing_for_external_checks()
@@ -855,7 +853,7 @@ fn check_tracking(context: &mut Context<'_>, config: &Config) {
                 "Proxy '{}' : 'option external-check' needs '{keyword}' in the global section",
                 proxy.name
             );
-            context.findings.push(Finding::error(Usage::Misplaced, message).at(proxy.place, ""));
+            context.findings.push(Finding::error(Usage::Misplaced, message).at(proxy.span, ""));
         }
     }
 }
@@ -915,9 +913,9 @@ fn check_references(context: &mut Context<'_>, config: &Config) {
     }
     let named = |name: &str| proxies.get(name).into_iter().flatten();
     let has_proxy = |name: &str, fits: fn(Kind) -> bool| named(name).any(|it| fits(it.kind));
-    if let Some((name, span)) = &config.global.own_resolvers
+    if let Some((name, span)) = &config.global.http_client_resolvers
         && name != "default"
-        && config.resolvers_of_own_requests().is_none()
+        && config.http_client_resolvers().is_none()
     {
         let message = format!("unable to find required resolvers '{name}'");
         report_error(context, Consistency::Undefined, *span, message);
@@ -992,10 +990,10 @@ fn check_references(context: &mut Context<'_>, config: &Config) {
         if without && proxy.stick_rules.iter().any(|rule| rule.table.is_none()) {
             let message =
                 format!("Proxy '{}': unable to find stick-table '{}'.", proxy.name, proxy.name);
-            report_error(context, Consistency::Undefined, proxy.place, message);
+            report_error(context, Consistency::Undefined, proxy.span, message);
         }
         for rule in &proxy.stick_rules {
-            check_key(context, config, proxy, &rule.key, rule.table.as_deref(), proxy.place);
+            check_key(context, config, proxy, &rule.key, rule.table.as_deref(), proxy.span);
         }
         for server in &proxy.servers {
             if let Some(name) = server.resolvers.as_ref().filter(|name| lacks_resolvers(name)) {
@@ -1003,20 +1001,20 @@ fn check_references(context: &mut Context<'_>, config: &Config) {
                     "backend '{}', server '{}': unable to find required resolvers '{name}'",
                     proxy.name, server.name
                 );
-                report_error(context, Consistency::Undefined, server.place, message);
+                report_error(context, Consistency::Undefined, server.span, message);
             }
         }
         let peers = proxy.stick_table.as_ref().and_then(|table| table.peers.as_ref());
         if let Some(name) = peers.filter(|name| config.peers.iter().all(|it| it.name != **name)) {
             let message = format!("Proxy '{}': unable to find sync peers '{name}'.", proxy.name);
-            report_error(context, Consistency::Undefined, proxy.place, message);
+            report_error(context, Consistency::Undefined, proxy.span, message);
         }
         if let Some(mail) = proxy.email.as_ref().filter(|it| it.is_complete())
             && config.mailers.iter().all(|it| it.name != mail.mailers)
         {
             let message =
                 format!("Proxy '{}': unable to find mailers '{}'.", proxy.name, mail.mailers);
-            report_error(context, Consistency::Undefined, proxy.place, message);
+            report_error(context, Consistency::Undefined, proxy.span, message);
         }
         let rules = proxy
             .request_rules
@@ -1030,7 +1028,7 @@ fn check_references(context: &mut Context<'_>, config: &Config) {
                 && lacks_resolvers(resolvers)
             {
                 let message = format!("unable to find resolvers '{resolvers}' for 'do-resolve'");
-                report_error(context, Consistency::Undefined, rule.place, message);
+                report_error(context, Consistency::Undefined, rule.span, message);
             }
             if let Action::Track { counter, key, table } = &rule.action {
                 if table.is_none() && proxy.stick_table.is_none() {
@@ -1038,10 +1036,10 @@ fn check_references(context: &mut Context<'_>, config: &Config) {
                         "Proxy '{}': unable to find table '{}' referenced by a 'track-sc' rule",
                         proxy.name, proxy.name
                     );
-                    report_error(context, Consistency::Undefined, rule.place, message);
+                    report_error(context, Consistency::Undefined, rule.span, message);
                 }
-                check_counter(context, config, *counter, rule.place);
-                check_key(context, config, proxy, key, table.as_deref(), rule.place);
+                check_counter(context, config, *counter, rule.span);
+                check_key(context, config, proxy, key, table.as_deref(), rule.span);
             }
         }
     }

@@ -11,7 +11,7 @@ use crate::keyword::{Handling, Keyword, similar};
 use crate::lexer::{self, Word};
 use crate::lua_files;
 use crate::model::When;
-use crate::model::action::{Action, Admission, Redirect, RedirectTo, Reply, Rule};
+use crate::model::action::{Action, QuicInitialAction, Redirect, RedirectTo, Reply, Rule};
 
 /// The rule sets, as bits.
 pub(crate) mod list {
@@ -83,7 +83,7 @@ pub(crate) fn rule(
         let condition = context.condition(args)?;
         let (needs, expressions) =
             (context.rule_needs, std::mem::take(&mut context.rule_expressions));
-        return Ok(Some(Rule { place: args.span, action, condition, needs, takes: expressions }));
+        return Ok(Some(Rule { span: args.span, action, condition, needs, expressions }));
     }
     let mut rows = ACTIONS.iter().copied().flatten().filter(allowed);
     let Some(row) = rows.clone().find(known) else {
@@ -119,19 +119,19 @@ fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result
     }
     let condition = context.condition(args)?;
     let (needs, expressions) = (context.rule_needs, std::mem::take(&mut context.rule_expressions));
-    Ok(action.map(|action| Rule { place: args.span, action, condition, needs, takes: expressions }))
+    Ok(action.map(|action| Rule { span: args.span, action, condition, needs, expressions }))
 }
 
 /// Parses the arguments of `quic-initial`.
 pub(crate) fn admission(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
-) -> Result<(Admission, When)> {
+) -> Result<(QuicInitialAction, When)> {
     let admission = args.choice(&[
-        ("accept", Admission::Accept),
-        ("dgram-drop", Admission::Drop),
-        ("reject", Admission::Reject),
-        ("send-retry", Admission::Retry),
+        ("accept", QuicInitialAction::Accept),
+        ("dgram-drop", QuicInitialAction::Drop),
+        ("reject", QuicInitialAction::Reject),
+        ("send-retry", QuicInitialAction::Retry),
     ])?;
     context.list = CONNECTION;
     Ok((admission, context.when(args)?))
@@ -292,16 +292,7 @@ pub(crate) fn redirect(
     }
     let to =
         to.ok_or_else(|| args.missing("a redirection type ('prefix', 'location', or 'scheme')"))?;
-    Ok(Redirect {
-        to,
-        code,
-        drop_query,
-        keep_query,
-        append_slash,
-        ignore_empty,
-        cookie,
-        fields: headers,
-    })
+    Ok(Redirect { to, code, drop_query, keep_query, append_slash, ignore_empty, cookie, headers })
 }
 
 /// Splits a location from the headers that follow it after `\r\n` or `\n`, which was long the only

@@ -71,20 +71,20 @@ pub(crate) fn configuration(
     };
     let tune = &mut config.global.tune;
     tune.rewrite = tune.rewrite.min(tune.buffer / 2);
-    config.global.own_ports |= options.own_ports;
+    config.global.no_reuse_port |= options.no_reuse_port;
     config.global.only_ipv4 = options.only_ipv4.then_some(true).or(config.global.only_ipv4);
     lua_files::load(&mut context, &mut config.global);
     let tls = &mut config.global.tls;
     tls.extras.clone_from(&context.extras);
     let has_http_client =
         config.global.scripts.is_some() || sections.iter().any(|it| kind(it) == "acme");
-    if has_http_client && !tls.trusting_scripts {
-        tls.authorities_of_scripts =
-            tls.authorities_of_scripts.take().or_else(|| crate::tls::system(&context));
+    if has_http_client && !tls.http_client_no_verify {
+        tls.http_client_ca_file =
+            tls.http_client_ca_file.take().or_else(|| crate::tls::system(&context));
     }
     // Keep these for lines that the runtime API adds.
-    config.global.authority_folder.clone_from(&context.ca_base);
-    config.global.trusts_servers = !context.verify_servers;
+    config.global.ca_base.clone_from(&context.ca_base);
+    config.global.no_server_verify = !context.verify_servers;
     config.global.server_no_tickets = context.server_no_tickets;
     config.global.server_versions.clone_from(&context.server_versions);
     context.global = config.global.clone();
@@ -131,20 +131,20 @@ pub(crate) fn configuration(
     config.global.tls.ocsp.issuers.extend(std::mem::take(&mut context.issuers));
     // With `-c`, init functions do not run, because the running proxy may be using what they set
     // up. Without them, not all maps are known.
-    if !options.only_checks || config.global.scripts.is_none() {
+    if !options.check_only || config.global.scripts.is_none() {
         lua_files::initialize(&mut context, &config);
         crate::action::patterns::find_lists(&mut context);
     }
     context.compiler.number_lists();
     config.public_keys = context.compiler.keys().clone();
     config.lists = context.compiler.lists().to_vec();
-    config.list_places = std::mem::take(&mut context.list_spans);
+    config.list_spans = std::mem::take(&mut context.list_spans);
     config.caches = std::mem::take(&mut context.caches);
     config.applications = std::mem::take(&mut context.applications);
     config.default_files = std::mem::take(&mut context.default_files);
     config.named_servers = context.compiler.servers().clone();
     config.named_variables = context.compiler.variables().clone();
-    config.administers_network = context.needs_net_admin;
+    config.needs_net_admin = context.needs_net_admin;
     config.needs = match &config.global.scripts {
         // Scripts may read any input.
         Some(_) => sample::Needs::all(),
@@ -372,7 +372,7 @@ fn parse_proxy(
     draft.folder = context.overlay.base();
     let text = name.map_or("", |name| name.text.as_str());
     draft.proxy.name = Arc::from(text);
-    draft.proxy.place = header_span;
+    draft.proxy.span = header_span;
     draft.proxy.kind = kind.unwrap_or(Kind::Listen);
     context.start_section(&word.text, text);
     let proxy = &draft.proxy;
@@ -420,7 +420,7 @@ fn parse_proxy(
         context.compiler.swap_acls(&mut draft.acls);
         return Some(draft);
     }
-    let span = draft.proxy.place;
+    let span = draft.proxy.span;
     let mut parsed =
         Defaults { name: name.map(|name| name.text.clone()), span, draft, users: 0, is_idle };
     parsed.record_groups(&context.mentions[mentioned..]);
@@ -466,8 +466,8 @@ fn check_duplicate_proxy(
         let (own, other) = (context.section.clone(), resolve::kind(*first));
         let message =
             format!("{own} '{}' has the same name as {other} '{}'", proxy.name, proxy.name);
-        let finding = Finding::error(Consistency::Duplicate, message).at(proxy.place, "");
+        let finding = Finding::error(Consistency::Duplicate, message).at(proxy.span, "");
         context.findings.push(finding.also(*span, "declared here"));
     }
-    same.push((kind, proxy.place));
+    same.push((kind, proxy.span));
 }

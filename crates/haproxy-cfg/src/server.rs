@@ -308,11 +308,11 @@ static OPTIONS: &[Keyword<Draft>] = &[
     }),
     field("verifyhost", NAME, |it| &mut it.tls.host),
     option("ca-file", "<file>", |context, it, args| {
-        it.tls.authorities = Some(tls::ca_file(context, args)?);
+        it.tls.ca_file = Some(tls::ca_file(context, args)?);
         it.has_ca_file = true;
         Ok(())
     }),
-    field("crl-file", FILE, |it| &mut it.tls.revoked),
+    field("crl-file", FILE, |it| &mut it.tls.crl_file),
     option("crt", "<file>", |context, it, args| {
         let word = args.need("a certificate file")?;
         it.tls.certificate =
@@ -370,8 +370,8 @@ impl Draft {
         let what = format!("'default-server {}'", context.name);
         options(TABLES, &what, context, self, args)?;
         let files = &mut context.default_files;
-        files.authorities.extend(self.tls.authorities.clone().map(|it| (it.path, it.pem)));
-        files.revoked.extend(self.tls.revoked.clone().map(|it| (it.path, it.pem)));
+        files.ca_files.extend(self.tls.ca_file.clone().map(|it| (it.path, it.pem)));
+        files.crl_files.extend(self.tls.crl_file.clone().map(|it| (it.path, it.pem)));
         Ok(())
     }
 
@@ -388,9 +388,8 @@ impl Draft {
         if address.is_multipath {
             context.warn_no_effect("mptcp@", word.span);
         }
-        self.server.takes_datagrams =
-            address.foreign.as_ref().is_some_and(|it| it.starts_with("udp"));
-        if let Some(protocol) = address.foreign.filter(|_| !self.server.takes_datagrams) {
+        self.server.is_udp = address.foreign.as_ref().is_some_and(|it| it.starts_with("udp"));
+        if let Some(protocol) = address.foreign.filter(|_| !self.server.is_udp) {
             return Err(wrong(format!("'{protocol}@' is not supported here")));
         }
         self.server.address.port = match address.port {
@@ -410,7 +409,7 @@ impl Draft {
         })?;
         let mut family = None;
         self.server.address.host = match address.host {
-            Host::Any(_) => model::Host::AsAsked,
+            Host::Any(_) => model::Host::OriginalDestination,
             Host::Ip(ip) => model::Host::Ip(ip),
             Host::Unix(path) => model::Host::Unix(path),
             Host::Abstract(name) => model::Host::Abstract(name),
@@ -473,7 +472,7 @@ impl Draft {
         // Checks may use TLS even if traffic does not.
         let has_files = self.has_ca_file || self.tls.certificate.is_some();
         if used || server.had_tls || self.verify.is_some() || has_files {
-            if !self.tls.versions.settle(&context.server_versions) && used {
+            if !self.tls.versions.apply_defaults(&context.server_versions) && used {
                 context.findings.push(tls::ignored_version_flag(word));
             }
             if used {
@@ -499,7 +498,7 @@ impl Draft {
                 return Err(fault);
             }
             if verifies {
-                tls::check_root_ca(context, word, &[self.tls.authorities.as_ref()]);
+                tls::check_root_ca(context, word, &[self.tls.ca_file.as_ref()]);
             }
             let is_default = context.global.written_for.is_at_least(3, 3);
             if self.auto_sni.unwrap_or(is_default) {
@@ -599,7 +598,7 @@ pub(crate) fn line(
     crate::sections::check_name(name, "server", context);
     let mut draft = defaults.clone();
     draft.server.name = Arc::from(name.text.as_str());
-    draft.server.place = span.to(name.span);
+    draft.server.span = span.to(name.span);
     draft.read(context, args, address)?;
     draft.finish(context, name)
 }
@@ -616,7 +615,7 @@ pub(crate) fn named(
     let name = args.need("<name> as argument")?;
     let mut draft = defaults.clone();
     draft.server.name = Arc::from(name.text.as_str());
-    draft.server.place = span.to(name.span);
+    draft.server.span = span.to(name.span);
     options(
         TABLES,
         &format!("'server {}/{}'", context.name, name.text),
@@ -660,7 +659,7 @@ pub(crate) fn template(
     crate::sections::check_name(prefix, "server", context);
     let mut draft = defaults.clone();
     draft.server.name = Arc::from(format!("{}{first}", prefix.text).as_str());
-    draft.server.place = span.to(prefix.span);
+    draft.server.span = span.to(prefix.span);
     let family = draft.read(context, args, address)?;
     let model = draft.clone().finish(context, prefix)?;
     // The address of the servers that are not in the state file, once it has been resolved.
@@ -703,7 +702,7 @@ pub(crate) fn source(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<S
         // As in HAProxy, ports apply only together with an address.
         address: (!ip.is_unspecified()).then_some((ip, port).into()),
         last_port,
-        as_client: None,
+        usesrc: None,
         interface: None,
     };
     loop {
@@ -711,7 +710,7 @@ pub(crate) fn source(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<S
             context.needs_net_admin = true;
             let word =
                 args.need("'client', 'clientip', 'hdr_ip(<name>)' or an address after 'usesrc'")?;
-            source.as_client = Some(match word.text.as_str() {
+            source.usesrc = Some(match word.text.as_str() {
                 "client" => UseSource::Client,
                 "clientip" => UseSource::ClientIp,
                 text => match text.strip_prefix("hdr_ip(").and_then(|it| it.strip_suffix(')')) {

@@ -114,7 +114,7 @@ fn name_server(
     let name = args.need("<id> and <addr>[:<port>] as arguments")?;
     let over_tcp = args.peek().is_some_and(address::is_stream);
     let address = socket(context, args, Some(53))?;
-    let mut server = NameServer { by_tcp: over_tcp, ..NameServer::new(&name.text, address) };
+    let mut server = NameServer { over_tcp, ..NameServer::new(&name.text, address) };
     if over_tcp && args.peek().is_some() {
         let mut words = vec![name.clone(), name.with_text(address.to_string())];
         words.extend_from_slice(args.rest());
@@ -123,7 +123,7 @@ fn name_server(
         server.tls = tls.map(Into::into);
         if let Some(source) = source {
             server.source = source.address.map(|from| from.ip());
-            if source.as_client.is_some() || source.interface.is_some() {
+            if source.usesrc.is_some() || source.interface.is_some() {
                 context.warn_no_effect("usesrc or interface of a nameserver", args.span);
             }
         }
@@ -188,7 +188,7 @@ pub(crate) static PROGRAM: &[&[Keyword<Program>]] = &[&[
     key("user", "<name>", ANY, |context, it, args| set(&mut it.uid, context.user(args))),
     key("group", "<name>", ANY, |context, it, args| set(&mut it.gid, context.group(args))),
     key("option start-on-reload", "", ANY, |_, it: &mut Program, args| {
-        put(&mut it.only_once, !args.on())
+        put(&mut it.no_start_on_reload, !args.on())
     })
     .negatable(),
 ]];
@@ -243,7 +243,7 @@ fn ring_server(
     }
     context.start_section("ring", &ring.name);
     let Server { tls, source, .. } = plain_server(context, args, &words, "a ring's server")?;
-    if source.as_ref().is_some_and(|it| it.as_client.is_some()) {
+    if source.as_ref().is_some_and(|it| it.usesrc.is_some()) {
         context.warn_no_effect("usesrc of a ring's server", args.span);
     }
     if let Sink::Tcp(.., own) = &mut sink {
@@ -296,7 +296,7 @@ pub(crate) static LOG_FORWARD: &[&[Keyword<Forward>]] = &[&[
     key("dgram-bind", "<address>[,…] [<option>…]", ANY, |context, it: &mut Forward, args| {
         let mut bind = bind::line(context, args)?;
         if bind.tls.is_some() {
-            return Err(unenforced("ssl", bind.place, "TLS is not supported over UDP"));
+            return Err(unenforced("ssl", bind.span, "TLS is not supported over UDP"));
         }
         for endpoint in &mut bind.endpoints {
             if let Endpoint::Ip(address) = endpoint {
@@ -313,7 +313,7 @@ pub(crate) static LOG_FORWARD: &[&[Keyword<Forward>]] = &[&[
     .negatable(),
     field("maxconn", AMOUNT, |it| &mut it.section.connections),
     field("timeout client", TIMEOUT, |it| &mut it.section.timeout),
-    field("option assume-rfc6587-ntf", SWITCH, |it| &mut it.section.only_lines),
+    field("option assume-rfc6587-ntf", SWITCH, |it| &mut it.section.no_octet_count),
     field("option dont-parse-log", SWITCH, |it| &mut it.section.unparsed),
     key("option host", "replace|fill|keep|append", ANY, |_, it, args| {
         use SenderAsHost::{Append, Fill, Keep, Replace};

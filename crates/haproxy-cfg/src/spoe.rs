@@ -81,8 +81,8 @@ static AGENT: &[&[Keyword<Agent>]] = &[&[
     variable!("option set-on-error", error),
     variable!("option set-process-time", time),
     variable!("option set-total-time", total_time),
-    field("option continue-on-error", SWITCH, |it| &mut it.engine.goes_on),
-    field("option force-set-var", SWITCH, |it| &mut it.engine.trusted),
+    field("option continue-on-error", SWITCH, |it| &mut it.engine.continue_on_error),
+    field("option force-set-var", SWITCH, |it| &mut it.engine.force_set_var),
     field("option send-frag-payload", SWITCH, |it| &mut it.engine.fragments),
     field("option dontlog-normal", SWITCH, |it| &mut it.engine.logs_errors_only),
     key("log", log::ARGUMENTS, ANY, |context, it: &mut Agent, args| {
@@ -94,10 +94,10 @@ static AGENT: &[&[Keyword<Agent>]] = &[&[
     field("timeout processing", TIMEOUT, |it| &mut it.engine.timeouts[2]),
     field("maxconnrate", LIMIT, |it| &mut it.engine.connection_rate),
     field("maxerrrate", LIMIT, |it| &mut it.engine.error_rate),
-    field("max-frame-size", range(256, 1 << 20), |it| &mut it.engine.largest_frame),
+    field("max-frame-size", range(256, 1 << 20), |it| &mut it.engine.max_frame_size),
     field("option pipelining", SWITCH, |it| &mut it.engine.pipelines),
     key("max-waiting-frames", "<number>", ANY, |_, it, args| {
-        put(&mut it.engine.most_waiting, args.number(1..=u32::MAX)? as usize)
+        put(&mut it.engine.max_waiting_frames, args.number(1..=u32::MAX)? as usize)
     }),
     ignored(&["option async"], ANY)
         .because("an agent must reply on the connection that carried the request"),
@@ -208,7 +208,7 @@ pub(crate) fn engine(
         return None;
     };
     if context.global.written_for.is_at_least(3, 1) {
-        engine.gives_up = true;
+        engine.fails_fast = true;
         // HAProxy 3.1 and later ignore these settings. Each would let requests bypass the agent.
         (engine.connection_rate, engine.error_rate) = (None, None);
         // `timeout hello`
@@ -251,7 +251,7 @@ fn new_agent(filter: &Filter, name: &str) -> Agent {
         prefix: name.to_owned(),
         fragments: true,
         pipelines: true,
-        most_waiting: 20,
+        max_waiting_frames: 20,
         ..Engine::default()
     };
     Agent { engine, messages: Vec::new(), groups: Vec::new(), log_global: false }

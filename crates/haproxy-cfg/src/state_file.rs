@@ -175,7 +175,7 @@ pub(crate) fn restore_checks(config: &mut Config) {
     for (proxy_index, index, check) in changed {
         let server =
             Arc::make_mut(&mut Arc::make_mut(&mut config.proxies[proxy_index]).servers[index]);
-        server.move_checks(check.port, check.address, config.global.written_for);
+        server.override_check_address(check.port, check.address, config.global.written_for);
         server.check.agent = check.agent;
     }
 }
@@ -184,7 +184,7 @@ pub(crate) fn restore_checks(config: &mut Config) {
 #[must_use]
 pub fn publication_line(proxy: &Proxy) -> Option<String> {
     let command = if proxy.is_unpublished { "unpublish" } else { "publish" };
-    proxy.is_publication_ordered.then(|| format!("#{command} {}\n", proxy.name))
+    proxy.is_publication_overridden.then(|| format!("#{command} {}\n", proxy.name))
 }
 
 /// Applies each [`publication_line`] of the previous worker. The servers of a backend that it
@@ -196,7 +196,8 @@ pub fn restore_publication(config: &mut Config, states: Option<&str>) {
         };
         let mut backends = config.proxies.iter_mut().filter(|it| it.kind.is_backend());
         if let Some(proxy) = backends.find(|it| &*it.name == name).map(Arc::make_mut) {
-            (proxy.is_unpublished, proxy.is_publication_ordered) = (command == "#unpublish", true);
+            (proxy.is_unpublished, proxy.is_publication_overridden) =
+                (command == "#unpublish", true);
         }
     }
 }

@@ -23,7 +23,7 @@ fn stats(draft: &mut Draft) -> &mut Stats {
         uri: "/haproxy?stats".to_owned(),
         realm: REALM.to_owned(),
         users: Vec::new(),
-        hides_users: inherited.is_some_and(|page| !page.users.is_empty()),
+        drops_inherited_auth: inherited.is_some_and(|page| !page.users.is_empty()),
         rules: Vec::new(),
         admin: Vec::new(),
         refresh: None,
@@ -143,7 +143,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("compression algo-res", "<algorithm>…", ALL, |_, draft, args| algorithms(draft, args)),
     key("compression type", "<type>…", ALL, |_, draft, args| types(draft, args)),
     key("compression type-res", "<type>…", ALL, |_, draft, args| types(draft, args)),
-    field_in("compression minsize-res", ALL, SIZE, |it| &mut compression(it).least),
+    field_in("compression minsize-res", ALL, SIZE, |it| &mut compression(it).min_size),
     key("compression offload", "", ALL, |context, draft, args| {
         if context.section == "defaults" {
             let message = "'compression' : 'offload' ignored in 'defaults' section.";

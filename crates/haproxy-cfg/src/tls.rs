@@ -18,7 +18,7 @@ use crate::crt_store;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::keyword::{Keyword, Table, field, ignored_option, option, reason};
 use crate::lexer::Word;
-use crate::model::bind::{Certificate, Listed, OwnTls, PemFile, Versions};
+use crate::model::bind::{Certificate, CrtListEntry, CrtListOptions, PemFile, Versions};
 use crate::pem::{self, first_certificate, lacks_root, readable_certificates, without_damage};
 use crate::reader::Prefix;
 use crate::reference::{Entry, entries};
@@ -52,9 +52,9 @@ pub(crate) const fn limits<T: HasVersions>() -> [Keyword<T>; 7] {
             )
         }),
         option("ssl-min-ver", "<version>", |_, it, args| {
-            set(&mut it.limits().least, min_version(args))
+            set(&mut it.limits().min, min_version(args))
         }),
-        option("ssl-max-ver", "<version>", |_, it, args| set(&mut it.limits().most, version(args))),
+        option("ssl-max-ver", "<version>", |_, it, args| set(&mut it.limits().max, version(args))),
     ]
 }
 
@@ -83,27 +83,27 @@ pub(crate) const fn versions<T: HasVersions>() -> [Keyword<T>; 10] {
     )
 }
 
-impl HasVersions for OwnTls {
+impl HasVersions for CrtListOptions {
     fn limits(&mut self) -> &mut Versions {
         &mut self.versions
     }
 }
 
 /// Options that a line of a `crt-list` may have for its certificate.
-static TABLES: Table<OwnTls> = &[OPTIONS, &limits(), &acme::acme_options()];
+static TABLES: Table<CrtListOptions> = &[OPTIONS, &limits(), &acme::acme_options()];
 
-static OPTIONS: &[Keyword<OwnTls>] = &[
+static OPTIONS: &[Keyword<CrtListOptions>] = &[
     field("alpn", PROTOCOLS, |it| &mut it.alpn),
     option("no-alpn", "", |_, it, _| put(&mut it.alpn, Some(Vec::new()))),
     field("verify", CHOICE, |it| &mut it.verify),
-    field("ca-file", FILE, |it| &mut it.authorities),
-    field("crl-file", FILE, |it| &mut it.revoked),
+    field("ca-file", FILE, |it| &mut it.ca_file),
+    field("crl-file", FILE, |it| &mut it.crl_file),
     option("ecdhe", "<curve>", |context, it, args| {
         set(&mut it.versions.curves, List::Curves.read(args, &mut context.findings))
     }),
     ignored_option("allow-0rtt", "").because(reason::EARLY_DATA),
-    field("ca-verify-file", FILE, |it| &mut it.unnamed_authorities),
-    field("no-ca-names", ON, |it| &mut it.no_names),
+    field("ca-verify-file", FILE, |it| &mut it.ca_verify_file),
+    field("no-ca-names", ON, |it| &mut it.no_ca_names),
     ignored_option("npn", "<protocols>").because(reason::NPN),
     field("ocsp-update", ON_OFF, |it| &mut it.ocsp_update),
 ];
@@ -144,8 +144,8 @@ pub(crate) fn version_flag(versions: &mut Versions, word: &str) -> bool {
         _ => None,
     };
     if let Some(version) = word.strip_prefix("force-").and_then(number) {
-        versions.least = Some(version.max(10));
-        versions.most = Some(version.max(10));
+        versions.min = Some(version.max(10));
+        versions.max = Some(version.max(10));
     } else if let Some(version) = word.strip_prefix("no-").and_then(number) {
         match version {
             12 => versions.without[0] = true,
@@ -175,7 +175,7 @@ pub(crate) fn protocols(args: &mut Args<'_>) -> Result<Vec<Vec<u8>>, Fault> {
 /// Resolves a path against a base such as `crt-base`. The result is also the file's name in the
 /// runtime API, so as in HAProxy, it has two slashes if the base ends with one. A name in a
 /// `crt-store` (`@web/site`) has no base.
-pub fn based(base: Option<&PathBuf>, path: &str) -> PathBuf {
+pub fn resolve_path(base: Option<&PathBuf>, path: &str) -> PathBuf {
     match base {
         Some(base) if !path.starts_with(['/', '@']) => format!("{}/{path}", base.display()).into(),
         _ => PathBuf::from(path),
@@ -198,7 +198,7 @@ const SYSTEM_FOLDER: &str = "/etc/ssl/certs";
 const SYSTEM: &str = "@system-ca";
 
 /// The system's trusted CAs, as PEM.
-pub fn system_authorities(environment: &dyn Environment) -> Option<Vec<u8>> {
+pub fn system_cas(environment: &dyn Environment) -> Option<Vec<u8>> {
     // `update-ca-certificates` concatenates any files that it is given, even binary ones.
     let read = |path: &Path| {
         let text = textfile::decode(&environment.read(path).ok()?);
@@ -232,14 +232,14 @@ pub fn system_authorities(environment: &dyn Environment) -> Option<Vec<u8>> {
 }
 
 pub(crate) fn system(context: &Context<'_>) -> Option<PemFile> {
-    let pem = system_authorities(context.environment)?;
+    let pem = system_cas(context.environment)?;
     Some(PemFile { path: SYSTEM.into(), pem: pem.into() })
 }
 
 /// Loads a `ca-file` or `crl-file`. Lines that name the same file share its content.
 pub(crate) fn ca_file(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<PemFile, Fault> {
     let word = args.need("a file path")?;
-    let path = based(context.ca_base.as_ref(), &word.text);
+    let path = resolve_path(context.ca_base.as_ref(), &word.text);
     if let Some(known) = context.ca_files.get(&path) {
         return Ok(known.clone());
     }
@@ -296,7 +296,7 @@ fn is_hidden(entry: &Path) -> bool {
 /// `ca-sign-file`: a certificate with its key, which may be in a separate file.
 pub(crate) fn issuer(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<PemFile, Fault> {
     let word = args.need("a file path")?;
-    let path = based(context.ca_base.as_ref(), &word.text);
+    let path = resolve_path(context.ca_base.as_ref(), &word.text);
     let found = certificate(context, word, (&path, None), &[])?;
     let found = found.into_iter().next().ok_or_else(|| args.missing("a certificate"))?;
     Ok(PemFile { path: found.path.to_string_lossy().into(), pem: found.pem })
@@ -320,7 +320,7 @@ pub(crate) fn certificates(
         return Ok(found);
     }
     // A `crt-store` may have named another file.
-    for certificate in found.iter_mut().filter(|it| it.response.is_none()) {
+    for certificate in found.iter_mut().filter(|it| it.ocsp_response.is_none()) {
         let beside = context.extras.extra_file(&certificate.path, "ocsp");
         let response = context.environment.read(&beside).ok().filter(|der| !der.is_empty());
         let problem =
@@ -331,7 +331,7 @@ pub(crate) fn certificates(
             let finding = Finding::warning(Consistency::Certificate, message);
             context.findings.push(finding.at(word.span, ""));
         }
-        certificate.response = response.map(Into::into);
+        certificate.ocsp_response = response.map(Into::into);
     }
     Ok(found)
 }
@@ -344,7 +344,7 @@ fn ocsp_problem(context: &Context<'_>, pem: &[u8], response: &[u8]) -> Option<&'
         return Some("is for another certificate");
     }
     let now = context.environment.seconds()?;
-    let counts = response.counts().is_some_and(|counts| counts.contains(&now));
+    let counts = response.staple_period().is_some_and(|counts| counts.contains(&now));
     (!counts).then_some("is expired or not valid yet")
 }
 
@@ -354,7 +354,7 @@ fn all_certificates(
     names: &[String],
     acme: &AcmeOptions,
 ) -> Result<Vec<Certificate>, Fault> {
-    let path = based(context.crt_base.as_ref(), &word.text);
+    let path = resolve_path(context.crt_base.as_ref(), &word.text);
     if let Some((mut stored, file)) = crt_store::find(context, &word.text, &path) {
         if let [Certificate { managed: None, path: name, .. }] = &stored[..] {
             stored = acme::load_or_manage(context, word, (name.clone(), &file), acme, |_| {
@@ -368,7 +368,7 @@ fn all_certificates(
         {
             *name = file;
         }
-        let here = |it| Certificate { names: names.to_vec(), place: word.span, ..it };
+        let here = |it| Certificate { names: names.to_vec(), span: word.span, ..it };
         return Ok(stored.into_iter().map(here).collect());
     }
     let Some(entries) = context.environment.folder(&path) else {
@@ -377,7 +377,7 @@ fn all_certificates(
         found.iter_mut().for_each(|it| it.names = names.to_vec());
         return Ok(found);
     };
-    if acme.authority.is_some() {
+    if acme.ca.is_some() {
         let message = format!("'acme' has no effect for the directory '{}'", path.display());
         let finding = Finding::warning(Usage::Arguments, message).at(word.span, "");
         context.findings.push(finding.help("specify a file; it does not have to exist yet"));
@@ -395,16 +395,16 @@ fn all_certificates(
                 list.push(Certificate {
                     path: entry,
                     names: names.to_vec(),
-                    place: word.span,
+                    span: word.span,
                     ..it
                 });
             }
             None => list.extend(certificate(context, word, (&entry, None), names)?),
         }
     }
-    let listed = Listed { list: folder, line: 0, options: String::new() };
+    let listed = CrtListEntry { list: folder, line: 0, options: String::new() };
     let listed = Some(Arc::new(listed));
-    list.iter_mut().for_each(|it| it.listed.clone_from(&listed));
+    list.iter_mut().for_each(|it| it.list_entry.clone_from(&listed));
     Ok(list)
 }
 
@@ -445,10 +445,10 @@ pub(crate) fn certificate(
         settings: None,
         names: names.to_vec(),
         is_default: false,
-        place: word.span,
-        response: None,
+        span: word.span,
+        ocsp_response: None,
         ocsp_update: None,
-        listed: None,
+        list_entry: None,
         managed: None,
     };
     let mut pem = match context.environment.read(path) {
@@ -627,7 +627,7 @@ pub(crate) fn of_frontend(context: &mut Context<'_>, args: &mut Args<'_>) -> Res
     }
     let file = file.ok_or_else(|| args.missing("'crt' with a file"))?;
     let list = file.with_text(format!("@{}", context.name));
-    let last = context.certificates.first().and_then(|it| it.listed.as_ref());
+    let last = context.certificates.first().and_then(|it| it.list_entry.as_ref());
     let line = last.map_or(1, |last| last.line + 1);
     let found = listed(context, (&list, line), file, &options, &[])?;
     // As in HAProxy 3.2, the last line provides the default certificate.
@@ -666,23 +666,24 @@ fn listed(
     let settings = match options.is_empty() {
         true => None,
         false => {
-            let mut own = OwnTls::default();
+            let mut own = CrtListOptions::default();
             let mut args = Args::new("crt-list", list.span, options, Prefix::None);
             let what = format!("'crt-list {}'", list.text);
             crate::keyword::options(TABLES, &what, context, &mut own, &mut args)?;
             Some(Arc::new(own))
         }
     };
-    let acme = settings.as_ref().map(|own: &Arc<OwnTls>| own.wish.clone()).unwrap_or_default();
+    let acme =
+        settings.as_ref().map(|own: &Arc<CrtListOptions>| own.acme.clone()).unwrap_or_default();
     let found = certificates(context, file, names, &acme)?;
     let options: Vec<_> = options.iter().map(|word| word.text.as_str()).collect();
-    let listed = Listed { list: list.text.as_str().into(), line, options: options.join(" ") };
+    let listed = CrtListEntry { list: list.text.as_str().into(), line, options: options.join(" ") };
     let listed = Some(Arc::new(listed));
     let is_default =
         names.iter().any(|name| name == "*") && context.global.written_for.is_at_least(3, 0);
     let complete = |it: Certificate| Certificate {
         settings: settings.clone(),
-        listed: listed.clone(),
+        list_entry: listed.clone(),
         is_default,
         ocsp_update: settings.as_ref().and_then(|own| own.ocsp_update).or(it.ocsp_update),
         ..it
@@ -692,5 +693,5 @@ fn listed(
 
 /// The options of a `crt-list` line, for the reference.
 pub(crate) fn reference() -> Vec<Entry> {
-    entries(TABLES, Some(OwnTls::default()), &[])
+    entries(TABLES, Some(CrtListOptions::default()), &[])
 }

@@ -40,7 +40,7 @@ fn judge(
         Step::Expect(expectation) => Some(expectation),
         _ => None,
     });
-    let verdict = steps.nth(index).expect("so many answers").judge(input, ended)?;
+    let verdict = steps.nth(index).expect("so many answers").evaluate(input, ended)?;
     let verdict = verdict.unwrap_or_else(|verdict| verdict);
     Some((verdict.status, verdict.code, verdict.info))
 }

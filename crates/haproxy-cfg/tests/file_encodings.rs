@@ -61,7 +61,7 @@ fn a_nul_byte_is_an_error_with_file_and_line() {
     ] {
         let loaded = with_file(line, "#\n\0\n");
         let output = loaded.lines(1);
-        assert_eq!(loaded.verdict(), Verdict::Wrong, "{line}");
+        assert_eq!(loaded.verdict(), Verdict::Invalid, "{line}");
         for part in ["a.cfg:", "saved", "line 2 contains a NUL byte", "UTF-16"] {
             assert!(output.contains(part), "{line}: {output}");
         }
@@ -131,5 +131,5 @@ fn a_file_of_a_ca_folder_in_another_format_is_skipped_with_a_warning() {
     );
     let config = loaded.config.unwrap();
     let tls = config.proxies[0].servers[0].tls.as_ref().unwrap();
-    assert_eq!(tls.authorities.as_deref(), Some(&b"a\n\n"[..]));
+    assert_eq!(tls.ca_file.as_deref(), Some(&b"a\n\n"[..]));
 }

@@ -23,11 +23,11 @@ fn read(lines: &str, sections: &str, engine: &str) -> Loaded {
 fn caches_have_the_sizes_of_haproxy() {
     let uses = " http-request cache-use small\n http-response cache-store small if TRUE";
     let loaded = read(uses, "cache small\n total-max-size 4\n max-age 240", "");
-    assert_eq!((loaded.lines(1).as_str(), loaded.verdict()), ("", Verdict::Good));
+    assert_eq!((loaded.lines(1).as_str(), loaded.verdict()), ("", Verdict::Valid));
     let cache = &loaded.config.unwrap().caches[0];
-    assert_eq!((cache.size, cache.largest), (4 << 20, 16384));
+    assert_eq!((cache.size, cache.max_object_size), (4 << 20, 16384));
     assert_eq!(
-        (cache.longest, cache.varies, cache.variants),
+        (cache.max_age, cache.process_vary, cache.variants),
         (Duration::from_secs(240), false, 10)
     );
 }
@@ -44,12 +44,12 @@ fn invalid_caches_are_rejected() {
     ] {
         let loaded = read(lines, sections, "");
         assert!(loaded.lines(1).contains(expected), "{expected}: {}", loaded.lines(1));
-        assert_eq!(loaded.verdict(), Verdict::Wrong);
+        assert_eq!(loaded.verdict(), Verdict::Invalid);
     }
     // HAProxy reads the leading digits without a warning.
     let loaded = read("", "cache c\n total-max-size 1\n max-age 5m", "");
     assert!(loaded.lines(1).contains("'5m' is read as 5"), "{}", loaded.lines(1));
-    assert_eq!(loaded.verdict(), Verdict::Good);
+    assert_eq!(loaded.verdict(), Verdict::Valid);
 }
 
 const ENGINE: &str = "[one]\nspoe-agent teller\n messages hello\n groups more\n option var-prefix t\n \
@@ -62,7 +62,7 @@ const ENGINE: &str = "[one]\nspoe-agent teller\n messages hello\n groups more\n 
 fn an_engine_reads_only_its_scope_of_the_file() {
     let lines = " filter spoe engine one config engine\n http-request send-spoe-group one more";
     let loaded = read(lines, "", ENGINE);
-    assert_eq!((loaded.lines(1).as_str(), loaded.verdict()), ("", Verdict::Good));
+    assert_eq!((loaded.lines(1).as_str(), loaded.verdict()), ("", Verdict::Valid));
     let config = loaded.config.unwrap();
     let engine = &config.proxies[1].engines[0];
     assert_eq!((&*engine.name, &*engine.agent, &*engine.backend), ("one", "teller", "agents"));

@@ -108,7 +108,7 @@ fn a_typical_file_is_parsed_into_the_model() {
          server s1 198.51.100.1:80\n server s2 198.51.100.2:80 weight 5 backup\n",
     );
     assert_eq!(loaded.lines(1), "");
-    assert_eq!(loaded.verdict(), Verdict::Good);
+    assert_eq!(loaded.verdict(), Verdict::Valid);
     let config = loaded.config.unwrap();
     assert_eq!((config.global.maxconn, config.global.uid), (Some(4000), Some(33)));
     let (web, api) = (&config.proxies[0], &config.proxies[1]);
@@ -258,7 +258,7 @@ fn a_file_with_only_log_forward_or_peers_is_valid() {
     for text in [peers, logs] {
         let files = Memory::new().with("a.cfg", format!("{text}\n"));
         let loaded = load(&[PathBuf::from("a.cfg")], &options, &files);
-        assert_eq!((loaded.lines(1).as_str(), loaded.verdict()), ("", Verdict::Good));
+        assert_eq!((loaded.lines(1).as_str(), loaded.verdict()), ("", Verdict::Valid));
     }
 }
 
@@ -268,7 +268,7 @@ fn peers_without_an_address_are_valid() {
     let loaded = read(
         "peers p\n bind :1024\n server a\n server b\nfrontend f\n mode http\n bind :80\n timeout client 1s",
     );
-    assert_eq!(loaded.verdict(), Verdict::Good);
+    assert_eq!(loaded.verdict(), Verdict::Valid);
     assert!(loaded.lines(1).contains("Removing incomplete section 'peers p'"));
 }
 
@@ -276,7 +276,7 @@ fn peers_without_an_address_are_valid() {
 fn a_truncated_file_is_rejected() {
     let text = "defaults\n timeout connect 1s\n timeout client 1s\n timeout server 1s\n\
                 listen a\n bind :80\n server s 198.51.100.1:80 maxconn 1";
-    assert_eq!(read(text).verdict(), Verdict::Good);
+    assert_eq!(read(text).verdict(), Verdict::Valid);
     for end in ["", "\n ", "\n# comment"] {
         let loaded = read_verbatim(&format!("{text}{end}"));
         assert_eq!(loaded.verdict().exit_code(), 1);
@@ -302,7 +302,7 @@ fn conditional_lines_and_variables_of_the_file() {
 #[test]
 fn removed_keywords_work_or_name_their_replacement() {
     let loaded = read("listen l :80\n mode http\n clitimeout 5000\n reqadd X-A:\\ b\n");
-    assert_eq!(loaded.verdict(), Verdict::Good, "{}", loaded.lines(1));
+    assert_eq!(loaded.verdict(), Verdict::Valid, "{}", loaded.lines(1));
     let proxy = &loaded.config.as_ref().unwrap().proxies[0];
     assert_eq!((proxy.binds.len(), proxy.request_rules.len()), (1, 1));
     assert_eq!(proxy.timeouts.client, Some(Duration::from_secs(5)));
@@ -421,7 +421,7 @@ fn acme_certificates_need_no_file_yet() {
         (managed.name.to_str().unwrap(), managed.file.to_str().unwrap(), managed.subjects.len())
     };
     assert_eq!((names(0), names(1)), (("@web/a", "/c/a.pem", 2), ("/c/b.pem", "/c/b.pem", 1)));
-    assert_eq!(config.authorities[0].account_file.to_str(), Some("/c/LE.account.key"));
+    assert_eq!(config.acme_cas[0].account_file.to_str(), Some("/c/LE.account.key"));
     let tls = config.proxies[0].binds[1].tls.as_ref().unwrap();
     assert!(tls.certificates.iter().all(|it| it.pem.is_empty() && it.managed.is_some()));
 
@@ -509,7 +509,7 @@ fn default_resolvers_and_packaged_error_pages_are_optional() {
         .collect::<Vec<_>>();
     assert_eq!(ports, [5353]);
     let typo = read(&text.replace("503.http", "50x.http"));
-    assert_eq!(typo.verdict(), Verdict::Wrong, "{}", typo.lines(1));
+    assert_eq!(typo.verdict(), Verdict::Invalid, "{}", typo.lines(1));
 }
 
 #[test]
@@ -579,7 +579,7 @@ fn mode_udp_refuses_what_needs_a_connection() {
 #[test]
 fn an_or_needs_no_acl_before_it() {
     listen("http-request deny if or FALSE || || FALSE or");
-    assert_eq!(read("backend a\n http-request deny if or or").verdict(), Verdict::Wrong);
+    assert_eq!(read("backend a\n http-request deny if or or").verdict(), Verdict::Invalid);
 }
 
 #[test]
@@ -607,7 +607,7 @@ fn references_of_a_disabled_proxy_need_not_exist() {
     ] {
         listen(&format!("{line}\n disabled"));
         let running = read(&format!("defaults\n disabled\nlisten a\nlisten b\n {line}\n enabled"));
-        assert_eq!(running.verdict(), Verdict::Wrong, "{line}");
+        assert_eq!(running.verdict(), Verdict::Invalid, "{line}");
     }
 }
 

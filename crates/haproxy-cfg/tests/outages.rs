@@ -127,12 +127,12 @@ fn a_bind_address_that_the_host_lacks() {
         format!("{DEFAULTS}listen a\n bind :80,198.51.100.9:80\n server s 198.51.100.1:80\n");
     let environment = Memory::new().with("a.cfg", text.as_str());
     let config = load(&[PathBuf::from("a.cfg")], &Options::default(), &environment).config.unwrap();
-    let absent = outages::absent(&config, |address| address.ip().is_unspecified());
+    let absent = outages::absent_addresses(&config, |address| address.ip().is_unspecified());
     assert!(
         matches!(&absent[..], [it] if it.message.contains("has the address 198.51.100.9")),
         "{absent:?}"
     );
-    assert_eq!(outages::absent(&config, |_| true), []);
+    assert_eq!(outages::absent_addresses(&config, |_| true), []);
 }
 
 /// The numbers are those of HAProxy 2.6, except for 256: HAProxy's 114 would leave no room for a reload.

@@ -39,7 +39,7 @@ fn fixed(loaded: &Loaded, finding: &Finding) -> String {
 
 /// The patterns of each list that has some.
 fn patterns(loaded: &Loaded) -> Vec<Vec<String>> {
-    assert_eq!(loaded.verdict(), Verdict::Good, "{}", loaded.lines(1));
+    assert_eq!(loaded.verdict(), Verdict::Valid, "{}", loaded.lines(1));
     let lists = loaded.config.iter().flat_map(|it| &it.lists);
     let keys = lists.map(|list| list.entries().iter().map(|it| it.key.clone()).collect());
     keys.filter(|keys: &Vec<String>| !keys.is_empty()).collect()
@@ -80,7 +80,7 @@ fn other_pasted_characters_are_errors_with_a_replacement() {
         ),
     ] {
         let loaded = read(line, "");
-        assert_eq!(loaded.verdict(), Verdict::Wrong);
+        assert_eq!(loaded.verdict(), Verdict::Invalid);
         let expected = format!("[a.cfg:6] : {name} is not allowed here");
         assert!(loaded.public_lines(1).contains(&expected), "{}", loaded.public_lines(1));
         assert_eq!(fixed(&loaded, pasted(&loaded)), clean);
@@ -113,7 +113,7 @@ fn text_may_be_typographic() {
 fn header_values_are_kept_with_a_warning() {
     for value in ["\u{201c}https\u{201d}", "\"default-src \u{2018}self\u{2019}\""] {
         let loaded = read(&format!("http-request set-header X-A {value}"), "");
-        assert_eq!(loaded.verdict(), Verdict::Good);
+        assert_eq!(loaded.verdict(), Verdict::Valid);
         assert_eq!(pasted(&loaded).severity, Severity::Warning);
     }
 }
@@ -123,9 +123,9 @@ fn the_spelling_of_other_scripts_is_kept() {
     let persian = "\u{634}\u{631}\u{637}\u{200c}\u{628}\u{646}\u{62f}\u{6cc}";
     assert_eq!(patterns(&read(WHOLE, format!("{persian}\n"))), [[persian]]);
     let shift_jis = read(WHOLE, *b"\x93\x8c\x8b\x9e\n");
-    assert_eq!(shift_jis.verdict(), Verdict::Good);
+    assert_eq!(shift_jis.verdict(), Verdict::Valid);
     assert!(pasted(&shift_jis).is_guess, "--fix must not change it");
-    assert_eq!(read(WHOLE, "a\u{200c}b\n").verdict(), Verdict::Wrong);
+    assert_eq!(read(WHOLE, "a\u{200c}b\n").verdict(), Verdict::Invalid);
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn a_pasted_character_in_an_entry_is_an_error_at_its_line() {
         ("bind :443 ssl crt-list side", "a.pem a\u{2013}b.example", "a.pem a-b.example"),
     ] {
         let loaded = read(rule, format!("# \u{2013}\n{entry}\n"));
-        assert_eq!(loaded.verdict(), Verdict::Wrong, "{entry}");
+        assert_eq!(loaded.verdict(), Verdict::Invalid, "{entry}");
         assert!(found(&loaded).contains(&"side:2 pasted-character".to_owned()), "{entry}");
         assert_eq!(fixed(&loaded, pasted(&loaded)), clean);
     }
@@ -180,7 +180,7 @@ fn a_comment_after_an_entry_is_reported() {
     for (rule, entry) in [(WHOLE, "a # spam \u{2013} May"), (MAP, "a no\t#spam")] {
         let loaded = read(rule, format!("b#c d\n{entry}\n"));
         assert_eq!(found(&loaded), ["side:2 entry-end"]);
-        assert_eq!(loaded.verdict(), Verdict::Good);
+        assert_eq!(loaded.verdict(), Verdict::Valid);
     }
 }
 
@@ -196,7 +196,7 @@ fn the_values_of_a_map_are_compared_with_the_backends() {
     let rule = "use_backend %[req.hdr(host),lower,map(side)]";
     let loaded = read(&format!("{rule} if TRUE\n {rule}"), "a be_web\nb be_wbe\nc be_wbe\nd\n");
     assert_eq!(found(&loaded), ["side:2 undefined"]);
-    assert_eq!(loaded.verdict(), Verdict::Good);
+    assert_eq!(loaded.verdict(), Verdict::Valid);
     let lines = loaded.lines(1);
     assert!(lines.contains("backend 'be_wbe'") && lines.contains("mean 'be_web'"), "{lines}");
     for (name, expected) in [

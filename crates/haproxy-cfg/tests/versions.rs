@@ -45,7 +45,7 @@ fn a_2_6_file_keeps_its_meaning() {
     let text =
         format!("global\n zero-warning\n{PROXY} bind :80\n.if version_atleast(2.8)\n.endif\n");
     let loaded = read(&text, &Options::default());
-    assert_eq!(loaded.verdict(), Verdict::Good);
+    assert_eq!(loaded.verdict(), Verdict::Valid);
     assert!(!loaded.config.unwrap().global.written_for.is_at_least(2, 7));
 }
 
@@ -53,7 +53,7 @@ fn a_2_6_file_keeps_its_meaning() {
 fn multipath_addresses_are_served_by_tcp() {
     let text = format!("{PROXY} bind mptcp@:80,mptcp6@:81\n server a mptcp4@198.51.100.1:80\n");
     let loaded = read(&text, &Options::default());
-    assert_eq!(loaded.verdict(), Verdict::Good);
+    assert_eq!(loaded.verdict(), Verdict::Valid);
     assert_eq!(loaded.config.unwrap().proxies[0].binds[0].endpoints.len(), 2);
 }
 
@@ -62,16 +62,16 @@ fn options_of_the_command_line_are_settings() {
     let text = format!(
         "resolvers dns\n nameserver a 198.51.100.2:53\n{PROXY} bind :80\n server a 198.51.100.1:443 ssl\n"
     );
-    assert_eq!(read(&text, &Options::default()).verdict(), Verdict::Wrong);
+    assert_eq!(read(&text, &Options::default()).verdict(), Verdict::Invalid);
     let options = Options {
         proxy_maxconn: Some(7),
-        trusts_servers: true,
-        own_ports: true,
+        no_server_verify: true,
+        no_reuse_port: true,
         only_ipv4: true,
         ..Options::default()
     };
     let config = read(&text, &options).config.unwrap();
-    assert_eq!((config.proxies[0].maxconn, config.global.own_ports), (Some(7), true));
+    assert_eq!((config.proxies[0].maxconn, config.global.no_reuse_port), (Some(7), true));
     assert_eq!(config.proxies[0].servers[0].tls.as_ref().unwrap().verify, Verify::None);
     assert_eq!(config.resolvers[0].only_ipv4, Some(true));
 }
@@ -84,7 +84,7 @@ fn settings_are_known_by_the_names_of_3_3_and_3_4() {
          {PROXY} bind :80\n mode http\n filter comp-res\n compression algo gzip\n"
     );
     let config = read(&text, &Options::default()).config.unwrap();
-    assert!(config.global.tune.quic.off && config.global.tune.quic.single);
+    assert!(config.global.tune.quic.off && config.global.tune.quic.no_gso);
 }
 
 #[test]

@@ -164,7 +164,7 @@ fn keepalived_examples_are_valid() {
 fn haproxy_examples_are_valid() {
     check_blocks("haproxy", |text, is_fragment| {
         let first = text.lines().find_map(|it| it.split('#').next()?.split_whitespace().next());
-        let needs_section = is_fragment && !first.is_some_and(haproxy_cfg::begins_section);
+        let needs_section = is_fragment && !first.is_some_and(haproxy_cfg::starts_section);
         let section = if needs_section { "listen example\n mode http\n" } else { "" };
         let path = PathBuf::from("/haproxy.cfg");
         let host = haproxy_cfg::Memory::new().with_user("haproxy", 99);

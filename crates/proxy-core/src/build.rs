@@ -22,7 +22,7 @@ use haproxy_cfg::model::{Config, Global, Proxy};
 use proxy_io::lock::lock;
 
 use self::reload::{Reload, keeps_table};
-use self::server::{continued, member};
+use self::server::{carry_over_server, member};
 use crate::body::compress::CompressionLimits;
 use crate::cache::Cache;
 use crate::extension::SharedExtensions;
@@ -30,43 +30,43 @@ use crate::filters::{script, spoe};
 use crate::state::edit::Edit;
 use crate::state::phases::{Features, Phases};
 use crate::state::{
-    Access, Counters, Entrances, Label, Listening, Process, ProxyState, ServerState, World,
-    limit_for, time,
+    Counters, Generation, ListenerAccess, ListenerState, Process, ProxyLabel, ProxyState,
+    ServerState, TcpListeners, limit_for, time,
 };
 
-pub use self::server::{first_address, first_port, is_service, new_server};
+pub use self::server::{configured_port, initial_address, is_srv_name, new_server};
 
 /// Why a new generation is built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// A runtime API command has changed the configuration.
-    Order,
+    Command,
     /// The files that the configuration names are read again for a worker that replaces a dead one. No reload was
     /// requested.
-    Renewal,
+    WorkerReplacement,
     /// A reload was requested.
     Reload,
 }
 
-impl World {
+impl Generation {
     /// Builds the state of a configuration. With `before` all state is kept by name, as after a command. Binds nothing.
     pub fn new(
         config: Arc<Config>,
         process: Arc<Process>,
         before: Option<&Self>,
-        generation: u64,
+        generation_id: u64,
     ) -> Self {
-        Self::build(config, process, before, generation, false, None)
+        Self::build(config, process, before, generation_id, false, None)
     }
 
     /// Closes the idle connections of servers and SPOE engines that `other` does not have, and empties such caches: one
     /// long-lived client may hold this generation for days.
-    pub fn close_what_is_not_in(&self, other: &Self) {
+    pub fn release_resources_not_in(&self, other: &Self) {
         let idle = |server: &ServerState| Arc::as_ptr(&server.idle);
-        let known: HashSet<_> = other.servers_apart_from(self).map(|it| idle(it)).collect();
-        let gone = self.servers_apart_from(other).filter(|it| !known.contains(&idle(it)));
+        let known: HashSet<_> = other.servers_not_in(self).map(|it| idle(it)).collect();
+        let gone = self.servers_not_in(other).filter(|it| !known.contains(&idle(it)));
         gone.for_each(|server| server.idle.close());
-        let engines = self.proxies_apart_from(other).flat_map(|(_, proxy)| spoe::engines(proxy));
+        let engines = self.proxies_not_in(other).flat_map(|(_, proxy)| spoe::engines(proxy));
         engines.for_each(|engine| engine.retire(self));
         for (name, cache) in &self.caches {
             if other.caches.get(name).is_none_or(|it| !Arc::ptr_eq(it, cache)) {
@@ -76,22 +76,19 @@ impl World {
     }
 
     /// A superset of the servers that `other` does not share. A command changes only one among thousands.
-    fn servers_apart_from<'a>(
-        &'a self,
-        other: &'a Self,
-    ) -> impl Iterator<Item = &'a Arc<ServerState>> {
-        self.proxies_apart_from(other).flat_map(|(place, proxy)| {
-            let others = other.proxies.get(place).map_or(&[][..], |it| &it.servers);
+    fn servers_not_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<ServerState>> {
+        self.proxies_not_in(other).flat_map(|(index, proxy)| {
+            let others = other.proxies.get(index).map_or(&[][..], |it| &it.servers);
             &proxy.servers[Edit::between(others, &proxy.servers, Arc::ptr_eq).new]
         })
     }
 
-    fn proxies_apart_from<'a>(
+    fn proxies_not_in<'a>(
         &'a self,
         other: &'a Self,
     ) -> impl Iterator<Item = (usize, &'a Arc<ProxyState>)> {
         let all = self.proxies.iter().enumerate();
-        all.filter(|(place, proxy)| !other.has_at(*place, proxy))
+        all.filter(|(index, proxy)| !other.has_proxy_at(*index, proxy))
     }
 
     /// Applies the process-wide settings of `global`.
@@ -100,10 +97,10 @@ impl World {
         self.set_limits();
         proxy_transport::tls::sessions::configure(global);
         crate::filters::script::configure(self);
-        proxy_io::profile::measure(global.profile_tasks);
+        proxy_io::profile::set_enabled(global.profile_tasks);
         self.set_variables(&global.variables);
         // A chunk-size line must not displace data that rules wait for.
-        proxy_io::buffer::make_room(global.tune.buffer + http::h1::LONGEST_CHUNK_LINE);
+        proxy_io::buffer::set_min_capacity(global.tune.buffer + http::h1::LONGEST_CHUNK_LINE);
         http::h1::allow_trailers(global.tune.buffer);
     }
 
@@ -111,12 +108,12 @@ impl World {
     pub fn set_limits(&self) {
         let global = &self.config.global;
         let rates = [global.max_connection_rate, global.max_session_rate, global.max_tls_rate];
-        for (limit, most) in self.process.rate_limits.iter().zip(rates) {
-            limit.store(most.unwrap_or(0), Relaxed);
+        for (limit, max_value) in self.process.rate_limits.iter().zip(rates) {
+            limit.store(max_value.unwrap_or(0), Relaxed);
         }
         self.process
             .extension::<CompressionLimits>()
-            .most
+            .max_rate
             .store(global.max_compression.unwrap_or(0), Relaxed);
     }
 
@@ -124,58 +121,64 @@ impl World {
     pub fn next(&self, config: Config, cause: Cause, maxconn: Option<u32>) -> Self {
         let is_reload = cause == Cause::Reload;
         let (config, process) = (Arc::new(config), Arc::clone(&self.process));
-        let generation = self.generation + 1;
-        let next = Self::build(config, process, Some(self), generation, is_reload, maxconn);
-        if cause != Cause::Order {
-            let _ = self.replaced.set(generation);
+        let generation_id = self.id + 1;
+        let next = Self::build(config, process, Some(self), generation_id, is_reload, maxconn);
+        if cause != Cause::Command {
+            let _ = self.replaced_by.set(generation_id);
             return next;
         }
-        let (replaced, variables) = (Arc::clone(&self.replaced), Arc::clone(&self.variables));
-        Self { loaded: self.loaded, files: Arc::clone(&self.files), replaced, variables, ..next }
+        let (replaced_by, variables) = (Arc::clone(&self.replaced_by), Arc::clone(&self.variables));
+        Self {
+            loaded_id: self.loaded_id,
+            loaded_config: Arc::clone(&self.loaded_config),
+            replaced_by,
+            variables,
+            ..next
+        }
     }
 
     fn build(
         config: Arc<Config>,
         process: Arc<Process>,
         before: Option<&Self>,
-        generation: u64,
+        generation_id: u64,
         is_reload: bool,
         maxconn: Option<u32>,
     ) -> Self {
         let maxconn = maxconn.unwrap_or_else(|| process.hard_maxconn.load(Ordering::Relaxed));
         let fullconns = fullconns(&config, maxconn);
-        let stuck_to = stuck_to(&config);
+        let used_tables = stick_rule_tables(&config);
         let features = Features::of(&config);
         let reload = before.filter(|_| is_reload).map(|before| Reload {
-            generation,
+            generation_id,
             states: States::of(&config),
-            entrances: Entrances::of(before),
+            tcp_listeners: TcpListeners::of(before),
         });
         let table = |name: &str, table: &StickTable| {
             let is_kept = |before: &&Self| {
                 !is_reload || keeps_table(&config, name) && keeps_table(&before.config, name)
             };
             let old = before.filter(is_kept).and_then(|before| before.tables.get(name));
-            stick_table(settings_of(&stuck_to, name, table), old)
+            stick_table(settings_of(&used_tables, name, table), old)
         };
         let proxies: Vec<_> = (config.proxies.iter().zip(fullconns))
             .map(|(proxy, fullconn)| {
-                let old = Namesakes::of(proxy, before);
+                let old = Predecessors::of(proxy, before);
                 // A command changes one proxy: the others are as they were.
                 if let Some(same) = old.unchanged(proxy).filter(|_| !is_reload) {
                     return Arc::clone(same);
                 }
                 let table = proxy.stick_table.as_ref().map(|it| table(&proxy.name, it));
                 let settings = pool_settings(&config.global, proxy, fullconn);
-                Arc::new(state(proxy, features, settings, table, &old, reload.as_ref()))
+                Arc::new(proxy_state(proxy, features, settings, table, &old, reload.as_ref()))
             })
             .collect();
         // Share unchanged indexes: each tunnel may keep a different generation alive, and each `add server` creates
         // one.
-        let places = |wanted: fn(&Proxy) -> bool, old: Option<&Arc<HashMap<_, _>>>| {
+        let indexes = |wanted: fn(&Proxy) -> bool, old: Option<&Arc<HashMap<_, _>>>| {
             let all = config.proxies.iter().enumerate().filter(move |(_, proxy)| wanted(proxy));
             let new: HashMap<_, _> =
-                all.map(|(place, proxy)| (Arc::clone(&proxy.name), place)).collect();
+                all.map(|(index, proxy)| (Arc::clone(&proxy.name), index)).collect();
             old.filter(|old| ***old == new).cloned().unwrap_or_else(|| Arc::new(new))
         };
         let mut tables: HashMap<Arc<str>, Arc<Table>> = HashMap::new();
@@ -197,42 +200,47 @@ impl World {
             let cache = same.unwrap_or_else(|| Arc::new(Cache::new(Arc::clone(settings))));
             (Arc::clone(&settings.name), cache)
         });
-        let world = Self {
-            generation,
-            loaded: generation,
-            files: Arc::clone(&config),
+        let generation = Self {
+            id: generation_id,
+            loaded_id: generation_id,
+            loaded_config: Arc::clone(&config),
             features,
-            call_script: script::look,
+            call_script: script::evaluate,
             tunnel_ends: OnceLock::new(),
-            replaced: Arc::default(),
+            replaced_by: Arc::default(),
             variables: Arc::default(),
-            followers: followers(&proxies, before),
+            tracking_servers: tracking_servers(&proxies, before),
             caches: caches.collect(),
-            frontends: places(|proxy| proxy.kind.is_frontend(), before.map(|it| &it.frontends)),
-            backends: places(|proxy| proxy.kind.is_backend(), before.map(|it| &it.backends)),
+            frontends: indexes(|proxy| proxy.kind.is_frontend(), before.map(|it| &it.frontends)),
+            backends: indexes(|proxy| proxy.kind.is_backend(), before.map(|it| &it.backends)),
             proxies,
             tables,
             process,
             config: Arc::clone(&config),
         };
         if is_reload {
-            reload::align_followers(&world);
+            reload::sync_tracking_servers(&generation);
         }
-        world
+        generation
     }
 }
 
 /// The indexes of servers that track others. Only proxies that `before` did not have are searched.
-fn followers(proxies: &[Arc<ProxyState>], before: Option<&World>) -> Vec<(usize, usize)> {
-    let is_known = |place: usize| {
-        before.zip(proxies.get(place)).is_some_and(|(before, proxy)| before.has_at(place, proxy))
+fn tracking_servers(
+    proxies: &[Arc<ProxyState>],
+    before: Option<&Generation>,
+) -> Vec<(usize, usize)> {
+    let is_known = |index: usize| {
+        before
+            .zip(proxies.get(index))
+            .is_some_and(|(before, proxy)| before.has_proxy_at(index, proxy))
     };
-    let known = before.iter().flat_map(|before| &before.followers).copied();
-    let mut all: Vec<_> = known.filter(|(place, _)| is_known(*place)).collect();
-    for (place, proxy) in proxies.iter().enumerate().filter(|(place, _)| !is_known(*place)) {
+    let known = before.iter().flat_map(|before| &before.tracking_servers).copied();
+    let mut all: Vec<_> = known.filter(|(index, _)| is_known(*index)).collect();
+    for (index, proxy) in proxies.iter().enumerate().filter(|(index, _)| !is_known(*index)) {
         let servers = proxy.servers.iter().enumerate();
-        let followers = servers.filter(|(_, server)| server.config.track.is_some());
-        all.extend(followers.map(|(server, _)| (place, server)));
+        let tracking = servers.filter(|(_, server)| server.config.track.is_some());
+        all.extend(tracking.map(|(server, _)| (index, server)));
     }
     all.sort_unstable();
     all
@@ -240,14 +248,16 @@ fn followers(proxies: &[Arc<ProxyState>], before: Option<&World>) -> Vec<(usize,
 
 /// The proxies of the previous generation with this one's name. A frontend and a backend may share a name, each with
 /// its own state. When a `listen` section is split into the two, or the reverse, each side keeps its part.
-struct Namesakes<'a> {
+struct Predecessors<'a> {
     front: Option<&'a Arc<ProxyState>>,
     back: Option<&'a Arc<ProxyState>>,
 }
 
-impl<'a> Namesakes<'a> {
-    fn of(proxy: &Proxy, before: Option<&'a World>) -> Self {
-        let front = |world: &'a World| world.proxies.get(*world.frontends.get(&proxy.name)?);
+impl<'a> Predecessors<'a> {
+    fn of(proxy: &Proxy, before: Option<&'a Generation>) -> Self {
+        let front = |generation: &'a Generation| {
+            generation.proxies.get(*generation.frontends.get(&proxy.name)?)
+        };
         Self {
             front: before.filter(|_| proxy.kind.is_frontend()).and_then(front),
             back: before.filter(|_| proxy.kind.is_backend()).and_then(|it| it.backend(&proxy.name)),
@@ -272,26 +282,26 @@ fn stick_table(settings: balance::stick::Settings, old: Option<&Arc<Table>>) -> 
     Arc::new(table)
 }
 
-fn state(
+fn proxy_state(
     proxy: &Arc<Proxy>,
     features: Features,
     settings: select::Settings,
     table: Option<Arc<Table>>,
-    &Namesakes { front, back: old }: &Namesakes<'_>,
+    &Predecessors { front, back: old }: &Predecessors<'_>,
     reload: Option<&Reload<'_>>,
 ) -> ProxyState {
     let before = old.map_or(&[][..], |old| &old.servers);
-    let places = namesakes(before, &proxy.servers);
+    let indexes = predecessor_indexes(before, &proxy.servers);
     let (mut servers, mut weights) = (Vec::new(), Vec::new());
-    for (line, place) in proxy.servers.iter().zip(&places) {
-        let namesake = place.map(|place| &before[place]);
-        let (server, weight) = match (reload, namesake) {
+    for (line, index) in proxy.servers.iter().zip(&indexes) {
+        let predecessor = index.map(|index| &before[index]);
+        let (server, weight) = match (reload, predecessor) {
             (Some(reload), _) => {
-                let old = old.zip(namesake).map(|(proxy, server)| (&**proxy, &**server));
+                let old = old.zip(predecessor).map(|(proxy, server)| (&**proxy, &**server));
                 let (server, weight) = reload::server(proxy, line, old, reload);
                 (Arc::new(server), weight)
             }
-            (None, Some(old)) => (continued(line, old), line.weight),
+            (None, Some(old)) => (carry_over_server(line, old), line.weight),
             (None, None) => (Arc::new(new_server(line, None)), line.weight),
         };
         servers.push(server);
@@ -302,10 +312,10 @@ fn state(
     // A reload leaves slots and queues with the old generation.
     let (pool, waiters) = if let Some(old) = old.filter(|_| reload.is_none()) {
         let mut pool = lock(&old.pool);
-        let members = offered.zip(places).map(|(server, place)| {
-            let place = place.and_then(|place| pool.find(place, |it| it.is(server)));
-            let known = place.and_then(|place| pool.member(place)).copied();
-            (known.unwrap_or_else(|| member(server)), Arc::clone(server), place)
+        let members = offered.zip(indexes).map(|(server, index)| {
+            let index = index.and_then(|index| pool.find(index, |it| it.is(server)));
+            let known = index.and_then(|index| pool.member(index)).copied();
+            (known.unwrap_or_else(|| member(server)), Arc::clone(server), index)
         });
         let members: Vec<_> = members.collect();
         pool.renew(settings, members);
@@ -323,7 +333,7 @@ fn state(
     let counters = front.map_or_else(new_counters, |old| Arc::clone(&old.front));
     ProxyState {
         front: Arc::clone(&counters),
-        label: Arc::new(Label {
+        label: Arc::new(ProxyLabel {
             name: Arc::clone(&proxy.name),
             id: proxy.id,
             mode: proxy.mode,
@@ -332,10 +342,10 @@ fn state(
         outages: old.map_or_else(Arc::default, |old| Arc::clone(&old.outages)),
         errors: front.or(old).map_or_else(Arc::default, |old| Arc::clone(&old.errors)),
         back: old.map_or_else(new_counters, |old| Arc::clone(&old.back)),
-        listening: listening(proxy, front),
-        demands: front
-            .filter(|old| judges_as(&old.config, proxy, reload.is_some()))
-            .map_or_else(Arc::default, |old| Arc::clone(&old.demands)),
+        listeners: listeners(proxy, front),
+        tls_policy: front
+            .filter(|old| has_same_tls_policy(&old.config, proxy, reload.is_some()))
+            .map_or_else(Arc::default, |old| Arc::clone(&old.tls_policy)),
         maxconn: match front.filter(|_| reload.is_none()) {
             Some(old) => Arc::clone(&old.maxconn),
             None => Arc::new(AtomicU32::new(limit_for(proxy.maxconn))),
@@ -352,25 +362,29 @@ fn state(
         extensions: SharedExtensions::default(),
         table,
         servers,
-        names: OnceLock::new(),
+        server_indexes: OnceLock::new(),
         config: Arc::clone(proxy),
     }
 }
 
 /// For each new server, the index of the old server with its name.
-fn namesakes(old: &[Arc<ServerState>], new: &[Arc<Server>]) -> Vec<Option<usize>> {
+fn predecessor_indexes(old: &[Arc<ServerState>], new: &[Arc<Server>]) -> Vec<Option<usize>> {
     let edit = Edit::between(old, new, |old, new| Arc::ptr_eq(&old.config, new));
-    let places: HashMap<&str, usize> =
-        edit.old.clone().map(|place| (&*old[place].config.name, place)).collect();
+    let indexes: HashMap<&str, usize> =
+        edit.old.clone().map(|index| (&*old[index].config.name, index)).collect();
     let lines = new.iter().enumerate();
-    lines.map(|(at, line)| edit.origin(at).or_else(|| places.get(&*line.name).copied())).collect()
+    lines.map(|(at, line)| edit.origin(at).or_else(|| indexes.get(&*line.name).copied())).collect()
 }
 
 /// Whether both frontends require the same of clients in a TLS handshake. After a command only the client certificate
 /// settings count: adding a site to a `crt-list` must not close the connections of all other sites.
-fn judges_as(one: &Proxy, other: &Proxy, is_reload: bool) -> bool {
+fn has_same_tls_policy(one: &Proxy, other: &Proxy, is_reload: bool) -> bool {
     let [own, others] = [one, other].map(|proxy| {
-        let all = proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).map(ServerTls::demands);
+        let all = proxy
+            .binds
+            .iter()
+            .filter_map(|bind| bind.tls.as_deref())
+            .map(ServerTls::handshake_requirements);
         all.map(|(certificates, rest)| (certificates, is_reload.then_some(rest)))
     });
     std::ptr::eq(one, other) || own.eq(others)
@@ -382,10 +396,10 @@ fn sockets(proxy: &Proxy) -> impl Iterator<Item = (&Bind, &Endpoint)> {
 }
 
 /// Numbers a proxy's listeners. Existing ones keep their counters, matched in order if they share an address.
-fn listening(proxy: &Proxy, old: Option<&Arc<ProxyState>>) -> Vec<Arc<Listening>> {
+fn listeners(proxy: &Proxy, old: Option<&Arc<ProxyState>>) -> Vec<Arc<ListenerState>> {
     let used: Vec<u32> = proxy.binds.iter().filter_map(|bind| bind.id).collect();
     let mut known = HashMap::<_, VecDeque<_>>::new();
-    let before = old.into_iter().flat_map(|old| sockets(&old.config).zip(&old.listening));
+    let before = old.into_iter().flat_map(|old| sockets(&old.config).zip(&old.listeners));
     for ((bind, endpoint), socket) in before {
         known.entry((endpoint, &bind.network)).or_default().push_back(socket);
     }
@@ -400,11 +414,11 @@ fn listening(proxy: &Proxy, old: Option<&Arc<ProxyState>>) -> Vec<Arc<Listening>
         });
         next += 1;
         let old = known.get_mut(&(endpoint, &bind.network)).and_then(VecDeque::pop_front);
-        Arc::new(Listening {
+        Arc::new(ListenerState {
             id,
             name: bind.name.clone().map(Arc::new),
             endpoint: endpoint.clone(),
-            access: Access::of(bind),
+            access: ListenerAccess::of(bind),
             limit: bind.maxconn,
             counters: old.map_or_else(new_counters, |old| Arc::clone(&old.counters)),
         })
@@ -413,7 +427,7 @@ fn listening(proxy: &Proxy, old: Option<&Arc<ProxyState>>) -> Vec<Arc<Listening>
 }
 
 /// The names of the tables that `stick` rules use.
-fn stuck_to(config: &Config) -> HashSet<&str> {
+fn stick_rule_tables(config: &Config) -> HashSet<&str> {
     let rules = config
         .proxies
         .iter()
@@ -423,12 +437,12 @@ fn stuck_to(config: &Config) -> HashSet<&str> {
 
 /// A table's settings. One that `stick` rules use stores the server implicitly.
 fn settings_of(
-    stuck_to: &HashSet<&str>,
+    used_tables: &HashSet<&str>,
     name: &str,
     table: &StickTable,
 ) -> balance::stick::Settings {
     let mut settings = table.settings.clone();
-    if stuck_to.contains(name) {
+    if used_tables.contains(name) {
         for data in [Data::ServerId, Data::ServerKey] {
             if settings.store.iter().all(|store| store.data != data) {
                 settings.store.push(Store { data, count: 1, period: Duration::ZERO });
@@ -459,21 +473,21 @@ fn pool_settings(global: &Global, proxy: &Proxy, fullconn: u32) -> select::Setti
 }
 
 /// The default `fullconn` of each proxy: a tenth of the summed `maxconn` of all frontends that lead to it.
-fn fullconns(config: &Config, most: u32) -> Vec<u32> {
+fn fullconns(config: &Config, max_value: u32) -> Vec<u32> {
     let mut sums = vec![0_u64; config.proxies.len()];
     let fronts = config.proxies.iter().enumerate().filter(|(_, proxy)| proxy.kind.is_frontend());
-    for (place, front) in fronts {
-        let mut leads_to = vec![place];
+    for (index, front) in fronts {
+        let mut leads_to = vec![index];
         leads_to.extend(front.default_backend);
         leads_to.extend(front.switching.iter().filter_map(|switch| match switch.to {
-            BackendChoice::Known(place) => Some(place),
+            BackendChoice::Known(index) => Some(index),
             // HAProxy does not count where an expression may lead.
             BackendChoice::Named(_) => None,
         }));
         leads_to.sort_unstable();
         leads_to.dedup();
-        let takes = u64::from(front.maxconn.unwrap_or(most));
-        leads_to.into_iter().for_each(|place| sums[place] += takes);
+        let takes = u64::from(front.maxconn.unwrap_or(max_value));
+        leads_to.into_iter().for_each(|index| sums[index] += takes);
     }
     let tenth = |sum: u64| u32::try_from(sum.div_ceil(10)).unwrap_or(u32::MAX).max(1);
     sums.into_iter().map(tenth).collect()

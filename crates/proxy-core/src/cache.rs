@@ -24,50 +24,50 @@ use http::h1::Framing;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 
-use self::policy::{Key, Life};
-use self::shelf::Shelf;
+use self::policy::{Freshness, Key};
+use self::shelf::CacheStore;
 use self::variant::{Accepts, Variant};
-use self::way::Way;
+use self::way::AuthPath;
 
 /// Memory is accounted in blocks of this many bytes.
 const BLOCK: usize = 1024;
 /// The bytes that HAProxy counts for an object, and for each of its headers, on top of names, values and data.
-const OBJECT: usize = 156;
-const FIELD: usize = 4;
+const OBJECT_OVERHEAD: usize = 156;
+const HEADER_OVERHEAD: usize = 4;
 
 /// The runtime state of a `cache` section.
 #[derive(Debug)]
 pub struct Cache {
     /// The section's configuration.
     pub settings: Arc<Settings>,
-    room: Arc<Room>,
-    shelf: Mutex<Shelf>,
+    budget: Arc<BlockBudget>,
+    store: Mutex<CacheStore>,
 }
 
 /// The total and the used number of blocks.
 #[derive(Debug)]
-struct Room {
+struct BlockBudget {
     blocks: usize,
     taken: AtomicUsize,
 }
 
 /// Blocks that are reserved until this is dropped.
 #[derive(Debug)]
-struct Claim {
-    room: Arc<Room>,
+struct Reservation {
+    budget: Arc<BlockBudget>,
     blocks: usize,
 }
 
-impl Claim {
+impl Reservation {
     /// Releases the blocks that `size` bytes do not need.
     fn shrink(&mut self, size: usize) {
         let unused = self.blocks.saturating_sub(size.div_ceil(BLOCK));
         self.blocks -= unused;
-        self.room.taken.fetch_sub(unused, Ordering::Relaxed);
+        self.budget.taken.fetch_sub(unused, Ordering::Relaxed);
     }
 }
 
-impl Drop for Claim {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.shrink(0);
     }
@@ -83,22 +83,25 @@ pub(crate) struct Object {
     pub(crate) framing: Framing,
     variant: Variant,
     /// When the response was received, by [`clock::passed`], and its age in seconds at that time.
-    pub(crate) came: (Millis, u64),
+    pub(crate) received: (Millis, u64),
     /// When the object expires.
-    until: Millis,
+    expires: Millis,
     /// The last modification, in seconds since 1970.
     pub(crate) modified: u64,
     /// For a response from behind `auth-request`: how its request passed those rules.
-    way: Option<Box<Way>>,
-    claim: Claim,
+    auth_path: Option<Box<AuthPath>>,
+    reservation: Reservation,
 }
 
 impl Object {
     /// Its size as HAProxy counts it.
     fn size(&self) -> usize {
-        let fields: usize =
-            self.head.fields().map(|(name, value)| FIELD + name.len() + value.len()).sum();
-        OBJECT + self.head.reason().len() + fields + self.body.len()
+        let headers: usize = self
+            .head
+            .fields()
+            .map(|(name, value)| HEADER_OVERHEAD + name.len() + value.len())
+            .sum();
+        OBJECT_OVERHEAD + self.head.reason().len() + headers + self.body.len()
     }
 }
 
@@ -111,85 +114,91 @@ impl AsRef<[u8]> for Object {
 impl Cache {
     /// Creates an empty cache.
     pub(crate) fn new(settings: Arc<Settings>) -> Self {
-        let room = Room { blocks: settings.size / BLOCK, taken: AtomicUsize::new(0) };
-        Self { settings, room: Arc::new(room), shelf: Mutex::default() }
+        let room = BlockBudget { blocks: settings.size / BLOCK, taken: AtomicUsize::new(0) };
+        Self { settings, budget: Arc::new(room), store: Mutex::default() }
     }
 
     pub(crate) fn find(
         &self,
         key: &Key,
         accepts: Option<Accepts>,
-        way: Option<&Way>,
+        auth_path: Option<&AuthPath>,
     ) -> Option<Arc<Object>> {
-        lock(&self.shelf).find(key, accepts, way, clock::passed())
+        lock(&self.store).find(key, accepts, auth_path, clock::now_with_suspended())
     }
 
-    pub(crate) fn forget(&self, key: &Key) {
-        lock(&self.shelf).forget(key);
+    pub(crate) fn invalidate(&self, key: &Key) {
+        lock(&self.store).invalidate(key);
     }
 
     /// Removes all objects. Responses that are being sent continue.
     pub(crate) fn clear(&self) {
-        let all = std::mem::take(&mut *lock(&self.shelf));
+        let all = std::mem::take(&mut *lock(&self.store));
         // Free the objects outside the lock.
         drop(all);
     }
 
     /// Grows a reservation to `size` bytes, evicting the least recently used objects that are not being sent. `false`:
     /// there is not enough space.
-    fn claim(&self, claim: &mut Claim, size: usize) -> bool {
-        let more = size.div_ceil(BLOCK).saturating_sub(claim.blocks);
-        let take = |taken: usize| Some(taken + more).filter(|taken| *taken <= self.room.blocks);
-        while self.room.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
-            let Some(oldest) = lock(&self.shelf).pop() else { return false };
+    fn reserve(&self, reservation: &mut Reservation, size: usize) -> bool {
+        let more = size.div_ceil(BLOCK).saturating_sub(reservation.blocks);
+        let take = |taken: usize| Some(taken + more).filter(|taken| *taken <= self.budget.blocks);
+        while self.budget.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
+            let Some(oldest) = lock(&self.store).evict() else { return false };
             drop(oldest);
         }
-        claim.blocks += more;
+        reservation.blocks += more;
         true
     }
 
     /// Starts to store a response, if it is cacheable and no other request is storing the same one. `now` is in seconds
     /// since 1970.
-    pub(crate) fn copy(
+    pub(crate) fn start_writing(
         self: &Arc<Self>,
         key: Key,
         accepts: Option<Accepts>,
-        way: Option<Way>,
+        auth_path: Option<AuthPath>,
         response: &Head,
         now: u64,
-    ) -> Option<Copying> {
-        let (longest, keeps_more) = (self.settings.longest.as_secs(), self.settings.keeps_more);
-        let Life { age, left } = policy::life(response, longest, now, keeps_more)?;
+    ) -> Option<CacheWriter> {
+        let (longest, keeps_more) =
+            (self.settings.max_age.as_secs(), self.settings.haproxy_3_rules);
+        let Freshness { age, left } = policy::freshness(response, longest, now, keeps_more)?;
         let variant = Variant::of(response, accepts).filter(|it| keeps_more || !it.has_origin())?;
-        let came = clock::passed();
-        let number =
-            lock(&self.shelf).expect(key, variant, way.as_ref(), came, self.settings.variants)?;
+        let received = clock::now_with_suspended();
+        let number = lock(&self.store).add_pending(
+            key,
+            variant,
+            auth_path.as_ref(),
+            received,
+            self.settings.variants,
+        )?;
         let mut head = response.clone();
         head.remove(b"age");
         let object = Object {
             modified: policy::modified(&head, now),
-            way: way.map(Box::new),
+            auth_path: auth_path.map(Box::new),
             head,
             body: Vec::new(),
             framing: Framing::None,
             variant,
-            came: (came, age),
-            until: came + left * 1000,
-            claim: Claim { room: Arc::clone(&self.room), blocks: 0 },
+            received: (received, age),
+            expires: received + left * 1000,
+            reservation: Reservation { budget: Arc::clone(&self.budget), blocks: 0 },
         };
         let object = Some(Box::new(object));
-        Some(Copying { cache: Arc::clone(self), key, number, object, is_unfiltered: false })
+        Some(CacheWriter { cache: Arc::clone(self), key, number, object, is_unfiltered: false })
     }
 
     /// `show cache`
     pub fn show(&self) -> String {
-        lock(&self.shelf).show(self)
+        lock(&self.store).show(self)
     }
 }
 
 /// Copies a response into the cache while it is sent to its client.
 #[derive(Debug)]
-pub(crate) struct Copying {
+pub(crate) struct CacheWriter {
     pub(crate) cache: Arc<Cache>,
     key: Key,
     /// The number of its pending entry in the store.
@@ -200,20 +209,20 @@ pub(crate) struct Copying {
     pub is_unfiltered: bool,
 }
 
-impl Copying {
+impl CacheWriter {
     /// Sets the body's framing, and thus its length if the server announced one.
-    pub(crate) fn begin(&mut self, framing: Framing) {
+    pub(crate) fn set_framing(&mut self, framing: Framing) {
         if let Some(object) = &mut self.object {
             object.framing = framing;
         }
-        self.make_room(0);
+        self.reserve(0);
     }
 
     /// Reserves space for `more` bytes, or abandons the object. Other objects are evicted only as the body arrives,
     /// since its client may never read it.
-    fn make_room(&mut self, more: usize) {
+    fn reserve(&mut self, more: usize) {
         let Some(object) = &mut self.object else { return };
-        let (size, largest) = (object.size(), self.cache.settings.largest);
+        let (size, largest) = (object.size(), self.cache.settings.max_object_size);
         let length = object.body.len();
         let whole = match object.framing {
             Framing::Length(whole) => Some(usize::try_from(whole).unwrap_or(usize::MAX)),
@@ -221,10 +230,10 @@ impl Copying {
         };
         let rest = whole.map(|whole| whole.saturating_sub(length).max(more));
         let fits = size.saturating_add(rest.unwrap_or(more)) <= largest;
-        if fits && (object.body.capacity() - length < more || object.claim.blocks == 0) {
+        if fits && (object.body.capacity() - length < more || object.reservation.blocks == 0) {
             // Grow by half of the current length, to avoid a copy for each chunk.
             let room = more.max(length / 2).min(rest.unwrap_or(largest - size));
-            if self.cache.claim(&mut object.claim, size + room) {
+            if self.cache.reserve(&mut object.reservation, size + room) {
                 object.body.reserve_exact(room);
                 return;
             }
@@ -236,7 +245,7 @@ impl Copying {
 
     /// Appends to the body.
     pub(crate) fn add(&mut self, data: &[u8]) {
-        self.make_room(data.len());
+        self.reserve(data.len());
         if let Some(object) = &mut self.object {
             object.body.extend_from_slice(data);
         }
@@ -247,15 +256,15 @@ impl Copying {
         if let Some(mut object) = self.object.take() {
             object.body.shrink_to_fit();
             let size = object.size();
-            object.claim.shrink(size);
-            lock(&self.cache.shelf).put(self.key, self.number, Arc::from(object));
+            object.reservation.shrink(size);
+            lock(&self.cache.store).put(self.key, self.number, Arc::from(object));
         }
     }
 }
 
-impl Drop for Copying {
+impl Drop for CacheWriter {
     fn drop(&mut self) {
-        lock(&self.cache.shelf).expect_no_more(&self.key, self.number);
+        lock(&self.cache.store).remove_pending(&self.key, self.number);
     }
 }
 

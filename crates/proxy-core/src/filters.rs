@@ -8,18 +8,19 @@ pub mod script;
 pub mod spoe;
 
 use crate::txn::Transaction;
-use crate::txn::termination::End;
+use crate::txn::termination::Abort;
 use crate::txn::verdict::Verdict;
 
 /// Checks for a rule error after conditions were evaluated outside the rule lists.
 ///
 /// # Errors
 /// The evaluation has failed: see [`script::check_rule_error`].
-pub(crate) fn unless_rule_failed(txn: &mut Transaction) -> Result<(), End> {
+pub(crate) fn unless_rule_failed(txn: &mut Transaction) -> Result<(), Abort> {
     let of_response = txn.response.status() != 0;
-    let Some(Verdict::Answer { body, .. }) = script::refusal(txn, of_response, None) else {
+    let Some(Verdict::Respond { body, .. }) = script::check_rule_error(txn, of_response, None)
+    else {
         return Ok(());
     };
-    txn.letters(if of_response { b"PH" } else { b"PR" });
-    Err(if txn.record.http && !txn.is_given_up() { End::Answer(body) } else { End::Close })
+    txn.set_termination(if of_response { b"PH" } else { b"PR" });
+    Err(if txn.record.http && !txn.is_stream_reset() { Abort::Respond(body) } else { Abort::Close })
 }

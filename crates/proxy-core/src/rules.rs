@@ -12,92 +12,98 @@ use sample::inputs::{Inputs, Overrides, Tracked};
 use sample::variables::Conditions;
 use sample::{Expression, Found, Holds, Needs, Value};
 
-use crate::body::bandwidth::Brake;
+use crate::body::bandwidth::BandwidthLimiter;
 use crate::filters::cache;
-use crate::filters::script::{action, refusal};
+use crate::filters::script::{action, check_rule_error};
 use crate::state::{count, time};
-use crate::txn::accounting::counters_of;
+use crate::txn::accounting::status_counters;
 use crate::txn::conditions::{Received, set_variable, text};
 use crate::txn::verdict::{Verdict, controls_access};
-use crate::txn::{Opening, Rewriting, Stage, Transaction, local_response, size};
+use crate::txn::{InspectState, Rewriting, Stage, Transaction, local_response, size};
 
 /// Runs a list from `index` until a rule has a verdict. Leaves `index` at the rule where the list resumes.
 pub fn run<'a>(
     rules: &'a [Rule],
-    at: &mut usize,
+    index: &mut usize,
     txn: &mut Transaction,
     received: Received<'_>,
 ) -> Verdict<'a> {
-    if *at == 0 {
+    if *index == 0 {
         // `strict-mode off` applies only to its own list.
         txn.rewriting.iter_mut().for_each(|it| it.lenient = false);
     }
     // Read this first: a rule's local response replaces the server's.
-    let of_response = txn.response.status() != 0;
+    let is_response = txn.response.status() != 0;
     let mut normal_forms = None;
-    while let Some(rule) = rules.get(*at) {
-        let is_awaited = match txn.opening {
-            Opening::Unread => rule.needs.intersects(Needs::HEAD),
-            Opening::Headed => rule.needs.intersects(Needs::BODY),
-            Opening::Settled | Opening::Partial | Opening::Whole | Opening::Answered => false,
+    while let Some(rule) = rules.get(*index) {
+        let is_awaited = match txn.inspect_state {
+            InspectState::Unparsed => rule.needs.intersects(Needs::HEAD),
+            InspectState::HeadComplete => rule.needs.intersects(Needs::BODY),
+            InspectState::Settled
+            | InspectState::PartialHead
+            | InspectState::RequestComplete
+            | InspectState::ResponseBodyPending => false,
         };
         if is_awaited {
             return Verdict::Wait;
         }
-        let mut holds = judge(rule, txn, received, &mut normal_forms);
+        let mut holds = evaluate_condition(rule, txn, received, &mut normal_forms);
         if holds == Holds::Yes || rule.needs.contains(Needs::SCRIPT) {
             // The action, or a Lua fetch, may change the path.
             normal_forms = None;
         }
-        let later = &rules[*at + 1..];
-        let action_waits = holds == Holds::Yes && is_early(rule, later, txn, received);
+        let later = &rules[*index + 1..];
+        let action_waits =
+            holds == Holds::Yes && action_needs_more_data(rule, later, txn, received);
         if action_waits {
             holds = Holds::NotYet;
         }
         if let Some(trace) = &txn.trace {
-            trace.judged(rule.place, holds);
+            trace.record_condition(rule.span, holds);
         }
-        if let Some(verdict) = refusal(txn, of_response, Some(rule)) {
-            txn.trace.iter().for_each(|trace| trace.acted(txn, true));
+        if let Some(verdict) = check_rule_error(txn, is_response, Some(rule)) {
+            txn.trace.iter().for_each(|trace| trace.record_action(txn, true));
             return verdict;
         }
         match holds {
-            Holds::NotYet if action_waits && keeps_place(rule, later) => return Verdict::WaitHere,
+            Holds::NotYet if action_waits && resumes_at_same_rule(rule, later) => {
+                return Verdict::WaitHere;
+            }
             Holds::NotYet => return Verdict::Wait,
             Holds::No => {}
             Holds::Yes => {
-                *at += 1;
-                let done = act(&rule.action, txn, received);
-                let done = refusal(txn, of_response, Some(rule)).or(done);
+                *index += 1;
+                let outcome = apply_action(&rule.action, txn, received);
+                let outcome = check_rule_error(txn, is_response, Some(rule)).or(outcome);
                 if let Some(trace) = &txn.trace {
                     let decides = |it: &Verdict<'_>| it.is_final() && !matches!(it, Verdict::Pass);
-                    trace.acted(txn, done.as_ref().is_some_and(decides));
+                    trace.record_action(txn, outcome.as_ref().is_some_and(decides));
                 }
-                if done.as_ref().is_some_and(Verdict::is_final) && txn.stage == Stage::Request {
-                    txn.overrides.last_rule = Some(rule.place);
+                if outcome.as_ref().is_some_and(Verdict::is_final) && txn.stage == Stage::Request {
+                    txn.overrides.last_rule = Some(rule.span);
                 }
-                match done {
+                match outcome {
                     Some(Verdict::Pass) => break,
                     Some(verdict) => return verdict,
                     // Consecutive hints are sent in one response.
                     None if matches!(rule.action, Action::EarlyHint(..))
-                        && !rules.get(*at).is_some_and(goes_along) =>
+                        && !rules.get(*index).is_some_and(is_unconditional_hint) =>
                     {
-                        return Verdict::Hint;
+                        return Verdict::SendHints;
                     }
                     None => continue,
                 }
             }
         }
-        *at += 1;
+        *index += 1;
     }
-    *at = rules.len();
+    *index = rules.len();
     Verdict::Pass
 }
 
 /// Whether a rule applies. If the path is not in normal form, a rule that refuses applies if it matches any form, and a rule
 /// that allows only if it matches all. `forms` keeps the normal forms for the next rule.
-fn judge(
+fn evaluate_condition(
     rule: &Rule,
     txn: &Transaction,
     received: Received<'_>,
@@ -118,27 +124,27 @@ fn judge(
 /// Whether a list that starts waiting now restarts afterwards: on more bytes, at the end of input, or at the `deadline`
 /// of `inspect-delay`. HAProxy does this. Scripts that find too few bytes rely on it, and a server may come up
 /// meanwhile.
-pub(crate) fn starts_over(deadline: Millis, txn: &Transaction) -> bool {
+pub(crate) fn restarts_after_wait(deadline: Millis, txn: &Transaction) -> bool {
     // A dry run has all bytes at once, and shows each rule once.
     clock::now() < deadline && txn.trace.is_none()
 }
 
 /// Runs a list that cannot wait: `tcp-request connection`, `tcp-request session` or `http-after-response`. A rule that needs
 /// bytes which have not arrived does not match, and a Lua action must not yield.
-pub(crate) fn run_at_once<'a>(
+pub(crate) fn run_without_waiting<'a>(
     rules: &'a [Rule],
-    at: &mut usize,
+    index: &mut usize,
     txn: &mut Transaction,
     received: Received<'_>,
 ) -> Verdict<'a> {
-    while *at < rules.len() {
-        let verdict = match run(rules, at, txn, received) {
-            Verdict::Script(action) => action::run_at_once(action, txn, received),
+    while *index < rules.len() {
+        let verdict = match run(rules, index, txn, received) {
+            Verdict::Script(action) => action::run_without_waiting(action, txn, received),
             verdict => verdict,
         };
         match verdict {
-            Verdict::Wait => *at += 1,
-            Verdict::Go => {}
+            Verdict::Wait => *index += 1,
+            Verdict::Continue => {}
             verdict => return verdict,
         }
     }
@@ -156,7 +162,12 @@ pub(crate) fn take_hints(txn: &mut Transaction) -> Head {
 
 /// Whether the action reads stream bytes that have not arrived. It must wait for them itself, because there may be no
 /// later rule that waits.
-fn is_early(rule: &Rule, later: &[Rule], txn: &Transaction, received: Received<'_>) -> bool {
+fn action_needs_more_data(
+    rule: &Rule,
+    later: &[Rule],
+    txn: &Transaction,
+    received: Received<'_>,
+) -> bool {
     if received.payload.is_none_or(|payload| payload.complete) {
         return false;
     }
@@ -168,64 +179,64 @@ fn is_early(rule: &Rule, later: &[Rule], txn: &Transaction, received: Received<'
     {
         return false;
     }
-    let waits = match txn.opening {
-        Opening::Partial => Needs::PAYLOAD | Needs::HEAD,
+    let waits = match txn.inspect_state {
+        InspectState::PartialHead => Needs::PAYLOAD | Needs::HEAD,
         _ => Needs::PAYLOAD,
     };
-    let mut taken = rule.takes.iter().filter(|it| it.needs().intersects(waits));
+    let mut taken = rule.expressions.iter().filter(|it| it.needs().intersects(waits));
     taken.any(|it| it.eval(&received.inputs(txn)) == Found::NotYet)
 }
 
 /// Whether the list resumes at this rule after its action has waited. In HAProxy it does for `track-sc` and `capture`.
 /// Other actions do not wait there: only a later condition restarts the list.
-fn keeps_place(rule: &Rule, later: &[Rule]) -> bool {
+fn resumes_at_same_rule(rule: &Rule, later: &[Rule]) -> bool {
     let mut conditions = later.iter().filter_map(|it| it.condition.as_ref());
     matches!(rule.action, Action::Track { .. } | Action::Capture { .. })
         || !conditions.any(|it| it.needs().intersects(Needs::PAYLOAD | Needs::HEAD))
 }
 
 /// Whether a rule is an `early-hint` without a condition, which is sent together with the previous hint.
-fn goes_along(rule: &Rule) -> bool {
+fn is_unconditional_hint(rule: &Rule) -> bool {
     matches!(rule.action, Action::EarlyHint(..)) && rule.condition.is_none()
 }
 
 /// Applies one action. `None`: continue with the next rule.
-fn act<'a>(
+fn apply_action<'a>(
     action: &'a Action,
     txn: &mut Transaction,
     received: Received<'_>,
 ) -> Option<Verdict<'a>> {
-    let answer = |body, denied| Some(Verdict::Answer { body, denied });
+    let respond = |body, denied| Some(Verdict::Respond { body, denied });
     match action {
         Action::Edit(edit) => {
-            if let Err(Refused(status)) = edit.apply(&mut Edited { txn, received }) {
+            if let Err(Refused(status)) = edit.apply(&mut EditedMessage { txn, received }) {
                 let body = local_response::error(txn, status);
-                return answer(body, true);
+                return respond(body, true);
             }
         }
         Action::Allow => return Some(Verdict::Pass),
         Action::Deny(reply) => {
             let body = local_response::reply(txn, reply);
-            return answer(body, true);
+            return respond(body, true);
         }
         Action::Return(reply) => {
             let body = local_response::reply(txn, reply);
-            return answer(body, false);
+            return respond(body, false);
         }
         Action::Redirect(redirect) => {
             let body = local_response::redirect(txn, redirect, received)?;
-            return answer(Some(body), false);
+            return respond(Some(body), false);
         }
         Action::Authenticate(realm) => {
             // The proxy that owns the rule.
             let proxy = txn.back.as_ref().unwrap_or(&txn.front);
             let realm = realm.clone().unwrap_or_else(|| proxy.config.name.to_string());
             let body = local_response::authenticate(txn, &realm);
-            return answer(body, false);
+            return respond(body, false);
         }
         Action::Tarpit(reply) => return Some(Verdict::Tarpit(reply)),
         Action::Reject => return Some(Verdict::Reject(Disconnect::Reset)),
-        Action::Close => return Some(Verdict::Part),
+        Action::Close => return Some(Verdict::CloseServer),
         Action::SilentDrop { rst_ttl: Some(hops) } => {
             return Some(Verdict::Reject(Disconnect::ResetWithin(*hops)));
         }
@@ -233,16 +244,18 @@ fn act<'a>(
         Action::ExpectProxy => return Some(Verdict::ExpectProxy),
         Action::ExpectNetscaler => return Some(Verdict::ExpectNetscaler),
         Action::SwitchToHttp(protocol) => {
-            return Some(Verdict::Http(protocol.as_deref()));
+            return Some(Verdict::SwitchToHttp(protocol.as_deref()));
         }
         Action::Prometheus => return Some(Verdict::Prometheus),
-        Action::WaitForBody(time, least) => return Some(Verdict::Body(*time, *least)),
+        Action::WaitForBody(time, min_bytes) => {
+            return Some(Verdict::WaitForBody(*time, *min_bytes));
+        }
         Action::SendGroup(engine, group) => return Some(Verdict::SendGroup(engine, group)),
         Action::Resolve { name, .. } => {
             let name = name.eval(&received.inputs(txn)).value()?;
             return Some(Verdict::Resolve(action, String::from_utf8_lossy(&name.bytes()).into()));
         }
-        Action::AskService(service) => return Some(Verdict::Ask(service)),
+        Action::AuthRequest(service) => return Some(Verdict::AuthRequest(service)),
         Action::Script { .. } => return Some(Verdict::Script(action)),
         Action::Service(name) => return Some(Verdict::Service(name)),
 
@@ -280,15 +293,16 @@ fn act<'a>(
         }
         Action::LimitBandwidth { filter, rate, .. } => {
             let [limit, period] = rate.each_ref().map(|number| {
-                let number = Edited { txn: &mut *txn, received }.number(number.as_ref()?)?;
+                let number = EditedMessage { txn: &mut *txn, received }.number(number.as_ref()?)?;
                 u64::try_from(number).ok().filter(|number| *number > 0)
             });
-            Brake::set(txn, filter.as_ref()?, (limit, period), received);
+            BandwidthLimiter::set(txn, filter.as_ref()?, (limit, period), received);
         }
         // A dry run does not wait.
         Action::Pause(_) if txn.trace.is_some() => {}
         Action::Pause(time) => {
-            let time = Edited { txn, received }.number(time).and_then(|ms| ms.try_into().ok());
+            let time =
+                EditedMessage { txn, received }.number(time).and_then(|ms| ms.try_into().ok());
             return Some(Verdict::Pause(time.unwrap_or(0)));
         }
         Action::EarlyHint(name, value) => {
@@ -299,27 +313,27 @@ fn act<'a>(
             }
             hints.add(name.as_bytes(), &value);
         }
-        Action::UseCache(cache) => cache::visit(txn, cache),
+        Action::UseCache(cache) => cache::look_up(txn, cache),
         Action::StoreInCache(cache) => cache::store(txn, cache),
     }
     None
 }
 
 /// The message that a rule changes.
-struct Edited<'a> {
+struct EditedMessage<'a> {
     txn: &'a mut Transaction,
     received: Received<'a>,
 }
 
-impl Edited<'_> {
+impl EditedMessage<'_> {
     /// What rules have added to the message.
     fn rewriting(&mut self) -> &mut Rewriting {
-        let of_response = self.txn.response.status() != 0;
-        &mut self.txn.rewriting[usize::from(of_response)]
+        let is_response = self.txn.response.status() != 0;
+        &mut self.txn.rewriting[usize::from(is_response)]
     }
 }
 
-impl Message for Edited<'_> {
+impl Message for EditedMessage<'_> {
     fn inputs(&self) -> Inputs<'_> {
         self.received.inputs(self.txn)
     }
@@ -333,20 +347,20 @@ impl Message for Edited<'_> {
     /// reserved for rules. Headers that rules remove also free space.
     fn has_room(&mut self, more: usize) -> Result<bool, Refused> {
         /// The bytes that HAProxy stores for each message in addition to its text.
-        const MESSAGE: usize = 48;
+        const MESSAGE_OVERHEAD: usize = 48;
         if more == 0 {
             return Ok(true);
         }
-        let tune = &self.txn.world.config.global.tune;
-        let (buffer, reserve) = (tune.buffer - MESSAGE, tune.rewrite);
-        let Rewriting { came, added, lenient } = *self.rewriting();
+        let tune = &self.txn.generation.config.global.tune;
+        let (buffer, reserve) = (tune.buffer - MESSAGE_OVERHEAD, tune.rewrite);
+        let Rewriting { original_size, added, lenient } = *self.rewriting();
         let added = added + more;
-        if added > reserve.saturating_sub(MESSAGE) {
+        if added > reserve.saturating_sub(MESSAGE_OVERHEAD) {
             let body = self.received.body.data.len();
             let head = self.head();
-            let wanted = Rewriting::taken(head, size(head)) + more;
-            let free = buffer - (came + body).min(buffer.saturating_sub(reserve));
-            if wanted > came + free {
+            let wanted = Rewriting::buffer_usage(head, size(head)) + more;
+            let free = buffer - (original_size + body).min(buffer.saturating_sub(reserve));
+            if wanted > original_size + free {
                 count(&self.txn.front.front.failed_rewrites);
                 return if lenient { Ok(false) } else { Err(Refused(500)) };
             }
@@ -367,8 +381,8 @@ impl Message for Edited<'_> {
         self.rewriting().lenient = !strict;
     }
 
-    fn set_addresses(&mut self, ends: [Option<SocketAddr>; 2]) {
-        self.txn.set_ends(ends);
+    fn set_addresses(&mut self, addresses: [Option<SocketAddr>; 2]) {
+        self.txn.set_addresses(addresses);
     }
 
     fn overrides(&mut self) -> &mut Overrides {
@@ -396,8 +410,8 @@ fn track(
     table: Option<&str>,
     received: Received<'_>,
 ) {
-    let most = txn.world.config.global.tune.stick_counters;
-    if counter >= most || txn.tracked.get(counter).is_some_and(Option::is_some) {
+    let max_counters = txn.generation.config.global.tune.stick_counters;
+    if counter >= max_counters || txn.tracked.get(counter).is_some_and(Option::is_some) {
         return;
     }
     let table = match table {
@@ -408,16 +422,16 @@ fn track(
     let Found::Value(value) = key.eval(&received.inputs(txn)) else { return };
     let Some(key) = value.key(table.settings().kind) else { return };
     if table.track(&key, time()) {
-        let of_session = txn.stage != Stage::Request;
-        let of_request = txn.record.http && !of_session;
+        let is_session_scoped = txn.stage != Stage::Request;
+        let is_request_scoped = txn.record.http && !is_session_scoped;
         // In `tcp-request content` the request is not counted yet: these rules may refuse it.
-        if of_request && (received.payload.is_none() || txn.response.status() != 0) {
+        if is_request_scoped && (received.payload.is_none() || txn.response.status() != 0) {
             table.add(&key, Data::RequestCount, 0, 1, time());
         }
         // Other entries have counted the response before its rules.
-        for data in counters_of(txn) {
+        for data in status_counters(txn) {
             table.add(&key, data, 0, 1, time());
         }
-        txn.tracked.follow(counter, Tracked { table, key }, of_session);
+        txn.tracked.track(counter, Tracked { table, key }, is_session_scoped);
     }
 }

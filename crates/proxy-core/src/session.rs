@@ -39,21 +39,23 @@ mod udp;
 use proxy_io::clock::{self, Millis};
 use proxy_transport::side::{Gone, Side, unless_gone};
 use proxy_transport::sockopt::Disconnect;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 
 use self::connection::boxed;
 use crate::filters::script::{filter, service};
-use crate::state::Counted;
-use crate::state::sessions::{Listed, Served, Timer};
-use crate::txn::termination::{End, Halt};
+use crate::state::CountedSession;
+use crate::state::sessions::{SessionHandle, SessionRegistration, Timer};
+use crate::txn::termination::{Abort, Halt};
 use crate::txn::{SessionState, Transaction};
 use crate::upstream::affinity::Affinity;
 use crate::upstream::cookie;
-use crate::upstream::private::OwnLinks;
+use crate::upstream::private::PrivateConnections;
 
-pub use self::arrival::{Admitted, Arrival, Origin};
+pub use self::arrival::{Accepted, AcceptedSocket, ConnectionGuard};
 pub use self::connection::spawn;
-pub use self::handshake::{is_session_at_once, log_failed_quic_handshake, quic_initial_rules};
+pub use self::handshake::{
+    counts_as_session_on_accept, log_failed_quic_handshake, quic_initial_rules,
+};
 
 /// A client connection that is being served, or one HTTP/2 or HTTP/3 stream of it.
 #[derive(Debug)]
@@ -65,22 +67,22 @@ pub(crate) struct Session {
     /// The timer for all of the session's timeouts.
     pub timer: Timer,
     /// When the connection was ready for its first byte, or the last request ended.
-    pub ready: Millis,
+    pub ready_at: Millis,
     /// The server that the client sticks to. `None`: not determined yet.
     pub affinity: Option<Affinity>,
     /// The dates in the client's persistence cookie.
     pub cookie_dates: cookie::CookieDates,
     /// Server connections that only this client may use.
-    pub own: OwnLinks,
+    pub private_connections: PrivateConnections,
     /// The HTTP versions that the client may use.
-    pub speaks: ClientProtocol,
+    pub protocol: ClientProtocol,
     /// Keeps the session counted and listed.
-    pub counted: Presence,
+    pub registration: Registration,
 }
 
 /// Guards held for the life of a session. A connection is counted in its frontend; a stream has an entry in the session
 /// list.
-pub(crate) type Presence = (Option<Counted>, Option<Listed>);
+pub(crate) type Registration = (Option<CountedSession>, Option<SessionRegistration>);
 
 /// The protocol that a client uses in `mode http`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,15 +94,15 @@ pub enum ClientProtocol {
     /// HTTP/2 from the first byte, or HTTP/3.
     Http2,
     /// No HTTP at all (`proto none`).
-    Nothing,
+    NoHttp,
 }
 
 impl ClientProtocol {
     /// Converts the argument of `proto`.
-    pub(crate) fn only(protocol: &str) -> Self {
+    pub(crate) fn from_proto(protocol: &str) -> Self {
         match protocol {
             "h2" => Self::Http2,
-            "none" => Self::Nothing,
+            "none" => Self::NoHttp,
             _ => Self::Http1,
         }
     }
@@ -108,71 +110,80 @@ impl ClientProtocol {
 
 impl Session {
     /// Creates the session for a connection's next request, which the client could send from `ready_at` on.
-    pub(crate) fn of_request(
+    pub(crate) fn for_request(
         state: SessionState,
-        ready: Millis,
+        ready_at: Millis,
         client: Side,
         timer: Timer,
-        counted: Presence,
+        registration: Registration,
     ) -> Box<Self> {
-        let mut session = boxed(|| Self::new(state.next(true, ready), client, timer, counted));
-        session.ready = ready;
+        let mut session = boxed(|| {
+            Self::new(state.into_transaction(true, ready_at), client, timer, registration)
+        });
+        session.ready_at = ready_at;
         session
     }
 
     /// Creates a session that is ready now.
     #[inline]
-    pub(crate) fn new(txn: Transaction, client: Side, timer: Timer, counted: Presence) -> Self {
+    pub(crate) fn new(
+        txn: Transaction,
+        client: Side,
+        timer: Timer,
+        registration: Registration,
+    ) -> Self {
         Self {
             txn,
             client,
             timer,
-            ready: clock::now(),
+            ready_at: clock::now(),
             affinity: None,
             cookie_dates: cookie::CookieDates::default(),
-            own: OwnLinks::default(),
-            speaks: ClientProtocol::Any,
-            counted,
+            private_connections: PrivateConnections::default(),
+            protocol: ClientProtocol::Any,
+            registration,
         }
     }
 
     /// Milliseconds since the first byte of the request.
-    pub(crate) fn since_request(&self) -> i64 {
-        (clock::now() - self.ready) as i64 - self.txn.record.idle
+    pub(crate) fn request_elapsed(&self) -> i64 {
+        (clock::now() - self.ready_at) as i64 - self.txn.record.idle
     }
 
-    pub(crate) fn limits(&self) -> ::http::h1::Limits {
-        self.txn.limits()
+    pub(crate) fn head_limits(&self) -> ::http::h1::Limits {
+        self.txn.head_limits()
     }
 
     /// Whether the connection must close after this request: the process is stopping, or the session was asked to
     /// close.
     pub(crate) fn is_stopping(&self) -> bool {
-        self.txn.world.sends_away() || self.txn.served.as_deref().is_some_and(Served::is_parting)
+        self.txn.generation.should_close_client()
+            || self.txn.handle.as_deref().is_some_and(SessionHandle::is_closing)
     }
 
     /// Whether a response that starts now may offer keep-alive. A stop or reload may have happened since its request.
-    pub(crate) fn may_stay(&mut self) -> bool {
-        let newer = self.txn.world.process.newer(&self.txn.world);
-        !self.is_stopping() && newer.is_none_or(|world| self.txn.front_in(&world).is_some())
+    pub(crate) fn may_keep_alive(&mut self) -> bool {
+        let newer = self.txn.generation.process.newer(&self.txn.generation);
+        !self.is_stopping()
+            && newer.is_none_or(|generation| self.txn.compatible_frontend(&generation).is_some())
     }
 
     /// Applies pending `set-tos` and `set-mark` values to the client's socket.
-    pub(crate) fn mark(&mut self) {
+    pub(crate) fn apply_marks(&mut self) {
         let marks = std::mem::take(&mut self.txn.marks);
         if marks != (None, None) {
-            self.client.stream.mark(marks);
+            self.client.transport.mark(marks);
         }
     }
 
     /// Ends the connection and all its streams because a rule rejected it.
-    pub(crate) fn reject(&mut self, ending: Disconnect) {
-        match &self.client.stream {
-            Stream::Http2(stream) => stream.end_connection(ending),
-            stream if ending != Disconnect::Reset => {
-                stream.end_on_drop(ending);
+    pub(crate) fn reject(&mut self, disconnect: Disconnect) {
+        match &self.client.transport {
+            Transport::Multiplexed(stream) => stream.end_connection(disconnect),
+            stream if disconnect != Disconnect::Reset => {
+                stream.end_on_drop(disconnect);
                 // Drop the transport now, without close_notify.
-                self.client.stream = Stream::nowhere();
+                self.client.transport = Transport::disconnected();
             }
             _ => {}
         }
@@ -183,20 +194,20 @@ impl Session {
     ///
     /// # Errors
     /// The client disconnected, and the request ends in this phase. Disconnecting must not bypass the delay.
-    pub(crate) async fn delay(&mut self, until: Millis, phase: u8) -> Result<(), End> {
-        let client = self.txn.aborts_on_close().then_some((&mut self.client, Gone::Anyhow));
+    pub(crate) async fn delay(&mut self, until: Millis, phase: u8) -> Result<(), Abort> {
+        let client = self.txn.aborts_on_close().then_some((&mut self.client, Gone::Always));
         if unless_gone(client, self.timer.until(until)).await.is_none() {
-            self.txn.halted(Halt::Client, phase);
-            return Err(End::Close);
+            self.txn.record_halt(Halt::ClientAbort, phase);
+            return Err(Abort::Close);
         }
-        if phase == b'H' { Ok(()) } else { self.txn.unless_given_up(phase) }
+        if phase == b'H' { Ok(()) } else { self.txn.check_stream_reset(phase) }
     }
 
     /// Counts the request and writes its log line, after `up` bytes from the client and `down` bytes to it. Call it when the
     /// server's connection and slot are free again.
-    fn conclude(&mut self, up: u64, down: u64) {
+    fn finish_and_log(&mut self, up: u64, down: u64) {
         filter::end(&mut self.txn);
-        service::learn(&mut self.txn);
-        self.txn.conclude(up, down);
+        service::merge_variables(&mut self.txn);
+        self.txn.finish_and_log(up, down);
     }
 }

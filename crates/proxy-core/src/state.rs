@@ -46,25 +46,25 @@ use self::phases::{Features, Phases};
 use self::slot::Waiter;
 use crate::cache::Cache;
 use crate::extension::SharedExtensions;
-use crate::pool::idle::Idle;
+use crate::pool::idle::IdlePool;
 
-pub use self::counters::{Counted, Counters, Rate, Times, count};
-pub use self::listening::Access;
-pub use self::listening::Listening;
-pub(crate) use self::tunnels::Entrances;
+pub use self::counters::{CountedSession, Counters, Rate, Times, count};
+pub use self::listening::ListenerAccess;
+pub use self::listening::ListenerState;
+pub(crate) use self::tunnels::TcpListeners;
 
 /// One configuration and the runtime state of its proxies. A reload creates a new generation, which shares what
 /// [`crate::build::reload`] keeps.
 #[derive(Clone, Debug)]
-pub struct World {
+pub struct Generation {
     /// The generation number, starting at 1.
-    pub generation: u64,
+    pub id: u64,
     /// The last generation for which the files were read. Later ones result from commands and have the same rules.
-    pub loaded: u64,
+    pub loaded_id: u64,
     /// The configuration.
     pub config: Arc<Config>,
     /// The configuration as loaded, before commands changed it.
-    pub files: Arc<Config>,
+    pub loaded_config: Arc<Config>,
     /// In the order of [`Config::proxies`].
     pub proxies: Vec<Arc<ProxyState>>,
     /// Indexes of frontends in `proxies`, by name.
@@ -76,11 +76,11 @@ pub struct World {
     /// `cache` sections by name.
     pub caches: HashMap<Arc<str>, Arc<Cache>>,
     /// Servers that track others, as proxy index and server index.
-    pub followers: Vec<(usize, usize)>,
+    pub tracking_servers: Vec<(usize, usize)>,
     /// The destinations of backends in `mode tcp`, computed at first use.
     pub(crate) tunnel_ends: OnceLock<HashSet<tunnels::TunnelEnd>>,
     /// The generation that replaced this one when the files were next loaded.
-    pub replaced: Arc<OnceLock<u64>>,
+    pub replaced_by: Arc<OnceLock<u64>>,
     /// Variables of scope `proc`. Commands keep them; after a reload only earlier requests see the old ones.
     pub variables: Arc<Mutex<sample::variables::Variables>>,
     /// The optional features that any of its proxies uses.
@@ -91,7 +91,7 @@ pub struct World {
     pub process: Arc<Process>,
 }
 
-impl World {
+impl Generation {
     /// The logger of the process.
     pub fn logger(&self) -> &crate::state::log::Logger {
         &self.process.logger
@@ -107,7 +107,7 @@ impl World {
     }
 
     /// An environment variable, after `setenv` and related directives.
-    pub(crate) fn variable(&self, name: &str) -> Option<String> {
+    pub(crate) fn environment_variable(&self, name: &str) -> Option<String> {
         self.config.environment.value(name, || std::env::var(name).ok())
     }
 
@@ -117,7 +117,10 @@ impl World {
     }
 
     /// The server that this one tracks, with its backend.
-    pub(crate) fn tracked_by(&self, server: &ServerState) -> Option<(&ProxyState, &ServerState)> {
+    pub(crate) fn tracked_server(
+        &self,
+        server: &ServerState,
+    ) -> Option<(&ProxyState, &ServerState)> {
         let (backend, name) = server.config.track.as_ref()?;
         let backend = self.backend(backend)?;
         Some((backend, backend.server(name)?))
@@ -129,31 +132,31 @@ impl World {
     }
 
     /// Whether this same proxy instance is at that index.
-    pub(crate) fn has_at(&self, place: usize, proxy: &Arc<ProxyState>) -> bool {
-        self.proxies.get(place).is_some_and(|own| Arc::ptr_eq(own, proxy))
+    pub(crate) fn has_proxy_at(&self, index: usize, proxy: &Arc<ProxyState>) -> bool {
+        self.proxies.get(index).is_some_and(|own| Arc::ptr_eq(own, proxy))
     }
 }
 
 /// The limit of a frontend that accepts no clients. 0 cannot be used: it means no limit.
-pub const NOBODY: u32 = u32::MAX;
+pub const NO_CLIENTS: u32 = u32::MAX;
 
 /// Converts a `maxconn` to a frontend's limit. The largest value must not turn into [`NO_CLIENTS`].
 pub(crate) fn limit_for(maxconn: Option<u32>) -> u32 {
-    maxconn.unwrap_or(0).min(NOBODY - 1)
+    maxconn.unwrap_or(0).min(NO_CLIENTS - 1)
 }
 
 /// Process-wide state, which outlives generations.
 #[derive(Debug, Default)]
 pub struct Process {
     /// The active generation and its id.
-    current: (AtomicU64, Mutex<Weak<World>>),
+    current: (AtomicU64, Mutex<Weak<Generation>>),
     /// The current number of client connections.
     pub connections: AtomicU32,
     /// The connections that are draining after a reload.
-    pub former: crate::state::draining::Former,
+    pub draining: crate::state::draining::DrainState,
     /// What a soft stop waits for: listening sockets, runtime API clients that await a response, and streams that their
     /// servers have yet to end.
-    pub awaited: AtomicU32,
+    pub stop_blockers: AtomicU32,
     /// The number of client connections since the start.
     pub connections_total: AtomicU64,
     /// The current connection limit.
@@ -161,7 +164,7 @@ pub struct Process {
     /// The upper bound for `maxconn`: descriptors and memory are sized for it.
     pub hard_maxconn: AtomicU32,
     /// The memory limit of `-m` in megabytes; 0: unlimited.
-    pub memory: AtomicU64,
+    pub memory_limit_mb: AtomicU64,
     /// How many threads serve clients. No reload changes that.
     pub threads: u32,
     /// Requests since the start; the source of `%rt`.
@@ -173,15 +176,15 @@ pub struct Process {
     /// New TLS sessions in the last second.
     pub tls_rate: Rate,
     /// Tokens for expected sessions and TLS sessions: see [`Self::expect_session`].
-    expected: [Arc<()>; 2],
+    expected_sessions: [Arc<()>; 2],
     /// TLS sessions in the last second that needed a new key because they were not resumed.
     pub key_rate: Rate,
     /// A soft stop was requested, and is reported as such. With `grace` the process keeps serving for a while.
-    pub told_to_stop: AtomicBool,
+    pub stop_requested: AtomicBool,
     /// The process is stopping: no new connections, no keep-alive.
     pub stopping: AtomicBool,
     /// When the process started to stop.
-    pub stopped: OnceLock<Millis>,
+    pub stopping_since: OnceLock<Millis>,
     /// The maximum numbers of new connections, sessions and TLS sessions per second, in that order; 0: unlimited.
     pub rate_limits: [AtomicU32; 3],
 
@@ -197,13 +200,13 @@ pub struct Process {
     /// CPU load and output rate in the last second.
     pub activity: crate::state::activity::Activity,
     /// All current client sessions.
-    pub clients: crate::state::sessions::ClientList,
+    pub clients: crate::state::sessions::SessionList,
     /// Notified when a connection closes, for listeners that are at their limit.
-    pub room: tokio::sync::Notify,
+    pub connection_closed: tokio::sync::Notify,
     /// The subscribers of `standfast tail`.
     pub tails: crate::state::tail::Tails,
     /// Descriptors that idle server connections must leave free.
-    pub reserve: descriptors::Reserve,
+    pub descriptor_reserve: descriptors::DescriptorReserve,
     /// Events for the journal.
     pub events: crate::state::events::Events,
 }
@@ -221,7 +224,7 @@ impl Process {
     /// Creates the state of a new process, without a connection limit.
     pub fn new(control: Option<&'static dyn ControlPlane>) -> Self {
         let process = Self { control, threads: 1, ..Self::default() };
-        process.allow(u32::MAX);
+        process.set_hard_maxconn(u32::MAX);
         process
     }
 
@@ -231,10 +234,10 @@ impl Process {
     }
 
     /// Sets both the connection limit and its upper bound.
-    pub fn allow(&self, connections: u32) {
+    pub fn set_hard_maxconn(&self, connections: u32) {
         self.hard_maxconn.store(connections, Ordering::Relaxed);
         self.maxconn.store(connections, Ordering::Relaxed);
-        self.reserve.measure();
+        self.descriptor_reserve.update_threshold();
     }
 
     /// Counts a client that `tcp-request connection` has accepted. It counts before its handshake, which is the work
@@ -249,32 +252,32 @@ impl Process {
     /// Registers an accepted client that rules have yet to admit. Until the returned tokens are dropped it counts
     /// toward `maxsessrate` and `maxsslrate`, because further clients are accepted before it is served.
     pub fn expect_session(&self, tls: bool) -> [Option<Arc<()>>; 2] {
-        let share = |at: usize| {
+        let token = |at: usize| {
             let is_limited = self.rate_limits[at + 1].load(Ordering::Relaxed) > 0;
-            is_limited.then(|| Arc::clone(&self.expected[at]))
+            is_limited.then(|| Arc::clone(&self.expected_sessions[at]))
         };
-        [share(0), if tls { share(1) } else { None }]
+        [token(0), if tls { token(1) } else { None }]
     }
 
     /// Whether the last second reached `maxconnrate`, `maxsessrate` or `maxsslrate`. [Expected](Self::expect_session)
     /// sessions count only if the caller `can_wait`, since rules may reject them all.
-    pub fn is_hurried(&self, tls: bool, can_wait: bool) -> bool {
+    pub fn is_rate_limited(&self, tls: bool, can_wait: bool) -> bool {
         let rates = [&self.connection_rate, &self.session_rate, &self.tls_rate];
         let counted = if tls { 3 } else { 2 };
-        let ahead = |shares: &Arc<()>| if can_wait { Arc::strong_count(shares) - 1 } else { 0 };
-        let [sessions, secured] = self.expected.each_ref().map(ahead);
-        let rates = rates.into_iter().zip([0, sessions, secured]);
-        rates.zip(&self.rate_limits).take(counted).any(|((rate, expected), most)| {
-            let most = most.load(Ordering::Relaxed);
-            most > 0 && rate.reaches(most.saturating_sub(expected as u32))
+        let pending = |tokens: &Arc<()>| if can_wait { Arc::strong_count(tokens) - 1 } else { 0 };
+        let [sessions, tls_sessions] = self.expected_sessions.each_ref().map(pending);
+        let rates = rates.into_iter().zip([0, sessions, tls_sessions]);
+        rates.zip(&self.rate_limits).take(counted).any(|((rate, expected), limit)| {
+            let limit = limit.load(Ordering::Relaxed);
+            limit > 0 && rate.reaches(limit.saturating_sub(expected as u32))
         })
     }
 
     /// Makes this generation the active one, which serves new requests.
-    pub fn put_in_force(&self, world: &Arc<World>) {
-        *lock(&self.current.1) = Arc::downgrade(world);
-        self.current.0.store(world.generation, Ordering::Release);
-        self.logger.use_backends(world);
+    pub fn activate(&self, generation: &Arc<Generation>) {
+        *lock(&self.current.1) = Arc::downgrade(generation);
+        self.current.0.store(generation.id, Ordering::Release);
+        self.logger.use_backends(generation);
         self.availability_changed();
     }
 
@@ -286,8 +289,8 @@ impl Process {
     }
 
     /// The active generation, if it is newer than the given one.
-    pub fn newer(&self, than: &World) -> Option<Arc<World>> {
-        match self.current.0.load(Ordering::Acquire) > than.generation {
+    pub fn newer(&self, than: &Generation) -> Option<Arc<Generation>> {
+        match self.current.0.load(Ordering::Acquire) > than.id {
             true => lock(&self.current.1).upgrade(),
             false => None,
         }
@@ -304,14 +307,14 @@ impl memory::Load for Process {
     }
 
     fn report_shortage(&self, text: String) {
-        self.events.tell_limit("memory-reached", "", || text);
+        self.events.report_limit("memory-reached", "", || text);
     }
 }
 
 /// The servers of a backend, as the load balancing algorithm sees them.
 pub type Servers = Pool<Arc<ServerState>>;
 /// A server with its index in [`Servers`]. `del server` may make the index stale.
-pub type Seat = (usize, Arc<ServerState>);
+pub type IndexedServer = (usize, Arc<ServerState>);
 /// Queued requests by ticket, each waiting to be assigned a server.
 pub type Waiters = HashMap<Ticket, Waiter>;
 
@@ -319,7 +322,7 @@ pub type Waiters = HashMap<Ticket, Waiter>;
 /// configuration in memory: the identity for `show sess` and `show errors`, and the frontend's counters, in which a
 /// connection is marked as draining after a reload.
 #[derive(Debug)]
-pub struct Label {
+pub struct ProxyLabel {
     /// The proxy's name.
     pub name: Arc<str>,
     /// The proxy's numeric id.
@@ -336,7 +339,7 @@ pub struct ProxyState {
     /// The proxy's configuration.
     pub config: Arc<Proxy>,
     /// A small part of the configuration, for holders that must not keep its lists and certificates in memory.
-    pub(crate) label: Arc<Label>,
+    pub(crate) label: Arc<ProxyLabel>,
     /// The periods in which the backend had no server. Kept across reloads.
     pub outages: Arc<crate::state::health::record::Outages>,
     /// The last invalid request and response.
@@ -346,10 +349,10 @@ pub struct ProxyState {
     /// The backend's counters.
     pub back: Arc<Counters>,
     /// The listening sockets, in the order of the `bind` lines.
-    pub listening: Vec<Arc<Listening>>,
+    pub listeners: Vec<Arc<ListenerState>>,
     /// Identifies what the frontend requires of clients in a TLS handshake. Its successor after a reload shares this
     /// token if the requirements are the same.
-    pub demands: Arc<()>,
+    pub tls_policy: Arc<()>,
     /// The frontend's connection limit (`set maxconn frontend`). 0: that of the process. [`NO_CLIENTS`]: an operator
     /// wants no new clients.
     pub maxconn: Arc<AtomicU32>,
@@ -364,7 +367,7 @@ pub struct ProxyState {
     /// In the order of [`Proxy::servers`].
     pub servers: Vec<Arc<ServerState>>,
     /// Server indexes by name, built at first use.
-    pub(crate) names: OnceLock<HashMap<Arc<str>, usize>>,
+    pub(crate) server_indexes: OnceLock<HashMap<Arc<str>, usize>>,
     /// The phases that its requests go through.
     pub(crate) phases: Phases,
     /// The per-proxy state of optional features.
@@ -377,9 +380,9 @@ pub struct ProxyState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resolution {
     /// The name has this address. If there is a weight, port and weight come from an SRV record.
-    At(SocketAddr, Option<u32>),
+    Address(SocketAddr, Option<u32>),
     /// The name does not exist, or other servers have all its addresses.
-    Nowhere,
+    NoAddress,
 }
 
 /// The runtime state of a server.
@@ -399,21 +402,21 @@ pub struct ServerState {
     pub last_port: AtomicU16,
     /// The address from a state file, unless `init-addr` chose another. It is preferred among the addresses in a DNS
     /// response.
-    pub former: OnceLock<SocketAddr>,
+    pub previous_address: OnceLock<SocketAddr>,
     /// The address before `set server … addr`. The override holds as long as the name resolves to this address.
-    pub overruled: Mutex<Option<IpAddr>>,
+    pub overridden_address: Mutex<Option<IpAddr>>,
     /// The last DNS result. `None`: the name is not resolved at run time, or there was no response.
     pub resolution: Mutex<Option<Resolution>>,
     /// A reload has kept the server down, and no name server has responded since.
-    pub awaits_name: AtomicBool,
+    pub awaits_resolution: AtomicBool,
     /// The target host of the SRV record that supplied the current or last address.
-    pub target: Mutex<Option<Arc<str>>>,
+    pub srv_target: Mutex<Option<Arc<str>>>,
     /// The health state, from checks, agents, traffic and operators. Locked after the pool, never before.
     pub health: Arc<Mutex<Health>>,
     /// The server's counters.
     pub counters: Arc<Counters>,
     /// Connections that are kept open for later requests.
-    pub idle: Arc<Idle>,
+    pub idle: Arc<IdlePool>,
     /// The TLS connector for the server, or the reason why it could not be built.
     pub tls: Option<Result<Arc<proxy_transport::tls::Connector>, String>>,
 }
@@ -426,27 +429,27 @@ impl ProxyState {
 
     /// The server with this name.
     pub fn server(&self, name: &str) -> Option<&ServerState> {
-        Some(&self.servers[self.server_named(name)?])
+        Some(&self.servers[self.server_index(name)?])
     }
 
     /// The index in [`Self::servers`] of the server with this name.
-    pub(crate) fn server_named(&self, name: &str) -> Option<usize> {
+    pub(crate) fn server_index(&self, name: &str) -> Option<usize> {
         let all = self.servers.iter().enumerate();
-        let places = || all.map(|(place, it)| (Arc::clone(&it.config.name), place)).collect();
-        self.names.get_or_init(places).get(name).copied()
+        let indexes = || all.map(|(index, it)| (Arc::clone(&it.config.name), index)).collect();
+        self.server_indexes.get_or_init(indexes).get(name).copied()
     }
 
     /// The index of a server in `pool`, which must be this proxy's. `None`: it was removed.
-    pub fn place(&self, pool: &Servers, server: &ServerState) -> Option<usize> {
-        pool.find(self.server_named(&server.config.name).unwrap_or(0), |it| it.is(server))
+    pub fn pool_index(&self, pool: &Servers, server: &ServerState) -> Option<usize> {
+        pool.find(self.server_index(&server.config.name).unwrap_or(0), |it| it.is(server))
     }
 
     /// Updates a server's position on the hash ring after its address changed (`hash-key`).
-    pub fn follow_address(&self, server: &ServerState) {
+    pub fn update_ring_key(&self, server: &ServerState) {
         let Some(key) = server.ring_key() else { return };
         let mut pool = lock(&self.pool);
-        if let Some(place) = self.place(&pool, server) {
-            pool.set_key(place, Some(key));
+        if let Some(index) = self.pool_index(&pool, server) {
+            pool.set_key(index, Some(key));
         }
     }
 }
@@ -484,9 +487,9 @@ impl ServerState {
 
     /// The address to use when there is no client, as in checks. A server without a host (`*:80`) is at 0.0.0.0, which
     /// reaches this machine.
-    pub fn own_address(&self) -> Option<SocketAddr> {
+    pub fn address_without_client(&self) -> Option<SocketAddr> {
         let any = || SocketAddr::from(([0; 4], self.port()));
-        self.address().or_else(|| (self.config.address.host == Host::AsAsked).then(any))
+        self.address().or_else(|| (self.config.address.host == Host::OriginalDestination).then(any))
     }
 
     /// The port, which survives changes in DNS because an operator may have set it. 0: the client's destination port is
@@ -517,7 +520,7 @@ impl ServerState {
     /// The number in a `dynamic` cookie. A caller that loops over many servers can reuse `scratch`.
     pub(crate) fn dynamic_cookie(&self, settings: &Cookie, scratch: &mut Vec<u8>) -> Option<u64> {
         let key = settings.dynamic.as_ref().filter(|key| !key.is_empty())?;
-        let at = self.own_address()?;
+        let at = self.address_without_client()?;
         scratch.clear();
         scratch.extend_from_slice(&raw::show(key.as_bytes()));
         match at.ip() {
@@ -530,19 +533,19 @@ impl ServerState {
 }
 
 /// A guard that delays a soft stop until it is dropped.
-pub struct Awaited(Arc<Process>);
+pub struct StopBlocker(Arc<Process>);
 
-impl Awaited {
+impl StopBlocker {
     /// Starts to block a soft stop of `process`.
-    pub fn begin(process: &Arc<Process>) -> Self {
-        process.awaited.fetch_add(1, Ordering::Relaxed);
+    pub fn new(process: &Arc<Process>) -> Self {
+        process.stop_blockers.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(process))
     }
 }
 
-impl Drop for Awaited {
+impl Drop for StopBlocker {
     fn drop(&mut self) {
-        self.0.awaited.fetch_sub(1, Ordering::Relaxed);
+        self.0.stop_blockers.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

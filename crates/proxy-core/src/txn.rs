@@ -32,13 +32,13 @@ use sample::variables::{Scope, Variables};
 
 use self::trace::Trace;
 use crate::extension::Extensions;
-use crate::state::{Counters, ProxyState, ServerState, World, count, time};
+use crate::state::{Counters, Generation, ProxyState, ServerState, count, time};
 
 /// A request with its response, or a TCP session, together with its connection's state.
 #[derive(Debug)]
 pub struct Transaction {
     /// The generation whose configuration applies to this request.
-    pub world: Arc<World>,
+    pub generation: Arc<Generation>,
     /// The frontend.
     pub front: Arc<ProxyState>,
     /// The backend, once it is chosen.
@@ -50,7 +50,7 @@ pub struct Transaction {
     /// The scope in which rules now change the client's addresses.
     pub stage: Stage,
     /// The session's addresses, saved while a rule has overridden them for this request.
-    session_ends: Option<(Option<SocketAddr>, Option<SocketAddr>)>,
+    session_addresses: Option<(Option<SocketAddr>, Option<SocketAddr>)>,
     /// The connection to the server.
     pub outgoing: Option<Arc<Connection>>,
     /// The request head. An empty method means that there is none.
@@ -68,29 +68,29 @@ pub struct Transaction {
     /// Captured headers of the response.
     pub captured_response: Vec<Option<Vec<u8>>>,
     /// Whether this is the first request of its connection.
-    pub first: bool,
+    pub is_first_request: bool,
     /// The input was not a valid request, so `error-log-format` applies.
     pub malformed: bool,
     /// When the connection was accepted; for a later request, when the one before it ended.
     pub accepted: Millis,
     /// The session's entry in the session list. `None` in a dry run.
-    pub served: Option<Arc<crate::state::sessions::Served>>,
+    pub handle: Option<Arc<crate::state::sessions::SessionHandle>>,
     /// The id of the client's connection, if this is one of its streams.
-    carrier: Option<u64>,
+    parent_connection_id: Option<u64>,
     /// Settings that rules have overridden for this request.
     pub overrides: Overrides,
     /// `set-tos` and `set-mark` values that are not applied to the client's socket yet.
     pub marks: (Option<u8>, Option<u32>),
     /// Bytes from and to the client that are counted already (`option contstats`).
-    pub counted: (u64, u64),
+    pub counted_bytes: (u64, u64),
     /// This is the subrequest of an `auth-request`. Its `Host` names the protected site, not the service.
-    pub(crate) is_question: bool,
+    pub(crate) is_subrequest: bool,
     /// The first bytes of a stream, for expressions that are evaluated after the inspection.
     pub payload: Vec<u8>,
     /// The part of the request body that had arrived when rules read it, for expressions that are evaluated later.
     pub body: Vec<u8>,
     /// Data that scripts attach to the request.
-    pub private: RefCell<Option<Box<dyn Any>>>,
+    pub script_data: RefCell<Option<Box<dyn Any>>>,
     /// What optional features keep for this request.
     pub(crate) extensions: Extensions,
     /// The statistics page or the metrics respond in place of a server.
@@ -98,7 +98,7 @@ pub struct Transaction {
     /// The rewrite accounting of the request and of the response.
     pub rewriting: [Rewriting; 2],
     /// How much of an HTTP message is available to inspection rules.
-    pub opening: Opening,
+    pub inspect_state: InspectState,
     /// The connection switched to HTTP during inspection, so its first request is not inspected again.
     pub inspected: bool,
     /// Records what rules do in a dry run. `None` for real traffic.
@@ -108,16 +108,16 @@ pub struct Transaction {
 /// The state that outlives a request. An idle connection keeps only this part of a transaction.
 #[derive(Debug)]
 pub struct SessionState {
-    pub(crate) world: Arc<World>,
+    pub(crate) generation: Arc<Generation>,
     pub(crate) front: Arc<ProxyState>,
     pub(crate) client: Connection,
-    pub(crate) served: Option<Arc<crate::state::sessions::Served>>,
-    pub(crate) added: Option<Box<Added>>,
+    pub(crate) handle: Option<Arc<crate::state::sessions::SessionHandle>>,
+    pub(crate) rule_state: Option<Box<SessionRuleState>>,
 }
 
 /// The variables, tracked entries and marks that rules have given a session. Most sessions have none.
 #[derive(Debug, Default)]
-pub(crate) struct Added {
+pub(crate) struct SessionRuleState {
     variables: Variables,
     tracked: TrackedEntries,
     marks: (Option<u8>, Option<u32>),
@@ -127,39 +127,41 @@ pub(crate) struct Added {
 #[derive(Debug, Default)]
 pub struct TrackedEntries {
     /// Indexed by counter, and only as long as needed.
-    all: Vec<Option<Tracked>>,
+    entries: Vec<Option<Tracked>>,
     /// A bit for each counter that belongs to the session and not to the request.
-    of_session: u128,
+    session_mask: u128,
     /// The session's entries belong to the parent connection, which untracks them.
-    shares: bool,
+    is_shared: bool,
 }
 
 impl Deref for TrackedEntries {
     type Target = [Option<Tracked>];
 
     fn deref(&self) -> &Self::Target {
-        &self.all
+        &self.entries
     }
 }
 
 impl TrackedEntries {
     /// Tracks `entry` with this counter.
-    pub fn follow(&mut self, counter: usize, entry: Tracked, of_session: bool) {
-        if self.all.len() <= counter {
-            self.all.resize(counter + 1, None);
+    pub fn track(&mut self, counter: usize, entry: Tracked, is_session_scoped: bool) {
+        if self.entries.len() <= counter {
+            self.entries.resize(counter + 1, None);
         }
-        self.all[counter] = Some(entry);
-        self.of_session |= u128::from(of_session) << counter;
+        self.entries[counter] = Some(entry);
+        self.session_mask |= u128::from(is_session_scoped) << counter;
     }
 
     /// A bit for each counter that tracks an entry.
-    pub fn following(&self) -> u128 {
-        (0..).zip(&self.all).fold(0, |bits, (index, it)| bits | u128::from(it.is_some()) << index)
+    pub fn active_mask(&self) -> u128 {
+        (0..)
+            .zip(&self.entries)
+            .fold(0, |bits, (index, it)| bits | u128::from(it.is_some()) << index)
     }
 
     /// Counts the request in all tracked entries, except those whose bit is set in `counters`.
-    pub fn count_request_without(&self, counters: u128) {
-        for (_, entry) in (0..).zip(&self.all).filter(|(index, _)| counters >> index & 1 == 0) {
+    pub fn count_request_except(&self, counters: u128) {
+        for (_, entry) in (0..).zip(&self.entries).filter(|(index, _)| counters >> index & 1 == 0) {
             if let Some(Tracked { table, key }) = entry {
                 table.add(key, balance::stick::Data::RequestCount, 0, 1, time());
             }
@@ -168,23 +170,23 @@ impl TrackedEntries {
 
     /// A copy for a stream of this connection.
     fn share(&self) -> Self {
-        Self { all: self.all.clone(), of_session: self.of_session, shares: true }
+        Self { entries: self.entries.clone(), session_mask: self.session_mask, is_shared: true }
     }
 
     /// A copy that untracks none of the entries when dropped, for a copy of the transaction.
-    pub(crate) fn lend(&self) -> Self {
-        Self { all: self.all.clone(), of_session: u128::MAX, shares: true }
+    pub(crate) fn borrowed_copy(&self) -> Self {
+        Self { entries: self.entries.clone(), session_mask: u128::MAX, is_shared: true }
     }
 
     /// Tracks the same keys in the tables that have replaced the old ones, as a new connection would.
-    fn move_to(&mut self, before: &World, world: &World) {
-        for slot in &mut self.all {
+    fn migrate(&mut self, before: &Generation, generation: &Generation) {
+        for slot in &mut self.entries {
             let Some(Tracked { table, key }) = slot else { continue };
             let name = before.tables.iter().find(|(_, it)| Arc::ptr_eq(it, table));
-            let next = name.and_then(|(name, _)| world.tables.get(name));
+            let next = name.and_then(|(name, _)| generation.tables.get(name));
             let Some(next) = next.filter(|next| !Arc::ptr_eq(next, table)) else { continue };
             let old = std::mem::replace(table, Arc::clone(next));
-            if !self.shares {
+            if !self.is_shared {
                 old.untrack(key, time());
                 if next.settings().kind != old.settings().kind || !next.track(key, time()) {
                     *slot = None;
@@ -195,12 +197,12 @@ impl TrackedEntries {
 
     /// Untracks the entries that belong to the request.
     fn end_request(&mut self) {
-        self.end(!self.of_session);
+        self.untrack(!self.session_mask);
     }
 
-    fn end(&mut self, which: u128) {
-        for (index, tracked) in self.all.iter_mut().enumerate() {
-            if which & (1 << index) != 0
+    fn untrack(&mut self, mask: u128) {
+        for (index, tracked) in self.entries.iter_mut().enumerate() {
+            if mask & (1 << index) != 0
                 && let Some(tracked) = tracked.take()
             {
                 tracked.table.untrack(&tracked.key, time());
@@ -211,7 +213,7 @@ impl TrackedEntries {
 
 impl Drop for TrackedEntries {
     fn drop(&mut self) {
-        self.end(if self.shares { !self.of_session } else { u128::MAX });
+        self.untrack(if self.is_shared { !self.session_mask } else { u128::MAX });
     }
 }
 
@@ -219,7 +221,7 @@ impl Drop for TrackedEntries {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rewriting {
     /// The space that the head took in HAProxy's buffer before rules ran. 0 for a local response.
-    pub came: usize,
+    pub original_size: usize,
     /// The bytes that rules have added, regardless of what they removed.
     pub added: usize,
     /// `strict-mode off`: a rewrite that does not fit is skipped.
@@ -228,28 +230,28 @@ pub struct Rewriting {
 
 impl Rewriting {
     /// How much of HAProxy's buffer a head of this [`size`] takes.
-    pub(crate) fn taken(head: &Head, size: u64) -> usize {
+    pub(crate) fn buffer_usage(head: &Head, size: u64) -> usize {
         /// The bytes that HAProxy stores for each header in addition to its text.
-        const FIELD: usize = 8;
-        size as usize + head.len() * FIELD
+        const HEADER_OVERHEAD: usize = 8;
+        size as usize + head.len() * HEADER_OVERHEAD
     }
 }
 
 /// How much of an HTTP message is available to inspection rules. Rules in `mode tcp` may also read a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Opening {
+pub enum InspectState {
     /// The request is available, or there will be none.
     Settled,
     /// The input has not been parsed since the last bytes arrived.
-    Unread,
+    Unparsed,
     /// The request head is incomplete.
-    Partial,
+    PartialHead,
     /// The head is complete, and the body has not been waited for.
-    Headed,
+    HeadComplete,
     /// The whole request has arrived. Since HAProxy 2.8, `wait_end` still waits for the end of `inspect-delay`.
-    Whole,
+    RequestComplete,
     /// The response head has arrived, and rules may wait for more of its body.
-    Answered,
+    ResponseBodyPending,
 }
 
 /// The scope of the addresses that `set-src` and related actions change.
@@ -265,96 +267,111 @@ pub enum Stage {
 
 impl Transaction {
     /// Increments a counter of the frontend, and of the listening socket with `option socket-stats`.
-    pub(crate) fn count_front(&self, of: fn(&Counters) -> &AtomicU64) {
-        count(of(&self.front.front));
-        if let Some(socket) = self.served.as_ref().and_then(|served| served.socket.as_ref()) {
-            count(of(socket));
+    pub(crate) fn count_front(&self, select: fn(&Counters) -> &AtomicU64) {
+        count(select(&self.front.front));
+        if let Some(socket) = self.handle.as_ref().and_then(|handle| handle.socket.as_ref()) {
+            count(select(socket));
         }
     }
 
     /// The stick table with this name. The frontend's own table takes precedence.
     pub(crate) fn table(&self, name: &str) -> Option<Arc<Table>> {
         // A backend with the same name may own the table.
-        let own = self.front.table.as_ref().filter(|_| *self.front.config.name == *name);
-        own.or_else(|| self.world.tables.get(name)).cloned()
+        let preferred = self.front.table.as_ref().filter(|_| *self.front.config.name == *name);
+        preferred.or_else(|| self.generation.tables.get(name)).cloned()
     }
 
     /// `capture cookie`. Unlike headers, the cookie is captured after the rules, which may have masked it.
     pub(crate) fn capture_cookie(&mut self) {
-        if let Some((name, begins, length)) = &self.front.config.captured_cookie {
-            self.record.request_cookie =
-                crate::txn::headers::cookie(&self.request, b"cookie", name, *begins, *length);
+        if let Some((name, is_prefix, length)) = &self.front.config.captured_cookie {
+            self.record.request_cookie = crate::txn::headers::capture_cookie(
+                &self.request,
+                b"cookie",
+                name,
+                *is_prefix,
+                *length,
+            );
         }
     }
 
     /// The client's inactivity timeout for this request.
     pub(crate) fn client_timeout(&self) -> Millis {
-        let usual = || clock::span(self.front.config.timeouts.client);
-        self.overrides.client_timeout.unwrap_or_else(usual)
+        let default = || clock::span(self.front.config.timeouts.client);
+        self.overrides.client_timeout.unwrap_or_else(default)
     }
 
     /// How long a `tarpit` rule of this proxy holds the request.
     pub(crate) fn tarpit_timeout(&self, proxy: &Proxy) -> Millis {
         // A frontend has no `timeout connect`, whatever its defaults say. Without either timeout there is no wait.
         let connect = proxy.timeouts.connect.filter(|_| proxy.kind.is_backend());
-        let usual = proxy.timeouts.tarpit.or(connect).unwrap_or_default();
+        let default = proxy.timeouts.tarpit.or(connect).unwrap_or_default();
         // A dry run does not wait.
-        let own = self.overrides.tarpit_timeout.filter(|_| self.trace.is_none());
-        own.unwrap_or(usual.as_millis() as Millis)
+        let preferred = self.overrides.tarpit_timeout.filter(|_| self.trace.is_none());
+        preferred.unwrap_or(default.as_millis() as Millis)
     }
 
     /// Whether a client that closes its connection ends the tarpit, and so frees its `maxconn` slot.
-    pub(crate) fn may_leave_tarpit(&self, proxy: &Proxy) -> bool {
+    pub(crate) fn tarpit_ends_on_close(&self, proxy: &Proxy) -> bool {
         proxy.options.abort_on_close
             || self.request.version() == http::Version::Http2
-            || self.world.config.global.written_for.is_at_least(3, 2)
+            || self.generation.config.global.written_for.is_at_least(3, 2)
     }
 
     /// Creates the transaction of a connection that was just accepted.
-    pub fn new(world: Arc<World>, front: Arc<ProxyState>, client: Connection, http: bool) -> Self {
-        let state = SessionState { world, front, client, served: None, added: None };
-        Self { stage: Stage::Connection, first: true, ..state.next(http, clock::tick()) }
+    pub fn new(
+        generation: Arc<Generation>,
+        front: Arc<ProxyState>,
+        client: Connection,
+        http: bool,
+    ) -> Self {
+        let state = SessionState { generation, front, client, handle: None, rule_state: None };
+        Self {
+            stage: Stage::Connection,
+            is_first_request: true,
+            ..state.into_transaction(http, clock::tick())
+        }
     }
 
     /// Creates a transaction for a stream of this connection. `ready`: since when the client could open it.
-    pub fn of_stream(&self, ready: Millis) -> Self {
-        let mut txn = self.stream_state().next(true, ready);
+    pub fn for_stream(&self, ready: Millis) -> Self {
+        let mut txn = self.stream_state().into_transaction(true, ready);
         txn.inherit(self);
         txn
     }
 
     /// Creates a transaction for a subrequest of this request. Dropping it does not untrack the request's entries.
-    pub(crate) fn of_question(&self) -> Self {
-        let mut txn = self.of_stream(clock::now());
-        txn.is_question = true;
-        txn.tracked.of_session = u128::MAX;
+    pub(crate) fn for_subrequest(&self) -> Self {
+        let mut txn = self.for_stream(clock::now());
+        txn.is_subrequest = true;
+        txn.tracked.session_mask = u128::MAX;
         txn
     }
 
     /// The initial state of a stream of this connection, before it [inherits](Self::inherit) the rest.
     pub(crate) fn stream_state(&self) -> SessionState {
         SessionState {
-            world: Arc::clone(&self.world),
+            generation: Arc::clone(&self.generation),
             front: Arc::clone(&self.front),
             client: self.client.clone(),
-            served: None,
-            added: None,
+            handle: None,
+            rule_state: None,
         }
     }
 
     /// Takes over what a stream shares with its connection.
     pub(crate) fn inherit(&mut self, connection: &Self) {
-        self.carrier = Some(connection.connection());
+        self.parent_connection_id = Some(connection.connection_id());
         self.variables = RefCell::new(connection.variables.borrow().detached());
         self.tracked = connection.tracked.share();
         self.record.tls = connection.record.tls;
-        self.record.handshake = if connection.first { connection.record.handshake } else { 0 };
+        self.record.handshake =
+            if connection.is_first_request { connection.record.handshake } else { 0 };
     }
 
     /// The id of the client's connection. 0 in a dry run.
-    pub(crate) fn connection(&self) -> u64 {
-        let own = || self.served.as_ref().map_or(0, |served| served.number);
-        self.carrier.unwrap_or_else(own)
+    pub(crate) fn connection_id(&self) -> u64 {
+        let preferred = || self.handle.as_ref().map_or(0, |handle| handle.number);
+        self.parent_connection_id.unwrap_or_else(preferred)
     }
 
     /// The inputs for evaluating an expression now. `payload`: the stream bytes under inspection. `body`: the message
@@ -368,7 +385,7 @@ impl Transaction {
             payload = Bytes { data: &self.payload, complete: true };
         }
         Inputs {
-            world: &*self.world,
+            world: &*self.generation,
             client: &self.client,
             server: self.outgoing.as_deref(),
             frontend: &self.front.config.name,
@@ -376,10 +393,12 @@ impl Transaction {
             server_name: self.server.as_ref().map(|server| &*server.config.name),
             request: Some(&self.request).filter(|request| !request.method().is_empty()),
             target: None,
-            request_follows: self.opening == Opening::Partial,
+            request_follows: self.inspect_state == InspectState::PartialHead,
             body_follows: matches!(
-                self.opening,
-                Opening::Headed | Opening::Whole | Opening::Answered
+                self.inspect_state,
+                InspectState::HeadComplete
+                    | InspectState::RequestComplete
+                    | InspectState::ResponseBodyPending
             ),
             response: Some(&self.response).filter(|response| response.status() != 0),
             body,
@@ -389,47 +408,47 @@ impl Transaction {
             record: &self.record,
             captured_request: &self.captured_request,
             captured_response: &self.captured_response,
-            first_request: self.first,
-            looks: self.trace.as_ref().map(|trace| trace.looks()),
+            first_request: self.is_first_request,
+            looks: self.trace.as_ref().map(|trace| trace.acls()),
             overrides: &self.overrides,
-            private: &self.private,
+            private: &self.script_data,
         }
     }
 
     /// Like [`Self::inputs`], without newly received bytes.
-    pub fn plain(&self) -> Inputs<'_> {
+    pub fn plain_inputs(&self) -> Inputs<'_> {
         self.inputs(Bytes::default(), Bytes::default())
     }
 
     /// Overrides the client's addresses for the scope of the current [`Stage`].
-    pub fn set_ends(&mut self, [source, destination]: [Option<SocketAddr>; 2]) {
+    pub fn set_addresses(&mut self, [source, destination]: [Option<SocketAddr>; 2]) {
         let client = &mut self.client;
         if self.stage != Stage::Connection {
             client.keep_origin();
         }
         if self.stage == Stage::Request {
-            self.session_ends.get_or_insert((client.source, client.destination));
+            self.session_addresses.get_or_insert((client.source, client.destination));
         }
         (client.source, client.destination) = (source, destination);
         (self.record.client, self.record.frontend_address) = (source, destination);
     }
 
     /// Drops the state of the finished request, and keeps the session's.
-    pub fn rest(mut self) -> SessionState {
-        let added = self.leave();
-        let Self { world, front, client, served, .. } = self;
-        SessionState { world, front, client, served, added }
+    pub fn into_session_state(mut self) -> SessionState {
+        let rule_state = self.take_rule_state();
+        let Self { generation, front, client, handle, .. } = self;
+        SessionState { generation, front, client, handle, rule_state }
     }
 
     /// Ends the request, and takes out the state that rules have given its session.
-    pub(crate) fn leave(&mut self) -> Option<Box<Added>> {
+    pub(crate) fn take_rule_state(&mut self) -> Option<Box<SessionRuleState>> {
         proxy_io::profile::next_request();
         self.end_request();
-        self.give_back();
+        self.recycle_buffers();
         let (variables, tracked, marks) = (self.variables.get_mut(), &mut self.tracked, self.marks);
-        let nothing = variables.is_empty() && tracked.is_empty() && marks == (None, None);
-        (!nothing).then(|| {
-            Box::new(Added {
+        let is_empty = variables.is_empty() && tracked.is_empty() && marks == (None, None);
+        (!is_empty).then(|| {
+            Box::new(SessionRuleState {
                 variables: std::mem::take(variables),
                 tracked: std::mem::take(tracked),
                 marks,
@@ -438,14 +457,14 @@ impl Transaction {
     }
 
     /// Returns the request's buffers to the thread's pools.
-    pub fn give_back(&mut self) {
+    pub fn recycle_buffers(&mut self) {
         std::mem::take(&mut self.request).give_back();
         std::mem::take(&mut self.response).give_back();
         drop(self.record.request_line.take().map(Text::from));
     }
 
     /// Starts the response phase, which ends the variables of scope `req`.
-    pub fn turn_to_response(&mut self) {
+    pub fn enter_response_phase(&mut self) {
         self.variables.get_mut().end(Scope::Request);
     }
 
@@ -455,8 +474,8 @@ impl Transaction {
             self.variables.get_mut().end(scope);
         }
         self.tracked.end_request();
-        if let Some(ends) = self.session_ends.take() {
-            (self.client.source, self.client.destination) = ends;
+        if let Some(addresses) = self.session_addresses.take() {
+            (self.client.source, self.client.destination) = addresses;
         }
     }
 
@@ -478,29 +497,30 @@ impl SessionState {
 
     /// Whether the process is stopping and this client should close.
     pub fn is_stopping(&self) -> bool {
-        self.world.sends_away()
+        self.generation.should_close_client()
     }
 
     /// The session's entry in the session list.
-    pub fn served(&self) -> Option<&crate::state::sessions::Served> {
-        self.served.as_deref()
+    pub fn handle(&self) -> Option<&crate::state::sessions::SessionHandle> {
+        self.handle.as_deref()
     }
 
     /// Creates an empty transaction for the connection's next request. Its times count from `accepted`.
     #[inline]
-    pub fn next(self, http: bool, accepted: Millis) -> Transaction {
-        let Self { world, front, client, served, added } = self;
-        let Added { variables, tracked, marks } = added.map(|added| *added).unwrap_or_default();
+    pub fn into_transaction(self, http: bool, accepted: Millis) -> Transaction {
+        let Self { generation, front, client, handle, rule_state: added } = self;
+        let SessionRuleState { variables, tracked, marks } =
+            added.map(|rule_state| *rule_state).unwrap_or_default();
         let mut record = Record::new(Arc::clone(&front.config.name), clock::date(accepted), http);
         (record.client, record.frontend_address) = (client.source, client.destination);
         record.unique_id = unique_id(&front);
         record.tls = client.tls.is_some();
         Transaction {
-            world,
+            generation,
             back: None,
             server: None,
             stage: Stage::Request,
-            session_ends: None,
+            session_addresses: None,
             outgoing: None,
             request: Head::default(),
             response: Head::default(),
@@ -509,22 +529,22 @@ impl SessionState {
             record,
             captured_request: vec![None; front.config.captured_request.len()],
             captured_response: vec![None; front.config.captured_response.len()],
-            first: false,
+            is_first_request: false,
             malformed: false,
-            served,
+            handle,
             overrides: Overrides::default(),
             marks,
-            counted: (0, 0),
-            is_question: false,
+            counted_bytes: (0, 0),
+            is_subrequest: false,
             extensions: Extensions::default(),
             is_report: false,
             payload: Vec::new(),
             body: Vec::new(),
-            private: RefCell::default(),
+            script_data: RefCell::default(),
             rewriting: Default::default(),
-            carrier: None,
+            parent_connection_id: None,
             inspected: false,
-            opening: Opening::Settled,
+            inspect_state: InspectState::Settled,
             trace: None,
             accepted,
             client,

@@ -9,10 +9,10 @@ use haproxy_cfg::{Memory, Options};
 use proxy_io::socket::Socket;
 use proxy_io::{clock, simulation};
 use proxy_transport::accept::BindState;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use sample::inputs::Connection;
-use standfast_proxy_core::session::{self, Admitted, Arrival, Origin};
-use standfast_proxy_core::state::{Counted, Counters, Dialer, Process, World};
+use standfast_proxy_core::session::{self, Accepted, AcceptedSocket, ConnectionGuard};
+use standfast_proxy_core::state::{CountedSession, Counters, Dialer, Generation, Process};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
@@ -39,7 +39,7 @@ impl Dialer for Servers {
 
 /// A frontend, and a backend with the server 192.0.2.1.
 struct Proxy {
-    world: Arc<World>,
+    generation: Arc<Generation>,
     accepted: mpsc::UnboundedReceiver<(SocketAddr, Socket)>,
 }
 
@@ -56,26 +56,29 @@ impl Proxy {
         let (sender, accepted) = mpsc::unbounded_channel();
         let mut process = Process::new(None);
         process.dialer = Some(Box::new(Servers { refusals: refusals.into(), accepted: sender }));
-        Self { world: Arc::new(World::new(Arc::new(config), Arc::new(process), None, 1)), accepted }
+        Self {
+            generation: Arc::new(Generation::new(Arc::new(config), Arc::new(process), None, 1)),
+            accepted,
+        }
     }
 
     /// Starts a session, and returns the client's end.
     fn connect(&self) -> Socket {
         let (client, ours) = Socket::pair(1 << 16);
-        let (process, front) = (&self.world.process, &self.world.proxies[0]);
+        let (process, front) = (&self.generation.process, &self.generation.proxies[0]);
         let source = Some("198.51.100.7:4000".parse().unwrap());
-        let served = process.clients.enter(self.world.generation, front, None, source, 0);
+        let handle = process.clients.register(self.generation.id, front, None, source, 0);
         process.connections.fetch_add(1, Relaxed);
         let one = || Arc::new(AtomicU32::new(1));
-        let admitted = Admitted::new(Arc::clone(process), one(), one(), Arc::clone(&served));
-        let arrival = Arrival {
-            socket: Origin::Ready(Stream::Plain(ours)),
+        let admitted = ConnectionGuard::new(Arc::clone(process), one(), one(), Arc::clone(&handle));
+        let arrival = Accepted {
+            socket: AcceptedSocket::Ready(Transport::Plain(ours)),
             connection: Connection { source, ..Connection::default() },
             bind_state: Arc::new(BindState { bind: front.config.binds[0].clone(), tls: None }),
             front: Arc::clone(front),
-            world: Arc::clone(&self.world),
-            counted: Counted::arrive(&front.front),
-            served,
+            generation: Arc::clone(&self.generation),
+            counted: CountedSession::accept(&front.front),
+            handle,
             arriving: None,
             expected: [None, None],
         };
@@ -91,7 +94,7 @@ impl Proxy {
     }
 
     fn backend(&self) -> &Counters {
-        &self.world.proxies[1].back
+        &self.generation.proxies[1].back
     }
 }
 

@@ -25,7 +25,7 @@ fn spawn_boxed(
     name: String,
     work: Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>,
 ) -> io::Result<JoinHandle<()>> {
-    let (ready, begun) = std::sync::mpsc::sync_channel(1);
+    let (ready, started) = std::sync::mpsc::sync_channel(1);
     let thread = std::thread::Builder::new().name(name).spawn(move || match runtime() {
         Ok(runtime) => {
             let _ = ready.send(Ok(()));
@@ -33,7 +33,7 @@ fn spawn_boxed(
         }
         Err(error) => drop(ready.send(Err(error))),
     })?;
-    begun.recv().unwrap_or(Ok(()))?;
+    started.recv().unwrap_or(Ok(()))?;
     Ok(thread)
 }
 
@@ -43,9 +43,9 @@ type Job = Box<dyn FnOnce(&mut JoinSet<()>) + Send>;
 /// Runs work that restarts with each configuration. Each run gets a new thread, so that the previous one neither delays
 /// it nor stays in memory. If no thread can be created, it shares the previous one.
 #[derive(Debug, Default)]
-pub struct Succession(Option<UnboundedSender<Job>>);
+pub struct GenerationThread(Option<UnboundedSender<Job>>);
 
-impl Succession {
+impl GenerationThread {
     /// Runs `work` to completion.
     ///
     /// # Errors
@@ -81,7 +81,7 @@ async fn run_all(mut jobs: UnboundedReceiver<Job>) {
 /// A thread that receives commands. It ends when this is dropped.
 #[derive(Debug)]
 pub struct Background<T> {
-    orders: Option<UnboundedSender<T>>,
+    commands: Option<UnboundedSender<T>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -94,24 +94,24 @@ impl<T: Send + 'static> Background<T> {
         name: &str,
         work: impl FnOnce(UnboundedReceiver<T>) -> F + Send + 'static,
     ) -> io::Result<Self> {
-        let (orders, received) = unbounded_channel();
+        let (commands, received) = unbounded_channel();
         let thread = spawn(name.to_owned(), move || work(received))?;
-        Ok(Self { orders: Some(orders), thread: Some(thread) })
+        Ok(Self { commands: Some(commands), thread: Some(thread) })
     }
 }
 
 impl<T> Background<T> {
     /// Sends a command to the thread.
-    pub fn tell(&self, order: T) {
-        if let Some(orders) = &self.orders {
-            let _ = orders.send(order);
+    pub fn send(&self, command: T) {
+        if let Some(commands) = &self.commands {
+            let _ = commands.send(command);
         }
     }
 }
 
 impl<T> Drop for Background<T> {
     fn drop(&mut self) {
-        drop(self.orders.take());
+        drop(self.commands.take());
         if let Some(thread) = self.thread.take() {
             // A panic of the thread has already been reported.
             let _ = thread.join();

@@ -16,15 +16,15 @@ use tokio::task::coop::unconstrained;
 use crate::{memory, thread};
 
 /// The default capacity of a buffer. More would not speed up long bodies.
-const ROOM: usize = 65536;
+const CAPACITY: usize = 65536;
 /// The upper limit of a buffer's capacity.
-const LARGEST: usize = 64 << 20;
+const MAX_CAPACITY: usize = 64 << 20;
 /// The capacity that `tune.bufsize` asks for: a head must fit. A [small](Buffer::keep_small) buffer has exactly this.
-static WANTED: AtomicUsize = AtomicUsize::new(ROOM);
+static BUFSIZE: AtomicUsize = AtomicUsize::new(CAPACITY);
 /// A thread keeps this many unused buffers of each kind, and frees the rest.
-const SPARE: usize = 256;
+const MAX_SPARES: usize = 256;
 /// A [`Text`] that grew larger than this is not reused.
-const LONG: usize = 16384;
+const MAX_SPARE_TEXT: usize = 16384;
 
 thread_local! {
     static BUFFERS: Spares<Box<[u8]>> = const { RefCell::new(Vec::new()) };
@@ -34,12 +34,12 @@ thread_local! {
 
 type Spares<T> = RefCell<Vec<T>>;
 
-fn give_back<T>(spares: &'static LocalKey<Spares<T>>, one: T) {
+fn recycle<T>(spares: &'static LocalKey<Spares<T>>, spare: T) {
     // The spare lists are gone while a thread exits.
     let _ = spares.try_with(|spares| {
         let mut spares = spares.borrow_mut();
-        if spares.len() < SPARE {
-            spares.push(one);
+        if spares.len() < MAX_SPARES {
+            spares.push(spare);
         }
     });
 }
@@ -63,7 +63,7 @@ fn admit_read() -> io::Result<()> {
 
 /// The list of unused buffers of this size.
 fn spares(room: usize) -> &'static LocalKey<Spares<Box<[u8]>>> {
-    if room < ROOM { &SMALL_BUFFERS } else { &BUFFERS }
+    if room < CAPACITY { &SMALL_BUFFERS } else { &BUFFERS }
 }
 
 /// A short text: a head to be sent, a line for the log.
@@ -104,16 +104,16 @@ impl DerefMut for Text {
 
 impl Drop for Text {
     fn drop(&mut self) {
-        if (1..=LONG).contains(&self.0.capacity()) {
+        if (1..=MAX_SPARE_TEXT).contains(&self.0.capacity()) {
             self.0.clear();
-            give_back(&TEXTS, std::mem::take(&mut self.0));
+            recycle(&TEXTS, std::mem::take(&mut self.0));
         }
     }
 }
 
 /// Sets the minimum capacity of new buffers, in bytes.
-pub fn make_room(least: usize) {
-    WANTED.store(least.min(LARGEST), Ordering::Relaxed);
+pub fn set_min_capacity(min_capacity: usize) {
+    BUFSIZE.store(min_capacity.min(MAX_CAPACITY), Ordering::Relaxed);
 }
 
 /// A connection that a [`Buffer`] can read from.
@@ -157,8 +157,8 @@ impl Buffer {
     }
 
     /// Whether it is full or has `limit` bytes, so that a caller that inspects them should stop waiting.
-    pub fn has_enough(&self, most: usize) -> bool {
-        self.end - self.start >= most || self.is_full()
+    pub fn has_enough(&self, limit: usize) -> bool {
+        self.end - self.start >= limit || self.is_full()
     }
 
     /// Discards the first `length` bytes, and releases the memory if none are left.
@@ -172,7 +172,7 @@ impl Buffer {
 
     /// Replaces the contents with as much of `bytes` as fits.
     pub fn replace(&mut self, bytes: &[u8]) {
-        self.make_room();
+        self.allocate();
         let length = bytes.len().min(self.data.len());
         self.data[..length].copy_from_slice(&bytes[..length]);
         (self.start, self.end) = (0, length);
@@ -181,10 +181,10 @@ impl Buffer {
         }
     }
 
-    fn make_room(&mut self) {
+    fn allocate(&mut self) {
         if self.data.is_empty() {
-            let wanted = WANTED.load(Ordering::Relaxed);
-            let room = if self.is_small { wanted } else { wanted.max(ROOM) };
+            let wanted = BUFSIZE.load(Ordering::Relaxed);
+            let room = if self.is_small { wanted } else { wanted.max(CAPACITY) };
             let spare = spares(room).with_borrow_mut(Vec::pop).filter(|spare| spare.len() == room);
             self.data = spare.unwrap_or_else(|| vec![0; room].into());
         }
@@ -199,7 +199,7 @@ impl Buffer {
         self.start = 0;
         self.end = 0;
         if !self.data.is_empty() {
-            give_back(spares(self.data.len()), std::mem::take(&mut self.data));
+            recycle(spares(self.data.len()), std::mem::take(&mut self.data));
         }
     }
 
@@ -212,7 +212,7 @@ impl Buffer {
         if memory::is_short() && self.data.is_empty() {
             admit_read()?;
         }
-        self.make_room();
+        self.allocate();
         let room = self.data.len();
         if self.start > 0 && room - self.end < room / 4 {
             self.data.copy_within(self.start..self.end, 0);

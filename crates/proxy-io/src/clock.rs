@@ -11,11 +11,11 @@ pub type Millis = u64;
 static START: OnceLock<Instant> = OnceLock::new();
 static NOW: AtomicU64 = AtomicU64::new(0);
 /// Milliseconds for which the machine or this process was suspended.
-static LOST: AtomicU64 = AtomicU64::new(0);
+static SUSPENDED: AtomicU64 = AtomicU64::new(0);
 /// Some thread reads the clock at least this often.
-const BEAT: Millis = 1000;
+const TICK_INTERVAL: Millis = 1000;
 /// How late that read may be on a busy machine.
-const LATE: Millis = 500;
+const MAX_TICK_DELAY: Millis = 500;
 /// Milliseconds from 1970 to [`start`]. Refreshed each second, because the system clock may be set.
 static EPOCH: AtomicI64 = AtomicI64::new(0);
 
@@ -37,19 +37,19 @@ pub fn tick() -> Millis {
     }
 
     let (now, before) = loop {
-        let (lost, before) = (LOST.load(Ordering::Relaxed), NOW.load(Ordering::Relaxed));
+        let (lost, before) = (SUSPENDED.load(Ordering::Relaxed), NOW.load(Ordering::Relaxed));
         let now = (start().elapsed().as_millis() as Millis).saturating_sub(lost);
-        if before == 0 || now <= before + BEAT + LATE {
+        if before == 0 || now <= before + TICK_INTERVAL + MAX_TICK_DELAY {
             break (now, before);
         }
         // If several threads notice the gap, only one counts it.
         let all = lost + now - before;
-        let _ = LOST.compare_exchange(lost, all, Ordering::Relaxed, Ordering::Relaxed);
+        let _ = SUSPENDED.compare_exchange(lost, all, Ordering::Relaxed, Ordering::Relaxed);
     };
     if now > before {
         if now / 1000 != before / 1000 || EPOCH.load(Ordering::Relaxed) == 0 {
             let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            EPOCH.store(since.as_millis() as i64 - (now + lost()) as i64, Ordering::Relaxed);
+            EPOCH.store(since.as_millis() as i64 - (now + suspended()) as i64, Ordering::Relaxed);
         }
         NOW.fetch_max(now, Ordering::Relaxed);
     }
@@ -63,13 +63,13 @@ pub(crate) fn simulate(now: Millis) {
 }
 
 /// How long the process has been suspended since the start.
-pub fn lost() -> Millis {
-    LOST.load(Ordering::Relaxed)
+pub fn suspended() -> Millis {
+    SUSPENDED.load(Ordering::Relaxed)
 }
 
 /// Converts a time to an `Instant`, assuming that the process is not suspended before then.
 pub fn instant(at: Millis) -> Instant {
-    start() + Duration::from_millis(at + lost())
+    start() + Duration::from_millis(at + suspended())
 }
 
 /// The time of the last [`tick`].
@@ -78,8 +78,8 @@ pub fn now() -> Millis {
 }
 
 /// [`now`] plus the suspended time, for things that age whether the process runs or not.
-pub fn passed() -> Millis {
-    now() + lost()
+pub fn now_with_suspended() -> Millis {
+    now() + suspended()
 }
 
 /// Converts a time to a date, assuming that the process has not been suspended since.
@@ -89,7 +89,7 @@ pub fn date(at: Millis) -> SystemTime {
             SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |it| it.as_millis() as i64)
                 - tick() as i64
         }
-        epoch => epoch.saturating_add_unsigned(lost()),
+        epoch => epoch.saturating_add_unsigned(suspended()),
     };
     UNIX_EPOCH + Duration::from_millis(epoch.saturating_add_unsigned(at).max(0) as u64)
 }

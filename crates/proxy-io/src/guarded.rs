@@ -29,7 +29,7 @@ impl<F: Future> Future for Guarded<F> {
         outbox::send_overdue();
         thread::set_serving(true);
         let this = self.project();
-        let done = profile::turn(this.work, || this.serving.poll(context));
+        let done = profile::measure_poll(this.work, || this.serving.poll(context));
         thread::set_serving(false);
         done
     }

@@ -27,14 +27,14 @@ use crate::buffer::Text;
 use crate::lock::lock;
 
 /// Longer writes are not copied.
-const SHORT: usize = 8192;
+const MAX_DEFERRED_LENGTH: usize = 8192;
 /// After this delay, deferred writes are sent before another task runs.
-const DELAY: Duration = Duration::from_micros(250);
+const MAX_DELAY: Duration = Duration::from_micros(250);
 /// How long a dropped connection waits for a peer that does not read.
-const PATIENCE: u32 = 60;
+const LINGER_SECONDS: u32 = 60;
 /// While this many connections of a thread wait for their peer, no write is deferred: once dropped, they hold
 /// descriptors that no `maxconn` counts.
-const MOST_BLOCKED: u32 = 16;
+const MAX_BLOCKED: u32 = 16;
 
 /// How many connections wait for their peer to read the rest of a deferred write.
 static BLOCKED: AtomicU32 = AtomicU32::new(0);
@@ -69,7 +69,7 @@ pub(crate) fn wake() {
 
 /// Sends overdue writes. Called before a task is polled, which may take long.
 pub(crate) fn send_overdue() {
-    if SINCE.get().is_some_and(|since| since.elapsed() >= DELAY) {
+    if SINCE.get().is_some_and(|since| since.elapsed() >= MAX_DELAY) {
         send_all();
     }
 }
@@ -89,7 +89,7 @@ fn send_all() {
 pub struct Tcp {
     shared: Arc<Shared>,
     /// Whether there was a read since the last write.
-    is_asked: bool,
+    has_read: bool,
 }
 
 /// The state that the owner and the outbox share. The socket stays open while either needs it.
@@ -112,7 +112,7 @@ impl Tcp {
     /// Registers a non-blocking socket with the event loop, which also reports urgent data: see `transfer`.
     pub fn new(stream: TcpStream) -> io::Result<Self> {
         let stream = Connection::new(stream)?;
-        Ok(Self { shared: Arc::new(Shared { stream, unsent: Mutex::default() }), is_asked: false })
+        Ok(Self { shared: Arc::new(Shared { stream, unsent: Mutex::default() }), has_read: false })
     }
 
     /// Connects a non-blocking socket.
@@ -133,7 +133,7 @@ impl Tcp {
     }
 
     /// Moves the connection from another thread's event loop to this one's.
-    pub(crate) fn come_here(&mut self) -> io::Result<()> {
+    pub(crate) fn move_to_this_thread(&mut self) -> io::Result<()> {
         self.shared.send(&mut lock(&self.shared.unsent))?;
         let own = SockRef::from(self.shared.stream.get_ref()).try_clone()?;
         *self = Self::new(own.into())?;
@@ -160,7 +160,7 @@ impl Tcp {
         {
             return Poll::Ready(Err(failure.into()));
         }
-        self.is_asked = true;
+        self.has_read = true;
         buffer.advance(length);
         Poll::Ready(Ok(()))
     }
@@ -171,10 +171,11 @@ impl Tcp {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let length = parts.iter().map(|part| part.len()).sum();
-        let is_answer = std::mem::take(&mut self.is_asked) && (1..=SHORT).contains(&length);
-        let may_wait = BUSY.replace(true) && is_answer;
+        let is_response =
+            std::mem::take(&mut self.has_read) && (1..=MAX_DEFERRED_LENGTH).contains(&length);
+        let may_wait = BUSY.replace(true) && is_response;
         self.poll_in_order(context, |stream, unsent| {
-            if may_wait && self.keep(parts, unsent) {
+            if may_wait && self.defer(parts, unsent) {
                 return Ok(length);
             }
             transfer(stream, Interest::WRITABLE, length, |socket| match parts {
@@ -205,13 +206,13 @@ impl Tcp {
     fn poll_in_order<T>(
         &self,
         context: &mut Context<'_>,
-        what: impl Fn(&Connection, &mut Unsent) -> io::Result<T>,
+        operation: impl Fn(&Connection, &mut Unsent) -> io::Result<T>,
     ) -> Poll<io::Result<T>> {
         let shared = &self.shared;
         loop {
             ready!(shared.stream.poll_write_ready(context))?.retain_ready();
             let unsent = &mut lock(&shared.unsent);
-            let done = shared.send(unsent).and_then(|()| what(&shared.stream, unsent));
+            let done = shared.send(unsent).and_then(|()| operation(&shared.stream, unsent));
             // The kernel reports a reset only once: the next read must not mistake it for a clean close.
             let done =
                 unless_blocked(done).inspect_err(|error| unsent.failure = Some(error.kind()));
@@ -222,8 +223,8 @@ impl Tcp {
     }
 
     /// Puts a write into the outbox. `false`: it must be sent now.
-    fn keep(&self, parts: &[IoSlice<'_>], unsent: &mut Unsent) -> bool {
-        if BLOCKED_HERE.get() >= MOST_BLOCKED {
+    fn defer(&self, parts: &[IoSlice<'_>], unsent: &mut Unsent) -> bool {
+        if BLOCKED_HERE.get() >= MAX_BLOCKED {
             return false;
         }
         // A write to a peer that is known to be gone must fail.
@@ -278,13 +279,13 @@ impl Shared {
             && !std::mem::replace(&mut unsent.is_blocked, true)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(Arc::clone(self).send_later(Blocked::begin()));
+            runtime.spawn(Arc::clone(self).send_later(Blocked::new()));
         }
     }
 
     async fn send_later(self: Arc<Self>, _counted: Blocked) {
-        let mut patience = PATIENCE;
-        while patience > 0 {
+        let mut seconds_left = LINGER_SECONDS;
+        while seconds_left > 0 {
             drop(tokio::time::timeout(Duration::from_secs(1), self.stream.writable()).await);
             let unsent = &mut lock(&self.unsent);
             let _ = self.send(unsent);
@@ -296,7 +297,7 @@ impl Shared {
                 // A connection that will be reset does not linger.
                 let resets =
                     SockRef::from(self.stream.get_ref()).linger().is_ok_and(|it| it.is_some());
-                patience = if resets { 0 } else { patience - 1 };
+                seconds_left = if resets { 0 } else { seconds_left - 1 };
             }
         }
     }
@@ -306,7 +307,7 @@ impl Shared {
 struct Blocked(());
 
 impl Blocked {
-    fn begin() -> Self {
+    fn new() -> Self {
         BLOCKED.fetch_add(1, Ordering::SeqCst);
         BLOCKED_HERE.set(BLOCKED_HERE.get() + 1);
         Self(())

@@ -21,31 +21,31 @@ thread_local! {
 }
 
 /// `profiling.tasks` and `set profiling tasks`
-static MEASURES: AtomicBool = AtomicBool::new(false);
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 /// Polls, CPU time and latency of all sessions since profiling was turned on.
-static ALL: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
+static TOTALS: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
 
 /// Records that this thread has woken up.
 pub(crate) fn wake() {
-    if MEASURES.load(Relaxed) {
+    if IS_ENABLED.load(Relaxed) {
         AWAKE.set(Some(Instant::now()));
     }
 }
 
 /// Polls a session and adds the cost to `work`.
-pub(crate) fn turn<T>(work: &mut Work, turn: impl FnOnce() -> T) -> T {
-    let began = MEASURES.load(Relaxed).then(Instant::now);
-    let waited = began.and_then(|began| Some(began.duration_since(AWAKE.get()?)));
+pub(crate) fn measure_poll<T>(work: &mut Work, turn: impl FnOnce() -> T) -> T {
+    let started = IS_ENABLED.load(Relaxed).then(Instant::now);
+    let waited = started.and_then(|started| Some(started.duration_since(AWAKE.get()?)));
     let waited = waited.map_or(0, |waited| waited.as_nanos() as u64);
     NOW.set(Work { calls: work.calls + 1, nanos: work.nanos, waited: work.waited + waited });
     let done = turn();
     *work = NOW.get();
-    if let Some(began) = began {
-        let nanos = began.elapsed().as_nanos() as u64;
+    if let Some(started) = started {
+        let nanos = started.elapsed().as_nanos() as u64;
         work.nanos += nanos;
-        ALL[0].fetch_add(1, Relaxed);
-        ALL[1].fetch_add(nanos, Relaxed);
-        ALL[2].fetch_add(waited, Relaxed);
+        TOTALS[0].fetch_add(1, Relaxed);
+        TOTALS[1].fetch_add(nanos, Relaxed);
+        TOTALS[2].fetch_add(waited, Relaxed);
     }
     done
 }
@@ -67,20 +67,20 @@ pub fn waited() -> u64 {
 }
 
 /// Turns profiling on or off. A change resets the totals.
-pub fn measure(on: bool) {
-    if MEASURES.swap(on, Relaxed) != on {
-        ALL.iter().for_each(|sum| sum.store(0, Relaxed));
+pub fn set_enabled(on: bool) {
+    if IS_ENABLED.swap(on, Relaxed) != on {
+        TOTALS.iter().for_each(|sum| sum.store(0, Relaxed));
     }
 }
 
 /// The output of `show profiling`.
 pub fn text(activity: bool) -> String {
-    let state = if MEASURES.load(Relaxed) { "on" } else { "off" };
+    let state = if IS_ENABLED.load(Relaxed) { "on" } else { "off" };
     let mut text = format!(
         "Per-task CPU profiling              : {state:<13} # set profiling tasks {{on|auto|off}}\n\
          Memory usage profiling              : off           # set profiling memory {{on|off}}\n"
     );
-    let [calls, nanos, waited] = [&ALL[0], &ALL[1], &ALL[2]].map(|sum| sum.load(Relaxed));
+    let [calls, nanos, waited] = [&TOTALS[0], &TOTALS[1], &TOTALS[2]].map(|sum| sum.load(Relaxed));
     if activity {
         text.push_str(
             "Tasks activity:\n  function                      calls   cpu_tot   cpu_avg   lat_tot   lat_avg\n",
@@ -88,7 +88,7 @@ pub fn text(activity: bool) -> String {
     }
     if activity && calls > 0 {
         let [cpu, latency] = [nanos, waited].map(|all| {
-            let (total, mean) = (time(all), time(all / calls));
+            let (total, mean) = (format_nanos(all), format_nanos(all / calls));
             format!("{total:>9} {mean:>9}")
         });
         text.push_str(&format!("  process_stream          {calls:>11} {cpu} {latency}\n"));
@@ -97,7 +97,7 @@ pub fn text(activity: bool) -> String {
 }
 
 /// Formats a duration like `3.116us`.
-fn time(nanos: u64) -> String {
+fn format_nanos(nanos: u64) -> String {
     let nanos = nanos as f64;
     match nanos {
         0.0..1e3 => format!("{nanos:.1}ns"),
@@ -112,12 +112,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn turns_are_counted_for_each_request() {
+    fn polls_are_counted_for_each_request() {
         let mut work = Work::default();
-        turn(&mut work, || ());
-        assert_eq!(turn(&mut work, || now().0), 2);
-        turn(&mut work, next_request);
-        assert_eq!(turn(&mut work, || now().0), 2);
-        assert_eq!([time(12), time(3116), time(2_500_000)], ["12.0ns", "3.116us", "2.500ms"]);
+        measure_poll(&mut work, || ());
+        assert_eq!(measure_poll(&mut work, || now().0), 2);
+        measure_poll(&mut work, next_request);
+        assert_eq!(measure_poll(&mut work, || now().0), 2);
+        assert_eq!(
+            [format_nanos(12), format_nanos(3116), format_nanos(2_500_000)],
+            ["12.0ns", "3.116us", "2.500ms"]
+        );
     }
 }

@@ -13,11 +13,11 @@ static KEPT: Mutex<Vec<OwnedFd>> = Mutex::new(Vec::new());
 
 /// Fills the reserve as far as descriptors are free.
 pub fn fill() {
-    sparing(|| ());
+    outside_reserve(|| ());
 }
 
 /// Refills the reserve and calls `open`, which thus gets only a descriptor that the reserve does not need.
-pub fn sparing<T>(open: impl FnOnce() -> T) -> T {
+pub fn outside_reserve<T>(open: impl FnOnce() -> T) -> T {
     let mut kept = lock(&KEPT);
     while kept.len() < SIZE
         && let Ok(descriptor) = sys::null::open()
@@ -36,7 +36,7 @@ pub fn accept(listener: impl AsFd) -> io::Result<OwnedFd> {
 }
 
 /// Closes a descriptor, or moves it to the reserve if that is short, so that it is never free.
-pub fn give(descriptor: OwnedFd) {
+pub fn release(descriptor: OwnedFd) {
     let mut kept = lock(&KEPT);
     if kept.len() < SIZE {
         kept.push(descriptor);

@@ -15,7 +15,7 @@ use tokio::net::{TcpStream, UnixStream};
 
 use self::fresh::Fresh;
 use crate::outbox::Tcp;
-use crate::udp::{Outlet, Talk};
+use crate::udp::{ServerSocket, UdpFlow};
 
 /// A socket.
 #[derive(Debug)]
@@ -29,15 +29,15 @@ pub struct Socket {
 #[derive(Debug, Default)]
 struct Kept {
     /// Bytes that were read too early, and will be read again.
-    early: Vec<u8>,
-    heard: Option<Heard>,
+    pushed_back: Vec<u8>,
+    capture: Option<Capture>,
 }
 
 /// Reads shared bytes, such as a cached body, between a prefix and a suffix.
 pub struct Reader {
-    begin: Vec<u8>,
+    prefix: Vec<u8>,
     body: Arc<dyn AsRef<[u8]> + Send + Sync>,
-    end: &'static [u8],
+    suffix: &'static [u8],
     /// How many bytes were read.
     at: usize,
 }
@@ -45,17 +45,17 @@ pub struct Reader {
 impl Reader {
     /// Reads `prefix`, `body` and `suffix` in turn.
     pub fn new(
-        begin: Vec<u8>,
+        prefix: Vec<u8>,
         body: Arc<dyn AsRef<[u8]> + Send + Sync>,
-        end: &'static [u8],
+        suffix: &'static [u8],
     ) -> Self {
-        Self { begin, body, end, at: 0 }
+        Self { prefix, body, suffix, at: 0 }
     }
 
     /// Reads as much as fits, and nothing at the end.
     fn read(&mut self, buffer: &mut ReadBuf<'_>) {
         let mut before = self.at;
-        for part in [&self.begin[..], (*self.body).as_ref(), self.end] {
+        for part in [&self.prefix[..], (*self.body).as_ref(), self.suffix] {
             let rest = &part[before.min(part.len())..];
             before = before.saturating_sub(part.len());
             let length = rest.len().min(buffer.remaining());
@@ -83,17 +83,17 @@ enum Kind {
     Tcp(Tcp),
     Unix(Box<UnixStream>),
     /// Datagrams of a client.
-    Talk(Box<Talk>),
+    UdpClient(Box<UdpFlow>),
     /// Datagrams to a server.
-    Udp(Box<Outlet>),
+    UdpServer(Box<ServerSocket>),
     /// An in-memory pipe to another task on the same thread.
-    Inside(Box<DuplexStream>),
+    Pipe(Box<DuplexStream>),
     /// A response from the cache, without a connection.
     Memory(Box<Reader>),
     /// Never receives data or closes. For the proxy's own requests, which have no client.
     Silent,
     /// The socket has failed, or could not be registered with the event loop.
-    Lost,
+    Disconnected,
 }
 
 /// From a newly accepted, non-blocking connection.
@@ -105,7 +105,7 @@ impl From<std::net::TcpStream> for Socket {
 
 impl From<TcpStream> for Socket {
     fn from(stream: TcpStream) -> Self {
-        stream.into_std().and_then(Tcp::new).map_or(Kind::Lost, Kind::Tcp).into()
+        stream.into_std().and_then(Tcp::new).map_or(Kind::Disconnected, Kind::Tcp).into()
     }
 }
 
@@ -121,15 +121,15 @@ impl From<Reader> for Socket {
     }
 }
 
-impl From<Box<Talk>> for Socket {
-    fn from(talk: Box<Talk>) -> Self {
-        Kind::Talk(talk).into()
+impl From<Box<UdpFlow>> for Socket {
+    fn from(flow: Box<UdpFlow>) -> Self {
+        Kind::UdpClient(flow).into()
     }
 }
 
-impl From<Outlet> for Socket {
-    fn from(outlet: Outlet) -> Self {
-        Kind::Udp(Box::new(outlet)).into()
+impl From<ServerSocket> for Socket {
+    fn from(outlet: ServerSocket) -> Self {
+        Kind::UdpServer(Box::new(outlet)).into()
     }
 }
 
@@ -143,7 +143,7 @@ impl Socket {
     /// Two connected ends in memory. Each direction buffers `capacity` bytes.
     pub fn pair(capacity: usize) -> (Self, Self) {
         let (one, other) = tokio::io::duplex(capacity);
-        (Kind::Inside(Box::new(one)).into(), Kind::Inside(Box::new(other)).into())
+        (Kind::Pipe(Box::new(one)).into(), Kind::Pipe(Box::new(other)).into())
     }
 
     /// Registers a non-blocking Unix socket with this thread's event loop.
@@ -164,7 +164,7 @@ impl Socket {
 
     /// A socket on which every read and write fails.
     pub fn disconnected() -> Self {
-        Kind::Lost.into()
+        Kind::Disconnected.into()
     }
 
     /// A socket on which nothing ever arrives, for requests that have no client.
@@ -196,7 +196,7 @@ impl Socket {
     /// Pushes bytes back, so that they are read again.
     pub fn unread(&mut self, bytes: &[u8]) {
         let kept = self.kept.get_or_insert_default();
-        kept.early.splice(0..0, bytes.iter().copied());
+        kept.pushed_back.splice(0..0, bytes.iter().copied());
     }
 
     /// The OS socket, for setting options. `None` if there is none, or it is shared.
@@ -205,9 +205,13 @@ impl Socket {
             Kind::Fresh(fresh) => (&fresh.stream).into(),
             Kind::Tcp(stream) => stream.socket(),
             Kind::Unix(stream) => (&**stream).into(),
-            Kind::Udp(outlet) => (&*outlet.socket).into(),
+            Kind::UdpServer(outlet) => (&*outlet.socket).into(),
             // Other clients have the same socket.
-            Kind::Talk(_) | Kind::Inside(_) | Kind::Memory(_) | Kind::Silent | Kind::Lost => {
+            Kind::UdpClient(_)
+            | Kind::Pipe(_)
+            | Kind::Memory(_)
+            | Kind::Silent
+            | Kind::Disconnected => {
                 return None;
             }
         })
@@ -215,15 +219,17 @@ impl Socket {
 
     /// Tries an operation on a socket that is outside the event loop, and registers the socket if it would block.
     /// `None`: the socket is in the event loop.
-    fn at_once<T>(
+    fn try_unregistered<T>(
         &mut self,
-        what: impl FnMut(&mut Fresh) -> io::Result<T>,
+        operation: impl FnMut(&mut Fresh) -> io::Result<T>,
     ) -> Option<io::Result<T>> {
         let Kind::Fresh(fresh) = &mut self.kind else { return None };
-        if let Some(done) = fresh.attempt(what) {
+        if let Some(done) = fresh.attempt(operation) {
             return Some(done);
         }
-        if let Kind::Fresh(Fresh { stream, .. }) = std::mem::replace(&mut self.kind, Kind::Lost) {
+        if let Kind::Fresh(Fresh { stream, .. }) =
+            std::mem::replace(&mut self.kind, Kind::Disconnected)
+        {
             match Tcp::new(stream) {
                 Ok(stream) => self.kind = Kind::Tcp(stream),
                 Err(error) => return Some(Err(error)),
@@ -233,27 +239,27 @@ impl Socket {
     }
 
     /// Moves the socket from another thread's event loop to this one's.
-    pub fn come_here(&mut self) -> io::Result<()> {
+    pub fn move_to_this_thread(&mut self) -> io::Result<()> {
         match &mut self.kind {
-            Kind::Tcp(stream) => stream.come_here()?,
+            Kind::Tcp(stream) => stream.move_to_this_thread()?,
             Kind::Unix(stream) => {
                 let own = stream.as_fd().try_clone_to_owned()?;
                 **stream = UnixStream::from_std(own.into())?;
             }
             Kind::Fresh(..)
-            | Kind::Talk(_)
-            | Kind::Udp(_)
-            | Kind::Inside(_)
+            | Kind::UdpClient(_)
+            | Kind::UdpServer(_)
+            | Kind::Pipe(_)
             | Kind::Memory(_)
             | Kind::Silent
-            | Kind::Lost => {}
+            | Kind::Disconnected => {}
         }
         Ok(())
     }
 }
 
 /// The result of a read or write on a connection that does not exist.
-pub fn lost<T>() -> Poll<io::Result<T>> {
+pub fn not_connected<T>() -> Poll<io::Result<T>> {
     Poll::Ready(Err(io::ErrorKind::NotConnected.into()))
 }
 
@@ -266,8 +272,8 @@ impl AsyncRead for Socket {
         let this = self.get_mut();
         let before = buffer.filled().len();
         let read = this.poll_bytes(context, buffer);
-        if let Some(heard) = this.kept.as_mut().and_then(|kept| kept.heard.as_mut()) {
-            heard.hear(&mut buffer.filled_mut()[before..]);
+        if let Some(capture) = this.kept.as_mut().and_then(|kept| kept.capture.as_mut()) {
+            capture.record_read(&mut buffer.filled_mut()[before..]);
         }
         read
     }
@@ -279,28 +285,30 @@ impl Socket {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if let Some(written) = self.at_once(|fresh| fresh.send(parts)) {
+        if let Some(written) = self.try_unregistered(|fresh| fresh.send(parts)) {
             return Poll::Ready(written);
         }
         match &mut self.kind {
             Kind::Tcp(stream) => stream.poll_write(context, parts),
             Kind::Unix(stream) => Pin::new(stream).poll_write_vectored(context, parts),
-            Kind::Inside(stream) => Pin::new(stream).poll_write_vectored(context, parts),
-            Kind::Talk(talk) => Poll::Ready(Ok(talk.send(parts))),
-            Kind::Udp(outlet) => {
+            Kind::Pipe(stream) => Pin::new(stream).poll_write_vectored(context, parts),
+            Kind::UdpClient(flow) => Poll::Ready(Ok(flow.send(parts))),
+            Kind::UdpServer(outlet) => {
                 let datagram: Vec<u8> =
                     parts.iter().flat_map(|part| part.iter().copied()).collect();
                 let sent = outlet.socket.poll_send(context, &datagram);
-                self.or_lost(sent)
+                self.disconnect_on_error(sent)
             }
-            Kind::Fresh(..) | Kind::Memory(_) | Kind::Silent | Kind::Lost => lost(),
+            Kind::Fresh(..) | Kind::Memory(_) | Kind::Silent | Kind::Disconnected => {
+                not_connected()
+            }
         }
     }
 
     /// The kernel reports an unreachable server only once, but reads must fail too.
-    fn or_lost(&mut self, sent: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn disconnect_on_error(&mut self, sent: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if matches!(sent, Poll::Ready(Err(_))) {
-            self.kind = Kind::Lost;
+            self.kind = Kind::Disconnected;
         }
         sent
     }
@@ -311,42 +319,44 @@ impl Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if let Some(kept) = &mut self.kept
-            && !kept.early.is_empty()
+            && !kept.pushed_back.is_empty()
         {
-            let length = kept.early.len().min(buffer.remaining());
-            buffer.put_slice(&kept.early[..length]);
-            kept.early.drain(..length);
-            if kept.early.is_empty() && kept.heard.is_none() {
+            let length = kept.pushed_back.len().min(buffer.remaining());
+            buffer.put_slice(&kept.pushed_back[..length]);
+            kept.pushed_back.drain(..length);
+            if kept.pushed_back.is_empty() && kept.capture.is_none() {
                 self.kept = None;
             }
             return Poll::Ready(Ok(()));
         }
-        if let Some(read) = self.at_once(|fresh| fresh.stream.read(buffer.initialize_unfilled())) {
+        if let Some(read) =
+            self.try_unregistered(|fresh| fresh.stream.read(buffer.initialize_unfilled()))
+        {
             return Poll::Ready(read.map(|length| buffer.advance(length)));
         }
         match &mut self.kind {
             Kind::Tcp(stream) => stream.poll_read(context, buffer),
             Kind::Unix(stream) => Pin::new(stream).poll_read(context, buffer),
-            Kind::Inside(stream) => Pin::new(stream).poll_read(context, buffer),
+            Kind::Pipe(stream) => Pin::new(stream).poll_read(context, buffer),
             Kind::Memory(reader) => {
                 reader.read(buffer);
                 Poll::Ready(Ok(()))
             }
-            Kind::Talk(talk) => talk.poll_read(context, buffer),
-            Kind::Udp(outlet) => {
+            Kind::UdpClient(flow) => flow.poll_read(context, buffer),
+            Kind::UdpServer(outlet) => {
                 let before = buffer.filled().len();
                 // Skip empty datagrams: an empty read would mean the end of the stream.
                 while buffer.filled().len() == before {
                     if let Err(error) = ready!(outlet.poll_read(context, buffer)) {
                         // The server is unreachable. The client's next datagram starts a session with another one.
-                        self.kind = Kind::Lost;
+                        self.kind = Kind::Disconnected;
                         return Poll::Ready(Err(error));
                     }
                 }
                 Poll::Ready(Ok(()))
             }
             Kind::Silent => Poll::Pending,
-            Kind::Fresh(..) | Kind::Lost => lost(),
+            Kind::Fresh(..) | Kind::Disconnected => not_connected(),
         }
     }
 }
@@ -358,22 +368,24 @@ impl AsyncWrite for Socket {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if this.listens_in() {
+        if this.is_capturing() {
             return Pin::new(this).poll_write_vectored(context, &[IoSlice::new(bytes)]);
         }
-        if let Some(written) = this.at_once(|fresh| fresh.send(&[IoSlice::new(bytes)])) {
+        if let Some(written) = this.try_unregistered(|fresh| fresh.send(&[IoSlice::new(bytes)])) {
             return Poll::Ready(written);
         }
         match &mut this.kind {
             Kind::Tcp(stream) => stream.poll_write(context, &[IoSlice::new(bytes)]),
             Kind::Unix(stream) => Pin::new(stream).poll_write(context, bytes),
-            Kind::Inside(stream) => Pin::new(stream).poll_write(context, bytes),
-            Kind::Talk(talk) => Poll::Ready(Ok(talk.send(&[IoSlice::new(bytes)]))),
-            Kind::Udp(outlet) => {
+            Kind::Pipe(stream) => Pin::new(stream).poll_write(context, bytes),
+            Kind::UdpClient(flow) => Poll::Ready(Ok(flow.send(&[IoSlice::new(bytes)]))),
+            Kind::UdpServer(outlet) => {
                 let sent = outlet.socket.poll_send(context, bytes);
-                this.or_lost(sent)
+                this.disconnect_on_error(sent)
             }
-            Kind::Fresh(..) | Kind::Memory(_) | Kind::Silent | Kind::Lost => lost(),
+            Kind::Fresh(..) | Kind::Memory(_) | Kind::Silent | Kind::Disconnected => {
+                not_connected()
+            }
         }
     }
 
@@ -384,11 +396,11 @@ impl AsyncWrite for Socket {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = ready!(this.poll_parts(context, parts))?;
-        if let Some(heard) = this.kept.as_mut().and_then(|kept| kept.heard.as_mut()) {
+        if let Some(capture) = this.kept.as_mut().and_then(|kept| kept.capture.as_mut()) {
             let mut left = written;
             for part in parts {
                 let sent = &part[..part.len().min(left)];
-                Heard::note(&mut heard.written, sent);
+                Capture::append(&mut capture.written, sent);
                 left -= sent.len();
             }
         }
@@ -408,16 +420,18 @@ impl AsyncWrite for Socket {
             Kind::Fresh(fresh) => Poll::Ready(fresh.stream.shutdown(std::net::Shutdown::Write)),
             Kind::Tcp(stream) => stream.poll_shutdown(context),
             Kind::Unix(stream) => Pin::new(stream).poll_shutdown(context),
-            Kind::Inside(stream) => Pin::new(stream).poll_shutdown(context),
-            Kind::Talk(_) | Kind::Udp(_) | Kind::Memory(_) | Kind::Silent => Poll::Ready(Ok(())),
-            Kind::Lost => lost(),
+            Kind::Pipe(stream) => Pin::new(stream).poll_shutdown(context),
+            Kind::UdpClient(_) | Kind::UdpServer(_) | Kind::Memory(_) | Kind::Silent => {
+                Poll::Ready(Ok(()))
+            }
+            Kind::Disconnected => not_connected(),
         }
     }
 }
 
 /// The first bytes of a connection in both directions, for inspecting its TLS handshake.
 #[derive(Debug, Default)]
-pub struct Heard {
+pub struct Capture {
     /// The bytes that were received.
     pub read: Vec<u8>,
     /// The bytes that were sent.
@@ -430,16 +444,16 @@ pub struct Heard {
 /// and the new bytes.
 pub(crate) type Edit = fn(&[u8], usize, &mut [u8]);
 
-impl Heard {
+impl Capture {
     /// More than the first messages of both sides need.
-    const MOST: usize = 32 * 1024;
+    const MAX_LENGTH: usize = 32 * 1024;
     /// More reads than two hellos need. Each edit scans the whole capture, and a client may send byte by byte.
-    const MOST_EDITS: u8 = 64;
+    const MAX_EDITS: u8 = 64;
 
     /// Records the bytes that were just read, and edits them.
-    pub(super) fn hear(&mut self, fresh: &mut [u8]) {
+    pub(super) fn record_read(&mut self, fresh: &mut [u8]) {
         let start = self.read.len();
-        Self::note(&mut self.read, fresh);
+        Self::append(&mut self.read, fresh);
         if let Some((edit, left @ 1..)) = &mut self.edit
             && !fresh.is_empty()
         {
@@ -448,40 +462,40 @@ impl Heard {
         }
     }
 
-    pub(super) fn note(kept: &mut Vec<u8>, bytes: &[u8]) {
-        kept.extend_from_slice(&bytes[..bytes.len().min(Self::MOST - kept.len())]);
+    pub(super) fn append(kept: &mut Vec<u8>, bytes: &[u8]) {
+        kept.extend_from_slice(&bytes[..bytes.len().min(Self::MAX_LENGTH - kept.len())]);
     }
 }
 
 impl Socket {
     /// Captures the first bytes from now on, until [`Self::take_capture`].
-    pub fn listen_in(&mut self) {
-        self.kept.get_or_insert_default().heard.get_or_insert_default();
+    pub fn start_capture(&mut self) {
+        self.kept.get_or_insert_default().capture.get_or_insert_default();
     }
 
     /// Whether a capture is running.
-    pub fn listens_in(&self) -> bool {
-        self.kept.as_ref().is_some_and(|kept| kept.heard.is_some())
+    pub fn is_capturing(&self) -> bool {
+        self.kept.as_ref().is_some_and(|kept| kept.capture.is_some())
     }
 
     /// The bytes read since [`Self::start_capture`].
-    pub fn heard_so_far(&self) -> Option<&[u8]> {
-        Some(&self.kept.as_ref()?.heard.as_ref()?.read)
+    pub fn captured_input(&self) -> Option<&[u8]> {
+        Some(&self.kept.as_ref()?.capture.as_ref()?.read)
     }
 
     /// Replays the captured input. `edit` is applied to it and to the first reads that follow.
     pub fn read_again(&mut self, edit: Edit) {
-        let heard = self.heard().unwrap_or_default();
-        self.unread(&heard.read);
-        self.kept.get_or_insert_default().heard =
-            Some(Heard { edit: Some((edit, Heard::MOST_EDITS)), ..Heard::default() });
+        let capture = self.take_capture().unwrap_or_default();
+        self.unread(&capture.read);
+        self.kept.get_or_insert_default().capture =
+            Some(Capture { edit: Some((edit, Capture::MAX_EDITS)), ..Capture::default() });
     }
 
     /// Ends the capture and returns it.
-    pub fn heard(&mut self) -> Option<Heard> {
-        let heard = self.kept.as_mut()?.heard.take();
-        self.kept.take_if(|kept| kept.early.is_empty());
-        heard
+    pub fn take_capture(&mut self) -> Option<Capture> {
+        let capture = self.kept.as_mut()?.capture.take();
+        self.kept.take_if(|kept| kept.pushed_back.is_empty());
+        capture
     }
 }
 
@@ -493,7 +507,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_keeps_a_thread_for_himself() {
+    fn a_busy_socket_yields_to_other_tasks() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let mut peer = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (stream, _) = listener.accept().unwrap();
@@ -519,16 +533,16 @@ mod tests {
     }
 
     #[test]
-    fn who_sends_byte_by_byte_causes_only_so_many_edits() {
+    fn a_client_that_sends_byte_by_byte_causes_few_edits() {
         let edit: Edit = |_, _, fresh| fresh.fill(1);
-        let mut heard = Heard { edit: Some((edit, Heard::MOST_EDITS)), ..Heard::default() };
+        let mut capture = Capture { edit: Some((edit, Capture::MAX_EDITS)), ..Capture::default() };
         let mut bytes = [0; 1000];
         for byte in bytes.chunks_mut(1) {
             // A read that has to wait does not count.
-            heard.hear(&mut []);
-            heard.hear(byte);
+            capture.record_read(&mut []);
+            capture.record_read(byte);
         }
-        assert_eq!(bytes.iter().position(|byte| *byte == 0), Some(Heard::MOST_EDITS.into()));
-        assert_eq!(heard.read, [0; 1000]);
+        assert_eq!(bytes.iter().position(|byte| *byte == 0), Some(Capture::MAX_EDITS.into()));
+        assert_eq!(capture.read, [0; 1000]);
     }
 }

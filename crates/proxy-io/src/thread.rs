@@ -8,7 +8,7 @@ thread_local! {
 }
 
 /// The number of this worker thread, from 0. Other threads have the number 0.
-pub fn here() -> u32 {
+pub fn current_number() -> u32 {
     NUMBER.get()
 }
 

@@ -42,7 +42,7 @@ pub struct Timer<C = Infallible> {
     /// With `fires_at`, its key in this thread's [`List`]. 0: it was never set.
     number: u32,
     /// When it wakes its task.
-    rings: Millis,
+    fires_at: Millis,
     /// The session that owns it. When that is cancelled, every deadline counts as reached.
     cancellation: Option<Arc<C>>,
 }
@@ -58,7 +58,7 @@ struct List {
     /// The last timer number that was assigned.
     number: u32,
     /// The task that fires the timers, and when it next checks them.
-    ringer: Option<(Waker, Millis)>,
+    dispatcher: Option<(Waker, Millis)>,
 }
 
 thread_local! {
@@ -66,8 +66,8 @@ thread_local! {
 }
 
 /// Calls `operation` with this thread's list. `None`: the thread is exiting, and its list is gone.
-fn with_list<T>(what: impl FnOnce(&mut List) -> T) -> Option<T> {
-    LIST.try_with(|list| what(&mut list.borrow_mut())).ok()
+fn with_list<T>(operation: impl FnOnce(&mut List) -> T) -> Option<T> {
+    LIST.try_with(|list| operation(&mut list.borrow_mut())).ok()
 }
 
 impl List {
@@ -80,18 +80,18 @@ impl List {
     /// Removes the first timer if it is due, or else returns when it fires.
     fn due(&mut self, now: Millis) -> Result<Waker, Millis> {
         let Some(first) = self.waiting.first_entry() else { return Err(NEVER) };
-        let (rings, _) = *first.key();
-        if rings <= now { Ok(first.remove()) } else { Err(rings) }
+        let (fires_at, _) = *first.key();
+        if fires_at <= now { Ok(first.remove()) } else { Err(fires_at) }
     }
 }
 
 /// Wakes the tasks of this thread whose timers are due, and never returns.
-async fn ring() {
+async fn dispatch() {
     // A later runtime on this thread needs a new dispatcher.
     struct Leave;
     impl Drop for Leave {
         fn drop(&mut self) {
-            with_list(|list| list.ringer = None);
+            with_list(|list| list.dispatcher = None);
         }
     }
     let _leave = Leave;
@@ -100,16 +100,16 @@ async fn ring() {
         loop {
             let next = with_list(|list| {
                 let next = list.due(clock::tick());
-                if let Err(rings) = next {
-                    list.ringer = Some((context.waker().clone(), rings));
+                if let Err(fires_at) = next {
+                    list.dispatcher = Some((context.waker().clone(), fires_at));
                 }
                 next
             });
             match next {
                 Some(Ok(waker)) => waker.wake(),
-                Some(Err(rings)) if rings < NEVER => {
+                Some(Err(fires_at)) if fires_at < NEVER => {
                     // The clock must be read each second, or it counts the gap as suspended time.
-                    let at = clock::instant(rings.min(clock::now() + 1000));
+                    let at = clock::instant(fires_at.min(clock::now() + 1000));
                     sleep.as_mut().reset(at.into());
                     if sleep.as_mut().poll(context).is_pending() {
                         return Poll::<()>::Pending;
@@ -124,7 +124,7 @@ async fn ring() {
 
 /// From now on, only [`skip_to_next`] fires the timers of this thread.
 pub(crate) fn simulate() {
-    with_list(|list| list.ringer = Some((Waker::noop().clone(), 0)));
+    with_list(|list| list.dispatcher = Some((Waker::noop().clone(), 0)));
 }
 
 /// Moves the simulated clock to the earliest timer of this thread, and fires it. `false`: no timer is set.
@@ -139,14 +139,14 @@ pub(crate) fn skip_to_next() -> bool {
 
 impl<C> Default for Timer<C> {
     fn default() -> Self {
-        Self { number: 0, rings: 0, cancellation: None }
+        Self { number: 0, fires_at: 0, cancellation: None }
     }
 }
 
 impl<C: Cancellation> Timer<C> {
     /// A timer whose waits also end when the session is cancelled.
     pub fn for_session(session: Option<Arc<C>>) -> Self {
-        Self { number: 0, rings: 0, cancellation: session }
+        Self { number: 0, fires_at: 0, cancellation: session }
     }
 
     /// Swaps the sessions that two timers belong to. Each keeps its wake-up, which belongs to its task.
@@ -155,7 +155,7 @@ impl<C: Cancellation> Timer<C> {
     }
 
     /// Why the session was cancelled, if it was: the first character of the termination state.
-    pub fn cut(&self) -> Option<u8> {
+    pub fn cancellation(&self) -> Option<u8> {
         self.cancellation.as_ref()?.cause()
     }
 
@@ -165,8 +165,8 @@ impl<C: Cancellation> Timer<C> {
         if cut || clock::now() >= deadline {
             return Poll::Ready(Elapsed);
         }
-        let rung = self.number == 0 || self.rings <= clock::now();
-        if deadline >= NEVER || !rung && self.rings <= deadline {
+        let has_fired = self.number == 0 || self.fires_at <= clock::now();
+        if deadline >= NEVER || !has_fired && self.fires_at <= deadline {
             return Poll::Pending;
         }
         if clock::tick() >= deadline {
@@ -177,28 +177,28 @@ impl<C: Cancellation> Timer<C> {
     }
 
     /// Sets the firing time, replacing the previous one.
-    fn set(&mut self, context: &Context<'_>, rings: Millis) {
-        let before = (self.rings, self.number);
+    fn set(&mut self, context: &Context<'_>, fires_at: Millis) {
+        let before = (self.fires_at, self.number);
         let done = with_list(|list| {
             if self.number == 0 {
                 self.number = list.new_number();
             }
-            self.rings = rings;
+            self.fires_at = fires_at;
             let old = list.waiting.remove(&before);
-            list.waiting.insert((rings, self.number), context.waker().clone());
-            let alone = match &mut list.ringer {
-                Some((ringer, looks)) if rings < *looks => {
-                    *looks = rings;
-                    ringer.wake_by_ref();
+            list.waiting.insert((fires_at, self.number), context.waker().clone());
+            let needs_dispatcher = match &mut list.dispatcher {
+                Some((dispatcher, next_check)) if fires_at < *next_check => {
+                    *next_check = fires_at;
+                    dispatcher.wake_by_ref();
                     false
                 }
-                ringer => ringer.is_none(),
+                dispatcher => dispatcher.is_none(),
             };
             // Drop the old waker outside the borrow: its destructor may access the list.
-            (old, alone)
+            (old, needs_dispatcher)
         });
         if let Some((_, true)) = done {
-            tokio::task::spawn_local(ring());
+            tokio::task::spawn_local(dispatch());
         }
     }
 
@@ -209,10 +209,10 @@ impl<C: Cancellation> Timer<C> {
     pub async fn within<T>(
         &mut self,
         deadline: Millis,
-        what: impl Future<Output = T>,
+        operation: impl Future<Output = T>,
     ) -> Result<T, Elapsed> {
-        let mut what = pin!(what);
-        poll_fn(|context| match what.as_mut().poll(context) {
+        let mut operation = pin!(operation);
+        poll_fn(|context| match operation.as_mut().poll(context) {
             Poll::Ready(done) => Poll::Ready(Ok(done)),
             Poll::Pending => self.poll(context, deadline).map(Err),
         })
@@ -228,7 +228,7 @@ impl<C: Cancellation> Timer<C> {
 impl<C> Drop for Timer<C> {
     fn drop(&mut self) {
         if self.number != 0 {
-            with_list(|list| list.waiting.remove(&(self.rings, self.number)));
+            with_list(|list| list.waiting.remove(&(self.fires_at, self.number)));
         }
     }
 }
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timers_ring_by_their_deadlines_and_leave_nothing() {
+    fn timers_fire_in_deadline_order_and_are_removed() {
         crate::runtime::runtime().unwrap().block_on(async {
             let start = clock::tick();
             let mut late = <Timer>::default();
@@ -258,6 +258,6 @@ mod tests {
             drop(late);
             assert_eq!(with_list(|list| list.waiting.len()), Some(0));
         });
-        assert_eq!(with_list(|list| list.ringer.is_none()), Some(true), "for the next runtime");
+        assert_eq!(with_list(|list| list.dispatcher.is_none()), Some(true), "for the next runtime");
     }
 }

@@ -19,29 +19,29 @@ use crate::clock::{self, Millis};
 
 /// The most bytes queued for a client's thread; further datagrams are dropped. This is the default size of a socket's
 /// receive buffer.
-const WAITING: usize = 212_992;
+const MAX_QUEUED_BYTES: usize = 212_992;
 /// The bytes charged for each datagram beside its payload.
-const EXTRA: usize = 64;
+const DATAGRAM_OVERHEAD: usize = 64;
 
 /// The datagrams that one client exchanges with the proxy.
 #[derive(Debug)]
-pub struct Talk {
+pub struct UdpFlow {
     /// The client's datagrams. `queued` is their size in bytes.
     incoming: mpsc::UnboundedReceiver<Message>,
-    waiting: Arc<AtomicUsize>,
+    queued: Arc<AtomicUsize>,
     /// The listening socket, which all clients share. It must close when it is no longer read, or the kernel would keep
     /// giving it datagrams that another process could serve.
     socket: Weak<UdpSocket>,
     client: SocketAddr,
     /// The local address that the client sent to, and thus the source of responses.
-    asked: Option<IpAddr>,
+    local_ip: Option<IpAddr>,
     /// A socket for this client alone, once the listener has closed.
-    own: Option<tokio::net::UdpSocket>,
+    dedicated: Option<tokio::net::UdpSocket>,
     /// When the oldest datagram without a response arrived on that socket.
     unanswered: Cell<Option<Millis>>,
     /// The flow ends this long after that, and its client moves to the next process. A stopping process runs no health
     /// checks, and would send to a dead server forever.
-    patience: Millis,
+    response_timeout: Millis,
 }
 
 /// A message from the listener to a flow.
@@ -49,22 +49,34 @@ pub struct Talk {
 enum Message {
     Datagram(Vec<u8>),
     /// The listener has closed. The client's datagrams now arrive on this socket.
-    Parted(UdpSocket),
+    HandOver(UdpSocket),
 }
 
-impl Talk {
+impl UdpFlow {
     /// Creates the flow of a `client` that sent a datagram to `local_ip` on `socket`, and the sender that feeds it.
     pub fn new(
         socket: &Arc<UdpSocket>,
         client: SocketAddr,
-        asked: Option<IpAddr>,
-        patience: Millis,
-    ) -> (Self, Path) {
+        local_ip: Option<IpAddr>,
+        response_timeout: Millis,
+    ) -> (Self, FlowSender) {
         let (sender, incoming) = mpsc::unbounded_channel();
-        let waiting = Arc::new(AtomicUsize::new(0));
-        let path = Path { sender, waiting: Arc::clone(&waiting) };
+        let queued = Arc::new(AtomicUsize::new(0));
+        let flow_sender = FlowSender { sender, queued: Arc::clone(&queued) };
         let (socket, unanswered) = (Arc::downgrade(socket), Cell::new(None));
-        (Self { incoming, waiting, socket, client, asked, own: None, unanswered, patience }, path)
+        (
+            Self {
+                incoming,
+                queued,
+                socket,
+                client,
+                local_ip,
+                dedicated: None,
+                unanswered,
+                response_timeout,
+            },
+            flow_sender,
+        )
     }
 
     /// Reads the next datagram. Reads nothing if the listener has closed.
@@ -73,32 +85,32 @@ impl Talk {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        while self.own.is_none() {
+        while self.dedicated.is_none() {
             match ready!(self.incoming.poll_recv(context)) {
                 None => return Poll::Ready(Ok(())),
-                Some(Message::Parted(socket)) => {
-                    self.own = Some(tokio::net::UdpSocket::from_std(socket)?);
+                Some(Message::HandOver(socket)) => {
+                    self.dedicated = Some(tokio::net::UdpSocket::from_std(socket)?);
                 }
                 Some(Message::Datagram(datagram)) => {
-                    self.waiting.fetch_sub(datagram.len() + EXTRA, Ordering::Relaxed);
+                    self.queued.fetch_sub(datagram.len() + DATAGRAM_OVERHEAD, Ordering::Relaxed);
                     buffer.put_slice(&datagram[..datagram.len().min(buffer.remaining())]);
                     return Poll::Ready(Ok(()));
                 }
             }
         }
         let before = buffer.filled().len();
-        while let Some(own) = &self.own
+        while let Some(dedicated) = &self.dedicated
             && buffer.filled().len() == before
         {
             // An error affects only one datagram. Datagrams that arrived before the socket was connected may be another
             // client's.
-            match ready!(own.poll_recv_from(context, buffer)) {
+            match ready!(dedicated.poll_recv_from(context, buffer)) {
                 Ok(from) if from == self.client => {
                     let since = self.unanswered.get().unwrap_or_else(clock::now);
                     self.unanswered.set(Some(since));
-                    if clock::now().saturating_sub(since) > self.patience {
+                    if clock::now().saturating_sub(since) > self.response_timeout {
                         // This datagram is the flow's last.
-                        self.own = None;
+                        self.dedicated = None;
                         self.incoming.close();
                     }
                 }
@@ -110,15 +122,15 @@ impl Talk {
 
     /// Sends one datagram. If the kernel refuses it, it is dropped, as it could be in transit.
     pub(crate) fn send(&self, parts: &[IoSlice<'_>]) -> usize {
-        if let Some(own) = &self.own {
+        if let Some(dedicated) = &self.dedicated {
             self.unanswered.set(None);
             let datagram: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
-            let _ = own.try_send(&datagram);
+            let _ = dedicated.try_send(&datagram);
             return datagram.len();
         }
         let to = SockaddrStorage::from(self.client);
         let (v4, v6);
-        let from = match self.asked {
+        let from = match self.local_ip {
             Some(IpAddr::V4(ip)) => {
                 let ipi_spec_dst = in_addr { s_addr: u32::from_ne_bytes(ip.octets()) };
                 v4 = in_pktinfo { ipi_ifindex: 0, ipi_spec_dst, ipi_addr: in_addr { s_addr: 0 } };
@@ -141,12 +153,12 @@ impl Talk {
 
 /// The listener's handle for passing datagrams to a flow.
 #[derive(Debug)]
-pub struct Path {
+pub struct FlowSender {
     sender: mpsc::UnboundedSender<Message>,
-    waiting: Arc<AtomicUsize>,
+    queued: Arc<AtomicUsize>,
 }
 
-impl Path {
+impl FlowSender {
     /// Whether the flow has ended.
     pub fn is_closed(&self) -> bool {
         self.sender.is_closed()
@@ -154,28 +166,28 @@ impl Path {
 
     /// Gives the flow a connected socket of its own, because the listener closes.
     pub fn hand_over(&self, socket: UdpSocket) {
-        let _ = self.sender.send(Message::Parted(socket));
+        let _ = self.sender.send(Message::HandOver(socket));
     }
 
     /// Queues a datagram, or drops it if the queue is full.
     pub fn send(&self, datagram: &[u8]) {
-        let length = datagram.len() + EXTRA;
-        if self.waiting.fetch_add(length, Ordering::Relaxed) + length > WAITING
+        let length = datagram.len() + DATAGRAM_OVERHEAD;
+        if self.queued.fetch_add(length, Ordering::Relaxed) + length > MAX_QUEUED_BYTES
             || self.sender.send(Message::Datagram(datagram.to_vec())).is_err()
         {
-            self.waiting.fetch_sub(length, Ordering::Relaxed);
+            self.queued.fetch_sub(length, Ordering::Relaxed);
         }
     }
 }
 
 /// A socket for datagrams to a server.
-pub struct Outlet {
+pub struct ServerSocket {
     pub(crate) socket: Arc<tokio::net::UdpSocket>,
     /// Completes when the socket has an error, such as one from ICMP. An error does not wake a task that only reads.
     failure: Pin<Box<dyn Future<Output = io::Error> + Send + Sync>>,
 }
 
-impl Outlet {
+impl ServerSocket {
     /// Registers a connected, non-blocking socket with this thread's event loop.
     ///
     /// # Errors
@@ -204,7 +216,7 @@ impl Outlet {
     }
 }
 
-impl fmt::Debug for Outlet {
+impl fmt::Debug for ServerSocket {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.socket.fmt(formatter)
     }

@@ -10,12 +10,12 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use haproxy_cfg::model::action::Admission;
+use haproxy_cfg::model::action::QuicInitialAction;
 use haproxy_cfg::model::bind::{Bind, Endpoint};
 use haproxy_cfg::model::{Config, Proxy};
 
 use crate::tls;
-use crate::transport::Stream;
+use crate::transport::Transport;
 
 /// The runtime state of a `bind` line.
 #[derive(Debug)]
@@ -27,10 +27,10 @@ pub struct BindState {
 }
 
 /// A client's address, and the address that it connected to.
-pub type Ends = (Option<SocketAddr>, Option<SocketAddr>);
+pub type Addresses = (Option<SocketAddr>, Option<SocketAddr>);
 
 /// Returns a listener's frontend in the active generation.
-pub type Current = Box<dyn Fn() -> Rc<dyn Frontend>>;
+pub type CurrentFrontend = Box<dyn Fn() -> Rc<dyn Frontend>>;
 
 /// A frontend as one of its listeners sees it, in one generation.
 pub trait Frontend {
@@ -45,15 +45,15 @@ pub trait Frontend {
     /// The whole configuration.
     fn config(&self) -> &Config;
     /// How many more clients the process, the frontend and the socket may have now.
-    fn free_places(&self) -> u32;
+    fn free_slots(&self) -> u32;
     /// Reports that a limit keeps clients out. `fate` says what happens to them.
-    fn tell_limit(&self, fate: &str);
+    fn report_limit(&self, fate: &str);
     /// What the `quic-initial` rules decide for a client. `None`: no rule matches.
-    fn initial_rules(&self, ends: Ends) -> Option<Admission>;
+    fn initial_rules(&self, ends: Addresses) -> Option<QuicInitialAction>;
     /// Counts and logs a QUIC handshake that failed before it had a session.
-    fn handshake_failed(&self, ends: Ends, error: &io::Error);
+    fn handshake_failed(&self, ends: Addresses, error: &io::Error);
     /// Starts a session for a client.
-    fn admit(&self, stream: Stream, ends: Ends);
+    fn admit(&self, stream: Transport, ends: Addresses);
 }
 
 /// Whether the port is one of the system's services (RFC 6335), which clients do not use.

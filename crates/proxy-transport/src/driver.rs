@@ -11,48 +11,48 @@ use crate::mux::{Codec, Shared, Stream};
 use crate::side::Side;
 
 /// How often the count of frames that make no progress is reset.
-const CALM: Millis = 10_000;
+const FLOOD_INTERVAL: Millis = 10_000;
 
 /// The driver of an HTTP/2, HTTP/3 or FastCGI connection.
 #[derive(Debug)]
-pub struct Carrier {
+pub struct Driver {
     side: Side,
     shared: Arc<Mutex<Shared>>,
-    calm: Millis,
+    flood_reset_at: Millis,
     /// TLS may still hold what was sent.
     unflushed: bool,
     closed: bool,
     /// Set for servers, whose responses count even if they no longer accept writes.
-    hears_out: bool,
+    reads_after_write_error: bool,
 }
 
 /// What [`Driver::poll`] reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum News {
+pub enum DriverEvent {
     /// The peer has opened this stream.
     Opened(u32),
     /// The connection has ended.
-    Over,
+    Closed,
 }
 
-impl Carrier {
+impl Driver {
     /// Takes over a client connection, with the input that it has already received.
     pub fn new(side: Side, role: Role, settings: Settings) -> Self {
         #[cfg(feature = "http3")]
-        let side = match side.stream {
-            crate::transport::Stream::Quic(connection) => {
+        let side = match side.transport {
+            crate::transport::Transport::Quic(connection) => {
                 let client = crate::mux::http3::Client::new(*connection, &settings);
-                let nowhere = Side::new(crate::transport::Stream::nowhere());
-                return Self::over(nowhere, Codec::Http3(Box::new(client)));
+                let nowhere = Side::new(crate::transport::Transport::disconnected());
+                return Self::with_codec(nowhere, Codec::Http3(Box::new(client)));
             }
-            stream => Side { stream, ..side },
+            transport => Side { transport, ..side },
         };
-        Self::over(side, Codec::Http2(Connection::new(role, settings)))
+        Self::with_codec(side, Codec::Http2(Connection::new(role, settings)))
     }
 
     /// Takes over a connection to a server.
     pub fn to_server(side: Side, codec: Codec) -> Self {
-        Self { hears_out: true, ..Self::over(side, codec) }
+        Self { reads_after_write_error: true, ..Self::with_codec(side, codec) }
     }
 
     /// The state that it shares with its streams.
@@ -62,13 +62,20 @@ impl Carrier {
 
     /// Makes the connection end with a reset when it is dropped.
     pub fn reset_on_drop(&self) {
-        self.side.stream.reset_on_drop();
+        self.side.transport.reset_on_drop();
     }
 
     /// Takes any connection over.
-    fn over(side: Side, connection: Codec) -> Self {
+    fn with_codec(side: Side, connection: Codec) -> Self {
         let shared = Arc::new(Mutex::new(Shared::new(connection)));
-        Self { side, shared, calm: clock::now(), unflushed: false, closed: false, hears_out: false }
+        Self {
+            side,
+            shared,
+            flood_reset_at: clock::now(),
+            unflushed: false,
+            closed: false,
+            reads_after_write_error: false,
+        }
     }
 
     /// A handle for one of its streams, which must be open.
@@ -92,8 +99,8 @@ impl Carrier {
     }
 
     /// When bytes were last sent, or received while the output had room.
-    pub fn last(&self) -> Millis {
-        self.side.last
+    pub fn last_activity(&self) -> Millis {
+        self.side.last_activity
     }
 
     /// Whether output waits because the peer does not read.
@@ -108,9 +115,9 @@ impl Carrier {
 
     /// Whether no more input will be read: the peer has closed at least its direction, or a rule has dropped the
     /// connection.
-    pub fn is_silent(&self) -> bool {
+    pub fn is_read_closed(&self) -> bool {
         let shared = lock(&self.shared);
-        shared.dropped.is_some() || shared.connection.is_silent()
+        shared.dropped.is_some() || shared.connection.is_read_closed()
     }
 
     /// The protocol violations since the last call.
@@ -119,7 +126,7 @@ impl Carrier {
     }
 
     /// Asks the peer to open no more streams.
-    pub fn part(&self) {
+    pub fn go_away(&self) {
         lock(&self.shared).connection.part();
     }
 
@@ -156,62 +163,62 @@ impl Carrier {
     }
 
     /// Reads and writes as much as possible.
-    pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<News> {
+    pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<DriverEvent> {
         let mut shared = lock(&self.shared);
-        shared.carrier = None;
+        shared.driver = None;
         if let Some(ending) = shared.dropped {
-            self.side.stream.end_on_drop(ending);
+            self.side.transport.end_on_drop(ending);
             self.closed = true;
         }
         if shared.marks != (None, None) {
-            self.side.stream.mark(std::mem::take(&mut shared.marks));
+            self.side.transport.mark(std::mem::take(&mut shared.marks));
         }
-        if clock::now() > self.calm + CALM {
-            self.calm = clock::now();
-            shared.connection.calm_down();
+        if clock::now() > self.flood_reset_at + FLOOD_INTERVAL {
+            self.flood_reset_at = clock::now();
+            shared.connection.reset_flood_count();
         }
         #[cfg(feature = "http3")]
         if let Codec::Http3(client) = &mut shared.connection {
             if self.closed {
-                client.fall_silent();
+                client.mute();
             }
             if client.drive(context) {
-                self.side.last = clock::now();
+                self.side.last_activity = clock::now();
             }
             let over = client.is_over();
             shared.wake_users();
             return match shared.connection.accept() {
-                Some(id) => Poll::Ready(News::Opened(id)),
-                None if over => Poll::Ready(News::Over),
+                Some(id) => Poll::Ready(DriverEvent::Opened(id)),
+                None if over => Poll::Ready(DriverEvent::Closed),
                 None => {
-                    shared.carrier = Some(context.waker().clone());
+                    shared.driver = Some(context.waker().clone());
                     Poll::Pending
                 }
             };
         }
         loop {
             if !self.side.input.is_empty() {
-                shared.heard = clock::now();
+                shared.last_received = clock::now();
                 let taken = shared.connection.receive(self.side.input.bytes());
                 self.side.input.consume(taken);
                 shared.wake_users();
             }
             if let Some(id) = shared.connection.accept() {
-                return Poll::Ready(News::Opened(id));
+                return Poll::Ready(DriverEvent::Opened(id));
             }
             let mut moved = false;
             while !shared.connection.output().is_empty() && !self.closed {
                 let output = shared.connection.output();
-                match self.side.stream.poll_send(context, output, b"") {
+                match self.side.transport.poll_send(context, output, b"") {
                     Poll::Ready(Ok(length)) => {
                         if shared.is_backed_up() {
-                            shared.took = clock::now();
+                            shared.last_progress = clock::now();
                         }
                         shared.connection.sent(length);
-                        self.side.last = clock::now();
+                        self.side.last_activity = clock::now();
                         moved = true;
                     }
-                    Poll::Ready(Err(_)) if self.hears_out => {
+                    Poll::Ready(Err(_)) if self.reads_after_write_error => {
                         // Keep reading: the responses come before the end of the stream.
                         let lost = output.len();
                         shared.connection.sent(lost);
@@ -227,27 +234,27 @@ impl Carrier {
                 self.unflushed = true;
             }
             if self.unflushed
-                && let Poll::Ready(flushed) = self.side.stream.poll_flush(context)
+                && let Poll::Ready(flushed) = self.side.transport.poll_flush(context)
             {
                 self.unflushed = false;
-                self.closed |= flushed.is_err() && !self.hears_out;
+                self.closed |= flushed.is_err() && !self.reads_after_write_error;
             }
             let sent = !self.unflushed && shared.connection.output().is_empty();
             let over = !shared.connection.is_open() || shared.connection.is_left();
             if self.closed || sent && over {
                 shared.connection.end(Reason::NoError);
                 shared.wake_users();
-                return Poll::Ready(News::Over);
+                return Poll::Ready(DriverEvent::Closed);
             }
             // Stop reading from a peer that does not read its responses.
-            let listens = shared.connection.is_open() && !shared.connection.is_silent();
-            shared.held = shared.connection.is_full();
-            if listens && !shared.held {
-                match self.side.input.poll_fill(context, &mut self.side.stream) {
+            let is_reading = shared.connection.is_open() && !shared.connection.is_read_closed();
+            shared.is_read_paused = shared.connection.is_full();
+            if is_reading && !shared.is_read_paused {
+                match self.side.input.poll_fill(context, &mut self.side.transport) {
                     Poll::Ready(Ok(1..)) => {
                         // A peer that leaves the output full cannot extend its timeout by sending.
                         if !shared.is_backed_up() {
-                            self.side.last = clock::now();
+                            self.side.last_activity = clock::now();
                         }
                         continue;
                     }
@@ -265,7 +272,7 @@ impl Carrier {
                 }
             }
             if !moved {
-                shared.carrier = Some(context.waker().clone());
+                shared.driver = Some(context.waker().clone());
                 return Poll::Pending;
             }
         }

@@ -7,12 +7,12 @@ use http::h1::{Body, Framing, write_chunk_size};
 use proxy_io::buffer::Buffer;
 
 /// How much of the input belongs to a body, its data, and whether it is complete.
-fn look(input: &[u8], framing: Framing) -> (usize, Cow<'_, [u8]>, bool) {
+fn scan(input: &[u8], framing: Framing) -> (usize, Cow<'_, [u8]>, bool) {
     match framing {
         Framing::None => (0, Cow::Borrowed(b""), true),
         Framing::Length(length) => {
-            let there = input.len().min(usize::try_from(length).unwrap_or(usize::MAX));
-            (there, Cow::Borrowed(&input[..there]), there as u64 == length)
+            let available = input.len().min(usize::try_from(length).unwrap_or(usize::MAX));
+            (available, Cow::Borrowed(&input[..available]), available as u64 == length)
         }
         Framing::UntilClose => (input.len(), Cow::Borrowed(input), false),
         Framing::Chunked => {
@@ -29,12 +29,12 @@ fn look(input: &[u8], framing: Framing) -> (usize, Cow<'_, [u8]>, bool) {
 
 /// The body data that has arrived.
 pub fn payload(input: &[u8], framing: Framing) -> Cow<'_, [u8]> {
-    look(input, framing).1
+    scan(input, framing).1
 }
 
 /// Whether the whole body has arrived.
 pub fn is_complete(input: &[u8], framing: Framing) -> bool {
-    look(input, framing).2
+    scan(input, framing).2
 }
 
 /// Merges the complete chunks in the buffer into one. Otherwise a sender could fill the buffer with the size lines of
@@ -69,10 +69,10 @@ pub fn unchunk(head: &Head, input: &mut Buffer, framing: Framing) -> Option<u64>
     if framing != Framing::Chunked {
         return None;
     }
-    let told = head.get(b"content-length")?;
-    let (end, data, complete) = look(input.bytes(), framing);
+    let declared = head.get(b"content-length")?;
+    let (end, data, complete) = scan(input.bytes(), framing);
     let length = data.len() as u64;
-    if !complete || !is_number(told, length) {
+    if !complete || !is_number(declared, length) {
         return None;
     }
     let plain = [&data[..], &input.bytes()[end..]].concat();
@@ -94,7 +94,7 @@ pub fn is_broken(input: &[u8], framing: Framing) -> bool {
 
 /// Discards the buffered part of a body. `false`: more is to come.
 pub fn consume(input: &mut Buffer, framing: Framing) -> bool {
-    let (length, _, complete) = look(input.bytes(), framing);
+    let (length, _, complete) = scan(input.bytes(), framing);
     input.consume(length);
     complete
 }
@@ -129,7 +129,7 @@ mod tests {
             input.replace(&whole[..cut]);
             merge_chunks(&mut input, Framing::Chunked);
             let all = [input.bytes(), &whole[cut..]].concat();
-            let (length, data, complete) = look(&all, Framing::Chunked);
+            let (length, data, complete) = scan(&all, Framing::Chunked);
             assert_eq!((length, &*data, complete), (all.len(), &b"abcdefg"[..], true), "{cut}");
             assert!(cut < whole.len() - 1 || all.starts_with(b"7\r\nabcdefg\r\n0\r\nt: v"));
         }

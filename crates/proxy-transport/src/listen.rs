@@ -43,7 +43,7 @@ pub struct Listener {
 
 impl Listener {
     /// Whether it is bound to an address of this line. Other lines may have the same address on other interfaces.
-    fn is_of(&self, bind: &Bind) -> bool {
+    fn belongs_to(&self, bind: &Bind) -> bool {
         bind.endpoints.contains(&self.endpoint) && bind.network == self.network
     }
 
@@ -145,7 +145,7 @@ pub fn bind(config: &Config) -> Result<Listeners, Vec<BindError>> {
 
 /// For `noreuseport`: the frontend addresses that already have a listener. Our own sockets always share their ports, so
 /// that a reload and the next process can bind beside them.
-pub fn taken(config: &Config) -> Vec<BindError> {
+pub fn addresses_in_use(config: &Config) -> Vec<BindError> {
     let try_alone = |address: &SocketAddr, bind: &Bind| {
         let socket = Socket::new(Domain::for_address(*address), Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
@@ -153,7 +153,7 @@ pub fn taken(config: &Config) -> Vec<BindError> {
             socket.set_only_v6(is_only_v6(bind))?;
         }
         if let Some(interface) = &bind.network.interface {
-            hear_only(&socket, interface)?;
+            bind_to_interface(&socket, interface)?;
         }
         socket.bind(&(*address).into())
     };
@@ -191,7 +191,7 @@ pub fn bind_again(
     let mut left = before.clone();
     let mut bound = Listeners::default();
     let (mut kept, mut errors) = (Vec::new(), Vec::new());
-    let mut files: Vec<(unix::Beside, String, &Endpoint)> = Vec::new();
+    let mut files: Vec<(unix::TemporaryFile, String, &Endpoint)> = Vec::new();
     let api = config.global.api.iter().map(|bind| ("proxy GLOBAL".to_owned(), None, bind));
     let proxies = config.proxies.iter().filter(|proxy| !proxy.disabled);
     let proxies = proxies.flat_map(|proxy| {
@@ -207,20 +207,20 @@ pub fn bind_again(
     });
     for (owner, backlog, bind) in api.chain(proxies).chain(forwards).chain(peers) {
         for endpoint in &bind.endpoints {
-            let anew = || {
+            let open_new = || {
                 let open = || open(bind, endpoint, backlog, expected);
                 let opened = sys::netns::within(bind.network.namespace.as_deref(), open);
                 opened.map(|(socket, file)| (Arc::new(OwnedFd::from(socket)), file))
             };
             let socket = match left.take(endpoint, &bind.network) {
-                Some(listener) if suits(&listener.socket, bind, endpoint) => {
+                Some(listener) if is_reusable(&listener.socket, bind, endpoint) => {
                     kept.push((listener.clone(), bind, backlog));
                     Ok(listener.socket)
                 }
                 // Its directory may be gone or read-only, which must not fail the whole reload.
                 Some(listener) if matches!(endpoint, Endpoint::Unix(_)) => {
-                    let made = anew().and_then(|(socket, file)| {
-                        file.map_or(Ok(()), unix::Beside::move_in).map(|()| socket)
+                    let made = open_new().and_then(|(socket, file)| {
+                        file.map_or(Ok(()), unix::TemporaryFile::install).map(|()| socket)
                     });
                     made.or_else(|error| {
                         log::warn!(
@@ -229,7 +229,7 @@ pub fn bind_again(
                         Ok(listener.socket)
                     })
                 }
-                _ => anew().map(|(socket, file)| {
+                _ => open_new().map(|(socket, file)| {
                     files.extend(file.map(|file| (file, owner.clone(), endpoint)));
                     socket
                 }),
@@ -260,7 +260,7 @@ pub fn bind_again(
     // Only now: they may replace the files of sockets that must keep serving if a bind fails.
     for (file, owner, endpoint) in files {
         let failed = |error| vec![BindError { owner, address: address(endpoint), error }];
-        file.move_in().map_err(failed)?;
+        file.install().map_err(failed)?;
     }
     let fronts = config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let fronts: HashSet<_> = fronts.map(std::ptr::from_ref).collect();
@@ -279,16 +279,17 @@ pub fn bind_again(
 
 /// Whether an open socket matches its new line in what cannot be changed: its IP versions, and its file. A socket that
 /// QUIC has used is fit only for QUIC.
-fn suits(socket: &OwnedFd, bind: &Bind, endpoint: &Endpoint) -> bool {
+fn is_reusable(socket: &OwnedFd, bind: &Bind, endpoint: &Endpoint) -> bool {
     let address = match endpoint {
         Endpoint::Datagram(_) if bind.quic.is_none() && is_set_for_quic(socket) => return false,
         Endpoint::Ip(address) | Endpoint::Datagram(address) => address,
         Endpoint::Unix(path) => return unix::is_bound(path),
         Endpoint::Abstract(_) | Endpoint::Descriptor(_) => return true,
     };
-    let hears_both = address.is_ipv6() && address.ip().is_unspecified();
+    let is_v6_wildcard = address.is_ipv6() && address.ip().is_unspecified();
     let is_same = || Ok(SockRef::from(socket).only_v6()? == is_only_v6(bind));
-    !hears_both || sys::netns::within(bind.network.namespace.as_deref(), is_same).unwrap_or(false)
+    !is_v6_wildcard
+        || sys::netns::within(bind.network.namespace.as_deref(), is_same).unwrap_or(false)
 }
 
 /// quinn enables GRO and more control messages on its socket, and disables fragmentation.
@@ -306,7 +307,7 @@ fn is_only_v6(bind: &Bind) -> bool {
 /// that comes later) is not fatal. A reload tries again.
 fn bind_device(socket: &Socket, bind: &Bind, endpoint: &Endpoint) {
     let Some(interface) = &bind.network.interface else { return };
-    if let Err(error) = hear_only(socket, interface) {
+    if let Err(error) = bind_to_interface(socket, interface) {
         let address = address(endpoint);
         log::warn!(
             "{address}: cannot bind to interface '{interface}' ({error}): listening on all \
@@ -316,7 +317,7 @@ fn bind_device(socket: &Socket, bind: &Bind, endpoint: &Endpoint) {
 }
 
 /// Without `CAP_NET_RAW` the kernel binds a socket to a device once, and refuses to do it again.
-fn hear_only(socket: &Socket, interface: &str) -> io::Result<()> {
+fn bind_to_interface(socket: &Socket, interface: &str) -> io::Result<()> {
     match socket.device() {
         Ok(Some(device)) if device == interface.as_bytes() => Ok(()),
         _ => socket.bind_device(Some(interface.as_bytes())),
@@ -374,7 +375,7 @@ pub fn backlog(bind: &Bind, front: &Proxy, config: &Config) -> Option<u32> {
     // The creator of an inherited socket may queue clients there while we start.
     let is_ours = !bind.endpoints.iter().any(|it| matches!(it, Endpoint::Descriptor(_)));
     let maxconn = bind.maxconn.or(front.maxconn).or(config.global.maxconn);
-    front.backlog.or(maxconn.filter(|most| *most > 0 && is_ours))
+    front.backlog.or(maxconn.filter(|limit| *limit > 0 && is_ours))
 }
 
 /// The length of the accept queue. If the configuration sets none, `net.core.somaxconn` decides, which large sites
@@ -435,7 +436,7 @@ impl Listeners {
 
     /// The sockets of a frontend, with their lines. Sockets with the same address are assigned to lines in order.
     pub fn of<'a>(&self, front: &Proxy, config: &'a Config) -> Vec<(Listener, &'a Bind)> {
-        let alike = self.iter().filter(|it| front.binds.iter().any(|bind| it.is_of(bind)));
+        let alike = self.iter().filter(|it| front.binds.iter().any(|bind| it.belongs_to(bind)));
         let (mut left, mut own) = (Self(alike.cloned().collect()), Vec::new());
         for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
             if left.0.is_empty() {
@@ -512,7 +513,7 @@ fn open(
     endpoint: &Endpoint,
     backlog: Option<u32>,
     expected: Expected<'_>,
-) -> io::Result<(Socket, Option<unix::Beside>)> {
+) -> io::Result<(Socket, Option<unix::TemporaryFile>)> {
     let backlog = queue(bind, backlog);
     match endpoint {
         Endpoint::Ip(address) | Endpoint::Datagram(address) => {
@@ -539,7 +540,7 @@ fn open(
                 }
             }
             if is_datagram && address.ip().is_unspecified() {
-                tell_addresses(&socket, *address)?;
+                enable_packet_info(&socket, *address)?;
             }
             match socket.bind(&(*address).into()) {
                 Err(error) if is_absent(&error) => {
@@ -619,22 +620,25 @@ fn os(bytes: &[u8]) -> &std::ffi::OsStr {
 
 /// Retries until a listening socket is registered with this thread's event loop. A shortage of descriptors or memory
 /// passes, and clients wait in the kernel's queue meanwhile.
-pub async fn persist<T>(endpoint: &Endpoint, attempt: impl Fn() -> io::Result<T>) -> T {
+pub async fn retry_until_listening<T>(
+    endpoint: &Endpoint,
+    attempt: impl Fn() -> io::Result<T>,
+) -> T {
     const PAUSE: Duration = Duration::from_millis(100);
-    let mut is_told = false;
+    let mut is_logged = false;
     loop {
         match attempt() {
-            Ok(begun) => return begun,
-            Err(_) if is_told => {}
+            Ok(registered) => return registered,
+            Err(_) if is_logged => {}
             Err(error) => log::error!("cannot listen on {} yet: {error}", address(endpoint)),
         }
-        is_told = true;
+        is_logged = true;
         tokio::time::sleep(PAUSE).await;
     }
 }
 
 /// Makes the kernel report the destination address of each datagram. Must be called before any can arrive.
-fn tell_addresses(socket: &Socket, own: SocketAddr) -> io::Result<()> {
+fn enable_packet_info(socket: &Socket, own: SocketAddr) -> io::Result<()> {
     if own.is_ipv6() {
         setsockopt(socket, sockopt::Ipv6RecvPacketInfo, &true)?;
     } else {
@@ -659,7 +663,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reload_hears_the_versions_of_ip_that_its_line_names() {
+    fn a_reload_listens_on_the_ip_versions_that_its_line_names() {
         let free = TcpListener::bind("[::]:0").unwrap();
         let port = free.local_addr().unwrap().port();
         drop(free);
@@ -678,30 +682,30 @@ mod tests {
     }
 
     #[test]
-    fn files_of_sockets_are_replaced_only_if_all_addresses_can_be_had() {
+    fn socket_files_are_replaced_only_if_all_addresses_can_be_bound() {
         let folder = tempfile::tempdir().unwrap();
         let line = |name: &str| format!(" bind {}\n", folder.path().join(name).display());
         let with = |other: &str| bind(&config(&format!("listen a\n{}{other}", line("s"))));
-        let answers = || tests::unix::is_bound(&folder.path().join("s"));
+        let is_listening = || tests::unix::is_bound(&folder.path().join("s"));
         let first = with("").unwrap();
         assert!(with(&line("missing/s")).is_err());
-        assert!(answers());
+        assert!(is_listening());
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1);
         let _twice = with(&line("s")).unwrap();
         drop(first);
-        assert!(answers());
+        assert!(is_listening());
     }
 
     #[test]
-    fn a_socket_that_hears_an_interface_goes_on_without_privileges() {
+    fn rebinding_to_the_same_interface_needs_no_privileges() {
         // A thread has capabilities of its own.
         let thread = std::thread::spawn(|| {
             sys::caps::keep_only(&[]).unwrap();
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
             for _ in 0..2 {
-                hear_only(&SockRef::from(&listener), "lo").unwrap();
+                bind_to_interface(&SockRef::from(&listener), "lo").unwrap();
             }
-            assert!(hear_only(&SockRef::from(&listener), "other").is_err());
+            assert!(bind_to_interface(&SockRef::from(&listener), "other").is_err());
         });
         thread.join().unwrap();
     }

@@ -39,36 +39,36 @@ pub struct User {
     /// Wakes the task when the stream has input.
     waker: Option<Waker>,
     /// The session that serves the stream. It is cancelled when the client resets the stream, whatever it waits for.
-    served: Option<Arc<dyn Cancellation>>,
+    cancellation: Option<Arc<dyn Cancellation>>,
 }
 
 /// Counts the streams of a server connection. An epoch lasts until another client joins the connection.
 #[derive(Debug, Default)]
-struct Turns {
+struct ClientEpochs {
     /// The number of the current epoch.
-    now: u32,
+    current: u32,
     /// Open streams of the current epoch.
     latest: u32,
     /// Open streams of earlier epochs.
     earlier: u32,
 }
 
-impl Turns {
+impl ClientEpochs {
     /// Starts a new epoch, because another client joins.
-    fn pass(&mut self) {
-        self.now = self.now.wrapping_add(1);
+    fn advance(&mut self) {
+        self.current = self.current.wrapping_add(1);
         self.earlier += std::mem::take(&mut self.latest);
     }
 
     /// Counts a new stream, and returns its epoch.
     fn enter(&mut self) -> u32 {
         self.latest += 1;
-        self.now
+        self.current
     }
 
     /// Records that a stream of this epoch has ended.
-    fn leave(&mut self, turn: u32) {
-        let count = if turn == self.now { &mut self.latest } else { &mut self.earlier };
+    fn leave(&mut self, epoch: u32) {
+        let count = if epoch == self.current { &mut self.latest } else { &mut self.earlier };
         *count = count.saturating_sub(1);
     }
 }
@@ -78,29 +78,29 @@ impl Turns {
 pub struct Shared {
     pub(crate) connection: Codec,
     /// Wakes the driver. `None`: it is awake.
-    pub(crate) carrier: Option<Waker>,
+    pub(crate) driver: Option<Waker>,
     /// `set-tos` and `set-mark`, until the socket has them.
     pub(crate) marks: (Option<u8>, Option<u32>),
     /// Requests that are about to open a stream.
     reserved: usize,
     /// Tasks that wait for the peer's first `SETTINGS`.
-    greeting: Vec<Waker>,
+    settings_waiters: Vec<Waker>,
     /// A client has authenticated the connection (NTLM), so no other client may use it.
     pub private: bool,
     /// Tracks whether the streams to a server belong to several clients.
-    turns: Turns,
+    epochs: ClientEpochs,
     /// How a rule has dropped the connection, without notifying the peer.
     pub(crate) dropped: Option<Disconnect>,
     /// When input last arrived.
-    pub(crate) heard: Millis,
+    pub(crate) last_received: Millis,
     /// See [`Self::note_request`].
-    asked: Millis,
+    first_unanswered: Millis,
     /// When a stream last had room for data, or part of a full output was sent.
-    pub(crate) took: Millis,
+    pub(crate) last_progress: Millis,
     /// The driver has stopped reading until buffered input is consumed.
-    pub(crate) held: bool,
+    pub(crate) is_read_paused: bool,
     /// A request was abandoned without a response, and no other has had one since.
-    pub is_given_up: bool,
+    pub has_abandoned_request: bool,
     /// See [`Stream::linger`].
     lingering: Weak<Lingering>,
 }
@@ -109,32 +109,33 @@ impl Shared {
     pub(crate) fn new(connection: Codec) -> Self {
         Self {
             connection,
-            carrier: None,
+            driver: None,
             marks: (None, None),
             reserved: 0,
-            greeting: Vec::new(),
+            settings_waiters: Vec::new(),
             private: false,
-            turns: Turns::default(),
+            epochs: ClientEpochs::default(),
             dropped: None,
-            heard: clock::now(),
-            asked: 0,
-            took: 0,
-            held: false,
-            is_given_up: false,
+            last_received: clock::now(),
+            first_unanswered: 0,
+            last_progress: 0,
+            is_read_paused: false,
+            has_abandoned_request: false,
             lingering: Weak::new(),
         }
     }
 
     /// Records that the next streams belong to another client.
     pub fn change_client(&mut self) {
-        self.turns.pass();
+        self.epochs.advance();
     }
 
     /// Whether the connection accepts one more request.
     pub fn has_room(&self) -> bool {
         // The session that opened it may be gone, and then cannot retire it.
-        let is_mute = !self.connection.is_greeted() && self.heard + stream::SILENCE <= clock::now();
-        !is_mute && self.reserved < self.connection.room_for_streams()
+        let is_unresponsive = !self.connection.is_greeted()
+            && self.last_received + stream::UNRESPONSIVE_AFTER <= clock::now();
+        !is_unresponsive && self.reserved < self.connection.room_for_streams()
     }
 
     /// Whether a stream is open or reserved.
@@ -145,10 +146,10 @@ impl Shared {
     /// Records a request to the server. Returns the time of the first request since the server last sent anything. Each
     /// single request may be abandoned too soon to show that the connection is dead.
     fn note_request(&mut self) -> Millis {
-        if self.asked <= self.heard {
-            self.asked = clock::now();
+        if self.first_unanswered <= self.last_received {
+            self.first_unanswered = clock::now();
         }
-        self.asked
+        self.first_unanswered
     }
 
     /// Whether so much output is queued that only short replies are added.
@@ -157,28 +158,29 @@ impl Shared {
     }
 
     /// Wakes the driver, because there may be output.
-    pub fn wake_carrier(&mut self) {
-        if let Some(waker) = self.carrier.take() {
+    pub fn wake_driver(&mut self) {
+        if let Some(waker) = self.driver.take() {
             waker.wake();
         }
     }
 
     /// Wakes the driver if consuming input has produced output, or room for more input.
-    fn taken(&mut self) {
-        if self.connection.speaks() || self.held && !self.connection.is_full() {
-            self.wake_carrier();
+    fn after_read(&mut self) {
+        if self.connection.wants_write() || self.is_read_paused && !self.connection.is_full() {
+            self.wake_driver();
         }
     }
 
     /// Wakes the tasks whose streams have changed, and cancels the sessions of reset streams.
     pub(crate) fn wake_users(&mut self) {
-        if !self.greeting.is_empty() && (self.connection.is_greeted() || !self.connection.is_open())
+        if !self.settings_waiters.is_empty()
+            && (self.connection.is_greeted() || !self.connection.is_open())
         {
-            self.greeting.drain(..).for_each(Waker::wake);
+            self.settings_waiters.drain(..).for_each(Waker::wake);
         }
-        self.connection.tell_changed(|user, broken| {
-            if broken && let Some(served) = user.served.take() {
-                served.cancel(GIVEN_UP);
+        self.connection.for_each_changed(|user, broken| {
+            if broken && let Some(cancellation) = user.cancellation.take() {
+                cancellation.cancel(CLIENT_ABORT);
             }
             if let Some(waker) = user.waker.take() {
                 waker.wake();
@@ -188,43 +190,44 @@ impl Shared {
 }
 
 /// The first character of the termination state of a stream that its client has reset.
-pub const GIVEN_UP: u8 = b'C';
+pub const CLIENT_ABORT: u8 = b'C';
 
 /// Larger frames would not fit in the smallest buffer.
-const LARGEST: u32 = 65000;
+const MAX_FRAME_SIZE: u32 = 65000;
 
 /// The window of an upload grows by this much, unless its size is configured: 20 MB/s at a round trip of 50 ms.
-const GROWTH: u32 = 1 << 20;
+const WINDOW_GROWTH: u32 = 1 << 20;
 
 /// The HTTP/2 settings that the proxy announces in this role.
 pub fn settings(tune: &Tune, role: Role) -> Settings {
     let side = usize::from(role == Role::Client);
     // A frame must fit into a buffer.
-    let frame = tune.h2_frame.unwrap_or(u32::MAX).min(tune.buffer as u32).clamp(16384, LARGEST);
+    let frame =
+        tune.h2_frame.unwrap_or(u32::MAX).min(tune.buffer as u32).clamp(16384, MAX_FRAME_SIZE);
     let streams = tune.h2_side_streams[side].unwrap_or(tune.h2_streams);
     let window = tune.h2_side_window[side].or(tune.h2_window);
     Settings {
         table: tune.h2_table,
         window: window.unwrap_or(Settings::default().window),
         // Servers are usually near and fast: a larger window would only fill up for each slow client.
-        growth: if role == Role::Server && window.is_none() { GROWTH } else { 0 },
-        streams: Some(streams).filter(|most| *most > 0).unwrap_or(u32::MAX),
+        growth: if role == Role::Server && window.is_none() { WINDOW_GROWTH } else { 0 },
+        streams: Some(streams).filter(|limit| *limit > 0).unwrap_or(u32::MAX),
         frame,
         // Browsers send each cookie in its own header, so allow twice as many headers as in HTTP/1, like HAProxy.
         head: Limits {
             head: tune.buffer.saturating_sub(tune.rewrite),
-            fields: tune.header_fields * 2,
+            fields: tune.max_headers * 2,
         },
         connect: !tune.h2_no_websockets,
     }
 }
 
 /// Takes the head of a server's response, in HTTP/1 form. `None`: the server has aborted.
-pub fn answer(stream: &mut Stream, request: &Head, response: &mut Head) -> Option<Parsed> {
+pub fn take_response(stream: &mut Stream, request: &Head, response: &mut Head) -> Option<Parsed> {
     let (head, mut parsed) = stream.take_head()?;
     std::mem::replace(response, head).give_back();
     let status = response.status();
-    if stream.is_script() {
+    if stream.is_fastcgi() {
         // FastCGI responses have no version.
         response.set_version(request.version().min(Version::Http11));
     } else {

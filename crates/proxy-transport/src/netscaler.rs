@@ -8,7 +8,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::proxy_protocol::NoHeader;
+use crate::proxy_protocol::HeaderError;
 
 /// Protocol number of TCP.
 const TCP: u8 = 6;
@@ -23,21 +23,22 @@ pub struct Header {
 }
 
 /// The errors for an incomplete header: closed before it, closed within it, timed out.
-pub const LACKS: [NoHeader; 3] = [
-    NoHeader(18, "Connection closed while waiting for NetScaler Client IP header"),
-    NoHeader(21, "Truncated NetScaler Client IP header received"),
-    NoHeader(20, "Timeout while waiting for a NetScaler Client IP header"),
+pub const INCOMPLETE: [HeaderError; 3] = [
+    HeaderError(18, "Connection closed while waiting for NetScaler Client IP header"),
+    HeaderError(21, "Truncated NetScaler Client IP header received"),
+    HeaderError(20, "Timeout while waiting for a NetScaler Client IP header"),
 ];
-const WRONG_MAGIC: NoHeader = NoHeader(22, "Received an invalid NetScaler Client IP magic number");
+const WRONG_MAGIC: HeaderError =
+    HeaderError(22, "Received an invalid NetScaler Client IP magic number");
 /// The client's protocol is unknown or not TCP.
-const PROTOCOL: NoHeader =
-    NoHeader(23, "Received an unhandled protocol in the NetScaler Client IP header");
+const PROTOCOL: HeaderError =
+    HeaderError(23, "Received an unhandled protocol in the NetScaler Client IP header");
 
 /// Reads the header at the beginning of `input`. `Ok(None)`: more bytes are needed.
 ///
 /// # Errors
 /// The connection does not begin with one.
-pub fn read(input: &[u8], magic: u32) -> Result<Option<Header>, NoHeader> {
+pub fn read(input: &[u8], magic: u32) -> Result<Option<Header>, HeaderError> {
     let Some((start, rest)) = input.split_first_chunk::<4>() else { return Ok(None) };
     if *start != magic.to_be_bytes() {
         return Err(WRONG_MAGIC);
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn both_forms_tell_client_and_destination() {
+    fn both_formats_give_client_and_destination() {
         for (headers, from, to) in [
             (with_ports(v4(TCP, 0)), "192.0.2.1:4321", "198.51.100.2:8080"),
             (with_ports(v4(TCP, 1)), "192.0.2.1:4321", "198.51.100.2:8080"),
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_header_of_tcp_is_refused() {
+    fn anything_but_a_tcp_header_is_refused() {
         let good = with_ports(v4(TCP, 0));
         assert_eq!(read(&old(&good), MAGIC + 1), Err(WRONG_MAGIC));
         assert_eq!(read(&new(&good, 256), MAGIC), Err(PROTOCOL));

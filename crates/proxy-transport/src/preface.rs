@@ -6,8 +6,8 @@ use proxy_io::buffer::Buffer;
 use proxy_io::socket::Socket;
 use tokio::io::AsyncReadExt as _;
 
-use crate::proxy_protocol::{self, NoHeader};
-use crate::transport::Stream;
+use crate::proxy_protocol::{self, HeaderError};
+use crate::transport::Transport;
 
 /// Skips a PROXY header and ignores its contents. `false`: there is none, and no input was consumed.
 ///
@@ -31,17 +31,17 @@ pub async fn skip_proxy_header(socket: &mut Socket) -> io::Result<bool> {
 
 /// Reads a header. `parse` returns its length and contents. The bytes after it remain unread.
 pub async fn header<T>(
-    stream: &mut Stream,
-    [closed, cut, _]: [NoHeader; 3],
-    parse: impl Fn(&[u8]) -> Result<Option<(usize, T)>, NoHeader>,
-) -> Result<T, NoHeader> {
+    stream: &mut Transport,
+    [closed, truncated, _]: [HeaderError; 3],
+    parse: impl Fn(&[u8]) -> Result<Option<(usize, T)>, HeaderError>,
+) -> Result<T, HeaderError> {
     let mut input = Buffer::default();
     loop {
         if !matches!(input.fill(stream).await, Ok(1..)) {
-            return Err(if input.bytes().is_empty() { closed } else { cut });
+            return Err(if input.bytes().is_empty() { closed } else { truncated });
         }
         if let Some((length, found)) = parse(input.bytes())? {
-            if let Stream::Plain(socket) = stream {
+            if let Transport::Plain(socket) = stream {
                 socket.unread(&input.bytes()[length..]);
             }
             return Ok(found);

@@ -8,13 +8,13 @@ use sample::crc32c;
 /// Version 2 begins with this.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// The maximum length of a version 1 header.
-const LONGEST_TEXT: usize = 107;
+const MAX_V1_LENGTH: usize = 107;
 /// The maximum lengths of the host name and of the `unique-id` in version 2.
-const LONGEST_AUTHORITY: usize = 255;
-const LONGEST_ID: usize = 128;
+const MAX_AUTHORITY: usize = 255;
+const MAX_UNIQUE_ID: usize = 128;
 /// The total size of the configured TLVs, including 3 bytes of type and length each. A header's length has 16 bits, and
 /// other TLVs need some of it.
-pub const ROOM: usize = 48 << 10;
+pub const MAX_TLV_BYTES: usize = 48 << 10;
 
 /// A parsed header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,24 +35,24 @@ pub struct Header {
 }
 
 /// The errors for an incomplete header: closed before it, closed within it, timed out.
-pub const LACKS: [NoHeader; 3] = [
-    NoHeader(11, "Connection closed while waiting for PROXY protocol header"),
-    NoHeader(14, "Truncated PROXY protocol header received"),
-    NoHeader(13, "Timeout while waiting for PROXY protocol header"),
+pub const INCOMPLETE: [HeaderError; 3] = [
+    HeaderError(11, "Connection closed while waiting for PROXY protocol header"),
+    HeaderError(14, "Truncated PROXY protocol header received"),
+    HeaderError(13, "Timeout while waiting for PROXY protocol header"),
 ];
 /// The connection begins with something else.
-const OTHER: NoHeader =
-    NoHeader(15, "Received something which does not look like a PROXY protocol header");
-const BAD: NoHeader = NoHeader(16, "Received an invalid PROXY protocol header");
+const OTHER: HeaderError =
+    HeaderError(15, "Received something which does not look like a PROXY protocol header");
+const BAD: HeaderError = HeaderError(16, "Received an invalid PROXY protocol header");
 /// The client's protocol is not TCP.
-const PROTOCOL: NoHeader =
-    NoHeader(17, "Received an unhandled protocol in the PROXY protocol header");
+const PROTOCOL: HeaderError =
+    HeaderError(17, "Received an unhandled protocol in the PROXY protocol header");
 
 /// Reads the header at the beginning of `input`. `Ok(None)`: more bytes are needed.
 ///
 /// # Errors
 /// The connection does not begin with one.
-pub fn read(input: &[u8]) -> Result<Option<Header>, NoHeader> {
+pub fn read(input: &[u8]) -> Result<Option<Header>, HeaderError> {
     let same = |wanted: &[u8]| input.iter().zip(wanted).all(|(a, b)| a == b);
     if same(SIGNATURE) && !input.is_empty() {
         return read_binary(input);
@@ -60,15 +60,15 @@ pub fn read(input: &[u8]) -> Result<Option<Header>, NoHeader> {
     if !same(b"PROXY ") {
         return Err(OTHER);
     }
-    let line = &input[..input.len().min(LONGEST_TEXT)];
+    let line = &input[..input.len().min(MAX_V1_LENGTH)];
     match line.windows(2).position(|pair| pair == b"\r\n") {
         Some(end) => read_text(&line[..end]).map(Some),
-        None if line.len() < LONGEST_TEXT => Ok(None),
+        None if line.len() < MAX_V1_LENGTH => Ok(None),
         None => Err(BAD),
     }
 }
 
-fn read_text(line: &[u8]) -> Result<Header, NoHeader> {
+fn read_text(line: &[u8]) -> Result<Header, HeaderError> {
     let line = std::str::from_utf8(line).map_err(|_| BAD)?;
     // A bare line feed: the bytes after it are not part of the header.
     if line.contains('\n') {
@@ -96,7 +96,7 @@ fn read_text(line: &[u8]) -> Result<Header, NoHeader> {
     Ok(Header { length, addresses, ..Header::default() })
 }
 
-fn read_binary(input: &[u8]) -> Result<Option<Header>, NoHeader> {
+fn read_binary(input: &[u8]) -> Result<Option<Header>, HeaderError> {
     let Some((head, rest)) = input.split_at_checked(16) else { return Ok(None) };
     let size = usize::from(u16::from_be_bytes([head[14], head[15]]));
     let Some(rest) = rest.get(..size) else { return Ok(None) };
@@ -138,14 +138,14 @@ fn read_binary(input: &[u8]) -> Result<Option<Header>, NoHeader> {
         let (value, next) = more.split_at_checked(size).ok_or(BAD)?;
         match kind {
             // These may be forwarded, and a header's length has 16 bits.
-            0x02 if size > LONGEST_AUTHORITY => return Err(BAD),
-            0x05 if size > LONGEST_ID => return Err(BAD),
+            0x02 if size > MAX_AUTHORITY => return Err(BAD),
+            0x05 if size > MAX_UNIQUE_ID => return Err(BAD),
             0x02 => header.authority = Some(value.to_vec()),
             // The checksum covers the whole header, with its own value zeroed.
             0x03 => {
-                let place = 16 + rest.len() - options.len() + 3;
+                let offset = 16 + rest.len() - options.len() + 3;
                 let mut whole = input[..header.length].to_vec();
-                whole.get_mut(place..place + 4).filter(|_| size == 4).ok_or(BAD)?.fill(0);
+                whole.get_mut(offset..offset + 4).filter(|_| size == 4).ok_or(BAD)?.fill(0);
                 if crc32c(&whole).to_be_bytes() != value {
                     return Err(BAD);
                 }
@@ -191,7 +191,7 @@ pub struct TlsInfo<'a> {
     /// The session was resumed, so it did that on an earlier connection.
     pub resumed: bool,
     /// OpenSSL's verification error, if `crt-ignore-err` or `ca-ignore-err` admitted the certificate; otherwise 0.
-    pub verdict: u32,
+    pub verify_result: u32,
     /// `cert-cn`: the common name in the client's certificate.
     pub name: Option<&'a [u8]>,
     /// `cert-key`: kind and size of the key of our certificate.
@@ -245,7 +245,7 @@ pub fn write_binary(info: &ClientInfo<'_>, out: &mut Vec<u8>) {
         option(0x02, authority, &mut body);
     }
     if let Some(id) = info.unique_id {
-        option(0x05, &id[..id.len().min(LONGEST_ID)], &mut body);
+        option(0x05, &id[..id.len().min(MAX_UNIQUE_ID)], &mut body);
     }
     if let Some(namespace) = info.namespace {
         option(0x30, namespace.as_bytes(), &mut body);
@@ -256,7 +256,7 @@ pub fn write_binary(info: &ClientInfo<'_>, out: &mut Vec<u8>) {
             | u8::from(info.certified && !info.resumed) << 1
             | u8::from(info.certified) << 2;
         let mut tls = vec![has];
-        tls.extend_from_slice(&info.verdict.to_be_bytes());
+        tls.extend_from_slice(&info.verify_result.to_be_bytes());
         let parts = [
             (0x21, info.version.map(str::as_bytes)),
             (0x22, info.name),
@@ -271,14 +271,14 @@ pub fn write_binary(info: &ClientInfo<'_>, out: &mut Vec<u8>) {
         }
         option(0x20, &tls, &mut body);
     }
-    let begin = out.len();
+    let start = out.len();
     out.extend_from_slice(SIGNATURE);
     out.extend_from_slice(&[if info.addresses.is_some() { 0x21 } else { 0x20 }, family]);
     out.extend_from_slice(&(body.len() as u16).to_be_bytes());
     out.extend_from_slice(&body);
     if info.checksum {
-        let value = crc32c(&out[begin..]).to_be_bytes();
-        out[begin + sum..begin + sum + 4].copy_from_slice(&value);
+        let value = crc32c(&out[start..]).to_be_bytes();
+        out[start + sum..start + sum + 4].copy_from_slice(&value);
     }
 }
 
@@ -299,7 +299,7 @@ fn same_family((from, to): (SocketAddr, SocketAddr)) -> (SocketAddr, SocketAddr)
 
 /// Why a header could not be read: HAProxy's number (`fc_err`) and text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NoHeader(pub u8, pub &'static str);
+pub struct HeaderError(pub u8, pub &'static str);
 
 #[cfg(test)]
 mod tests {

@@ -32,18 +32,18 @@ use sample::inputs;
 use tokio::sync::mpsc;
 use tokio::time::Sleep;
 
-use crate::tls::Secured;
+use crate::tls::TlsGuard;
 
 pub use self::shutdown::close_all;
 
 /// The most datagrams in one system call (GSO).
-const TOGETHER: usize = 10;
+const MAX_GSO_SEGMENTS: usize = 10;
 /// How many send calls are made before yielding to other tasks.
-const SENDS: usize = 8;
+const MAX_SENDS: usize = 8;
 /// How many datagrams are processed before yielding to other tasks.
-const TAKES: usize = 128;
+const MAX_RECEIVES: usize = 128;
 /// The delay before a send that would have blocked is retried.
-const AGAIN: Duration = Duration::from_millis(1);
+const RETRY_DELAY: Duration = Duration::from_millis(1);
 
 thread_local! {
     /// The buffer for outgoing datagrams.
@@ -52,12 +52,12 @@ thread_local! {
 
 /// A UDP socket that its connections share.
 #[derive(Debug)]
-pub(crate) struct Gate {
+pub(crate) struct SharedSocket {
     pub(crate) socket: UdpSocket,
     pub(crate) state: UdpSocketState,
 }
 
-impl Gate {
+impl SharedSocket {
     pub(crate) fn new(socket: UdpSocket) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         let state = UdpSocketState::new((&socket).into())?;
@@ -82,7 +82,7 @@ impl Gate {
 pub(crate) struct Handshake(Arc<AtomicU32>);
 
 impl Handshake {
-    pub(crate) fn begin(all: &Arc<AtomicU32>) -> Self {
+    pub(crate) fn new(all: &Arc<AtomicU32>) -> Self {
         all.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(all))
     }
@@ -99,40 +99,40 @@ pub(crate) enum Message {
     Event(ConnectionEvent),
     /// The listener has closed, and this is the connection's dedicated socket. `None`: there is none, and it must
     /// close.
-    Parted(Option<Arc<Gate>>),
+    HandOver(Option<Arc<SharedSocket>>),
     /// The process exits once this sender is dropped.
-    Last(std::sync::mpsc::Sender<()>),
+    Shutdown(std::sync::mpsc::Sender<()>),
 }
 
 /// A message from a connection to its listener.
-pub(crate) type Told = (ConnectionHandle, EndpointEvent);
+pub(crate) type EndpointMessage = (ConnectionHandle, EndpointEvent);
 
 /// A client's QUIC connection.
 pub struct Connection {
     pub(crate) inner: quinn_proto::Connection,
     pub(crate) handle: ConnectionHandle,
-    pub(crate) gate: Arc<Gate>,
+    pub(crate) udp: Arc<SharedSocket>,
     /// See [`Message::HandOver`].
-    pub(crate) has_own_gate: bool,
+    pub(crate) has_dedicated_socket: bool,
     /// Its messages. `queued` is the number of events among them.
     pub(crate) incoming: mpsc::UnboundedReceiver<Message>,
-    pub(crate) waiting: Arc<AtomicUsize>,
-    pub(crate) endpoint: mpsc::UnboundedSender<Told>,
+    pub(crate) queued: Arc<AtomicUsize>,
+    pub(crate) endpoint: mpsc::UnboundedSender<EndpointMessage>,
     pub(crate) timer: Option<(Pin<Box<Sleep>>, Instant)>,
     /// How often a waiting client is pinged. `ping` is the next time.
-    pub(crate) rhythm: Duration,
+    pub(crate) ping_interval: Duration,
     pub(crate) ping: Option<Instant>,
     /// Datagrams that the kernel had no room for.
     pub(crate) unsent: Option<(Transmit, Vec<u8>)>,
     pub(crate) window: window::Window,
     pub(crate) handshake: Option<Handshake>,
     /// The client's address was validated before the handshake.
-    pub(crate) is_proven: bool,
+    pub(crate) is_validated: bool,
     /// The next transmission is the last.
-    pub(crate) parts: bool,
+    pub(crate) is_closing: bool,
     /// Nothing is to be sent any more.
     pub(crate) mute: AtomicBool,
-    pub(crate) _secured: Secured,
+    pub(crate) _secured: TlsGuard,
     pub(crate) _entry: shutdown::Entry,
 }
 
@@ -144,22 +144,22 @@ impl fmt::Debug for Connection {
 
 impl Connection {
     /// Processes received messages and expired timers. Returns whether there was a message.
-    pub(crate) fn take_in(&mut self, context: &mut Context<'_>) -> bool {
-        let mut came = 0;
-        while came < TAKES
+    pub(crate) fn receive(&mut self, context: &mut Context<'_>) -> bool {
+        let mut received = 0;
+        while received < MAX_RECEIVES
             && let Poll::Ready(Some(event)) = self.incoming.poll_recv(context)
         {
             match event {
                 Message::Event(event) => {
-                    self.waiting.fetch_sub(1, Ordering::Relaxed);
+                    self.queued.fetch_sub(1, Ordering::Relaxed);
                     self.inner.handle_event(event);
                 }
-                Message::Parted(Some(own)) => (self.gate, self.has_own_gate) = (own, true),
-                Message::Parted(None) => {
+                Message::HandOver(Some(own)) => (self.udp, self.has_dedicated_socket) = (own, true),
+                Message::HandOver(None) => {
                     self.close(Code::NoError as u32);
-                    self.parts = true;
+                    self.is_closing = true;
                 }
-                Message::Last(token) => {
+                Message::Shutdown(token) => {
                     self.close(Code::NoError as u32);
                     if !self.is_mute() {
                         self.send_now();
@@ -167,53 +167,53 @@ impl Connection {
                     drop(token);
                 }
             }
-            came += 1;
+            received += 1;
         }
-        if came == TAKES {
+        if received == MAX_RECEIVES {
             context.waker().wake_by_ref();
         }
         let now = Instant::now();
         if self.inner.poll_timeout().is_some_and(|at| at <= now) {
             self.inner.handle_timeout(now);
         }
-        came > 0
+        received > 0
     }
 
     /// Pings a client that waits for a response. It may send nothing for long, and would hit the QUIC idle timeout.
-    pub(crate) fn stay_in_touch(&mut self, waits: bool) {
+    pub(crate) fn keep_alive(&mut self, waits: bool) {
         let now = Instant::now();
         if waits && self.ping.is_some_and(|at| at <= now) {
             self.inner.ping();
             self.ping = None;
         }
-        self.ping = waits.then(|| self.ping.unwrap_or(now + self.rhythm));
+        self.ping = waits.then(|| self.ping.unwrap_or(now + self.ping_interval));
     }
 
     /// quinn announces free streams only when they exceed an eighth of the limit, which never happens while the others
     /// stay open. Setting the limit to 0 for a moment makes it announce each one.
     fn offer_last_streams(&mut self) {
-        let most = self.inner.max_concurrent_streams(Dir::Bi);
-        if self.inner.streams().remote_open_streams(Dir::Bi) >= most - most / 8 {
-            for limit in [0, most as u32] {
+        let max_streams = self.inner.max_concurrent_streams(Dir::Bi);
+        if self.inner.streams().remote_open_streams(Dir::Bi) >= max_streams - max_streams / 8 {
+            for limit in [0, max_streams as u32] {
                 self.inner.set_max_concurrent_streams(Dir::Bi, limit.into());
             }
         }
     }
 
     /// Sends pending datagrams, and sets the timer.
-    pub(crate) fn put_out(&mut self, context: &mut Context<'_>) {
+    pub(crate) fn transmit(&mut self, context: &mut Context<'_>) {
         let now = Instant::now();
         if !self.is_mute() {
             self.offer_last_streams();
             OUT.with_borrow_mut(|out| self.send_all(now, out, context));
         }
-        if self.parts {
-            self.fall_silent();
+        if self.is_closing {
+            self.mute();
         }
         while let Some(event) = self.inner.poll_endpoint_events() {
             let _ = self.endpoint.send((self.handle, event));
         }
-        let again = self.unsent.is_some().then(|| now + AGAIN);
+        let again = self.unsent.is_some().then(|| now + RETRY_DELAY);
         let own = again.into_iter().chain(self.ping);
         if let Some(at) = self.inner.poll_timeout().into_iter().chain(own).min() {
             let (sleep, _) = match &mut self.timer {
@@ -241,17 +241,17 @@ impl Connection {
     fn send_all(&mut self, now: Instant, out: &mut Vec<u8>, context: &Context<'_>) {
         let would_block = |sent: io::Result<()>| matches!(sent, Err(error) if error.kind() == io::ErrorKind::WouldBlock);
         if let Some((transmit, contents)) = &self.unsent {
-            if would_block(self.gate.send(transmit, contents)) {
+            if would_block(self.udp.send(transmit, contents)) {
                 return;
             }
             self.unsent = None;
         }
-        let together = self.gate.state.max_gso_segments().min(TOGETHER);
-        for _ in 0..SENDS {
+        let segments = self.udp.state.max_gso_segments().min(MAX_GSO_SEGMENTS);
+        for _ in 0..MAX_SENDS {
             out.clear();
-            let Some(transmit) = self.inner.poll_transmit(now, together, out) else { return };
+            let Some(transmit) = self.inner.poll_transmit(now, segments, out) else { return };
             // After any other error the datagram is dropped, as it could be in transit.
-            if would_block(self.gate.send(&transmit, out)) {
+            if would_block(self.udp.send(&transmit, out)) {
                 self.unsent = Some((transmit, out.clone()));
                 return;
             }
@@ -260,14 +260,16 @@ impl Connection {
     }
 
     /// Whether the client's address was validated before the handshake.
-    pub(crate) fn is_proven(&self) -> bool {
-        self.is_proven
+    pub(crate) fn is_validated(&self) -> bool {
+        self.is_validated
     }
 
     /// The transport data for sample fetches.
-    pub fn transport(&self) -> inputs::Transport {
+    pub fn transport(&self) -> inputs::TransportInfo {
         // Capped, so that the value fits even if a client delays its acknowledgements on purpose.
-        inputs::Transport::Quic(self.inner.rtt().min(Duration::from_secs(1000)).as_micros() as u32)
+        inputs::TransportInfo::Quic(
+            self.inner.rtt().min(Duration::from_secs(1000)).as_micros() as u32
+        )
     }
 
     /// Waits for the end of the handshake.
@@ -276,8 +278,8 @@ impl Connection {
     /// It failed.
     pub async fn handshake(&mut self) -> io::Result<Box<inputs::Tls>> {
         poll_fn(|context| {
-            self.take_in(context);
-            self.put_out(context);
+            self.receive(context);
+            self.transmit(context);
             match self.inner.is_handshaking() {
                 true => Poll::Pending,
                 false => Poll::Ready(()),
@@ -298,7 +300,7 @@ impl Connection {
     }
 
     /// Stops all sending to the client.
-    pub(crate) fn fall_silent(&self) {
+    pub(crate) fn mute(&self) {
         self.mute.store(true, Ordering::Relaxed);
     }
 
@@ -328,21 +330,21 @@ impl Drop for Connection {
             self.close(Code::RequestRejected as u32);
             self.send_now();
         }
-        let told = (self.handle, EndpointEvent::drained());
+        let message = (self.handle, EndpointEvent::drained());
         if self.is_mute()
-            && let Ok(place) = SILENT.try_acquire()
+            && let Ok(permit) = SILENT.try_acquire()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             // Stay registered, so that a silently dropped client gets no stateless reset either.
             let endpoint = self.endpoint.clone();
             runtime.spawn(async move {
                 tokio::time::sleep(Duration::from_secs(30)).await;
-                let _ = endpoint.send(told);
-                drop(place);
+                let _ = endpoint.send(message);
+                drop(permit);
             });
         } else {
             // The client has received the close, or gets a stateless reset when it sends again.
-            let _ = self.endpoint.send(told);
+            let _ = self.endpoint.send(message);
         }
     }
 }
@@ -353,16 +355,16 @@ mod tests {
 
     #[test]
     fn datagrams_leave_without_a_mark_of_ecn() {
-        let gate = Gate::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
-        gate.socket.set_nonblocking(false).unwrap();
-        gate.socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        let destination = gate.socket.local_addr().unwrap();
+        let udp = SharedSocket::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
+        udp.socket.set_nonblocking(false).unwrap();
+        udp.socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+        let destination = udp.socket.local_addr().unwrap();
         let ecn = Some(quinn_proto::EcnCodepoint::Ect0);
         let transmit = Transmit { destination, ecn, size: 1, segment_size: None, src_ip: None };
-        gate.send(&transmit, b"x").unwrap();
+        udp.send(&transmit, b"x").unwrap();
         let (mut room, mut metas) = ([0; 8], [quinn_udp::RecvMeta::default()]);
         let mut parts = [io::IoSliceMut::new(&mut room)];
-        gate.state.recv((&gate.socket).into(), &mut parts, &mut metas).unwrap();
+        udp.state.recv((&udp.socket).into(), &mut parts, &mut metas).unwrap();
         assert_eq!((metas[0].len, metas[0].ecn), (1, None));
     }
 }

@@ -10,21 +10,21 @@ use proxy_io::buffer::Buffer;
 use proxy_io::clock::{self, Millis};
 
 use crate::framing;
-use crate::transport::Stream;
+use crate::transport::Transport;
 
 /// A connection with its input buffer.
 #[derive(Debug)]
 pub struct Side {
     /// The connection.
-    pub stream: Stream,
+    pub transport: Transport,
     /// Received bytes that are not consumed yet.
     pub input: Buffer,
     /// When bytes were last received or sent.
-    pub last: Millis,
+    pub last_activity: Millis,
     /// `option independent-streams`: only received bytes count as activity.
-    pub listens: bool,
+    pub is_independent: bool,
     /// With that option, when bytes were last sent.
-    pub took: Millis,
+    pub last_write: Millis,
     /// The connection failed while rules waited for more input, or before all its input was forwarded. The kernel
     /// reports that only once; afterwards it looks like a clean close.
     pub failed: bool,
@@ -32,27 +32,34 @@ pub struct Side {
 
 impl Side {
     /// Wraps a new connection.
-    pub fn new(stream: Stream) -> Self {
-        let (input, last) = (Buffer::default(), clock::now());
-        Self { stream, input, last, listens: false, took: 0, failed: false }
+    pub fn new(transport: Transport) -> Self {
+        let (input, last_activity) = (Buffer::default(), clock::now());
+        Self {
+            transport,
+            input,
+            last_activity,
+            is_independent: false,
+            last_write: 0,
+            failed: false,
+        }
     }
 
     /// When bytes were last received or sent, regardless of options.
-    pub fn moved(&self) -> Millis {
-        self.last.max(self.took)
+    pub fn last_transfer(&self) -> Millis {
+        self.last_activity.max(self.last_write)
     }
 
     /// Records that bytes were sent, or have begun to wait for room.
     pub fn note_write(&mut self) {
-        match self.listens {
-            true => self.took = clock::now(),
-            false => self.last = clock::now(),
+        match self.is_independent {
+            true => self.last_write = clock::now(),
+            false => self.last_activity = clock::now(),
         }
     }
 
     /// The start of the current timeout: for reading from this side if `is_read`, and otherwise for writing to it.
     pub fn awaited_since(&self, is_read: bool) -> Millis {
-        if is_read { self.last } else { self.moved() }
+        if is_read { self.last_activity } else { self.last_transfer() }
     }
 
     /// Prepares to read a response for this client. A client with many streams can leave all their responses waiting,
@@ -68,13 +75,13 @@ impl Side {
     }
 
     fn is_one_of_many(&self) -> bool {
-        matches!(&self.stream, Stream::Http2(it) if it.is_one_of_many())
+        matches!(&self.transport, Transport::Multiplexed(it) if it.is_one_of_many())
     }
 
     /// Called before a body with a length is forwarded to another stream. `true`: trailers may follow, so it is now
     /// chunked.
     pub fn await_trailers(&mut self) -> bool {
-        let Stream::Http2(stream) = &mut self.stream else { return false };
+        let Transport::Multiplexed(stream) = &mut self.transport else { return false };
         let may_come = stream.await_trailers(self.input.bytes());
         if may_come {
             self.input.clear();
@@ -84,34 +91,34 @@ impl Side {
 
     /// Whether there is unconsumed input. It does not wait, and makes no system call if the event loop has reported
     /// nothing.
-    pub fn has_said_more(&mut self) -> bool {
-        if self.stream.is_fresh() {
-            return !self.input.is_empty() || self.stream.has_unread();
+    pub fn has_more_input(&mut self) -> bool {
+        if self.transport.is_fresh() {
+            return !self.input.is_empty() || self.transport.has_unread();
         }
-        let _ = self.input.fill_now(&mut self.stream);
+        let _ = self.input.fill_now(&mut self.transport);
         !self.input.is_empty()
     }
 
     /// Reads the data that arrived with a stream's head, which is delivered separately, so that both leave in one
     /// packet.
     pub fn take_from_stream(&mut self, context: &mut Context<'_>) {
-        if matches!(self.stream, Stream::Http2(_)) && self.input.is_empty() {
+        if matches!(self.transport, Transport::Multiplexed(_)) && self.input.is_empty() {
             // The next read reports an end or a reset again.
-            let _ = self.input.poll_fill(context, &mut self.stream);
+            let _ = self.input.poll_fill(context, &mut self.transport);
         }
     }
 
     /// Like [`Self::take_from_stream`], for rules that inspect a body without waiting for it.
-    pub fn take_what_came(&mut self) {
+    pub fn take_from_stream_now(&mut self) {
         self.take_from_stream(&mut Context::from_waker(Waker::noop()));
     }
 
     /// Whether the whole body has arrived. It does not wait, and stops reading at `limit` bytes.
-    pub fn has_all_of(&mut self, body: Framing, most: usize) -> bool {
+    pub fn has_all_of(&mut self, body: Framing, limit: usize) -> bool {
         while !framing::is_complete(self.input.bytes(), body) {
             // The next read reports an end or a failure again.
-            if self.input.has_enough(most)
-                || !matches!(self.input.fill_now(&mut self.stream), Poll::Ready(Ok(1..)))
+            if self.input.has_enough(limit)
+                || !matches!(self.input.fill_now(&mut self.transport), Poll::Ready(Ok(1..)))
             {
                 return false;
             }
@@ -120,26 +127,26 @@ impl Side {
     }
 
     /// Waits for more of a response. 0: the end of the input.
-    pub fn poll_answer(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
-        match &self.stream {
-            Stream::Http2(stream) => stream.poll_head(context),
-            _ => self.input.poll_fill(context, &mut self.stream),
+    pub fn poll_response(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
+        match &self.transport {
+            Transport::Multiplexed(stream) => stream.poll_head(context),
+            _ => self.input.poll_fill(context, &mut self.transport),
         }
     }
 
     /// Whether the peer has reset its stream. If not, the task is woken when it does.
     pub fn is_broken(&self, context: &Context<'_>) -> bool {
-        matches!(&self.stream, Stream::Http2(stream) if stream.poll_broken(context).is_ready())
+        matches!(&self.transport, Transport::Multiplexed(stream) if stream.poll_reset(context).is_ready())
     }
 
     /// Waits until the peer closes its connection, and keeps the input before that. `true`: it was reset.
     pub fn poll_gone(&mut self, context: &mut Context<'_>) -> Poll<bool> {
         // Do not read a stream for this: that would open its client's window.
-        if let Stream::Http2(stream) = &self.stream {
+        if let Transport::Multiplexed(stream) = &self.transport {
             return stream.poll_gone(context);
         }
         while !self.input.is_full() {
-            let read = ready!(self.input.poll_fill(context, &mut self.stream));
+            let read = ready!(self.input.poll_fill(context, &mut self.transport));
             if !matches!(read, Ok(1..)) {
                 return Poll::Ready(read.is_err());
             }
@@ -152,29 +159,29 @@ impl Side {
 #[derive(Clone, Copy, Debug)]
 pub enum Gone {
     /// On any close.
-    Anyhow,
+    Always,
     /// After a reset, or if it has sent nothing. Data sent before a clean close is still forwarded.
-    Wordless,
+    IfResetOrEmpty,
     /// If a part of this body is missing.
-    Within(Framing),
+    IfIncomplete(Framing),
 }
 
 /// Waits for a future, and watches the client if one is given. `None`: the client has aborted.
 pub async fn unless_gone<T>(
     mut client: Option<(&mut Side, Gone)>,
-    what: impl Future<Output = T>,
+    operation: impl Future<Output = T>,
 ) -> Option<T> {
-    let mut what = pin!(what);
+    let mut operation = pin!(operation);
     poll_fn(|context| {
-        if let Poll::Ready(done) = what.as_mut().poll(context) {
+        if let Poll::Ready(done) = operation.as_mut().poll(context) {
             return Poll::Ready(Some(done));
         }
         let Some((client, gone)) = &mut client else { return Poll::Pending };
         let broken = ready!(client.poll_gone(context));
         let is_gone = match *gone {
-            Gone::Anyhow => true,
-            Gone::Wordless => broken || client.input.is_empty(),
-            Gone::Within(body) => !framing::is_complete(client.input.bytes(), body),
+            Gone::Always => true,
+            Gone::IfResetOrEmpty => broken || client.input.is_empty(),
+            Gone::IfIncomplete(body) => !framing::is_complete(client.input.bytes(), body),
         };
         if is_gone { Poll::Ready(None) } else { Poll::Pending }
     })
@@ -200,7 +207,7 @@ pub struct Backlog {
 impl Side {
     /// Queries the kernel. `None`: everything is acknowledged, or the connection is not TCP.
     pub fn backlog(&self) -> Option<Backlog> {
-        let socket = self.stream.options()?;
+        let socket = self.transport.options()?;
         let state =
             sys::accept::tcp_state(socket.as_raw_fd(), sys::accept::cookie(&*socket).ok()?)?;
         // A vanished peer gets retransmissions; a peer that does not read still acknowledges.
@@ -213,8 +220,8 @@ impl Side {
 
     /// When the peer last accepted part of its backlog, or of the streams ahead of this one. `None`: there is neither.
     pub fn last_taken(&self) -> Option<Millis> {
-        match &self.stream {
-            Stream::Http2(stream) => stream.last_turn(),
+        match &self.transport {
+            Transport::Multiplexed(stream) => stream.last_turn(),
             _ => self.backlog().map(|it| clock::now().saturating_sub(it.pause)),
         }
     }
@@ -222,10 +229,11 @@ impl Side {
     /// Called on a timeout: counts [the peer's progress](Self::last_taken) as a write. `true`: that extends the
     /// timeout.
     pub fn note_progress(&mut self, is_read: bool) -> bool {
-        let Some(took) = self.last_taken() else { return false };
+        let Some(taken_at) = self.last_taken() else { return false };
         let before = self.awaited_since(is_read);
-        let written = if self.listens { &mut self.took } else { &mut self.last };
-        *written = took.max(*written);
+        let written =
+            if self.is_independent { &mut self.last_write } else { &mut self.last_activity };
+        *written = taken_at.max(*written);
         self.awaited_since(is_read) > before
     }
 }

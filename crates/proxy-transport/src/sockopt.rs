@@ -26,7 +26,7 @@ pub fn mark(socket: &socket2::SockRef<'_>, (tos, mark): (Option<u8>, Option<u32>
 }
 
 /// Applies the TCP keepalive settings `clitcpka-…` and `srvtcpka-…`.
-pub fn probe(socket: &socket2::SockRef<'_>, probes: &TcpProbes) -> io::Result<()> {
+pub fn set_keepalive(socket: &socket2::SockRef<'_>, probes: &TcpProbes) -> io::Result<()> {
     let mut wanted = TcpKeepalive::new();
     if !probes.idle.is_zero() {
         wanted = wanted.with_time(probes.idle);
@@ -41,7 +41,7 @@ pub fn probe(socket: &socket2::SockRef<'_>, probes: &TcpProbes) -> io::Result<()
 }
 
 /// Applies `source` to a connection that has no client. An address of another family than `to` is ignored.
-pub fn leave_from(socket: &SockRef<'_>, source: &Source, to: SocketAddr) -> io::Result<()> {
+pub fn bind_source(socket: &SockRef<'_>, source: &Source, to: SocketAddr) -> io::Result<()> {
     bind_device(socket, source.interface.as_deref());
     let Some(from) = source.address.filter(|from| from.is_ipv4() == to.is_ipv4()) else {
         return Ok(());
@@ -102,10 +102,10 @@ pub fn bind(
 
 /// Applies `source … interface`. As in HAProxy, a missing interface is not fatal: the routing table is used.
 pub fn bind_device(socket: &SockRef<'_>, interface: Option<&str>) {
-    static SAID: Once = Once::new();
+    static LOGGED: Once = Once::new();
     let Some(interface) = interface else { return };
     if let Err(error) = socket.bind_device(Some(interface.as_bytes())) {
-        SAID.call_once(|| {
+        LOGGED.call_once(|| {
             log::warn!(
                 "cannot bind to interface '{interface}' of 'source' ({error}): using the routing table instead"
             );

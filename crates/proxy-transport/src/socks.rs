@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 ///
 /// # Errors
 /// The peer refuses or is not a SOCKS4 proxy, or the address is not IPv4.
-pub async fn ask(socket: &mut Socket, to: SocketAddr) -> io::Result<()> {
+pub async fn connect(socket: &mut Socket, to: SocketAddr) -> io::Result<()> {
     let SocketAddr::V4(to) = to else {
         return Err(io::Error::new(io::ErrorKind::Unsupported, "SOCKS4 supports only IPv4"));
     };
@@ -19,9 +19,9 @@ pub async fn ask(socket: &mut Socket, to: SocketAddr) -> io::Result<()> {
     request.extend_from_slice(&to.ip().octets());
     request.extend_from_slice(b"HAProxy\0");
     socket.write_all(&request).await?;
-    let mut answer = [0; 8];
-    socket.read_exact(&mut answer).await?;
-    match answer {
+    let mut response = [0; 8];
+    socket.read_exact(&mut response).await?;
+    match response {
         // The first byte should be 0, but some proxies repeat their version there.
         [_, 90, ..] => Ok(()),
         _ => Err(io::Error::new(

@@ -47,15 +47,15 @@ use sample::inputs;
 use sha2::{Digest as _, Sha256};
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::{StartHandshake, TlsConnector, TlsStream};
-use x509::judge::{self, Judge, covers};
+use x509::judge::{self, ChainVerifier, covers};
 
 use self::signature::Allowed;
 use self::watch::Secrets;
 
-pub use x509::judge::{certificates, has_answered, has_signed};
+pub use x509::judge::{certificates, has_signed, has_signed_response};
 
 pub use self::choice::Acceptor;
-pub use self::choice::{is_default, only, served_names};
+pub use self::choice::{is_default, served_names, single_certificate};
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(cipher::provider);
 
@@ -69,7 +69,7 @@ pub fn gather_entropy() {
 // ---- towards clients --------------------------------------------------------------------------------
 
 /// Parses a certificate chain and its key. Any X.509 version is accepted, because the peer verifies it.
-fn certified(pem: &[u8]) -> Result<CertifiedKey, String> {
+fn parse_certified_key(pem: &[u8]) -> Result<CertifiedKey, String> {
     let chain = certificates(pem)?;
     if chain.iter().any(|der| x509::Certificate::parse(der).is_none()) {
         return Err("contains a certificate that cannot be parsed".to_owned());
@@ -86,7 +86,7 @@ fn certified(pem: &[u8]) -> Result<CertifiedKey, String> {
 
 /// Adds to an error of [`Judge::new`] the file that caused it.
 fn naming_file(error: String, ca_files: &[Option<&PemFile>], crl_file: Option<&PemFile>) -> String {
-    let unusable = ca_files.iter().flatten().find(|file| judge::listed(file).is_err());
+    let unusable = ca_files.iter().flatten().find(|file| judge::root_store(file).is_err());
     match unusable.copied().or(crl_file) {
         Some(file) => format!("{}: {error}", file.path),
         None => error,
@@ -99,17 +99,17 @@ static IN_USE: LazyLock<Mutex<HashMap<[u8; 32], Weak<CertifiedKey>>>> =
     LazyLock::new(Mutex::default);
 
 /// The parsed certificate of a line, or a temporary one until the ACME CA has issued it.
-fn held(certificate: &Certificate) -> Result<Arc<CertifiedKey>, String> {
+fn cached_key(certificate: &Certificate) -> Result<Arc<CertifiedKey>, String> {
     if let Some(managed) = &certificate.managed
         && certificate.pem.is_empty()
     {
-        return certified(acme::temporary(managed)?.as_bytes()).map(Arc::new);
+        return parse_certified_key(acme::temporary(managed)?.as_bytes()).map(Arc::new);
     }
     let name = Sha256::digest(&certificate.pem).into();
     if let Some(known) = lock(&IN_USE).get(&name).and_then(Weak::upgrade) {
         return Ok(known);
     }
-    let made = Arc::new(certified(&certificate.pem)?);
+    let made = Arc::new(parse_certified_key(&certificate.pem)?);
     lock(&IN_USE).insert(name, Arc::downgrade(&made));
     Ok(made)
 }
@@ -126,7 +126,7 @@ pub fn forget_unused() {
 /// # Errors
 /// One of them is missing or unusable, or they do not match.
 pub fn check_pair(pem: &[u8]) -> Result<(), String> {
-    certified(pem).map(drop)
+    parse_certified_key(pem).map(drop)
 }
 
 /// Why a handshake failed, in HAProxy's numbers (`fc_err`) and in OpenSSL's (`ssl_fc_err`).
@@ -135,7 +135,9 @@ pub fn failure(error: &io::Error) -> (u8, u32) {
     const OPENSSL: u32 = 20 << 23;
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let reason = match inner {
-        None if error.kind() == io::ErrorKind::UnexpectedEof && !Left::is(error) => return (24, 0),
+        None if error.kind() == io::ErrorKind::UnexpectedEof && !ClientAborted::is(error) => {
+            return (24, 0);
+        }
         None => return (34, 0),
         Some(Error::AlertReceived(alert)) => 1000 + u32::from(u8::from(*alert)),
         Some(Error::NoCertificatesPresented) => 199,
@@ -164,12 +166,12 @@ pub fn server_failure(error: &io::Error, named: bool) -> Option<(u8, u32)> {
 }
 
 /// The cause, if a client's handshake failed here that may succeed with HAProxy.
-pub fn peculiarity(error: &io::Error) -> Option<&'static str> {
+pub fn incompatibility(error: &io::Error) -> Option<&'static str> {
     odd_name::is_refused(error).then_some("SNI is not a valid host name")
 }
 
 /// Describes a failed client handshake for an operator.
-pub fn complaint(error: &io::Error) -> String {
+pub fn describe_client_error(error: &io::Error) -> String {
     use rustls::AlertDescription as Alert;
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let refused = match inner {
@@ -181,13 +183,13 @@ pub fn complaint(error: &io::Error) -> String {
         Some(Error::AlertReceived(Alert::BadCertificate | Alert::CertificateUnknown)) => {
             "does it cover the name that they request?"
         }
-        _ => return peculiarity(error).map_or_else(|| error.to_string(), str::to_owned),
+        _ => return incompatibility(error).map_or_else(|| error.to_string(), str::to_owned),
     };
     format!("clients refuse the certificate: {refused}")
 }
 
 /// Describes a failed server connection for an operator.
-pub fn objection(error: &io::Error) -> String {
+pub fn describe_server_error(error: &io::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError as Flaw};
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let flaw = match inner {
@@ -218,9 +220,9 @@ pub fn objection(error: &io::Error) -> String {
 /// The handshake validated a `tls-alpn-01` challenge. The connection has ended, but nothing went wrong.
 #[derive(Debug, thiserror::Error)]
 #[error("the handshake completed a tls-alpn-01 challenge")]
-pub struct Proven;
+pub struct ChallengeCompleted;
 
-impl Proven {
+impl ChallengeCompleted {
     /// Whether this is the error of such a handshake.
     pub fn is(error: &io::Error) -> bool {
         error.get_ref().and_then(|inner| inner.downcast_ref::<Self>()).is_some()
@@ -230,9 +232,9 @@ impl Proven {
 /// The client closed after its hello, as some do when they refuse the certificate. This differs from sending nothing.
 #[derive(Debug, thiserror::Error)]
 #[error("the client aborted the handshake")]
-struct Left;
+struct ClientAborted;
 
-impl Left {
+impl ClientAborted {
     fn is(error: &io::Error) -> bool {
         error.get_ref().is_some_and(|inner| inner.downcast_ref::<Self>().is_some())
     }
@@ -248,23 +250,23 @@ pub(crate) async fn accept(
     mut socket: Socket,
     known: &mut Option<Box<inputs::Tls>>,
 ) -> io::Result<Established> {
-    let secrets = socket.listens_in().then(|| Arc::new(Secrets::default()));
-    socket.listen_in();
+    let secrets = socket.is_capturing().then(|| Arc::new(Secrets::default()));
+    socket.start_capture();
     let read = odd_name::read_hello(&mut socket).await;
     let known = known.insert(unfinished::offered(&socket));
     let (hello, is_hidden) = read?;
     let mut start = StartHandshake::from_parts(hello, socket);
-    let quirks = start.io.heard_so_far().map(quirks::Quirks::of).unwrap_or_default();
+    let quirks = start.io.captured_input().map(quirks::Quirks::of).unwrap_or_default();
     if secrets.is_none() && acceptor.captured == 0 && !is_hidden {
         // The rest of the handshake need not be captured.
-        start.io.heard();
+        start.io.take_capture();
     }
     turn::wait().await;
     let hello = start.client_hello();
-    if let Some(config) = acme::proving(&hello) {
+    if let Some(config) = acme::challenge_config(&hello) {
         // The CA only wants to see the certificate.
         start.into_stream(config).await?.shutdown().await?;
-        return Err(io::Error::other(Proven));
+        return Err(io::Error::other(ChallengeCompleted));
     }
     // rustls does not report an IP address in SNI, and the capture may lack part of a very long hello.
     let name = known.sni.clone().or_else(|| hello.server_name().map(str::to_owned));
@@ -281,24 +283,24 @@ pub(crate) async fn accept(
         Arc::make_mut(&mut config).key_log = Arc::clone(secrets) as _;
     }
     quirks.adapt(&mut config, acceptor.record);
-    let rest = unfinished::go_on(start, config, quirks.longest_record, known);
+    let rest = unfinished::complete(start, config, quirks.longest_record, known);
     let mut stream =
         odd_name::finish(is_hidden, rest).await.map_err(|error| match error.kind() {
-            kind @ io::ErrorKind::UnexpectedEof => io::Error::new(kind, Left),
+            kind @ io::ErrorKind::UnexpectedEof => io::Error::new(kind, ClientAborted),
             _ => error,
         })?;
-    let heard = stream.get_mut().0.heard();
+    let capture = stream.get_mut().0.take_capture();
     let session = stream.get_ref().1;
-    let mut tls = txn(session);
+    let mut tls = session_info(session);
     tls.sni = name;
-    if let Some(heard) = heard {
-        tls.hello = watch::offer(&heard, acceptor.captured);
-        tls.keys = secrets.and_then(|it| watch::keys([&heard.read, &heard.written], &it));
+    if let Some(capture) = capture {
+        tls.hello = watch::offer(&capture, acceptor.captured);
+        tls.keys = secrets.and_then(|it| watch::keys([&capture.read, &capture.written], &it));
     }
     if let Some(choice) = choice {
-        choice.add_facts(session, &mut tls);
+        choice.add_session_info(session, &mut tls);
     }
-    let secured = Secured::begin().with_record(quirks.data_record(acceptor.record));
+    let secured = TlsGuard::new().with_record(quirks.data_record(acceptor.record));
     Ok((Box::new(TlsStream::Server(stream)), secured, tls))
 }
 
@@ -311,7 +313,7 @@ fn curve_name(group: rustls::NamedGroup) -> &'static str {
     }
 }
 
-fn txn(session: &rustls::CommonState) -> Box<inputs::Tls> {
+fn session_info(session: &rustls::CommonState) -> Box<inputs::Tls> {
     let suite = session.negotiated_cipher_suite().map(|suite| suite.suite());
     let suite = suite.and_then(|suite| suite.as_str()).unwrap_or_default();
     Box::new(inputs::Tls {
@@ -399,7 +401,7 @@ impl Connector {
 ///
 /// # Errors
 /// A certificate, key or list cannot be used; the text says which.
-pub fn connecting(tls: &ClientTls) -> Result<Arc<Connector>, String> {
+pub fn new_connector(tls: &ClientTls) -> Result<Arc<Connector>, String> {
     let (provider, versions) = cipher::allowed(&tls.versions)?;
     let verifier = Arc::new(Verifier::new(tls)?);
     let builder = ClientConfig::builder_with_provider(provider)
@@ -410,10 +412,10 @@ pub fn connecting(tls: &ClientTls) -> Result<Arc<Connector>, String> {
     let mut config = match &tls.certificate {
         None => builder.with_no_client_auth(),
         Some(own) => {
-            let key = held(own);
+            let key = cached_key(own);
             let key = key.map_err(|error| format!("{}: {error}", own.path.display()))?;
             let key = Allowed::client(&tls.versions)?.limit(key);
-            builder.with_client_cert_resolver(Arc::new(Only(key)))
+            builder.with_client_cert_resolver(Arc::new(FixedCertificate(key)))
         }
     };
     config.alpn_protocols.clone_from(&tls.alpn);
@@ -434,9 +436,9 @@ pub fn connecting(tls: &ClientTls) -> Result<Arc<Connector>, String> {
 
 /// Presents our client certificate, whichever CAs the server names.
 #[derive(Debug)]
-struct Only(Arc<CertifiedKey>);
+struct FixedCertificate(Arc<CertifiedKey>);
 
-impl ResolvesClientCert for Only {
+impl ResolvesClientCert for FixedCertificate {
     fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         self.0.key.choose_scheme(schemes).map(|_| Arc::clone(&self.0))
     }
@@ -472,7 +474,7 @@ pub(crate) async fn connect(
     socket: Socket,
 ) -> io::Result<Established> {
     let mut config = connector.config();
-    let secrets = socket.listens_in().then(|| Arc::new(Secrets::default()));
+    let secrets = socket.is_capturing().then(|| Arc::new(Secrets::default()));
     if let Some(secrets) = &secrets {
         Arc::make_mut(&mut config).key_log = Arc::clone(secrets) as _;
     }
@@ -488,13 +490,13 @@ pub(crate) async fn connect(
     }
     let made = TlsConnector::from(config).connect(called, socket).await;
     let mut stream = made.inspect_err(|_| connector.forget(&server_name(name)))?;
-    let heard = stream.get_mut().0.heard();
-    let mut tls = txn(stream.get_ref().1);
+    let capture = stream.get_mut().0.take_capture();
+    let mut tls = session_info(stream.get_ref().1);
     tls.sni = name.map(str::to_owned);
-    if let Some((heard, secrets)) = heard.zip(secrets) {
-        tls.keys = watch::keys([&heard.written, &heard.read], &secrets);
+    if let Some((capture, secrets)) = capture.zip(secrets) {
+        tls.keys = watch::keys([&capture.written, &capture.read], &secrets);
     }
-    Ok((Box::new(TlsStream::Client(stream)), Secured::begin(), tls))
+    Ok((Box::new(TlsStream::Client(stream)), TlsGuard::new(), tls))
 }
 
 /// Trusted CAs and their revocation lists.
@@ -502,7 +504,7 @@ pub(crate) async fn connect(
 struct Trusted {
     /// `ca-file` and `crl-file`, as they were read.
     files: [Option<Arc<[u8]>>; 2],
-    judge: Judge,
+    judge: ChainVerifier,
 }
 
 /// The CA sets in use. Thousands of servers may name the system's whole CA bundle.
@@ -510,17 +512,17 @@ static TRUSTED: Mutex<Vec<Arc<Trusted>>> = Mutex::new(Vec::new());
 
 impl Trusted {
     fn of(tls: &ClientTls) -> Result<Arc<Self>, String> {
-        let Some(authorities) = &tls.authorities else {
+        let Some(ca_file) = &tls.ca_file else {
             return Err("verify needs a ca-file".to_owned());
         };
         let files =
-            [Some(authorities), tls.revoked.as_ref()].map(|it| it.map(|it| Arc::clone(&it.pem)));
+            [Some(ca_file), tls.crl_file.as_ref()].map(|it| it.map(|it| Arc::clone(&it.pem)));
         let mut all = lock(&TRUSTED);
         if let Some(known) = all.iter().find(|it| it.files == files) {
             return Ok(Arc::clone(known));
         }
-        let judge = Judge::new(authorities, tls.revoked.as_deref(), x509::Purpose::Server)
-            .map_err(|error| naming_file(error, &[Some(authorities)], tls.revoked.as_ref()))?;
+        let judge = ChainVerifier::new(ca_file, tls.crl_file.as_deref(), x509::Purpose::Server)
+            .map_err(|error| naming_file(error, &[Some(ca_file)], tls.crl_file.as_ref()))?;
         let made = Arc::new(Self { files, judge });
         all.push(Arc::clone(&made));
         Ok(made)
@@ -578,9 +580,9 @@ impl ServerCertVerifier for Verifier {
             return Err(CertificateError::BadEncoding.into());
         };
         if let Some(flaw) =
-            judge.flaws(end_entity, intermediates, x509::Purpose::Server, now).first()
+            judge.verify(end_entity, intermediates, x509::Purpose::Server, now).first()
         {
-            return Err(judge::error(flaw.number));
+            return Err(judge::error(flaw.code));
         }
         let called = Some(server_name).filter(|name| **name != unnamed()).map(ServerName::to_str);
         match called.as_deref().or(self.host.as_deref()) {
@@ -626,21 +628,21 @@ impl ServerCertVerifier for Verifier {
 
 /// Counts a TLS connection, to a client or a server, until it is dropped.
 #[derive(Debug)]
-pub struct Secured {
+pub struct TlsGuard {
     /// `tune.ssl.maxrecord`, or what the client has asked for.
     pub(crate) record: Option<u16>,
 }
 
 /// The number of open TLS connections.
-pub static SECURED: AtomicU32 = AtomicU32::new(0);
+pub static TLS_CONNECTIONS: AtomicU32 = AtomicU32::new(0);
 /// The number of TLS connections since the start.
-pub static SECURED_EVER: AtomicU64 = AtomicU64::new(0);
+pub static TLS_CONNECTIONS_TOTAL: AtomicU64 = AtomicU64::new(0);
 
-impl Secured {
+impl TlsGuard {
     /// Counts one more connection.
-    pub(crate) fn begin() -> Self {
-        SECURED.fetch_add(1, Ordering::Relaxed);
-        SECURED_EVER.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn new() -> Self {
+        TLS_CONNECTIONS.fetch_add(1, Ordering::Relaxed);
+        TLS_CONNECTIONS_TOTAL.fetch_add(1, Ordering::Relaxed);
         Self { record: None }
     }
 
@@ -651,14 +653,14 @@ impl Secured {
     }
 }
 
-impl Drop for Secured {
+impl Drop for TlsGuard {
     fn drop(&mut self) {
-        SECURED.fetch_sub(1, Ordering::Relaxed);
+        TLS_CONNECTIONS.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// A connection after its handshake, and its session data for sample fetches.
-type Established = (Box<TlsStream<Socket>>, Secured, Box<inputs::Tls>);
+type Established = (Box<TlsStream<Socket>>, TlsGuard, Box<inputs::Tls>);
 
 #[cfg(test)]
 mod tests {
@@ -669,14 +671,14 @@ mod tests {
     /// An NTLM login for a WebSocket must be able to reuse its connection.
     #[test]
     fn the_same_offer_has_the_same_connector() {
-        let connector = connecting(&ClientTls::default()).unwrap();
+        let connector = new_connector(&ClientTls::default()).unwrap();
         let offering = |name: &str| connector.offering(vec![name.into()]);
         assert!(Arc::ptr_eq(&offering("http/1.1"), &offering("http/1.1")));
         assert!(!Arc::ptr_eq(&offering("http/1.1"), &offering("h2")));
     }
 
     #[test]
-    fn servers_share_the_authorities_that_they_trust() {
+    fn servers_share_the_cas_that_they_trust() {
         use ::acme::certificate::{Subject, temporary};
         use ::acme::{Curve, Key, KeyKind};
         let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap();
@@ -684,7 +686,7 @@ mod tests {
         // Each has read the file for itself.
         let server = || ClientTls {
             verify: Verify::Required,
-            authorities: Some(PemFile { path: "ca.pem".into(), pem: pem.as_bytes().into() }),
+            ca_file: Some(PemFile { path: "ca.pem".into(), pem: pem.as_bytes().into() }),
             ..ClientTls::default()
         };
         let [one, other] = [server(), server()].map(|it| Trusted::of(&it).unwrap());
@@ -695,7 +697,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_name_is_not_taken_for_none() {
+    fn an_invalid_name_is_not_mistaken_for_no_name() {
         assert_eq!(server_name(None), unnamed());
         for odd in ["a.example.com:8443", "0.0.0.0", "", "\u{fffd}"] {
             assert_eq!(server_name(Some(odd)).to_str(), "255.255.255.255", "{odd}");

@@ -8,29 +8,29 @@ use std::task::{Context, Poll, Waker, ready};
 
 use nix::sys::socket::{setsockopt, sockopt};
 use proxy_io::buffer::Source;
-use proxy_io::socket::{Socket, lost};
+use proxy_io::socket::{Socket, not_connected};
 use sample::inputs;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
 use crate::sockopt::Disconnect;
-use crate::tls::{self, Secured};
+use crate::tls::{self, TlsGuard};
 
 /// A connection.
 #[derive(Debug)]
-pub enum Stream {
+pub enum Transport {
     /// Without TLS.
     Plain(Socket),
     /// Through TLS.
-    Tls(Box<TlsStream<Socket>>, Secured),
+    Tls(Box<TlsStream<Socket>>, TlsGuard),
     /// An HTTP/2 or HTTP/3 stream, or a FastCGI request.
-    Http2(Box<crate::mux::Stream>),
+    Multiplexed(Box<crate::mux::Stream>),
     /// An HTTP/3 connection, which carries data only on its streams.
     #[cfg(feature = "http3")]
     Quic(Box<crate::quic::Connection>),
 }
 
-impl Stream {
+impl Transport {
     /// Does the TLS handshake with a client. `known` gets what the client offered, for the log of a failed handshake.
     ///
     /// # Errors
@@ -72,7 +72,7 @@ impl Stream {
     }
 
     /// A connection on which every read and write fails.
-    pub fn nowhere() -> Self {
+    pub fn disconnected() -> Self {
         Self::Plain(Socket::disconnected())
     }
 
@@ -86,7 +86,7 @@ impl Stream {
         match self {
             Self::Plain(socket) => Some(socket),
             Self::Tls(stream, _) => Some(stream.get_ref().0),
-            Self::Http2(_) => None,
+            Self::Multiplexed(_) => None,
             // Other clients have the same socket.
             #[cfg(feature = "http3")]
             Self::Quic(_) => None,
@@ -100,7 +100,7 @@ impl Stream {
 
     /// Gives packets these marks (`set-tos`, `set-mark`).
     pub fn mark(&self, marks: (Option<u8>, Option<u32>)) {
-        if let Self::Http2(stream) = self {
+        if let Self::Multiplexed(stream) = self {
             return stream.mark(marks);
         }
         if let Some(socket) = self.options() {
@@ -121,13 +121,13 @@ impl Stream {
             Self::Plain(socket) if head.is_empty() => Pin::new(socket).poll_write(context, body),
             Self::Plain(socket) if body.is_empty() => Pin::new(socket).poll_write(context, head),
             Self::Plain(socket) => Pin::new(socket).poll_write_vectored(context, &parts),
-            Self::Tls(stream, Secured { record: Some(record) }) => {
+            Self::Tls(stream, TlsGuard { record: Some(record) }) => {
                 crate::tls::write::poll_short(stream, context, [head, body], usize::from(*record))
             }
             Self::Tls(stream, _) => Pin::new(stream).poll_write_vectored(context, &parts),
-            Self::Http2(stream) => return stream.poll_send(context, [head, body]),
+            Self::Multiplexed(stream) => return stream.poll_send(context, [head, body]),
             #[cfg(feature = "http3")]
-            Self::Quic(_) => return lost(),
+            Self::Quic(_) => return not_connected(),
         };
         match ready!(sent)? {
             0 => Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -138,7 +138,7 @@ impl Stream {
     /// Flushes the data that TLS has buffered.
     pub fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
-            Self::Plain(_) | Self::Http2(_) => Poll::Ready(Ok(())),
+            Self::Plain(_) | Self::Multiplexed(_) => Poll::Ready(Ok(())),
             #[cfg(feature = "http3")]
             Self::Quic(_) => Poll::Ready(Ok(())),
             Self::Tls(stream, _) => Pin::new(stream).poll_flush(context),
@@ -155,12 +155,12 @@ impl Stream {
         match self {
             Self::Plain(socket) => Pin::new(socket).poll_shutdown(context),
             Self::Tls(stream, _) => Pin::new(stream).poll_shutdown(context),
-            Self::Http2(stream) => {
+            Self::Multiplexed(stream) => {
                 stream.close();
                 Poll::Ready(Ok(()))
             }
             #[cfg(feature = "http3")]
-            Self::Quic(_) => lost(),
+            Self::Quic(_) => not_connected(),
         }
     }
 
@@ -186,7 +186,7 @@ impl Stream {
 
     /// Sends `close_notify`, if it does not block, before an idle connection is dropped. Without it clients treat the
     /// close as an error.
-    pub fn say_farewell(&mut self) {
+    pub fn send_close_notify(&mut self) {
         if let Self::Tls(..) = self {
             let _ = self.poll_close(&mut Context::from_waker(Waker::noop()));
         }
@@ -214,25 +214,25 @@ impl Stream {
     ///
     /// # Errors
     /// It cannot be moved, or registered with this event loop.
-    pub fn come_here(&mut self) -> io::Result<()> {
+    pub fn move_to_this_thread(&mut self) -> io::Result<()> {
         match self {
-            Self::Plain(socket) => socket.come_here(),
+            Self::Plain(socket) => socket.move_to_this_thread(),
             // The driver keeps serving it from its own thread.
-            Self::Http2(stream) if stream.is_waiting() => Ok(()),
-            Self::Http2(_) => Err(io::ErrorKind::Unsupported.into()),
+            Self::Multiplexed(stream) if stream.is_waiting() => Ok(()),
+            Self::Multiplexed(_) => Err(io::ErrorKind::Unsupported.into()),
             #[cfg(feature = "http3")]
             Self::Quic(_) => Err(io::ErrorKind::Unsupported.into()),
             Self::Tls(stream, _) => match stream.as_mut() {
-                TlsStream::Client(stream) => stream.get_mut().0.come_here(),
-                TlsStream::Server(stream) => stream.get_mut().0.come_here(),
+                TlsStream::Client(stream) => stream.get_mut().0.move_to_this_thread(),
+                TlsStream::Server(stream) => stream.get_mut().0.move_to_this_thread(),
             },
         }
     }
 
     /// Whether the peer has neither closed nor sent anything, according to the kernel rather than the event loop. A
     /// late TLS ticket counts too: unread, it looks like a response.
-    pub fn is_silent(&self) -> bool {
-        if let Self::Http2(stream) = self {
+    pub fn is_idle(&self) -> bool {
+        if let Self::Multiplexed(stream) = self {
             return stream.is_waiting();
         }
         let Some(socket) = self.options() else { return false };
@@ -253,16 +253,16 @@ impl Stream {
     }
 
     /// Whether the peer has closed, and all its data has been read.
-    pub fn is_closed_there(&self) -> bool {
+    pub fn is_closed_by_peer(&self) -> bool {
         let peek = |socket: socket2::SockRef<'_>| socket.peek(&mut [MaybeUninit::uninit()]);
         self.options().is_none_or(|socket| matches!(peek(socket), Ok(0)))
     }
 
     /// Whether the client's address is known not to be spoofed.
-    pub fn is_proven(&self) -> bool {
+    pub fn is_address_validated(&self) -> bool {
         #[cfg(feature = "http3")]
         if let Self::Quic(connection) = self {
-            return connection.is_proven();
+            return connection.is_validated();
         }
         true
     }
@@ -283,7 +283,7 @@ impl Stream {
         };
         #[cfg(feature = "http3")]
         if let Self::Quic(connection) = self {
-            connection.fall_silent();
+            connection.mute();
         }
         if let Some(socket) = self.options() {
             // A socket under repair is closed without a packet. That takes CAP_NET_ADMIN; without it, the
@@ -300,7 +300,7 @@ impl Stream {
     }
 }
 
-impl Source for Stream {
+impl Source for Transport {
     #[inline]
     fn poll_read_into(
         &mut self,
@@ -310,9 +310,9 @@ impl Source for Stream {
         match self {
             Self::Plain(socket) => Pin::new(socket).poll_read(context, buffer),
             Self::Tls(stream, _) => crate::tls::read::poll(stream, context, buffer),
-            Self::Http2(stream) => stream.poll_read(context, buffer),
+            Self::Multiplexed(stream) => stream.poll_read(context, buffer),
             #[cfg(feature = "http3")]
-            Self::Quic(_) => lost(),
+            Self::Quic(_) => not_connected(),
         }
     }
 }

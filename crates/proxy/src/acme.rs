@@ -32,7 +32,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use proxy_core::state::World;
+use proxy_core::state::Generation;
 use proxy_io::background::Background;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
@@ -45,12 +45,12 @@ use crate::running::Running;
 pub(crate) use self::managed::ManagedCertificates;
 
 /// Writes certificate and account key files, which an unprivileged proxy cannot do itself.
-pub trait Keeper: std::fmt::Debug + Send + Sync {
+pub trait CertificateWriter: std::fmt::Debug + Send + Sync {
     /// Writes `pem` to a file that the configuration names for this purpose.
     ///
     /// # Errors
     /// The reason why the file was not written.
-    fn keep(&self, file: &Path, pem: &str) -> Result<(), String>;
+    fn write(&self, file: &Path, pem: &str) -> Result<(), String>;
 }
 
 /// The Unix time, in seconds.
@@ -60,33 +60,34 @@ fn now() -> i64 {
 
 /// The thread for ACME and OCSP updates. Dropping this stops it.
 #[derive(Debug)]
-pub(crate) struct Authorities(Background<Arc<World>>);
+pub(crate) struct AcmeThread(Background<Arc<Generation>>);
 
-impl Authorities {
+impl AcmeThread {
     /// Starts the thread, without certificate tasks yet.
     ///
     /// # Errors
     /// Out of threads or descriptors.
     pub(crate) fn start(
         running: Arc<dyn Running>,
-        keeper: Option<Arc<dyn Keeper>>,
+        writer: Option<Arc<dyn CertificateWriter>>,
     ) -> io::Result<Self> {
         // The runtime API may be queried for the certificates before the thread runs.
-        let world = running.world();
-        world.process.extension::<ManagedCertificates>().arrange(&world);
-        let work = |mut received: mpsc::UnboundedReceiver<Arc<World>>| async move {
-            tokio::task::spawn_local(stapling::tend(Arc::clone(&running)));
-            let renewer = Rc::new(Renewer::new(running, keeper));
-            let mut tended: BTreeMap<PathBuf, (Arc<ManagedCertificate>, AbortHandle)> =
+        let generation = running.generation();
+        generation.process.extension::<ManagedCertificates>().reconcile(&generation);
+        let work = |mut received: mpsc::UnboundedReceiver<Arc<Generation>>| async move {
+            tokio::task::spawn_local(stapling::run(Arc::clone(&running)));
+            let renewer = Rc::new(Renewer::new(running, writer));
+            let mut tasks: BTreeMap<PathBuf, (Arc<ManagedCertificate>, AbortHandle)> =
                 BTreeMap::new();
-            while let Some(mut world) = received.recv().await {
+            while let Some(mut generation) = received.recv().await {
                 // Skip to the newest generation: one queued during a file write has the previous certificate.
                 while let Ok(newer) = received.try_recv() {
-                    world = newer;
+                    generation = newer;
                 }
-                world.process.extension::<Stapling>().changed.notify_one();
-                let certificates = world.process.extension::<ManagedCertificates>().arrange(&world);
-                tended.retain(|_, (own, task)| {
+                generation.process.extension::<Stapling>().changed.notify_one();
+                let certificates =
+                    generation.process.extension::<ManagedCertificates>().reconcile(&generation);
+                tasks.retain(|_, (own, task)| {
                     let stays = certificates.iter().any(|it| Arc::ptr_eq(it, own));
                     if !stays {
                         task.abort();
@@ -94,9 +95,9 @@ impl Authorities {
                     stays
                 });
                 for certificate in certificates {
-                    tended.entry(certificate.file.clone()).or_insert_with(|| {
-                        let tending = renewer::tend(Arc::clone(&certificate), Rc::clone(&renewer));
-                        (certificate, tokio::task::spawn_local(tending).abort_handle())
+                    tasks.entry(certificate.file.clone()).or_insert_with(|| {
+                        let renewing = renewer::run(Arc::clone(&certificate), Rc::clone(&renewer));
+                        (certificate, tokio::task::spawn_local(renewing).abort_handle())
                     });
                 }
             }
@@ -105,7 +106,7 @@ impl Authorities {
     }
 
     /// Manages the certificates of this generation from now on.
-    pub(crate) fn follow(&self, world: &Arc<World>) {
-        self.0.tell(Arc::clone(world));
+    pub(crate) fn follow(&self, generation: &Arc<Generation>) {
+        self.0.send(Arc::clone(generation));
     }
 }

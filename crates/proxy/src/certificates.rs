@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, MutexGuard};
 
 use haproxy_cfg::Memory;
-use haproxy_cfg::model::bind::{Certificate, OwnTls, PemFile, ServerTls};
+use haproxy_cfg::model::bind::{Certificate, CrtListOptions, PemFile, ServerTls};
 use haproxy_cfg::model::section::Peers;
 use haproxy_cfg::model::server::{ClientTls, Server};
 use haproxy_cfg::model::{Config, Global, Proxy};
@@ -20,7 +20,7 @@ use x509::RevocationList;
 
 use crate::running::Running;
 
-pub(crate) const KINDS: [Kind; 3] = [Kind::Certificate, Kind::Authorities, Kind::Revocations];
+pub(crate) const KINDS: [Kind; 3] = [Kind::Certificate, Kind::CaFile, Kind::CrlFile];
 
 /// The kind of a PEM file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,17 +28,17 @@ pub(crate) enum Kind {
     /// `crt`
     Certificate,
     /// `ca-file`
-    Authorities,
+    CaFile,
     /// `crl-file`
-    Revocations,
+    CrlFile,
 }
 
 /// One store for each [`Kind`], with the files that the configuration does not reference.
 #[derive(Debug, Default)]
-pub(crate) struct Shelves([Shelf; 3]);
+pub(crate) struct PemStores([PemStore; 3]);
 
 #[derive(Debug, Default)]
-pub(crate) struct Shelf {
+pub(crate) struct PemStore {
     /// Files that API clients created, or whose configuration lines they removed. They are kept although unused.
     pub(crate) unused: BTreeMap<String, Arc<[u8]>>,
     /// The OCSP responses of such certificates.
@@ -57,7 +57,7 @@ pub(crate) struct Draft {
     pub(crate) response: Option<Arc<[u8]>>,
 }
 
-impl Shelf {
+impl PemStore {
     /// Starts or continues a transaction on a file. Returns its draft and `created` or `updated`.
     pub(crate) fn draft(&mut self, path: &str, pem: Arc<[u8]>) -> (&mut Draft, &'static str) {
         let done = if self.drafts.contains_key(path) { "updated" } else { "created" };
@@ -66,19 +66,19 @@ impl Shelf {
     }
 }
 
-impl Shelves {
+impl PemStores {
     /// Locks the stores of the process.
     pub(crate) fn lock(process: &Process) -> MutexGuard<'_, Self> {
         lock(process.extension())
     }
 
-    pub(crate) fn of(&mut self, kind: Kind) -> &mut Shelf {
+    pub(crate) fn of(&mut self, kind: Kind) -> &mut PemStore {
         &mut self.0[kind as usize]
     }
 }
 
 /// How responses refer to a kind of file.
-pub(crate) struct Words {
+pub(crate) struct Labels {
     /// The keyword in commands, such as `ca-file` in `new ssl ca-file`.
     pub(crate) command: &'static str,
     pub(crate) plain: &'static str,
@@ -88,29 +88,29 @@ pub(crate) struct Words {
 impl Kind {
     /// `certificate`, `CA file` or `CRL file`
     pub(crate) fn name(self) -> &'static str {
-        self.words().plain
+        self.labels().plain
     }
 
-    pub(crate) fn words(self) -> Words {
-        let words = |command, plain, transaction| Words { command, plain, transaction };
+    pub(crate) fn labels(self) -> Labels {
+        let words = |command, plain, transaction| Labels { command, plain, transaction };
         match self {
             Self::Certificate => words("cert", "certificate", "Transaction %d for certificate"),
-            Self::Authorities => words("ca-file", "CA file", "transaction %d for CA"),
-            Self::Revocations => words("crl-file", "CRL file", "transaction %d for CRL"),
+            Self::CaFile => words("ca-file", "CA file", "transaction %d for CA"),
+            Self::CrlFile => words("crl-file", "CRL file", "transaction %d for CRL"),
         }
     }
 
     /// Whether `pem` contains an object of this kind.
-    pub(crate) fn reads(self, pem: &[u8]) -> bool {
+    pub(crate) fn is_present_in(self, pem: &[u8]) -> bool {
         match self {
-            Self::Revocations => CertificateRevocationListDer::pem_slice_iter(pem).next(),
+            Self::CrlFile => CertificateRevocationListDer::pem_slice_iter(pem).next(),
             _ => return CertificateDer::pem_slice_iter(pem).next().is_some_and(|it| it.is_ok()),
         }
         .is_some_and(|it| it.is_ok())
     }
 }
 
-fn of_server(tls: &ServerTls, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+fn visit_server_tls(tls: &ServerTls, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
     let mut file = |file: &Option<PemFile>| {
         if let Some(file) = file {
             found(&file.path, &file.pem);
@@ -121,19 +121,19 @@ fn of_server(tls: &ServerTls, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]
         Kind::Certificate => {
             tls.certificates.iter().for_each(|it| found(&it.path.to_string_lossy(), &it.pem));
         }
-        Kind::Authorities => {
-            file(&tls.authorities);
-            file(&tls.unnamed_authorities);
-            own.flat_map(|own| [&own.authorities, &own.unnamed_authorities]).for_each(file);
+        Kind::CaFile => {
+            file(&tls.ca_file);
+            file(&tls.ca_verify_file);
+            own.flat_map(|own| [&own.ca_file, &own.ca_verify_file]).for_each(file);
         }
-        Kind::Revocations => {
-            file(&tls.revoked);
-            own.for_each(|own| file(&own.revoked));
+        Kind::CrlFile => {
+            file(&tls.crl_file);
+            own.for_each(|own| file(&own.crl_file));
         }
     }
 }
 
-fn of_client(tls: &ClientTls, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+fn visit_client_tls(tls: &ClientTls, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
     let file = match kind {
         Kind::Certificate => {
             if let Some(it) = &tls.certificate {
@@ -141,26 +141,26 @@ fn of_client(tls: &ClientTls, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]
             }
             return;
         }
-        Kind::Authorities => &tls.authorities,
-        Kind::Revocations => &tls.revoked,
+        Kind::CaFile => &tls.ca_file,
+        Kind::CrlFile => &tls.crl_file,
     };
     if let Some(file) = file {
         found(&file.path, &file.pem);
     }
 }
 
-fn of_proxy(proxy: &Proxy, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+fn visit_proxy(proxy: &Proxy, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
     let binds = proxy.binds.iter().filter_map(|bind| bind.tls.as_deref());
-    binds.for_each(|tls| of_server(tls, kind, found));
+    binds.for_each(|tls| visit_server_tls(tls, kind, found));
     let servers = proxy.servers.iter().filter_map(|server| server.tls.as_deref());
-    servers.for_each(|tls| of_client(tls, kind, found));
+    servers.for_each(|tls| visit_client_tls(tls, kind, found));
 }
 
-fn of_peers(section: &Peers, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+fn visit_peers(section: &Peers, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
     let binds = section.binds.iter().filter_map(|bind| bind.tls.as_deref());
-    binds.for_each(|tls| of_server(tls, kind, found));
+    binds.for_each(|tls| visit_server_tls(tls, kind, found));
     let peers = section.peers.iter().filter_map(|peer| peer.tls.as_deref());
-    peers.for_each(|tls| of_client(tls, kind, found));
+    peers.for_each(|tls| visit_client_tls(tls, kind, found));
 }
 
 /// Files that the configuration uses.
@@ -171,27 +171,29 @@ pub(crate) fn used(config: &Config, kind: Kind) -> BTreeMap<String, Arc<[u8]>> {
     };
     let defaults = match kind {
         Kind::Certificate => None,
-        Kind::Authorities => Some(&config.default_files.authorities),
-        Kind::Revocations => Some(&config.default_files.revoked),
+        Kind::CaFile => Some(&config.default_files.ca_files),
+        Kind::CrlFile => Some(&config.default_files.crl_files),
     };
     for (path, pem) in defaults.into_iter().flatten() {
         found(path, pem);
     }
-    config.peers.iter().for_each(|section| of_peers(section, kind, &mut found));
+    config.peers.iter().for_each(|section| visit_peers(section, kind, &mut found));
     let forwards = config.forwards.iter().flat_map(|section| &section.binds);
     forwards
         .filter_map(|bind| bind.tls.as_deref())
-        .for_each(|tls| of_server(tls, kind, &mut found));
+        .for_each(|tls| visit_server_tls(tls, kind, &mut found));
     let rings = config.rings.iter().flat_map(|ring| &ring.servers);
-    rings.filter_map(|it| it.tls.as_deref()).for_each(|tls| of_client(tls, kind, &mut found));
-    config.proxies.iter().for_each(|proxy| of_proxy(proxy, kind, &mut found));
+    rings
+        .filter_map(|it| it.tls.as_deref())
+        .for_each(|tls| visit_client_tls(tls, kind, &mut found));
+    config.proxies.iter().for_each(|proxy| visit_proxy(proxy, kind, &mut found));
     all
 }
 
 /// The revocation lists that a configuration uses.
 pub fn revocation_lists(config: &Config) -> Vec<LoadedList> {
     let mut all = Vec::new();
-    for (path, pem) in used(config, Kind::Revocations) {
+    for (path, pem) in used(config, Kind::CrlFile) {
         for der in x509::blocks(&pem, "X509 CRL") {
             let Some(list) = RevocationList::parse(&der) else { continue };
             let Some(since) = x509::seconds(list.since) else { continue };
@@ -202,28 +204,28 @@ pub fn revocation_lists(config: &Config) -> Vec<LoadedList> {
 }
 
 /// An in-memory file system for parsing a line from an API client. It holds only the files that are already loaded.
-pub(crate) fn library(config: &Config, shelves: &mut Shelves) -> Memory {
-    let mut library = Memory::new();
+pub(crate) fn memory_files(config: &Config, stores: &mut PemStores) -> Memory {
+    let mut files = Memory::new();
     for kind in KINDS {
-        let unused = shelves.of(kind).unused.clone();
+        let unused = stores.of(kind).unused.clone();
         for (path, pem) in unused.into_iter().chain(used(config, kind)) {
-            library = library.with(path, &*pem);
+            files = files.with(path, &*pem);
         }
     }
-    library
+    files
 }
 
 /// The current content of a certificate. [`memory_files`] cannot provide it if the same path is also a `ca-file`,
 /// because the two are replaced independently.
-pub(crate) fn current(config: &Config, shelves: &mut Shelves, path: &str) -> Option<Arc<[u8]>> {
+pub(crate) fn current(config: &Config, stores: &mut PemStores, path: &str) -> Option<Arc<[u8]>> {
     let pem = used(config, Kind::Certificate).remove(path);
-    pem.or_else(|| shelves.of(Kind::Certificate).unused.get(path).cloned())
+    pem.or_else(|| stores.of(Kind::Certificate).unused.get(path).cloned())
 }
 
 /// A `global` section with `crt-base` and `ca-base`, so that paths in an API client's line resolve as in the
 /// configuration.
-pub(crate) fn bases(global: &Global) -> String {
-    let all = [("crt-base", &global.certificate_folder), ("ca-base", &global.authority_folder)];
+pub(crate) fn base_directives(global: &Global) -> String {
+    let all = [("crt-base", &global.crt_base), ("ca-base", &global.ca_base)];
     let lines = all.into_iter().filter_map(|(word, folder)| {
         Some(format!("    {word} '{}'\n", folder.as_ref()?.display()))
     });
@@ -231,24 +233,23 @@ pub(crate) fn bases(global: &Global) -> String {
 }
 
 /// Keeps the TLS files of a server that is being deleted.
-pub(crate) fn keep(server: &Server, shelves: &mut Shelves) {
+pub(crate) fn keep_server_files(server: &Server, stores: &mut PemStores) {
     let Some(tls) = &server.tls else { return };
     for kind in KINDS {
-        of_client(tls, kind, &mut |path, pem| {
-            shelves.of(kind).unused.insert(path.to_owned(), Arc::clone(pem));
+        visit_client_tls(tls, kind, &mut |path, pem| {
+            stores.of(kind).unused.insert(path.to_owned(), Arc::clone(pem));
         });
     }
 }
 
 /// Keeps the files named by the options of a `crt-list` line, because a line is changed by deleting it and adding it
 /// again.
-pub(crate) fn keep_named(line: &Certificate, shelves: &mut Shelves) {
+pub(crate) fn keep_crt_list_files(line: &Certificate, stores: &mut PemStores) {
     let Some(own) = &line.settings else { return };
-    let authorities =
-        [&own.authorities, &own.unnamed_authorities].map(|it| (Kind::Authorities, it));
-    for (kind, file) in authorities.into_iter().chain([(Kind::Revocations, &own.revoked)]) {
+    let authorities = [&own.ca_file, &own.ca_verify_file].map(|it| (Kind::CaFile, it));
+    for (kind, file) in authorities.into_iter().chain([(Kind::CrlFile, &own.crl_file)]) {
         let file = file.iter().map(|it| (it.path.to_string(), Arc::clone(&it.pem)));
-        shelves.of(kind).unused.extend(file);
+        stores.of(kind).unused.extend(file);
     }
 }
 
@@ -264,21 +265,21 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
             it.pem = Arc::clone(pem);
         }
     };
-    let listening = |tls: &mut ServerTls| {
+    let replace_in_bind = |tls: &mut ServerTls| {
         match kind {
             Kind::Certificate => {
                 let named =
                     tls.certificates.iter_mut().filter(|it| it.path.to_string_lossy() == path);
                 named.map(Arc::make_mut).for_each(certificate);
             }
-            Kind::Authorities => {
-                file(&mut tls.authorities);
-                file(&mut tls.unnamed_authorities);
+            Kind::CaFile => {
+                file(&mut tls.ca_file);
+                file(&mut tls.ca_verify_file);
             }
-            Kind::Revocations => file(&mut tls.revoked),
+            Kind::CrlFile => file(&mut tls.crl_file),
         }
-        let names_it = |own: &OwnTls| {
-            let named = [&own.authorities, &own.unnamed_authorities, &own.revoked];
+        let names_it = |own: &CrtListOptions| {
+            let named = [&own.ca_file, &own.ca_verify_file, &own.crl_file];
             named.into_iter().flatten().any(|file| *file.path == *path)
         };
         let lines =
@@ -286,24 +287,24 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
         for own in lines.filter_map(|it| Arc::make_mut(it).settings.as_mut()) {
             match kind {
                 Kind::Certificate => {}
-                Kind::Authorities => {
+                Kind::CaFile => {
                     let own = Arc::make_mut(own);
-                    file(&mut own.authorities);
-                    file(&mut own.unnamed_authorities);
+                    file(&mut own.ca_file);
+                    file(&mut own.ca_verify_file);
                 }
-                Kind::Revocations => file(&mut Arc::make_mut(own).revoked),
+                Kind::CrlFile => file(&mut Arc::make_mut(own).crl_file),
             }
         }
     };
-    let calling = |tls: &mut ClientTls| match kind {
+    let replace_in_server = |tls: &mut ClientTls| match kind {
         Kind::Certificate => tls.certificate.iter_mut().for_each(certificate),
-        Kind::Authorities => file(&mut tls.authorities),
-        Kind::Revocations => file(&mut tls.revoked),
+        Kind::CaFile => file(&mut tls.ca_file),
+        Kind::CrlFile => file(&mut tls.crl_file),
     };
     let default = match kind {
         Kind::Certificate => None,
-        Kind::Authorities => config.default_files.authorities.get_mut(path),
-        Kind::Revocations => config.default_files.revoked.get_mut(path),
+        Kind::CaFile => config.default_files.ca_files.get_mut(path),
+        Kind::CrlFile => config.default_files.crl_files.get_mut(path),
     };
     if let Some(default) = default {
         *default = Arc::clone(pem);
@@ -311,29 +312,39 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
     let mut count = 0;
     for proxy in &mut config.proxies {
         let before = count;
-        of_proxy(proxy, kind, &mut |found, _| count += usize::from(found == path));
+        visit_proxy(proxy, kind, &mut |found, _| count += usize::from(found == path));
         if count == before {
             continue;
         }
         let proxy = Arc::make_mut(proxy);
-        proxy.binds.iter_mut().filter_map(|bind| bind.tls.as_deref_mut()).for_each(listening);
+        proxy.binds.iter_mut().filter_map(|bind| bind.tls.as_deref_mut()).for_each(replace_in_bind);
         let servers = proxy.servers.iter_mut().filter(|server| server.tls.is_some());
-        servers.filter_map(|server| Arc::make_mut(server).tls.as_deref_mut()).for_each(calling);
+        servers
+            .filter_map(|server| Arc::make_mut(server).tls.as_deref_mut())
+            .for_each(replace_in_server);
     }
     for section in &mut config.peers {
-        of_peers(section, kind, &mut |found, _| count += usize::from(found == path));
-        section.binds.iter_mut().filter_map(|bind| bind.tls.as_deref_mut()).for_each(listening);
-        section.peers.iter_mut().filter_map(|peer| peer.tls.as_deref_mut()).for_each(calling);
+        visit_peers(section, kind, &mut |found, _| count += usize::from(found == path));
+        section
+            .binds
+            .iter_mut()
+            .filter_map(|bind| bind.tls.as_deref_mut())
+            .for_each(replace_in_bind);
+        section
+            .peers
+            .iter_mut()
+            .filter_map(|peer| peer.tls.as_deref_mut())
+            .for_each(replace_in_server);
     }
     let forwards = config.forwards.iter_mut().flat_map(|section| &mut section.binds);
     for tls in forwards.filter_map(|bind| bind.tls.as_deref_mut()) {
-        of_server(tls, kind, &mut |found, _| count += usize::from(found == path));
-        listening(tls);
+        visit_server_tls(tls, kind, &mut |found, _| count += usize::from(found == path));
+        replace_in_bind(tls);
     }
     let rings = config.rings.iter_mut().flat_map(|ring| &mut ring.servers);
     for tls in rings.filter_map(|server| server.tls.as_deref_mut()) {
-        of_client(tls, kind, &mut |found, _| count += usize::from(found == path));
-        calling(tls);
+        visit_client_tls(tls, kind, &mut |found, _| count += usize::from(found == path));
+        replace_in_server(tls);
     }
     count
 }
@@ -345,18 +356,18 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
 pub(crate) fn install(proxy: &dyn Running, file: &Path, pem: &str) -> Result<(), String> {
     let pem = Arc::from(pem.as_bytes());
     // A removed line may be added again.
-    let world = proxy.world();
-    let mut shelves = Shelves::lock(&world.process);
-    let shelf = shelves.of(Kind::Certificate);
-    for managed in world.config.managed.iter().filter(|it| it.file == file) {
+    let generation = proxy.generation();
+    let mut stores = PemStores::lock(&generation.process);
+    let store = stores.of(Kind::Certificate);
+    for managed in generation.config.managed.iter().filter(|it| it.file == file) {
         let name = managed.name.to_string_lossy();
-        if let Some(kept) = shelf.unused.get_mut(&*name) {
+        if let Some(kept) = store.unused.get_mut(&*name) {
             *kept = Arc::clone(&pem);
-            shelf.responses.remove(&*name);
+            store.responses.remove(&*name);
         }
     }
-    drop(shelves);
-    proxy.amend(&mut |config| {
+    drop(stores);
+    proxy.modify_config(&mut |config| {
         // Lines may refer to the file by several names: through a `crt-store`, or with an extra slash.
         let name = |it: &Certificate| it.path.to_string_lossy().into_owned();
         let names: BTreeSet<_> = in_use(config, file).map(name).collect();
@@ -397,7 +408,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_order_copies_only_the_certificate_that_it_changes() {
+    fn a_command_copies_only_the_certificate_that_it_changes() {
         let pem = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";
         let here =
             Memory::new().with("/a", pem).with("/b", pem).with("/list", "/a\n/b [alpn h2]\n");

@@ -34,27 +34,27 @@ use std::time::Duration;
 
 use balance::health::{Event, Outcome, State, Verdict};
 use haproxy_cfg::model::check::Agent;
-use proxy_core::state::health::{Check, Why, happen};
+use proxy_core::state::health::{Check, EventContext, handle_event};
 use proxy_core::state::log::level;
-use proxy_core::state::{ServerState, World};
+use proxy_core::state::{Generation, ServerState};
 use proxy_io::background::Background;
 use proxy_io::clock;
 use proxy_io::lock::lock;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use self::duty::Duties;
+use self::duty::CheckTasks;
 use self::external::ChildReaper;
 use self::subject::Subject;
 
 pub(crate) use self::duty::follow_tracked;
 
 /// How often the share of a server in slow start is raised.
-const WARMER: Duration = Duration::from_millis(500);
+const SLOW_START_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The thread that runs all checks. Dropping this stops them.
 #[derive(Debug)]
-pub struct Checks(Background<Arc<World>>);
+pub struct Checks(Background<Arc<Generation>>);
 
 impl Checks {
     /// Starts the thread, without any checks yet.
@@ -62,38 +62,38 @@ impl Checks {
     /// # Errors
     /// Out of threads or descriptors.
     pub fn start() -> io::Result<Self> {
-        let work = |mut received: mpsc::UnboundedReceiver<Arc<World>>| async move {
-            let mut duties = Duties::new();
-            while let Some(mut world) = received.recv().await {
+        let work = |mut received: mpsc::UnboundedReceiver<Arc<Generation>>| async move {
+            let mut tasks = CheckTasks::new();
+            while let Some(mut generation) = received.recv().await {
                 // Of several queued generations only the last one counts.
                 while let Ok(later) = received.try_recv() {
-                    world = later;
+                    generation = later;
                 }
-                duties.arrange(&world.process.newer(&world).unwrap_or(world));
+                tasks.reconcile(&generation.process.newer(&generation).unwrap_or(generation));
             }
         };
         Background::start("health", work).map(Self)
     }
 
     /// Checks the servers of this generation from now on: at once after a reload, otherwise when due.
-    pub fn follow(&self, world: Arc<World>) {
-        self.0.tell(world);
+    pub fn follow(&self, generation: Arc<Generation>) {
+        self.0.send(generation);
     }
 }
 
 /// Checks a server periodically until it is removed or changed.
-async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
-    while subject.renew() {
+async fn run_checks(mut subject: Subject, reaper: Rc<ChildReaper>) {
+    while subject.refresh() {
         let checks = Arc::clone(&subject.server.checks);
         if lock(&subject.server.health).is_checked() {
             checks.attempts.fetch_add(1, Ordering::Relaxed);
-            subject.doubt_sessions();
+            subject.reset_suspect_tls_sessions();
             let mut first_at = subject.server.address();
             let verdict = loop {
-                let lost = clock::lost();
+                let lost = clock::suspended();
                 // Boxed, so that the many tasks that wait for their next check stay small.
                 let check = Box::pin(subject.check(&reaper));
-                let verdict = during(&checks.checking, check).await;
+                let verdict = with_flag_set(&checks.checking, check).await;
                 clock::tick();
                 // A result for the server's previous address does not count. Retry only once: a name may move all the
                 // time.
@@ -103,20 +103,23 @@ async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
                     continue;
                 }
                 // If this process was stalled meanwhile, the server may have responded in time.
-                let is_fair = clock::lost() == lost && !has_moved;
-                if is_fair || verdict.status.outcome() != Some(Outcome::Failed) {
+                let is_reliable = clock::suspended() == lost && !has_moved;
+                if is_reliable || verdict.status.outcome() != Some(Outcome::Failed) {
                     break verdict;
                 }
             };
-            let goes_on =
-                if checks.outlasts_reloads() { subject.follow_reloads() } else { subject.renew() };
-            if !goes_on {
+            let is_current = if checks.outlasts_reloads() {
+                subject.follow_reloads()
+            } else {
+                subject.refresh()
+            };
+            if !is_current {
                 return;
             }
             checks.attempts.store(0, Ordering::Relaxed);
-            checked(&subject, verdict);
+            record_result(&subject, verdict);
         }
-        let percent = subject.world.config.global.spread_checks;
+        let percent = subject.generation.config.global.spread_checks;
         let interval = lock(&subject.server.health).interval();
         let next = Instant::now() + schedule::spread(interval, percent, fastrand::f64());
         *lock(&checks.next_check) = Some(next);
@@ -127,7 +130,7 @@ async fn follow_server(mut subject: Subject, reaper: Rc<ChildReaper>) {
 /// Waits until `next`, or at most `fastinter` once the server is suspect. A server whose next check alone decides its
 /// state (`has_chance`) is checked at once.
 async fn wait_for_check(server: &ServerState, next: Instant) {
-    if timeout_at(next, server.checks.soon.notified()).await.is_ok()
+    if timeout_at(next, server.checks.check_soon.notified()).await.is_ok()
         && !lock(&server.health).has_chance()
     {
         let check = &server.config.check;
@@ -138,19 +141,19 @@ async fn wait_for_check(server: &ServerState, next: Instant) {
 }
 
 /// Records the result of a health check.
-fn checked(subject: &Subject, verdict: Verdict) {
+fn record_result(subject: &Subject, verdict: Verdict) {
     let server = &*subject.server;
-    let was_put_off =
-        server.checks.put_off.swap(verdict.status.outcome().is_none(), Ordering::Relaxed);
+    let was_postponed =
+        server.checks.is_postponed.swap(verdict.status.outcome().is_none(), Ordering::Relaxed);
     let Some(outcome) = verdict.status.outcome() else {
-        if !was_put_off {
+        if !was_postponed {
             let text = format!(
                 "Server {} cannot be checked at the moment: {}.",
                 subject.name(),
                 verdict.info
             );
             log::warn!("{text}");
-            subject.world.logger().event(&subject.proxy.config.logs, level::WARNING, &text);
+            subject.generation.logger().event(&subject.proxy.config.logs, level::WARNING, &text);
         }
         return;
     };
@@ -162,22 +165,22 @@ fn checked(subject: &Subject, verdict: Verdict) {
 }
 
 /// Queries a server's agent periodically until the server is removed or changed.
-async fn follow_agent(mut subject: Subject, agent: Agent) {
-    while subject.renew() {
+async fn run_agent_checks(mut subject: Subject, agent: Agent) {
+    while subject.refresh() {
         let checks = Arc::clone(&subject.server.checks);
         if lock(&subject.server.health).is_asked() {
-            let asked = Box::pin(agent::ask(&subject, &agent));
-            let (verdict, said) = during(&checks.asking, asked).await;
-            if !subject.renew() {
+            let query = Box::pin(agent::query(&subject, &agent));
+            let (verdict, agent_report) = with_flag_set(&checks.querying_agent, query).await;
+            if !subject.refresh() {
                 return;
             }
             let before = lock(&checks.agent).replace(verdict.clone());
-            if let Some((said, _link)) = said {
-                report(&subject, "Agent", &verdict, before, Event::Agent(said));
+            if let Some((agent_report, _connection)) = agent_report {
+                report(&subject, "Agent", &verdict, before, Event::Agent(agent_report));
             }
         }
         let next = Instant::now() + agent.interval;
-        *lock(&checks.next_question) = Some(next);
+        *lock(&checks.next_agent_check) = Some(next);
         sleep_until(next).await;
     }
 }
@@ -190,40 +193,40 @@ fn report(
     before: Option<Verdict>,
     event: Event,
 ) {
-    let news = before.is_none_or(|before| before.status != verdict.status);
-    let news = news && verdict.status.outcome().is_some();
+    let is_changed = before.is_none_or(|before| before.status != verdict.status);
+    let is_changed = is_changed && verdict.status.outcome().is_some();
     let reason = verdict.to_string();
-    let check = Some(Check { kind, verdict, news });
-    let why = Why { reason: Some(&reason), check, ..Why::default() };
-    happen(&subject.world, &subject.proxy, &subject.server, event, &why);
+    let check = Some(Check { kind, verdict, status_changed: is_changed });
+    let why = EventContext { reason: Some(&reason), check, ..EventContext::default() };
+    handle_event(&subject.generation, &subject.proxy, &subject.server, event, &why);
 }
 
 /// Sets `flag` while `work` runs.
-async fn during<T>(flag: &AtomicBool, work: impl Future<Output = T>) -> T {
-    struct Shown<'a>(&'a AtomicBool);
-    impl Drop for Shown<'_> {
+async fn with_flag_set<T>(flag: &AtomicBool, work: impl Future<Output = T>) -> T {
+    struct FlagGuard<'a>(&'a AtomicBool);
+    impl Drop for FlagGuard<'_> {
         fn drop(&mut self) {
             self.0.store(false, Ordering::Relaxed);
         }
     }
     flag.store(true, Ordering::Relaxed);
-    let _shown = Shown(flag);
+    let _guard = FlagGuard(flag);
     work.await
 }
 
 /// `slowstart`: gradually raises the share of servers that have come back.
-async fn warm_up(mut world: Arc<World>) {
+async fn run_slow_start(mut generation: Arc<Generation>) {
     let starts = |server: &ServerState| {
         server.config.slow_start.is_some() && lock(&server.health).state() == State::Starting
     };
     loop {
-        sleep(WARMER).await;
-        world = world.process.newer(&world).unwrap_or(world);
+        sleep(SLOW_START_INTERVAL).await;
+        generation = generation.process.newer(&generation).unwrap_or(generation);
         let now = balance::Time::from_millis(clock::tick());
-        for proxy in &world.proxies {
+        for proxy in &generation.proxies {
             for server in proxy.servers.iter().filter(|server| starts(server)) {
                 let mut pool = lock(&proxy.pool);
-                if let Some(place) = proxy.place(&pool, server) {
+                if let Some(place) = proxy.pool_index(&pool, server) {
                     let throttle = {
                         let mut health = lock(&server.health);
                         health.handle(Event::Tick, now);

@@ -11,8 +11,8 @@ use lua::Datum;
 use proxy_core::state::control::{
     Admin, ControlPlane, LocalFuture, LocalResponse, LocalServices, Observer, Resolver, Statistics,
 };
-use proxy_core::state::{Process, ProxyState, World};
-use proxy_io::hosts::Asker;
+use proxy_core::state::{Generation, Process, ProxyState};
+use proxy_io::hosts::Requester;
 
 use crate::acme::{challenges, nodes};
 use crate::admin::watchers::Watchers;
@@ -28,13 +28,13 @@ impl ControlPlane for Plane {}
 impl LocalServices for Plane {
     fn statistics_page(
         &self,
-        world: &World,
+        generation: &Generation,
         proxy: &Arc<Proxy>,
         request: &Head,
         body: Option<&[u8]>,
         is_admin: bool,
     ) -> Option<LocalResponse> {
-        stats::answer(world, proxy, request, body, is_admin).map(LocalResponse::from)
+        stats::respond(generation, proxy, request, body, is_admin).map(LocalResponse::from)
     }
 
     fn metrics(&self, request: &Head) -> LocalResponse {
@@ -46,15 +46,15 @@ impl LocalServices for Plane {
         config: &'a Config,
         request: &'a Head,
         response: &'a mut Head,
-        asks_nodes: bool,
+        query_nodes: bool,
     ) -> LocalFuture<'a, Option<Vec<u8>>> {
         Box::pin(async move {
-            let mut proof = challenges::page(request);
-            if proof.is_none() && asks_nodes {
-                proof = nodes::ask(request, &config.nodes).await;
+            let mut proof = challenges::key_authorization(request);
+            if proof.is_none() && query_nodes {
+                proof = nodes::query_nodes(request, &config.acme_nodes).await;
             }
-            let is_ours = proof.is_some() || nodes::is_passed_on(request, &config.nodes);
-            is_ours.then(|| challenges::answer(response, proof))
+            let is_ours = proof.is_some() || nodes::is_forwarded(request, &config.acme_nodes);
+            is_ours.then(|| challenges::build_response(response, proof))
         })
     }
 }
@@ -76,41 +76,47 @@ impl Resolver for Plane {
         host: &'a str,
         port: u16,
     ) -> Pin<Box<dyn Future<Output = Vec<SocketAddr>> + Send + 'a>> {
-        Box::pin(dns::look_up_anywhere(Asker::Script, section, ipv4_first, host, port))
+        Box::pin(dns::look_up_anywhere(Requester::Script, section, ipv4_first, host, port))
     }
 }
 
 impl Admin for Plane {
     fn run_command(
         &self,
-        world: &World,
+        generation: &Generation,
         words: &[String],
         payload: Option<&str>,
     ) -> Option<String> {
-        Some(api::say(
+        Some(api::run_for_script(
             words,
             payload,
-            world.loaded,
-            &**world.process.extension::<Started>().0.get()?,
+            generation.loaded_id,
+            &**generation.process.extension::<Started>().0.get()?,
         ))
     }
 
-    fn process_statistics(&self, world: &World) -> Statistics {
-        for_scripts(stats::output::txn(world))
+    fn process_statistics(&self, generation: &Generation) -> Statistics {
+        for_scripts(stats::output::info_values(generation))
     }
 
-    fn statistics(&self, world: &World, proxy: &str, kind: i64, name: &str) -> Option<Statistics> {
-        stats::output::one(world, proxy, kind, name).map(for_scripts)
+    fn statistics(
+        &self,
+        generation: &Generation,
+        proxy: &str,
+        kind: i64,
+        name: &str,
+    ) -> Option<Statistics> {
+        stats::output::object_values(generation, proxy, kind, name).map(for_scripts)
     }
 }
 
 impl Observer for Plane {
     fn availability_changed(&self, process: &Process) {
-        process.extension::<Watchers>().tell();
+        process.extension::<Watchers>().notify();
     }
 
-    fn send_alert(&self, world: &World, proxy: &ProxyState, level: u8, text: &str) {
-        mail::tell(world, proxy, level, text);
+    fn send_alert(&self, generation: &Generation, proxy: &ProxyState, level: u8, text: &str) {
+        mail::send_alert(generation, proxy, level, text);
     }
 }
 

@@ -27,10 +27,10 @@ use balance::health::{Event, Status};
 use haproxy_cfg::model::section::{Hold, Resolvers};
 use haproxy_cfg::model::server::{Host, Server};
 use hickory_resolver::proto::rr::{self, Name, RData, RecordType};
-use proxy_core::build::is_service;
-use proxy_core::state::health::{align_backend, tell};
+use proxy_core::build::is_srv_name;
+use proxy_core::state::health::{report_event, sync_backend_outage};
 use proxy_core::state::log::level;
-use proxy_core::state::{ProxyState, Resolution, ServerState, World};
+use proxy_core::state::{Generation, ProxyState, Resolution, ServerState};
 use proxy_io::clock::{self, Millis};
 use proxy_io::hosts;
 use proxy_io::lock::lock;
@@ -40,20 +40,20 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use self::awaited::{ask_all, either};
+use self::awaited::{resolve_all, system_or_section};
 use self::client::Client;
 use self::family::only_ipv4;
-use self::lookup::{Round, Source};
-use self::share::{Wish, claims, share};
+use self::lookup::{Round, Upstream};
+use self::share::{Preference, assign_addresses, claims};
 
 pub(super) use self::lookup::Lookups;
 
 /// Targets of SRV records that are looked up at the same time. An answer has room for about 3,000.
-const TARGETS_AT_ONCE: usize = 32;
+const MAX_CONCURRENT_TARGETS: usize = 32;
 
 /// One address that a name resolves to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Answer {
+struct ResolvedAddress {
     /// The host that an SRV record names.
     host: Option<Arc<str>>,
     ip: IpAddr,
@@ -61,10 +61,10 @@ struct Answer {
     service: Option<(u16, u32)>,
 }
 
-impl Answer {
+impl ResolvedAddress {
     /// The sort key. Name servers rotate their records, but a server must mean the same machine on all nodes and in the
     /// next process. The order is HAProxy's: a hash of the wire data, seeded with the record type.
-    fn rank(&self) -> (u32, Option<(u16, u32)>) {
+    fn sort_key(&self) -> (u32, Option<(u16, u32)>) {
         let label = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
         let (data, kind) = match (&self.host, self.ip) {
             (Some(host), _) => (host.split('.').flat_map(label).collect(), RecordType::SRV),
@@ -80,13 +80,13 @@ impl Answer {
             && self.host.as_deref().zip(host).is_some_and(|(a, b)| a.eq_ignore_ascii_case(b))
     }
 
-    fn leads_to(&self, at: SocketAddr) -> bool {
+    fn matches_address(&self, at: SocketAddr) -> bool {
         self.ip == at.ip() && self.service.is_none_or(|(port, _)| port == at.port())
     }
 
     /// Whether this is the same machine, by host name or by address.
-    fn means(&self, host: Option<&str>, at: SocketAddr) -> bool {
-        self.leads_to(at) || self.is_record(host, at.port())
+    fn is_same_machine(&self, host: Option<&str>, at: SocketAddr) -> bool {
+        self.matches_address(at) || self.is_record(host, at.port())
     }
 }
 
@@ -96,7 +96,7 @@ struct Record {
     /// The host that an SRV record names.
     target: String,
     /// The addresses, best first.
-    ips: Result<Vec<IpAddr>, Trouble>,
+    ips: Result<Vec<IpAddr>, ResolveError>,
     /// See [`Answer::service`].
     service: Option<(u16, u32)>,
 }
@@ -109,7 +109,7 @@ impl Targets {
     /// The current addresses of these servers' targets, from a state file or from before a reload.
     fn of(servers: &[Arc<ServerState>], now: Millis) -> Self {
         let known = servers.iter().filter_map(|server| {
-            let host = lock(&server.target).clone()?;
+            let host = lock(&server.srv_target).clone()?;
             Some((format!("{host}."), (server.address()?.ip(), now)))
         });
         Self(known.collect())
@@ -123,58 +123,59 @@ impl Targets {
         nets: &[Net],
         hold: &Hold,
         now: Millis,
-    ) -> Vec<Answer> {
+    ) -> Vec<ResolvedAddress> {
         let before = std::mem::take(&mut self.0);
-        let is_near = |ip: &&IpAddr| nets.iter().any(|net| net.contains(**ip));
+        let is_preferred = |ip: &&IpAddr| nets.iter().any(|net| net.contains(**ip));
         let place = |Record { target, ips, service }: Record| {
             let (ip, since) = match ips {
                 Ok(ips) => {
                     let old = before.get(&target).map(|(ip, _)| *ip);
-                    let best =
-                        ips.iter().min_by_key(|ip| (!is_near(ip), ip.is_ipv6(), Some(**ip) != old));
+                    let best = ips
+                        .iter()
+                        .min_by_key(|ip| (!is_preferred(ip), ip.is_ipv6(), Some(**ip) != old));
                     (*best?, now)
                 }
-                Err(trouble) => before.get(&target).copied().filter(|(_, since)| {
-                    now.saturating_sub(*since) < clock::span(Some(trouble.hold(hold)))
+                Err(resolve_error) => before.get(&target).copied().filter(|(_, since)| {
+                    now.saturating_sub(*since) < clock::span(Some(resolve_error.hold(hold)))
                 })?,
             };
             let host = service.map(|_| target.trim_end_matches('.').into());
             self.0.insert(target, (ip, since));
-            Some(Answer { host, ip, service })
+            Some(ResolvedAddress { host, ip, service })
         };
         let mut answers: Vec<_> = records.into_iter().filter_map(place).collect();
-        answers.sort_by_cached_key(Answer::rank);
+        answers.sort_by_cached_key(ResolvedAddress::sort_key);
         answers
     }
 }
 
 /// Why a name did not resolve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trouble {
+pub(super) enum ResolveError {
     /// The name does not exist.
-    NoName,
+    NxDomain,
     /// The name has no record of this type.
     NoRecord,
     Refused,
     Timeout,
     /// No descriptor, memory or port was available for the query.
-    Unasked,
+    OutOfResources,
     Other,
 }
 
-impl Trouble {
+impl ResolveError {
     /// Whether this is a negative response: the name or the record does not exist.
     fn is_denial(self) -> bool {
-        matches!(self, Self::NoName | Self::NoRecord)
+        matches!(self, Self::NxDomain | Self::NoRecord)
     }
 
     /// How long the previous result stays valid after this error.
     fn hold(self, hold: &Hold) -> Duration {
         match self {
-            Self::NoName => hold.nx,
+            Self::NxDomain => hold.nx,
             Self::Refused => hold.refused,
             Self::Timeout => hold.timeout,
-            Self::Unasked => Duration::from_millis(clock::NEVER),
+            Self::OutOfResources => Duration::from_millis(clock::NEVER),
             Self::NoRecord | Self::Other => hold.other,
         }
     }
@@ -182,10 +183,10 @@ impl Trouble {
     /// The text in HAProxy's log.
     fn text(self) -> &'static str {
         match self {
-            Self::NoName => "DNS NX status",
+            Self::NxDomain => "DNS NX status",
             Self::Refused => "DNS refused status",
             Self::Timeout => "DNS timeout status",
-            Self::NoRecord | Self::Unasked | Self::Other => "unspecified DNS error",
+            Self::NoRecord | Self::OutOfResources | Self::Other => "unspecified DNS error",
         }
     }
 }
@@ -194,24 +195,24 @@ impl Trouble {
 #[derive(Clone, Copy, Debug)]
 struct Families {
     /// The preference of the first server.
-    order: Order,
+    order: FamilyOrder,
     /// Another server prefers the other family.
     both: bool,
 }
 
 impl Families {
     fn of(servers: &[Arc<ServerState>], section: &Resolvers) -> Self {
-        let mut wishes = servers.iter().map(|server| server.config.prefer_ipv4);
-        let ipv4_first = wishes.next().unwrap_or_default();
-        let both = only_ipv4(section).is_none() && wishes.any(|ipv4| ipv4 != ipv4_first);
+        let mut preferences = servers.iter().map(|server| server.config.prefer_ipv4);
+        let ipv4_first = preferences.next().unwrap_or_default();
+        let both = only_ipv4(section).is_none() && preferences.any(|ipv4| ipv4 != ipv4_first);
         Self { order: order(section, ipv4_first), both }
     }
 }
 
 /// The families to query, the preferred one first: `true` is IPv4.
-type Order = &'static [bool];
+type FamilyOrder = &'static [bool];
 
-fn order(section: &Resolvers, ipv4_first: bool) -> Order {
+fn order(section: &Resolvers, ipv4_first: bool) -> FamilyOrder {
     match (only_ipv4(section), ipv4_first) {
         (Some(true), _) => &[true],
         (Some(false), _) => &[false],
@@ -222,19 +223,19 @@ fn order(section: &Resolvers, ipv4_first: bool) -> Order {
 
 /// Servers of one backend that share a name.
 pub(super) struct Group {
-    world: Arc<World>,
+    generation: Arc<Generation>,
     proxy: Arc<ProxyState>,
     name: String,
     section: Resolvers,
     /// Recent addresses and when they were last returned. `hold obsolete` keeps them for a while.
-    seen: Vec<(Answer, Instant)>,
+    seen: Vec<(ResolvedAddress, Instant)>,
     targets: Targets,
 }
 
 /// The groups of all names that a generation resolves at run time.
-pub(super) fn groups(world: &Arc<World>) -> Vec<Group> {
+pub(super) fn groups(generation: &Arc<Generation>) -> Vec<Group> {
     let mut all = Vec::new();
-    for proxy in world.proxies.iter().filter(|proxy| !proxy.config.disabled) {
+    for proxy in generation.proxies.iter().filter(|proxy| !proxy.config.disabled) {
         let mut known: BTreeSet<(&str, &str)> = BTreeSet::new();
         for server in &proxy.servers {
             if let (Some(section), Host::Name(name, _)) =
@@ -244,9 +245,9 @@ pub(super) fn groups(world: &Arc<World>) -> Vec<Group> {
             }
         }
         for (section, name) in known {
-            let known = world.config.resolvers.iter().find(|known| known.name == section);
+            let known = generation.config.resolvers.iter().find(|known| known.name == section);
             all.extend(known.map(|section| Group {
-                world: Arc::clone(world),
+                generation: Arc::clone(generation),
                 proxy: Arc::clone(proxy),
                 name: name.to_owned(),
                 section: section.clone(),
@@ -276,76 +277,88 @@ impl Group {
 
     /// The servers with this name in the active generation.
     fn servers(&mut self) -> Vec<Arc<ServerState>> {
-        if let Some(world) = self.world.process.newer(&self.world) {
-            if let Some(proxy) = world.backend(&self.proxy.config.name) {
+        if let Some(generation) = self.generation.process.newer(&self.generation) {
+            if let Some(proxy) = generation.backend(&self.proxy.config.name) {
                 self.proxy = Arc::clone(proxy);
             }
-            self.world = world;
+            self.generation = generation;
         }
         let is_mine = |server: &&Arc<ServerState>| {
-            follows(&server.config, &self.section.name) == Some(&self.name)
+            resolved_name(&server.config, &self.section.name) == Some(&self.name)
         };
         self.proxy.servers.iter().filter(is_mine).cloned().collect()
     }
 
     /// Resolves the name periodically. `changed` is notified when there is a new generation.
     pub(super) async fn follow(mut self, lookups: Rc<Lookups>, changed: Rc<Notify>) {
-        let lookup = match lookups.of(&self.world.process, &self.section, &self.name) {
-            Ok(lookup) => lookup,
-            Err(error) => {
-                let text = format!("cannot query resolvers {}: {error}", self.section.name);
-                return self.world.logger().event(&self.proxy.config.logs, level::ERROR, &text);
-            }
-        };
-        let (mut good, mut known) = (clock::tick(), None);
-        self.targets = Targets::of(&self.servers(), good);
+        let lookup =
+            match lookups.get_or_create(&self.generation.process, &self.section, &self.name) {
+                Ok(lookup) => lookup,
+                Err(error) => {
+                    let text = format!("cannot query resolvers {}: {error}", self.section.name);
+                    return self.generation.logger().event(
+                        &self.proxy.config.logs,
+                        level::ERROR,
+                        &text,
+                    );
+                }
+            };
+        let (mut last_valid, mut known) = (clock::tick(), None);
+        self.targets = Targets::of(&self.servers(), last_valid);
         // The configuration in which the last round left all servers without an address.
         let mut lost_in: Option<u64> = None;
         let are_lost = |all: &[Arc<ServerState>]| all.iter().all(|it| it.address().is_none());
         loop {
             let families = Families::of(&self.servers(), &self.section);
-            let Round { answers, due } = lookup.next(families, known).await;
+            let Round { records: answers, due } = lookup.next(families, known).await;
             known = Some(due);
             let servers = self.servers();
             // A reload may have corrected the section meanwhile: another task takes over.
-            if !self.world.config.resolvers.contains(&self.section) {
+            if !self.generation.config.resolvers.contains(&self.section) {
                 return;
             }
             // `hold` restarts for an address that came with a reload.
-            if lost_in.is_some_and(|loaded| loaded != self.world.loaded) && !are_lost(&servers) {
-                good = clock::tick();
+            if lost_in.is_some_and(|loaded| loaded != self.generation.loaded_id)
+                && !are_lost(&servers)
+            {
+                last_valid = clock::tick();
             }
             match answers {
                 Ok(records) => {
-                    good = clock::tick();
+                    last_valid = clock::tick();
                     let nets = servers.first().map_or(&[][..], |it| &it.config.prefer_nets);
-                    let answers = self.targets.locate(records, nets, &self.section.hold, good);
-                    let answers = self.remember(answers, Instant::now());
+                    let answers =
+                        self.targets.locate(records, nets, &self.section.hold, last_valid);
+                    let answers = self.add_held_addresses(answers, Instant::now());
                     self.assign(&servers, &answers);
                 }
-                Err(trouble)
-                    if clock::tick() - good
-                        >= clock::span(Some(trouble.hold(&self.section.hold))) =>
+                Err(resolve_error)
+                    if clock::tick() - last_valid
+                        >= clock::span(Some(resolve_error.hold(&self.section.hold))) =>
                 {
                     // `hold obsolete` must not bring the addresses back with the next response.
                     self.seen.clear();
-                    servers
-                        .iter()
-                        .for_each(|server| self.lose(server, trouble.text(), trouble.is_denial()));
+                    servers.iter().for_each(|server| {
+                        self.clear_address(server, resolve_error.text(), resolve_error.is_denial())
+                    });
                 }
                 Err(_) => {}
             }
-            lost_in = are_lost(&servers).then_some(self.world.loaded);
-            self.pause(due, &servers, &changed).await;
+            lost_in = are_lost(&servers).then_some(self.generation.loaded_id);
+            self.wait_for_next_round(due, &servers, &changed).await;
         }
     }
 
     /// Adds the addresses that have been missing for less than `hold obsolete`.
-    fn remember(&mut self, answers: Vec<Answer>, now: Instant) -> Vec<Answer> {
+    fn add_held_addresses(
+        &mut self,
+        answers: Vec<ResolvedAddress>,
+        now: Instant,
+    ) -> Vec<ResolvedAddress> {
         let hold = self.section.hold.obsolete;
-        let fresh = |old: &Answer| {
+        let fresh = |old: &ResolvedAddress| {
             let at = SocketAddr::new(old.ip, old.service.map_or(0, |(port, _)| port));
-            answers.iter().any(|it| it.means(old.host.as_deref(), at))
+            answers.iter().any(|it| it.is_same_machine(old.host.as_deref(), at))
         };
         self.seen.retain(|(answer, last)| !fresh(answer) && now.duration_since(*last) < hold);
         let all =
@@ -355,12 +368,12 @@ impl Group {
     }
 
     /// Assigns an address to each server.
-    fn assign(&self, servers: &[Arc<ServerState>], answers: &[Answer]) {
+    fn assign(&self, servers: &[Arc<ServerState>], answers: &[ResolvedAddress]) {
         // A new SRV record is a different machine. The health state and sessions of a removed one end, and its server
         // is the last to be reassigned, so that the backend is not empty in between.
         let (gone, mut servers): (Vec<_>, Vec<_>) =
             servers.iter().cloned().partition(|it| is_gone(it, answers));
-        if is_service(&self.name) {
+        if is_srv_name(&self.name) {
             // Overrides and clients of a removed machine stay with its server, so the server that has been free longest
             // is used first.
             servers.sort_by_cached_key(|it| {
@@ -374,64 +387,67 @@ impl Group {
         let now = claims(&servers, answers);
         let both = Families::of(&servers, &self.section).both;
         let records: Vec<_> =
-            servers.iter().map(|it| (it.port(), lock(&it.target).clone())).collect();
-        let wishes: Vec<_> = match is_service(&self.name) {
+            servers.iter().map(|it| (it.port(), lock(&it.srv_target).clone())).collect();
+        let preferences: Vec<_> = match is_srv_name(&self.name) {
             // Each record is one server, whatever address it has.
             true => records
                 .iter()
-                .map(|(port, host)| Wish::for_record(host.as_deref(), *port))
+                .map(|(port, host)| Preference::for_record(host.as_deref(), *port))
                 .collect(),
-            false => servers.iter().map(|server| Wish::of(server, both)).collect(),
+            false => servers.iter().map(|server| Preference::of(server, both)).collect(),
         };
-        for (at, (server, answer)) in servers.iter().zip(share(&now, &wishes, answers)).enumerate()
+        for (at, (server, answer)) in
+            servers.iter().zip(assign_addresses(&now, &preferences, answers)).enumerate()
         {
             match answer {
                 Some(answer) if at < staying => self.move_to(server, answer, Event::Resolved(true)),
                 Some(answer) => self.move_to(server, answer, Event::Replaced),
-                None => self.lose(server, "No IP for server", true),
+                None => self.clear_address(server, "No IP for server", true),
             }
         }
         // Weights alone may have started or ended an outage.
-        if is_service(&self.name) {
-            align_backend(&self.world, &self.proxy, true);
+        if is_srv_name(&self.name) {
+            sync_backend_outage(&self.generation, &self.proxy, true);
         }
     }
 
-    fn move_to(&self, server: &ServerState, answer: &Answer, event: Event) {
+    fn move_to(&self, server: &ServerState, answer: &ResolvedAddress, event: Event) {
         let port = answer.service.map_or_else(|| server.port(), |(port, _)| port);
         let weight = answer.service.map(|(_, weight)| weight);
-        *lock(&server.resolution) = Some(Resolution::At(SocketAddr::new(answer.ip, port), weight));
-        lock(&server.target).clone_from(&answer.host);
+        *lock(&server.resolution) =
+            Some(Resolution::Address(SocketAddr::new(answer.ip, port), weight));
+        lock(&server.srv_target).clone_from(&answer.host);
         let mut address = server.address.write().unwrap_or_else(PoisonError::into_inner);
-        let mut overruled = lock(&server.overruled);
-        let stands = |ip| address.is_some_and(|at| answer.leads_to(SocketAddr::new(ip, at.port())));
-        *overruled = overruled.filter(|ip| stands(*ip));
-        let ip = overruled.and(*address).map_or(answer.ip, |ordered| ordered.ip());
+        let mut overruled = lock(&server.overridden_address);
+        let is_still_resolved =
+            |ip| address.is_some_and(|at| answer.matches_address(SocketAddr::new(ip, at.port())));
+        *overruled = overruled.filter(|ip| is_still_resolved(*ip));
+        let ip = overruled.and(*address).map_or(answer.ip, |overridden| overridden.ip());
         let new = SocketAddr::new(ip, port);
         let old = address.replace(new);
         drop((overruled, address));
         if old != Some(new) {
-            server.idle.empty();
-            self.proxy.follow_address(server);
+            server.idle.clear();
+            self.proxy.update_ring_key(server);
         }
         if let Some(weight) = weight.filter(|_| !server.config.ignores_weight) {
             let mut pool = lock(&self.proxy.pool);
-            if let Some(place) = self.proxy.place(&pool, server) {
-                let usual = server.config.weight;
+            if let Some(place) = self.proxy.pool_index(&pool, server) {
+                let configured_weight = server.config.weight;
                 let was_emptied =
-                    server.checks.is_emptied_by_record.swap(weight == 0, Ordering::Relaxed);
+                    server.checks.has_zero_srv_weight.swap(weight == 0, Ordering::Relaxed);
                 // A rejected weight still clears a 0 set by a record, but not one set by an operator or an agent.
-                if pool.takes_weight(weight, usual) {
+                if pool.takes_weight(weight, configured_weight) {
                     pool.set_weight(place, weight);
                 } else if was_emptied {
-                    pool.set_weight(place, usual);
+                    pool.set_weight(place, configured_weight);
                 }
             }
             drop(pool);
             self.proxy.serve_queue();
         }
-        let release = || tell(&self.world, &self.proxy, server, event, None);
-        let is_first = server.awaits_name.swap(false, Ordering::Relaxed);
+        let release = || report_event(&self.generation, &self.proxy, server, event, None);
+        let is_first = server.awaits_resolution.swap(false, Ordering::Relaxed);
         if old == Some(new) {
             return release();
         }
@@ -443,78 +459,79 @@ impl Group {
             new.ip(),
             self.section.name
         );
-        self.world.logger().event(logs, level::NOTICE, &text);
+        self.generation.logger().event(logs, level::NOTICE, &text);
         release();
         if is_first {
             // The check that follows a reload may have gone to the former address.
             lock(&server.health).repeat_chance();
-            server.checks.soon.notify_one();
+            server.checks.check_soon.notify_one();
         }
         if old.is_none() {
             let text = format!("Server {name} administratively READY thanks to valid DNS answer.");
-            self.world.logger().event(logs, level::NOTICE, &text);
+            self.generation.logger().event(logs, level::NOTICE, &text);
         }
     }
 
     /// Takes a server's address away. `is_negative_response`: the name servers reported that there is none, rather than
     /// failing.
-    fn lose(&self, server: &ServerState, reason: &str, is_answer: bool) {
-        *lock(&server.resolution) = is_answer.then_some(Resolution::Nowhere);
+    fn clear_address(&self, server: &ServerState, reason: &str, is_negative_response: bool) {
+        *lock(&server.resolution) = is_negative_response.then_some(Resolution::NoAddress);
         server.last_port.store(server.port(), Ordering::Relaxed);
         *server.address.write().unwrap_or_else(PoisonError::into_inner) = None;
-        *lock(&server.overruled) = None;
+        *lock(&server.overridden_address) = None;
         let reason = Some(reason);
-        tell(&self.world, &self.proxy, server, Event::Resolved(false), reason);
+        report_event(&self.generation, &self.proxy, server, Event::Resolved(false), reason);
     }
 
     /// Waits until the next query is due or the group's servers differ from `known`, since new ones need an address
     /// now. While a server may have moved, waits only until the last response is older than `hold valid`.
-    pub(super) async fn pause(
+    pub(super) async fn wait_for_next_round(
         &mut self,
         due: Instant,
         known: &[Arc<ServerState>],
         changed: &Notify,
     ) {
-        let mut look = Instant::now() + LOOK;
+        let mut next_poll = Instant::now() + POLL_INTERVAL;
         loop {
-            let is_time = timeout_at(due.min(look), changed.notified()).await.is_err();
+            let is_time = timeout_at(due.min(next_poll), changed.notified()).await.is_err();
             if !self.servers().iter().map(Arc::as_ptr).eq(known.iter().map(Arc::as_ptr)) {
                 return;
             }
             if is_time {
-                let age = self.section.interval.saturating_sub(due.saturating_duration_since(look));
-                if due <= look || age >= self.section.hold.valid && may_have_moved(known) {
+                let age =
+                    self.section.interval.saturating_sub(due.saturating_duration_since(next_poll));
+                if due <= next_poll || age >= self.section.hold.valid && may_have_moved(known) {
                     return;
                 }
-                look = Instant::now() + LOOK;
+                next_poll = Instant::now() + POLL_INTERVAL;
             }
         }
     }
 }
 
 /// Whether a server had an SRV record, and none with that port has its host or its address now.
-fn is_gone(server: &ServerState, answers: &[Answer]) -> bool {
-    let host = lock(&server.target).clone();
+fn is_gone(server: &ServerState, answers: &[ResolvedAddress]) -> bool {
+    let host = lock(&server.srv_target).clone();
     let Some((host, at)) = host.zip(server.address()) else { return false };
-    !answers.iter().any(|answer| answer.means(Some(&host), at))
+    !answers.iter().any(|answer| answer.is_same_machine(Some(&host), at))
 }
 
 /// The resolution of a name through one name server.
-struct Question {
+struct NameQuery {
     name: String,
     families: Families,
-    source: Source,
+    source: Upstream,
     /// The other name servers of the section. They are awaited for `timeout`.
     others: Rc<[Rc<Client>]>,
-    patience: Duration,
+    timeout: Duration,
     /// Hosts that are not waited for: see [`unanswered`].
-    silent: HashSet<String>,
+    unanswered: HashSet<String>,
 }
 
-impl Question {
-    async fn ask(&self) -> Result<Vec<Record>, Trouble> {
+impl NameQuery {
+    async fn resolve(&self) -> Result<Vec<Record>, ResolveError> {
         let Families { order, both } = self.families;
-        if !is_service(&self.name) {
+        if !is_srv_name(&self.name) {
             let resolver = &self.source.resolver;
             let mut found = addresses(resolver, order, &self.name).await?;
             if both {
@@ -526,7 +543,7 @@ impl Question {
             return Ok(found.into_iter().map(record).collect());
         }
         let resolver = &self.source.resolver;
-        let found = resolver.ask(&self.name, RecordType::SRV).await?;
+        let found = resolver.query(&self.name, RecordType::SRV).await?;
         let services = found.answers.iter().filter_map(|record| match &record.data {
             RData::SRV(service) => Some(service),
             _ => None,
@@ -535,26 +552,26 @@ impl Question {
         let mut known = BTreeSet::new();
         let services = services.filter(|service| known.insert((&service.target, service.port)));
         let services: Vec<_> = services.collect();
-        let weighs = services.iter().any(|service| service.weight > 0);
+        let has_weights = services.iter().any(|service| service.weight > 0);
         let mut all = Vec::with_capacity(services.len());
-        for some in services.chunks(TARGETS_AT_ONCE) {
+        for some in services.chunks(MAX_CONCURRENT_TARGETS) {
             let mut lookups = JoinSet::new();
             for service in some {
                 // Weight 0 disables a target, unless all have it: then there are no weights.
-                let weight = if weighs { u32::from(service.weight).div_ceil(256) } else { 1 };
-                let told = told_addresses(&found.additionals, &service.target, order);
+                let weight = if has_weights { u32::from(service.weight).div_ceil(256) } else { 1 };
+                let additional = additional_addresses(&found.additionals, &service.target, order);
                 let service = (service.port, weight, service.target.to_ascii());
                 let resolver = Rc::clone(resolver);
-                let (others, patience) = (Rc::clone(&self.others), self.patience);
-                let is_silent = self.silent.contains(&service.2);
+                let (others, max_wait) = (Rc::clone(&self.others), self.timeout);
+                let is_silent = self.unanswered.contains(&service.2);
                 lookups.spawn_local(async move {
                     let (port, weight, target) = service;
-                    let ips = match told.is_empty() {
-                        false => Ok(told),
-                        true if is_silent => Err(Trouble::Timeout),
+                    let ips = match additional.is_empty() {
+                        false => Ok(additional),
+                        true if is_silent => Err(ResolveError::Timeout),
                         true => match addresses(&resolver, order, &target).await {
                             Err(why) => {
-                                ask_others(&others, patience, order, &target).await.ok_or(why)
+                                query_others(&others, max_wait, order, &target).await.ok_or(why)
                             }
                             found => found,
                         },
@@ -569,52 +586,66 @@ impl Question {
         match all.iter().find_map(|record| record.ips.as_ref().err().copied()) {
             // Without any address the result is an error: another name server may know more, and the previous result is
             // held for a while.
-            Some(trouble) if all.iter().all(|record| record.ips.is_err()) => Err(trouble),
+            Some(resolve_error) if all.iter().all(|record| record.ips.is_err()) => {
+                Err(resolve_error)
+            }
             _ => Ok(all),
         }
     }
 }
 
 /// The name server that has an SRV record need not know its host: Consul knows no other domains.
-async fn ask_others(
+async fn query_others(
     others: &[Rc<Client>],
-    patience: Duration,
-    order: Order,
+    max_wait: Duration,
+    order: FamilyOrder,
     host: &str,
 ) -> Option<Vec<IpAddr>> {
-    let mut questions = JoinSet::new();
+    let mut queries = JoinSet::new();
     for resolver in others {
         let (resolver, host) = (Rc::clone(resolver), host.to_owned());
-        questions.spawn_local(async move { addresses(&resolver, order, &host).await });
+        queries.spawn_local(async move { addresses(&resolver, order, &host).await });
     }
-    let is_poor = |ips: &Vec<IpAddr>| lacks_ipv4(order, ips);
-    timeout(patience, first_answer(questions, patience, patience / 2, is_poor)).await.ok()?.ok()
+    let is_incomplete = |ips: &Vec<IpAddr>| lacks_ipv4(order, ips);
+    timeout(max_wait, first_response(queries, max_wait, max_wait / 2, is_incomplete))
+        .await
+        .ok()?
+        .ok()
 }
 
 /// The addresses of a host in the additional section, which save a query. HAProxy takes the first one regardless of
 /// preference, and name servers put IPv4 first.
-fn told_addresses(additionals: &[rr::Record], host: &Name, order: Order) -> Vec<IpAddr> {
+fn additional_addresses(
+    additionals: &[rr::Record],
+    host: &Name,
+    order: FamilyOrder,
+) -> Vec<IpAddr> {
     let records = additionals.iter().filter(|record| record.name == *host);
     let addresses = records.filter_map(|record| record.data.ip_addr());
     addresses.filter(|ip| !ip.is_unspecified() && order.contains(&ip.is_ipv4())).collect()
 }
 
 /// The addresses of the preferred family, or of the other one if it has none.
-async fn addresses(resolver: &Client, order: &[bool], name: &str) -> Result<Vec<IpAddr>, Trouble> {
-    let ask = |ipv4: bool| async move {
-        let found = resolver.ask(name, if ipv4 { RecordType::A } else { RecordType::AAAA }).await?;
+async fn addresses(
+    resolver: &Client,
+    order: &[bool],
+    name: &str,
+) -> Result<Vec<IpAddr>, ResolveError> {
+    let query = |ipv4: bool| async move {
+        let found =
+            resolver.query(name, if ipv4 { RecordType::A } else { RecordType::AAAA }).await?;
         let all = found.answers.iter().filter_map(|record| record.data.ip_addr());
         let mut known = BTreeSet::new();
         let all: Vec<_> = all.filter(|ip| !ip.is_unspecified() && known.insert(*ip)).collect();
-        if all.is_empty() { Err(Trouble::NoName) } else { Ok(all) }
+        if all.is_empty() { Err(ResolveError::NxDomain) } else { Ok(all) }
     };
-    let (why, other) = match (ask(order[0]).await, order.get(1)) {
+    let (why, other) = match (query(order[0]).await, order.get(1)) {
         // A timeout does not show that this family has no address.
-        (Err(why @ (Trouble::Timeout | Trouble::Unasked)), _) => return Err(why),
+        (Err(why @ (ResolveError::Timeout | ResolveError::OutOfResources)), _) => return Err(why),
         (Err(why), Some(other)) => (why, *other),
         (first, _) => return first,
     };
-    match ask(other).await {
+    match query(other).await {
         // A negative response for one family proves nothing if the query for the other failed.
         Err(_) if !why.is_denial() => Err(why),
         second => second,
@@ -623,14 +654,14 @@ async fn addresses(resolver: &Client, order: &[bool], name: &str) -> Result<Vec<
 
 /// Resolves a name to one address through a section (`do-resolve`).
 pub(crate) async fn look_up(section: &Resolvers, ipv4_first: bool, name: &str) -> Option<IpAddr> {
-    ask_all(section, ipv4_first, name).await.first().copied()
+    resolve_all(section, ipv4_first, name).await.first().copied()
 }
 
 /// The addresses of a host that scripts or ACME connect to. Name servers need not know `localhost` (RFC 6761).
 pub(crate) async fn look_up_host(section: &Resolvers, ipv4_first: bool, host: &str) -> Vec<IpAddr> {
     match host.rsplit('.').next() {
         Some("localhost") => vec![Ipv4Addr::LOCALHOST.into()],
-        _ => ask_all(section, ipv4_first, host).await,
+        _ => resolve_all(section, ipv4_first, host).await,
     }
 }
 
@@ -638,7 +669,7 @@ pub(crate) async fn look_up_host(section: &Resolvers, ipv4_first: bool, host: &s
 /// explicitly chosen, or if `chroot` hides the system's files. Without `ipv4_first` the system uses its own order, and
 /// name servers are queried for IPv4 first.
 pub(crate) async fn look_up_anywhere(
-    asker: hosts::Asker,
+    asker: hosts::Requester,
     section: Option<&Resolvers>,
     ipv4_first: Option<bool>,
     host: &str,
@@ -656,49 +687,50 @@ pub(crate) async fn look_up_anywhere(
     };
     let mut addresses: Vec<SocketAddr> = match is_alone {
         true => of_section.await,
-        false => either(of_system, of_section).await,
+        false => system_or_section(of_system, of_section).await,
     };
     addresses.sort_by_key(|it| ipv4_first == Some(it.is_ipv6()));
     addresses
 }
 
 /// Whether IPv4 is preferred but missing from `ips`. IPv6 may well be unreachable then.
-fn lacks_ipv4(order: Order, ips: &[IpAddr]) -> bool {
+fn lacks_ipv4(order: FamilyOrder, ips: &[IpAddr]) -> bool {
     order[0] && !ips.iter().any(IpAddr::is_ipv4)
 }
 
 /// The first good response of concurrent queries. After a negative response the other name servers get `max_wait` to do
 /// better, so an unresponsive one is not awaited to the end. After a response that `is_incomplete` they get `grace`.
-async fn first_answer<T: 'static>(
-    mut questions: JoinSet<Result<T, Trouble>>,
-    patience: Duration,
+async fn first_response<T: 'static>(
+    mut queries: JoinSet<Result<T, ResolveError>>,
+    max_wait: Duration,
     grace: Duration,
-    is_poor: impl Fn(&T) -> bool,
-) -> Result<T, Trouble> {
-    let (mut trouble, mut limit, mut poor) = (Trouble::Timeout, Duration::MAX, None);
-    while let Ok(Some(answer)) = timeout(limit, questions.join_next()).await {
-        match answer.unwrap_or(Err(Trouble::Other)) {
-            Ok(found) if is_poor(&found) => poor = poor.or(Some(found)),
+    is_incomplete: impl Fn(&T) -> bool,
+) -> Result<T, ResolveError> {
+    let (mut resolve_error, mut limit, mut incomplete) =
+        (ResolveError::Timeout, Duration::MAX, None);
+    while let Ok(Some(answer)) = timeout(limit, queries.join_next()).await {
+        match answer.unwrap_or(Err(ResolveError::Other)) {
+            Ok(found) if is_incomplete(&found) => incomplete = incomplete.or(Some(found)),
             Ok(found) => return Ok(found),
             // Any other name server's response is more informative.
-            Err(Trouble::Timeout) => {}
-            Err(Trouble::Unasked) if trouble != Trouble::Timeout => {}
-            Err(why) => trouble = why,
+            Err(ResolveError::Timeout) => {}
+            Err(ResolveError::OutOfResources) if resolve_error != ResolveError::Timeout => {}
+            Err(why) => resolve_error = why,
         }
-        if poor.is_some() {
+        if incomplete.is_some() {
             limit = grace;
-        } else if trouble.is_denial() {
-            limit = patience;
+        } else if resolve_error.is_denial() {
+            limit = max_wait;
         }
     }
-    poor.ok_or(trouble)
+    incomplete.ok_or(resolve_error)
 }
 
 /// The TXT records of a name, from the first name server of the section that responds.
-pub(crate) async fn texts(section: &Resolvers, name: &str) -> Vec<String> {
+pub(crate) async fn txt_records(section: &Resolvers, name: &str) -> Vec<String> {
     for server in &section.servers {
         let Ok(resolver) = Client::new(section, server) else { continue };
-        match resolver.ask(name, RecordType::TXT).await {
+        match resolver.query(name, RecordType::TXT).await {
             Ok(found) => {
                 let texts = found.answers.iter().filter_map(|record| match &record.data {
                     RData::TXT(text) => Some(text.txt_data.concat()),
@@ -714,7 +746,7 @@ pub(crate) async fn texts(section: &Resolvers, name: &str) -> Vec<String> {
 }
 
 /// The server's DNS name, if this section resolves it.
-pub(super) fn follows<'a>(server: &'a Server, section: &str) -> Option<&'a str> {
+pub(super) fn resolved_name<'a>(server: &'a Server, section: &str) -> Option<&'a str> {
     match (&server.resolvers, &server.address.host) {
         (Some(own), Host::Name(name, _)) if own == section => Some(name),
         _ => None,
@@ -722,7 +754,7 @@ pub(super) fn follows<'a>(server: &'a Server, section: &str) -> Option<&'a str> 
 }
 
 /// How often check results are polled during a long wait between queries.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether the last check of any server failed to connect. That still counts if the name has stopped resolving since.
 fn may_have_moved(servers: &[Arc<ServerState>]) -> bool {

@@ -18,21 +18,21 @@ mod syslog;
 use self::over_seeds::over_seeds;
 
 #[test]
-fn headers_of_other_proxies() {
+fn proxy_protocol_headers() {
     over_seeds("proxy_header", 300, proxy_header::run);
 }
 
 #[test]
-fn agents_of_spoe() {
+fn spoe_frames() {
     over_seeds("spoe", 300, spoe::run);
 }
 
 #[test]
-fn operators_may_say_anything() {
+fn runtime_api_commands() {
     over_seeds("runtime_api", 4, runtime_api::run);
 }
 
 #[test]
-fn log_lines_of_others() {
+fn syslog_messages() {
     over_seeds("syslog", 300, syslog::run);
 }

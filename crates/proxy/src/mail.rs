@@ -9,23 +9,23 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use haproxy_cfg::model::proxy::EmailAlert;
 use haproxy_cfg::model::server::Source;
-use proxy_core::state::{ProxyState, World};
+use proxy_core::state::{Generation, ProxyState};
 use proxy_io::clock;
 use proxy_io::lock::lock;
-use proxy_transport::sockopt::leave_from;
+use proxy_transport::sockopt::bind_source;
 use socket2::{Domain, SockRef, Socket, Type};
 
 /// Maximum number of e-mails queued for a mailer. A failing machine may be a server in hundreds of backends.
-const WAITING: usize = 10_000;
+const MAX_QUEUED: usize = 10_000;
 
 /// The queue of each mailer's thread. An unresponsive mailer blocks neither the others nor its replacement after a
 /// reload. A thread starts with its first e-mail.
 #[derive(Debug, Default)]
-pub(crate) struct MailQueue(Mutex<HashMap<SocketAddr, Option<SyncSender<Box<Letter>>>>>);
+pub(crate) struct MailQueue(Mutex<HashMap<SocketAddr, Option<SyncSender<Box<Email>>>>>);
 
 /// An e-mail and the mailer that gets it.
 #[derive(Debug)]
-struct Letter {
+struct Email {
     mailer: String,
     timeout: Duration,
     /// The backend's `source`: a mailer may accept mail from that address only.
@@ -37,43 +37,43 @@ struct Letter {
 }
 
 /// Sends an alert to the proxy's recipients, if `email-alert level` includes this level.
-pub(crate) fn tell(world: &World, proxy: &ProxyState, level: u8, text: &str) {
+pub(crate) fn send_alert(generation: &Generation, proxy: &ProxyState, level: u8, text: &str) {
     let Some(alert) = proxy.config.email.as_ref().filter(|alert| level <= alert.level) else {
         return;
     };
-    let Some(section) = world.config.mailers.iter().find(|it| it.name == alert.mailers) else {
+    let Some(section) = generation.config.mailers.iter().find(|it| it.name == alert.mailers) else {
         return;
     };
     let EmailAlert { from, to, host, .. } = alert;
-    let letter = |mailer: &String| Letter {
+    let email = |mailer: &String| Email {
         mailer: mailer.clone(),
         timeout: section.timeout,
         source: proxy.config.source.clone(),
-        host: host.clone().unwrap_or_else(|| crate::running::node(&world.config.global)),
+        host: host.clone().unwrap_or_else(|| crate::running::node(&generation.config.global)),
         from: from.clone(),
         to: to.clone(),
         // Parts of the text come from a server and are untrusted.
         text: sys::terminal::one_line(text.trim_end_matches('.')),
     };
-    let mut ways = lock(&world.process.extension::<MailQueue>().0);
+    let mut queues = lock(&generation.process.extension::<MailQueue>().0);
     // The thread of a mailer that is no longer configured ends after its last e-mail.
-    let all = world.config.mailers.iter().flat_map(|it| &it.mailers);
-    ways.retain(|known, way| way.is_some() && all.clone().any(|(_, at)| at == known));
+    let all = generation.config.mailers.iter().flat_map(|it| &it.mailers);
+    queues.retain(|known, queue| queue.is_some() && all.clone().any(|(_, at)| at == known));
     for (name, at) in &section.mailers {
-        if let Some(way) = ways.entry(*at).or_insert_with(|| start(*at))
-            && way.try_send(Box::new(letter(name))).is_err()
+        if let Some(queue) = queues.entry(*at).or_insert_with(|| start(*at))
+            && queue.try_send(Box::new(email(name))).is_err()
         {
             log::warn!(
-                "email-alert: {WAITING} e-mails are queued for mailer '{name}'; dropping one"
+                "email-alert: {MAX_QUEUED} e-mails are queued for mailer '{name}'; dropping one"
             );
         }
     }
 }
 
-fn start(mailer: SocketAddr) -> Option<SyncSender<Box<Letter>>> {
-    let (mail, letters) = sync_channel(WAITING);
+fn start(mailer: SocketAddr) -> Option<SyncSender<Box<Email>>> {
+    let (mail, emails) = sync_channel(MAX_QUEUED);
     let thread = std::thread::Builder::new().name("mail".to_owned());
-    match thread.spawn(move || deliver(&letters, mailer)) {
+    match thread.spawn(move || deliver(&emails, mailer)) {
         Ok(_) => Some(mail),
         Err(error) => {
             log::error!("email-alert: cannot start a thread: {error}");
@@ -82,24 +82,24 @@ fn start(mailer: SocketAddr) -> Option<SyncSender<Box<Letter>>> {
     }
 }
 
-fn deliver(letters: &Receiver<Box<Letter>>, mailer: SocketAddr) {
-    while let Ok(letter) = letters.recv() {
-        if let Err(error) = letter.send(mailer) {
-            let name = &letter.mailer;
+fn deliver(emails: &Receiver<Box<Email>>, mailer: SocketAddr) {
+    while let Ok(email) = emails.recv() {
+        if let Err(error) = email.send(mailer) {
+            let name = &email.mailer;
             log::warn!("email-alert: mailer '{name}' ({mailer}) did not accept an e-mail: {error}");
         }
     }
 }
 
-impl Letter {
+impl Email {
     fn connect(&self, mailer: SocketAddr) -> io::Result<TcpStream> {
-        let usual = || TcpStream::connect_timeout(&mailer, self.timeout);
-        let Some(source) = &self.source else { return usual() };
+        let connect_unbound = || TcpStream::connect_timeout(&mailer, self.timeout);
+        let Some(source) = &self.source else { return connect_unbound() };
         let socket = Socket::new(Domain::for_address(mailer), Type::STREAM, None)?;
-        let connected = leave_from(&SockRef::from(&socket), source, mailer)
+        let connected = bind_source(&SockRef::from(&socket), source, mailer)
             .and_then(|()| socket.connect_timeout(&mailer.into(), self.timeout));
         // Fall back to any source address: the alert may be about the loss of this one.
-        connected.map(|()| TcpStream::from(socket)).or_else(|_| usual())
+        connected.map(|()| TcpStream::from(socket)).or_else(|_| connect_unbound())
     }
 
     fn send(&self, mailer: SocketAddr) -> io::Result<()> {
@@ -108,26 +108,29 @@ impl Letter {
         socket.set_read_timeout(Some(self.timeout))?;
         socket.set_write_timeout(Some(self.timeout))?;
         expect(&socket, "220")?;
-        let say = |text: &str, wanted| {
+        let command = |text: &str, wanted| {
             (&socket).write_all(text.as_bytes())?;
             expect(&socket, wanted)
         };
         let Self { host, from, to, .. } = self;
-        say(&format!("HELO {host}\r\n"), "250")?;
-        say(&format!("MAIL FROM:<{from}>\r\n"), "250")?;
-        for one in to.split(',').map(str::trim) {
-            match say(&format!("RCPT TO:<{one}>\r\n"), "250") {
+        command(&format!("HELO {host}\r\n"), "250")?;
+        command(&format!("MAIL FROM:<{from}>\r\n"), "250")?;
+        for recipient in to.split(',').map(str::trim) {
+            match command(&format!("RCPT TO:<{recipient}>\r\n"), "250") {
                 // The other recipients still get the e-mail. If there are none, the mailer refuses DATA.
                 Err(error) if error.kind() == io::ErrorKind::Other => {
-                    log::warn!("email-alert: mailer '{}', recipient <{one}>: {error}", self.mailer);
+                    log::warn!(
+                        "email-alert: mailer '{}', recipient <{recipient}>: {error}",
+                        self.mailer
+                    );
                 }
                 outcome => outcome?,
             }
         }
-        say("DATA\r\n", "354")?;
-        say(&self.content(clock::date(clock::now())), "250")?;
+        command("DATA\r\n", "354")?;
+        command(&self.content(clock::date(clock::now())), "250")?;
         sys::closing::in_order(&socket);
-        say("QUIT\r\n", "221")
+        command("QUIT\r\n", "221")
     }
 
     fn content(&self, now: SystemTime) -> String {
@@ -144,11 +147,11 @@ impl Letter {
 /// Reads an SMTP reply, which may have several lines. Bytes buffered after it are dropped, as in HAProxy. An unexpected
 /// reply is an error of kind `Other`.
 fn expect(socket: &TcpStream, wanted: &str) -> io::Result<()> {
-    let mut answers = BufReader::new(socket);
+    let mut reader = BufReader::new(socket);
     loop {
         // A line of SMTP should be ASCII and have 512 bytes at most, but greetings are written by hand.
         let mut bytes = Vec::new();
-        io::Read::take(&mut answers, 16384).read_until(b'\n', &mut bytes)?;
+        io::Read::take(&mut reader, 16384).read_until(b'\n', &mut bytes)?;
         let line = String::from_utf8_lossy(&bytes);
         match line.strip_prefix(wanted) {
             Some(rest) if rest.starts_with('-') => {}

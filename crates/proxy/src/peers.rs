@@ -24,32 +24,32 @@ use std::time::Duration;
 use haproxy_cfg::model::section::Peers as Settings;
 use haproxy_cfg::model::{Config, Proxy};
 use peers::Shared;
-use proxy_core::state::World;
+use proxy_core::state::Generation;
 use proxy_io::background::Background;
 use proxy_transport::listen::Listeners;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use self::board::Boards;
+use self::board::PeersStats;
 use self::plan::Plan;
 use self::section::Section;
 
 /// The timeout for handing tables to the next process on this machine. They can have millions of entries.
-const HANDOVER: Duration = Duration::from_secs(60);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The thread that runs all `peers` sections. Dropping this stops them.
 #[derive(Debug)]
-pub(crate) struct Peers(Background<Order>);
+pub(crate) struct Peers(Background<Command>);
 
 #[derive(Debug)]
-enum Order {
-    Follow(Arc<World>, Listeners),
-    HandOver(Arc<World>),
+enum Command {
+    Follow(Arc<Generation>, Listeners),
+    HandOver(Arc<Generation>),
 }
 
 /// Whether this configuration has an active `peers` section.
-pub(crate) fn are_wanted(config: &Config) -> bool {
+pub(crate) fn is_needed(config: &Config) -> bool {
     config.peers.iter().any(Settings::is_active)
 }
 
@@ -59,13 +59,13 @@ impl Peers {
     ///
     /// # Errors
     /// Out of threads or descriptors.
-    pub(crate) fn start(succeeds: bool) -> io::Result<Self> {
-        let work = move |mut received: mpsc::UnboundedReceiver<Order>| async move {
-            let mut work = Work { succeeds, ..Work::default() };
-            while let Some(order) = received.recv().await {
-                match order {
-                    Order::Follow(world, listeners) => work.follow(&world, listeners),
-                    Order::HandOver(world) => work.hand_over(&world).await,
+    pub(crate) fn start(has_predecessor: bool) -> io::Result<Self> {
+        let work = move |mut received: mpsc::UnboundedReceiver<Command>| async move {
+            let mut work = PeersThread { has_predecessor, ..PeersThread::default() };
+            while let Some(command) = received.recv().await {
+                match command {
+                    Command::Follow(generation, listeners) => work.follow(&generation, listeners),
+                    Command::HandOver(generation) => work.hand_over(&generation).await,
                 }
             }
         };
@@ -73,15 +73,15 @@ impl Peers {
     }
 
     /// Shares the tables of this generation from now on. Unchanged sections are unaffected.
-    pub(crate) fn follow(&self, world: &Arc<World>, listeners: Listeners) {
-        self.0.tell(Order::Follow(Arc::clone(world), listeners));
+    pub(crate) fn follow(&self, generation: &Arc<Generation>, listeners: Listeners) {
+        self.0.send(Command::Follow(Arc::clone(generation), listeners));
     }
 
     /// Sends all tables to the process that replaces this one on this machine, if any. [`PeersStats::handing_over`] is
     /// cleared when that is done.
-    pub(crate) fn hand_over(&self, world: &Arc<World>) {
-        world.process.extension::<Boards>().handing_over.store(true, Ordering::Relaxed);
-        self.0.tell(Order::HandOver(Arc::clone(world)));
+    pub(crate) fn hand_over(&self, generation: &Arc<Generation>) {
+        generation.process.extension::<PeersStats>().handing_over.store(true, Ordering::Relaxed);
+        self.0.send(Command::HandOver(Arc::clone(generation)));
     }
 }
 
@@ -106,18 +106,18 @@ impl Wake for TableNotifier {
 
 /// The state of the peers thread.
 #[derive(Default)]
-struct Work {
+struct PeersThread {
     notifier: Arc<TableNotifier>,
     sections: Vec<(Rc<Section>, JoinSet<()>)>,
-    succeeds: bool,
+    has_predecessor: bool,
 }
 
-impl Work {
-    fn follow(&mut self, world: &Arc<World>, mut listeners: Listeners) {
+impl PeersThread {
+    fn follow(&mut self, generation: &Arc<Generation>, mut listeners: Listeners) {
         let waker = Waker::from(Arc::clone(&self.notifier));
         let mut before = std::mem::take(&mut self.sections);
-        for settings in world.config.peers.iter().filter(|it| it.is_active()) {
-            let tables = tables(world, settings);
+        for settings in generation.config.peers.iter().filter(|it| it.is_active()) {
+            let tables = tables(generation, settings);
             tables.iter().for_each(|shared| shared.table.share(&waker));
             let plan = match Plan::new(settings, tables, &mut listeners) {
                 Ok(plan) => plan,
@@ -127,31 +127,37 @@ impl Work {
                 }
             };
             let old = before.iter().position(|(section, _)| section.plan.name == plan.name);
-            let old = old.map(|place| before.swap_remove(place));
+            let old = old.map(|index| before.swap_remove(index));
             if let Some(same) = old.as_ref().filter(|(section, _)| section.plan.is_same(&plan)) {
                 self.sections.push((Rc::clone(&same.0), old.expect("it is there").1));
                 continue;
             }
             let old = old.map(|(section, _)| section);
-            let section =
-                Section::new(plan, old.as_deref(), Arc::clone(&self.notifier), self.succeeds);
-            let tasks = section.begin();
+            let section = Section::new(
+                plan,
+                old.as_deref(),
+                Arc::clone(&self.notifier),
+                self.has_predecessor,
+            );
+            let tasks = section.start();
             self.sections.push((section, tasks));
         }
-        self.succeeds = false;
-        let boards = self.sections.iter().map(|(section, _)| Arc::clone(&section.board));
-        *proxy_io::lock::lock(&world.process.extension::<Boards>().all) = boards.collect();
+        self.has_predecessor = false;
+        let all_stats = self.sections.iter().map(|(section, _)| Arc::clone(&section.stats));
+        *proxy_io::lock::lock(&generation.process.extension::<PeersStats>().all) =
+            all_stats.collect();
     }
 
-    async fn hand_over(&mut self, world: &Arc<World>) {
+    async fn hand_over(&mut self, generation: &Arc<Generation>) {
         let mut tasks = JoinSet::new();
-        for (section, mut at_work) in std::mem::take(&mut self.sections) {
+        for (section, mut section_tasks) in std::mem::take(&mut self.sections) {
             tasks.spawn_local(async move {
                 // Let an incoming handover finish, or incomplete tables would be passed on.
-                let _ = timeout(HANDOVER, section.hear_predecessor_out()).await;
-                at_work.shutdown().await;
+                let _ = timeout(HANDOVER_TIMEOUT, section.wait_for_predecessor()).await;
+                section_tasks.shutdown().await;
                 section.stop_listening();
-                if !matches!(timeout(HANDOVER, section.find_successor()).await, Ok(Ok(()))) {
+                if !matches!(timeout(HANDOVER_TIMEOUT, section.teach_successor()).await, Ok(Ok(())))
+                {
                     let name = &section.plan.name;
                     log::warn!(
                         "peers '{name}': the new process did not take over the stick tables"
@@ -160,23 +166,24 @@ impl Work {
             });
         }
         while tasks.join_next().await.is_some() {}
-        world.process.extension::<Boards>().handing_over.store(false, Ordering::Relaxed);
+        generation.process.extension::<PeersStats>().handing_over.store(false, Ordering::Relaxed);
     }
 }
 
 /// The tables of a section, in an order that all processes with this configuration have.
-fn tables(world: &World, settings: &Settings) -> Arc<[Shared]> {
+fn tables(generation: &Generation, settings: &Settings) -> Arc<[Shared]> {
     let own = settings.tables.iter().filter_map(|(name, _)| {
-        let table = world.tables.get(&*format!("{}/{name}", settings.name))?;
+        let table = generation.tables.get(&*format!("{}/{name}", settings.name))?;
         Some(Shared { name: format!("/{name}").into(), table: Arc::clone(table) })
     });
     let shares = |proxy: &Proxy| {
         let table = proxy.stick_table.as_ref();
         !proxy.disabled && table.is_some_and(|it| it.peers.as_ref() == Some(&settings.name))
     };
-    let others = world.proxies.iter().filter(|proxy| shares(&proxy.config)).filter_map(|proxy| {
-        let table = Arc::clone(proxy.table.as_ref()?);
-        Some(Shared { name: Arc::clone(&proxy.config.name), table })
-    });
+    let others =
+        generation.proxies.iter().filter(|proxy| shares(&proxy.config)).filter_map(|proxy| {
+            let table = Arc::clone(proxy.table.as_ref()?);
+            Some(Shared { name: Arc::clone(&proxy.config.name), table })
+        });
     own.chain(others).collect()
 }

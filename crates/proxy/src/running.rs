@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock};
 
 use haproxy_cfg::model::{Config, Global};
-use proxy_core::state::World;
+use proxy_core::state::Generation;
 use proxy_io::clock::Millis;
 use proxy_transport::listen::Listeners;
 use tokio::sync::mpsc;
@@ -14,22 +14,22 @@ pub type Token = mpsc::Sender<()>;
 /// The running proxy, as the runtime API uses it.
 pub trait Running: Send + Sync + 'static {
     /// The active configuration and its state.
-    fn world(&self) -> Arc<World>;
+    fn generation(&self) -> Arc<Generation>;
     /// All listening sockets.
     fn listeners(&self) -> Listeners;
     /// Activates a configuration with different servers or server settings. Returns `false` if generation `from` is no
     /// longer active.
-    fn change(&self, config: Config, from: u64) -> bool;
+    fn try_apply(&self, config: Config, from: u64) -> bool;
     /// How many connections each thread serves.
-    fn threads(&self) -> Vec<u32>;
+    fn connections_per_thread(&self) -> Vec<u32>;
     /// Sends a clone of `token` to each thread, if there are any. A thread drops it once its pending work is done.
-    fn catch_up(&self, token: Token);
+    fn sync_threads(&self, token: Token);
     /// Modifies the active configuration, including its listeners. `change` sees the latest one, because a reload may
     /// have been in progress when the command arrived.
     ///
     /// # Errors
     /// The modified configuration cannot be used.
-    fn amend(&self, change: &mut dyn FnMut(&mut Config)) -> Result<(), String>;
+    fn modify_config(&self, change: &mut dyn FnMut(&mut Config)) -> Result<(), String>;
 }
 
 /// The running proxy, once it has started. An extension of the process.
@@ -42,9 +42,9 @@ pub(crate) struct Notices {
     /// The startup messages (`show startup-logs`).
     pub(crate) startup: Mutex<String>,
     /// Why the last reload was refused.
-    pub(crate) refusal: Mutex<Option<String>>,
+    pub(crate) reload_error: Mutex<Option<String>>,
     /// When a connection last could not be accepted for lack of descriptors or memory.
-    pub(crate) exhausted: Mutex<Option<Millis>>,
+    pub(crate) exhausted_at: Mutex<Option<Millis>>,
 }
 
 /// `node`, or the host's name.

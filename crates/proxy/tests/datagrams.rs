@@ -12,17 +12,17 @@ use standfast_proxy::listen;
 use standfast_proxy::run::{self, Cause, Proxy};
 
 /// The bound of every wait.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Responds to each datagram with its own name and the datagram's length, in two datagrams. Returns its port.
 fn server(name: &'static str) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let port = socket.local_addr().expect("an address").port();
     std::thread::spawn(move || {
-        let mut room = [0; 65536];
-        while let Ok((length, client)) = socket.recv_from(&mut room) {
-            for answer in [name.to_owned(), length.to_string()] {
-                let _ = socket.send_to(answer.as_bytes(), client);
+        let mut buffer = [0; 65536];
+        while let Ok((length, client)) = socket.recv_from(&mut buffer) {
+            for response in [name.to_owned(), length.to_string()] {
+                let _ = socket.send_to(response.as_bytes(), client);
             }
         }
     });
@@ -36,15 +36,15 @@ fn proxy() -> (Proxy, u16) {
 }
 
 /// Likewise, with these server ports and this idle timeout.
-fn proxy_for(a: u16, b: u16, silence: &str) -> (Proxy, u16) {
-    proxy_with(a, b, silence, "")
+fn proxy_for(a: u16, b: u16, idle_timeout: &str) -> (Proxy, u16) {
+    proxy_with(a, b, idle_timeout, "")
 }
 
 /// Likewise, with more lines in its section.
-fn proxy_with(a: u16, b: u16, silence: &str, lines: &str) -> (Proxy, u16) {
+fn proxy_with(a: u16, b: u16, idle_timeout: &str, lines: &str) -> (Proxy, u16) {
     let port = testkit::reserve_port();
     let text = format!(
-        "defaults\n timeout connect 1s\n timeout client {silence}\n timeout server {silence}\n timeout tunnel 1h\n\
+        "defaults\n timeout connect 1s\n timeout client {idle_timeout}\n timeout server {idle_timeout}\n timeout tunnel 1h\n\
          listen dns\n mode udp\n bind 0.0.0.0:{port}\n tcp-request connection reject if {{ src 127.0.0.9 }}\n \
          server a 127.0.0.1:{a}\n server b 127.0.0.1:{b}\n{lines}"
     );
@@ -61,34 +61,34 @@ fn proxy_with(a: u16, b: u16, silence: &str, lines: &str) -> (Proxy, u16) {
 fn client(own: &str, port: u16) -> UdpSocket {
     let socket = UdpSocket::bind((own, 0)).expect("a port");
     socket.connect(("127.0.0.2", port)).expect("an address");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
     socket
 }
 
-fn hear(socket: &UdpSocket) -> String {
-    let mut room = [0; 100];
-    let length = socket.recv(&mut room).expect("an answer");
-    String::from_utf8_lossy(&room[..length]).into_owned()
+fn receive(socket: &UdpSocket) -> String {
+    let mut buffer = [0; 100];
+    let length = socket.recv(&mut buffer).expect("an answer");
+    String::from_utf8_lossy(&buffer[..length]).into_owned()
 }
 
-fn ask(socket: &UdpSocket, length: usize) -> (String, String) {
+fn exchange(socket: &UdpSocket, length: usize) -> (String, String) {
     socket.send(&vec![b'x'; length]).expect("sent");
-    (hear(socket), hear(socket))
+    (receive(socket), receive(socket))
 }
 
 #[test]
 fn a_client_stays_with_its_server_until_it_falls_silent() {
     let (proxy, port) = proxy();
-    let said = |name: &str, length: usize| (name.to_owned(), length.to_string());
+    let expected = |name: &str, length: usize| (name.to_owned(), length.to_string());
     let (one, two) = (client("127.0.0.1", port), client("127.0.0.1", port));
-    assert_eq!(ask(&one, 5), said("a", 5));
-    assert_eq!(ask(&two, 9000), said("b", 9000));
+    assert_eq!(exchange(&one, 5), expected("a", 5));
+    assert_eq!(exchange(&two, 9000), expected("b", 9000));
     // Datagrams sent back to back stay separate.
     one.send(b"1").expect("sent");
     one.send(b"22").expect("sent");
-    let mut heard: Vec<_> = (0..4).map(|_| hear(&one)).collect();
-    heard.sort();
-    assert_eq!(heard, ["1", "2", "a", "a"]);
+    let mut received: Vec<_> = (0..4).map(|_| receive(&one)).collect();
+    received.sort();
+    assert_eq!(received, ["1", "2", "a", "a"]);
 
     let refused = client("127.0.0.9", port);
     refused.send(b"x").expect("sent");
@@ -96,27 +96,27 @@ fn a_client_stays_with_its_server_until_it_falls_silent() {
     let nothing = refused.recv(&mut [0; 100]).expect_err("a rule refuses it");
     assert!(matches!(nothing.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut), "{nothing}");
 
-    let dns = &proxy.world().proxies[0];
-    let began = Instant::now();
+    let dns = &proxy.generation().proxies[0];
+    let started = Instant::now();
     while dns.front.sessions.load(Ordering::Relaxed) > 0 {
-        assert!(began.elapsed() < PATIENCE, "sessions do not end");
+        assert!(started.elapsed() < TIMEOUT, "sessions do not end");
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(dns.front.client_aborts.load(Ordering::Relaxed), 0, "silence is no error");
     // The same client gets a new session, with the next server.
-    assert_eq!(ask(&two, 3), said("a", 3));
+    assert_eq!(exchange(&two, 3), expected("a", 3));
 }
 
 #[test]
 fn a_session_outlives_the_socket_that_listens() {
     let (proxy, port) = proxy();
     let (old, other) = (client("127.0.0.1", port), client("127.0.0.1", port));
-    let server = ask(&old, 5).0;
+    let server = exchange(&old, 5).0;
     proxy.soft_stop();
-    let began = Instant::now();
+    let started = Instant::now();
     // This address is taken as long as the wildcard socket is open.
     while let Err(error) = UdpSocket::bind(("127.0.0.3", port)) {
-        assert!(began.elapsed() < PATIENCE, "{error}");
+        assert!(started.elapsed() < TIMEOUT, "{error}");
         std::thread::sleep(Duration::from_millis(5));
     }
     // The next process listens on the same address.
@@ -125,18 +125,18 @@ fn a_session_outlives_the_socket_that_listens() {
     let address = std::net::SocketAddr::from(([127, 0, 0, 2], port));
     next.bind(&address.into()).expect("the address is shared");
     let next = UdpSocket::from(next);
-    next.set_read_timeout(Some(PATIENCE)).expect("a time-out");
-    assert_eq!(ask(&old, 7), (server, "7".to_owned()));
+    next.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
+    assert_eq!(exchange(&old, 7), (server, "7".to_owned()));
     other.send(b"new").expect("sent");
     assert_eq!(next.recv(&mut [0; 100]).expect("a new client"), 3);
     while !proxy.is_idle() {
-        assert!(began.elapsed() < PATIENCE, "sessions do not end");
+        assert!(started.elapsed() < TIMEOUT, "sessions do not end");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
 #[test]
-fn a_client_that_goes_on_follows_a_reload_to_another_server() {
+fn an_active_client_follows_a_reload_to_another_server() {
     let port = testkit::reserve_port();
     let (a, b) = (server("a"), server("b"));
     let load = |servers: &str| {
@@ -154,7 +154,7 @@ fn a_client_that_goes_on_follows_a_reload_to_another_server() {
     let options = run::Options { maxconn: 100, quiet: true, ..run::Options::default() };
     let proxy = Proxy::start(config, options, listeners.clone()).expect("a proxy");
     let client = client("127.0.0.1", port);
-    assert_eq!(ask(&client, 1).0, "a");
+    assert_eq!(exchange(&client, 1).0, "a");
     client.set_read_timeout(Some(Duration::from_millis(100))).expect("a time-out");
     let changes = [
         (format!("server one 127.0.0.1:{b}"), b'b'),
@@ -162,37 +162,37 @@ fn a_client_that_goes_on_follows_a_reload_to_another_server() {
     ];
     for (servers, name) in changes {
         proxy.reload(load(&servers), listeners.clone(), None, Cause::Reload).expect("a reload");
-        let (began, mut heard) = (Instant::now(), [0]);
-        while heard != [name] {
-            assert!(began.elapsed() < PATIENCE, "it stays after: {servers}");
+        let (started, mut received) = (Instant::now(), [0]);
+        while received != [name] {
+            assert!(started.elapsed() < TIMEOUT, "it stays after: {servers}");
             client.send(b"x").expect("sent");
-            while heard != [name] && client.recv(&mut heard).is_ok() {}
+            while received != [name] && client.recv(&mut received).is_ok() {}
         }
     }
     // The session does not survive a ban either.
     let ban = format!("server two 127.0.0.1:{a}\n tcp-request connection reject");
     proxy.reload(load(&ban), listeners.clone(), None, Cause::Reload).expect("a reload");
-    let began = Instant::now();
-    while proxy.world().proxies[0].back.sessions.load(Ordering::Relaxed) > 0 {
-        assert!(began.elapsed() < PATIENCE, "it is still served");
+    let started = Instant::now();
+    while proxy.generation().proxies[0].back.sessions.load(Ordering::Relaxed) > 0 {
+        assert!(started.elapsed() < TIMEOUT, "it is still served");
         client.send(b"x").expect("sent");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
 #[test]
-fn a_client_that_gets_no_answer_leaves_a_process_that_stops() {
+fn a_client_without_responses_leaves_a_stopping_process() {
     let mute = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    mute.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    mute.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
     let at = mute.local_addr().expect("an address").port();
     let (proxy, port) = proxy_for(at, at, "300ms");
     let client = client("127.0.0.1", port);
     client.send(b"x").expect("sent");
     mute.recv(&mut [0]).expect("it is passed on");
     proxy.soft_stop();
-    let began = Instant::now();
+    let started = Instant::now();
     while !proxy.is_idle() {
-        assert!(began.elapsed() < PATIENCE, "it stays");
+        assert!(started.elapsed() < TIMEOUT, "it stays");
         // Sending fails once the socket is closed.
         let _ = client.send(b"x");
         std::thread::sleep(Duration::from_millis(5));
@@ -200,27 +200,27 @@ fn a_client_that_gets_no_answer_leaves_a_process_that_stops() {
 }
 
 #[test]
-fn the_journal_hears_of_clients_that_are_too_many() {
+fn reaching_maxconn_is_journalled() {
     let (proxy, port) = proxy();
-    let (teller, told) = std::sync::mpsc::channel();
-    let keep = move |record, _| drop(teller.send(format!("{record:?}")));
-    proxy.keep_events(Box::new(keep)).expect("a thread");
-    proxy.world().proxies[0].maxconn.store(1, Ordering::Relaxed);
-    let began = Instant::now();
-    while !told.try_iter().any(|record| record.contains("maxconn-reached")) {
-        assert!(began.elapsed() < PATIENCE, "nobody is told");
+    let (sender, records) = std::sync::mpsc::channel();
+    let keep = move |record, _| drop(sender.send(format!("{record:?}")));
+    proxy.start_journal(Box::new(keep)).expect("a thread");
+    proxy.generation().proxies[0].maxconn.store(1, Ordering::Relaxed);
+    let started = Instant::now();
+    while !records.try_iter().any(|record| record.contains("maxconn-reached")) {
+        assert!(started.elapsed() < TIMEOUT, "nobody is told");
         client("127.0.0.1", port).send(b"x").expect("sent");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
 #[test]
-fn a_reload_does_not_turn_a_limit_against_who_is_in() {
+fn a_reload_does_not_apply_a_limit_to_admitted_clients() {
     reload_bans_one("", "tcp-request connection reject if { src 127.0.0.9 }");
 }
 
 #[test]
-fn a_reloaded_list_bans_whom_add_acl_has_put_in_the_old_one() {
+fn a_reloaded_list_bans_a_client_that_add_acl_put_in_the_old_list() {
     let rule = "tcp-request connection reject if { src -f /banned }";
     reload_bans_one(rule, rule);
 }
@@ -280,24 +280,24 @@ fn reload_bans_one(old: &str, new: &str) {
     let options = run::Options { maxconn: 100, quiet: true, ..run::Options::default() };
     let proxy = Proxy::start(load(old, ""), options, listeners.clone()).expect("a proxy");
     let (stays, banned) = (client("127.0.0.1", port), client("127.0.0.9", port));
-    assert_eq!(ask(&stays, 1).0, "a");
-    assert_eq!(ask(&banned, 1).0, "a");
+    assert_eq!(exchange(&stays, 1).0, "a");
+    assert_eq!(exchange(&banned, 1).0, "a");
     if !old.is_empty() {
-        let world = proxy.world();
-        let rule = &world.proxies[0].config.connection_rules[1];
+        let generation = proxy.generation();
+        let rule = &generation.proxies[0].config.connection_rules[1];
         let (_, patterns) = rule.condition.iter().find_map(|it| it.tests().next()).expect("an ACL");
         patterns.lists().next().expect("a list").add("127.0.0.9", None).expect("an address");
     }
     proxy.reload(load(new, "127.0.0.9\n"), listeners, None, Cause::Reload).expect("a reload");
-    let began = Instant::now();
-    while proxy.world().proxies[0].back.sessions.load(Ordering::Relaxed) > 1 {
-        assert!(began.elapsed() < PATIENCE, "both are still served");
+    let started = Instant::now();
+    while proxy.generation().proxies[0].back.sessions.load(Ordering::Relaxed) > 1 {
+        assert!(started.elapsed() < TIMEOUT, "both are still served");
         banned.send(b"x").expect("sent");
         std::thread::sleep(Duration::from_millis(5));
     }
     // This session is the older one, so its re-evaluation is due too.
     for _ in 0..3 {
-        assert_eq!(ask(&stays, 1).0, "a");
+        assert_eq!(exchange(&stays, 1).0, "a");
     }
 }
 
@@ -310,18 +310,18 @@ fn the_next_datagram_after_a_closed_port_goes_to_another_server() {
     let (proxy, port) = proxy_for(own.port(), server("b"), "1h");
     let client = client("127.0.0.1", port);
     client.send(b"x").expect("sent");
-    let (began, world) = (Instant::now(), proxy.world());
-    let (front, back) = (&world.proxies[0].front, &world.proxies[0].back);
+    let (started, generation) = (Instant::now(), proxy.generation());
+    let (front, back) = (&generation.proxies[0].front, &generation.proxies[0].back);
     while back.connects.load(Ordering::Relaxed) == 0 || front.sessions.load(Ordering::Relaxed) > 0 {
-        assert!(began.elapsed() < PATIENCE, "the session stays");
+        assert!(started.elapsed() < TIMEOUT, "the session stays");
         std::thread::sleep(Duration::from_millis(5));
     }
-    assert_eq!(ask(&client, 1).0, "b");
+    assert_eq!(exchange(&client, 1).0, "b");
 }
 
 #[test]
-fn answers_stay_apart_where_a_rule_waits_for_more() {
+fn responses_stay_separate_while_a_rule_waits_for_more() {
     let rules = " tcp-response inspect-delay 2s\n tcp-response content reject if { res.payload(0,9) -m str forbidden }\n";
     let (_proxy, port) = proxy_with(server("a"), server("b"), "1h", rules);
-    assert_eq!(ask(&client("127.0.0.1", port), 5), ("a".to_owned(), "5".to_owned()));
+    assert_eq!(exchange(&client("127.0.0.1", port), 5), ("a".to_owned(), "5".to_owned()));
 }

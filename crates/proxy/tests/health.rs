@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use haproxy_cfg::{Memory, Options};
 use proxy_core::state::health;
 use standfast_proxy::checks::Checks;
-use standfast_proxy::state::World;
+use standfast_proxy::state::Generation;
 
 /// The responses for each connection to a server. `None` closes the connection.
 type Script = fn(connection: usize) -> Vec<Option<&'static [u8]>>;
@@ -18,15 +18,15 @@ type Script = fn(connection: usize) -> Vec<Option<&'static [u8]>>;
 /// A server that sends each response after receiving something. With `greet` it sends the first one at once.
 struct Server {
     port: u16,
-    heard: Arc<Mutex<Vec<Vec<u8>>>>,
+    received: Arc<Mutex<Vec<Vec<u8>>>>,
 }
 
 impl Server {
     fn start(greet: bool, script: Script) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("an address").port();
-        let heard = Arc::<Mutex<Vec<Vec<u8>>>>::default();
-        let all = Arc::clone(&heard);
+        let received = Arc::<Mutex<Vec<Vec<u8>>>>::default();
+        let all = Arc::clone(&received);
         std::thread::spawn(move || {
             for (number, stream) in listener.incoming().flatten().enumerate() {
                 let all = Arc::clone(&all);
@@ -34,11 +34,11 @@ impl Server {
                 std::thread::spawn(move || serve(stream, greet, &script(number), &all, number));
             }
         });
-        Self { port, heard }
+        Self { port, received }
     }
 
-    fn heard(&self, connection: usize) -> String {
-        let all = self.heard.lock().expect("not poisoned");
+    fn received(&self, connection: usize) -> String {
+        let all = self.received.lock().expect("not poisoned");
         all.get(connection).map_or_else(String::new, |bytes| bytes.escape_ascii().to_string())
     }
 }
@@ -46,7 +46,7 @@ impl Server {
 fn serve(
     mut stream: TcpStream,
     greet: bool,
-    answers: &[Option<&'static [u8]>],
+    responses: &[Option<&'static [u8]>],
     all: &Mutex<Vec<Vec<u8>>>,
     number: usize,
 ) {
@@ -57,11 +57,11 @@ fn serve(
         all.lock().expect("not poisoned")[number].extend_from_slice(&buffer[..length]);
         length > 0
     };
-    for (turn, answer) in answers.iter().enumerate() {
+    for (turn, response) in responses.iter().enumerate() {
         if (turn > 0 || !greet) && !listen(&mut stream) {
             return;
         }
-        match answer {
+        match response {
             Some(bytes) if stream.write_all(bytes).is_ok() => {}
             _ => return,
         }
@@ -70,14 +70,14 @@ fn serve(
 }
 
 /// A running configuration and its log.
-struct Stage {
+struct Fixture {
     checks: Option<Checks>,
-    world: Arc<World>,
+    generation: Arc<Generation>,
     log: UdpSocket,
     lines: Vec<String>,
 }
 
-impl Stage {
+impl Fixture {
     fn start(text: &str) -> Self {
         let log = UdpSocket::bind("127.0.0.1:0").expect("a port");
         log.set_read_timeout(Some(Duration::from_millis(100))).expect("a time-out");
@@ -89,14 +89,14 @@ impl Stage {
         let file = PathBuf::from("/haproxy.cfg");
         let files = Memory::new().with(&file, text.as_bytes());
         let loaded = haproxy_cfg::load(&[file], &Options::default(), &files);
-        let said = loaded.lines(1);
-        let config = Arc::new(loaded.config.unwrap_or_else(|| panic!("{said}")));
+        let logged = loaded.lines(1);
+        let config = Arc::new(loaded.config.unwrap_or_else(|| panic!("{logged}")));
         let process = Arc::new(standfast_proxy::new_process());
         process.logger.configure(&config);
-        let world = Arc::new(World::new(config, process, None, 1));
+        let generation = Arc::new(Generation::new(config, process, None, 1));
         let checks = Checks::start().expect("a thread");
-        checks.follow(Arc::clone(&world));
-        Self { checks: Some(checks), world, log, lines: Vec::new() }
+        checks.follow(Arc::clone(&generation));
+        Self { checks: Some(checks), generation, log, lines: Vec::new() }
     }
 
     /// Waits for a line with this text, and returns it from there on, without times.
@@ -116,7 +116,7 @@ impl Stage {
     }
 }
 
-impl Drop for Stage {
+impl Drop for Fixture {
     fn drop(&mut self) {
         drop(self.checks.take());
     }
@@ -179,21 +179,21 @@ fn run(cases: &[Case]) {
             )
         })
         .collect();
-    let mut stage = Stage::start(&backends);
+    let mut fixture = Fixture::start(&backends);
     for (it, server) in cases.iter().zip(&servers) {
-        let line = stage.line(&format!("Health check for server {}/s1 ", it.name));
-        let said = line.split_once("/s1 ").map_or("", |(_, said)| said);
-        let said = said.split(", check duration").next().unwrap_or_default();
-        assert_eq!(said, it.said, "{}: the log", it.name);
+        let line = fixture.line(&format!("Health check for server {}/s1 ", it.name));
+        let logged = line.split_once("/s1 ").map_or("", |(_, logged)| logged);
+        let logged = logged.split(", check duration").next().unwrap_or_default();
+        assert_eq!(logged, it.said, "{}: the log", it.name);
         // A ClientHello differs each time.
         if it.name != "notls" {
-            assert_eq!(server.heard(0), it.hears, "{}: what the server hears", it.name);
+            assert_eq!(server.received(0), it.hears, "{}: what the server hears", it.name);
         }
     }
 }
 
 #[test]
-fn http_checks_ask_and_judge_as_haproxy_does() {
+fn http_checks_match_haproxy() {
     run(&[
         case!(
             "plain",
@@ -396,21 +396,21 @@ fn a_mysql_check_finishes_its_login_and_quits() {
     const ACCEPTED: &[u8] = b"\x07\0\0\x04\0\0\0\x02\0\0\0";
     let server = Server::start(true, |_| vec![Some(GREETING), Some(SWITCH), Some(ACCEPTED)]);
     let closing = Server::start(true, |_| vec![Some(GREETING), None]);
-    let mut stage = Stage::start(&format!(
+    let mut fixture = Fixture::start(&format!(
         "backend db\n option mysql-check user hap\n default-server check inter 2s\n \
          server s1 127.0.0.1:{}\n server s2 127.0.0.1:{}\n",
         server.port, closing.port
     ));
-    let line = stage.line("db/s1 ");
+    let line = fixture.line("db/s1 ");
     assert!(line.contains("Layer7 check passed, code: 0, info: \"9.6.0\""), "{line}");
-    let line = stage.line("db/s2 ");
+    let line = fixture.line("db/s2 ");
     assert!(line.contains("failed, reason: Layer7 invalid response"), "{line}");
 
     // The end of the login, the empty password, and COM_QUIT.
     let end = r"hap\x00\x00caching_sha2_password\x00\x01\x00\x00\x03\x00\x01\x00\x00\x00\x01";
     let until = Instant::now() + Duration::from_secs(30);
-    while !server.heard(0).ends_with(end) {
-        assert!(Instant::now() < until, "{}", server.heard(0));
+    while !server.received(0).ends_with(end) {
+        assert!(Instant::now() < until, "{}", server.received(0));
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -422,29 +422,29 @@ fn a_server_goes_down_and_comes_back() {
         _ => vec![Some(b"HTTP/1.0 503 No\r\n\r\n")],
     });
     let port = server.port;
-    let mut stage = Stage::start(&format!(
+    let mut fixture = Fixture::start(&format!(
         "backend be\n no option log-health-checks\n option httpchk\n timeout check 5s\n \
          server s1 127.0.0.1:{port} check inter 300 rise 2 fall 2\n \
          server s2 127.0.0.1:1 backup\nbackend other\n server t 127.0.0.1:1 track be/s1\n"
     ));
     assert_eq!(
-        stage.line("Server be/s1 is DOWN"),
+        fixture.line("Server be/s1 is DOWN"),
         "Server be/s1 is DOWN, reason: Layer7 wrong status, code: 503, info: \"No\", check duration: Nms. \
          0 active and 1 backup servers left. Running on backup. 0 sessions active, 0 requeued, \
          0 remaining in queue."
     );
     assert_eq!(
-        stage.line("Server other/t is DOWN"),
+        fixture.line("Server other/t is DOWN"),
         "Server other/t is DOWN via be/s1. 0 active and 0 backup servers left. 0 sessions active, \
          0 requeued, 0 remaining in queue."
     );
-    stage.line("backend other has no server available!");
+    fixture.line("backend other has no server available!");
     assert_eq!(
-        stage.line("Server be/s1 is UP"),
+        fixture.line("Server be/s1 is UP"),
         "Server be/s1 is UP, reason: Layer7 check passed, code: 200, check duration: Nms. \
          1 active and 1 backup servers online. 0 sessions requeued, 0 total in queue."
     );
-    stage.line("Server other/t is UP via be/s1");
+    fixture.line("Server other/t is UP via be/s1");
 }
 
 #[test]
@@ -456,78 +456,79 @@ fn an_agent_is_obeyed() {
         _ => vec![Some(b"up\n"), None],
     });
     let port = agent.port;
-    let mut stage = Stage::start(&format!(
+    let mut fixture = Fixture::start(&format!(
         "backend be\n no option log-health-checks\n \
          server s1 127.0.0.1:1 weight 10 agent-check agent-port {port} agent-inter 1s agent-send hi\\n\n"
     ));
-    stage.line("Server be/s1 enters drain state. 0 active");
-    stage.line("Server be/s1 is UP (leaving forced drain).");
-    stage.line(
+    fixture.line("Server be/s1 enters drain state. 0 active");
+    fixture.line("Server be/s1 is UP (leaving forced drain).");
+    fixture.line(
         "Server be/s1 is DOWN, reason: Layer7 wrong status, code: 0, info: \"via agent : down (disk full)\"",
     );
-    stage
+    fixture
         .line("Server be/s1 is UP, reason: Layer7 check passed, code: 0, info: \"via agent : up\"");
-    let pool = stage.world.proxies[0].pool.lock().expect("not poisoned");
+    let pool = fixture.generation.proxies[0].pool.lock().expect("not poisoned");
     assert_eq!(pool.member(0).map(|member| member.weight), Some(5));
 }
 
 /// `send-state`: the check request carries the server's state.
 #[test]
-fn a_server_is_told_its_state() {
+fn send_state_sends_the_server_its_state() {
     let server = Server::start(false, |_| vec![Some(OK)]);
     let port = server.port;
-    let mut stage = Stage::start(&format!(
+    let mut fixture = Fixture::start(&format!(
         "backend be\n option httpchk\n http-check send-state\n server s1 127.0.0.1:{port} check\n"
     ));
-    stage.line("Health check for server be/s1 succeeded");
-    let heard = server.heard(0);
-    let begin = format!(
+    fixture.line("Health check for server be/s1 succeeded");
+    let received = server.received(0);
+    let prefix = format!(
         r"OPTIONS / HTTP/1.0\r\nx-haproxy-server-state: UP 1/3; address=127.0.0.1; port={port}; name=be/s1; node="
     );
-    assert!(heard.starts_with(&begin), "{heard}");
-    assert!(heard.ends_with(r"; weight=1/1; scur=0/0; qcur=0\r\n\r\n"), "{heard}");
+    assert!(received.starts_with(&prefix), "{received}");
+    assert!(received.ends_with(r"; weight=1/1; scur=0/0; qcur=0\r\n\r\n"), "{received}");
 }
 
 #[test]
-fn operators_and_traffic_are_told_of_in_the_same_way() {
+fn commands_and_traffic_errors_are_logged_like_checks() {
     use balance::health::{Event, Order};
     let server = Server::start(false, |_| Vec::new());
     let port = server.port;
-    let mut stage = Stage::start(&format!(
+    let mut fixture = Fixture::start(&format!(
         "backend be\n \
          server s1 127.0.0.1:{port} check inter 1h observe layer4 error-limit 2 on-error mark-down\n \
          server s2 127.0.0.1:1\n",
     ));
-    stage.line("Health check for server be/s1 succeeded");
-    let proxy = Arc::clone(&stage.world.proxies[0]);
-    let order = |stage: &Stage, order| {
+    fixture.line("Health check for server be/s1 succeeded");
+    let proxy = Arc::clone(&fixture.generation.proxies[0]);
+    let command = |fixture: &Fixture, command| {
         let server = &proxy.servers[1];
-        health::tell(&stage.world, &proxy, server, Event::Order(order), None);
+        health::report_event(&fixture.generation, &proxy, server, Event::Order(command), None);
     };
-    order(&stage, Order::Maintain);
-    stage.line("Server be/s2 is going DOWN for maintenance. 1 active");
-    order(&stage, Order::Ready);
-    stage.line("Server be/s2 is UP/READY (leaving forced maintenance).");
+    command(&fixture, Order::Maintain);
+    fixture.line("Server be/s2 is going DOWN for maintenance. 1 active");
+    command(&fixture, Order::Ready);
+    fixture.line("Server be/s2 is UP/READY (leaving forced maintenance).");
     for _ in 0..2 {
         let error = Some("L4 unsuccessful connection");
-        health::observed(&stage.world, &proxy, &proxy.servers[0], error);
+        health::observe_traffic(&fixture.generation, &proxy, &proxy.servers[0], error);
     }
-    stage.line(
+    fixture.line(
         "Server be/s1 is DOWN, reason: Health analyze, info: \"Detected 2 consecutive errors, last one \
          was: L4 unsuccessful connection\". 1 active",
     );
 }
 
 #[test]
-fn an_abstract_socket_that_accepts_nobody_holds_up_no_check() {
+fn an_abstract_socket_with_a_full_backlog_blocks_no_check() {
     use socket2::{Domain, SockAddr, Socket, Type};
     let name = format!("full-{}", std::process::id());
     let address = SockAddr::unix(format!("\0{name:\0<107}")).expect("a name");
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None).expect("a socket");
     socket.bind(&address).and_then(|()| socket.listen(0)).expect("the name is free");
-    let mut stage = Stage::start(&format!("backend be\n server s abns@{name} check inter 20ms\n"));
+    let mut fixture =
+        Fixture::start(&format!("backend be\n server s abns@{name} check inter 20ms\n"));
     // Closed before the fixture is dropped, which joins the check thread.
     let _socket = socket;
-    stage.line("be/s succeeded");
-    stage.line("Server be/s is DOWN");
+    fixture.line("be/s succeeded");
+    fixture.line("Server be/s is DOWN");
 }

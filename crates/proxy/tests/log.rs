@@ -11,7 +11,7 @@ use socket2::{SockFilter, SockRef};
 use standfast_proxy::listen;
 use standfast_proxy::run::{self, Proxy};
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Logs the path of each request to `target`, for which `sections` may be needed. Returns its port too.
 fn proxy(sections: &str, target: &str) -> (Proxy, u16) {
@@ -29,24 +29,24 @@ fn proxy(sections: &str, target: &str) -> (Proxy, u16) {
     (Proxy::start(config, options, listeners).expect("a proxy"), port)
 }
 
-fn ask(port: u16, path: &str) {
+fn request(port: u16, path: &str) {
     let mut client = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
-    client.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    client.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
     client.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).expect("it reads");
     client.read_to_end(&mut Vec::new()).expect("an answer");
 }
 
 /// Accepts the next connection, and returns it once this line has arrived.
-fn hear(server: &TcpListener, wanted: &str) -> TcpStream {
+fn accept_with_line(server: &TcpListener, wanted: &str) -> TcpStream {
     let (connection, _) = server.accept().expect("a connection");
-    connection.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    connection.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
     let mut lines = BufReader::new(&connection).lines().map_while(Result::ok);
     assert!(lines.any(|line| line == wanted), "{wanted} is lost");
     connection
 }
 
 /// The retransmission count of the socket at the other end of this connection.
-fn repeats(connection: &TcpStream) -> u8 {
+fn retransmissions(connection: &TcpStream) -> u8 {
     let sender = connection.peer_addr().expect("an address").port();
     let all = std::fs::read_to_string("/proc/net/tcp").expect("the sockets");
     let rows = all.lines().map(|row| row.split_whitespace().collect::<Vec<_>>());
@@ -55,34 +55,34 @@ fn repeats(connection: &TcpStream) -> u8 {
 }
 
 #[test]
-fn a_connection_that_is_gone_without_a_word_is_replaced_and_lines_wait_for_that() {
+fn a_silently_dead_connection_is_replaced_and_lines_are_queued() {
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
-    SockRef::from(&server).set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    SockRef::from(&server).set_read_timeout(Some(TIMEOUT)).expect("a time-out");
     let address = server.local_addr().expect("an address");
     let ring = format!("ring lines\n format raw\n server s {address}\n");
     let (_proxy, port) = proxy(&ring, "ring@lines");
-    ask(port, "/before");
-    let forgotten = hear(&server, "/before");
+    request(port, "/before");
+    let forgotten = accept_with_line(&server, "/before");
     let take_nothing = SockFilter::new(nix::libc::BPF_RET as u16, 0, 0, 0);
     SockRef::from(&forgotten).attach_filter(&[take_nothing]).expect("a filter");
-    ask(port, "/lost");
-    let began = Instant::now();
-    while repeats(&forgotten) < 2 {
-        assert!(began.elapsed() < PATIENCE, "nothing is sent");
+    request(port, "/lost");
+    let started = Instant::now();
+    while retransmissions(&forgotten) < 2 {
+        assert!(started.elapsed() < TIMEOUT, "nothing is sent");
         std::thread::sleep(Duration::from_millis(50));
     }
-    ask(port, "/after");
-    hear(&server, "/after");
+    request(port, "/after");
+    accept_with_line(&server, "/after");
 }
 
 #[test]
-fn lines_go_to_the_socket_that_has_the_path_now_although_the_one_before_is_open() {
+fn lines_go_to_the_new_socket_at_a_path_while_the_old_one_is_open() {
     let path = std::env::temp_dir().join(format!("standfast-syslog-{}", std::process::id()));
     let (_proxy, port) = proxy("", &path.to_string_lossy());
     let _daemons = ["/first", "/second"].map(|wanted| {
         let daemon = UnixDatagram::bind(&path).expect("a socket");
-        daemon.set_read_timeout(Some(PATIENCE)).expect("a time-out");
-        ask(port, wanted);
+        daemon.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
+        request(port, wanted);
         let mut line = [0; 100];
         let length = daemon.recv(&mut line);
         std::fs::remove_file(&path).expect("its file");

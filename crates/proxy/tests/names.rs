@@ -45,11 +45,11 @@ fn name_server(zone: Zone) -> u16 {
             if query.name().to_ascii().starts_with("_told.") {
                 // Name servers rotate records between responses, so the order must not matter.
                 for last in [10, 9] {
-                    let told = RData::A(Ipv4Addr::new(203, 0, 113, last).into());
-                    message.add_additional(Record::from_rdata(node.clone(), 1, told));
+                    let additional = RData::A(Ipv4Addr::new(203, 0, 113, last).into());
+                    message.add_additional(Record::from_rdata(node.clone(), 1, additional));
                 }
-                let told = RData::AAAA(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 9).into());
-                message.add_additional(Record::from_rdata(node.clone(), 1, told));
+                let additional = RData::AAAA(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 9).into());
+                message.add_additional(Record::from_rdata(node.clone(), 1, additional));
             }
             let mut owner = query.name().clone();
             match owner.to_ascii().split('.').next() {
@@ -95,8 +95,8 @@ fn name_server(zone: Zone) -> u16 {
                         let service = RData::SRV(SRV::new(1, 1, port, node.clone()));
                         message.add_answer(Record::from_rdata(owner.clone(), 1, service));
                     }
-                    let told = RData::A(Ipv4Addr::new(203, 0, 113, 1).into());
-                    message.add_additional(Record::from_rdata(node.clone(), 1, told));
+                    let additional = RData::A(Ipv4Addr::new(203, 0, 113, 1).into());
+                    message.add_additional(Record::from_rdata(node.clone(), 1, additional));
                 }
                 Some("_cut") => message.metadata.truncation = true,
                 Some("slow") => std::thread::sleep(Duration::from_millis(100)),
@@ -132,18 +132,18 @@ const STATE: &str = "1
 ";
 
 /// A proxy with one backend, `be`.
-struct Stage {
+struct Fixture {
     proxy: Proxy,
     zone: Zone,
 }
 
-impl Stage {
+impl Fixture {
     fn start(servers: &str) -> Self {
-        Self::asking(|port| format!("nameserver n 127.0.0.1:{port}"), servers)
+        Self::with_resolvers(|port| format!("nameserver n 127.0.0.1:{port}"), servers)
     }
 
     /// `lines` builds the lines of the `resolvers` section from the name server's port.
-    fn asking(lines: impl FnOnce(u16) -> String, servers: &str) -> Self {
+    fn with_resolvers(lines: impl FnOnce(u16) -> String, servers: &str) -> Self {
         let zone = Arc::new(Mutex::new(Some(Ipv4Addr::new(203, 0, 113, 1))));
         let lines = lines(name_server(Arc::clone(&zone)));
         let text = format!(
@@ -159,10 +159,10 @@ impl Stage {
     }
 
     /// Sends a runtime API command, and returns its output.
-    fn say(&self, order: &str) -> String {
+    fn command(&self, command: &str) -> String {
         let (mut ours, theirs) = UnixStream::pair().expect("sockets");
-        self.proxy.answer(theirs);
-        writeln!(ours, "{order}").expect("it listens");
+        self.proxy.serve_api_client(theirs);
+        writeln!(ours, "{command}").expect("it listens");
         ours.shutdown(Shutdown::Write).expect("it listens");
         io::read_to_string(ours).expect("an answer")
     }
@@ -171,14 +171,15 @@ impl Stage {
     fn expect(&self, wanted: &[&str]) {
         let until = Instant::now() + Duration::from_secs(10);
         loop {
-            let world = self.proxy.world();
-            let places = world.servers().map(|server| server.address());
-            let places: Vec<_> =
-                places.map(|at| at.map_or_else(|| "-".to_owned(), |at| at.to_string())).collect();
-            if places == wanted {
+            let generation = self.proxy.generation();
+            let addresses = generation.servers().map(|server| server.address());
+            let addresses: Vec<_> = addresses
+                .map(|at| at.map_or_else(|| "-".to_owned(), |at| at.to_string()))
+                .collect();
+            if addresses == wanted {
                 return;
             }
-            assert!(Instant::now() < until, "{places:?} instead of {wanted:?}");
+            assert!(Instant::now() < until, "{addresses:?} instead of {wanted:?}");
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -186,135 +187,136 @@ impl Stage {
 
 #[test]
 fn names_may_have_underscores() {
-    let stage = Stage::start(
+    let fixture = Fixture::start(
         " server host tasks.stack_web:80\n server-template service 1 _http._tcp.my_app.example\n",
     );
-    stage.expect(&["203.0.113.1:80", "203.0.113.1:81"]);
-    *stage.zone.lock().expect("not poisoned") = None;
-    stage.expect(&["-", "-"]);
+    fixture.expect(&["203.0.113.1:80", "203.0.113.1:81"]);
+    *fixture.zone.lock().expect("not poisoned") = None;
+    fixture.expect(&["-", "-"]);
 }
 
 #[test]
 fn srv_records_change_no_weight_of_a_static_hash() {
-    let stage =
-        Stage::start(" balance source\n server-template s 1 _http._tcp.example weight 10\n");
+    let fixture =
+        Fixture::start(" balance source\n server-template s 1 _http._tcp.example weight 10\n");
     let weight_after_moves = || {
         // The first response has been fully applied once the second one shows.
         for last in [2, 3] {
-            *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, last));
-            stage.expect(&[&format!("203.0.113.{last}:81")]);
+            *fixture.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, last));
+            fixture.expect(&[&format!("203.0.113.{last}:81")]);
         }
-        stage.say("get weight be/s1")
+        fixture.command("get weight be/s1")
     };
     assert!(weight_after_moves().starts_with("10 "));
-    stage.say("set weight be/s1 0");
+    fixture.command("set weight be/s1 0");
     assert!(weight_after_moves().starts_with("0 "));
 }
 
 #[test]
 fn the_state_of_a_server_names_the_host_of_its_srv_record() {
-    let stage = Stage::start(" server-template s 1 _http._tcp.example\n");
-    stage.expect(&["203.0.113.1:81"]);
-    let state = stage.say("show servers state");
+    let fixture = Fixture::start(" server-template s 1 _http._tcp.example\n");
+    fixture.expect(&["203.0.113.1:81"]);
+    let state = fixture.command("show servers state");
     assert!(state.contains(" a_node.example 81 _http._tcp.example "), "{state}");
-    *stage.zone.lock().expect("not poisoned") = None;
-    stage.expect(&["-"]);
-    let state = stage.say("show servers state");
+    *fixture.zone.lock().expect("not poisoned") = None;
+    fixture.expect(&["-"]);
+    let state = fixture.command("show servers state");
     assert!(state.contains(" - 81 _http._tcp.example "), "{state}");
 }
 
 #[test]
 fn the_port_that_an_operator_has_set_stays_wherever_the_name_leads() {
-    let stage = Stage::start(" server s a.example:80\n");
-    let lead = |ip: Option<[u8; 4]>| *stage.zone.lock().expect("not poisoned") = ip.map(Into::into);
-    stage.expect(&["203.0.113.1:80"]);
-    stage.say("set server be/s addr 203.0.113.1 port 99");
-    lead(Some([203, 0, 113, 2]));
-    stage.expect(&["203.0.113.2:99"]);
-    lead(None);
-    stage.expect(&["-"]);
-    lead(Some([203, 0, 113, 3]));
-    stage.expect(&["203.0.113.3:99"]);
+    let fixture = Fixture::start(" server s a.example:80\n");
+    let resolve_to =
+        |ip: Option<[u8; 4]>| *fixture.zone.lock().expect("not poisoned") = ip.map(Into::into);
+    fixture.expect(&["203.0.113.1:80"]);
+    fixture.command("set server be/s addr 203.0.113.1 port 99");
+    resolve_to(Some([203, 0, 113, 2]));
+    fixture.expect(&["203.0.113.2:99"]);
+    resolve_to(None);
+    fixture.expect(&["-"]);
+    resolve_to(Some([203, 0, 113, 3]));
+    fixture.expect(&["203.0.113.3:99"]);
 
     // Another name changes neither the port nor the state.
-    stage.say("set server be/s state drain; set server be/s fqdn b.example");
-    lead(Some([203, 0, 113, 4]));
-    stage.expect(&["203.0.113.4:99"]);
-    let said = stage.say("show stat be 4 -1");
-    assert!(said.contains(",DRAIN,"), "{said}");
+    fixture.command("set server be/s state drain; set server be/s fqdn b.example");
+    resolve_to(Some([203, 0, 113, 4]));
+    fixture.expect(&["203.0.113.4:99"]);
+    let output = fixture.command("show stat be 4 -1");
+    assert!(output.contains(",DRAIN,"), "{output}");
 }
 
 #[test]
 fn the_address_that_an_operator_has_set_stays_until_the_name_leads_elsewhere() {
-    let stage = Stage::start(" server s a.example:80\n");
-    let lead = |ip: [u8; 4]| *stage.zone.lock().expect("not poisoned") = Some(ip.into());
-    stage.expect(&["203.0.113.1:80"]);
-    stage.say("set server be/s addr 198.51.100.1; set server be/s addr 198.51.100.2");
-    stage.say("set server be/s check-port 81");
+    let fixture = Fixture::start(" server s a.example:80\n");
+    let resolve_to = |ip: [u8; 4]| *fixture.zone.lock().expect("not poisoned") = Some(ip.into());
+    fixture.expect(&["203.0.113.1:80"]);
+    fixture.command("set server be/s addr 198.51.100.1; set server be/s addr 198.51.100.2");
+    fixture.command("set server be/s check-port 81");
     // Many responses arrive meanwhile.
     std::thread::sleep(Duration::from_millis(300));
-    stage.expect(&["198.51.100.2:80"]);
-    lead([203, 0, 113, 2]);
-    stage.expect(&["203.0.113.2:80"]);
-    lead([203, 0, 113, 1]);
-    stage.expect(&["203.0.113.1:80"]);
+    fixture.expect(&["198.51.100.2:80"]);
+    resolve_to([203, 0, 113, 2]);
+    fixture.expect(&["203.0.113.2:80"]);
+    resolve_to([203, 0, 113, 1]);
+    fixture.expect(&["203.0.113.1:80"]);
 }
 
 #[test]
 fn another_name_ends_the_address_that_an_operator_has_set() {
-    let stage = Stage::start(" server s a.example:80\n");
-    stage.expect(&["203.0.113.1:80"]);
-    stage.say("set server be/s addr 198.51.100.1; set server be/s fqdn b.example");
-    stage.expect(&["203.0.113.1:80"]);
+    let fixture = Fixture::start(" server s a.example:80\n");
+    fixture.expect(&["203.0.113.1:80"]);
+    fixture.command("set server be/s addr 198.51.100.1; set server be/s fqdn b.example");
+    fixture.expect(&["203.0.113.1:80"]);
 }
 
 #[test]
 fn the_address_of_an_operator_never_gets_the_port_of_an_srv_record() {
-    let stage = Stage::start(" server-template s 1 _http._tcp.example\n");
-    stage.expect(&["203.0.113.1:81"]);
-    stage.say("set server be/s1 addr 198.51.100.1");
+    let fixture = Fixture::start(" server-template s 1 _http._tcp.example\n");
+    fixture.expect(&["203.0.113.1:81"]);
+    fixture.command("set server be/s1 addr 198.51.100.1");
     std::thread::sleep(Duration::from_millis(300));
-    stage.expect(&["198.51.100.1:81"]);
-    stage.say("set server be/s1 addr 198.51.100.1 port 99");
-    stage.expect(&["203.0.113.1:81"]);
+    fixture.expect(&["198.51.100.1:81"]);
+    fixture.command("set server be/s1 addr 198.51.100.1 port 99");
+    fixture.expect(&["203.0.113.1:81"]);
 }
 
 #[test]
 fn addresses_that_come_with_srv_records_count() {
-    Stage::start(" server-template s 1 _told._tcp.example\n").expect(&["203.0.113.9:81"]);
+    Fixture::start(" server-template s 1 _told._tcp.example\n").expect(&["203.0.113.9:81"]);
 }
 
 #[test]
 fn a_record_that_comes_twice_is_one_server() {
-    let stage = Stage::start(
+    let fixture = Fixture::start(
         " server-template s 2 _twice._tcp.example\n server-template h 2 twice.example:80\n",
     );
-    stage.expect(&["203.0.113.1:81", "-", "203.0.113.1:80", "-"]);
+    fixture.expect(&["203.0.113.1:81", "-", "203.0.113.1:80", "-"]);
 }
 
 #[test]
 fn servers_get_the_machines_that_a_state_file_has_for_them() {
-    let stage = Stage::start(
+    let fixture = Fixture::start(
         " load-server-state-from-file global\n server-template s 2 _http._tcp.example\n \
          server-template h 2 a.example:80\nglobal\n server-state-file /state\n",
     );
-    stage.expect(&["-", "203.0.113.1:81", "-", "203.0.113.1:80"]);
+    fixture.expect(&["-", "203.0.113.1:81", "-", "203.0.113.1:80"]);
 }
 
 #[test]
 fn a_service_may_be_an_alias() {
-    Stage::start(" server-template s 1 _alias._tcp.example\n").expect(&["203.0.113.1:81"]);
+    Fixture::start(" server-template s 1 _alias._tcp.example\n").expect(&["203.0.113.1:81"]);
 }
 
 #[test]
 fn a_record_of_another_name_does_not_count() {
-    let stage = Stage::start(" server s stray.example:80 resolve-prefer ipv4\n");
-    stage.expect(&["203.0.113.1:80"]);
+    let fixture = Fixture::start(" server s stray.example:80 resolve-prefer ipv4\n");
+    fixture.expect(&["203.0.113.1:80"]);
 }
 
 #[test]
 fn srv_records_that_fit_count_where_tcp_is_closed() {
-    Stage::start(" server-template s 1 _cut._tcp.example\n").expect(&["203.0.113.1:81"]);
+    Fixture::start(" server-template s 1 _cut._tcp.example\n").expect(&["203.0.113.1:81"]);
 }
 
 #[test]
@@ -324,71 +326,73 @@ fn srv_records_that_fit_count_where_tcp_is_silent() {
         silent = TcpListener::bind(("127.0.0.1", port)).ok();
         format!("nameserver n 127.0.0.1:{port}\n timeout retry 60s")
     };
-    Stage::asking(lines, " server-template s 1 _cut._tcp.example\n").expect(&["203.0.113.1:81"]);
+    Fixture::with_resolvers(lines, " server-template s 1 _cut._tcp.example\n")
+        .expect(&["203.0.113.1:81"]);
     drop(silent);
 }
 
 #[test]
 fn the_name_server_is_asked_for_special_names_too() {
-    let stage = Stage::start(" server a localhost:80\n server b app.localhost:80\n");
-    stage.expect(&["203.0.113.1:80"; 2]);
+    let fixture = Fixture::start(" server a localhost:80\n server b app.localhost:80\n");
+    fixture.expect(&["203.0.113.1:80"; 2]);
 }
 
 #[test]
-fn an_answer_to_an_earlier_try_counts() {
+fn a_response_to_an_earlier_try_counts() {
     let tries = "timeout retry 60ms\n resolve_retries 100";
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {tries}");
-    let stage = Stage::asking(lines, " server s slow.example:80 resolve-prefer ipv4\n");
-    stage.expect(&["203.0.113.1:80"]);
+    let fixture = Fixture::with_resolvers(lines, " server s slow.example:80 resolve-prefer ipv4\n");
+    fixture.expect(&["203.0.113.1:80"]);
 }
 
 #[test]
 fn servers_of_one_name_get_the_family_that_each_prefers() {
-    let stage = Stage::start(
+    let fixture = Fixture::start(
         " server a dual.example:80 resolve-prefer ipv6\n server b dual.example:80 resolve-prefer ipv4\n\
          server c a.example:80 resolve-prefer ipv4\n server d a.example:80 resolve-prefer ipv6\n",
     );
-    stage.expect(&["[2001:db8::1]:80", "203.0.113.1:80", "203.0.113.1:80", "-"]);
+    fixture.expect(&["[2001:db8::1]:80", "203.0.113.1:80", "203.0.113.1:80", "-"]);
 }
 
 #[test]
-fn a_question_without_an_answer_moves_nobody_to_the_other_family() {
+fn a_query_timeout_moves_no_server_to_the_other_family() {
     let once = "hold timeout 1h\n timeout retry 100ms\n resolve_retries 1";
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {once}");
-    let stage = Stage::asking(lines, " server s dual.mute.example:80 resolve-prefer ipv4\n");
-    stage.expect(&["203.0.113.1:80"]);
-    *stage.zone.lock().expect("not poisoned") = None;
+    let fixture =
+        Fixture::with_resolvers(lines, " server s dual.mute.example:80 resolve-prefer ipv4\n");
+    fixture.expect(&["203.0.113.1:80"]);
+    *fixture.zone.lock().expect("not poisoned") = None;
     std::thread::sleep(Duration::from_millis(600));
-    stage.expect(&["203.0.113.1:80"]);
+    fixture.expect(&["203.0.113.1:80"]);
 }
 
 #[test]
 fn only_the_accepted_family_is_asked_for() {
-    let stage = Stage::start(" server s dual.example:80\nglobal\n dns-accept-family ipv4\n");
-    stage.expect(&["203.0.113.1:80"]);
+    let fixture = Fixture::start(" server s dual.example:80\nglobal\n dns-accept-family ipv4\n");
+    fixture.expect(&["203.0.113.1:80"]);
 }
 
 #[test]
 fn ipv6_is_not_asked_for_automatically_without_a_route() {
     testkit::in_namespaces(testkit::CloneFlags::CLONE_NEWNET, || {
         for line in ["dns-accept-family auto", "setenv STANDFAST_HAPROXY_VERSION 3.3"] {
-            let stage = Stage::start(&format!(" server s dual.example:80\nglobal\n {line}\n"));
-            stage.expect(&["203.0.113.1:80"]);
+            let fixture = Fixture::start(&format!(" server s dual.example:80\nglobal\n {line}\n"));
+            fixture.expect(&["203.0.113.1:80"]);
         }
     });
 }
 
 #[test]
-fn that_a_name_is_gone_counts_although_another_name_server_is_silent() {
+fn a_negative_response_counts_although_another_name_server_is_silent() {
     let silent = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let at = silent.local_addr().expect("an address");
     // The test would time out before all these tries are used.
-    let patience = "timeout retry 200ms\n resolve_retries 1000";
-    let lines = |port| format!("nameserver n 127.0.0.1:{port}\n nameserver down {at}\n {patience}");
-    let stage = Stage::asking(lines, " server s a.example:80\n");
-    stage.expect(&["203.0.113.1:80"]);
-    *stage.zone.lock().expect("not poisoned") = None;
-    stage.expect(&["-"]);
+    let retries = "timeout retry 200ms\n resolve_retries 1000";
+    let lines = |port| format!("nameserver n 127.0.0.1:{port}\n nameserver down {at}\n {retries}");
+    let fixture = Fixture::with_resolvers(lines, " server s a.example:80\n");
+    fixture.expect(&["203.0.113.1:80"]);
+    *fixture.zone.lock().expect("not poisoned") = None;
+    fixture.expect(&["-"]);
 }
 
 #[test]
@@ -416,27 +420,27 @@ fn a_name_server_may_speak_tcp_alone_and_have_fewer_workers_than_there_are_names
         format!("nameserver n tcp@{}", listener.local_addr().expect("an address"))
     };
     let servers: Vec<_> = (0..15).map(|it| format!(" server s{it} h{it}.example:80\n")).collect();
-    Stage::asking(lines, &servers.concat()).expect(&["203.0.113.1:80"; 15]);
+    Fixture::with_resolvers(lines, &servers.concat()).expect(&["203.0.113.1:80"; 15]);
 }
 
 #[test]
 fn a_server_whose_name_was_lost_during_a_reload_comes_back() {
-    let stage = Stage::start(" server s a.example:80\n");
-    stage.expect(&["203.0.113.1:80"]);
+    let fixture = Fixture::start(" server s a.example:80\n");
+    fixture.expect(&["203.0.113.1:80"]);
     // The server of the new configuration has the address, and shares its health with the one that has lost it.
-    let world = stage.proxy.world();
-    let (proxy, lost) = (&world.proxies[0], balance::health::Event::Resolved(false));
-    proxy_core::state::health::tell(&world, proxy, &proxy.servers[0], lost, None);
+    let generation = fixture.proxy.generation();
+    let (proxy, lost) = (&generation.proxies[0], balance::health::Event::Resolved(false));
+    proxy_core::state::health::report_event(&generation, proxy, &proxy.servers[0], lost, None);
     for last in [2, 3] {
-        *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, last));
-        stage.expect(&[&format!("203.0.113.{last}:80")]);
+        *fixture.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, last));
+        fixture.expect(&[&format!("203.0.113.{last}:80")]);
     }
-    let said = stage.say("show stat be 4 -1");
-    assert!(said.contains(",no check,"), "{said}");
+    let output = fixture.command("show stat be 4 -1");
+    assert!(output.contains(",no check,"), "{output}");
 }
 
 #[test]
-fn backends_with_the_same_name_and_family_share_one_question() {
+fn backends_with_the_same_name_and_family_share_one_query() {
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n timeout resolve 1h");
     let backends = [(81, 4), (82, 6), (83, 4)].map(|(port, family)| {
         format!(
@@ -444,10 +448,10 @@ fn backends_with_the_same_name_and_family_share_one_question() {
              resolve-prefer ipv{family}\n"
         )
     });
-    let stage = Stage::asking(lines, &backends.concat());
-    stage.expect(&["203.0.113.1:81", "[2001:db8::1]:82", "203.0.113.1:83"]);
-    let said = stage.say("show resolvers").replace(' ', "");
-    assert!(said.contains("sent:2\n"), "{said}");
+    let fixture = Fixture::with_resolvers(lines, &backends.concat());
+    fixture.expect(&["203.0.113.1:81", "[2001:db8::1]:82", "203.0.113.1:83"]);
+    let output = fixture.command("show resolvers").replace(' ', "");
+    assert!(output.contains("sent:2\n"), "{output}");
 }
 
 #[test]
@@ -455,94 +459,97 @@ fn a_backend_that_is_new_to_a_name_gets_no_old_answer() {
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n timeout resolve 1h");
     let servers =
         " server s a.example:80\nbackend b\n server s b.example:81 resolvers r init-addr none\n";
-    let stage = Stage::asking(lines, servers);
-    stage.expect(&["203.0.113.1:80", "203.0.113.1:81"]);
-    *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
-    stage.say("set server b/s fqdn a.example");
-    stage.expect(&["203.0.113.1:80", "203.0.113.2:81"]);
+    let fixture = Fixture::with_resolvers(lines, servers);
+    fixture.expect(&["203.0.113.1:80", "203.0.113.1:81"]);
+    *fixture.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
+    fixture.command("set server b/s fqdn a.example");
+    fixture.expect(&["203.0.113.1:80", "203.0.113.2:81"]);
 }
 
 #[test]
 fn after_an_error_the_name_server_is_asked_again_before_the_next_round() {
     let times = "timeout resolve 1h\n timeout retry 300ms";
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {times}");
-    Stage::asking(lines, " server s busy.example:80\n").expect(&["203.0.113.1:80"]);
+    Fixture::with_resolvers(lines, " server s busy.example:80\n").expect(&["203.0.113.1:80"]);
 }
 
 #[test]
 fn names_of_a_disabled_backend_are_not_asked_for() {
     let servers = " disabled\n server s a.example:80\nbackend b\n \
                    server s a.example:81 resolvers r init-addr none\n";
-    Stage::start(servers).expect(&["-", "203.0.113.1:81"]);
+    Fixture::start(servers).expect(&["-", "203.0.113.1:81"]);
 }
 
 #[test]
 fn a_backend_is_not_empty_while_its_only_server_gets_another_srv_record() {
-    let stage = Stage::start(" server-template only 1 _pods._tcp.example\n");
+    let fixture = Fixture::start(" server-template only 1 _pods._tcp.example\n");
     let outages = [1, 2, 3].map(|host| {
-        *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, host));
-        stage.expect(&[&format!("203.0.113.{host}:81")]);
-        stage.proxy.world().proxies[0].outages.count.load(Ordering::Relaxed)
+        *fixture.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, host));
+        fixture.expect(&[&format!("203.0.113.{host}:81")]);
+        fixture.proxy.generation().proxies[0].outages.count.load(Ordering::Relaxed)
     });
     assert_eq!(outages[1], outages[2]);
 }
 
 #[test]
 fn the_host_of_a_new_srv_record_does_not_inherit_the_health_of_the_last_one() {
-    let stage = Stage::start(
+    let fixture = Fixture::start(
         " server-template only 1 _pods._tcp.a.example\n server-template two 2 _pods._tcp.b.example\n \
          server-template same 2 _http._tcp.example\n",
     );
     let [old, new] = ["203.0.113.1:81", "203.0.113.2:81"];
-    stage.expect(&[old, old, "-", old, "-"]);
-    stage.say("set server be/only1 health down");
-    *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
-    stage.expect(&[new, "-", new, new, "-"]);
-    let said = stage.say("show stat be 4 -1");
-    assert!(!said.contains(",DOWN,"), "{said}");
+    fixture.expect(&[old, old, "-", old, "-"]);
+    fixture.command("set server be/only1 health down");
+    *fixture.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
+    fixture.expect(&[new, "-", new, new, "-"]);
+    let output = fixture.command("show stat be 4 -1");
+    assert!(!output.contains(",DOWN,"), "{output}");
 }
 
 #[test]
 fn each_srv_record_is_one_server_also_where_addresses_may_be_shared() {
-    let stage = Stage::start(" server-template s 3 _pair._tcp.example resolve-opts allow-dup-ip\n");
-    stage.expect(&["203.0.113.1:81", "203.0.113.2:81", "-"]);
+    let fixture =
+        Fixture::start(" server-template s 3 _pair._tcp.example resolve-opts allow-dup-ip\n");
+    fixture.expect(&["203.0.113.1:81", "203.0.113.2:81", "-"]);
 }
 
 #[test]
 fn a_server_follows_the_host_of_its_srv_record() {
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n hold obsolete 1h");
-    let stage = Stage::asking(lines, " server-template s 3 _pair._tcp.example\n");
+    let fixture = Fixture::with_resolvers(lines, " server-template s 3 _pair._tcp.example\n");
     for [other, own] in [[2, 1], [1, 2], [2, 3]] {
-        *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, own));
-        stage.expect(&[&format!("203.0.113.{own}:81"), &format!("203.0.113.{other}:81"), "-"]);
+        *fixture.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, own));
+        fixture.expect(&[&format!("203.0.113.{own}:81"), &format!("203.0.113.{other}:81"), "-"]);
     }
 }
 
 #[test]
 fn a_new_srv_record_does_not_get_the_server_that_was_drained_for_another() {
-    let stage = Stage::start(" server-template s 3 _pods._tcp.example\n");
-    let lead = |host| *stage.zone.lock().expect("not poisoned") = Some([203, 0, 113, host].into());
-    stage.expect(&["203.0.113.1:81", "-", "-"]);
-    stage.say("set server be/s1 state drain");
-    lead(2);
-    stage.expect(&["-", "203.0.113.2:81", "-"]);
-    lead(3);
-    stage.expect(&["-", "-", "203.0.113.3:81"]);
+    let fixture = Fixture::start(" server-template s 3 _pods._tcp.example\n");
+    let resolve_to =
+        |host| *fixture.zone.lock().expect("not poisoned") = Some([203, 0, 113, host].into());
+    fixture.expect(&["203.0.113.1:81", "-", "-"]);
+    fixture.command("set server be/s1 state drain");
+    resolve_to(2);
+    fixture.expect(&["-", "203.0.113.2:81", "-"]);
+    resolve_to(3);
+    fixture.expect(&["-", "-", "203.0.113.3:81"]);
 }
 
 #[test]
 fn the_host_of_an_srv_record_is_reached_in_the_preferred_network() {
-    let stage =
-        Stage::start(" server-template s 1 _told._tcp.example resolve-net 203.0.113.10/31\n");
-    stage.expect(&["203.0.113.10:81"]);
+    let fixture =
+        Fixture::start(" server-template s 1 _told._tcp.example resolve-net 203.0.113.10/31\n");
+    fixture.expect(&["203.0.113.10:81"]);
 }
 
 #[test]
 fn a_server_that_gets_its_address_is_checked_without_waiting_for_downinter() {
     let check = "check addr 127.0.0.1 port 1 inter 10ms downinter 1h";
-    let stage = Stage::start(&format!(" server s slow.example:80 resolve-prefer ipv4 {check}\n"));
+    let fixture =
+        Fixture::start(&format!(" server s slow.example:80 resolve-prefer ipv4 {check}\n"));
     let until = Instant::now() + Duration::from_secs(10);
-    while !stage.say("show stat be 4 -1").contains(",DOWN,") {
+    while !fixture.command("show stat be 4 -1").contains(",DOWN,") {
         assert!(Instant::now() < until, "it was not checked");
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -550,39 +557,40 @@ fn a_server_that_gets_its_address_is_checked_without_waiting_for_downinter() {
 
 #[test]
 fn an_srv_record_that_comes_back_gets_its_server_again() {
-    let stage = Stage::start(" server-template s 2 _http._tcp.example\n");
-    stage.expect(&["203.0.113.1:81", "-"]);
-    stage.say("set server be/s1 state maint");
-    *stage.zone.lock().expect("not poisoned") = None;
-    stage.expect(&["-", "-"]);
-    *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
-    stage.expect(&["203.0.113.2:81", "-"]);
+    let fixture = Fixture::start(" server-template s 2 _http._tcp.example\n");
+    fixture.expect(&["203.0.113.1:81", "-"]);
+    fixture.command("set server be/s1 state maint");
+    *fixture.zone.lock().expect("not poisoned") = None;
+    fixture.expect(&["-", "-"]);
+    *fixture.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
+    fixture.expect(&["203.0.113.2:81", "-"]);
 }
 
 #[test]
 fn a_host_that_has_moved_since_the_state_file_keeps_its_server() {
-    let stage = Stage::start(
+    let fixture = Fixture::start(
         " load-server-state-from-file global\n server-template m 2 _moved._tcp.example\n\
          global\n server-state-file /state\n",
     );
-    stage.expect(&["-", "203.0.113.1:81"]);
+    fixture.expect(&["-", "203.0.113.1:81"]);
 }
 
 #[test]
 fn a_host_with_several_addresses_stays_at_that_of_the_state_file() {
-    let stage = Stage::start(
+    let fixture = Fixture::start(
         " load-server-state-from-file global\n server-template t 1 _told._tcp.example init-addr last\n\
          global\n server-state-file /state\n",
     );
     // The port shows that a response has arrived.
-    stage.expect(&["203.0.113.10:81"]);
+    fixture.expect(&["203.0.113.10:81"]);
 }
 
 #[test]
 fn one_name_server_may_have_an_srv_record_and_another_one_its_host() {
     let other = name_server(Zone::default());
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n nameserver o 127.0.0.1:{other}");
-    Stage::asking(lines, " server-template s 1 _apart._tcp.example\n").expect(&["203.0.113.1:81"]);
+    Fixture::with_resolvers(lines, " server-template s 1 _apart._tcp.example\n")
+        .expect(&["203.0.113.1:81"]);
 }
 
 #[test]
@@ -590,39 +598,44 @@ fn srv_records_with_a_slow_host_count_although_another_name_server_has_none() {
     let other = name_server(Zone::default());
     let more = format!("nameserver o 127.0.0.1:{other}\n timeout retry 200ms");
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {more}");
-    let stage =
-        Stage::asking(lines, " server-template s 2 _half._tcp.example resolve-prefer ipv4\n");
-    stage.expect(&["203.0.113.1:81", "203.0.113.2:81"]);
+    let fixture = Fixture::with_resolvers(
+        lines,
+        " server-template s 2 _half._tcp.example resolve-prefer ipv4\n",
+    );
+    fixture.expect(&["203.0.113.1:81", "203.0.113.2:81"]);
 }
 
 #[test]
-fn a_check_without_a_connection_has_the_name_asked_for_after_hold_valid() {
+fn a_failed_check_connection_triggers_a_query_after_hold_valid() {
     let times = "timeout resolve 1h\n hold valid 10ms";
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n {times}");
-    let stage =
-        Stage::asking(lines, " server s a.example:80 check addr 127.0.0.1 port 1 inter 50ms\n");
-    stage.expect(&["203.0.113.1:80"]);
-    *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
-    stage.expect(&["203.0.113.2:80"]);
+    let fixture = Fixture::with_resolvers(
+        lines,
+        " server s a.example:80 check addr 127.0.0.1 port 1 inter 50ms\n",
+    );
+    fixture.expect(&["203.0.113.1:80"]);
+    *fixture.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, 2));
+    fixture.expect(&["203.0.113.2:80"]);
 }
 
 #[test]
 fn addresses_that_were_lost_with_their_name_do_not_come_back_with_it() {
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n hold obsolete 1h");
-    let stage = Stage::asking(lines, " server-template s 2 a.example:80\n");
-    stage.expect(&["203.0.113.1:80", "-"]);
+    let fixture = Fixture::with_resolvers(lines, " server-template s 2 a.example:80\n");
+    fixture.expect(&["203.0.113.1:80", "-"]);
     for last in [2, 3] {
-        *stage.zone.lock().expect("not poisoned") = None;
-        stage.expect(&["-", "-"]);
-        *stage.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, last));
-        stage.expect(&[&format!("203.0.113.{last}:80"), "-"]);
+        *fixture.zone.lock().expect("not poisoned") = None;
+        fixture.expect(&["-", "-"]);
+        *fixture.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, last));
+        fixture.expect(&[&format!("203.0.113.{last}:80"), "-"]);
     }
 }
 
 #[test]
 fn all_srv_records_of_a_long_answer_count() {
     let lines = |port| format!("nameserver n 127.0.0.1:{port}\n accepted_payload_size 65535");
-    Stage::asking(lines, " server-template s 1 _many._tcp.x\n").expect(&["203.0.113.1:81"]);
+    Fixture::with_resolvers(lines, " server-template s 1 _many._tcp.x\n")
+        .expect(&["203.0.113.1:81"]);
 }
 
 /// How often the source port changes in 20 queries, if `spoil` modifies the first response to each.
@@ -630,7 +643,8 @@ fn changes_of_port(spoil: fn(&mut Message)) -> usize {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     socket.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
     let address = socket.local_addr().expect("an address");
-    let _stage = Stage::asking(|_| format!("nameserver n {address}"), " server s a.example:80\n");
+    let _fixture =
+        Fixture::with_resolvers(|_| format!("nameserver n {address}"), " server s a.example:80\n");
     let (mut buffer, mut ports) = ([0; 512], Vec::new());
     for _ in 0..20 {
         let (length, from) = socket.recv_from(&mut buffer).expect("a question");
@@ -662,12 +676,12 @@ fn a_name_keeps_its_port_while_all_is_well() {
 }
 
 #[test]
-fn a_question_does_not_spend_all_its_tries_on_a_kept_port() {
+fn a_query_does_not_spend_all_its_tries_on_a_reused_port() {
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a port");
     socket.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
     let address = socket.local_addr().expect("an address");
     let lines = |_| format!("nameserver n {address}\n resolve_retries 20");
-    let _stage = Stage::asking(lines, " server s a.example:80\n");
+    let _fixture = Fixture::with_resolvers(lines, " server s a.example:80\n");
     let (mut buffer, mut last) = ([0; 512], None);
     let kept = (0..20).find_map(|_| {
         let (length, from) = socket.recv_from(&mut buffer).expect("a question");

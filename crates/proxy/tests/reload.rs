@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use haproxy_cfg::{Memory, Options};
 use standfast_proxy::listen;
 use standfast_proxy::run::{self, Cause, Proxy};
-use standfast_proxy::state::World;
+use standfast_proxy::state::Generation;
 
 /// What a command prints.
 fn output(line: &str) -> String {
@@ -19,7 +19,7 @@ fn output(line: &str) -> String {
 }
 
 #[test]
-fn who_is_let_in_without_a_certificate_by_the_old_bind_line_does_not_stay() {
+fn a_client_admitted_without_a_certificate_by_the_old_bind_line_is_closed() {
     let name = format!("reload-{}", std::process::id());
     let pem = output(
         "openssl req -x509 -nodes -subj /CN=a -newkey ec -pkeyopt ec_paramgen_curve:P-256 -keyout -",
@@ -38,17 +38,17 @@ fn who_is_let_in_without_a_certificate_by_the_old_bind_line_does_not_stay() {
     let proxy = Proxy::start(old, options, listeners).expect("a proxy");
 
     // The next generation is active, but the worker has not received its sockets yet.
-    let before = proxy.world();
-    let next = Arc::new(World::new(new.into(), Arc::clone(&before.process), Some(&before), 2));
-    before.process.put_in_force(&next);
+    let before = proxy.generation();
+    let next = Arc::new(Generation::new(new.into(), Arc::clone(&before.process), Some(&before), 2));
+    before.process.activate(&next);
 
-    let answer = output(&format!(
+    let response = output(&format!(
         "curl -q --noproxy '*' -ski -m 20 --abstract-unix-socket {name} https://a/"
     ));
-    assert!(answer.contains("connection: close"), "{answer}");
+    assert!(response.contains("connection: close"), "{response}");
 }
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The file `/lua`.
 const SCRIPT: &str =
     "core.register_fetches('mapped', function(txn) return txn.c:map('a', '/none', 'done') end)";
@@ -58,22 +58,26 @@ fn free_address() -> SocketAddr {
 }
 
 /// Sends `request`, and reads until the response ends with `end`.
-fn ask(to: SocketAddr, request: &[u8], end: &[u8]) -> TcpStream {
+fn exchange(to: SocketAddr, request: &[u8], end: &[u8]) -> TcpStream {
     let mut client = TcpStream::connect(to).expect("it listens");
-    client.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+    client.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
     client.write_all(request).expect("it reads");
-    let mut answer = Vec::new();
-    while !answer.ends_with(end) {
+    let mut response = Vec::new();
+    while !response.ends_with(end) {
         let mut byte = [0];
         client.read_exact(&mut byte).expect("an answer");
-        answer.extend(byte);
+        response.extend(byte);
     }
     client
 }
 
 /// Asserts that each reload frees the first proxy of the old generation, with its lists and certificates. The value
 /// that `before` returns is kept alive meanwhile.
-fn is_forgotten<T>(text: &str, reloads: usize, before: impl FnOnce() -> T) -> (Proxy, T) {
+fn assert_old_generations_are_freed<T>(
+    text: &str,
+    reloads: usize,
+    before: impl FnOnce() -> T,
+) -> (Proxy, T) {
     let load = || {
         let files = Memory::new()
             .with("/cfg", format!("global\n nbthread 1\n{text}"))
@@ -87,14 +91,14 @@ fn is_forgotten<T>(text: &str, reloads: usize, before: impl FnOnce() -> T) -> (P
     let proxy = Proxy::start(load(), options, listeners.clone()).expect("a proxy");
     let stays = before();
     for reload in 1..=reloads {
-        let before = Arc::downgrade(&proxy.world().proxies[0].config);
-        let lists: Vec<_> = proxy.world().config.lists.iter().map(Arc::downgrade).collect();
+        let before = Arc::downgrade(&proxy.generation().proxies[0].config);
+        let lists: Vec<_> = proxy.generation().config.lists.iter().map(Arc::downgrade).collect();
         proxy.reload(load(), listeners.clone(), None, Cause::Reload).expect("a reload");
         let due = proxy.next_retirement().expect("a configuration is left");
         assert!(due < Duration::from_secs(1), "the next reload would find no room");
-        let began = Instant::now();
+        let started = Instant::now();
         while before.strong_count() > 0 || lists.iter().any(|it| it.strong_count() > 0) {
-            assert!(began.elapsed() < PATIENCE, "the frontend before reload {reload} is kept");
+            assert!(started.elapsed() < TIMEOUT, "the frontend before reload {reload} is kept");
             std::thread::sleep(Duration::from_millis(20));
             proxy.retire();
         }
@@ -109,8 +113,9 @@ fn stays_over_reloads(request: &[u8], reloads: usize) {
         "frontend f\n mode http\n timeout client 10m\n bind {free}\n \
          http-request return status 200 content-type text/plain string done\n"
     );
-    let (proxy, _client) = is_forgotten(&text, reloads, || ask(free, request, b"done"));
-    assert_eq!(proxy.world().process.clients.all().len(), 1, "the client has stayed");
+    let (proxy, _client) =
+        assert_old_generations_are_freed(&text, reloads, || exchange(free, request, b"done"));
+    assert_eq!(proxy.generation().process.clients.all().len(), 1, "the client has stayed");
 }
 
 #[test]
@@ -119,7 +124,7 @@ fn a_client_that_stays_does_not_keep_the_frontend_that_accepted_it() {
 }
 
 #[test]
-fn an_idle_client_of_http2_hears_of_each_reload() {
+fn an_idle_http2_client_is_notified_of_each_reload() {
     let settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     let get = b"\0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x01\x01a";
     stays_over_reloads(&[&settings[..], get].concat(), 2);
@@ -130,25 +135,27 @@ fn a_response_that_was_refused_does_not_keep_its_frontend() {
     let (free, server) = (free_address(), TcpListener::bind("127.0.0.1:0").expect("a port"));
     let address = server.local_addr().expect("an address");
     let text = format!("listen l\n mode http\n bind {free}\n server s {address}\n");
-    let answering = std::thread::spawn(move || {
-        let (mut link, _) = server.accept().expect("the proxy");
-        link.write_all(b"HTTP/1.1 200 OK\r\nno field\r\n\r\n").expect("it reads");
-        link
+    let responder = std::thread::spawn(move || {
+        let (mut connection, _) = server.accept().expect("the proxy");
+        connection.write_all(b"HTTP/1.1 200 OK\r\nno field\r\n\r\n").expect("it reads");
+        connection
     });
-    is_forgotten(&text, 1, || drop(ask(free, b"GET / HTTP/1.0\r\n\r\n", b" 502")));
-    drop(answering);
+    assert_old_generations_are_freed(&text, 1, || {
+        drop(exchange(free, b"GET / HTTP/1.0\r\n\r\n", b" 502"))
+    });
+    drop(responder);
 }
 
 #[test]
-fn who_follows_a_ring_does_not_keep_the_configuration() {
+fn a_client_that_follows_a_ring_does_not_keep_the_configuration() {
     let (free, api) = (free_address(), free_address());
     let text = format!(
         " stats socket ipv4@{api}\nring r\nfrontend f\n mode http\n bind {free}\n log ring@r local0\n \
          log-format done\n http-request return status 200\n"
     );
-    is_forgotten(&text, 1, || {
-        ask(free, b"GET / HTTP/1.0\r\n\r\n", b" 200");
-        ask(api, b"show events r -w\n", b"done")
+    assert_old_generations_are_freed(&text, 1, || {
+        exchange(free, b"GET / HTTP/1.0\r\n\r\n", b" 200");
+        exchange(api, b"show events r -w\n", b"done")
     });
 }
 
@@ -161,7 +168,9 @@ fn a_socket_of_quic_without_clients_does_not_keep_the_configuration() {
          http-request return status 200\n"
     );
     // Once this request is served, the only worker has started on both sockets.
-    is_forgotten(&text, 1, || drop(ask(free, b"GET / HTTP/1.0\r\n\r\n", b" 200")));
+    assert_old_generations_are_freed(&text, 1, || {
+        drop(exchange(free, b"GET / HTTP/1.0\r\n\r\n", b" 200"))
+    });
 }
 
 #[cfg(feature = "lua")]
@@ -172,5 +181,7 @@ fn what_a_script_has_looked_up_does_not_keep_the_map() {
         " lua-load /lua\nfrontend f\n mode http\n bind {free}\n \
          http-request return status 200 hdr a %[path,map(/none)] hdr b %[lua.mapped]\n"
     );
-    is_forgotten(&text, 1, || drop(ask(free, b"GET / HTTP/1.0\r\n\r\n", b"done")));
+    assert_old_generations_are_freed(&text, 1, || {
+        drop(exchange(free, b"GET / HTTP/1.0\r\n\r\n", b"done"))
+    });
 }

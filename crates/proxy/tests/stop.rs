@@ -23,18 +23,18 @@ fn proxy(global: &str) -> (Proxy, u16) {
     let listeners = listen::bind(&config).expect("the port is free");
     let options = run::Options { maxconn: 1000, quiet: true, ..run::Options::default() };
     let proxy = Proxy::start(config, options, listeners).expect("a proxy");
-    let began = Instant::now();
+    let started = Instant::now();
     while TcpStream::connect(("127.0.0.1", port)).is_err() {
-        assert!(began.elapsed() < Duration::from_secs(10), "nobody listens");
+        assert!(started.elapsed() < Duration::from_secs(10), "nobody listens");
     }
     (proxy, port)
 }
 
 #[test]
-fn who_waits_at_a_socket_that_closes_is_served() {
+fn clients_in_the_backlog_of_a_closing_socket_are_served() {
     let (proxy, port) = proxy("");
     let connect = || TcpStream::connect(("127.0.0.1", port));
-    let began = Instant::now();
+    let started = Instant::now();
     // More than the worker accepts before it gets the stop command.
     let clients: Vec<_> = (0..300).map(|_| connect().expect("a connection")).collect();
     proxy.soft_stop();
@@ -42,12 +42,12 @@ fn who_waits_at_a_socket_that_closes_is_served() {
     for mut client in clients {
         let request = b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
         client.write_all(request).expect("it is not reset");
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).expect("it is not reset");
-        assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
+        let mut response = String::new();
+        client.read_to_string(&mut response).expect("it is not reset");
+        assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     }
     while !proxy.is_idle() {
-        assert!(began.elapsed() < Duration::from_secs(20), "it does not end");
+        assert!(started.elapsed() < Duration::from_secs(20), "it does not end");
         std::thread::sleep(Duration::from_millis(5));
     }
     assert!(connect().is_err());
@@ -57,32 +57,32 @@ fn who_waits_at_a_socket_that_closes_is_served() {
 fn a_request_that_is_on_its_way_when_the_proxy_stops_is_answered() {
     let (proxy, port) = proxy("");
     let request = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n";
-    let ask = |client: &mut TcpStream| client.write_all(request).expect("it is open");
-    let hear = |client: &mut TcpStream| {
-        let mut answer = Vec::new();
-        while !answer.ends_with(b"\r\n\r\n") {
+    let send = |client: &mut TcpStream| client.write_all(request).expect("it is open");
+    let receive = |client: &mut TcpStream| {
+        let mut response = Vec::new();
+        while !response.ends_with(b"\r\n\r\n") {
             let mut byte = [0];
             client.read_exact(&mut byte).expect("an answer");
-            answer.push(byte[0]);
+            response.push(byte[0]);
         }
-        String::from_utf8(answer).expect("a head")
+        String::from_utf8(response).expect("a head")
     };
     let connect = |_| TcpStream::connect(("127.0.0.1", port)).expect("a connection");
     // More than the worker reads before it gets the stop command.
     let mut clients: Vec<_> = (0..300).map(connect).collect();
     for client in &mut clients {
-        ask(client);
-        assert!(!hear(client).contains("connection: close"));
+        send(client);
+        assert!(!receive(client).contains("connection: close"));
     }
-    clients.iter_mut().for_each(ask);
+    clients.iter_mut().for_each(send);
     proxy.soft_stop();
     for client in &mut clients {
-        assert!(hear(client).starts_with("HTTP/1.1 200 "));
+        assert!(receive(client).starts_with("HTTP/1.1 200 "));
     }
 }
 
 #[test]
-fn every_client_of_http2_goes_within_close_spread_time() {
+fn every_http2_client_is_closed_within_close_spread_time() {
     let (proxy, port) = proxy("close-spread-time 100ms");
     let connect = |_| {
         let mut client = TcpStream::connect(("127.0.0.1", port)).expect("a connection");

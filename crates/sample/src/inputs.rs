@@ -203,7 +203,7 @@ pub struct Connection {
     /// Likewise, OpenSSL's number for what TLS found wrong (`ssl_fc_err`).
     pub tls_error: u32,
     /// What carries it, where an expression asks for its times or losses.
-    pub transport: Option<Box<Transport>>,
+    pub transport: Option<Box<TransportInfo>>,
 }
 
 /// What a client's connection was before a PROXY header or a rule changed its addresses.
@@ -373,9 +373,9 @@ pub struct TcpState {
     pub reordering: u32,
 }
 
-/// What carries a connection.
+/// The transport of a connection, for fetches such as `fc_rtt`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Transport {
+pub enum TransportInfo {
     /// A socket, about which the system can be asked.
     Socket(SocketId),
     /// QUIC, with the microseconds that a round trip took when the session or the request began.

@@ -13,27 +13,27 @@ mod revocation;
 mod signature;
 mod trust;
 
-pub use code::{Flaw, error};
+pub use code::{VerifyError, error};
 use path::{PathBuilder, Policy};
 use revocation::CrlStore;
 use rustls::pki_types::{CertificateDer, UnixTime};
-pub use signature::{handshake, has_answered, has_signed};
+pub use signature::{handshake, has_signed, has_signed_response};
 use trust::TrustStore;
-pub use trust::{certificates, listed};
+pub use trust::{certificates, root_store};
 
 use crate::Purpose;
 use crate::time::unix_seconds;
 
 /// A chain verifier: trusted CAs and their CRLs.
 #[derive(Debug)]
-pub struct Judge {
+pub struct ChainVerifier {
     store: TrustStore,
     /// `None` without a `crl-file`: revocation is not checked.
     crls: Option<CrlStore>,
     allows_partial_chain: bool,
 }
 
-impl Judge {
+impl ChainVerifier {
     /// Loads the contents of `ca-file` and `crl-file`.
     ///
     /// # Errors
@@ -54,18 +54,18 @@ impl Judge {
 
     /// All errors of a peer's certificate and chain, in OpenSSL's order, so that ignoring one hides no
     /// other. Empty if valid CAs lead to a root in `ca-file`, or the certificate itself is in that file.
-    pub fn flaws(
+    pub fn verify(
         &self,
         leaf: &[u8],
         sent: &[CertificateDer<'_>],
         purpose: Purpose,
         now: UnixTime,
-    ) -> Vec<Flaw> {
+    ) -> Vec<VerifyError> {
         let Some(mut builder) = PathBuilder::new(self.policy(purpose, now), leaf, sent) else {
-            return vec![Flaw { depth: 0, number: code::UNSPECIFIED }];
+            return vec![VerifyError { depth: 0, code: code::UNSPECIFIED }];
         };
         let mut errors = builder.search().map_or_else(|| builder.diagnose(), |path| path.errors);
-        errors.sort_by_key(Flaw::turn);
+        errors.sort_by_key(VerifyError::order);
         errors
     }
 

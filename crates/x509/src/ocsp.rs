@@ -39,9 +39,9 @@ pub struct Response<'a> {
     /// `revocationTime`.
     pub revoked: Option<&'a [u8]>,
     /// `thisUpdate`.
-    pub since: &'a [u8],
+    pub this_update: &'a [u8],
     /// `nextUpdate`.
-    pub until: Option<&'a [u8]>,
+    pub next_update: Option<&'a [u8]>,
     /// The `BasicOCSPResponse`, as DER. See [`crate::Signed`].
     pub signed: &'a [u8],
 }
@@ -75,8 +75,8 @@ impl<'a> Response<'a> {
             serial: id.serial_number.content,
             status,
             revoked,
-            since: single.this_update.content,
-            until: single.next_update.map(|time| time.content),
+            this_update: single.this_update.content,
+            next_update: single.next_update.map(|time| time.content),
             signed,
         })
     }
@@ -96,9 +96,9 @@ impl<'a> Response<'a> {
     }
 
     /// The period in which HAProxy would staple it, in Unix time. `None` if it never would.
-    pub fn counts(&self) -> Option<Range<i64>> {
-        let until = crate::seconds(self.until?)?;
-        let since = crate::seconds(self.since)?;
+    pub fn staple_period(&self) -> Option<Range<i64>> {
+        let until = crate::seconds(self.next_update?)?;
+        let since = crate::seconds(self.this_update)?;
         (self.status != "unknown").then_some(since - MAX_SKEW..until - MAX_SKEW)
     }
 }
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_response_is_stapled_until_the_next_update() {
-        let response = |status, until| Response {
+        let response = |status, next_update| Response {
             responder: Err(b""),
             produced: b"",
             id: b"",
@@ -146,16 +146,16 @@ mod tests {
             serial: b"",
             status,
             revoked: None,
-            since: b"20261201000000Z",
-            until,
+            this_update: b"20261201000000Z",
+            next_update,
             signed: b"",
         };
         let next = Some(&b"20261208000000Z"[..]);
         let first = crate::seconds(b"20261201000000Z").unwrap();
-        let counts = response("good", next).counts().unwrap();
+        let counts = response("good", next).staple_period().unwrap();
         assert_eq!((counts.start, counts.end), (first - 300, first + 7 * 86400 - 300));
-        assert_eq!(response("unknown", next).counts(), None);
-        assert_eq!(response("good", None).counts(), None);
+        assert_eq!(response("unknown", next).staple_period(), None);
+        assert_eq!(response("good", None).staple_period(), None);
     }
 
     #[test]

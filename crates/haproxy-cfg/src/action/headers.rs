@@ -114,7 +114,7 @@ fn replace(context: &mut Context<'_>, args: &mut Args<'_>, parts: bool) -> Resul
 ///
 /// # Errors
 /// The regular expression exceeded its step limit.
-pub fn replace_fields(
+pub fn replace_headers(
     head: &mut Head,
     name: &[u8],
     regex: &Regex,

@@ -14,16 +14,16 @@ pub struct Conversation {
     /// What is sent and expected, in this order.
     pub steps: Vec<Step>,
     /// Close with FIN instead of RST, because these servers log aborted connections.
-    pub ends_in_order: bool,
+    pub graceful_close: bool,
 }
 
 impl Conversation {
     pub(super) fn new(protocol: &'static str, steps: impl Into<Vec<Step>>) -> Self {
-        Self { protocol, steps: steps.into(), ends_in_order: false }
+        Self { protocol, steps: steps.into(), graceful_close: false }
     }
 
     pub(super) fn with_graceful_close(self) -> Self {
-        Self { ends_in_order: true, ..self }
+        Self { graceful_close: true, ..self }
     }
 }
 
@@ -49,7 +49,7 @@ pub enum Step {
     /// Sends the bytes that this function builds from the Unix time.
     SendAt(fn(u32) -> Vec<u8>),
     /// Waits for a response.
-    Expect(Answer),
+    Expect(ExpectedResponse),
     /// Logs in to the MySQL server whose greeting has been received.
     MysqlLogin(MysqlLogin),
 }
@@ -60,24 +60,27 @@ pub(super) type Evaluation = Option<Result<Verdict, Verdict>>;
 
 /// An expected response.
 #[derive(Clone, Copy)]
-pub struct Answer {
+pub struct ExpectedResponse {
     evaluate: fn(&[u8], bool) -> Evaluation,
     /// The status if the server closes the connection before a complete response.
-    pub refused: Status,
+    pub on_close: Status,
     /// The status if the server does not respond in time.
-    pub late: Status,
+    pub on_timeout: Status,
 }
 
-impl fmt::Debug for Answer {
+impl fmt::Debug for ExpectedResponse {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Answer").field("refused", &self.refused).finish_non_exhaustive()
+        formatter
+            .debug_struct("ExpectedResponse")
+            .field("on_close", &self.on_close)
+            .finish_non_exhaustive()
     }
 }
 
-impl Answer {
+impl ExpectedResponse {
     /// Evaluates the input since the last step that sent data. `ended`: the server has closed the connection.
-    pub fn judge(&self, input: &[u8], ended: bool) -> Evaluation {
-        let unfinished = || ended.then(|| Err(Verdict::new(self.refused)));
+    pub fn evaluate(&self, input: &[u8], ended: bool) -> Evaluation {
+        let unfinished = || ended.then(|| Err(Verdict::new(self.on_close)));
         (self.evaluate)(input, ended).or_else(unfinished)
     }
 }
@@ -95,7 +98,7 @@ pub(super) fn expect(evaluate: fn(&[u8], bool) -> Evaluation) -> Step {
 pub(super) fn expect_or(on_close: Status, evaluate: fn(&[u8], bool) -> Evaluation) -> Step {
     let on_timeout =
         if on_close == Status::L6Response { Status::L6Timeout } else { Status::L7Timeout };
-    Step::Expect(Answer { evaluate, refused: on_close, late: on_timeout })
+    Step::Expect(ExpectedResponse { evaluate, on_close, on_timeout })
 }
 
 /// The expected response.

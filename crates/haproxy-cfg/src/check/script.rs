@@ -9,7 +9,9 @@ use crate::context::Context;
 use crate::keyword::{self, Table, field, listed, option};
 use crate::lexer::Word;
 use crate::model::action::Set;
-use crate::model::check::{Connect, Expect, Expected, HttpRequest, Step, StepAction, Wanted};
+use crate::model::check::{
+    Connect, Expect, Expected, HeaderPattern, HttpRequest, Step, StepAction,
+};
 use crate::rule::conditional_variable;
 use crate::value::{NAME, ON, PROTOCOLS, set, text};
 
@@ -248,7 +250,7 @@ fn options(
     loop {
         if args.flag("min-recv") {
             let number: i64 = args.number(-1..=i64::from(i32::MAX))?;
-            parsed.least = usize::try_from(number).ok();
+            parsed.min_recv = usize::try_from(number).ok();
         } else if args.flag("comment") {
             *comment = Some(args.text("a comment")?);
         } else if args.flag("ok-status") {
@@ -258,9 +260,9 @@ fn options(
         } else if args.flag("tout-status") {
             parsed.statuses.2 = Some(args.text("a status")?.to_uppercase());
         } else if args.flag("on-success") {
-            parsed.texts.0 = Some(context.format(args.need("a format")?)?);
+            parsed.messages.0 = Some(context.format(args.need("a format")?)?);
         } else if args.flag("on-error") {
-            parsed.texts.1 = Some(context.format(args.need("a format")?)?);
+            parsed.messages.1 = Some(context.format(args.need("a format")?)?);
         } else if args.flag("status-code") {
             parsed.code = Some(context.expression(args.need("an expression")?)?);
         } else {
@@ -282,7 +284,7 @@ fn expected(context: &mut Context<'_>, args: &mut Args<'_>, http: bool) -> Resul
         }
         None => word.text.as_str(),
     };
-    parsed.what = match kind {
+    parsed.pattern = match kind {
         "string" => Expected::Contains(string(args)?),
         "string-lf" => {
             Expected::ContainsFormat(context.value_format(args.need("a format")?)?, false)
@@ -336,8 +338,8 @@ fn header(context: &mut Context<'_>, args: &mut Args<'_>, full: bool) -> Result<
             if args.flag("-m") { args.text("a matching method")? } else { "str".to_owned() };
         let word = args.need("'name <pattern>' and optionally 'value <pattern>'")?;
         Ok::<_, Fault>(match Method::from_word(&method).filter(|_| format) {
-            Some(method) => Wanted::Made(method, context.value_format(word)?),
-            None => Wanted::Fixed(context.patterns(&method, fold, word)?),
+            Some(method) => HeaderPattern::Format(method, context.value_format(word)?),
+            None => HeaderPattern::Fixed(context.patterns(&method, fold, word)?),
         })
     };
     let format = args.choice(&[("name", false), ("name-lf", true)])?;

@@ -29,7 +29,7 @@ pub struct Ca {
     /// `challenge`
     pub challenge: ChallengeKind,
     /// `challenge-ready`, for `dns-01`.
-    pub ready: Ready,
+    pub ready: ChallengeReady,
     /// `dns-delay`
     pub delay: Duration,
     /// `dns-timeout`
@@ -43,7 +43,7 @@ pub struct Ca {
     /// `profile`
     pub profile: Option<String>,
     /// `eab-key-id`, `eab-mac-key` and `eab-mac-alg`
-    pub external: Option<ExternalAccount>,
+    pub external_account: Option<ExternalAccount>,
     /// The resolvers for the CA's host name: the `default` section, or the system's.
     pub resolvers: Resolvers,
     /// The CA's address in `/etc/hosts`.
@@ -52,18 +52,18 @@ pub struct Ca {
 
 /// The conditions to meet before the CA is notified that the `dns-01` records are published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ready {
+pub struct ChallengeReady {
     /// `cli`: an operator has run `acme challenge_ready`.
-    pub told: bool,
+    pub cli: bool,
     /// `delay`: `dns-delay` has elapsed.
-    pub delayed: bool,
+    pub delay: bool,
     /// `dns`: the configured name servers return the records.
-    pub seen: bool,
+    pub dns: bool,
 }
 
 /// A certificate that is issued and renewed through ACME.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Managed {
+pub struct AcmeCertificate {
     /// The certificate's name for the runtime API.
     pub name: PathBuf,
     /// The file that stores the certificate and its key.
@@ -71,9 +71,9 @@ pub struct Managed {
     /// The content of that file when the configuration was loaded.
     pub pem: Arc<[u8]>,
     /// The `acme` section.
-    pub authority: Name,
+    pub ca: Name,
     /// The domains and IP addresses to certify.
     pub subjects: Vec<Subject>,
     /// The word of the configuration that names the certificate.
-    pub place: Span,
+    pub span: Span,
 }

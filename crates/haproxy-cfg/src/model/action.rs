@@ -5,13 +5,13 @@ use std::sync::Arc;
 use findings::source::Span;
 use sample::{Condition, Expression, Format};
 
-pub use crate::action::{Action, Edit, Message, Refused, replace_fields};
+pub use crate::action::{Action, Edit, Message, Refused, replace_headers};
 
 /// One rule.
 #[derive(Clone, Debug)]
 pub struct Rule {
     /// The rule's location in the configuration.
-    pub place: Span,
+    pub span: Span,
     /// The action to run.
     pub action: Action,
     /// The `if` or `unless` condition; `None`: the rule always runs.
@@ -19,12 +19,12 @@ pub struct Rule {
     /// The inputs that the rule's expressions and condition read.
     pub needs: sample::Needs,
     /// The expressions of the action, including those inside formats.
-    pub takes: Vec<Expression>,
+    pub expressions: Vec<Expression>,
 }
 
 /// A `quic-initial` action: how a client's Initial packet is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Admission {
+pub enum QuicInitialAction {
     /// `accept`
     Accept,
     /// `dgram-drop`: drop the packet without a response.
@@ -45,13 +45,13 @@ pub struct AuthRequest {
     /// `method`
     pub method: String,
     /// `take`: headers to copy from the service's response to the request. A trailing `*` matches a prefix.
-    pub taken: Vec<String>,
+    pub request_headers: Vec<String>,
     /// `give`: headers to copy from the service's response to the client's response, matched like those of `take`.
-    pub given: Vec<String>,
+    pub response_headers: Vec<String>,
     /// `trust-forwarded`: trust the request's own forwarding headers.
-    pub trusts: bool,
+    pub trust_forwarded: bool,
     /// `continue`: a denied request continues too, and later rules decide.
-    pub goes_on: bool,
+    pub continue_on_deny: bool,
 }
 
 /// The source of a variable's value.
@@ -88,7 +88,7 @@ pub enum Content {
     /// `lf-string`, `lf-file`: the body.
     Format(Box<Format>),
     /// `errorloc`: a redirect to this location, with status 302 or 303.
-    Elsewhere(String),
+    Redirect(String),
     /// No body.
     Empty,
 }
@@ -111,7 +111,7 @@ pub struct Redirect {
     /// The `Set-Cookie` value of `set-cookie`, `set-cookie-fmt` (both with `; path=/;`) or `clear-cookie`.
     pub cookie: Option<Format>,
     /// Extra headers, written after the location and separated by `\r\n`. Their names are in lower case.
-    pub fields: Vec<(String, Format)>,
+    pub headers: Vec<(String, Format)>,
 }
 
 /// How the `Location` header of a redirect is built.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use findings::source::Span;
 
 use super::Config;
-use super::acme::Managed;
+use super::acme::AcmeCertificate;
 pub use crate::acme::AcmeOptions;
 use crate::value::Choice;
 
@@ -17,7 +17,7 @@ use crate::value::Choice;
 #[derive(Clone, Debug, Default)]
 pub struct Bind {
     /// The line's location in the configuration.
-    pub place: Span,
+    pub span: Span,
     /// The addresses.
     pub endpoints: Vec<Endpoint>,
     /// `name`
@@ -66,7 +66,7 @@ pub struct Bind {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quic {
     /// `quic-force-retry`: validate each client's address with a Retry packet.
-    pub proof: bool,
+    pub force_retry: bool,
     /// `quic-cc-algo`
     pub congestion: Congestion,
 }
@@ -89,7 +89,7 @@ pub type Permissions = (Option<u32>, Option<u32>, Option<u32>);
 impl Bind {
     /// A listener with default options and no address yet.
     pub fn new(span: Span, permissions: Permissions) -> Self {
-        Self { place: span, permissions, ..Self::default() }
+        Self { span, permissions, ..Self::default() }
     }
 
     /// An admin-level runtime API listener that no configuration line declares, such as the master CLI.
@@ -168,29 +168,29 @@ pub struct ServerTls {
     /// `alpn`, in order.
     pub alpn: Vec<Vec<u8>>,
     /// `no-alpn`: do not offer HTTP/2 by default, whichever HAProxy version the file was written for.
-    pub no_usual_alpn: bool,
+    pub no_alpn: bool,
     /// `verify`
     pub verify: Verify,
     /// The content of `ca-file`.
-    pub authorities: Option<PemFile>,
+    pub ca_file: Option<PemFile>,
     /// The content of `ca-verify-file`: CAs whose names are not sent to clients.
-    pub unnamed_authorities: Option<PemFile>,
+    pub ca_verify_file: Option<PemFile>,
     /// `no-ca-names`: send no CA names to clients.
-    pub no_names: bool,
+    pub no_ca_names: bool,
     /// `generate-certificates`: the CA certificate and key from `ca-sign-file`.
-    pub issuer: Option<PemFile>,
+    pub ca_sign_file: Option<PemFile>,
     /// `prefer-client-ciphers`
-    pub client_order: bool,
+    pub prefer_client_ciphers: bool,
     /// The content of `crl-file`.
-    pub revoked: Option<PemFile>,
+    pub crl_file: Option<PemFile>,
     /// `crt-ignore-err`: OpenSSL verification errors to ignore in a client certificate. `None`: none; empty: all.
     pub ignored_errors: Option<Vec<u32>>,
     /// `ca-ignore-err`: like `crt-ignore-err`, for the CA certificates in the client's chain.
     pub ignored_ca_errors: Option<Vec<u32>>,
     /// `tune.ssl.capture-buffer-size`: how many bytes of a ClientHello's offers are kept.
-    pub captured: usize,
+    pub capture_size: usize,
     /// `tune.ssl.maxrecord`: the maximum record size in bytes; 0: the protocol's maximum.
-    pub record: usize,
+    pub max_record: usize,
     /// Versions and ciphers.
     pub versions: Versions,
     /// `no-tls-tickets`
@@ -202,7 +202,7 @@ pub struct ServerTls {
 impl ServerTls {
     /// The names of the certificate lists, possibly with duplicates. The lists of `ssl-f-use` are never empty.
     pub fn list_names(&self) -> impl Iterator<Item = &str> {
-        let filled = self.certificates.iter().filter_map(|it| it.listed.as_ref());
+        let filled = self.certificates.iter().filter_map(|it| it.list_entry.as_ref());
         self.lists.iter().chain(filled.map(|it| &it.list)).map(|name| &**name)
     }
 
@@ -211,27 +211,27 @@ impl ServerTls {
     /// certificates, and the other handshake settings.
     ///
     /// The pattern lists every field, so that a new field forces a decision here.
-    pub fn demands(&self) -> (impl PartialEq, impl PartialEq) {
+    pub fn handshake_requirements(&self) -> (impl PartialEq, impl PartialEq) {
         let Self {
             certificates,
             verify,
-            authorities,
-            unnamed_authorities,
-            revoked,
+            ca_file,
+            ca_verify_file,
+            crl_file,
             ignored_errors,
             ignored_ca_errors,
             versions,
             alpn,
             strict_sni,
-            captured,
+            capture_size,
             // These are covered by `certificates` and `alpn`.
             lists: _,
-            no_usual_alpn: _,
+            no_alpn: _,
             // These reject no client, and no rule depends on them.
-            no_names: _,
-            issuer: _,
-            client_order: _,
-            record: _,
+            no_ca_names: _,
+            ca_sign_file: _,
+            prefer_client_ciphers: _,
+            max_record: _,
             no_tickets: _,
             ticket_keys: _,
         } = self;
@@ -239,21 +239,21 @@ impl ServerTls {
         let mut files = BTreeMap::new();
         let (mut verification, mut negotiation) = (Vec::new(), Vec::new());
         for it in certificates {
-            let Some(OwnTls {
+            let Some(CrtListOptions {
                 verify,
-                authorities,
-                unnamed_authorities,
-                revoked,
+                ca_file,
+                ca_verify_file,
+                crl_file,
                 versions,
                 alpn,
-                no_names: _,
+                no_ca_names: _,
                 ocsp_update: _,
-                wish: _,
+                acme: _,
             }) = it.settings.as_deref()
             else {
                 continue;
             };
-            let named = [authorities, unnamed_authorities, revoked];
+            let named = [ca_file, ca_verify_file, crl_file];
             files.extend(named.into_iter().flatten().map(|file| (&file.path, &file.pem)));
             let paths = named.map(|file| file.as_ref().map(|file| &file.path));
             if verify.is_some() || paths.iter().any(Option::is_some) {
@@ -263,10 +263,10 @@ impl ServerTls {
                 negotiation.push((&it.path, &it.names, versions, alpn));
             }
         }
-        let named = [authorities, unnamed_authorities, revoked];
+        let named = [ca_file, ca_verify_file, crl_file];
         (
             (verify, named, ignored_errors, ignored_ca_errors, verification, files),
-            (versions, alpn, strict_sni, captured, negotiation),
+            (versions, alpn, strict_sni, capture_size, negotiation),
         )
     }
 }
@@ -305,7 +305,7 @@ impl std::ops::Deref for PemFile {
 
 /// A certificate's entry in a `crt-list` or a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct CrtListEntry {
     /// The name of the list or directory.
     pub list: Arc<str>,
     /// The line number, from 1; 0 in a directory.
@@ -324,21 +324,21 @@ pub struct Certificate {
     /// Certificate, chain and key, as PEM.
     pub pem: Arc<[u8]>,
     /// The options of the certificate's `crt-list` line.
-    pub settings: Option<Arc<OwnTls>>,
+    pub settings: Option<Arc<CrtListOptions>>,
     /// The SNI filters of `crt-list`; if empty, the names in the certificate apply. `!` excludes a name.
     pub names: Vec<String>,
     /// Served to clients whose SNI matches nothing: `default-crt`, or since HAProxy 3.0 the filter `*`.
     pub is_default: bool,
     /// The word of the configuration that names the certificate.
-    pub place: Span,
+    pub span: Span,
     /// The OCSP response to staple, from the `.ocsp` file next to the certificate.
-    pub response: Option<Arc<[u8]>>,
+    pub ocsp_response: Option<Arc<[u8]>>,
     /// `ocsp-update`: fetch OCSP responses from the CA; `None`: the `global` setting applies.
     pub ocsp_update: Option<bool>,
     /// The certificate's entry, if it comes from a `crt-list`.
-    pub listed: Option<Arc<Listed>>,
+    pub list_entry: Option<Arc<CrtListEntry>>,
     /// Set if the certificate is issued through ACME. [`Self::pem`] is empty until the first one is issued.
-    pub managed: Option<Arc<Managed>>,
+    pub managed: Option<Arc<AcmeCertificate>>,
 }
 
 impl Certificate {
@@ -358,45 +358,42 @@ impl Certificate {
 
 /// The per-certificate options of a `crt-list` line. Unset options come from the `bind` line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OwnTls {
+pub struct CrtListOptions {
     /// `alpn`
     pub alpn: Option<Vec<Vec<u8>>>,
     /// `verify`
     pub verify: Option<Verify>,
     /// `ca-file`
-    pub authorities: Option<PemFile>,
+    pub ca_file: Option<PemFile>,
     /// `ca-verify-file`
-    pub unnamed_authorities: Option<PemFile>,
+    pub ca_verify_file: Option<PemFile>,
     /// `no-ca-names`
-    pub no_names: bool,
+    pub no_ca_names: bool,
     /// `crl-file`
-    pub revoked: Option<PemFile>,
+    pub crl_file: Option<PemFile>,
     /// `ssl-min-ver`, `ciphers` and the like.
     pub versions: Versions,
     /// `ocsp-update`
     pub ocsp_update: Option<bool>,
     /// `acme` and `domains`
-    pub wish: AcmeOptions,
+    pub acme: AcmeOptions,
 }
 
-impl OwnTls {
+impl CrtListOptions {
     /// These options merged over those of the `bind` line, without the line's certificates.
-    pub fn over(&self, line: &ServerTls) -> ServerTls {
+    pub fn merged_with(&self, line: &ServerTls) -> ServerTls {
         let mut versions = self.versions.clone();
         versions.fill(&line.versions);
         ServerTls {
             certificates: Vec::new(),
             lists: Vec::new(),
-            issuer: None,
+            ca_sign_file: None,
             alpn: self.alpn.clone().unwrap_or_else(|| line.alpn.clone()),
             verify: self.verify.unwrap_or(line.verify),
-            authorities: self.authorities.clone().or_else(|| line.authorities.clone()),
-            unnamed_authorities: self
-                .unnamed_authorities
-                .clone()
-                .or_else(|| line.unnamed_authorities.clone()),
-            no_names: self.no_names || line.no_names,
-            revoked: self.revoked.clone().or_else(|| line.revoked.clone()),
+            ca_file: self.ca_file.clone().or_else(|| line.ca_file.clone()),
+            ca_verify_file: self.ca_verify_file.clone().or_else(|| line.ca_verify_file.clone()),
+            no_ca_names: self.no_ca_names || line.no_ca_names,
+            crl_file: self.crl_file.clone().or_else(|| line.crl_file.clone()),
             versions,
             ..line.clone()
         }
@@ -426,9 +423,9 @@ pub struct Versions {
     /// `no-tlsv12` and `no-tlsv13`, until [`Self::settle`].
     pub(crate) without: [bool; 2],
     /// The minimum version, 10 to 13, from `ssl-min-ver`, `no-tlsv1x` or `force-tlsv1x`.
-    pub least: Option<u8>,
+    pub min: Option<u8>,
     /// The maximum version, 10 to 13, from `ssl-max-ver`, `no-tlsv1x` or `force-tlsv1x`.
-    pub most: Option<u8>,
+    pub max: Option<u8>,
     /// `ciphers`, in OpenSSL's syntax.
     pub ciphers: Option<String>,
     /// `ciphersuites` of TLS 1.3.
@@ -444,8 +441,8 @@ pub struct Versions {
 impl Versions {
     /// Fills the unset options from `others`.
     pub fn fill(&mut self, others: &Self) {
-        self.least = self.least.or(others.least);
-        self.most = self.most.or(others.most);
+        self.min = self.min.or(others.min);
+        self.max = self.max.or(others.max);
         for (own, other) in [
             (&mut self.ciphers, &others.ciphers),
             (&mut self.suites, &others.suites),
@@ -462,19 +459,19 @@ impl Versions {
     /// Fills the unset options from `global`. As in HAProxy, `no-tlsv1x` applies only if neither
     /// sets a minimum or maximum version. Returns `false` if a `no-tlsv1x` was ignored for that
     /// reason.
-    pub fn settle(&mut self, global: &Self) -> bool {
+    pub fn apply_defaults(&mut self, global: &Self) -> bool {
         self.fill(global);
         let own = std::mem::take(&mut self.without);
         let [no_12, no_13] = [0, 1].map(|at| own[at] || global.without[at]);
-        if self.least.is_some() || self.most.is_some() {
+        if self.min.is_some() || self.max.is_some() {
             return !no_12 && !no_13;
         }
-        (self.least, self.most) = (no_12.then_some(13), no_13.then_some(12));
+        (self.min, self.max) = (no_12.then_some(13), no_13.then_some(12));
         true
     }
 }
 
 /// The kernel's name of an `abns@` socket. HAProxy pads the address with zeros, which are part of the name.
-pub fn padded(name: &str) -> String {
+pub fn padded_abstract_name(name: &str) -> String {
     format!("{name}{}", "\0".repeat(107_usize.saturating_sub(name.len())))
 }

@@ -38,17 +38,17 @@ impl Checks {
 
     /// Whether there are `connect` steps and all specify a port, so that the `server` line needs none.
     #[must_use]
-    pub fn name_all_ports(&self) -> bool {
+    pub fn specify_all_ports(&self) -> bool {
         self.named_ports().reduce(|all, is_named| all && is_named) == Some(true)
     }
 
     /// Whether a `connect` step uses TLS while the server has no CA file to verify with. `verifies`
     /// is `ssl-server-verify`.
     #[must_use]
-    pub fn lack_authorities(&self, server: &Server, verifies: bool) -> bool {
+    pub fn lack_ca_file(&self, server: &Server, verifies: bool) -> bool {
         let (CheckKind::Http(steps) | CheckKind::Tcp(steps)) = &self.kind else { return false };
         let lacks = match &server.tls {
-            Some(tls) => tls.verify != Verify::None && tls.authorities.is_none(),
+            Some(tls) => tls.verify != Verify::None && tls.ca_file.is_none(),
             None => verifies,
         };
         lacks && steps.iter().any(|step| matches!(&step.action, StepAction::Connect(it) if it.tls))
@@ -142,13 +142,13 @@ pub struct Expect {
     /// `!`
     pub negated: bool,
     /// The match and its pattern.
-    pub what: Expected,
+    pub pattern: Expected,
     /// `min-recv`
-    pub least: Option<usize>,
+    pub min_recv: Option<usize>,
     /// `ok-status`, `error-status`, `tout-status`: words such as `L7OKC`.
     pub statuses: (Option<String>, Option<String>, Option<String>),
     /// `on-success`, `on-error`
-    pub texts: (Option<Format>, Option<Format>),
+    pub messages: (Option<Format>, Option<Format>),
     /// `status-code`
     pub code: Option<Expression>,
 }
@@ -169,9 +169,9 @@ pub enum Expected {
     /// `hdr`, `fhdr`: an ACL-like match on a header.
     Header {
         /// Matches the name.
-        name: Wanted,
+        name: HeaderPattern,
         /// Matches the value; `None`: the header only has to be present.
-        value: Option<Wanted>,
+        value: Option<HeaderPattern>,
         /// `fhdr`: match the whole value instead of its comma-separated elements.
         full: bool,
     },
@@ -179,14 +179,14 @@ pub enum Expected {
 
 /// A pattern for the name or value of a header.
 #[derive(Clone, Debug)]
-pub enum Wanted {
+pub enum HeaderPattern {
     /// `name`, `value`
     Fixed(sample::pattern::Patterns),
     /// `name-lf`, `value-lf`: the match method, and a format that is evaluated at each check.
-    Made(sample::pattern::Method, Format),
+    Format(sample::pattern::Method, Format),
 }
 
-impl PartialEq for Wanted {
+impl PartialEq for HeaderPattern {
     fn eq(&self, other: &Self) -> bool {
         let keys = |patterns: &sample::pattern::Patterns| {
             let entries = patterns.lists().flat_map(|list| list.entries());
@@ -194,7 +194,7 @@ impl PartialEq for Wanted {
         };
         match (self, other) {
             (Self::Fixed(a), Self::Fixed(b)) => a.method() == b.method() && keys(a) == keys(b),
-            (Self::Made(a, one), Self::Made(b, two)) => a == b && one == two,
+            (Self::Format(a, one), Self::Format(b, two)) => a == b && one == two,
             _ => false,
         }
     }
@@ -222,7 +222,7 @@ pub struct ServerCheck {
     /// `addr`
     pub address: Option<IpAddr>,
     /// The configured `port` and `addr`, if a runtime command has changed them.
-    pub moved_from: Option<(Option<u16>, Option<IpAddr>)>,
+    pub configured_address: Option<(Option<u16>, Option<IpAddr>)>,
     /// `check-ssl`, `no-check-ssl`; `None`: same as traffic, unless `port` or `addr` is set.
     pub tls: Option<bool>,
     /// `check-sni`
@@ -264,7 +264,7 @@ impl ServerCheck {
             down: _,
             rise: _,
             fall: _,
-            moved_from: _,
+            configured_address: _,
             agent: _,
         } = self;
         (enabled, port, address, tls, sni, auto_sni, alpn, protocol, send_proxy, via_socks4)
@@ -283,7 +283,7 @@ impl Default for ServerCheck {
             fall: 3,
             port: None,
             address: None,
-            moved_from: None,
+            configured_address: None,
             tls: None,
             sni: None,
             auto_sni: false,

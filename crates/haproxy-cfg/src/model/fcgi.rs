@@ -13,7 +13,7 @@ pub struct Application {
     /// The section's name.
     pub name: Name,
     /// The location of the section header.
-    pub place: Span,
+    pub span: Span,
     /// `docroot`
     pub root: String,
     /// `index`: the script name to append to a path that ends with `/`.
@@ -23,15 +23,15 @@ pub struct Application {
     /// `set-param`, with names as the application sees them. If a name repeats, the last one wins.
     pub parameters: Vec<(String, Format, Option<Condition>)>,
     /// `pass-header`: headers to pass that are withheld by default.
-    pub passed: Vec<(String, Option<Condition>)>,
+    pub pass_headers: Vec<(String, Option<Condition>)>,
     /// `log-stderr`
     pub logs: Logging,
     /// `option keep-conn`
-    pub keep: bool,
+    pub keep_conn: bool,
     /// `option get-values`
-    pub ask: bool,
+    pub get_values: bool,
     /// `option mpxs-conns`
     pub multiplexes: bool,
     /// `option max-reqs`: the maximum number of concurrent requests.
-    pub requests: u32,
+    pub max_requests: u32,
 }

@@ -21,15 +21,15 @@ pub struct Global {
     /// `master-worker`
     pub master_worker: bool,
     /// `master-worker no-exit-on-failure`: the master keeps running when a `program` fails.
-    pub outlives_programs: bool,
+    pub no_exit_on_failure: bool,
     /// `setenv STANDFAST_RELOAD new-worker`: each reload starts a new worker.
-    pub renews_worker: bool,
+    pub new_worker_on_reload: bool,
     /// `mworker-max-reloads`: an old worker or a session that survives more reloads than this is terminated.
     pub max_reloads: Option<u32>,
     /// `maxconn`: the maximum number of connections of the process.
     pub maxconn: Option<u32>,
     /// The location of the `maxconn` line.
-    pub maxconn_place: Option<Span>,
+    pub maxconn_span: Option<Span>,
     /// `maxcomprate`: the maximum compression rate in kilobytes per second.
     pub max_compression: Option<u32>,
     /// `maxcompcpuusage`: the percentage of thread time at which new responses are no longer compressed.
@@ -77,11 +77,11 @@ pub struct Global {
     /// `description`
     pub description: Option<String>,
     /// `crt-base`
-    pub certificate_folder: Option<PathBuf>,
+    pub crt_base: Option<PathBuf>,
     /// `ca-base`
-    pub authority_folder: Option<PathBuf>,
+    pub ca_base: Option<PathBuf>,
     /// `ssl-server-verify none`
-    pub trusts_servers: bool,
+    pub no_server_verify: bool,
     /// `ssl-default-server-…`
     pub server_versions: super::bind::Versions,
     /// `ssl-default-server-options no-tls-tickets`
@@ -99,7 +99,7 @@ pub struct Global {
     /// `hard-stop-after`
     pub hard_stop_after: Option<Duration>,
     /// `acme.scheduler off`: certificates are ordered only on an operator's command.
-    pub orders_no_certificates: bool,
+    pub acme_scheduler_off: bool,
     /// `grace`
     pub grace: Option<Duration>,
     /// `spread-checks`, in percent.
@@ -111,7 +111,7 @@ pub struct Global {
     /// `external-check preserve-env`
     pub checks_inherit_environment: bool,
     /// `noreuseport`: startup fails if another process listens on the same port.
-    pub own_ports: bool,
+    pub no_reuse_port: bool,
     /// `dns-accept-family`: query only for IPv4 (`true`) or only for IPv6 (`false`).
     pub only_ipv4: Option<bool>,
     /// `dns-accept-family auto`; `None`: not configured, so the HAProxy version decides.
@@ -136,13 +136,13 @@ pub struct Global {
     /// `set-var`, `set-var-fmt`: variables of the process.
     pub variables: Vec<(Name, super::action::Set, Conditions)>,
     /// `httpclient.resolvers.id`, with the location of its line.
-    pub own_resolvers: Option<(String, Span)>,
+    pub http_client_resolvers: Option<(String, Span)>,
     /// `httpclient.resolvers.prefer`
-    pub own_ipv4_first: Option<bool>,
+    pub http_client_prefer_ipv4: Option<bool>,
     /// `httpclient.retries`
-    pub own_retries: Option<u32>,
+    pub http_client_retries: Option<u32>,
     /// `httpclient.timeout.connect`; zero: no limit.
-    pub own_connect_timeout: Option<Duration>,
+    pub http_client_connect_timeout: Option<Duration>,
     /// `tune.lua.*` and `lua-prepend-path`
     pub lua: lua::Settings,
     /// `tune.lua.bool-sample-conversion normal`: scripts get `true` and `false` from expressions, not 1 and 0.
@@ -155,11 +155,11 @@ pub struct Global {
     /// [`Duration::MAX`]: do not close them.
     pub close_spread: Option<Duration>,
     /// `cpu-map`
-    pub processors: crate::cpus::CpuMap,
+    pub cpu_map: crate::cpus::CpuMap,
     /// `fd-hard-limit`
-    pub most_descriptors: Option<u64>,
+    pub fd_hard_limit: Option<u64>,
     /// `pp2-never-send-local`: health checks send a PROXY header with addresses, as client traffic does.
-    pub checks_as_clients: bool,
+    pub pp2_never_send_local: bool,
     /// The process-wide TLS settings. `ssl-default-bind-*` are merged into each `bind` line instead.
     pub tls: TlsGlobal,
 }
@@ -185,7 +185,7 @@ pub struct Tune {
     /// `tune.maxrewrite`: the space reserved for rewrites; at most half of the buffer.
     pub rewrite: usize,
     /// `tune.http.maxhdr`
-    pub header_fields: usize,
+    pub max_headers: usize,
     /// `tune.comp.maxlevel`: 1 to 9.
     pub compression: u32,
     /// `tune.http.logurilen`
@@ -231,7 +231,7 @@ impl Default for Tune {
         Self {
             buffer: 16384,
             rewrite: 1024,
-            header_fields: 101,
+            max_headers: 101,
             compression: 1,
             logged_uri: 1023,
             captured_cookie: 63,
@@ -275,7 +275,7 @@ pub struct Quic {
     /// `tune.quic.retry-threshold`: the number of concurrent handshakes at which Retry packets are sent.
     pub retry: u32,
     /// `tune.quic.disable-udp-gso`: pass datagrams to the kernel one by one.
-    pub single: bool,
+    pub no_gso: bool,
     /// `cluster-secret`: lets other processes send stateless resets for connections that this one has lost.
     pub secret: Option<String>,
 }
@@ -290,7 +290,7 @@ impl Default for Quic {
             receive: None,
             buffers: 30,
             retry: 100,
-            single: false,
+            no_gso: false,
             secret: None,
         }
     }
@@ -304,9 +304,9 @@ pub struct TlsGlobal {
     /// `tune.ssl.lifetime`
     pub lifetime: Option<Duration>,
     /// `httpclient.ssl.verify none`: the HTTP client of scripts does not verify server certificates.
-    pub trusting_scripts: bool,
+    pub http_client_no_verify: bool,
     /// `httpclient.ssl.ca-file`, or else the system's CAs, which are loaded only if scripts or ACME need them.
-    pub authorities_of_scripts: Option<super::bind::PemFile>,
+    pub http_client_ca_file: Option<super::bind::PemFile>,
     /// `tune.ssl.keylog`: sample fetches may expose TLS 1.3 secrets.
     pub key_log: bool,
     /// `issuers-chain-path` and related settings, for certificates that are added at run time.
@@ -319,13 +319,13 @@ pub struct TlsGlobal {
 #[derive(Clone, Debug, Default)]
 pub struct OcspUpdate {
     /// `mode`: the default for certificates without their own `ocsp-update`.
-    pub usual: bool,
+    pub on_by_default: bool,
     /// `disable`: update no certificate, regardless of its own `ocsp-update`.
     pub disabled: bool,
     /// `mindelay`
-    pub least_delay: Option<Duration>,
+    pub min_delay: Option<Duration>,
     /// `maxdelay`
-    pub most_delay: Option<Duration>,
+    pub max_delay: Option<Duration>,
     /// `httpproxy`
     pub proxy: Option<std::net::SocketAddr>,
     /// CA certificates that are not sent to clients, as PEM: `.issuer` files, and those that

@@ -38,7 +38,7 @@ pub struct Target {
     /// Only messages of this severity or higher (a lower number) are sent.
     pub level: u8,
     /// `minlevel`: more severe messages are sent with this level instead.
-    pub least_level: u8,
+    pub min_level: u8,
 }
 
 /// The destination of log messages.
@@ -67,7 +67,7 @@ pub enum Sink {
 pub enum LineFormat {
     /// No `format`: like `local`, but with the host that `log-send-hostname` sets.
     #[default]
-    Usual,
+    Default,
     /// `local`: like `rfc3164`, without the host.
     Local,
     /// `rfc3164`

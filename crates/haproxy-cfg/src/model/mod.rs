@@ -50,7 +50,7 @@ pub type ProxyIndex = usize;
 #[derive(Clone, Debug)]
 pub struct When {
     /// The line's location in the configuration.
-    pub place: Span,
+    pub span: Span,
     /// The `if` or `unless` condition; `None`: the line always applies.
     pub condition: Option<Condition>,
 }
@@ -80,12 +80,12 @@ pub struct Config {
     /// `fcgi-app`
     pub applications: Vec<Arc<fcgi::Application>>,
     /// `acme`
-    pub authorities: Vec<Arc<acme::Ca>>,
+    pub acme_cas: Vec<Arc<acme::Ca>>,
     /// `nodes` of `acme`: the other nodes that share an address. A challenge that arrives here may
     /// belong to their order.
-    pub nodes: Vec<std::net::SocketAddr>,
+    pub acme_nodes: Vec<std::net::SocketAddr>,
     /// The certificates that are issued through ACME.
-    pub managed: Vec<Arc<acme::Managed>>,
+    pub managed: Vec<Arc<acme::AcmeCertificate>>,
     /// Maps other paths by which lines name an ACME certificate to that certificate's file.
     pub other_paths: std::collections::BTreeMap<std::path::PathBuf, std::path::PathBuf>,
     /// `ca-file` and `crl-file` of `default-server`.
@@ -101,7 +101,7 @@ pub struct Config {
     /// Lists of patterns and maps that conditions and expressions use, for the runtime API.
     pub lists: Vec<Arc<sample::pattern::Reference>>,
     /// The line that first uses each list, where known.
-    pub list_places: Vec<findings::source::Span>,
+    pub list_spans: Vec<findings::source::Span>,
     /// The keys of `jwt_verify`, for scripts.
     pub public_keys: sample::PublicKeys,
     /// The source text, for reporting the location of a rule.
@@ -109,7 +109,7 @@ pub struct Config {
     /// The environment, as changed by the program and by `setenv` and related keywords.
     pub environment: Variables,
     /// Whether something needs the capability `CAP_NET_ADMIN` while the proxy runs.
-    pub administers_network: bool,
+    pub needs_net_admin: bool,
     /// The variables that expressions refer to.
     pub named_variables: HashSet<sample::variables::Name>,
     /// The inputs that any expression reads.
@@ -120,15 +120,15 @@ pub struct Config {
 
 impl Config {
     /// Whether rules that select the backend at this index are skipped, unless `force-be-switch` matches.
-    pub fn passes_over(&self, index: ProxyIndex) -> bool {
+    pub fn skips_backend(&self, index: ProxyIndex) -> bool {
         self.proxies.get(index).is_some_and(|back| {
             back.is_unpublished || back.disabled && self.global.written_for.is_at_least(3, 4)
         })
     }
 
     /// The resolvers of the built-in HTTP client, which scripts, OCSP and ACME use.
-    pub fn resolvers_of_own_requests(&self) -> Option<&section::Resolvers> {
-        let name = self.global.own_resolvers.as_ref().map_or("default", |(name, _)| name);
+    pub fn http_client_resolvers(&self) -> Option<&section::Resolvers> {
+        let name = self.global.http_client_resolvers.as_ref().map_or("default", |(name, _)| name);
         self.resolvers.iter().find(|it| it.name == name)
     }
 

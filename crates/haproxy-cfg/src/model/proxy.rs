@@ -6,7 +6,7 @@ use std::time::Duration;
 use findings::source::Span;
 use sample::{Condition, Expression, Format, Needs};
 
-use super::action::{Action, Admission, Redirect, Reply, Rule};
+use super::action::{Action, QuicInitialAction, Redirect, Reply, Rule};
 use super::bind::Bind;
 use super::check::Checks;
 use super::fcgi::Application;
@@ -23,17 +23,17 @@ pub struct Proxy {
     /// `id`, or else a number assigned in file order: from 1, or from 2 if there is a `stats socket`.
     pub id: u32,
     /// Whether `id` is set in the file.
-    pub id_is_given: bool,
+    pub id_is_explicit: bool,
     /// The proxy's name.
     pub name: Name,
     /// The section type.
     pub kind: Kind,
     /// The location of the section header.
-    pub place: Span,
+    pub span: Span,
     /// `mode`
     pub mode: Mode,
     /// `mode log`: the servers receive the messages of `log backend@…`.
-    pub takes_logs: bool,
+    pub is_log_backend: bool,
     /// `disabled`
     pub disabled: bool,
     /// An operator has run `shutdown frontend`.
@@ -41,7 +41,7 @@ pub struct Proxy {
     /// `be-unpublished`, `unpublish backend`: rules that select this backend are skipped.
     pub is_unpublished: bool,
     /// Whether a runtime command, rather than the file, has published or unpublished the backend.
-    pub is_publication_ordered: bool,
+    pub is_publication_overridden: bool,
     /// `description`
     pub description: Option<String>,
     /// `timeout …`
@@ -75,7 +75,7 @@ pub struct Proxy {
 
     // ---- rules, in the order of the phases ----------------------------------------------------
     /// `quic-initial`
-    pub initial_rules: Vec<(Admission, When)>,
+    pub initial_rules: Vec<(QuicInitialAction, When)>,
     /// `tcp-request connection`
     pub connection_rules: Vec<Rule>,
     /// `tcp-request session`
@@ -87,7 +87,7 @@ pub struct Proxy {
     /// `redirect`: evaluated after `http-request`.
     pub redirects: Vec<(Redirect, When)>,
     /// `tcp-response content`, with `tcp-response inspect-delay`.
-    pub answer_rules: (Vec<Rule>, Option<Duration>),
+    pub tcp_response_rules: (Vec<Rule>, Option<Duration>),
     /// `http-response`
     pub response_rules: Vec<Rule>,
     /// `http-after-response`
@@ -116,9 +116,9 @@ pub struct Proxy {
     /// `force-persist` (`true`) and `ignore-persist` (`false`); the first match wins.
     pub persistence: Vec<(bool, When)>,
     /// `persist rdp-cookie`: the cookie that contains a server's address.
-    pub desktop_cookie: Option<Expression>,
+    pub rdp_cookie: Option<Expression>,
     /// `max-session-srv-conns`: how many idle server connections a client session may keep for itself.
-    pub own_connections: usize,
+    pub max_session_server_connections: usize,
     /// `stick-table`
     pub stick_table: Option<StickTable>,
     /// `stick on`, `match`, `store-request`, `store-response`
@@ -168,7 +168,7 @@ pub struct Proxy {
     /// `use-fcgi-app`
     pub application: Option<Arc<Application>>,
     /// The locations of lines that findings refer to.
-    pub places: LineSpans,
+    pub spans: LineSpans,
 }
 
 /// The locations of some lines of a proxy; `None`: the line is absent.
@@ -219,7 +219,7 @@ impl Proxy {
         let rules = self.stick_rules.iter().filter(|rule| rule.kind != StickKind::StoreResponse);
         let sticky = rules.map(|rule| rule.when.needs() | rule.key.needs());
         let persisting = self.persistence.iter().map(|(_, when)| when.needs());
-        let rdp = self.desktop_cookie.iter().map(Expression::needs);
+        let rdp = self.rdp_cookie.iter().map(Expression::needs);
         named
             .chain(sticky)
             .chain(persisting)
@@ -255,7 +255,7 @@ impl Proxy {
     /// The rules that run at the stages where filters apply: on HTTP messages and on TCP content.
     pub(crate) fn rules_on_content(&self) -> impl Iterator<Item = &Rule> {
         let http_rules = self.request_rules.iter().chain(&self.response_rules);
-        http_rules.chain(&self.content_rules.0).chain(&self.answer_rules.0)
+        http_rules.chain(&self.content_rules.0).chain(&self.tcp_response_rules.0)
     }
 }
 
@@ -444,7 +444,7 @@ pub struct Options {
     /// `option logasap`
     pub log_early: bool,
     /// `option log-separate-errors`
-    pub log_errors_apart: bool,
+    pub log_separate_errors: bool,
     /// `option log-health-checks`
     pub log_checks: bool,
     /// `option http-ignore-probes`
@@ -572,7 +572,7 @@ pub struct Stats {
     /// `auth`: users and passwords; if empty, no authentication is required.
     pub users: Vec<(String, String)>,
     /// Whether this page replaced one from `defaults` that required authentication.
-    pub hides_users: bool,
+    pub drops_inherited_auth: bool,
     /// `stats http-request`
     pub rules: Vec<Rule>,
     /// `admin`: the conditions under which admin commands are accepted.
@@ -603,7 +603,7 @@ pub struct Compression {
     /// `offload`: prevent servers from compressing.
     pub offload: bool,
     /// `minsize-res`: responses that declare a smaller size are not compressed.
-    pub least: Option<u64>,
+    pub min_size: Option<u64>,
 }
 
 /// A compression algorithm.
@@ -651,7 +651,7 @@ pub struct BandwidthLimit {
     /// The filter's name.
     pub name: Name,
     /// The location of the `filter` line.
-    pub place: Span,
+    pub span: Span,
     /// Whether the filter limits data from the client (`bwlim-in`) rather than to it.
     pub upload: bool,
     /// The number of bytes per period.
@@ -661,5 +661,5 @@ pub struct BandwidthLimit {
     /// The key and stick table of a shared limit. Streams with the same key share the table's rate counter.
     pub shared: Option<(Expression, String)>,
     /// `min-size`: the minimum number of bytes to forward at once.
-    pub least: u64,
+    pub min_size: u64,
 }

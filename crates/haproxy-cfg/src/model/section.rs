@@ -17,17 +17,17 @@ pub struct Cache {
     /// `total-max-size` in bytes.
     pub size: usize,
     /// `max-object-size` in bytes.
-    pub largest: usize,
+    pub max_object_size: usize,
     /// `max-age`: the maximum time that a response is cached.
-    pub longest: Duration,
+    pub max_age: Duration,
     /// `process-vary`
-    pub varies: bool,
+    pub process_vary: bool,
     /// `max-secondary-entries`: the maximum number of `Vary` variants per URL.
     pub variants: usize,
     /// The file is for HAProxy 3, which also caches responses that vary on `Origin`, and lets
     /// `s-maxage` override `max-age=0`. A file for 2.6 may rely on such responses reaching only one
     /// client.
-    pub keeps_more: bool,
+    pub haproxy_3_rules: bool,
 }
 
 /// `resolvers`
@@ -61,7 +61,7 @@ pub struct NameServer {
     /// The address and port.
     pub address: SocketAddr,
     /// Whether queries use only TCP (`tcp@`).
-    pub by_tcp: bool,
+    pub over_tcp: bool,
     /// `ssl` and its options (RFC 7858). Only over TCP.
     pub tls: Option<Arc<ClientTls>>,
     /// `source`. Only over TCP.
@@ -71,7 +71,7 @@ pub struct NameServer {
 impl NameServer {
     /// A name server with default options.
     pub(crate) fn new(name: &str, address: SocketAddr) -> Self {
-        Self { name: name.to_owned(), address, by_tcp: false, tls: None, source: None }
+        Self { name: name.to_owned(), address, over_tcp: false, tls: None, source: None }
     }
 }
 
@@ -104,7 +104,7 @@ pub struct Program {
     /// `group`; `None`: the master's group.
     pub gid: Option<u32>,
     /// `no option start-on-reload`: a reload stops the program and does not restart it.
-    pub only_once: bool,
+    pub no_start_on_reload: bool,
     /// The changes to the environment that the program inherits from the master.
     pub environment: super::Variables,
 }
@@ -160,7 +160,7 @@ pub struct LogForward {
     /// `option dont-parse-log`: treat the syslog header as part of the message.
     pub unparsed: bool,
     /// `option assume-rfc6587-ntf`: leading digits are not an octet count.
-    pub only_lines: bool,
+    pub no_octet_count: bool,
     /// `option host`
     pub host: SenderAsHost,
 }

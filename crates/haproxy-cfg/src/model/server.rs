@@ -21,11 +21,11 @@ pub struct Server {
     /// `id`, or else the server's position in the backend, from 1.
     pub id: u32,
     /// Whether `id` is set in the file.
-    pub id_is_given: bool,
+    pub id_is_explicit: bool,
     /// The server's name.
     pub name: Name,
     /// The line's location in the configuration.
-    pub place: Span,
+    pub span: Span,
     /// The host and port.
     pub address: Address,
     /// `resolvers`: the section that keeps resolving the host name at run time.
@@ -46,7 +46,7 @@ pub struct Server {
     /// `disabled`
     pub disabled: bool,
     /// `udp@`, in a backend of `mode log`.
-    pub takes_datagrams: bool,
+    pub is_udp: bool,
     /// `log-proto octet-count`: prefix each log message with its length.
     pub counts_octets: bool,
     /// Whether `add server` created the server, rather than the file.
@@ -92,7 +92,7 @@ pub struct Server {
     /// Whether `no-ssl` appeared. The server state shows this until an operator overrides it.
     pub no_tls: bool,
     /// Whether a runtime command, rather than the file, has enabled or disabled TLS for traffic.
-    pub is_tls_ordered: bool,
+    pub is_tls_overridden: bool,
     /// `send-proxy…`
     pub send_proxy: Option<ProxyProtocol>,
     /// `source`; `None`: the backend's.
@@ -138,7 +138,7 @@ impl Server {
 
     /// Whether checks use TLS, unless a `connect` step overrides it. A check with its own address
     /// or port does not inherit the setting of traffic.
-    pub fn is_checked_by_tls(&self) -> bool {
+    pub fn checks_use_tls(&self) -> bool {
         let elsewhere = self.check.port.is_some() || self.check.address.is_some();
         let as_traffic = || !elsewhere && self.tls.as_ref().is_some_and(|tls| tls.traffic);
         self.check.tls.unwrap_or_else(as_traffic)
@@ -147,7 +147,7 @@ impl Server {
     /// Before HAProxy 3.2, runtime commands do not change whether checks use TLS.
     fn pin_check_tls(&mut self, version: WrittenFor) {
         if !version.is_at_least(3, 2) {
-            self.check.tls = Some(self.is_checked_by_tls());
+            self.check.tls = Some(self.checks_use_tls());
         }
     }
 
@@ -168,9 +168,14 @@ impl Server {
     }
 
     /// `set server … check-port` and `check-addr`
-    pub fn move_checks(&mut self, port: Option<u16>, address: Option<IpAddr>, version: WrittenFor) {
+    pub fn override_check_address(
+        &mut self,
+        port: Option<u16>,
+        address: Option<IpAddr>,
+        version: WrittenFor,
+    ) {
         self.pin_check_tls(version);
-        self.check.moved_from.get_or_insert((self.check.port, self.check.address));
+        self.check.configured_address.get_or_insert((self.check.port, self.check.address));
         (self.check.port, self.check.address) = (port, address);
     }
 
@@ -184,7 +189,7 @@ impl Server {
     /// `set server … ssl on` and `off`
     pub fn switch_tls(&mut self, on: bool, version: WrittenFor) {
         self.pin_check_tls(version);
-        (self.no_tls, self.is_tls_ordered) = (false, true);
+        (self.no_tls, self.is_tls_overridden) = (false, true);
         self.tls.iter_mut().for_each(|tls| tls.traffic = on);
     }
 }
@@ -220,7 +225,7 @@ pub enum Host {
     Abstract(Vec<u8>),
     /// `0.0.0.0`, `*`: the client's original destination address.
     #[default]
-    AsAsked,
+    OriginalDestination,
 }
 
 /// A port.
@@ -302,7 +307,7 @@ pub struct Source {
     /// The last port of a range.
     pub last_port: Option<u16>,
     /// `usesrc`
-    pub as_client: Option<UseSource>,
+    pub usesrc: Option<UseSource>,
     /// `interface`
     pub interface: Option<String>,
 }
@@ -325,9 +330,9 @@ pub enum UseSource {
 #[derive(Clone, Debug, Default)]
 pub struct DefaultFiles {
     /// `ca-file`
-    pub authorities: BTreeMap<Arc<str>, Arc<[u8]>>,
+    pub ca_files: BTreeMap<Arc<str>, Arc<[u8]>>,
     /// `crl-file`
-    pub revoked: BTreeMap<Arc<str>, Arc<[u8]>>,
+    pub crl_files: BTreeMap<Arc<str>, Arc<[u8]>>,
 }
 
 /// The TLS settings of connections to a server.
@@ -338,9 +343,9 @@ pub struct ClientTls {
     /// `verify`
     pub verify: Verify,
     /// The content of `ca-file`; `None` with `verify required`: the system's CAs.
-    pub authorities: Option<PemFile>,
+    pub ca_file: Option<PemFile>,
     /// The content of `crl-file`.
-    pub revoked: Option<PemFile>,
+    pub crl_file: Option<PemFile>,
     /// `crt`
     pub certificate: Option<Certificate>,
     /// `sni`
@@ -368,8 +373,8 @@ impl ClientTls {
     fn connector_settings(&self) -> impl PartialEq {
         let Self {
             verify,
-            authorities,
-            revoked,
+            ca_file,
+            crl_file,
             certificate,
             host,
             alpn,
@@ -380,7 +385,7 @@ impl ClientTls {
             sni: _,
         } = self;
         let pem = certificate.as_ref().map(|own| &own.pem);
-        (verify, authorities, revoked, pem, host, alpn, versions, no_reuse, no_tickets)
+        (verify, ca_file, crl_file, pem, host, alpn, versions, no_reuse, no_tickets)
     }
 }
 

@@ -21,19 +21,19 @@ pub struct Engine {
     /// `timeout hello`, `timeout idle` and `timeout processing`
     pub timeouts: [Option<Duration>; 3],
     /// Since HAProxy 3.1: agents that are down get no requests, and `retries` limits the wait for an unreachable one.
-    pub gives_up: bool,
+    pub fails_fast: bool,
     /// `max-frame-size`; `None`: as much as fits in a buffer.
-    pub largest_frame: Option<usize>,
+    pub max_frame_size: Option<usize>,
     /// `option send-frag-payload`: a payload that exceeds a frame may be fragmented.
     pub fragments: bool,
     /// `option pipelining`: send several requests at once to an agent that supports it.
     pub pipelines: bool,
     /// `max-waiting-frames`, per connection.
-    pub most_waiting: usize,
+    pub max_waiting_frames: usize,
     /// `option continue-on-error`: send the later events of a request even after one has failed.
-    pub goes_on: bool,
+    pub continue_on_error: bool,
     /// `option force-set-var`: the agent may create `proc` variables that are not registered.
-    pub trusted: bool,
+    pub force_set_var: bool,
     /// `register-var-names`: `proc` variables that the agent may always create, without the prefix.
     pub registered: Vec<String>,
     /// `option set-on-error`

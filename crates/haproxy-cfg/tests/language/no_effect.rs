@@ -74,7 +74,7 @@ fn each_line_without_effect_is_a_warning_that_zero_warning_does_not_count() {
     let logged = loaded.public_lines(1);
     assert!(expected.iter().all(|(_, what)| logged.contains(what)), "{logged}");
     assert!(loaded.lines(1).contains("X448") && !logged.contains("X448"), "{logged}");
-    assert_eq!(loaded.verdict(), Verdict::Good, "{}", loaded.lines(1));
+    assert_eq!(loaded.verdict(), Verdict::Valid, "{}", loaded.lines(1));
 }
 
 #[test]

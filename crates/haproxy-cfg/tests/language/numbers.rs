@@ -8,7 +8,7 @@ fn text_after_the_digits_of_a_number_is_ignored() {
         "global\n maxconn 400;\ndefaults\n timeout connect 1s\n timeout client 1s\n timeout server 1s\n\
          listen a\n bind :81;\n retries 2,\n server s 198.51.100.1:80 weight 5; check fall 3, port 82;",
     );
-    assert_eq!(loaded.verdict(), Verdict::Good, "{}", loaded.lines(1));
+    assert_eq!(loaded.verdict(), Verdict::Valid, "{}", loaded.lines(1));
     assert!(loaded.lines(1).contains("'maxconn' : '400;' is read as 400"));
     let config = loaded.config.expect("a configuration");
     let server = &config.proxies[0].servers[0];

@@ -9,22 +9,23 @@ use std::path::Path;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
-use x509::judge::{self, Judge};
+use x509::judge::{self, ChainVerifier};
 use x509::{Certificate, Purpose};
 
 use super::{TlsFailure, provider, read_certificates};
 
 #[derive(Debug)]
 pub(super) struct CaFileVerifier {
-    judge: Judge,
+    judge: ChainVerifier,
     schemes: Vec<SignatureScheme>,
 }
 
 impl CaFileVerifier {
     pub(super) fn read(file: &Path) -> Result<Self, TlsFailure> {
-        let judge = Judge::new(&read_certificates(file)?, None, Purpose::Server).map_err(|_| {
-            TlsFailure::Content { file: file.to_owned(), wanted: "readable certificate" }
-        })?;
+        let judge =
+            ChainVerifier::new(&read_certificates(file)?, None, Purpose::Server).map_err(|_| {
+                TlsFailure::Content { file: file.to_owned(), wanted: "readable certificate" }
+            })?;
         Ok(Self {
             judge: judge.with_partial_chains(),
             schemes: provider().signature_verification_algorithms.supported_schemes(),
@@ -68,9 +69,9 @@ impl ServerCertVerifier for CaFileVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let certificate = Certificate::parse(end_entity).ok_or(CertificateError::BadEncoding)?;
-        let flaws = self.judge.flaws(end_entity, intermediates, Purpose::Server, now);
+        let flaws = self.judge.verify(end_entity, intermediates, Purpose::Server, now);
         if let Some(flaw) = flaws.first() {
-            return Err(judge::error(flaw.number));
+            return Err(judge::error(flaw.code));
         }
         check_name(&certificate, name)?;
         Ok(ServerCertVerified::assertion())

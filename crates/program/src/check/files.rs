@@ -127,7 +127,7 @@ fn judge_proxy(
     let world = CheckEnvironment { texts, elsewhere: scope.elsewhere };
     let options = haproxy_cfg::Options {
         ignore_unresolved: scope.elsewhere,
-        only_checks: !scope.for_reload,
+        check_only: !scope.for_reload,
         ..Default::default()
     };
     let files = [&[path.to_owned()], more].concat();
@@ -152,8 +152,9 @@ fn judge_proxy(
             let beside = virtual_ips_beside(path, texts);
             let of_service = VirtualIps::from_service();
             let expected = |ip| beside.contains(&ip) || of_service.is_virtual_ip(ip);
-            findings
-                .extend(outages::absent(config, |it| machine::can_listen(it) || expected(it.ip())));
+            findings.extend(outages::absent_addresses(config, |it| {
+                machine::can_listen(it) || expected(it.ip())
+            }));
         }
     }
     render::sort(&mut findings, &loaded.sources);

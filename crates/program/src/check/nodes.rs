@@ -121,7 +121,7 @@ fn is_haproxy(bytes: &[u8]) -> Option<bool> {
     let mut lines = text.lines().map(str::trim_start);
     let first = lines.find(|line| !line.is_empty() && !line.starts_with(['#', '!']));
     let word = first?.split_whitespace().next()?;
-    Some(haproxy_cfg::begins_section(word) || word.starts_with('.'))
+    Some(haproxy_cfg::starts_section(word) || word.starts_with('.'))
 }
 
 fn folder(path: &Path) -> Option<Node> {

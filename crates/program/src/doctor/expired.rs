@@ -69,15 +69,15 @@ fn judges<'a>(
             if own.and_then(|it| it.verify).unwrap_or(tls.verify) == Verify::None {
                 continue;
             }
-            let named = own.and_then(|it| it.authorities.as_ref()).or(tls.authorities.as_ref());
-            let unnamed = own.and_then(|it| it.unnamed_authorities.as_ref());
-            let lists = own.and_then(|it| it.revoked.as_ref()).or(tls.revoked.as_ref());
-            add(lists, [named, unnamed.or(tls.unnamed_authorities.as_ref())]);
+            let named = own.and_then(|it| it.ca_file.as_ref()).or(tls.ca_file.as_ref());
+            let unnamed = own.and_then(|it| it.ca_verify_file.as_ref());
+            let lists = own.and_then(|it| it.crl_file.as_ref()).or(tls.crl_file.as_ref());
+            add(lists, [named, unnamed.or(tls.ca_verify_file.as_ref())]);
         }
     }
     let servers = config.proxies.iter().filter(|it| !it.disabled).flat_map(|it| &it.servers);
     for tls in servers.filter_map(|it| it.tls_in_use()).filter(|it| it.verify != Verify::None) {
-        add(tls.revoked.as_ref(), [tls.authorities.as_ref(), None]);
+        add(tls.crl_file.as_ref(), [tls.ca_file.as_ref(), None]);
     }
     all.into_values()
 }

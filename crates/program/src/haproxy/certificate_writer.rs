@@ -78,7 +78,7 @@ impl WritablePaths {
     /// Allows the managed certificates, ACME account keys and UDP listeners of a configuration.
     pub(super) fn new(config: &Config) -> Self {
         let certificates = config.managed.iter().map(|it| &it.file);
-        let accounts = config.authorities.iter().map(|it| &it.account_file);
+        let accounts = config.acme_cas.iter().map(|it| &it.account_file);
         let mut listeners = BTreeSet::new();
         for bind in config.proxies.iter().flat_map(|it| &it.binds) {
             for endpoint in &bind.endpoints {
@@ -273,8 +273,8 @@ impl WriterClient {
     }
 }
 
-impl proxy::acme::Keeper for WriterClient {
-    fn keep(&self, file: &Path, pem: &str) -> Result<(), String> {
+impl proxy::acme::CertificateWriter for WriterClient {
+    fn write(&self, file: &Path, pem: &str) -> Result<(), String> {
         let failed = |error: io::Error| error.to_string();
         let channel = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
         // Discard late responses to earlier requests.
@@ -358,7 +358,7 @@ pub(crate) fn run() -> u8 {
 mod tests {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
-    use proxy::acme::Keeper as _;
+    use proxy::acme::CertificateWriter as _;
 
     use super::*;
 
@@ -393,9 +393,9 @@ mod tests {
             }
         });
         let writer_client = WriterClient::new(ours);
-        assert_eq!(writer_client.keep(&link, "text"), Ok(()));
-        assert_eq!(writer_client.keep(&new, "text"), Ok(()));
-        assert!(writer_client.keep(&directory.join("other"), "text").is_err());
+        assert_eq!(writer_client.write(&link, "text"), Ok(()));
+        assert_eq!(writer_client.write(&new, "text"), Ok(()));
+        assert!(writer_client.write(&directory.join("other"), "text").is_err());
         send_event(&writer_client.channel.lock().unwrap(), "an event").unwrap();
         drop(writer_client);
         assert_eq!(serving.join().unwrap(), 3);

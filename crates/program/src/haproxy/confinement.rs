@@ -40,7 +40,7 @@ impl Confinement {
             core_dumps: global.core_dumps,
             allows_setuid: global.wants_setuid,
             threads: global.threads,
-            processors: global.processors.clone(),
+            processors: global.cpu_map.clone(),
             namespaces: opened_early
                 .map(|name| (name.to_owned(), sys::netns::identity(name)))
                 .collect(),

@@ -68,7 +68,7 @@ impl MasterSettings {
     fn of(config: &Config) -> Self {
         Self {
             programs: config.programs.clone(),
-            no_exit_on_failure: config.global.outlives_programs,
+            no_exit_on_failure: config.global.no_exit_on_failure,
             max_reloads: config.global.max_reloads,
         }
     }
@@ -535,7 +535,7 @@ impl Master {
     fn apply_settings(&mut self, settings: &MasterSettings, is_reload: bool) {
         self.max_reloads = settings.max_reloads;
         self.no_exit_on_failure = settings.no_exit_on_failure;
-        for program in settings.programs.iter().filter(|it| !(is_reload && it.only_once)) {
+        for program in settings.programs.iter().filter(|it| !(is_reload && it.no_start_on_reload)) {
             let started = self.programs.start(program, &self.events, PROGRAM);
             // A wrong program path must not stop a proxy that is serving.
             if started.inspect_err(|error| log::error!("{error}")).is_err() && !is_reload {
@@ -967,7 +967,9 @@ impl Master {
 impl Master {
     /// Whether this configuration requests a new worker, or the running worker could not load it as the master did.
     fn needs_replacement(&self, config: &Config) -> bool {
-        self.is_hard || config.global.renews_worker || self.replacement_reason(config).is_some()
+        self.is_hard
+            || config.global.new_worker_on_reload
+            || self.replacement_reason(config).is_some()
     }
 
     /// Why the running worker cannot take this configuration.
@@ -985,7 +987,7 @@ impl Master {
     fn start_replacement(&mut self, config: &Config) {
         if self.needs_replacement(config) && self.worker.is_some() {
             if let Some(reason) =
-                self.replacement_reason(config).filter(|_| !config.global.renews_worker)
+                self.replacement_reason(config).filter(|_| !config.global.new_worker_on_reload)
             {
                 log::info!("{reason}: starting a new worker");
             }

@@ -416,7 +416,7 @@ fn read_line(
     let mut line = Vec::new();
     let is_within_limit = (reader.take(max_bytes).read_until(b'\n', &mut line)? as u64) < max_bytes;
     if line.pop_if(|last| *last == b'\n').is_none() {
-        let end = proxy::api::last_border(&line).filter(|_| is_command && is_within_limit);
+        let end = proxy::api::last_separator(&line).filter(|_| is_command && is_within_limit);
         let Some(end) = end else { return Ok(None) };
         line.truncate(end);
     }
@@ -469,7 +469,7 @@ fn run_command(
                 writeln!(client.writer(), "{unknown} '@{target}'")?;
                 return Ok(ControlFlow::Continue(()));
             };
-            if proxy::api::follows(command) {
+            if proxy::api::is_follow_command(command) {
                 stream_response(&worker, client)?;
             } else {
                 worker.shutdown(std::net::Shutdown::Write)?;

@@ -80,7 +80,7 @@ pub(crate) fn can_run(args: &[String]) -> Result<(), String> {
     let limit_error = || start::max_connections(&options, &loaded.config).err();
     match confinement::Confinement::of(&loaded.config).start_error().or_else(limit_error) {
         Some(error) => Err(format!("cannot start a new worker: {error}")),
-        None if loaded.verdict == Verdict::Good => Ok(()),
+        None if loaded.verdict == Verdict::Valid => Ok(()),
         None => Err("there is nothing to listen on".to_owned()),
     }
 }
@@ -119,7 +119,7 @@ fn check(options: &Options) -> u8 {
 /// `-cc`: 0 if the condition is true, 1 if not, 2 if it is invalid.
 fn condition(text: &str) -> u8 {
     stderr::init(false, false);
-    match haproxy_cfg::holds(text, &System) {
+    match haproxy_cfg::evaluate_condition(text, &System) {
         Ok(holds) => u8::from(!holds),
         Err(error) => {
             log::error!("config : Failed to evaluate condition: {error}");

@@ -117,13 +117,13 @@ impl ServingProcess {
             memory_limits,
             quiet: options.quiet,
             states,
-            succeeds: !options.finish.is_empty(),
+            has_predecessor: !options.finish.is_empty(),
             has_master: options.master,
-            keeper: writer_client.map(|writer_client| Arc::new(writer_client) as _),
+            certificate_writer: writer_client.map(|writer_client| Arc::new(writer_client) as _),
         };
         let proxy = Proxy::start(config, running, listeners)
             .map_err(|error| format!("[haproxy.main()] {error}"))?;
-        proxy.remember_start(stderr::take_recorded());
+        proxy.set_startup_logs(stderr::take_recorded());
         let (master, journal, phase) = (None, None, Phase::Serving);
         let listeners = Listeners::default();
         Ok(Self { proxy, listeners, events, signals, master, journal, phase, is_reloaded: false })
@@ -148,7 +148,7 @@ impl ServingProcess {
 
     /// Accepts `track_proxy` connections on this socket.
     pub(super) fn accept_trackers(&self, listener: UnixListener) {
-        if let Err(error) = self.proxy.be_watched(listener) {
+        if let Err(error) = self.proxy.serve_watchers(listener) {
             log::error!("track_proxy cannot monitor this proxy: {error}");
         }
     }
@@ -159,7 +159,7 @@ impl ServingProcess {
             // If the master is gone, this process exits anyway.
             let _ = certificate_writer::send_event(&master, &journal::encode_event(&event, lost));
         };
-        if let Err(error) = self.proxy.keep_events(Box::new(forward)) {
+        if let Err(error) = self.proxy.start_journal(Box::new(forward)) {
             log::warn!("server events will not be recorded in the journal: {error}");
         }
     }
@@ -183,7 +183,7 @@ impl ServingProcess {
             let _ = sys::memfd::sealed("haproxy-states", text.as_bytes())
                 .and_then(|file| send(&master, STATES, &[file.as_fd()]));
         };
-        self.proxy.keep_states(forward)
+        self.proxy.start_state_reports(forward)
     }
 
     /// Serves until stopped, then removes `tracking_socket`; returns the exit status.
@@ -272,8 +272,8 @@ impl ServingProcess {
                 _ => return Some(Exit::Signal(signal)),
             },
             Signal::DumpData if self.phase == Phase::Serving => self.start_soft_stop(),
-            Signal::Reload => signal_logs::dump_servers(&self.proxy.world()),
-            Signal::Memory => signal_logs::dump_memory(&self.proxy.world()),
+            Signal::Reload => signal_logs::dump_servers(&self.proxy.generation()),
+            Signal::Memory => signal_logs::dump_memory(&self.proxy.generation()),
             Signal::Pause => self.pause(true),
             Signal::Resume => self.pause(false),
             _ => {}
@@ -284,7 +284,7 @@ impl ServingProcess {
     /// SIGUSR1: accepts no new clients; existing ones may finish.
     fn start_soft_stop(&mut self) {
         self.proxy.announce_stop();
-        let global = &self.proxy.world().config.global;
+        let global = &self.proxy.generation().config.global;
         match global.grace {
             Some(grace) => self.phase = Phase::Grace { until: self.events.now() + nanos(grace) },
             None => self.start_draining(),
@@ -292,7 +292,7 @@ impl ServingProcess {
     }
 
     fn start_draining(&mut self) {
-        let generation = self.proxy.world();
+        let generation = self.proxy.generation();
         signal_logs::stopped(&generation);
         // While any process has the listening sockets open, clients would queue on them.
         self.listeners = Listeners::default();
@@ -336,7 +336,7 @@ impl ServingProcess {
             }
             Phase::Draining { hard_stop_at } => {
                 if hard_stop_at.is_some_and(|at| at <= now) {
-                    signal_logs::hard_stopped(&self.proxy.world());
+                    signal_logs::hard_stopped(&self.proxy.generation());
                     self.proxy.hard_stop();
                     self.phase = Phase::Aborting { until: now + ABORT_TIMEOUT };
                 }
@@ -351,7 +351,7 @@ impl ServingProcess {
     /// SIGTTOU and SIGTTIN: pauses or resumes the listeners, for another process that wants to bind their addresses.
     fn pause(&self, pause: bool) {
         self.proxy.pause(pause);
-        signal_logs::paused(&self.proxy.world(), pause);
+        signal_logs::paused(&self.proxy.generation(), pause);
     }
 
     /// Handles the master's messages; `false` if the master has ended.
@@ -363,9 +363,9 @@ impl ServingProcess {
                 Ok(MasterMessage::Generation(generation, listeners)) => {
                     self.reload(&generation, listeners);
                 }
-                Ok(MasterMessage::Client(client)) => self.proxy.answer(client),
+                Ok(MasterMessage::Client(client)) => self.proxy.serve_api_client(client),
                 Ok(MasterMessage::TrackingSocket(listener)) => self.accept_trackers(listener),
-                Ok(MasterMessage::Refusal(reason)) => self.proxy.remember_refusal(Some(reason)),
+                Ok(MasterMessage::Refusal(reason)) => self.proxy.set_reload_error(Some(reason)),
                 Ok(MasterMessage::OutOfDescriptors) => {
                     self.report(Some(super::messages::OUT_OF_DESCRIPTORS.to_owned()));
                 }
@@ -397,9 +397,9 @@ impl ServingProcess {
             log::error!("{error}; the running configuration stays active");
         }
         let message = if refusal.is_none() { SERVING } else { REFUSED };
-        self.proxy.remember_refusal(refusal);
+        self.proxy.set_reload_error(refusal);
         // The next worker must not get the server states of the previous configuration.
-        self.proxy.tell_states();
+        self.proxy.flush_states();
         self.send_to_master(message);
         sys::memory::give_back();
     }
@@ -423,15 +423,16 @@ impl ServingProcess {
             format!("the worker cannot start more threads (see TasksMax=, pids.max): {error}")
         })?;
         let config = start::load_from_record(&generation.options, &generation.record)?;
-        if config.administers_network
-            && !self.proxy.world().config.administers_network
+        if config.needs_net_admin
+            && !self.proxy.generation().config.needs_net_admin
             && !start::may_administer_network()
         {
             return Err(format!("{}; restart the proxy", start::NO_PRIVILEGE));
         }
         proxy::listen::keep_namespaces(&config)?;
-        let limits = |it: &Global| (it.maxconn, it.descriptors, it.most_descriptors);
-        let maxconn = match limits(&self.proxy.world().config.global) == limits(&config.global) {
+        let limits = |it: &Global| (it.maxconn, it.descriptors, it.fd_hard_limit);
+        let maxconn = match limits(&self.proxy.generation().config.global) == limits(&config.global)
+        {
             true => None,
             false => Some(start::max_connections(&generation.options, &config)?),
         };
@@ -444,7 +445,7 @@ impl ServingProcess {
         {
             log::warn!("the worker cannot change to directory {} : {error}", directory.display());
         }
-        let cause = if generation.is_refresh { Cause::Renewal } else { Cause::Reload };
+        let cause = if generation.is_refresh { Cause::WorkerReplacement } else { Cause::Reload };
         self.proxy.reload(config, listeners.clone(), maxconn, cause)?;
         self.listeners = listeners;
         self.is_reloaded |= !generation.is_refresh;

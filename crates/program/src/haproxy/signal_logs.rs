@@ -3,18 +3,18 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use proxy::log::level;
-use proxy::state::{Counters, ProxyState, World};
+use proxy::state::{Counters, Generation, ProxyState};
 use sample::inputs::ProcessView as _;
 
 /// Logs that the frontends were paused or resumed.
-pub(super) fn paused(generation: &World, paused: bool) {
+pub(super) fn paused(generation: &Generation, paused: bool) {
     for front in generation.proxies.iter().filter(|it| it.config.kind.is_frontend()) {
         generation.log_pause(front, paused);
     }
 }
 
 /// Logs the start of the soft stop.
-pub(super) fn stopped(generation: &World) {
+pub(super) fn stopped(generation: &Generation) {
     for proxy in &generation.proxies {
         let text = format!(
             "Proxy {} stopped (cumulated conns: FE: {}, BE: {}).",
@@ -27,7 +27,7 @@ pub(super) fn stopped(generation: &World) {
 }
 
 /// Logs that `hard-stop-after` has expired.
-pub(super) fn hard_stopped(generation: &World) {
+pub(super) fn hard_stopped(generation: &Generation) {
     let text = "soft-stop running for too long, performing a hard-stop.";
     log::warn!("{text}");
     generation.logger().process_event(&generation.config.global, level::WARNING, text);
@@ -42,7 +42,7 @@ pub(super) fn hard_stopped(generation: &World) {
 }
 
 /// SIGHUP: logs the state and load of each server and proxy.
-pub(super) fn dump_servers(generation: &World) {
+pub(super) fn dump_servers(generation: &Generation) {
     log::warn!("SIGHUP received, dumping servers states.");
     for proxy in &generation.proxies {
         let name = &proxy.config.name;
@@ -85,12 +85,12 @@ pub(super) fn dump_servers(generation: &World) {
 }
 
 /// Prints the memory usage. It has many lines, so it goes only to standard error.
-pub(super) fn dump_memory(generation: &World) {
+pub(super) fn dump_memory(generation: &Generation) {
     super::stderr::print(&proxy::api::usage(generation));
 }
 
 /// Requests that wait for a server of this proxy.
-fn queued_requests(generation: &World, proxy: &ProxyState) -> u32 {
+fn queued_requests(generation: &Generation, proxy: &ProxyState) -> u32 {
     let snapshot = sample::inputs::ProcessView::proxy(generation, &proxy.config.name);
     snapshot.map_or(0, |snapshot| snapshot.queued)
 }
@@ -100,11 +100,11 @@ fn total(counters: &Counters) -> u64 {
 }
 
 /// Logs to standard error and to the proxy's log.
-fn log_to_both(generation: &World, proxy: &ProxyState, level: u8, text: &str) {
+fn log_to_both(generation: &Generation, proxy: &ProxyState, level: u8, text: &str) {
     log::warn!("{text}");
     log_to_proxy(generation, proxy, level, text);
 }
 
-fn log_to_proxy(generation: &World, proxy: &ProxyState, level: u8, text: &str) {
+fn log_to_proxy(generation: &Generation, proxy: &ProxyState, level: u8, text: &str) {
     generation.logger().event(&proxy.config.logs, level, text);
 }

@@ -116,7 +116,7 @@ pub(super) fn read_config(
         false => loaded.public_lines(std::process::id()),
     };
     let is_quiet = loaded.config.as_ref().is_some_and(|it| is_quiet(options, it));
-    if is_quiet && loaded.verdict() != Verdict::Wrong {
+    if is_quiet && loaded.verdict() != Verdict::Invalid {
         stderr::record(&lines);
     } else {
         stderr::write_formatted(&lines);
@@ -125,12 +125,12 @@ pub(super) fn read_config(
         options.master || loaded.config.as_ref().is_some_and(|it| it.global.master_worker);
     let verdict = match loaded.verdict() {
         // A master waits for the reload that brings the first frontend.
-        Verdict::NoListener if has_master => Verdict::Good,
+        Verdict::NoListener if has_master => Verdict::Valid,
         verdict => verdict,
     };
     let has_warnings = loaded.findings.iter().any(|it| it.class == HaproxyLevel::Warning);
     let first = || first_alert(&lines);
-    let config = loaded.config.filter(|_| verdict != Verdict::Wrong).ok_or_else(first);
+    let config = loaded.config.filter(|_| verdict != Verdict::Invalid).ok_or_else(first);
     let usable = config.and_then(|config| match proxy::run::check(&config) {
         Ok(()) => Ok(config),
         Err(error) => {
@@ -175,13 +175,13 @@ pub(super) fn load(
         ignore_unresolved: options.ignore_unresolved,
         zero_warning: options.zero_warning,
         proxy_maxconn: options.proxy_maxconn,
-        trusts_servers: options.trusts_servers,
-        own_ports: options.own_ports,
+        no_server_verify: options.trusts_servers,
+        no_reuse_port: options.own_ports,
         ipv4_first: options.ipv4_first,
         only_ipv4: options.only_ipv4,
         written_for: None,
-        checks_name_ports: false,
-        only_checks: options.only_checks,
+        checks_specify_ports: false,
+        check_only: options.only_checks,
     };
     haproxy_cfg::load(&options.files, &load_options, environment)
 }
@@ -269,7 +269,7 @@ pub(super) fn run(mut options: Options) -> u8 {
     }
     add_masters(&mut options.finish, &options.terminate);
     add_masters(&mut options.terminate, &options.finish);
-    proxy::run::heed_panics();
+    proxy::run::install_panic_hook();
     let signals = match Signals::block(&Signal::HAPROXY) {
         Ok(signals) => signals,
         Err(error) => {
@@ -400,8 +400,11 @@ fn bind(
     let bind =
         |known: &Listeners| listen::bind_again(config, known, &|ip| virtual_ips.is_virtual_ip(ip));
     let is_first = old().next().is_none() && inherited.iter().next().is_none();
-    let taken =
-        if config.global.own_ports && is_first { listen::taken(config) } else { Vec::new() };
+    let taken = if config.global.no_reuse_port && is_first {
+        listen::addresses_in_use(config)
+    } else {
+        Vec::new()
+    };
     let mut result = if taken.is_empty() { bind(&inherited) } else { Err(taken) };
     if result.as_ref().is_err_and(|all| all.iter().any(|it| it.address.starts_with("abns@"))) {
         old().for_each(|pid| socket_transfer::abstract_sockets(*pid, &mut inherited));
@@ -509,7 +512,7 @@ pub(super) fn max_connections(options: &Options, config: &Config) -> Result<u32,
     let configured_max = options.maxconn.or(global.maxconn);
     let reserved = proxy::run::descriptors(config);
     let wanted = configured_max.map(|max| outages::descriptors(max) + reserved);
-    let max = global.descriptors.or(global.most_descriptors).unwrap_or(u64::MAX);
+    let max = global.descriptors.or(global.fd_hard_limit).unwrap_or(u64::MAX);
     let is_automatic = wanted.is_none();
     let wanted = global.descriptors.max(wanted).unwrap_or(max);
     let limit = sys::limits::raise_descriptors(wanted).map_err(|error| error.to_string())?;
@@ -518,11 +521,11 @@ pub(super) fn max_connections(options: &Options, config: &Config) -> Result<u32,
     let by_descriptors = outages::connections(limit - reserved.min(limit / 2));
     let by_memory = options.memory.map(|memory| outages::connections_within(memory, config));
     let max = configured_max.unwrap_or(by_descriptors.min(by_memory.unwrap_or(by_descriptors)));
-    if outages::least_descriptors(max) > limit {
+    if outages::min_descriptors(max) > limit {
         let text = format!(
             "[haproxy.main()] FD limit ({limit}) too low for maxconn={max}. Please raise 'ulimit-n' \
              to {} or more to avoid any trouble.",
-            outages::least_descriptors(max)
+            outages::min_descriptors(max)
         );
         if global.strict_limits {
             return Err(text);
@@ -575,12 +578,12 @@ fn become_user(config: &Config) -> io::Result<()> {
         ConfiguredCapability::SysAdmin => Capability::SysAdmin,
     });
     let kept: Vec<_> =
-        configured.chain(config.administers_network.then_some(Capability::NetAdmin)).collect();
+        configured.chain(config.needs_net_admin.then_some(Capability::NetAdmin)).collect();
     match leaves_root && !kept.is_empty() {
         true => sys::caps::keep_through(&kept, change)?,
         false => change()?,
     }
-    if config.administers_network && !may_administer_network() {
+    if config.needs_net_admin && !may_administer_network() {
         log::warn!("{NO_PRIVILEGE}");
     }
     let servers = config.proxies.iter().flat_map(|proxy| &proxy.servers);

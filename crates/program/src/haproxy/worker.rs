@@ -31,7 +31,7 @@ pub(crate) fn run() -> u8 {
     crate::called::hide();
     start::raise_descriptor_limit();
     stderr::init(false, false);
-    proxy::run::heed_panics();
+    proxy::run::install_panic_hook();
     match start_serving() {
         Ok(serving) => serving.run(None),
         Err(error) => {

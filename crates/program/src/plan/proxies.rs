@@ -175,7 +175,7 @@ pub(super) fn compare(
         Change::changed("the proxy", "lines with conditions, variables or secrets change")
     });
     let (old, new) = (&old.sections, &new.sections);
-    let renews_worker = config.global.renews_worker
+    let renews_worker = config.global.new_worker_on_reload
         || confining(old) != confining(new)
         || hidden_namespaces(old) != hidden_namespaces(new);
     let lines = || new.values().flat_map(|it| &it.lines);
@@ -260,7 +260,8 @@ pub(super) fn in_use(old: &Reading, new: &Config) -> Vec<Change> {
         let mut own = old.sections.values().flat_map(Section::addresses);
         ports(address).is_none_or(|it| own.any(|own| may_have(own, *it.start())))
     };
-    let foreign = proxy::listen::taken(new).into_iter().filter(|it| !is_own(&it.address));
+    let foreign =
+        proxy::listen::addresses_in_use(new).into_iter().filter(|it| !is_own(&it.address));
     let change = |BindError { owner, address, .. }| {
         let what = format!(
             "{address} is in use: binding fails, or its connections are split between processes"

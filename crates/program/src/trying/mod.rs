@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use findings::render::{self, Style};
 use findings::source::SourceMap;
 use haproxy_cfg::{Environment, HaproxyLevel};
-use proxy::trial::Trial;
+use proxy::trial::DryRun;
 
 use self::report::Report;
 use crate::check::{CheckEnvironment, Texts};
@@ -29,7 +29,7 @@ const WRONG: u8 = 2;
 
 /// A configuration and its text.
 struct Subject {
-    trial: Trial,
+    trial: DryRun,
     sources: SourceMap,
 }
 
@@ -100,15 +100,13 @@ impl Subject {
                 texts.join("\n\n") + "\n\nthe configuration has errors: no request was tried"
             );
         };
-        Ok(Self { trial: Trial::new(config), sources: loaded.sources })
+        Ok(Self { trial: DryRun::new(config), sources: loaded.sources })
     }
 
     fn ask(&self, request: &[String], client: &Client) -> Result<Report, String> {
         let question = question::question(self.trial.config(), request, client)?;
-        let course = self
-            .trial
-            .follow(proxy::new_process(), &question)
-            .map_err(|error| error.to_string())?;
+        let course =
+            self.trial.run(proxy::new_process(), &question).map_err(|error| error.to_string())?;
         Ok(Report::new(self, request, &question, course))
     }
 }

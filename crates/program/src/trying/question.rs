@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use haproxy_cfg::model::bind::{Bind, Endpoint};
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::{Config, Proxy};
-use proxy::trial::{Question, client_hello};
+use proxy::trial::{DryRunRequest, client_hello};
 use sample::inputs::Tls;
 
 use crate::cli::standfast::Client;
@@ -84,7 +84,7 @@ pub(super) fn question(
     config: &Config,
     request: &[String],
     client: &Client,
-) -> Result<Question, String> {
+) -> Result<DryRunRequest, String> {
     let (method, url) = match request {
         [url] => (None, url),
         [method, url] => (Some(method.as_str()), url),
@@ -126,7 +126,7 @@ pub(super) fn question(
             text.split_once('/').ok_or_else(|| format!("--down {text}: expected BACKEND/SERVER"));
         parts.map(|(backend, server)| (backend.to_owned(), server.to_owned()))
     });
-    Ok(Question {
+    Ok(DryRunRequest {
         bind: place,
         source,
         destination: SocketAddr::new(asked.or(listens).unwrap_or(SERVICE), port),

@@ -6,7 +6,9 @@ use findings::source::Span;
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::bind::{Bind, Verify};
 use haproxy_cfg::model::server::Host;
-use proxy::trial::{AffinityReason, Change, Course, Ending, Question, Step, Why};
+use proxy::trial::{
+    AffinityReason, Change, Disposition, DryRunRequest, DryRunResult, SelectionReason, Step,
+};
 use sample::Holds;
 use serde::Serialize;
 
@@ -116,8 +118,8 @@ impl Report {
     pub(super) fn new(
         subject: &Subject,
         request: &[String],
-        question: &Question,
-        course: Course,
+        question: &DryRunRequest,
+        course: DryRunResult,
     ) -> Self {
         let config = subject.trial.config();
         let front = &config.proxies[question.bind.0];
@@ -130,9 +132,9 @@ impl Report {
         let mut facts = vec![("frontend".to_owned(), front.name.to_string())];
         facts.extend(course.backend.iter().map(|it| ("backend".to_owned(), it.to_string())));
         let (mut server, mut others, mut answer) = (None, Vec::new(), None);
-        match course.end {
-            Ending::Server { name, why } => {
-                if let Why::Turn(names) = why {
+        match course.disposition {
+            Disposition::Server { name, why } => {
+                if let SelectionReason::Rotation(names) = why {
                     others = names.iter().map(ToString::to_string).collect();
                 }
                 let all: Vec<_> =
@@ -142,13 +144,13 @@ impl Report {
                 facts.extend(course.facts);
                 server = Some(name.to_string());
             }
-            Ending::Direct => facts.extend(course.facts),
-            Ending::Service(name) => {
+            Disposition::Direct => facts.extend(course.facts),
+            Disposition::Service(name) => {
                 facts.extend(course.facts);
                 facts.push(("service".to_owned(), format!("lua.{name}")));
             }
-            Ending::Closed => facts.push(("closed".to_owned(), String::new())),
-            Ending::Answer { head, body } => {
+            Disposition::Closed => facts.push(("closed".to_owned(), String::new())),
+            Disposition::Response { head, body } => {
                 let headers: Vec<_> =
                     head.fields().map(|(name, value)| (lossy(name), lossy(value))).collect();
                 facts.push(("status".to_owned(), head.status().to_string()));
@@ -163,9 +165,9 @@ impl Report {
             }
         }
         let lines = course.steps.into_iter().map(|step| {
-            let Step { place, holds, looks, changes, .. } = step;
-            let (file, line, text) = line(subject, place);
-            let looked_at = looks.into_iter().map(|look| Evaluation {
+            let Step { span, holds, acls, changes, .. } = step;
+            let (file, line, text) = line(subject, span);
+            let looked_at = acls.into_iter().map(|look| Evaluation {
                 criterion: look.criterion,
                 found: look.found.map(|it| lossy(&it)),
                 matches: look.matches,
@@ -267,7 +269,7 @@ impl Report {
 }
 
 /// What is not tried and matters here: what others would say, the handshake, and HTTP/2.
-fn caveats(bind: &Bind, course: &Course) -> Vec<&'static str> {
+fn caveats(bind: &Bind, course: &DryRunResult) -> Vec<&'static str> {
     let unasked = "the result depends on `auth-request`, an agent, DNS or a script, which was not queried \
          or waited for";
     let unasked = course.is_partial.then_some(unasked).into_iter();
@@ -276,7 +278,7 @@ fn caveats(bind: &Bind, course: &Course) -> Vec<&'static str> {
         let fetch = criterion.split([',', '(', ' ']).next().unwrap_or_default();
         matches!(fetch, "url" | "url_beg" | "url_reg" | "url_len" | "req.ver" | "req_ver")
     };
-    let mut looks = course.steps.iter().flat_map(|step| &step.looks);
+    let mut looks = course.steps.iter().flat_map(|step| &step.acls);
     let all = [
         (
             tls.alpn.iter().any(|it| it == b"h2") && looks.any(|it| sees_version(&it.criterion)),
@@ -298,47 +300,56 @@ fn unresolved(back: &Proxy, chosen: &[&str]) -> Option<&'static str> {
 }
 
 /// Explains why the request ended like this.
-fn because(subject: &Subject, front: &Proxy, back: Option<&Proxy>, course: &Course) -> String {
+fn because(
+    subject: &Subject,
+    front: &Proxy,
+    back: Option<&Proxy>,
+    course: &DryRunResult,
+) -> String {
     let at = |place: Span| {
         let (file, line, text) = line(subject, place);
         format!("`{text}` ({file}:{line})")
     };
-    let rule = || course.decisive.map(at);
-    match &course.end {
-        Ending::Server { name, why } => {
-            let places = back.map(|back| back.places).unwrap_or_default();
+    let rule = || course.deciding_line.map(at);
+    match &course.disposition {
+        Disposition::Server { name, why } => {
+            let places = back.map(|back| back.spans).unwrap_or_default();
             let balance = || match places.balance {
                 Some(place) => at(place),
                 None => format!("`balance {}` (the default)", back.unwrap_or(front).balance.name),
             };
             match why {
-                Why::Affinity(AffinityReason::Cookie) => match places.cookie {
+                SelectionReason::Affinity(AffinityReason::Cookie) => match places.cookie {
                     Some(place) => format!("the client's cookie selects it: {}", at(place)),
                     None => "the client's cookie selects it".to_owned(),
                 },
-                Why::Affinity(AffinityReason::UseServer) => rule().unwrap_or_default(),
-                Why::Affinity(AffinityReason::StickTable) => "a stick table selects it".to_owned(),
-                Why::Only if back.is_some_and(|back| back.servers.len() == 1) => {
+                SelectionReason::Affinity(AffinityReason::UseServer) => rule().unwrap_or_default(),
+                SelectionReason::Affinity(AffinityReason::StickTable) => {
+                    "a stick table selects it".to_owned()
+                }
+                SelectionReason::Only if back.is_some_and(|back| back.servers.len() == 1) => {
                     "it is the backend's only server".to_owned()
                 }
-                Why::Only => "no other server in the backend is available".to_owned(),
-                Why::Hash => format!("{} selects it", balance()),
-                Why::Turn(others) => {
+                SelectionReason::Only => "no other server in the backend is available".to_owned(),
+                SelectionReason::Hash => format!("{} selects it", balance()),
+                SelectionReason::Rotation(others) => {
                     let others = others.join(", ");
                     format!("{} selects {name} first, then: {others}", balance())
                 }
             }
         }
-        Ending::Direct => "the backend has a destination address instead of servers".to_owned(),
-        Ending::Service(name) => format!("the Lua service lua.{name} responds"),
-        Ending::Closed => rule().unwrap_or_else(|| "the input is not a request".to_owned()),
-        Ending::Answer { head, .. } => match (head.status(), back) {
+        Disposition::Direct => {
+            "the backend has a destination address instead of servers".to_owned()
+        }
+        Disposition::Service(name) => format!("the Lua service lua.{name} responds"),
+        Disposition::Closed => rule().unwrap_or_else(|| "the input is not a request".to_owned()),
+        Disposition::Response { head, .. } => match (head.status(), back) {
             (503, Some(back)) if back.servers.is_empty() => {
                 format!("backend {} has no servers", back.name)
             }
             (503, Some(back)) => format!("backend {} has no available server", back.name),
             (503, None) => format!("frontend {} selects no backend", front.name),
-            (400 | 408, _) if course.decisive.is_none() => "the request is invalid".to_owned(),
+            (400 | 408, _) if course.deciding_line.is_none() => "the request is invalid".to_owned(),
             _ => {
                 rule().unwrap_or_else(|| "a built-in service: statistics or monitor-uri".to_owned())
             }

@@ -23,26 +23,27 @@ use crate::txn::conditions::Received;
 /// The length of a round, in which each user of a limit sends one quota. Shorter if the limit's period is short.
 const ROUND: Duration = Duration::from_millis(50);
 /// With many users, rounds get longer rather than quotas smaller than this many bytes.
-const PACKET: u64 = 1400;
+const MIN_QUOTA: u64 = 1400;
 
 /// The shared schedules that are in use.
-static LINES: LazyLock<Mutex<HashMap<LineName, Arc<Mutex<Line>>>>> = LazyLock::new(Mutex::default);
+static SCHEDULES: LazyLock<Mutex<HashMap<ScheduleKey, Arc<Mutex<Schedule>>>>> =
+    LazyLock::new(Mutex::default);
 
 /// The address of a table, a key, and the direction.
-type LineName = (usize, Key, Data);
+type ScheduleKey = (usize, Key, Data);
 
 /// Throttles one direction of an exchange.
 #[derive(Debug, Default)]
-pub(crate) struct Brake {
+pub(crate) struct BandwidthLimiter {
     limits: Vec<Limit>,
     /// The number of bytes reserved, and when they may be forwarded.
-    booked: Option<(u64, Millis)>,
+    reservation: Option<(u64, Millis)>,
     timer: Timer,
 }
 
 /// The limiters that rules have set, to the server and to the client. An extension of the transaction.
 #[derive(Default)]
-struct Brakes([Option<Box<Brake>>; 2]);
+struct BandwidthLimiters([Option<Box<BandwidthLimiter>>; 2]);
 
 /// A bandwidth filter that applies to a transfer.
 #[derive(Debug)]
@@ -52,23 +53,23 @@ struct Limit {
     loaded: u64,
     /// The bytes allowed per period. At least `min_size` are forwarded at once, unless fewer are waiting.
     bytes: u64,
-    least: u64,
+    min_size: u64,
     period: Duration,
-    line: Arc<Mutex<Line>>,
+    schedule: Arc<Mutex<Schedule>>,
     /// For a shared limit: the stick table entry that counts the forwarded bytes.
     shared: Option<(Arc<Table>, Key, Data)>,
 }
 
 #[derive(Debug, Default)]
-struct Line {
+struct Schedule {
     /// When the last reservation ends, by [`clock::now`]. `None`: there has been none.
-    free: Option<Duration>,
+    busy_until: Option<Duration>,
     users: u64,
     /// The newest configuration load among the users, and its bytes per period.
     newest: (u64, u64),
 }
 
-impl Brake {
+impl BandwidthLimiter {
     /// Applies a filter. `limit` and `period` override those of the filter.
     pub(crate) fn set(
         txn: &mut Transaction,
@@ -94,16 +95,18 @@ impl Brake {
             }
         };
         // A datagram stays in one piece.
-        let least = if txn.front.config.mode == Mode::Udp { u16::MAX.into() } else { filter.least };
-        let limit = Limit::new(Arc::clone(filter), txn.world.loaded, rate, least, shared);
-        let Brakes(brakes) = txn.extensions.get_or_default();
-        brakes[usize::from(!filter.upload)].get_or_insert_default().add(limit);
+        let min_size =
+            if txn.front.config.mode == Mode::Udp { u16::MAX.into() } else { filter.min_size };
+        let limit =
+            Limit::new(Arc::clone(filter), txn.generation.loaded_id, rate, min_size, shared);
+        let BandwidthLimiters(limiters) = txn.extensions.get_or_default();
+        limiters[usize::from(!filter.upload)].get_or_insert_default().add(limit);
     }
 
     /// Takes the limiter that rules have set for one direction.
     #[inline]
     pub(crate) fn take(txn: &mut Transaction, to_client: bool) -> Option<Box<Self>> {
-        txn.extensions.get_mut::<Brakes>()?.0[usize::from(to_client)].take()
+        txn.extensions.get_mut::<BandwidthLimiters>()?.0[usize::from(to_client)].take()
     }
 
     /// Takes over what later rules have set.
@@ -115,28 +118,28 @@ impl Brake {
 
     /// Adds a limit, replacing an earlier one from the same filter.
     fn add(&mut self, limit: Limit) {
-        self.limits.retain(|other| other.filter.place != limit.filter.place);
+        self.limits.retain(|other| other.filter.span != limit.filter.span);
         self.limits.push(limit);
     }
 
     /// Returns how many of the `waiting` bytes may be forwarded now. Pending if none may.
     pub(crate) fn poll(&mut self, context: &mut Context<'_>, waiting: usize) -> Poll<usize> {
         let (bytes, due) = loop {
-            if let Some(booked) = self.booked {
-                break booked;
+            if let Some(reservation) = self.reservation {
+                break reservation;
             }
             self.limits.iter_mut().for_each(Limit::follow_reload);
             let now = clock::now();
-            if let Some(limit) = self.limits.iter().find(|limit| limit.is_used_up()) {
+            if let Some(limit) = self.limits.iter().find(|limit| limit.is_exhausted()) {
                 ready!(self.timer.poll(context, now + limit.round().as_millis() as Millis));
                 continue;
             }
-            let bytes = self.limits.iter().map(Limit::portion).fold(waiting as u64, u64::min);
-            let due = self.limits.iter().map(|limit| limit.book(bytes, now)).fold(now, u64::max);
-            self.booked = Some((bytes, due));
+            let bytes = self.limits.iter().map(Limit::quota).fold(waiting as u64, u64::min);
+            let due = self.limits.iter().map(|limit| limit.reserve(bytes, now)).fold(now, u64::max);
+            self.reservation = Some((bytes, due));
         };
         ready!(self.timer.poll(context, due));
-        self.booked = None;
+        self.reservation = None;
         for (table, key, data) in self.limits.iter().filter_map(|limit| limit.shared.as_ref()) {
             table.add(key, *data, 0, bytes, time());
         }
@@ -144,13 +147,14 @@ impl Brake {
     }
 }
 
-impl Drop for Brake {
+impl Drop for BandwidthLimiter {
     /// Releases the reservation: an aborted request must not keep a schedule busy.
     fn drop(&mut self) {
-        let Some((bytes, _)) = self.booked else { return };
+        let Some((bytes, _)) = self.reservation else { return };
         for limit in &self.limits {
-            let free = &mut lock(&limit.line).free;
-            *free = free.map(|free| free.saturating_sub(limit.time_of(bytes)));
+            let busy_until = &mut lock(&limit.schedule).busy_until;
+            *busy_until =
+                busy_until.map(|busy_until| busy_until.saturating_sub(limit.duration_of(bytes)));
         }
     }
 }
@@ -160,27 +164,27 @@ impl Limit {
         filter: Arc<BandwidthLimit>,
         loaded: u64,
         (bytes, period): (u64, Duration),
-        least: u64,
+        min_size: u64,
         shared: Option<(Arc<Table>, Key, Data)>,
     ) -> Self {
-        let join = |line: &Arc<Mutex<Line>>| {
-            let mut joined = lock(line);
+        let join = |schedule: &Arc<Mutex<Schedule>>| {
+            let mut joined = lock(schedule);
             joined.users += 1;
             joined.newest = joined.newest.max((loaded, bytes));
-            Arc::clone(line)
+            Arc::clone(schedule)
         };
-        let line = match &shared {
-            Some(shared) => join(lock(&LINES).entry(line_name(shared)).or_default()),
+        let schedule = match &shared {
+            Some(shared) => join(lock(&SCHEDULES).entry(schedule_key(shared)).or_default()),
             None => join(&Arc::default()),
         };
         let period = period.max(Duration::from_millis(1));
-        Self { filter, loaded, bytes, least: least.max(1), period, line, shared }
+        Self { filter, loaded, bytes, min_size: min_size.max(1), period, schedule, shared }
     }
 
     /// Adopts the limit of users that started after a reload. With two limits on one schedule, the lower one would
     /// always be exhausted.
     fn follow_reload(&mut self) {
-        let (loaded, bytes) = lock(&self.line).newest;
+        let (loaded, bytes) = lock(&self.schedule).newest;
         if loaded > self.loaded {
             self.bytes = bytes;
         }
@@ -190,49 +194,52 @@ impl Limit {
         (self.period / 2).clamp(Duration::from_millis(1), ROUND)
     }
 
-    fn bytes_of_round(&self) -> u64 {
+    fn bytes_per_round(&self) -> u64 {
         (u128::from(self.bytes) * self.round().as_nanos() / self.period.as_nanos()) as u64
     }
 
     /// The transmission time of `bytes` at this rate.
-    fn time_of(&self, bytes: u64) -> Duration {
+    fn duration_of(&self, bytes: u64) -> Duration {
         let nanos = self.period.as_nanos() * u128::from(bytes) / u128::from(self.bytes);
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
     /// The most bytes that are forwarded at once.
-    fn portion(&self) -> u64 {
-        let all = self.bytes_of_round();
-        (all / lock(&self.line).users).max(all.min(PACKET)).max(self.least)
+    fn quota(&self) -> u64 {
+        let all = self.bytes_per_round();
+        (all / lock(&self.schedule).users).max(all.min(MIN_QUOTA)).max(self.min_size)
     }
 
     /// Whether the table has counted more than the limit allows: peers and `track-sc` add to it too.
-    fn is_used_up(&self) -> bool {
+    fn is_exhausted(&self) -> bool {
         let Some((table, key, data)) = &self.shared else { return false };
-        let gone = table.get(key, *data, 0, time()).unwrap_or(0);
-        gone.saturating_sub(self.bytes) / 2 > self.bytes_of_round().max(self.least)
+        let transferred = table.get(key, *data, 0, time()).unwrap_or(0);
+        transferred.saturating_sub(self.bytes) / 2 > self.bytes_per_round().max(self.min_size)
     }
 
     /// Reserves time for `bytes`, and returns when they may be forwarded.
-    fn book(&self, bytes: u64, now: Millis) -> Millis {
-        let (mut line, now) = (lock(&self.line), Duration::from_millis(now));
+    fn reserve(&self, bytes: u64, now: Millis) -> Millis {
+        let (mut schedule, now) = (lock(&self.schedule), Duration::from_millis(now));
         // A task that was woken late may catch up by one round.
-        let begin = line.free.map_or(now, |free| free.max(now.saturating_sub(self.round())));
-        line.free.insert(begin.saturating_add(self.time_of(bytes))).as_millis() as Millis
+        let start = schedule
+            .busy_until
+            .map_or(now, |busy_until| busy_until.max(now.saturating_sub(self.round())));
+        schedule.busy_until.insert(start.saturating_add(self.duration_of(bytes))).as_millis()
+            as Millis
     }
 }
 
 impl Drop for Limit {
     fn drop(&mut self) {
         let Some(shared) = &self.shared else { return };
-        let (mut lines, mut line) = (lock(&LINES), lock(&self.line));
-        line.users -= 1;
-        if line.users == 0 {
-            lines.remove(&line_name(shared));
+        let (mut schedules, mut schedule) = (lock(&SCHEDULES), lock(&self.schedule));
+        schedule.users -= 1;
+        if schedule.users == 0 {
+            schedules.remove(&schedule_key(shared));
         }
     }
 }
 
-fn line_name((table, key, data): &(Arc<Table>, Key, Data)) -> LineName {
+fn schedule_key((table, key, data): &(Arc<Table>, Key, Data)) -> ScheduleKey {
     (Arc::as_ptr(table).addr(), key.clone(), *data)
 }

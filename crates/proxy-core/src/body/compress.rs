@@ -18,14 +18,14 @@ use haproxy_cfg::model::proxy::{Algorithm, Compression};
 use http::h1::{Body, Framing, write_chunk_size};
 use http::{Head, Version, list};
 
-use self::engine::{Checksum, Flush, Frame, Machine};
-use crate::cache::Copying;
+use self::engine::{Checksum, Engines, Flush, Frame};
+use crate::cache::CacheWriter;
 use crate::state::{Process, ProxyState, count, time};
 use crate::txn::Transaction;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Megabytes for Zstandard frames if `maxzlibmem` is not set.
-const MEMORY: u32 = 256;
+const DEFAULT_ZSTD_MEMORY_MB: u32 = 256;
 
 /// The compression rates and limits of the process.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ pub struct CompressionLimits {
     output: Rate,
     /// `maxcomprate`: the input rate, in kilobytes per second, from which new responses are not compressed. 0:
     /// unlimited.
-    pub most: AtomicU32,
+    pub max_rate: AtomicU32,
     /// The number of responses that have a Zstandard engine of their own.
     frames: AtomicU64,
 }
@@ -48,17 +48,17 @@ impl CompressionLimits {
     }
 
     fn is_exceeded(&self) -> bool {
-        let most = self.most.load(Ordering::Relaxed);
-        most > 0 && self.input.read(SECOND, time()) >= most.saturating_mul(1024)
+        let limit = self.max_rate.load(Ordering::Relaxed);
+        limit > 0 && self.input.read(SECOND, time()) >= limit.saturating_mul(1024)
     }
 
     /// Counts another Zstandard frame if it fits into `megabytes` (0: unlimited).
     fn claim_frame(&self, megabytes: u32) -> bool {
-        let most = match megabytes {
+        let limit = match megabytes {
             0 => u64::MAX,
             megabytes => (u64::from(megabytes) << 20) / Frame::MEMORY,
         };
-        let more = |frames| (frames < most).then_some(frames + 1);
+        let more = |frames| (frames < limit).then_some(frames + 1);
         self.frames.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
     }
 }
@@ -83,10 +83,10 @@ fn name(algorithm: Algorithm) -> &'static str {
 
 /// Chooses the algorithm for this client. Call it before the request goes to a server: with `offload` it removes
 /// `Accept-Encoding`, so that the server does not compress.
-pub(crate) fn coding(front: &Proxy, back: &Proxy, request: &mut Head) -> Option<Algorithm> {
+pub(crate) fn negotiate(front: &Proxy, back: &Proxy, request: &mut Head) -> Option<Algorithm> {
     let settings = settings(front, back);
     let algorithms = settings.clone().map(|it| &it.algorithms).find(|it| !it.is_empty())?;
-    if request.get(b"user-agent").is_some_and(is_broken) {
+    if request.get(b"user-agent").is_some_and(is_broken_browser) {
         return None;
     }
     let accepted = request.all(b"accept-encoding").flat_map(list::words);
@@ -105,7 +105,7 @@ fn preferred<'a>(
     algorithms: &[Algorithm],
     accepted: impl Iterator<Item = &'a [u8]>,
 ) -> Option<Algorithm> {
-    let accepted = accepted.map(wish);
+    let accepted = accepted.map(parse_accepted_coding);
     let is = |it: Algorithm, wanted: &[u8]| wanted.eq_ignore_ascii_case(name(it).as_bytes());
     let mut best = (0.0, None);
     if algorithms.iter().any(|it| matches!(it, Algorithm::Brotli | Algorithm::Zstd)) {
@@ -134,7 +134,7 @@ fn preferred<'a>(
 }
 
 /// Parses an element of `Accept-Encoding` into its name and quality value.
-fn wish(word: &[u8]) -> (&[u8], f32) {
+fn parse_accepted_coding(word: &[u8]) -> (&[u8], f32) {
     let mut parts = word.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
     let wanted = parts.next().unwrap_or_default();
     let quality = parts.find_map(|part| part.strip_prefix(b"q=").or(part.strip_prefix(b"Q=")));
@@ -143,7 +143,7 @@ fn wish(word: &[u8]) -> (&[u8], f32) {
 }
 
 /// Whether this is an old browser that advertises compression but mishandles it. Internet Explorer works from 6 SP2 on.
-fn is_broken(agent: &[u8]) -> bool {
+fn is_broken_browser(agent: &[u8]) -> bool {
     let version = || {
         let at = agent.windows(5).position(|part| part == b"MSIE ")? + 5;
         let digits = agent[at..].iter().take_while(|byte| byte.is_ascii_digit());
@@ -160,20 +160,25 @@ fn is_broken(agent: &[u8]) -> bool {
 }
 
 /// Whether a response may be compressed.
-pub(crate) fn may_be(front: &Proxy, back: &Proxy, response: &Head, framing: Framing) -> bool {
-    let least = settings(front, back).find_map(|it| it.least).unwrap_or(0).max(1);
+pub(crate) fn is_compressible(
+    front: &Proxy,
+    back: &Proxy,
+    response: &Head,
+    framing: Framing,
+) -> bool {
+    let min_size = settings(front, back).find_map(|it| it.min_size).unwrap_or(0).max(1);
     let has_body = match framing {
-        Framing::Length(length) => length >= least,
+        Framing::Length(length) => length >= min_size,
         _ => framing == Framing::Chunked,
     };
     let kind = response.get(b"content-type");
-    let begins = |kind: &[u8], with: &[u8]| {
+    let has_prefix = |kind: &[u8], with: &[u8]| {
         kind.get(..with.len()).is_some_and(|start| start.eq_ignore_ascii_case(with))
     };
     let types = settings(front, back).map(|it| &it.types).find(|it| !it.is_empty());
     let wanted = match (types, kind) {
-        (None, kind) => !kind.is_some_and(|kind| begins(kind, b"multipart")),
-        (Some(types), Some(kind)) => types.iter().any(|it| begins(kind, it.as_bytes())),
+        (None, kind) => !kind.is_some_and(|kind| has_prefix(kind, b"multipart")),
+        (Some(types), Some(kind)) => types.iter().any(|it| has_prefix(kind, it.as_bytes())),
         (Some(_), None) => false,
     };
     let mut tags = response.all(b"etag");
@@ -197,7 +202,7 @@ pub(crate) struct BodyCompressor {
     algorithm: Algorithm,
     level: u32,
     /// The ID of the response in its thread. 0: nothing has been compressed yet.
-    number: u64,
+    id: u64,
     checksum: Checksum,
     /// The Zstandard frame, until it ends.
     frame: Option<Frame>,
@@ -216,20 +221,20 @@ pub(crate) fn after_last_chunk(end: &[u8]) -> &[u8] {
 
 impl BodyCompressor {
     /// Starts to compress a response, and updates its headers. `None`: a CPU, rate or memory limit is reached.
-    pub(crate) fn begin(
+    pub(crate) fn start(
         algorithm: Algorithm,
         txn: &mut Transaction,
         back: &Arc<ProxyState>,
         framing: Framing,
     ) -> Option<Box<Self>> {
-        let process = &txn.world.process;
-        let global = &txn.world.config.global;
+        let process = &txn.generation.process;
+        let global = &txn.generation.config.global;
         let busy = 100 - process.activity.idle();
-        let is_busy = global.max_compression_cpu.is_some_and(|most| most < 100 && busy >= most);
+        let is_busy = global.max_compression_cpu.is_some_and(|limit| limit < 100 && busy >= limit);
         if is_busy || process.extension::<CompressionLimits>().is_exceeded() {
             return None;
         }
-        let memory = global.max_compression_memory.unwrap_or(MEMORY);
+        let memory = global.max_compression_memory.unwrap_or(DEFAULT_ZSTD_MEMORY_MB);
         if algorithm == Algorithm::Zstd
             && !process.extension::<CompressionLimits>().claim_frame(memory)
         {
@@ -243,9 +248,9 @@ impl BodyCompressor {
         // Compression changes the bytes, so a strong ETag becomes weak.
         let strong =
             head.fields().position(|(name, tag)| name == b"etag" && !tag.starts_with(b"W/"));
-        if let Some(place) = strong {
+        if let Some(index) = strong {
             let weak = [b"W/", head.get(b"etag").unwrap_or_default()].concat();
-            head.replace(place, &weak);
+            head.replace(index, &weak);
         }
         head.add(b"vary", b"Accept-Encoding");
         if algorithm != Algorithm::Identity {
@@ -255,7 +260,7 @@ impl BodyCompressor {
         Some(Box::new(Self {
             algorithm,
             level: global.tune.compression,
-            number: 0,
+            id: 0,
             checksum: Checksum::new(algorithm),
             frame: None,
             front: Arc::clone(&txn.front),
@@ -266,67 +271,67 @@ impl BodyCompressor {
 
     /// Compresses the body bytes in `input` and writes chunks to `out`. Returns how many bytes were consumed, and how
     /// many of them were data. `None`: the body is invalid.
-    pub(crate) fn take(
+    pub(crate) fn compress(
         &mut self,
         body: &mut Body,
         input: &[u8],
-        copies: &mut [Copying],
+        copies: &mut [CacheWriter],
         out: &mut Vec<u8>,
     ) -> Option<(usize, u64)> {
         if input.is_empty() || body.is_done() {
             return Some((0, 0));
         }
-        MACHINE.with_borrow_mut(|machine| {
-            let first = self.number == 0;
+        ENGINES.with_borrow_mut(|engines| {
+            let first = self.id == 0;
             if first {
-                self.number = machine.next_number();
+                self.id = engines.next_id();
             }
-            machine.turn_to(self.number, self.level);
+            engines.switch_to(self.id, self.level);
             if first {
-                machine.out.extend_from_slice(engine::header(self.algorithm));
+                engines.out.extend_from_slice(engine::header(self.algorithm));
             }
             let (mut taken, mut data) = (0, 0);
             let mut trailers = b"\r\n".to_vec();
             while taken < input.len() && !body.is_done() {
                 let rest = &input[taken..];
                 let piece = body.advance(rest).ok()?;
-                let here = &rest[piece.data.clone()];
-                self.checksum.add(here);
-                copies.iter_mut().for_each(|copy| copy.add(here));
-                machine.press(self.algorithm, &mut self.frame, here, Flush::Later)?;
-                if here.is_empty() && body.is_done() {
+                let payload = &rest[piece.data.clone()];
+                self.checksum.add(payload);
+                copies.iter_mut().for_each(|copy| copy.add(payload));
+                engines.compress(self.algorithm, &mut self.frame, payload, Flush::Later)?;
+                if payload.is_empty() && body.is_done() {
                     trailers = after_last_chunk(piece.wire(rest)).to_vec();
                 }
                 taken += piece.consumed;
-                data += here.len();
+                data += payload.len();
             }
             let flush = if body.is_done() { Flush::End } else { Flush::Now };
             if data > 0 || flush == Flush::End {
-                machine.press(self.algorithm, &mut self.frame, b"", flush)?;
+                engines.compress(self.algorithm, &mut self.frame, b"", flush)?;
             }
             if body.is_done() {
-                self.checksum.end(&mut machine.out);
+                self.checksum.write_trailer(&mut engines.out);
             }
-            if !machine.out.is_empty() {
-                write_chunk_size(machine.out.len() as u64, out);
-                out.extend_from_slice(&machine.out);
+            if !engines.out.is_empty() {
+                write_chunk_size(engines.out.len() as u64, out);
+                out.extend_from_slice(&engines.out);
                 out.extend_from_slice(b"\r\n");
             }
             if body.is_done() {
                 out.extend_from_slice(b"0\r\n");
                 out.extend_from_slice(&trailers);
             }
-            self.count(data, machine.out.len(), body.is_done());
+            self.count(data, engines.out.len(), body.is_done());
             Some((taken, data as u64))
         })
     }
 
     fn count(&self, input: usize, output: usize, ended: bool) {
-        for [before, after, as_it_was, responses] in
+        for [before, after, bypassed, responses] in
             [&self.front.front.compression, &self.back.back.compression]
         {
             if self.algorithm == Algorithm::Identity {
-                as_it_was.fetch_add(input as u64, Ordering::Relaxed);
+                bypassed.fetch_add(input as u64, Ordering::Relaxed);
             } else {
                 before.fetch_add(input as u64, Ordering::Relaxed);
                 after.fetch_add(output as u64, Ordering::Relaxed);
@@ -336,9 +341,9 @@ impl BodyCompressor {
             }
         }
         if self.algorithm != Algorithm::Identity {
-            let pace = self.process.extension::<CompressionLimits>();
-            pace.input.add(input as u32, SECOND, time());
-            pace.output.add(output as u32, SECOND, time());
+            let limits = self.process.extension::<CompressionLimits>();
+            limits.input.add(input as u32, SECOND, time());
+            limits.output.add(output as u32, SECOND, time());
         }
     }
 }
@@ -352,7 +357,7 @@ impl Drop for BodyCompressor {
 }
 
 thread_local! {
-    static MACHINE: RefCell<Machine> = RefCell::default();
+    static ENGINES: RefCell<Engines> = RefCell::default();
 }
 
 #[cfg(test)]
@@ -366,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn trailers_are_told_from_the_last_chunk() {
+    fn trailers_are_split_from_the_last_chunk() {
         for (end, trailers) in [
             ("0\r\n\r\n", "\r\n"),
             ("000\r\nx: y\r\n\r\n", "x: y\r\n\r\n"),
@@ -380,7 +385,7 @@ mod tests {
 
     /// What HAProxy chose for the same header with `compression algo gzip deflate`.
     #[test]
-    fn the_client_gets_what_it_likes_best() {
+    fn the_highest_quality_value_wins() {
         use Algorithm::{Deflate, Gzip};
         for (accepted, chosen) in [
             ("gzip", Some(Gzip)),
@@ -404,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn among_equals_the_order_of_the_configuration_decides_where_haproxy_has_no_say() {
+    fn configuration_order_breaks_ties_with_brotli_or_zstd() {
         use Algorithm::{Brotli, Gzip, Zstd};
         for (accepted, chosen) in [
             ("gzip, deflate, br, zstd", Some(Zstd)),
@@ -424,36 +429,37 @@ mod tests {
 
     #[test]
     fn frames_have_a_limit() {
-        let pace = CompressionLimits::default();
-        assert_eq!((0..10).filter(|_| pace.claim_frame(1)).count(), 3);
-        assert!(pace.claim_frame(0));
+        let limits = CompressionLimits::default();
+        assert_eq!((0..10).filter(|_| limits.claim_frame(1)).count(), 3);
+        assert!(limits.claim_frame(0));
     }
 
     #[test]
-    fn old_browsers_are_not_believed() {
-        let ie =
-            |rest: &str| is_broken(format!("Mozilla/4.0 (compatible; MSIE {rest})").as_bytes());
-        assert!(is_broken(b"Mozilla/4"));
+    fn old_browsers_are_detected_as_broken() {
+        let ie = |rest: &str| {
+            is_broken_browser(format!("Mozilla/4.0 (compatible; MSIE {rest})").as_bytes())
+        };
+        assert!(is_broken_browser(b"Mozilla/4"));
         assert!(ie("5.5") && ie("6.0; Windows NT 5.1"));
         assert!(!ie("6.0; Windows NT 5.1; SV1") && !ie("7.0") && !ie("99999999999"));
-        assert!(!is_broken(b"Mozilla/5.0"));
+        assert!(!is_broken_browser(b"Mozilla/5.0"));
     }
 
     #[test]
-    fn responses_that_must_stay_as_they_are_stay() {
+    fn ineligible_responses_are_not_compressed() {
         let proxy = |types: &[&str]| {
             let text = format!(
                 "backend b\n mode http\n compression algo gzip\n{}",
                 types.iter().map(|it| format!(" compression type {it}\n")).collect::<String>()
             );
-            let world = haproxy_cfg::Memory::new().with("/h", text);
+            let generation = haproxy_cfg::Memory::new().with("/h", text);
             let loaded =
-                haproxy_cfg::load(&["/h".into()], &haproxy_cfg::Options::default(), &world);
+                haproxy_cfg::load(&["/h".into()], &haproxy_cfg::Options::default(), &generation);
             Arc::clone(&loaded.config.unwrap().proxies[0])
         };
         let (any, plain) = (proxy(&[]), proxy(&["text/plain", "text/css"]));
         let may = |proxy: &Proxy, fields: &[(&str, &str)]| {
-            may_be(proxy, proxy, &head(fields), Framing::Length(5))
+            is_compressible(proxy, proxy, &head(fields), Framing::Length(5))
         };
         assert!(may(&any, &[]) && !may(&plain, &[]));
         assert!(may(&plain, &[("content-type", "TEXT/PLAIN; charset=utf-8")]));
@@ -464,7 +470,7 @@ mod tests {
         assert!(may(&any, &[("etag", "W/\"\"")]) && !may(&any, &[("etag", "W/\"")]));
         assert!(!may(&any, &[("etag", "\"1\""), ("etag", "\"2\"")]));
         for framing in [Framing::None, Framing::Length(0), Framing::UntilClose] {
-            assert!(!may_be(&any, &any, &head(&[]), framing));
+            assert!(!is_compressible(&any, &any, &head(&[]), framing));
         }
     }
 }

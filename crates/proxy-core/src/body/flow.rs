@@ -11,23 +11,23 @@ use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
 use proxy_transport::side::Side;
 
-use super::bandwidth::Brake;
+use super::bandwidth::BandwidthLimiter;
 use super::compress::BodyCompressor;
 use super::meter::Meter;
-use crate::cache::Copying;
+use crate::cache::CacheWriter;
 use crate::state::sessions::Timer;
 use crate::txn::Transaction;
-use crate::txn::termination::End;
+use crate::txn::termination::Abort;
 
-pub(crate) use self::both::{Exchange, Remainder, SilenceLimits, more};
+pub(crate) use self::both::{Exchange, InactivityTimeouts, Remainder, read_more_response};
 
 /// Up to this many body bytes are copied after the head, to send both from one buffer.
-const SHORT: usize = 1024;
+const MAX_COALESCED_BODY: usize = 1024;
 /// A flow yields to other connections after this many bytes. The event loop counts only calls, and would let megabytes
 /// be compressed in one go.
-const TURN: usize = 512 << 10;
+const YIELD_AFTER_BYTES: usize = 512 << 10;
 /// The longest time spent on discarding the rest of an unwanted body.
-const SKIP: Millis = 30_000;
+const DISCARD_TIMEOUT: Millis = 30_000;
 
 /// One direction of an exchange.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(crate) struct Flow {
     pub head: Text,
     written: usize,
     /// How many bytes at the front of the source's buffer are forwarded unchanged.
-    pass: usize,
+    passthrough: usize,
     /// Where the message ends.
     pub body: Body,
     /// EOF from the source is forwarded as the end of the stream.
@@ -50,34 +50,34 @@ pub(crate) struct Flow {
     /// This is a response whose end makes the rest of the request unnecessary.
     pub ends_request: bool,
     /// The body is read, but not forwarded.
-    pub mute: bool,
+    pub discards_body: bool,
     /// Only the data of the chunks is forwarded. Not supported with a compressor or a body filter.
     pub unchunks: bool,
     /// The body's data bytes so far.
     pub data: u64,
     state: State,
     /// The source has timed out: nothing more is expected from it.
-    silent: bool,
+    timed_out: bool,
     /// The flow was abandoned before its end.
-    cut: bool,
+    abandoned: bool,
     /// The failure, kept because the kernel reports a reset only once, and a filter its refusal.
     fault: Option<Fault>,
     /// What was sent, as long as a retry may need it.
-    kept: Option<Kept>,
+    replay_buffer: Option<ReplayBuffer>,
     /// Compresses the body.
     pub compressor: Option<Box<BodyCompressor>>,
     /// Lets scripts see and change the body.
-    pub sieve: Option<Box<dyn BodyFilter>>,
+    pub filter: Option<Box<dyn BodyFilter>>,
     /// Updates byte counters during the transfer.
     pub meter: Option<Box<Meter>>,
     /// Limits the bandwidth.
-    pub brake: Option<Box<Brake>>,
+    pub limiter: Option<Box<BandwidthLimiter>>,
     /// Copies of the body's data for caches.
-    pub copies: Vec<Copying>,
+    pub copies: Vec<CacheWriter>,
     /// The read-ahead limit in bytes, for a source that other requests may be waiting for. The source is read while
     /// less than this is buffered for the destination, and [`Exchange::finish`] returns as soon as all is received. 0:
     /// no read-ahead.
-    pub ahead: usize,
+    pub read_ahead_limit: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +85,7 @@ enum State {
     /// Waiting for data from the source.
     Reading,
     /// Waiting for the bandwidth limiter.
-    Held,
+    Throttled,
     /// Waiting for the destination to accept more.
     Writing,
     /// All is received; some of it may not be sent yet.
@@ -95,19 +95,19 @@ enum State {
 }
 
 #[derive(Debug)]
-struct Kept {
+struct ReplayBuffer {
     sent: Vec<u8>,
     /// How many bytes of `sent` are the head.
-    head: usize,
+    head_len: usize,
     /// The most bytes that are kept.
-    most: usize,
+    limit: usize,
 }
 
 /// What went wrong in one direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Source,
-    Broken,
+    InvalidBody,
     Sink,
 }
 
@@ -115,22 +115,22 @@ enum Fault {
 pub(crate) trait BodyFilter: std::fmt::Debug {
     /// Consumes the body bytes that have arrived, and writes the bytes to forward to `out`. Returns how many bytes it
     /// consumed, and how many of them were data. `None`: the body is invalid or refused.
-    fn take(
+    fn process(
         &mut self,
         body: (&mut Body, &[u8]),
         compressor: Option<&mut BodyCompressor>,
-        copies: &mut [Copying],
+        copies: &mut [CacheWriter],
         out: &mut Vec<u8>,
     ) -> Option<(usize, u64)>;
 
     /// Ends a body whose source has closed. `None`: it is incomplete or refused.
-    fn finish(&mut self, copies: &mut [Copying], out: &mut Vec<u8>) -> Option<()>;
+    fn finish(&mut self, copies: &mut [CacheWriter], out: &mut Vec<u8>) -> Option<()>;
 
     /// Updates the filter with what rules have set since it was created.
     fn refresh(&self, txn: &Transaction);
 
     /// The filter's own response, if it has refused a request body with one.
-    fn answer(&self, txn: &mut Transaction) -> Option<End>;
+    fn response(&self, txn: &mut Transaction) -> Option<Abort>;
 }
 
 impl Flow {
@@ -139,26 +139,26 @@ impl Flow {
         Self {
             head: Text::default(),
             written: 0,
-            pass: 0,
+            passthrough: 0,
             body: Body::new(framing),
             tunnel: false,
             is_upgrade: false,
             ends_by_reset: false,
             ends_request: false,
-            mute: false,
+            discards_body: false,
             unchunks: false,
             data: 0,
             state: State::Reading,
-            silent: false,
-            cut: false,
+            timed_out: false,
+            abandoned: false,
             fault: None,
-            kept: None,
+            replay_buffer: None,
             compressor: None,
-            sieve: None,
+            filter: None,
             meter: None,
-            brake: None,
+            limiter: None,
             copies: Vec::new(),
-            ahead: 0,
+            read_ahead_limit: 0,
         }
     }
 
@@ -168,58 +168,59 @@ impl Flow {
     }
 
     /// Turns the flow into a tunnel, after the other side has accepted one.
-    pub(crate) fn open(&mut self, is_upgrade: bool) {
+    pub(crate) fn open_tunnel(&mut self, is_upgrade: bool) {
         self.body = Body::new(Framing::UntilClose);
         (self.tunnel, self.is_upgrade) = (true, is_upgrade);
         self.state = State::Reading;
     }
 
     /// Buffers what is sent from now on, up to `limit` bytes, for [`Self::replay`]. The head must be set already.
-    pub(crate) fn keep(&mut self, most: usize) {
-        self.kept = Some(Kept { sent: Vec::new(), head: self.head.len(), most });
+    pub(crate) fn enable_replay(&mut self, limit: usize) {
+        self.replay_buffer =
+            Some(ReplayBuffer { sent: Vec::new(), head_len: self.head.len(), limit });
     }
 
     /// Drops the replay buffer.
-    pub(crate) fn forget(&mut self) {
-        self.kept = None;
+    pub(crate) fn disable_replay(&mut self) {
+        self.replay_buffer = None;
     }
 
     /// Whether everything that was sent can be sent again.
-    pub(crate) fn can_repeat(&self) -> bool {
-        self.kept.is_some()
+    pub(crate) fn can_replay(&self) -> bool {
+        self.replay_buffer.is_some()
     }
 
     /// Whether everything that was sent can be sent again, and is at most `limit` bytes.
-    pub(crate) fn can_repeat_within(&self, most: usize) -> bool {
-        self.kept.as_ref().is_some_and(|kept| kept.sent.len() <= most)
+    pub(crate) fn can_replay_within(&self, limit: usize) -> bool {
+        self.replay_buffer.as_ref().is_some_and(|buffer| buffer.sent.len() <= limit)
     }
 
     /// Sends everything again, with a new head. Requires [`Self::can_replay`].
-    pub(crate) fn repeat(&mut self, mut head: Text) {
-        let Some(kept) = &mut self.kept else { return };
-        kept.sent.extend_from_slice(&self.head[self.written..]);
+    pub(crate) fn replay(&mut self, mut head: Text) {
+        let Some(buffer) = &mut self.replay_buffer else { return };
+        buffer.sent.extend_from_slice(&self.head[self.written..]);
         let length = head.len();
-        head.extend_from_slice(&kept.sent[kept.head..]);
-        kept.sent.clear();
-        kept.head = length;
+        head.extend_from_slice(&buffer.sent[buffer.head_len..]);
+        buffer.sent.clear();
+        buffer.head_len = length;
         self.head = head;
         self.written = 0;
         self.state = State::Reading;
-        self.cut = false;
+        self.abandoned = false;
     }
 
     /// Prepares a flow that has sent nothing for another destination, with this head.
-    pub(crate) fn turn(&mut self, mut head: Text) {
+    pub(crate) fn reroute(&mut self, mut head: Text) {
         head.extend_from_slice(&self.head[self.written..]);
         self.head = head;
         self.written = 0;
         self.state = State::Reading;
-        self.cut = false;
+        self.abandoned = false;
     }
 
     /// The bytes that [`Self::meter`] has already added to the counters.
-    pub(crate) fn told(&self) -> u64 {
-        self.meter.as_ref().map_or(0, |meter| meter.told())
+    pub(crate) fn reported_bytes(&self) -> u64 {
+        self.meter.as_ref().map_or(0, |meter| meter.reported())
     }
 
     /// Whether the flow is over: all is sent, or it was abandoned.
@@ -230,43 +231,43 @@ impl Flow {
     /// Stops forwarding in this direction.
     pub(crate) fn abandon(&mut self) {
         // The end of an invalid body is unknown, so it cannot even be discarded.
-        self.fault = self.fault.filter(|it| *it == Fault::Broken);
-        self.cut |= self.state != State::Done;
+        self.fault = self.fault.filter(|it| *it == Fault::InvalidBody);
+        self.abandoned |= self.state != State::Done;
         self.state = State::Done;
     }
 
     /// Whether everything was sent, and nothing abandoned.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.state == State::Done && !self.cut
+    pub(crate) fn is_complete(&self) -> bool {
+        self.state == State::Done && !self.abandoned
     }
 
     /// Whether the flow was abandoned. Its source may still be sending.
-    pub(crate) fn is_cut(&self) -> bool {
-        self.cut
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.abandoned
     }
 
     /// Reads and discards the rest of an [abandoned](Self::is_abandoned) body. `false`: its end did not arrive in time.
-    pub(crate) async fn skip(
+    pub(crate) async fn discard_body(
         &mut self,
         from: &mut Side,
         timer: &mut Timer,
-        silence: Millis,
+        idle_timeout: Millis,
     ) -> bool {
-        let (latest, mut came) = (clock::now() + SKIP, 0);
-        from.input.consume(std::mem::take(&mut self.pass));
+        let (latest, mut bytes_read) = (clock::now() + DISCARD_TIMEOUT, 0);
+        from.input.consume(std::mem::take(&mut self.passthrough));
         while !self.body.is_done() {
             if from.input.is_empty() {
-                let deadline = latest.min(clock::now().saturating_add(silence));
-                let more = timer.within(deadline, from.input.fill(&mut from.stream)).await;
+                let deadline = latest.min(clock::now().saturating_add(idle_timeout));
+                let more = timer.within(deadline, from.input.fill(&mut from.transport)).await;
                 if !matches!(more, Ok(Ok(1..))) || clock::now() > latest {
                     return false;
                 }
             }
             let Ok(piece) = self.body.advance(from.input.bytes()) else { return false };
             from.input.consume(piece.consumed);
-            came += piece.consumed;
-            if came >= TURN {
-                came = 0;
+            bytes_read += piece.consumed;
+            if bytes_read >= YIELD_AFTER_BYTES {
+                bytes_read = 0;
                 if timer.within(latest, tokio::task::yield_now()).await.is_err() {
                     return false;
                 }
@@ -286,13 +287,13 @@ impl Flow {
     }
 
     /// Parses up to `limit` bytes of input, and prepares those that belong to the message for sending.
-    fn look(&mut self, from: &mut Side, mut most: usize) -> Result<(), Fault> {
-        let end = from.input.bytes().len().min(most);
-        if let Some(sieve) = &mut self.sieve {
+    fn process_input(&mut self, from: &mut Side, mut limit: usize) -> Result<(), Fault> {
+        let end = from.input.bytes().len().min(limit);
+        if let Some(filter) = &mut self.filter {
             let (input, copies) = (&from.input.bytes()[..end], &mut self.copies[..]);
             let compressor = self.compressor.as_deref_mut();
-            let taken = sieve.take((&mut self.body, input), compressor, copies, &mut self.head);
-            let (taken, data) = taken.ok_or(Fault::Broken)?;
+            let taken = filter.process((&mut self.body, input), compressor, copies, &mut self.head);
+            let (taken, data) = taken.ok_or(Fault::InvalidBody)?;
             from.input.consume(taken);
             self.data += data;
             return Ok(());
@@ -300,33 +301,33 @@ impl Flow {
         if let Some(compressor) = &mut self.compressor {
             let copies = &mut self.copies[..];
             let input = &from.input.bytes()[..end];
-            let taken = compressor.take(&mut self.body, input, copies, &mut self.head);
-            let (taken, data) = taken.ok_or(Fault::Broken)?;
+            let taken = compressor.compress(&mut self.body, input, copies, &mut self.head);
+            let (taken, data) = taken.ok_or(Fault::InvalidBody)?;
             from.input.consume(taken);
             self.data += data;
             return Ok(());
         }
-        while !self.body.is_done() && self.pass < from.input.bytes().len() && most > 0 {
-            let rest = &from.input.bytes()[self.pass..];
-            let rest = &rest[..rest.len().min(most)];
-            let piece = self.body.advance(rest).map_err(|_| Fault::Broken)?;
-            most -= piece.consumed;
+        while !self.body.is_done() && self.passthrough < from.input.bytes().len() && limit > 0 {
+            let rest = &from.input.bytes()[self.passthrough..];
+            let rest = &rest[..rest.len().min(limit)];
+            let piece = self.body.advance(rest).map_err(|_| Fault::InvalidBody)?;
+            limit -= piece.consumed;
             self.copies.iter_mut().for_each(|copy| copy.add(&rest[piece.data.clone()]));
             self.data += piece.data.len() as u64;
             if self.unchunks {
                 self.head.extend_from_slice(&rest[piece.data.clone()]);
             }
-            if self.mute || self.unchunks {
+            if self.discards_body || self.unchunks {
                 from.input.consume(piece.consumed);
                 continue;
             }
             match piece.instead {
-                None => self.pass += piece.consumed,
+                None => self.passthrough += piece.consumed,
                 Some(other) => {
-                    self.head.extend_from_slice(&from.input.bytes()[..self.pass]);
+                    self.head.extend_from_slice(&from.input.bytes()[..self.passthrough]);
                     self.head.extend_from_slice(&other);
-                    from.input.consume(self.pass + piece.consumed);
-                    self.pass = 0;
+                    from.input.consume(self.passthrough + piece.consumed);
+                    self.passthrough = 0;
                 }
             }
         }
@@ -334,16 +335,16 @@ impl Flow {
     }
 
     /// Completes the cache entries before the client has the whole body: it may request the object again at once.
-    fn copied(&mut self) {
-        self.copies.drain(..).for_each(Copying::finish);
+    fn finish_copies(&mut self) {
+        self.copies.drain(..).for_each(CacheWriter::finish);
     }
 
     /// Ends a body that is delimited by the source's close.
-    fn end(&mut self) -> Result<(), Fault> {
-        if let Some(sieve) = &mut self.sieve {
-            sieve.finish(&mut self.copies, &mut self.head).ok_or(Fault::Broken)?;
+    fn handle_eof(&mut self) -> Result<(), Fault> {
+        if let Some(filter) = &mut self.filter {
+            filter.finish(&mut self.copies, &mut self.head).ok_or(Fault::InvalidBody)?;
         }
-        self.copied();
+        self.finish_copies();
         self.state = State::Ended;
         Ok(())
     }
@@ -354,14 +355,14 @@ impl Flow {
         if self.state == State::Ended || self.body.is_done() {
             return Ok(true);
         }
-        let room = self.ahead.saturating_sub(self.head.len());
-        if from.failed || self.brake.is_some() || from.input.has_enough(room) {
+        let room = self.read_ahead_limit.saturating_sub(self.head.len());
+        if from.failed || self.limiter.is_some() || from.input.has_enough(room) {
             return Ok(false);
         }
-        match from.input.poll_fill(context, &mut from.stream) {
+        match from.input.poll_fill(context, &mut from.transport) {
             Poll::Pending => {}
             Poll::Ready(Ok(1..)) => context.waker().wake_by_ref(),
-            Poll::Ready(Ok(0)) if self.body.may_close() => self.end()?,
+            Poll::Ready(Ok(0)) if self.body.may_close() => self.handle_eof()?,
             // Forward the data before the error first.
             Poll::Ready(Ok(0) | Err(_)) => from.failed = true,
         }
@@ -370,7 +371,7 @@ impl Flow {
 
     /// Handles a failure of the source. In a tunnel its data may be complete, so first flush what TLS still buffers.
     fn fail(&mut self, context: &mut Context<'_>, from: &mut Side, to: &mut Side) -> Poll<Fault> {
-        if self.tunnel && to.stream.poll_flush(context).is_pending() {
+        if self.tunnel && to.transport.poll_flush(context).is_pending() {
             (from.failed, self.state) = (true, State::Writing);
             return Poll::Pending;
         }
@@ -396,43 +397,45 @@ impl Flow {
         from: &mut Side,
         to: &mut Side,
     ) -> Poll<Result<(), Fault>> {
-        let mut came = 0;
+        let mut bytes_read = 0;
         if !self.head.is_empty() && !self.body.is_done() {
             from.take_from_stream(context);
         }
         while self.state != State::Done {
-            let sends = self.pass > 0 || self.written < self.head.len();
-            let most = match &mut self.brake {
+            let sends = self.passthrough > 0 || self.written < self.head.len();
+            let limit = match &mut self.limiter {
                 None => usize::MAX,
                 Some(_) if from.input.is_empty() || self.body.is_done() => usize::MAX,
                 Some(_) if sends => 0,
-                Some(brake) => match brake.poll(context, from.input.bytes().len()) {
-                    Poll::Ready(most) => most,
+                Some(limiter) => match limiter.poll(context, from.input.bytes().len()) {
+                    Poll::Ready(limit) => limit,
                     Poll::Pending => 0,
                 },
             };
-            if self.state == State::Held && most > 0 {
+            if self.state == State::Throttled && limit > 0 {
                 // Time spent throttled does not count as inactivity of either side.
-                (from.last, to.last) = (clock::now(), clock::now());
+                (from.last_activity, to.last_activity) = (clock::now(), clock::now());
                 self.state = State::Reading;
             }
-            self.look(from, most)?;
+            self.process_input(from, limit)?;
             if let Some(meter) = &mut self.meter {
-                meter.see(self.data);
+                meter.update(self.data);
             }
             if self.body.is_done() {
-                self.copied();
+                self.finish_copies();
             }
-            if self.written < self.head.len() && (1..=SHORT).contains(&self.pass) {
+            if self.written < self.head.len()
+                && (1..=MAX_COALESCED_BODY).contains(&self.passthrough)
+            {
                 // The kernel sends one buffer faster than two.
-                self.head.extend_from_slice(&from.input.bytes()[..self.pass]);
-                from.input.consume(self.pass);
-                self.pass = 0;
+                self.head.extend_from_slice(&from.input.bytes()[..self.passthrough]);
+                from.input.consume(self.passthrough);
+                self.passthrough = 0;
             }
             let head = &self.head[self.written..];
-            if !head.is_empty() || self.pass > 0 {
-                let body = &from.input.bytes()[..self.pass];
-                let Poll::Ready(sent) = to.stream.poll_send(context, head, body) else {
+            if !head.is_empty() || self.passthrough > 0 {
+                let body = &from.input.bytes()[..self.passthrough];
+                let Poll::Ready(sent) = to.transport.poll_send(context, head, body) else {
                     if self.state == State::Reading {
                         // The destination's timeout starts only now, however long there was nothing to send.
                         to.note_write();
@@ -443,11 +446,11 @@ impl Flow {
                 let sent = sent.map_err(|_| Fault::Sink)?;
                 to.note_write();
                 let of_head = sent.min(head.len());
-                if let Some(kept) = &mut self.kept {
-                    kept.sent.extend_from_slice(&head[..of_head]);
-                    kept.sent.extend_from_slice(&body[..sent - of_head]);
-                    if kept.sent.len() > kept.most {
-                        self.kept = None;
+                if let Some(buffer) = &mut self.replay_buffer {
+                    buffer.sent.extend_from_slice(&head[..of_head]);
+                    buffer.sent.extend_from_slice(&body[..sent - of_head]);
+                    if buffer.sent.len() > buffer.limit {
+                        self.replay_buffer = None;
                     }
                 }
                 self.written += of_head;
@@ -455,55 +458,57 @@ impl Flow {
                     self.head.clear();
                     self.written = 0;
                 }
-                self.pass -= sent - of_head;
+                self.passthrough -= sent - of_head;
                 from.input.consume(sent - of_head);
                 continue;
             }
             if self.state == State::Ended || self.body.is_done() {
                 self.state = State::Ended;
-                ready!(to.stream.poll_flush(context)).map_err(|_| Fault::Sink)?;
+                ready!(to.transport.poll_flush(context)).map_err(|_| Fault::Sink)?;
                 if self.ends_by_reset {
-                    ready!(to.stream.poll_sent(context)).map_err(|_| Fault::Sink)?;
+                    ready!(to.transport.poll_sent(context)).map_err(|_| Fault::Sink)?;
                     self.ends_by_reset =
-                        !self.silent && to.backlog().is_none_or(|it| !it.has_unsent);
+                        !self.timed_out && to.backlog().is_none_or(|it| !it.has_unsent);
                 }
                 if self.tunnel && !self.ends_by_reset {
                     // Ignore errors: the destination may have closed already.
-                    let _ = ready!(to.stream.poll_close(context));
+                    let _ = ready!(to.transport.poll_close(context));
                 }
                 self.state = State::Done;
                 break;
             }
-            if most == 0 {
-                self.state = State::Held;
-                let _ = to.stream.poll_flush(context);
+            if limit == 0 {
+                self.state = State::Throttled;
+                let _ = to.transport.poll_flush(context);
                 return Poll::Pending;
             }
             if self.state == State::Writing {
                 // The source was not read while the destination was blocked: restart its timeout.
-                from.last = clock::now();
+                from.last_activity = clock::now();
             }
             self.state = State::Reading;
-            if self.brake.is_some() && !from.input.is_empty() {
+            if self.limiter.is_some() && !from.input.is_empty() {
                 continue;
             }
-            let more = match self.silent || self.tunnel && from.failed {
+            let more = match self.timed_out || self.tunnel && from.failed {
                 true => Poll::Ready(Ok(0)),
-                false if came >= TURN => {
+                false if bytes_read >= YIELD_AFTER_BYTES => {
                     // Resume after the event loop has polled the other connections.
                     let _ = pin!(tokio::task::yield_now()).poll(context);
                     Poll::Pending
                 }
-                false => from.input.poll_fill(context, &mut from.stream),
+                false => from.input.poll_fill(context, &mut from.transport),
             };
             match more {
                 Poll::Pending => {
-                    let _ = to.stream.poll_flush(context);
+                    let _ = to.transport.poll_flush(context);
                     return Poll::Pending;
                 }
-                Poll::Ready(Ok(0)) if self.body.may_close() && !from.failed => self.end()?,
+                Poll::Ready(Ok(0)) if self.body.may_close() && !from.failed => self.handle_eof()?,
                 Poll::Ready(Ok(0) | Err(_)) => return self.fail(context, from, to).map(Err),
-                Poll::Ready(Ok(length)) => (came, from.last) = (came + length, clock::now()),
+                Poll::Ready(Ok(length)) => {
+                    (bytes_read, from.last_activity) = (bytes_read + length, clock::now())
+                }
             }
         }
         Poll::Ready(Ok(()))

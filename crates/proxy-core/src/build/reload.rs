@@ -24,17 +24,17 @@ use haproxy_cfg::model::server::{Host, Server};
 use haproxy_cfg::model::{Config, Proxy};
 use proxy_io::lock::lock;
 
-use super::{first_port, is_service, new_server, restore};
-use crate::state::health::{align_pool, tracked_view};
-use crate::state::{Entrances, ProxyState, Resolution, ServerState, World, time};
+use super::{configured_port, is_srv_name, new_server, restore};
+use crate::state::health::{sync_pool, tracked_view};
+use crate::state::{Generation, ProxyState, Resolution, ServerState, TcpListeners, time};
 
 /// What the servers of a new generation are built from, besides their configuration.
 pub(crate) struct Reload<'a> {
-    pub(crate) generation: u64,
+    pub(crate) generation_id: u64,
     /// The state files of the new configuration.
     pub(crate) states: haproxy_cfg::States<'a>,
     /// The `mode tcp` listeners of the old generation.
-    pub(crate) entrances: Entrances,
+    pub(crate) tcp_listeners: TcpListeners,
 }
 
 /// A server as it would start, with what is kept of the `old` one that had its backend and name. Returns its weight too.
@@ -50,12 +50,13 @@ pub(crate) fn server(
     let Some((old_proxy, old)) = old else { return (new, weight) };
     weight = keep_resolution(&mut new, old).filter(|_| !line.ignores_weight).unwrap_or(weight);
 
-    let is_same_place = new.address() == old.address()
+    let is_same_address = new.address() == old.address()
         && (new.address().is_some() || line.address == old.config.address);
-    let has_same_key = is_same_place && probe(proxy, line) == probe(&old_proxy.config, &old.config);
+    let has_same_key =
+        is_same_address && probe(proxy, line) == probe(&old_proxy.config, &old.config);
     new.checks = match has_same_key {
         true => Arc::clone(&old.checks),
-        false => Arc::new(old.checks.for_other_check(reload.generation)),
+        false => Arc::new(old.checks.for_other_check(reload.generation_id)),
     };
     let (mut health, before) = (lock(&new.health), lock(&old.health).clone());
     if !(has_same_key && !saved.is_some_and(restore::is_forced_down) && health.inherit(&before)) {
@@ -64,12 +65,13 @@ pub(crate) fn server(
     *lock(&new.checks.agent) = None;
     health.skip_slow_start();
     health.inherit_time(&before);
-    new.awaits_name.store(health.has_chance(), Ordering::Relaxed);
+    new.awaits_resolution.store(health.has_chance(), Ordering::Relaxed);
     drop(health);
 
     // FastCGI connections, and tunnels through our own listeners, belong to the generation that made them.
-    let is_bound = line.protocol.as_deref() == Some("fcgi") || reload.entrances.may_include(old);
-    if is_same_place && !is_bound && pooling(proxy, &new) == pooling(&old_proxy.config, old) {
+    let is_bound =
+        line.protocol.as_deref() == Some("fcgi") || reload.tcp_listeners.may_include(old);
+    if is_same_address && !is_bound && pooling(proxy, &new) == pooling(&old_proxy.config, old) {
         new.idle = Arc::clone(&old.idle);
     }
     (new, weight)
@@ -96,22 +98,22 @@ fn keep_resolution(new: &mut ServerState, old: &ServerState) -> Option<u32> {
     fn lookup(server: &Server) -> Option<impl PartialEq> {
         let Host::Name(name, _) = &server.address.host else { return None };
         let section = server.resolvers.as_ref()?;
-        Some((name, first_port(server), section, server.prefer_ipv4, &server.prefer_nets))
+        Some((name, configured_port(server), section, server.prefer_ipv4, &server.prefer_nets))
     }
     if lookup(&new.config) != lookup(&old.config) {
         return None;
     }
     let resolution = (*lock(&old.resolution))?;
-    let is_record = matches!(&new.config.address.host, Host::Name(name, _) if is_service(name));
+    let is_record = matches!(&new.config.address.host, Host::Name(name, _) if is_srv_name(name));
     let (address, weight) = match resolution {
-        Resolution::At(at, weight) if is_record => (Some(at), weight),
-        Resolution::At(at, _) => (Some(SocketAddr::new(at.ip(), new.port())), None),
-        Resolution::Nowhere => (None, None),
+        Resolution::Address(at, weight) if is_record => (Some(at), weight),
+        Resolution::Address(at, _) => (Some(SocketAddr::new(at.ip(), new.port())), None),
+        Resolution::NoAddress => (None, None),
     };
     // This gives the server priority over a new one whose `init-addr` is the same address.
-    new.former = address.map(OnceLock::from).unwrap_or_default();
+    new.previous_address = address.map(OnceLock::from).unwrap_or_default();
     *lock(&new.resolution) = Some(resolution);
-    *lock(&new.target) = lock(&old.target).clone();
+    *lock(&new.srv_target) = lock(&old.srv_target).clone();
     *new.address.write().unwrap_or_else(PoisonError::into_inner) = address;
     lock(&new.health).handle(Event::Resolved(address.is_some()), time());
     weight
@@ -131,13 +133,13 @@ pub fn keeps_table(config: &Config, name: &str) -> bool {
 }
 
 /// Gives tracking servers the state of those that they track, before the generation serves. No event is reported.
-pub(crate) fn align_followers(world: &World) {
+pub(crate) fn sync_tracking_servers(generation: &Generation) {
     // Each round reaches one more link of a chain.
-    for _ in 0..world.followers.len() {
+    for _ in 0..generation.tracking_servers.len() {
         let mut has_changed = false;
-        for &(proxy, place) in &world.followers {
-            let server = &world.proxies[proxy].servers[place];
-            let Some(view) = tracked_view(world, server) else { continue };
+        for &(proxy, index) in &generation.tracking_servers {
+            let server = &generation.proxies[proxy].servers[index];
+            let Some(view) = tracked_view(generation, server) else { continue };
             let mut health = lock(&server.health);
             has_changed |= !health.handle(Event::Tracked(view), time()).is_empty();
             health.skip_slow_start();
@@ -146,7 +148,7 @@ pub(crate) fn align_followers(world: &World) {
             break;
         }
     }
-    for proxy in world.followers.chunk_by(|a, b| a.0 == b.0) {
-        align_pool(&world.proxies[proxy[0].0]);
+    for proxy in generation.tracking_servers.chunk_by(|a, b| a.0 == b.0) {
+        sync_pool(&generation.proxies[proxy[0].0]);
     }
 }

@@ -15,11 +15,11 @@ use crate::state::{ServerState, time};
 
 /// A server in its initial state. From a `predecessor` it keeps the counters, and the TLS sessions if their settings
 /// are equal.
-pub fn new_server(line: &Arc<Server>, namesake: Option<&ServerState>) -> ServerState {
-    let address = first_address(line);
+pub fn new_server(line: &Arc<Server>, predecessor: Option<&ServerState>) -> ServerState {
+    let address = initial_address(line);
     let mut health = Health::new(health_settings(line), time());
-    let has_place = address.is_some() || !matches!(line.address.host, Host::Name(..));
-    health.handle(health::Event::Resolved(has_place), time());
+    let is_resolved = address.is_some() || !matches!(line.address.host, Host::Name(..));
+    health.handle(health::Event::Resolved(is_resolved), time());
     ServerState {
         checks: Arc::default(),
         address: Arc::new(RwLock::new(address)),
@@ -27,27 +27,27 @@ pub fn new_server(line: &Arc<Server>, namesake: Option<&ServerState>) -> ServerS
             Host::Unix(path) => path.metadata().ok().map(|it| (it.dev(), it.ino())),
             _ => None,
         },
-        last_port: first_port(line).into(),
-        former: OnceLock::new(),
-        overruled: Mutex::default(),
+        last_port: configured_port(line).into(),
+        previous_address: OnceLock::new(),
+        overridden_address: Mutex::default(),
         resolution: Mutex::default(),
-        awaits_name: AtomicBool::default(),
-        target: Mutex::default(),
+        awaits_resolution: AtomicBool::default(),
+        srv_target: Mutex::default(),
         health: Arc::new(Mutex::new(health)),
-        counters: namesake.map_or_else(new_counters, |old| Arc::clone(&old.counters)),
+        counters: predecessor.map_or_else(new_counters, |old| Arc::clone(&old.counters)),
         idle: Arc::default(),
         tls: line.tls.as_ref().filter(|tls| tls.traffic).map(|tls| {
-            let same =
-                namesake.filter(|old| old.config.tls.as_ref().is_some_and(|old| old.is_same(tls)));
+            let same = predecessor
+                .filter(|old| old.config.tls.as_ref().is_some_and(|old| old.is_same(tls)));
             same.and_then(|old| old.tls.clone())
-                .unwrap_or_else(|| proxy_transport::tls::connecting(tls))
+                .unwrap_or_else(|| proxy_transport::tls::new_connector(tls))
         }),
         config: Arc::clone(line),
     }
 }
 
 /// A server that keeps all of its state, although a command may have changed its settings.
-pub(super) fn continued(line: &Arc<Server>, old: &Arc<ServerState>) -> Arc<ServerState> {
+pub(super) fn carry_over_server(line: &Arc<Server>, old: &Arc<ServerState>) -> Arc<ServerState> {
     if Arc::ptr_eq(&old.config, line) {
         return Arc::clone(old);
     }
@@ -58,10 +58,10 @@ pub(super) fn continued(line: &Arc<Server>, old: &Arc<ServerState>) -> Arc<Serve
         address: Arc::clone(&old.address),
         socket_file: old.socket_file,
         last_port: old.last_port.load(Ordering::Relaxed).into(),
-        former: old.former.clone(),
-        overruled: Mutex::new(same_name.and_then(|old| *lock(&old.overruled))),
+        previous_address: old.previous_address.clone(),
+        overridden_address: Mutex::new(same_name.and_then(|old| *lock(&old.overridden_address))),
         resolution: Mutex::new(same_name.and_then(|old| *lock(&old.resolution))),
-        target: Mutex::new(lock(&old.target).clone()),
+        srv_target: Mutex::new(lock(&old.srv_target).clone()),
         health: Arc::clone(&old.health),
         idle: Arc::clone(&old.idle),
         ..new_server(line, Some(old))
@@ -73,24 +73,24 @@ fn host_name(server: &Server) -> Option<&str> {
 }
 
 /// Whether a name is that of SRV records, as `_http._tcp.example.com`.
-pub fn is_service(name: &str) -> bool {
+pub fn is_srv_name(name: &str) -> bool {
     name.starts_with('_')
 }
 
 /// The address at the start. Port 0 means the client's destination port.
-pub fn first_address(server: &Server) -> Option<SocketAddr> {
+pub fn initial_address(server: &Server) -> Option<SocketAddr> {
     let ip = match &server.address.host {
         Host::Ip(ip) => *ip,
         // The port comes from the SRV records, or from the state of the previous process.
-        Host::Name(name, _) if is_service(name) => return None,
+        Host::Name(name, _) if is_srv_name(name) => return None,
         Host::Name(_, ip) => (*ip)?,
-        Host::Unix(_) | Host::Abstract(_) | Host::AsAsked => return None,
+        Host::Unix(_) | Host::Abstract(_) | Host::OriginalDestination => return None,
     };
-    Some(SocketAddr::new(ip, first_port(server)))
+    Some(SocketAddr::new(ip, configured_port(server)))
 }
 
 /// The configured port; 0: none.
-pub fn first_port(server: &Server) -> u16 {
+pub fn configured_port(server: &Server) -> u16 {
     match server.address.port {
         Port::Fixed(port) => port,
         Port::Offset(_) => 0,

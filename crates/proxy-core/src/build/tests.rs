@@ -9,20 +9,20 @@ use proxy_io::timer::Cancellation as _;
 
 use super::*;
 
-fn world(text: &str, before: Option<&World>) -> World {
+fn generation(text: &str, before: Option<&Generation>) -> Generation {
     world_of(Memory::new().with("h.cfg", text), before)
 }
 
-fn world_of(files: Memory, before: Option<&World>) -> World {
+fn world_of(files: Memory, before: Option<&Generation>) -> Generation {
     let loaded = haproxy_cfg::load(&[PathBuf::from("h.cfg")], &Options::default(), &files);
     let config = Arc::new(loaded.config.expect("a configuration"));
-    World::new(config, Arc::new(Process::new(None)), before, 1)
+    Generation::new(config, Arc::new(Process::new(None)), before, 1)
 }
 
 /// The frontend, the backend, and the backend's server.
-fn parts(world: &World) -> (&ProxyState, &ProxyState, &ServerState) {
-    let back = &world.proxies[world.backends["x"]];
-    (&world.proxies[world.frontends["x"]], back, &back.servers[0])
+fn parts(generation: &Generation) -> (&ProxyState, &ProxyState, &ServerState) {
+    let back = &generation.proxies[generation.backends["x"]];
+    (&generation.proxies[generation.frontends["x"]], back, &back.servers[0])
 }
 
 #[test]
@@ -35,21 +35,22 @@ fn a_state_file_gives_servers_with_names_their_address_and_port() {
     let started = world_of(Memory::new().with("h.cfg", text).with("state", state), None);
     crate::build::restore::restore(&started, None);
     let reloaded = started.next((*started.config).clone(), Cause::Reload, None);
-    for world in [started, reloaded] {
-        let addresses: Vec<_> = world.servers().map(|it| it.address()).collect();
+    for generation in [started, reloaded] {
+        let addresses: Vec<_> = generation.servers().map(|it| it.address()).collect();
         assert_eq!(addresses, ["192.0.2.7:8080", "192.0.2.7:81"].map(|it| it.parse().ok()));
-        assert_eq!(lock(&world.proxies[0].pool).usable().0, 2);
+        assert_eq!(lock(&generation.proxies[0].pool).usable().0, 2);
     }
 }
 
 /// The text of the released version, with its column `scripted` and the bits that are unused now.
 #[test]
 fn states_of_an_earlier_version_are_read() {
-    let world = world("backend x\n server s 192.0.2.1:80 agent-check agent-port 9\n", None);
+    let generation =
+        generation("backend x\n server s 192.0.2.1:80 agent-check agent-port 9\n", None);
     let states = "1\n1 x 1 s 192.0.2.4 0 8 0 1 0 1 0 0 0 22 0 0 - 84 - 0 0 - - 9 \
                   192.0.2.1:80 122 80 0 0 - - 3\n";
-    crate::build::restore::restore(&world, Some(states));
-    let (proxy, server) = (&world.proxies[0], &world.proxies[0].servers[0]);
+    crate::build::restore::restore(&generation, Some(states));
+    let (proxy, server) = (&generation.proxies[0], &generation.proxies[0].servers[0]);
     assert_eq!(server.address(), "192.0.2.4:84".parse().ok());
     assert_eq!(lock(&proxy.pool).member(0).unwrap().weight, 0);
     let health = lock(&server.health);
@@ -62,9 +63,9 @@ fn a_frontend_is_not_taken_for_the_backend_of_its_name() {
     let back = " stick-table type ip size 9\n server s 192.0.2.2:80\n";
     let two = format!("frontend x\n{front} default_backend x\nbackend x\n mode http\n{back}");
     let one = format!("listen x\n{front}{back}");
-    let mut before = world(&two, None);
+    let mut before = generation(&two, None);
     for text in [format!("{two} server t 192.0.2.3:80\n"), one, two] {
-        let after = world(&text, Some(&before));
+        let after = generation(&text, Some(&before));
         let ((old_front, old_back, old), (front, back, new)) = (parts(&before), parts(&after));
         assert!(new.is(old) && Arc::ptr_eq(&new.health, &old.health), "{text}");
         assert!(Arc::ptr_eq(&back.pool, &old_back.pool), "{text}");
@@ -78,41 +79,41 @@ fn a_frontend_is_not_taken_for_the_backend_of_its_name() {
 }
 
 #[test]
-fn a_reload_empties_a_spare_line_that_an_order_has_filled() {
+fn a_reload_resets_a_template_server_that_a_command_has_filled() {
     let text = "backend x\n server-template s 2 0.0.0.0:80 disabled\n";
-    let before = world(text, None);
+    let before = generation(text, None);
     let old = &before.proxies[0].servers;
     *old[0].address.write().unwrap() = Some("192.0.2.5:80".parse().unwrap());
-    let after = before.next((*world(text, None).config).clone(), Cause::Reload, None);
+    let after = before.next((*generation(text, None).config).clone(), Cause::Reload, None);
     let new = &after.proxies[0].servers;
     assert_eq!(new[0].address(), None);
 }
 
 #[test]
-fn the_index_of_backends_is_shared_as_long_as_it_is_true() {
-    let before = world("backend x\nbackend y\n", None);
-    let same = world("backend x\n server s 192.0.2.2:80\nbackend y\n", Some(&before));
+fn the_index_of_backends_is_shared_while_it_is_unchanged() {
+    let before = generation("backend x\nbackend y\n", None);
+    let same = generation("backend x\n server s 192.0.2.2:80\nbackend y\n", Some(&before));
     assert!(Arc::ptr_eq(&same.backends, &before.backends));
-    assert_eq!(world("backend y\nbackend x\n", Some(&before)).backends["x"], 1);
+    assert_eq!(generation("backend y\nbackend x\n", Some(&before)).backends["x"], 1);
 }
 
 #[test]
 fn the_bytes_of_a_removed_frontend_stay_in_the_total() {
     let stays = "frontend a\n bind :80\n";
-    let before = world(&format!("{stays}frontend b\n bind :81\n"), None);
+    let before = generation(&format!("{stays}frontend b\n bind :81\n"), None);
     for proxy in &*before.proxies {
         proxy.front.bytes_out.store(5, std::sync::atomic::Ordering::Relaxed);
     }
-    let after = before.next((*world(stays, None).config).clone(), Cause::Reload, None);
-    after.process.activity.go_over(&before, &after);
+    let after = before.next((*generation(stays, None).config).clone(), Cause::Reload, None);
+    after.process.activity.carry_over(&before, &after);
     assert_eq!(crate::state::activity::sent(&after), 10);
 }
 
 #[test]
 fn rules_of_a_request_that_outlasts_a_deleted_server_see_the_server_that_they_name() {
     let stays = " server b 192.0.2.2:80 weight 7\n";
-    let before = world(&format!("backend x\n server a 192.0.2.1:80\n{stays}"), None);
-    let _after = world(&format!("backend x\n{stays}"), Some(&before));
+    let before = generation(&format!("backend x\n server a 192.0.2.1:80\n{stays}"), None);
+    let _after = generation(&format!("backend x\n{stays}"), Some(&before));
     let seen = |name| sample::inputs::ProcessView::server(&before, "x", name).unwrap();
     assert!(seen("b").up && !seen("a").up);
     assert_eq!(seen("b").weight, 7);
@@ -120,18 +121,18 @@ fn rules_of_a_request_that_outlasts_a_deleted_server_see_the_server_that_they_na
 
 #[test]
 fn only_a_reload_lets_one_check_bring_a_server_up() {
-    for (cause, expected) in [(Cause::Order, false), (Cause::Reload, true)] {
+    for (cause, expected) in [(Cause::Command, false), (Cause::Reload, true)] {
         let text = "backend x\n server s 192.0.2.1:80 check rise 5\n";
-        let before = world(text, None);
+        let before = generation(text, None);
         let failed = health::Event::Check(health::Outcome::Failed);
         lock(&before.proxies[0].servers[0].health).handle(failed, time());
-        let after = before.next((*world(text, None).config).clone(), cause, None);
+        let after = before.next((*generation(text, None).config).clone(), cause, None);
         assert_eq!(lock(&after.proxies[0].servers[0].health).has_chance(), expected, "{cause:?}");
     }
 }
 
 #[test]
-fn a_line_that_has_got_ssl_takes_no_port_for_clear_text_from_the_state_file() {
+fn a_server_with_newly_added_ssl_ignores_the_cleartext_port_of_the_state_file() {
     let text = "global\n server-state-file state\nbackend x\n load-server-state-from-file global\n \
                 server s 192.0.2.1:443 ssl verify none\n";
     for (tls, port) in [(-1, 443), (0, 443), (1, 80)] {
@@ -143,10 +144,11 @@ fn a_line_that_has_got_ssl_takes_no_port_for_clear_text_from_the_state_file() {
 }
 
 #[test]
-fn a_hard_stop_tells_old_sessions_from_new_ones_after_many_orders() {
-    let world = world("backend x\n server s 192.0.2.5:80\n", None);
-    let clients = &world.process.clients;
-    let enter = |generation| clients.enter(generation, &world.proxies[0], None, None, 0);
+fn a_hard_stop_distinguishes_old_sessions_from_new_ones_after_many_commands() {
+    let generation = generation("backend x\n server s 192.0.2.5:80\n", None);
+    let clients = &generation.process.clients;
+    let enter =
+        |generation_id| clients.register(generation_id, &generation.proxies[0], None, None, 0);
     let began = proxy_io::clock::now();
     let (old, new) = (enter(1), enter(80_000));
     assert!((began..=proxy_io::clock::now()).contains(&new.since()));

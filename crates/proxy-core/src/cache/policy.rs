@@ -38,12 +38,12 @@ pub(crate) enum Purpose {
     /// The request only reads its URL.
     Read {
         /// The request may be served from the cache.
-        answer: bool,
+        lookup: bool,
         /// The response may be stored.
-        keep: bool,
+        store: bool,
     },
     /// The request invalidates its URL if it succeeds.
-    Change,
+    Invalidate,
     /// The request bypasses the cache.
     None,
 }
@@ -53,9 +53,10 @@ impl Purpose {
     pub(crate) fn after(self, earlier: Self) -> Self {
         match (self, earlier) {
             (Self::Read { .. }, Self::None) => Self::None,
-            (Self::Read { answer, keep }, Self::Read { answer: answered, keep: kept }) => {
-                Self::Read { answer: answer && answered, keep: keep && kept }
-            }
+            (
+                Self::Read { lookup: answer, store: keep },
+                Self::Read { lookup: earlier_lookup, store: kept },
+            ) => Self::Read { lookup: answer && earlier_lookup, store: keep && kept },
             _ => self,
         }
     }
@@ -66,7 +67,7 @@ pub(crate) fn purpose(request: &Head) -> Purpose {
     // A request that a rule has turned into a `GET` may still get a response that depends on its body.
     let method = match request.asked_method() {
         b"GET" | b"HEAD" => request.method(),
-        asked => asked,
+        original => original,
     };
     match method {
         _ if request.version() < Version::Http11 => Purpose::None,
@@ -78,16 +79,16 @@ pub(crate) fn purpose(request: &Head) -> Purpose {
         }
         b"GET" | b"HEAD" if request.has(b"authorization") => Purpose::None,
         method @ (b"GET" | b"HEAD") => {
-            let secret = directives(request).any(|it| it == Directive::NoStore);
-            Purpose::Read { answer: !wants_news(request), keep: method == b"GET" && !secret }
+            let no_store = directives(request).any(|it| it == Directive::NoStore);
+            Purpose::Read { lookup: !wants_fresh(request), store: method == b"GET" && !no_store }
         }
         b"OPTIONS" | b"TRACE" | b"CONNECT" => Purpose::None,
-        _ => Purpose::Change,
+        _ => Purpose::Invalidate,
     }
 }
 
 /// Whether the client demands a response from the server, or restricts its age.
-fn wants_news(request: &Head) -> bool {
+fn wants_fresh(request: &Head) -> bool {
     use Directive::{MaxAge, MaxStale, MinFresh, NoCache};
     if !request.has(b"cache-control") {
         return has_pragma(request);
@@ -103,7 +104,7 @@ fn has_pragma(head: &Head) -> bool {
 /// Whether the response is marked as not for other clients, or has nothing that allows caching, like most personal
 /// pages.
 pub(crate) fn is_private(response: &Head, now: u64) -> bool {
-    life(response, u64::MAX, now, false).is_none()
+    freshness(response, u64::MAX, now, false).is_none()
 }
 
 /// Whether the response is marked as `public`.
@@ -113,7 +114,7 @@ pub(crate) fn is_public(response: &Head) -> bool {
 
 /// The age and remaining lifetime of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Life {
+pub(super) struct Freshness {
     /// Seconds that the response spent in other caches.
     pub age: u64,
     /// The remaining lifetime in seconds.
@@ -122,7 +123,12 @@ pub(super) struct Life {
 
 /// Whether a response may be stored, and how long, up to `max_age` seconds. `now` is in seconds since 1970.
 /// `overrules`: an `s-maxage` after `max-age=0` overrides it.
-pub(super) fn life(response: &Head, longest: u64, now: u64, overrules: bool) -> Option<Life> {
+pub(super) fn freshness(
+    response: &Head,
+    max_age: u64,
+    now: u64,
+    overrules: bool,
+) -> Option<Freshness> {
     if response.status() != 200 || has_pragma(response) {
         return None;
     }
@@ -159,7 +165,7 @@ pub(super) fn life(response: &Head, longest: u64, now: u64, overrules: bool) -> 
         // HAProxy does not store a response with `Age: 0`.
         Some(age) => seconds(age).filter(|age| (1..=told.unwrap_or(0)).contains(age))?,
     };
-    Some(Life { age, left: told.unwrap_or(longest).min(longest) })
+    Some(Freshness { age, left: told.unwrap_or(max_age).min(max_age) })
 }
 
 /// When a response was last modified, in seconds since 1970; `now` if it has no date.
@@ -169,7 +175,7 @@ pub(super) fn modified(response: &Head, now: u64) -> u64 {
 }
 
 /// Whether the client already has this response, so that a 304 suffices.
-pub(crate) fn is_known(request: &Head, response: &Head, modified: u64) -> bool {
+pub(crate) fn is_not_modified(request: &Head, response: &Head, modified: u64) -> bool {
     if request.has(b"if-none-match") {
         let plain = |tag: &[u8]| tag.strip_prefix(b"W/").unwrap_or(tag).to_vec();
         let own = response.get(b"etag").map(plain);
@@ -187,19 +193,19 @@ mod tests {
 
     const NOW: u64 = 784_111_777;
 
-    fn with(mut head: Head, fields: &[(&str, &str)]) -> Head {
-        fields.iter().for_each(|(name, value)| head.add(name.as_bytes(), value.as_bytes()));
+    fn with(mut head: Head, headers: &[(&str, &str)]) -> Head {
+        headers.iter().for_each(|(name, value)| head.add(name.as_bytes(), value.as_bytes()));
         head
     }
 
-    fn response(fields: &[(&str, &str)]) -> Head {
-        with(Head::response(200, b"OK", Version::Http11), fields)
+    fn response(headers: &[(&str, &str)]) -> Head {
+        with(Head::response(200, b"OK", Version::Http11), headers)
     }
 
     #[test]
-    fn what_is_kept_and_how_long() {
-        let kept = |fields: &[(&str, &str)]| {
-            life(&response(fields), 60, NOW, false).map(|life| (life.age, life.left))
+    fn cacheability_and_lifetime_of_responses() {
+        let kept = |headers: &[(&str, &str)]| {
+            freshness(&response(headers), 60, NOW, false).map(|result| (result.age, result.left))
         };
         let told = |value: &str| kept(&[("cache-control", value)]);
         for (value, left) in [
@@ -238,7 +244,7 @@ mod tests {
         for (age, kept_as) in [("5", Some((5, 10))), ("0", None), ("11", None), ("x", None)] {
             assert_eq!(kept(&[("cache-control", "max-age=10"), ("age", age)]), kept_as, "{age}");
         }
-        assert_eq!(life(&Head::response(404, b"", Version::Http11), 60, NOW, false), None);
+        assert_eq!(freshness(&Head::response(404, b"", Version::Http11), 60, NOW, false), None);
     }
 
     #[test]
@@ -253,22 +259,22 @@ mod tests {
     }
 
     #[test]
-    fn what_requests_mean() {
-        let means = |method: &str, version, fields: &[(&str, &str)]| {
-            let request = with(Head::request(method.as_bytes(), b"/", version), fields);
+    fn purpose_of_requests() {
+        let means = |method: &str, version, headers: &[(&str, &str)]| {
+            let request = with(Head::request(method.as_bytes(), b"/", version), headers);
             purpose(&with(request, &[("host", "x")]))
         };
         use Version::{Http10, Http11};
         let fresh = [("cache-control", "no-cache")];
-        assert_eq!(means("GET", Http11, &[]), Purpose::Read { answer: true, keep: true });
-        assert_eq!(means("HEAD", Http11, &[]), Purpose::Read { answer: true, keep: false });
-        assert_eq!(means("GET", Http11, &fresh), Purpose::Read { answer: false, keep: true });
-        let secret = [("cache-control", "max-stale=1, No-Store")];
-        assert_eq!(means("GET", Http11, &secret), Purpose::Read { answer: false, keep: false });
+        assert_eq!(means("GET", Http11, &[]), Purpose::Read { lookup: true, store: true });
+        assert_eq!(means("HEAD", Http11, &[]), Purpose::Read { lookup: true, store: false });
+        assert_eq!(means("GET", Http11, &fresh), Purpose::Read { lookup: false, store: true });
+        let no_store = [("cache-control", "max-stale=1, No-Store")];
+        assert_eq!(means("GET", Http11, &no_store), Purpose::Read { lookup: false, store: false });
         assert_eq!(means("GET", Http11, &[("authorization", "x")]), Purpose::None);
         assert_eq!(means("GET", Http10, &[]), Purpose::None);
         assert_eq!(means("OPTIONS", Http11, &[]), Purpose::None);
-        assert_eq!(means("DELETE", Http11, &[("authorization", "x")]), Purpose::Change);
+        assert_eq!(means("DELETE", Http11, &[("authorization", "x")]), Purpose::Invalidate);
         assert_eq!(means("GET", Http11, &[("host", "www.example.com/a")]), Purpose::None);
     }
 
@@ -286,10 +292,10 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_has_already() {
-        let known = |own: &str, fields: &[(&str, &str)]| {
-            let request = with(Head::request(b"GET", b"/", Version::Http11), fields);
-            is_known(&request, &response(&[("etag", own)]), NOW)
+    fn conditional_requests() {
+        let known = |own: &str, headers: &[(&str, &str)]| {
+            let request = with(Head::request(b"GET", b"/", Version::Http11), headers);
+            is_not_modified(&request, &response(&[("etag", own)]), NOW)
         };
         for (tags, same) in [
             ("\"a\"", true),

@@ -9,25 +9,25 @@ use proxy_io::clock::{self, Millis};
 
 use super::policy::Key;
 use super::variant::{Accepts, Variant};
-use super::way::Way;
+use super::way::AuthPath;
 use super::{Cache, Object};
 
 /// The maximum number of objects that one eviction skips because they are being sent.
-const BUSY: usize = 64;
+const MAX_EVICTION_SKIPS: usize = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct Shelf {
+pub(super) struct CacheStore {
     /// The objects by key, each with the sequence number of its last use.
     objects: HashMap<Key, Vec<(u64, Arc<Object>)>>,
     /// Keys by the sequence number of a last use, the oldest first.
-    turns: BTreeMap<u64, Key>,
+    lru: BTreeMap<u64, Key>,
     /// Responses that are being written, each with its number.
-    expected: HashMap<Key, Vec<(Variant, u64)>>,
+    pending: HashMap<Key, Vec<(Variant, u64)>>,
     /// The last sequence number, for both uses and pending responses.
     last: u64,
 }
 
-impl Shelf {
+impl CacheStore {
     fn next(&mut self) -> u64 {
         self.last += 1;
         self.last
@@ -38,26 +38,28 @@ impl Shelf {
         &mut self,
         key: &Key,
         accepts: Option<Accepts>,
-        way: Option<&Way>,
+        auth_path: Option<&AuthPath>,
         now: Millis,
     ) -> Option<Arc<Object>> {
-        self.drop_where(key, |object| object.until <= now);
+        self.drop_where(key, |object| object.expires <= now);
         let next = self.next();
         let objects = self.objects.get_mut(key)?;
-        let fits = |object: &Object| object.variant.fits(accepts) && object.way.as_deref() == way;
-        let (turn, object) = objects.iter_mut().find(|(_, object)| fits(object))?;
-        self.turns.remove(turn);
-        self.turns.insert(next, *key);
-        *turn = next;
+        let fits = |object: &Object| {
+            object.variant.matches(accepts) && object.auth_path.as_deref() == auth_path
+        };
+        let (last_use, object) = objects.iter_mut().find(|(_, object)| fits(object))?;
+        self.lru.remove(last_use);
+        self.lru.insert(next, *key);
+        *last_use = next;
         Some(Arc::clone(object))
     }
 
     fn drop_where(&mut self, key: &Key, gone: impl Fn(&Object) -> bool) {
         let Some(objects) = self.objects.get_mut(key) else { return };
-        objects.retain(|(turn, object)| {
+        objects.retain(|(last_use, object)| {
             let gone = gone(object);
             if gone {
-                self.turns.remove(turn);
+                self.lru.remove(last_use);
             }
             !gone
         });
@@ -68,76 +70,77 @@ impl Shelf {
 
     /// Registers a response that is about to be written, and returns its number. `None`: it is already being written,
     /// or there are too many variants.
-    pub(super) fn expect(
+    pub(super) fn add_pending(
         &mut self,
         key: Key,
         variant: Variant,
-        way: Option<&Way>,
+        auth_path: Option<&AuthPath>,
         now: Millis,
-        most: usize,
+        max_variants: usize,
     ) -> Option<u64> {
         let number = self.next();
-        let stays = |object: &Object| object.until > now && !is_replaced(object, variant, way);
+        let stays =
+            |object: &Object| object.expires > now && !is_replaced(object, variant, auth_path);
         let objects = self.objects.get(&key).into_iter().flatten();
         let others = objects.filter(|(_, object)| stays(object)).count();
-        let expected = self.expected.entry(key).or_default();
-        let wanted = others + expected.len() < most
-            && !expected.iter().any(|(other, _)| overlap(variant, *other));
+        let pending = self.pending.entry(key).or_default();
+        let wanted = others + pending.len() < max_variants
+            && !pending.iter().any(|(other, _)| overlap(variant, *other));
         if wanted {
-            expected.push((variant, number));
-        } else if expected.is_empty() {
-            self.expected.remove(&key);
+            pending.push((variant, number));
+        } else if pending.is_empty() {
+            self.pending.remove(&key);
         }
         wanted.then_some(number)
     }
 
     /// Removes a pending response that is complete or abandoned. `false`: it was no longer pending.
-    pub(super) fn expect_no_more(&mut self, key: &Key, number: u64) -> bool {
-        let Some(expected) = self.expected.get_mut(key) else { return false };
-        let place = expected.iter().position(|(_, other)| *other == number);
-        if let Some(place) = place {
-            expected.remove(place);
+    pub(super) fn remove_pending(&mut self, key: &Key, number: u64) -> bool {
+        let Some(pending) = self.pending.get_mut(key) else { return false };
+        let index = pending.iter().position(|(_, other)| *other == number);
+        if let Some(index) = index {
+            pending.remove(index);
         }
-        if expected.is_empty() {
-            self.expected.remove(key);
+        if pending.is_empty() {
+            self.pending.remove(key);
         }
-        place.is_some()
+        index.is_some()
     }
 
     /// Inserts a complete object, unless its URL was invalidated while it was arriving.
     pub(super) fn put(&mut self, key: Key, number: u64, object: Arc<Object>) {
-        if self.expect_no_more(&key, number) {
+        if self.remove_pending(&key, number) {
             self.drop_where(&key, |other| {
-                is_replaced(other, object.variant, object.way.as_deref())
+                is_replaced(other, object.variant, object.auth_path.as_deref())
             });
-            let turn = self.next();
-            self.turns.insert(turn, key);
-            self.objects.entry(key).or_default().push((turn, object));
+            let last_use = self.next();
+            self.lru.insert(last_use, key);
+            self.objects.entry(key).or_default().push((last_use, object));
         }
     }
 
     /// Removes all objects and pending responses of a URL.
-    pub(super) fn forget(&mut self, key: &Key) {
+    pub(super) fn invalidate(&mut self, key: &Key) {
         self.drop_where(key, |_| true);
-        self.expected.remove(key);
+        self.pending.remove(key);
     }
 
     /// Removes the least recently used object that is not being sent.
-    pub(super) fn pop(&mut self) -> Option<Arc<Object>> {
-        for _ in 0..BUSY {
-            let (turn, key) = self.turns.pop_first()?;
+    pub(super) fn evict(&mut self) -> Option<Arc<Object>> {
+        for _ in 0..MAX_EVICTION_SKIPS {
+            let (last_use, key) = self.lru.pop_first()?;
             let next = self.next();
             let objects = self.objects.get_mut(&key)?;
-            let place = objects.iter().position(|(other, _)| *other == turn)?;
-            if Arc::strong_count(&objects[place].1) == 1 {
-                let (_, object) = objects.swap_remove(place);
+            let index = objects.iter().position(|(other, _)| *other == last_use)?;
+            if Arc::strong_count(&objects[index].1) == 1 {
+                let (_, object) = objects.swap_remove(index);
                 if objects.is_empty() {
                     self.objects.remove(&key);
                 }
                 return Some(object);
             }
-            objects[place].0 = next;
-            self.turns.insert(next, key);
+            objects[index].0 = next;
+            self.lru.insert(next, key);
         }
         None
     }
@@ -152,16 +155,16 @@ impl Shelf {
         let mut all: Vec<_> = all.collect();
         all.sort_unstable_by_key(|(hash, _)| *hash);
         let unused = all.iter().filter(|(_, object)| Arc::strong_count(object) == 1);
-        let unused: usize = unused.map(|(_, object)| object.claim.blocks).sum();
-        let room = &cache.room;
-        let free = room.blocks - room.taken.load(Ordering::Relaxed).min(room.blocks) + unused;
+        let unused: usize = unused.map(|(_, object)| object.reservation.blocks).sum();
+        let budget = &cache.budget;
+        let free = budget.blocks - budget.taken.load(Ordering::Relaxed).min(budget.blocks) + unused;
         let mut out = format!(
             "{:p}: {} (shctx:{:p}, available blocks:{free})\n",
             cache,
             cache.settings.name,
-            Arc::as_ptr(room),
+            Arc::as_ptr(budget),
         );
-        let now = clock::passed() as i64;
+        let now = clock::now_with_suspended() as i64;
         for (hash, object) in all {
             // Writing to a string cannot fail.
             let _ = writeln!(
@@ -170,9 +173,9 @@ impl Shelf {
                 Arc::as_ptr(object),
                 object.variant.number(),
                 object.size(),
-                object.claim.blocks,
+                object.reservation.blocks,
                 Arc::strong_count(object) - 1,
-                (object.until as i64 - now) / 1000,
+                (object.expires as i64 - now) / 1000,
             );
         }
         out
@@ -180,8 +183,9 @@ impl Shelf {
 }
 
 /// Whether a new response replaces another one of the same URL. Each auth path keeps its own.
-fn is_replaced(old: &Object, variant: Variant, way: Option<&Way>) -> bool {
-    overlap(variant, old.variant) && way.zip(old.way.as_deref()).is_none_or(|(new, old)| new == old)
+fn is_replaced(old: &Object, variant: Variant, auth_path: Option<&AuthPath>) -> bool {
+    overlap(variant, old.variant)
+        && auth_path.zip(old.auth_path.as_deref()).is_none_or(|(new, old)| new == old)
 }
 
 fn overlap(new: Variant, old: Variant) -> bool {

@@ -22,7 +22,7 @@ const ALL: u16 = (1 << CODINGS.len()) - 1;
 /// The bit of a coding.
 fn coding(name: &[u8]) -> Option<u16> {
     let is = |names: &[&str]| names.iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()));
-    CODINGS.iter().position(|names| is(names)).map(|place| 1 << place)
+    CODINGS.iter().position(|names| is(names)).map(|index| 1 << index)
 }
 
 /// The request headers that a response may vary on.
@@ -34,18 +34,19 @@ pub(crate) struct Accepts {
 }
 
 /// A digest of all headers of this name, since the server may use any of them. An empty header differs from none.
-fn fields(request: &Head, name: &[u8]) -> Key {
+fn header_digest(request: &Head, name: &[u8]) -> Key {
     request.all(name).fold(Key::default(), |before, next| digest(&[&before, next]))
 }
 
 impl Accepts {
     /// Reads these headers from a request.
     pub(crate) fn of(request: &Head) -> Self {
-        let (referer, origin) = (fields(request, b"referer"), fields(request, b"origin"));
+        let (referer, origin) =
+            (header_digest(request, b"referer"), header_digest(request, b"origin"));
         if !request.has(b"accept-encoding") {
             return Self { codings: ALL, referer, origin };
         }
-        let (mut named, mut taken, mut others) = (0, 0, None);
+        let (mut named, mut allowed, mut others) = (0, 0, None);
         for word in request.all(b"accept-encoding").flat_map(list::words) {
             let mut parts = word.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
             let name = parts.next().unwrap_or_default();
@@ -57,7 +58,7 @@ impl Accepts {
                 others = Some(!refused);
             } else if let Some(coding) = coding(name) {
                 named |= coding;
-                taken |= if refused { 0 } else { coding };
+                allowed |= if refused { 0 } else { coding };
             }
         }
         let unnamed = match others {
@@ -65,7 +66,7 @@ impl Accepts {
             Some(false) => 0,
             None => PLAIN,
         };
-        Self { codings: taken | unnamed & !named, referer, origin }
+        Self { codings: allowed | unnamed & !named, referer, origin }
     }
 }
 
@@ -113,7 +114,7 @@ impl Variant {
     }
 
     /// Whether the variant matches this request.
-    pub(super) fn fits(self, accepts: Option<Accepts>) -> bool {
+    pub(super) fn matches(self, accepts: Option<Accepts>) -> bool {
         let Some(accepts) = accepts else { return self.is_for_all() };
         self.codings.is_none_or(|codings| codings & !accepts.codings == 0)
             && self.referer.is_none_or(|referer| referer == accepts.referer)
@@ -132,22 +133,22 @@ impl Variant {
 mod tests {
     use super::*;
 
-    fn head(mut head: Head, fields: &[(&str, &str)]) -> Head {
-        fields.iter().for_each(|(name, value)| head.add(name.as_bytes(), value.as_bytes()));
+    fn head(mut head: Head, headers: &[(&str, &str)]) -> Head {
+        headers.iter().for_each(|(name, value)| head.add(name.as_bytes(), value.as_bytes()));
         head
     }
 
-    fn accepts(fields: &[(&str, &str)]) -> Option<Accepts> {
-        Some(Accepts::of(&head(Head::request(b"GET", b"/", http::Version::Http11), fields)))
+    fn accepts(headers: &[(&str, &str)]) -> Option<Accepts> {
+        Some(Accepts::of(&head(Head::request(b"GET", b"/", http::Version::Http11), headers)))
     }
 
-    fn variant(fields: &[(&str, &str)]) -> Option<Variant> {
-        let response = head(Head::response(200, b"OK", http::Version::Http11), fields);
+    fn variant(headers: &[(&str, &str)]) -> Option<Variant> {
+        let response = head(Head::response(200, b"OK", http::Version::Http11), headers);
         Variant::of(&response, accepts(&[("referer", "here")]))
     }
 
     #[test]
-    fn clients_get_what_they_can_read() {
+    fn clients_get_only_codings_that_they_accept() {
         let kept =
             |coding| variant(&[("vary", "Accept-Encoding"), ("content-encoding", coding)]).unwrap();
         for (coding, accepted, fits) in [
@@ -167,20 +168,20 @@ mod tests {
             ("identity", "gzip, *;q=0", false),
         ] {
             let client = accepts(&[("accept-encoding", accepted)]);
-            assert_eq!(kept(coding).fits(client), fits, "{coding} for '{accepted}'");
+            assert_eq!(kept(coding).matches(client), fits, "{coding} for '{accepted}'");
         }
-        assert!(kept("gzip").fits(accepts(&[])));
-        assert!(!kept("gzip").fits(None));
+        assert!(kept("gzip").matches(accepts(&[])));
+        assert!(!kept("gzip").matches(None));
     }
 
     #[test]
-    fn what_is_not_looked_at_is_not_kept() {
+    fn a_response_with_unsupported_vary_is_not_stored() {
         let vary = |value| variant(&[("vary", value)]);
         assert_eq!(["*", "", "cookie", "referer, x"].map(vary), [None; 4]);
         assert_eq!(variant(&[("vary", "accept-encoding"), ("content-encoding", "odd")]), None);
         let here = vary("referer, accept-encoding").unwrap();
-        assert!(here.fits(accepts(&[("referer", "here")])));
-        assert!(!here.fits(accepts(&[("referer", "there")])));
+        assert!(here.matches(accepts(&[("referer", "here")])));
+        assert!(!here.matches(accepts(&[("referer", "there")])));
         assert!(variant(&[]).unwrap().is_for_all());
     }
 }

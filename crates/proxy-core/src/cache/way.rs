@@ -7,7 +7,7 @@ use super::policy::Key;
 
 /// How a request has passed the `auth-request` rules.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Way {
+pub(crate) struct AuthPath {
     pub(crate) guards: Guards,
     /// A digest of the `auth-request` subrequests, each with the status of its response.
     pub(crate) verdicts: u64,

@@ -15,10 +15,10 @@ use crate::state::log::level;
 use crate::txn::Transaction;
 use crate::txn::conditions::set_variable;
 use crate::txn::local_response::Body;
-use crate::txn::termination::End;
+use crate::txn::termination::Abort;
 
 /// Headers that concern only the body or the connection of one message.
-const OWN: &[&[u8]] = &[
+const PER_MESSAGE_HEADERS: &[&[u8]] = &[
     b"connection",
     b"content-length",
     b"expect",
@@ -33,7 +33,7 @@ const OWN: &[&[u8]] = &[
 
 /// Headers that describe a resource, or make a request partial or conditional. They do not apply to the service's
 /// resource.
-const OF_RESOURCE: &[&[u8]] = &[
+const RESOURCE_HEADERS: &[&[u8]] = &[
     b"content-encoding",
     b"content-type",
     b"if-match",
@@ -45,7 +45,7 @@ const OF_RESOURCE: &[&[u8]] = &[
 ];
 
 /// Other headers from which services learn the origin or target of a request. The proxy does not set these.
-const ELSEWHERE: &[&[u8]] = &[
+const OTHER_FORWARDING_HEADERS: &[&[u8]] = &[
     b"forwarded",
     b"x-forwarded-port",
     b"x-forwarded-prefix",
@@ -55,7 +55,7 @@ const ELSEWHERE: &[&[u8]] = &[
 ];
 
 /// Headers about a request's origin and target that only the proxy may set.
-const TOLD: &[&[u8]] = &[
+const RESERVED_HEADERS: &[&[u8]] = &[
     b"x-forwarded-for",
     b"x-forwarded-host",
     b"x-forwarded-method",
@@ -69,16 +69,16 @@ const TOLD: &[&[u8]] = &[
 ];
 
 /// The response of an authentication service.
-pub(crate) struct Judgement {
+pub(crate) struct AuthResponse {
     head: Head,
     body: Body,
 }
 
-impl Judgement {
+impl AuthResponse {
     /// Keeps a response without the headers that concern only its connection.
     pub(crate) fn new(mut head: Head, body: Body) -> Self {
         let named = head.all(b"connection").collect::<Vec<_>>().join(&b',');
-        head.retain(|name, _| !OWN.contains(&name) && !list::has(&named, name));
+        head.retain(|name, _| !PER_MESSAGE_HEADERS.contains(&name) && !list::has(&named, name));
         Self { head, body }
     }
 }
@@ -87,36 +87,37 @@ impl Judgement {
 #[derive(Default)]
 struct Subrequests {
     /// `give`: headers to add to the response, whatever produces it.
-    given: Head,
+    response_headers: Head,
     /// `take`: servers trust some headers, which the client must not send as trailers.
     drops_trailers: bool,
     /// A digest of the subrequests so far, each with the status of its response.
-    verdicts: u64,
+    results_digest: u64,
 }
 
 /// Checks that the service can authorize the request, and returns its backend. `None`: no subrequest is sent.
 ///
 /// # Errors
 /// The request is refused without a subrequest.
-pub(crate) fn begin(
+pub(crate) fn prepare(
     txn: &mut Transaction,
     service: &AuthRequest,
-) -> Result<Option<Arc<ProxyState>>, End> {
+) -> Result<Option<Arc<ProxyState>>, Abort> {
     // Requests inside a tunnel would bypass the service.
     if txn.request.method() == b"CONNECT" {
-        txn.letters(b"PR");
+        txn.set_termination(b"PR");
         return Err(txn.error(405));
     }
     // The service could authorize a different resource than the server sends.
     if !h1::is_unequivocal(&txn.request) {
-        txn.letters(b"PR");
+        txn.set_termination(b"PR");
         return Err(txn.error(400));
     }
-    txn.extensions.get_or_default::<Subrequests>().drops_trailers |= !service.taken.is_empty();
-    let world = Arc::clone(&txn.world);
+    txn.extensions.get_or_default::<Subrequests>().drops_trailers |=
+        !service.request_headers.is_empty();
+    let generation = Arc::clone(&txn.generation);
     // A dry run sends no subrequest.
-    let Some(back) = world.backend(&service.backend).filter(|_| !txn.leaves_out()) else {
-        take(&service.taken, &Head::default(), &mut txn.request);
+    let Some(back) = generation.backend(&service.backend).filter(|_| !txn.skip_in_dry_run()) else {
+        copy_to_request(&service.request_headers, &Head::default(), &mut txn.request);
         return Ok(None);
     };
     Ok(Some(Arc::clone(back)))
@@ -130,55 +131,55 @@ pub(crate) fn apply(
     txn: &mut Transaction,
     service: &AuthRequest,
     back: &ProxyState,
-    judged: Result<Judgement, [u8; 2]>,
-) -> Result<(), End> {
-    let status = judged.as_ref().map_or(0, |it| it.head.status());
+    outcome: Result<AuthResponse, [u8; 2]>,
+) -> Result<(), Abort> {
+    let status = outcome.as_ref().map_or(0, |it| it.head.status());
     let allowed = (200..300).contains(&status);
-    let verdicts = &mut txn.extensions.get_or_default::<Subrequests>().verdicts;
+    let verdicts = &mut txn.extensions.get_or_default::<Subrequests>().results_digest;
     *verdicts = digest((*verdicts, &service.backend, service.path.text(), status));
     // Clear the variables from an earlier service.
     txn.variables.get_mut().unset_all(Scope::Transaction, "auth_response_");
-    tell(txn, "successful", Value::Bool(allowed));
-    tell(txn, "code", Value::Int(status.into()));
-    let judgement = match judged {
-        Ok(judgement) => judgement,
-        Err(letters) => {
-            let why = String::from_utf8_lossy(&letters).into_owned();
+    set_result_variable(txn, "successful", Value::Bool(allowed));
+    set_result_variable(txn, "code", Value::Int(status.into()));
+    let auth_response = match outcome {
+        Ok(auth_response) => auth_response,
+        Err(termination) => {
+            let why = String::from_utf8_lossy(&termination).into_owned();
             let text =
                 format!("auth-request: no response from backend {} ({why})", back.config.name);
-            txn.world.logger().event(&txn.front.config.logs, level::ERROR, &text);
-            if service.goes_on {
-                take(&service.taken, &Head::default(), &mut txn.request);
+            txn.generation.logger().event(&txn.front.config.logs, level::ERROR, &text);
+            if service.continue_on_deny {
+                copy_to_request(&service.request_headers, &Head::default(), &mut txn.request);
                 return Ok(());
             }
-            txn.letters(&letters);
+            txn.set_termination(&termination);
             return Err(txn.error(503));
         }
     };
-    for (name, value) in judgement.head.fields() {
+    for (name, value) in auth_response.head.fields() {
         let name = String::from_utf8_lossy(name).replace(['-', ':'], "_");
-        tell(txn, &format!("header.{name}"), Value::Text(value.to_vec().into()));
+        set_result_variable(txn, &format!("header.{name}"), Value::Text(value.to_vec().into()));
     }
-    if allowed || service.goes_on {
-        take(&service.taken, &judgement.head, &mut txn.request);
-        for (name, value) in judgement.head.fields() {
-            if is_among(&service.given, name) && !OF_RESOURCE.contains(&name) {
-                txn.extensions.get_or_default::<Subrequests>().given.add(name, value);
+    if allowed || service.continue_on_deny {
+        copy_to_request(&service.request_headers, &auth_response.head, &mut txn.request);
+        for (name, value) in auth_response.head.fields() {
+            if matches_any(&service.response_headers, name) && !RESOURCE_HEADERS.contains(&name) {
+                txn.extensions.get_or_default::<Subrequests>().response_headers.add(name, value);
             }
         }
         return Ok(());
     }
-    txn.response = judgement.head;
-    txn.judge_answer();
-    txn.letters(b"PR");
-    Err(End::Answer(Some(judgement.body)))
+    txn.response = auth_response.head;
+    txn.count_server_status();
+    txn.set_termination(b"PR");
+    Err(Abort::Respond(Some(auth_response.body)))
 }
 
 /// Adds the headers of `give` to the response.
 #[inline]
 pub(crate) fn add_given_headers(txn: &mut Transaction) {
     if let Some(subrequests) = txn.extensions.get_mut::<Subrequests>() {
-        for (name, value) in std::mem::take(&mut subrequests.given).fields() {
+        for (name, value) in std::mem::take(&mut subrequests.response_headers).fields() {
             txn.response.add(name, value);
         }
     }
@@ -190,21 +191,21 @@ pub(crate) fn drops_trailers(txn: &Transaction) -> bool {
 }
 
 /// A digest of the subrequests so far and their results; 0 without any.
-pub(super) fn verdicts(txn: &Transaction) -> u64 {
-    txn.extensions.get::<Subrequests>().map_or(0, |it| it.verdicts)
+pub(super) fn results_digest(txn: &Transaction) -> u64 {
+    txn.extensions.get::<Subrequests>().map_or(0, |it| it.results_digest)
 }
 
 /// Sets a `txn.auth_response_*` variable for later request and response rules.
-fn tell(txn: &mut Transaction, what: &str, value: Value<'static>) {
+fn set_result_variable(txn: &mut Transaction, what: &str, value: Value<'static>) {
     let name = format!("auth_response_{what}").into();
     set_variable(txn, &Name { scope: Scope::Transaction, name }, Some(value));
 }
 
 /// Builds the subrequest: the request's head, with headers about its origin and target.
-pub(crate) fn question(txn: &Transaction, service: &AuthRequest) -> Head {
+pub(crate) fn subrequest_head(txn: &Transaction, service: &AuthRequest) -> Head {
     let request = &txn.request;
     let mut path = Vec::new();
-    service.path.render(&txn.plain(), &mut path);
+    service.path.render(&txn.plain_inputs(), &mut path);
     let mut head = request.clone();
     head.set_version(Version::Http11);
     head.set_method(service.method.as_bytes());
@@ -215,21 +216,24 @@ pub(crate) fn question(txn: &Transaction, service: &AuthRequest) -> Head {
     }
     let host = &head.get(b"host").unwrap_or_default().to_vec();
     head.retain(|name, _| {
-        let trusted = service.trusts || !ELSEWHERE.contains(&name);
-        trusted && !OWN.contains(&name) && !OF_RESOURCE.contains(&name) && name != b"x-rewrite-url"
+        let trusted = service.trust_forwarded || !OTHER_FORWARDING_HEADERS.contains(&name);
+        trusted
+            && !PER_MESSAGE_HEADERS.contains(&name)
+            && !RESOURCE_HEADERS.contains(&name)
+            && name != b"x-rewrite-url"
     });
-    head.retain(|name, _| !passes_for_ours(name));
-    let mut say = |name: &[u8], value: &[u8]| {
-        if !(service.trusts && head.has(name)) {
+    head.retain(|name, _| !is_spoofed_forwarding_header(name));
+    let mut set_header = |name: &[u8], value: &[u8]| {
+        if !(service.trust_forwarded && head.has(name)) {
             head.set(name, value);
         }
     };
     let scheme: &[u8] = if txn.client.tls.is_some() { b"https" } else { b"http" };
     // Servers treat a URL without a path as `/`.
     let uri: &[u8] = if url::implies_root(request) { b"/" } else { request.path_and_query() };
-    say(b"x-forwarded-proto", scheme);
-    say(b"x-forwarded-host", host);
-    name_client(&mut head, txn.client.source, service.trusts);
+    set_header(b"x-forwarded-proto", scheme);
+    set_header(b"x-forwarded-host", host);
+    set_client_address(&mut head, txn.client.source, service.trust_forwarded);
     let scheme = head.get(b"x-forwarded-proto").unwrap_or(scheme);
     let host = head.get(b"x-forwarded-host").unwrap_or(host);
     let url = [scheme, b"://", host, uri].concat();
@@ -244,7 +248,7 @@ pub(crate) fn question(txn: &Transaction, service: &AuthRequest) -> Head {
 
 /// Sets the headers with the client's address. If a trusted proxy has set them, they are kept: `source` is then that
 /// proxy, whose network the service may admit without a login.
-fn name_client(head: &mut Head, source: Option<SocketAddr>, trusts: bool) {
+fn set_client_address(head: &mut Head, source: Option<SocketAddr>, trusts: bool) {
     if !trusts {
         // Also for a client of a unix socket, which has no address.
         head.remove(b"x-forwarded-for");
@@ -261,28 +265,31 @@ fn name_client(head: &mut Head, source: Option<SocketAddr>, trusts: bool) {
 }
 
 /// A header name as many servers see it: they map `x-user`, `x_user` and, with PHP, `x.user` to one variable.
-fn plain(name: &[u8]) -> impl Iterator<Item = u8> {
+fn normalized(name: &[u8]) -> impl Iterator<Item = u8> {
     name.iter()
         .map(|byte| if matches!(byte, b'_' | b'.') { b'-' } else { byte.to_ascii_lowercase() })
 }
 
 /// Whether `name` is another spelling of a header about a request's origin or target.
-fn passes_for_ours(name: &[u8]) -> bool {
-    TOLD.iter().chain(ELSEWHERE).any(|ours| name != *ours && plain(name).eq(plain(ours)))
+fn is_spoofed_forwarding_header(name: &[u8]) -> bool {
+    RESERVED_HEADERS
+        .iter()
+        .chain(OTHER_FORWARDING_HEADERS)
+        .any(|ours| name != *ours && normalized(name).eq(normalized(ours)))
 }
 
 /// Whether `name` matches one of `names`. A trailing `*` matches any suffix.
-fn is_among(names: &[String], name: &[u8]) -> bool {
-    let name: Vec<u8> = plain(name).collect();
+fn matches_any(names: &[String], name: &[u8]) -> bool {
+    let name: Vec<u8> = normalized(name).collect();
     names.iter().any(|wanted| match wanted.strip_suffix('*') {
-        Some(begin) => plain(begin.as_bytes()).eq(name.iter().copied().take(begin.len())),
-        None => plain(wanted.as_bytes()).eq(name.iter().copied()),
+        Some(prefix) => normalized(prefix.as_bytes()).eq(name.iter().copied().take(prefix.len())),
+        None => normalized(wanted.as_bytes()).eq(name.iter().copied()),
     })
 }
 
 /// Copies these headers from the service's response to the request, and removes those that the client has sent.
-fn take(names: &[String], answer: &Head, request: &mut Head) {
-    let wanted = |name: &[u8]| is_among(names, name);
+fn copy_to_request(names: &[String], response: &Head, request: &mut Head) {
+    let wanted = |name: &[u8]| matches_any(names, name);
     request.retain(|name, _| !wanted(name));
     for index in 0..request.len() {
         // A later proxy would remove the headers that `Connection` lists.
@@ -293,7 +300,7 @@ fn take(names: &[String], answer: &Head, request: &mut Head) {
             request.replace(index, &rest);
         }
     }
-    for (name, value) in answer.fields().filter(|(name, _)| wanted(name)) {
+    for (name, value) in response.fields().filter(|(name, _)| wanted(name)) {
         request.add(name, value);
     }
 }
@@ -303,7 +310,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_gets_what_the_service_says_and_nothing_else_by_that_name() {
+    fn headers_from_the_service_replace_all_spellings_from_the_client() {
         let mut request = Head::request(b"GET", b"/", Version::Http11);
         let sent = [
             ("x-user", "root"),
@@ -315,10 +322,10 @@ mod tests {
         for (name, value) in sent {
             request.add(name.as_bytes(), value.as_bytes());
         }
-        let mut answer = Head::response(200, b"OK", Version::Http11);
-        answer.add(b"x-user-mail", b"a@example.com");
-        answer.add(b"set-cookie", b"a=b");
-        take(&["x-user*".to_owned()], &answer, &mut request);
+        let mut response = Head::response(200, b"OK", Version::Http11);
+        response.add(b"x-user-mail", b"a@example.com");
+        response.add(b"set-cookie", b"a=b");
+        copy_to_request(&["x-user*".to_owned()], &response, &mut request);
         let mut written = Vec::new();
         h1::write_head(&request, &mut written);
         assert_eq!(

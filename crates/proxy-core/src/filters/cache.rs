@@ -12,85 +12,85 @@ use http::h1::{Framing, write_chunk_size};
 use proxy_io::clock;
 use proxy_io::socket::Reader;
 use proxy_transport::side::Side;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 
 use crate::cache::policy::{self, Key, Purpose};
 use crate::cache::variant::Accepts;
-use crate::cache::way::{Guards, Way};
-use crate::cache::{Cache, Copying, Object};
+use crate::cache::way::{AuthPath, Guards};
+use crate::cache::{Cache, CacheWriter, Object};
 use crate::state::count;
 use crate::txn::Transaction;
-use crate::txn::checkcache::is_lasting;
+use crate::txn::checkcache::is_cacheable_status;
 
 /// What `cache-use` found out about a request.
 #[derive(Debug)]
-struct Visit {
+struct CacheLookup {
     key: Key,
     /// See [`site`].
     site: Option<Key>,
     accepts: Option<Accepts>,
     purpose: Purpose,
     /// The cached response.
-    found: Option<Found>,
+    hit: Option<Hit>,
     /// Caches that may hold a response protected by `auth-request`. They are searched once the request's [`AuthPath`]
     /// is known.
     guarded: Vec<(Arc<Cache>, Option<Accepts>)>,
     /// An earlier `cache-store` has refused the response as private.
     is_private: bool,
     /// The copies to make of the response.
-    copies: Vec<Copying>,
+    copies: Vec<CacheWriter>,
 }
 
 /// An object, and the cache that had it.
 #[derive(Debug)]
-struct Found {
+struct Hit {
     cache: Arc<Cache>,
     object: Arc<Object>,
     /// The client's copy is current. Decided now, because later rules may remove the conditional headers to get full
     /// responses from servers.
-    known: bool,
+    not_modified: bool,
 }
 
-impl Found {
+impl Hit {
     fn new(cache: Arc<Cache>, object: Arc<Object>, request: &Head) -> Self {
-        let known = policy::is_known(request, &object.head, object.modified);
-        Self { cache, object, known }
+        let not_modified = policy::is_not_modified(request, &object.head, object.modified);
+        Self { cache, object, not_modified }
     }
 }
 
-fn seconds_since_1970() -> u64 {
+fn unix_time() -> u64 {
     clock::date(clock::now()).duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 /// `cache-use`
-pub(crate) fn visit(txn: &mut Transaction, name: &str) {
-    let before = txn.extensions.take::<Visit>();
+pub(crate) fn look_up(txn: &mut Transaction, name: &str) {
+    let before = txn.extensions.take::<CacheLookup>();
     let purpose = policy::purpose(&txn.request);
     let purpose = before.as_ref().map_or(purpose, |it| purpose.after(it.purpose));
-    let Some(cache) = txn.world.caches.get(name) else { return };
+    let Some(cache) = txn.generation.caches.get(name) else { return };
     let request = &txn.request;
     let (key, site) = (policy::key(request), site(txn));
-    let accepts = cache.settings.varies.then(|| Accepts::of(request));
-    let (mut found, mut guarded) = (None, Vec::new());
-    if matches!(purpose, Purpose::Read { answer: true, .. }) {
+    let accepts = cache.settings.process_vary.then(|| Accepts::of(request));
+    let (mut hit, mut guarded) = (None, Vec::new());
+    if matches!(purpose, Purpose::Read { lookup: true, .. }) {
         // A hit in another cache for the same request remains valid.
         if let Some(before) = before.filter(|it| it.key == key) {
-            (found, guarded) = (before.found, before.guarded);
+            (hit, guarded) = (before.hit, before.guarded);
         }
         let [lookups, hits] = counters(txn);
         count(lookups);
         match cache.find(&key, accepts, None) {
             Some(object) => {
                 count(hits);
-                found = Some(Found::new(Arc::clone(cache), object, request));
+                hit = Some(Hit::new(Arc::clone(cache), object, request));
             }
             None if site.is_some() => guarded.push((Arc::clone(cache), accepts)),
             None => {}
         }
     }
     let (is_private, copies) = (false, Vec::new());
-    let visit = Visit { key, site, accepts, purpose, found, guarded, is_private, copies };
-    txn.extensions.insert(Box::new(visit));
+    let lookup = CacheLookup { key, site, accepts, purpose, hit, guarded, is_private, copies };
+    txn.extensions.insert(Box::new(lookup));
 }
 
 /// The lookup and hit counters.
@@ -100,25 +100,29 @@ fn counters(txn: &Transaction) -> &[AtomicU64; 2] {
 
 /// `cache-store`
 pub(crate) fn store(txn: &mut Transaction, name: &str) {
-    let site = txn.extensions.get::<Visit>().and_then(|visit| visit.site);
-    let way = way_of(txn, site, &txn.back.as_ref().unwrap_or(&txn.front).config);
-    let Some(visit) = txn.extensions.get_mut::<Visit>().filter(|_| txn.record.cache.is_none())
+    let site = txn.extensions.get::<CacheLookup>().and_then(|lookup| lookup.site);
+    let auth_path = auth_path_of(txn, site, &txn.back.as_ref().unwrap_or(&txn.front).config);
+    let Some(lookup) =
+        txn.extensions.get_mut::<CacheLookup>().filter(|_| txn.record.cache.is_none())
     else {
         return;
     };
-    let Some(cache) = txn.world.caches.get(name) else { return };
-    match visit.purpose {
-        Purpose::Change if matches!(txn.response.status(), 200..=399) => cache.forget(&visit.key),
+    let Some(cache) = txn.generation.caches.get(name) else { return };
+    match lookup.purpose {
+        Purpose::Invalidate if matches!(txn.response.status(), 200..=399) => {
+            cache.invalidate(&lookup.key)
+        }
         // A rule after `cache-use` has changed the method.
         Purpose::Read { .. } if txn.request.method() != b"GET" => {}
         // A rule that has since replaced the headers must set `public` to override the refusal, as in HAProxy.
-        Purpose::Read { .. } if visit.is_private && !policy::is_public(&txn.response) => {}
+        Purpose::Read { .. } if lookup.is_private && !policy::is_public(&txn.response) => {}
         // `set-status 200` does not make a 304, 401 or 503 cacheable.
-        Purpose::Read { keep: true, .. } if is_lasting(txn.record.server_status) => {
-            let now = seconds_since_1970();
-            let copy = cache.copy(visit.key, visit.accepts, way, &txn.response, now);
-            visit.is_private = copy.is_none() && policy::is_private(&txn.response, now);
-            visit.copies.extend(copy);
+        Purpose::Read { store: true, .. } if is_cacheable_status(txn.record.server_status) => {
+            let now = unix_time();
+            let copy =
+                cache.start_writing(lookup.key, lookup.accepts, auth_path, &txn.response, now);
+            lookup.is_private = copy.is_none() && policy::is_private(&txn.response, now);
+            lookup.copies.extend(copy);
         }
         _ => {}
     }
@@ -133,32 +137,33 @@ fn stores_in(proxy: &Proxy, cache: &Cache) -> bool {
 /// Called when a proxy's rules have run and the request would go to `backend`. An object protected by `auth-request`
 /// becomes a hit if it was stored with the same [`AuthPath`].
 pub(crate) fn admit_to_cache(txn: &mut Transaction, backend: &Proxy) {
-    let Some(visit) = txn.extensions.get::<Visit>().filter(|it| !it.guarded.is_empty()) else {
+    let Some(lookup) = txn.extensions.get::<CacheLookup>().filter(|it| !it.guarded.is_empty())
+    else {
         return;
     };
-    let way = way_of(txn, visit.site, backend);
-    let Some(mut visit) = txn.extensions.take::<Visit>() else { return };
-    let found = visit.guarded.drain(..).rev().find_map(|(cache, accepts)| {
-        let object = cache.find(&visit.key, accepts, way.as_ref())?;
-        Some(Found::new(cache, object, &txn.request))
+    let auth_path = auth_path_of(txn, lookup.site, backend);
+    let Some(mut lookup) = txn.extensions.take::<CacheLookup>() else { return };
+    let found = lookup.guarded.drain(..).rev().find_map(|(cache, accepts)| {
+        let object = cache.find(&lookup.key, accepts, auth_path.as_ref())?;
+        Some(Hit::new(cache, object, &txn.request))
     });
     if found.is_some() {
         let [_, hits] = counters(txn);
         count(hits);
-        visit.found = found;
+        lookup.hit = found;
     }
-    txn.extensions.insert(visit);
+    txn.extensions.insert(lookup);
 }
 
 /// Whether a cache has the response.
 pub(crate) fn is_cached(txn: &Transaction) -> bool {
-    txn.extensions.get::<Visit>().is_some_and(|visit| visit.found.is_some())
+    txn.extensions.get::<CacheLookup>().is_some_and(|lookup| lookup.hit.is_some())
 }
 
 /// Starts the cache copies of a response whose body is received with the framing `came`, and forwarded with `sent`.
-pub(crate) fn copies(txn: &mut Transaction, came: Framing, sent: Framing) -> Vec<Copying> {
-    let Some(visit) = txn.extensions.get_mut::<Visit>() else { return Vec::new() };
-    let mut copies = std::mem::take(&mut visit.copies);
+pub(crate) fn copies(txn: &mut Transaction, came: Framing, sent: Framing) -> Vec<CacheWriter> {
+    let Some(lookup) = txn.extensions.get_mut::<CacheLookup>() else { return Vec::new() };
+    let mut copies = std::mem::take(&mut lookup.copies);
     let front = &txn.front.config;
     if txn.record.compression.is_some() && front.compression.is_some() {
         // As in HAProxy. A site may never have noticed that its personal pages lack `private`.
@@ -170,7 +175,7 @@ pub(crate) fn copies(txn: &mut Transaction, came: Framing, sent: Framing) -> Vec
     for copy in &mut copies {
         // Filters declared after a cache run on each of its hits, so it must store the unfiltered body.
         copy.is_unfiltered = before.contains(&copy.cache.settings.name);
-        copy.begin(if copy.is_unfiltered { came } else { sent });
+        copy.set_framing(if copy.is_unfiltered { came } else { sent });
     }
     copies.sort_by_key(|copy| !copy.is_unfiltered);
     copies
@@ -178,29 +183,30 @@ pub(crate) fn copies(txn: &mut Transaction, came: Framing, sent: Framing) -> Vec
 
 /// Reads a cached body in the framing in which it came from its server.
 fn reader(object: Arc<Object>, framing: Framing) -> Reader {
-    let (mut begin, mut end) = (Vec::new(), &b""[..]);
+    let (mut prefix, mut end) = (Vec::new(), &b""[..]);
     if framing == Framing::Chunked {
         end = b"0\r\n\r\n";
         if !object.body.is_empty() {
-            write_chunk_size(object.body.len() as u64, &mut begin);
+            write_chunk_size(object.body.len() as u64, &mut prefix);
             end = b"\r\n0\r\n\r\n";
         }
     }
-    Reader::new(begin, object, end)
+    Reader::new(prefix, object, end)
 }
 
 /// Returns the cached response as if it came from a server.
-pub(crate) fn recall(
+pub(crate) fn cached_response(
     txn: &mut Transaction,
     client: &Side,
     head_only: bool,
 ) -> Option<(Side, Framing)> {
-    let Found { cache, object, known } = txn.extensions.get_mut::<Visit>()?.found.take()?;
-    let (came, age) = object.came;
-    let age = age + (clock::passed() - came) / 1000;
+    let Hit { cache, object, not_modified } =
+        txn.extensions.get_mut::<CacheLookup>()?.hit.take()?;
+    let (came, age) = object.received;
+    let age = age + (clock::now_with_suspended() - came) / 1000;
     txn.response.clone_from(&object.head);
     txn.response.add(b"age", age.to_string().as_bytes());
-    if known {
+    if not_modified {
         txn.response.set_status(304, b"Not Modified");
     }
     if txn.back.is_none() {
@@ -210,29 +216,29 @@ pub(crate) fn recall(
     record.cache = Some(Arc::clone(&cache.settings.name));
     record.server = Some("<CACHE>".into());
     (record.queue, record.connect, record.response) = (0, 0, 0);
-    txn.letters(b"LR");
+    txn.set_termination(b"LR");
 
-    let framing = if known || head_only { Framing::None } else { object.framing };
+    let framing = if not_modified || head_only { Framing::None } else { object.framing };
     // A rule before `cache-store` may have removed the header. That rule runs again for each client.
     if framing == Framing::Chunked && !txn.response.has(b"transfer-encoding") {
         txn.response.add(b"transfer-encoding", b"chunked");
     }
-    let mut side = Side::new(Stream::Plain(reader(object, framing).into()));
+    let mut side = Side::new(Transport::Plain(reader(object, framing).into()));
     side.read_for(client);
     if framing != Framing::None {
         // Buffer the start of the body, so that it is sent together with the head.
         let mut context = Context::from_waker(Waker::noop());
-        let _ = side.input.poll_fill(&mut context, &mut side.stream);
+        let _ = side.input.poll_fill(&mut context, &mut side.transport);
     }
     Some((side, framing))
 }
 
 /// The [`AuthPath`] of a request that goes to `backend`. `None`: its proxies have no `auth-request`.
-fn way_of(txn: &Transaction, site: Option<Key>, backend: &Proxy) -> Option<Way> {
+fn auth_path_of(txn: &Transaction, site: Option<Key>, backend: &Proxy) -> Option<AuthPath> {
     let guards = guards(txn)?;
-    Some(Way {
+    Some(AuthPath {
         guards,
-        verdicts: super::auth::verdicts(txn),
+        verdicts: super::auth::results_digest(txn),
         site,
         backend: Arc::clone(&backend.name),
     })
@@ -252,7 +258,8 @@ fn guards(txn: &Transaction) -> Option<Guards> {
     let back = txn.back.as_ref().filter(|back| !Arc::ptr_eq(back, &txn.front));
     let guards = [Some(&txn.front), back].map(|proxy| {
         let config = &proxy?.config;
-        let asks = config.request_rules.iter().any(|it| matches!(it.action, Action::AskService(_)));
+        let asks =
+            config.request_rules.iter().any(|it| matches!(it.action, Action::AuthRequest(_)));
         asks.then(|| Arc::clone(&config.name))
     });
     guards.iter().any(Option::is_some).then_some(guards)

@@ -11,7 +11,7 @@ use crate::txn::Transaction;
 use crate::txn::conditions::set_variable;
 
 /// Resolves the name. Without a response in time, the variable is unchanged. A cancelled session does not wait.
-pub(crate) async fn name(
+pub(crate) async fn do_resolve(
     action: &Action,
     name: String,
     deadline: Millis,
@@ -19,15 +19,15 @@ pub(crate) async fn name(
     timer: &mut Timer,
 ) {
     let Action::Resolve { variable, resolvers, v6, .. } = action else { return };
-    if txn.leaves_out() {
+    if txn.skip_in_dry_run() {
         // A dry run sends no query.
         return;
     }
-    let world = Arc::clone(&txn.world);
-    let section = world.config.resolvers.iter().find(|section| section.name == *resolvers);
-    let (Some(section), Some(control)) = (section, world.process.control) else { return };
-    let asking = control.resolve(section, *v6 == Some(false), &name);
-    if let Ok(Some(ip)) = timer.within(deadline, asking).await {
+    let generation = Arc::clone(&txn.generation);
+    let section = generation.config.resolvers.iter().find(|section| section.name == *resolvers);
+    let (Some(section), Some(control)) = (section, generation.process.control) else { return };
+    let query = control.resolve(section, *v6 == Some(false), &name);
+    if let Ok(Some(ip)) = timer.within(deadline, query).await {
         set_variable(txn, variable, Some(Value::Address(ip)));
     }
 }

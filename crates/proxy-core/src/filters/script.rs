@@ -31,27 +31,31 @@ use std::sync::Arc;
 
 use haproxy_cfg::model::action::Rule;
 use lua::{Datum, Kept, Kind, Step};
-use proxy_io::thread::here;
+use proxy_io::thread::current_number;
 use sample::inputs::{Call, Inputs};
 use sample::record::RuleError;
 use sample::{Type, Value};
 
-use self::host::{About, Stage};
-use crate::state::World;
+use self::host::{ScriptContext, Subject};
+use crate::state::Generation;
 use crate::txn::Transaction;
 use crate::txn::verdict::{self, Verdict};
 
 pub(crate) use self::client::configure;
-pub use self::host::forget_former;
+pub use self::host::purge_old_expressions;
 
 /// Runs a fetch or a converter, which cannot wait.
-pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option<Value<'static>> {
-    let scripts = world.config.global.scripts.as_ref()?;
+pub(crate) fn evaluate(
+    generation: &Generation,
+    call: Call<'_>,
+    inputs: &Inputs<'_>,
+) -> Option<Value<'static>> {
+    let scripts = generation.config.global.scripts.as_ref()?;
     let (kind, word, what) = match call.input {
         Some(_) => (Kind::Converter, "converter", "Lua converter"),
         None => (Kind::Fetch, "fetch", "Lua sample-fetch"),
     };
-    let Some(mut run) = scripts.begin(kind, call.name, here()) else {
+    let Some(mut run) = scripts.begin(kind, call.name, current_number()) else {
         inputs.record.rule_error.set(Some(RuleError::Script));
         return None;
     };
@@ -61,39 +65,39 @@ pub(crate) fn look(world: &World, call: Call<'_>, inputs: &Inputs<'_>) -> Option
     };
     let args = [word.into(), call.name.into(), first].into_iter();
     let args = args.chain(call.args.into_iter().map(Datum::from)).collect();
-    let mut kept = kept(inputs);
-    let mut stage = Stage::new(world, About::Look(inputs));
+    let mut priv_value = take_priv(inputs);
+    let mut context = ScriptContext::new(generation, Subject::Expression(inputs));
     // Once a server is connected, the inspected data is the response.
-    stage.of_response = inputs.record.connect >= 0;
-    let step = run.go(&mut stage, &mut kept, args);
-    keep(inputs, kept);
+    context.of_response = inputs.record.connect >= 0;
+    let step = run.go(&mut context, &mut priv_value, args);
+    store_priv(inputs, priv_value);
     let why = match step {
         // As in HAProxy the last of several results counts.
-        Step::Done(mut values) => return values.pop().map(value),
+        Step::Done(mut values) => return values.pop().map(to_value),
         Step::Wait(what, mut values) if what == "done" => {
             values.truncate(1);
-            return values.pop().map(value);
+            return values.pop().map(to_value);
         }
         Step::Wait(what, _) if matches!(&*what, "reply" | "close") => return None,
         Step::Wait(..) | Step::Yield => "yield not allowed".to_owned(),
         Step::Failed(why) => why,
     };
-    complain(world, &format!("{what} '{}': {why}.", call.name));
+    log_error(generation, &format!("{what} '{}': {why}.", call.name));
     inputs.record.rule_error.set(Some(RuleError::Script));
     None
 }
 
 /// The state that scripts keep with a request.
 #[derive(Default)]
-struct Private {
+struct ScriptState {
     /// The value of `set_priv`; shared with a service.
-    kept: Rc<Cell<Option<Kept>>>,
+    priv_value: Rc<Cell<Option<Kept>>>,
     /// Calls by which fetches change the request or the response. Expressions cannot do that, so the calls wait for
     /// [`apply_deferred_changes`].
     changes: Vec<(String, Vec<Datum>)>,
 }
 
-impl Private {
+impl ScriptState {
     fn edit(inputs: &Inputs<'_>, edit: impl FnOnce(&mut Self)) {
         let mut private = inputs.private.borrow_mut();
         if let Some(private) =
@@ -105,43 +109,44 @@ impl Private {
 }
 
 /// Takes the request's `set_priv` value while a script runs.
-fn kept(inputs: &Inputs<'_>) -> Option<Kept> {
-    inputs.private.borrow_mut().as_mut()?.downcast_mut::<Private>()?.kept.take()
+fn take_priv(inputs: &Inputs<'_>) -> Option<Kept> {
+    inputs.private.borrow_mut().as_mut()?.downcast_mut::<ScriptState>()?.priv_value.take()
 }
 
-fn keep(inputs: &Inputs<'_>, kept: Option<Kept>) {
-    if kept.is_some() {
-        Private::edit(inputs, |private| private.kept.set(kept));
+fn store_priv(inputs: &Inputs<'_>, priv_value: Option<Kept>) {
+    if priv_value.is_some() {
+        ScriptState::edit(inputs, |private| private.priv_value.set(priv_value));
     }
 }
 
 /// Applies the changes that fetches have requested.
 #[inline]
-fn catch_up(txn: &mut Transaction) {
-    let Some(private) = txn.private.get_mut() else { return };
-    let Some(Private { changes, .. }) = private.downcast_mut() else { return };
+fn apply_deferred_changes(txn: &mut Transaction) {
+    let Some(private) = txn.script_data.get_mut() else { return };
+    let Some(ScriptState { changes, .. }) = private.downcast_mut() else { return };
     for (name, args) in std::mem::take(changes) {
-        if let Err(why) = host::change(txn, &name, &host::Args(args)) {
-            complain(&txn.world, &format!("Lua sample-fetch: {why}."));
+        if let Err(why) = host::apply_change(txn, &name, &host::Args(args)) {
+            log_error(&txn.generation, &format!("Lua sample-fetch: {why}."));
             txn.record.rule_error.set(Some(RuleError::Script));
         }
     }
 }
 
 /// Whether two generations share their scripts: they differ only by runtime API commands, not by a reload.
-fn have_same_scripts(one: &World, other: &World) -> bool {
-    let scripts = |world: &World| world.config.global.scripts.as_ref().map(Arc::as_ptr);
+fn have_same_scripts(one: &Generation, other: &Generation) -> bool {
+    let scripts =
+        |generation: &Generation| generation.config.global.scripts.as_ref().map(Arc::as_ptr);
     scripts(one) == scripts(other)
 }
 
 /// Logs the failure of a script.
-fn complain(world: &World, text: &str) {
+fn log_error(generation: &Generation, text: &str) {
     log::error!("{text}");
-    world.logger().process_event(&world.config.global, 3, text);
+    generation.logger().process_event(&generation.config.global, 3, text);
 }
 
 /// Converts a Lua value for expressions. As in HAProxy, `nil` is false.
-fn value(datum: Datum) -> Value<'static> {
+fn to_value(datum: Datum) -> Value<'static> {
     match datum {
         Datum::Nil | Datum::Table(_) | Datum::Handle(_) => Value::Bool(false),
         Datum::Bool(yes) => Value::Bool(yes),
@@ -152,7 +157,7 @@ fn value(datum: Datum) -> Value<'static> {
 }
 
 /// Converts an expression's value for Lua. As in HAProxy, true is 1.
-fn datum(value: Value<'_>) -> Datum {
+fn to_datum(value: Value<'_>) -> Datum {
     match value.kind() {
         Type::Bool | Type::Int => value.to_int().into(),
         _ => Datum::Text(value.into_bytes().into_owned()),
@@ -161,12 +166,12 @@ fn datum(value: Value<'_>) -> Datum {
 
 /// Applies the deferred changes of Lua fetches, and refuses the message if an error has occurred, such as in `rule`.
 #[inline]
-pub(crate) fn refusal(
+pub(crate) fn check_rule_error(
     txn: &mut Transaction,
     of_response: bool,
     rule: Option<&Rule>,
 ) -> Option<Verdict<'static>> {
-    catch_up(txn);
+    apply_deferred_changes(txn);
     verdict::rule_error(txn, of_response, rule)
 }
 
@@ -179,7 +184,7 @@ struct Sent {
 }
 
 /// Buffers what an action has sent to the server until there is a connection.
-pub(crate) fn keep_for_server(txn: &mut Transaction, bytes: Vec<u8>) {
+pub(crate) fn buffer_for_server(txn: &mut Transaction, bytes: Vec<u8>) {
     if !bytes.is_empty() {
         txn.extensions.get_or_default::<Sent>().to_server.extend(bytes);
     }

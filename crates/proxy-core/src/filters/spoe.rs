@@ -19,7 +19,7 @@ use haproxy_cfg::model::spoe::{Engine, Event, Message};
 use http::h1::Framing;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
-use proxy_io::thread::here;
+use proxy_io::thread::current_number;
 use proxy_transport::framing;
 use proxy_transport::side::Side;
 use sample::inputs::Bytes;
@@ -29,25 +29,25 @@ use sample::{Found, Needs, Value};
 use tokio::sync::{Notify, Semaphore};
 
 use self::frame::{Action, Frame, Status};
-use self::line::Line;
-use self::way::{SPARES, Search, Way};
+use self::line::Pipeline;
+use self::way::{AgentConnection, ConnectionSearch, MAX_SPARES};
 use super::unless_rule_failed;
-use crate::pool::connection::Held;
+use crate::pool::connection::ServerConnection;
 use crate::state::log::level;
 use crate::state::sessions::Timer;
 use crate::state::slot::Slot;
-use crate::state::view::taken_by;
-use crate::state::{Counted, ProxyState, Rate, ServerState, World, count};
+use crate::state::view::buffer_usage;
+use crate::state::{CountedSession, Generation, ProxyState, Rate, ServerState, count};
 use crate::txn::Transaction;
 use crate::txn::conditions::{self, Received, set_variable};
-use crate::txn::termination::{End, Halt};
+use crate::txn::termination::{Abort, Halt};
 use crate::upstream::connect;
 
 pub use self::frame::frames;
-pub use self::line::end_former;
+pub use self::line::close_old_pipelines;
 
 /// The longest wait for an ACK after the client has aborted its stream.
-const LONGEST_IN_VAIN: Millis = 5000;
+const MAX_WAIT_AFTER_ABORT: Millis = 5000;
 
 /// The runtime state of a proxy's SPOE engine.
 #[derive(Debug)]
@@ -66,14 +66,14 @@ pub(crate) struct EngineState {
     /// Until this time, queries that could reach no agent do not retry: another query has just failed.
     next_try: AtomicU64,
     /// The number of queries that have an exclusive connection now.
-    alone: AtomicU32,
+    exclusive: AtomicU32,
     /// Errors in the last second.
     errors: Rate,
     /// ACKs in the last second.
-    answers: Rate,
+    acks: Rate,
     /// The queries in progress. `total` and `failed` count all queries and the failed ones.
-    busy: AtomicU32,
-    asked: AtomicU64,
+    in_flight: AtomicU32,
+    total: AtomicU64,
     failed: AtomicU64,
 }
 
@@ -86,13 +86,13 @@ impl EngineState {
             is_retired: AtomicBool::default(),
             connections: Mutex::default(),
             freed: Notify::new(),
-            spares: Semaphore::new(SPARES),
+            spares: Semaphore::new(MAX_SPARES),
             next_try: AtomicU64::default(),
-            alone: AtomicU32::default(),
+            exclusive: AtomicU32::default(),
             errors: Rate::default(),
-            answers: Rate::default(),
-            busy: AtomicU32::default(),
-            asked: AtomicU64::default(),
+            acks: Rate::default(),
+            in_flight: AtomicU32::default(),
+            total: AtomicU64::default(),
             failed: AtomicU64::default(),
         }
     }
@@ -100,17 +100,17 @@ impl EngineState {
 
 impl EngineState {
     /// Whether more queries are waiting than were acknowledged in the last second, so that another connection may help.
-    fn needs_more(&self) -> bool {
-        let busy = self.busy.load(Ordering::Relaxed);
-        busy > 1 && busy >= self.answers.read()
+    fn needs_more_connections(&self) -> bool {
+        let busy = self.in_flight.load(Ordering::Relaxed);
+        busy > 1 && busy >= self.acks.read()
     }
 
     /// Counts a new connection of this thread. `false`: `maxconnrate` is reached.
     fn may_connect(&self) -> bool {
-        let Some(most) = self.config.connection_rate else { return true };
+        let Some(max_rate) = self.config.connection_rate else { return true };
         let mut all = lock(&self.connections);
-        let rate = all.entry(here()).or_default();
-        let may = rate.read() < most;
+        let rate = all.entry(current_number()).or_default();
+        let may = rate.read() < max_rate;
         if may {
             rate.count();
         }
@@ -118,42 +118,43 @@ impl EngineState {
     }
 
     /// Keeps a connection for the next query.
-    fn keep(&self, link: Held, server: &ServerState) {
+    fn keep_idle(&self, connection: Box<ServerConnection>, server: &ServerState) {
         if !self.is_retired.load(Ordering::Relaxed) {
             // Engines cannot share connections, so together they need more than there are concurrent queries. No engine
             // opens a connection while it has an idle one.
             let maxconn = server.config.maxconn;
-            server.idle.needed(if maxconn > 0 { maxconn } else { u32::MAX });
-            connect::keep(link, server);
+            server.idle.record_demand(if maxconn > 0 { maxconn } else { u32::MAX });
+            connect::keep_idle(connection, server);
             self.freed.notify_one();
         }
     }
 
     /// Closes the idle connections after the engine's configuration is replaced. No other engine can use them, and they
     /// would crowd out the new engines' connections, here and at the agent.
-    pub(crate) fn retire(&self, world: &World) {
+    pub(crate) fn retire(&self, generation: &Generation) {
         self.is_retired.store(true, Ordering::Relaxed);
-        let servers = world.backend(&self.config.backend).into_iter().flat_map(|it| &it.servers);
-        servers.for_each(|server| server.idle.empty());
+        let servers =
+            generation.backend(&self.config.backend).into_iter().flat_map(|it| &it.servers);
+        servers.for_each(|server| server.idle.clear());
     }
 
     /// Whether queries have failed in the last second, and none has succeeded.
-    fn is_away(&self) -> bool {
-        self.errors.read() > 0 && self.answers.read() == 0
+    fn is_unavailable(&self) -> bool {
+        self.errors.read() > 0 && self.acks.read() == 0
     }
 }
 
 /// Counts a query until it is acknowledged or cancelled.
-struct Busy<'a>(&'a AtomicU32);
+struct InFlight<'a>(&'a AtomicU32);
 
-impl<'a> Busy<'a> {
-    fn begin(questions: &'a AtomicU32) -> Self {
-        questions.fetch_add(1, Ordering::Relaxed);
-        Self(questions)
+impl<'a> InFlight<'a> {
+    fn new(counter: &'a AtomicU32) -> Self {
+        counter.fetch_add(1, Ordering::Relaxed);
+        Self(counter)
     }
 }
 
-impl Drop for Busy<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -172,14 +173,14 @@ struct EngineRun {
 
 /// What triggers a query.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum News<'a> {
+pub(crate) enum Trigger<'a> {
     /// An event.
     Event(Event),
     /// `send-spoe-group`: the group.
     Group(&'a str),
 }
 
-impl News<'_> {
+impl Trigger<'_> {
     /// Whether this trigger sends the message. In a group, the message's event is ignored.
     fn concerns(self, message: &Message) -> bool {
         match self {
@@ -191,13 +192,13 @@ impl News<'_> {
 
 /// Why a query has failed: the value for `option set-on-error`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Code(u32);
+struct ErrorCode(u32);
 
-impl Code {
+impl ErrorCode {
     /// The query has timed out, or no agent could be reached.
-    const TIME: Self = Self(1);
+    const TIMEOUT: Self = Self(1);
     /// No connection is free, and `maxconnrate` allows no other.
-    const NONE_FREE: Self = Self(2);
+    const NO_CONNECTION: Self = Self(2);
     /// The payload is larger than the agent accepts.
     const TOO_BIG: Self = Self(3);
 
@@ -207,7 +208,7 @@ impl Code {
     }
 }
 
-impl From<Status> for Code {
+impl From<Status> for ErrorCode {
     fn from(status: Status) -> Self {
         Self(status.0.saturating_add(256))
     }
@@ -217,7 +218,7 @@ impl From<Status> for Code {
 #[derive(Debug, Default)]
 struct Times {
     sent: Cell<Option<Millis>>,
-    answered: Cell<Option<Millis>>,
+    acked: Cell<Option<Millis>>,
 }
 
 /// The parts of a session that are needed to query agents about one HTTP message or TCP stream.
@@ -236,11 +237,11 @@ impl Agents<'_> {
     ///
     /// # Errors
     /// See [`Self::query_engine`].
-    pub(crate) async fn announce(
+    pub(crate) async fn notify_event(
         &mut self,
         back: Option<&Arc<ProxyState>>,
         event: Event,
-    ) -> Result<(), End> {
+    ) -> Result<(), Abort> {
         let front = &self.txn.front;
         let back = back.filter(|back| !Arc::ptr_eq(front, back));
         if front.config.engines.is_empty() && back.is_none_or(|back| back.config.engines.is_empty())
@@ -250,7 +251,7 @@ impl Agents<'_> {
         let proxies: Vec<_> = [Some(front), back].into_iter().flatten().cloned().collect();
         for proxy in proxies {
             for engine in engines(&proxy) {
-                Box::pin(self.consult(engine, News::Event(event))).await?;
+                Box::pin(self.query_engine(engine, Trigger::Event(event))).await?;
             }
         }
         Ok(())
@@ -261,9 +262,13 @@ impl Agents<'_> {
     ///
     /// # Errors
     /// See [`Self::query_engine`].
-    pub(crate) async fn catch_up(&mut self, back: &ProxyState, event: Event) -> Result<(), End> {
+    pub(crate) async fn notify_missed_event(
+        &mut self,
+        back: &ProxyState,
+        event: Event,
+    ) -> Result<(), Abort> {
         for engine in engines(back) {
-            Box::pin(self.consult(engine, News::Event(event))).await?;
+            Box::pin(self.query_engine(engine, Trigger::Event(event))).await?;
         }
         Ok(())
     }
@@ -277,9 +282,9 @@ impl Agents<'_> {
         proxy: &ProxyState,
         name: &str,
         group: &str,
-    ) -> Result<(), End> {
+    ) -> Result<(), Abort> {
         if let Some(engine) = engines(proxy).iter().find(|engine| *engine.config.name == *name) {
-            Box::pin(self.consult(engine, News::Group(group))).await?;
+            Box::pin(self.query_engine(engine, Trigger::Group(group))).await?;
         }
         Ok(())
     }
@@ -290,61 +295,68 @@ impl Agents<'_> {
     /// The session was cancelled, or its stream aborted, before the agent responded. No later rule runs: it would treat
     /// the message as harmless, and might cache it. Or the message was too large, and the agent's section does not
     /// handle errors.
-    async fn consult(&mut self, engine: &Arc<EngineState>, news: News<'_>) -> Result<(), End> {
+    async fn query_engine(
+        &mut self,
+        engine: &Arc<EngineState>,
+        trigger: Trigger<'_>,
+    ) -> Result<(), Abort> {
         let config = &engine.config;
-        let place = Arc::as_ptr(engine).addr();
+        let engine_address = Arc::as_ptr(engine).addr();
         let run = self
             .txn
             .extensions
             .get::<Vec<EngineRun>>()
-            .and_then(|runs| runs.iter().find(|run| run.engine == place).copied());
-        let mut run = run.unwrap_or(EngineRun { engine: place, failed: false, took: 0 });
-        let hurried = config.error_rate.is_some_and(|most| engine.errors.read() >= most);
+            .and_then(|runs| runs.iter().find(|run| run.engine == engine_address).copied());
+        let mut run = run.unwrap_or(EngineRun { engine: engine_address, failed: false, took: 0 });
+        let is_rate_limited =
+            config.error_rate.is_some_and(|max_rate| engine.errors.read() >= max_rate);
         // A dry run queries no agent.
-        if run.failed && !config.goes_on || hurried || self.txn.leaves_out() {
+        if run.failed && !config.continue_on_error || is_rate_limited || self.txn.skip_in_dry_run()
+        {
             return Ok(());
         }
-        let began = clock::now();
-        let Some(payload) = self.payload(config, news) else {
+        let started = clock::now();
+        let Some(payload) = self.payload(config, trigger) else {
             return unless_rule_failed(self.txn);
         };
-        count(&engine.asked);
-        let busy = Busy::begin(&engine.busy);
-        let back = self.txn.world.backend(&config.backend).map(Arc::as_ref);
+        count(&engine.total);
+        let busy = InFlight::new(&engine.in_flight);
+        let back = self.txn.generation.backend(&config.backend).map(Arc::as_ref);
         let limit = clock::span(config.timeouts[2].or_else(|| back?.config.timeouts.server));
         let times = Times::default();
-        let answer = {
-            let mut asking = pin!(ask(self.txn, engine, &payload, &times));
-            let mut heard = self.timer.within(began.saturating_add(limit), asking.as_mut()).await;
+        let response = {
+            let mut query = pin!(query_agent(self.txn, engine, &payload, &times));
+            let mut result = self.timer.within(started.saturating_add(limit), query.as_mut()).await;
             // Dropping a query closes its connection. A client could exhaust `maxconnrate` that way, and bypass the
             // agent.
-            if heard.is_err() && self.txn.is_given_up() && times.sent.get().is_some() {
-                let deadline = began.saturating_add(limit).min(clock::now() + LONGEST_IN_VAIN);
-                heard = Timer::default().within(deadline, asking).await;
+            if result.is_err() && self.txn.is_stream_reset() && times.sent.get().is_some() {
+                let deadline =
+                    started.saturating_add(limit).min(clock::now() + MAX_WAIT_AFTER_ABORT);
+                result = Timer::default().within(deadline, query).await;
             }
-            heard.unwrap_or(Err(Code::TIME))
+            result.unwrap_or(Err(ErrorCode::TIMEOUT))
         };
         drop(busy);
         // This is not the agent's failure: counted for `maxerrrate`, it would stop the queries for other requests.
-        if answer.is_err() && self.timer.cut().is_some() {
+        if response.is_err() && self.timer.cancellation().is_some() {
             let (phase, status) = if self.is_response { (b'H', 502) } else { (b'R', 503) };
-            self.txn.halted(Halt::Client, phase);
+            self.txn.record_halt(Halt::ClientAbort, phase);
             return Err(self.txn.error(status));
         }
-        let took = clock::now() - began;
+        let took = clock::now() - started;
         run.took += took;
-        let status = match answer {
+        let status = match response {
             Ok(actions) => {
-                engine.answers.count();
-                self.obey(config, actions);
-                Code(0)
+                engine.acks.count();
+                self.apply_actions(config, actions);
+                ErrorCode(0)
             }
             Err(code) => {
                 count(&engine.failed);
                 // The client causes this error, and must not be able to disable the agent through `maxerrrate`.
-                if code != Code::TOO_BIG && code != Status::TOO_BIG.into() {
+                if code != ErrorCode::TOO_BIG && code != Status::TOO_BIG.into() {
                     engine.errors.count();
-                } else if config.error.is_none() && !config.goes_on {
+                } else if config.error.is_none() && !config.continue_on_error {
                     self.txn.record.rule_error.set(Some(RuleError::FrameSize));
                 }
                 run.failed = true;
@@ -352,33 +364,33 @@ impl Agents<'_> {
             }
         };
         let txn = &mut *self.txn;
-        let mut tell = |name: &Option<Name>, number: u64| {
+        let mut set_number = |name: &Option<Name>, number: u64| {
             if let Some(name) = name {
                 set_variable(txn, name, Some(Value::Int(number as i64)));
             }
         };
-        tell(&config.time, took);
-        tell(&config.total_time, run.took);
-        if status != Code(0) {
-            tell(&config.error, status.0.into());
+        set_number(&config.time, took);
+        set_number(&config.total_time, run.took);
+        if status != ErrorCode(0) {
+            set_number(&config.error, status.0.into());
         }
         let runs = self.txn.extensions.get_or_default::<Vec<EngineRun>>();
-        runs.retain(|run| run.engine != place);
+        runs.retain(|run| run.engine != engine_address);
         runs.push(run);
-        self.log_news(engine, news, status, began, &times);
+        self.log_query(engine, trigger, status, started, &times);
         unless_rule_failed(self.txn)
     }
 
     /// The messages that are to be sent now. `None`: there are none.
-    fn payload(&mut self, engine: &Engine, news: News<'_>) -> Option<Vec<u8>> {
+    fn payload(&mut self, engine: &Engine, trigger: Trigger<'_>) -> Option<Vec<u8>> {
         let (framing, is_response) = (self.framing, self.is_response);
-        let messages = match news {
-            News::Event(_) => &engine.messages,
-            News::Group(name) => &engine.groups.iter().find(|(group, _)| **group == *name)?.1,
+        let messages = match trigger {
+            Trigger::Event(_) => &engine.messages,
+            Trigger::Group(name) => &engine.groups.iter().find(|(group, _)| **group == *name)?.1,
         };
-        let messages = messages.iter().filter(|message| news.concerns(message));
-        if !is_response && framing != Framing::None && messages.clone().any(tells_of_body) {
-            self.txn.show_latest_body(self.source, framing);
+        let messages = messages.iter().filter(|message| trigger.concerns(message));
+        if !is_response && framing != Framing::None && messages.clone().any(uses_body) {
+            self.txn.expose_latest_body(self.source, framing);
         }
         let input = self.source.input.bytes();
         let data = framing::payload(input, framing);
@@ -386,15 +398,15 @@ impl Agents<'_> {
         let which = usize::from(is_response);
         // The limit never grows: `req.body_len` must be valid for each agent that was queried.
         let before = self.txn.overrides.body_rooms[which].unwrap_or(usize::MAX);
-        let room = self.txn.world.body_room(head).min(before);
+        let room = self.txn.generation.body_capacity(head).min(before);
         let complete = data.len() <= room && framing::is_complete(input, framing);
         let received = Received {
             // No more data is awaited, so each condition must be decided now.
             payload: Some(Bytes { data: &input[..input.len().min(room)], complete: true }),
             body: Bytes { data: &data[..data.len().min(room)], complete },
         };
-        let wanted = |message: &&Message| match (news, &message.event) {
-            (News::Event(_), Some((_, condition))) => {
+        let wanted = |message: &&Message| match (trigger, &message.event) {
+            (Trigger::Event(_), Some((_, condition))) => {
                 conditions::holds(condition.as_ref(), self.txn, received)
             }
             _ => true,
@@ -407,7 +419,7 @@ impl Agents<'_> {
         let mut payload = Vec::new();
         let mut has_body = false;
         for message in messages.filter(wanted) {
-            has_body |= tells_of_body(message);
+            has_body |= uses_body(message);
             let arguments = message.arguments.iter().map(|(name, expression)| {
                 let value = match expression.eval(&inputs) {
                     Found::Value(value) => Some(value),
@@ -424,18 +436,19 @@ impl Agents<'_> {
     }
 
     /// Applies an agent's actions. Invalid variable names are ignored.
-    fn obey(&mut self, engine: &Engine, actions: Vec<Action>) {
+    fn apply_actions(&mut self, engine: &Engine, actions: Vec<Action>) {
         for Action { scope, name, value } in actions {
             let fits =
                 |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
             if name.is_empty() || !name.bytes().all(fits) {
                 continue;
             }
-            let may_make =
-                scope != Scope::Process || engine.trusted || engine.registered.contains(&name);
+            let may_make = scope != Scope::Process
+                || engine.force_set_var
+                || engine.registered.contains(&name);
             let name = Name { scope, name: format!("{}.{name}", engine.prefix).into() };
             let is_known = || {
-                let World { config, variables, .. } = &*self.txn.world;
+                let Generation { config, variables, .. } = &*self.txn.generation;
                 config.named_variables.contains(&name) || lock(variables).get(&name).is_some()
             };
             if may_make || is_known() {
@@ -444,38 +457,38 @@ impl Agents<'_> {
         }
     }
 
-    fn log_news(
+    fn log_query(
         &self,
         engine: &EngineState,
-        news: News<'_>,
-        status: Code,
-        began: Millis,
+        trigger: Trigger<'_>,
+        status: ErrorCode,
+        started: Millis,
         times: &Times,
     ) {
         let config = &engine.config;
-        if config.logs.targets.is_empty() || status == Code(0) && config.logs_errors_only {
+        if config.logs.targets.is_empty() || status == ErrorCode(0) && config.logs_errors_only {
             return;
         }
-        let what = match news {
-            News::Event(event) => format!("EVENT:{}", event.name()),
-            News::Group(group) => format!("GROUP:{group}"),
+        let what = match trigger {
+            Trigger::Event(event) => format!("EVENT:{}", event.name()),
+            Trigger::Group(group) => format!("GROUP:{group}"),
         };
         let since = |at: Option<Millis>, from: Option<Millis>| {
             at.zip(from).map_or(-1, |(at, from)| (at - from) as i64)
         };
-        let (sent, answered) = (times.sent.get(), times.answered.get());
-        let (queued, waited) = (since(sent, Some(began)), since(answered, sent));
-        let back = self.txn.world.backend(&config.backend);
+        let (sent, acked) = (times.sent.get(), times.acked.get());
+        let (queued, waited) = (since(sent, Some(started)), since(acked, sent));
+        let back = self.txn.generation.backend(&config.backend);
         let servers = back.into_iter().flat_map(|it| &it.servers);
         let idle: u32 = servers.map(|server| server.idle.count()).sum();
-        let busy = engine.busy.load(Ordering::Relaxed);
+        let busy = engine.in_flight.load(Ordering::Relaxed);
         let mut line = format!(
             "SPOE: [{}] <{what}> sid={} st={} 0/{queued}/{waited}/{}/{}",
             config.agent,
             self.txn.record.number,
             status.0,
-            if answered.is_some() { 0 } else { -1 },
-            clock::now() - began,
+            if acked.is_some() { 0 } else { -1 },
+            clock::now() - started,
         );
         // Writing to a string cannot fail.
         let _ = write!(
@@ -483,95 +496,101 @@ impl Agents<'_> {
             " {idle}/{} 0/{busy} {}/{}",
             idle + busy,
             engine.failed.load(Ordering::Relaxed),
-            engine.asked.load(Ordering::Relaxed),
+            engine.total.load(Ordering::Relaxed),
         );
-        let level = if status == Code(0) { level::NOTICE } else { level::WARNING };
-        self.txn.world.logger().event(&config.logs, level, &line);
+        let level = if status == ErrorCode(0) { level::NOTICE } else { level::WARNING };
+        self.txn.generation.logger().event(&config.logs, level, &line);
     }
 }
 
 /// Whether an argument of the message reads a body.
-fn tells_of_body(message: &Message) -> bool {
+fn uses_body(message: &Message) -> bool {
     message.arguments.iter().any(|(_, it)| it.needs().contains(Needs::BODY))
 }
 
 /// After this many reused connections have closed, a query gets one last, new connection: the query may be what crashes
 /// the agents.
-const MOST_CLOSED: u8 = 2;
+const MAX_CLOSED_REUSES: u8 = 2;
 
 /// Queries an agent. If the agent has just closed a reused connection, that is not an error: another one is used.
-async fn ask(
+async fn query_agent(
     txn: &Transaction,
     engine: &Arc<EngineState>,
     payload: &[u8],
     times: &Times,
-) -> Result<Vec<Action>, Code> {
-    let world = &txn.world;
-    let back = world.backend(&engine.config.backend).ok_or(Code::TIME)?;
+) -> Result<Vec<Action>, ErrorCode> {
+    let generation = &txn.generation;
+    let back = generation.backend(&engine.config.backend).ok_or(ErrorCode::TIMEOUT)?;
     let request = txn.record.number;
-    let ask_shared = async |line: &Line| {
-        let answer = line.ask(request, payload).await;
-        line.make_way();
-        answer
+    let query_pipelined = async |line: &Pipeline| {
+        let response = line.query(request, payload).await;
+        line.yield_slot();
+        response
     };
-    let (mut closed, began) = (0, clock::now());
+    let (mut closed, started) = (0, clock::now());
     loop {
-        let since = (closed == MOST_CLOSED).then_some(began);
-        let way = Search { txn, engine, back, since }.find().await?;
-        let is_new = since.is_some() || matches!(&way, Way::Own(link, _) if !link.reused);
+        let since = (closed == MAX_CLOSED_REUSES).then_some(started);
+        let acquired = ConnectionSearch { txn, engine, back, since }.find().await?;
+        let is_new = since.is_some()
+            || matches!(&acquired, AgentConnection::Exclusive(connection, _) if !connection.reused);
         times.sent.set(Some(clock::now()));
-        let answer = match way {
-            Way::Shared(line) => ask_shared(&line).await,
-            Way::Own(link, slot) if link.agreed.pipelines => {
-                ask_shared(&Line::begin(engine, link, slot)).await
+        let response = match acquired {
+            AgentConnection::Shared(line) => query_pipelined(&line).await,
+            AgentConnection::Exclusive(connection, slot)
+                if connection.agent_capabilities.pipelines =>
+            {
+                query_pipelined(&Pipeline::start(engine, connection, slot)).await
             }
-            Way::Own(link, slot) => {
-                let _alone = Busy::begin(&engine.alone);
-                let _session = Counted::begin(&back.back);
-                ask_alone(engine, link, &slot, request, payload).await
+            AgentConnection::Exclusive(connection, slot) => {
+                let _exclusive = InFlight::new(&engine.exclusive);
+                let _session = CountedSession::start(&back.back);
+                query_exclusive(engine, connection, &slot, request, payload).await
             }
         };
-        times.answered.set(answer.is_ok().then(clock::now));
-        match answer {
+        times.acked.set(response.is_ok().then(clock::now));
+        match response {
             Err(code) if code.is_closing() && !is_new => closed += 1,
-            answer => return answer,
+            response => return response,
         }
     }
 }
 
 /// Sends a query over a connection without pipelining.
-async fn ask_alone(
+async fn query_exclusive(
     engine: &EngineState,
-    mut link: Held,
+    mut connection: Box<ServerConnection>,
     slot: &Slot,
     request: u64,
     payload: &[u8],
-) -> Result<Vec<Action>, Code> {
-    let of = frame::ids(request, link.uses.into());
-    let Ok(question) = frame::notify(of, payload, link.agreed) else {
-        engine.keep(link, slot.server());
-        return Err(Code::TOO_BIG);
+) -> Result<Vec<Action>, ErrorCode> {
+    let of = frame::ids(request, connection.uses.into());
+    let Ok(notification) = frame::notify(of, payload, connection.agent_capabilities) else {
+        engine.keep_idle(connection, slot.server());
+        return Err(ErrorCode::TOO_BIG);
     };
-    link.side.stream.send(&question).await.map_err(|_| Status::IO)?;
-    match answer(&mut link, of).await {
+    connection.side.transport.send(&notification).await.map_err(|_| Status::IO)?;
+    match read_ack(&mut connection, of).await {
         Ok(actions) => {
-            link.uses += 1;
-            engine.keep(link, slot.server());
+            connection.uses += 1;
+            engine.keep_idle(connection, slot.server());
             Ok(actions)
         }
         Err(status) => {
             // The agent may have closed already.
-            let _ = link.side.stream.send(&frame::disconnect(status)).await;
+            let _ = connection.side.transport.send(&frame::disconnect(status)).await;
             Err(status.into())
         }
     }
 }
 
 /// Reads the ACK with these stream and frame IDs.
-async fn answer(link: &mut Held, question: (u64, u64)) -> Result<Vec<Action>, Status> {
+async fn read_ack(
+    connection: &mut ServerConnection,
+    notification: (u64, u64),
+) -> Result<Vec<Action>, Status> {
     loop {
-        match next(link).await? {
-            Frame::Ack { of, actions } if of == question => return Ok(actions),
+        match read_frame(connection).await? {
+            Frame::Ack { ids, actions } if ids == notification => return Ok(actions),
             Frame::Disconnect(status) => return Err(status),
             Frame::Ack { .. } | Frame::Hello(_) | Frame::Other => {}
         }
@@ -579,14 +598,16 @@ async fn answer(link: &mut Held, question: (u64, u64)) -> Result<Vec<Action>, St
 }
 
 /// The next frame of an agent.
-async fn next(link: &mut Held) -> Result<Frame, Status> {
-    let Side { stream, input, .. } = &mut link.side;
+async fn read_frame(connection: &mut ServerConnection) -> Result<Frame, Status> {
+    let Side { transport, input, .. } = &mut connection.side;
     loop {
-        if let Some((frame, length)) = frame::read(input.bytes(), link.agreed.largest)? {
+        if let Some((frame, length)) =
+            frame::read(input.bytes(), connection.agent_capabilities.max_frame_size)?
+        {
             input.consume(length);
             return Ok(frame);
         }
-        match input.fill(stream).await {
+        match input.fill(transport).await {
             Ok(1..) => {}
             _ => return Err(Status::IO),
         }
@@ -606,5 +627,5 @@ pub(crate) fn engines(proxy: &ProxyState) -> &[Arc<EngineState>] {
 
 /// Whether the request's head would exceed HAProxy's buffer. It might then not fit into a frame.
 pub(crate) fn is_too_large(txn: &Transaction) -> bool {
-    txn.world.features.has_agents && taken_by(&txn.request) > txn.limits().head
+    txn.generation.features.has_agents && buffer_usage(&txn.request) > txn.head_limits().head
 }

@@ -5,21 +5,18 @@ use std::sync::Arc;
 
 use proxy_io::clock::Millis;
 use proxy_transport::side::Side;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use sample::inputs::Connection;
 
 use super::spec::ConnectSpec;
 
-/// A boxed server connection, which is cheap to move.
-pub(crate) type Held = Box<Link>;
-
 /// A connection to a server.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct ServerConnection {
     /// The transport and its buffers.
     pub side: Side,
     /// What expressions see of the connection.
-    pub connection: Arc<Connection>,
+    pub info: Arc<Connection>,
     /// The settings that the connection was made with.
     pub spec: ConnectSpec,
     /// The connection carried requests before this one.
@@ -31,44 +28,44 @@ pub(crate) struct Link {
     /// When the connection is closed unless it is reused.
     pub kept_until: Millis,
     /// The capabilities from an agent's hello (`filter spoe`).
-    pub agreed: Agreed,
+    pub agent_capabilities: AgentCapabilities,
     /// How long the connection may stay idle. `None`: the server's settings apply.
-    pub patience: Option<Millis>,
+    pub idle_timeout: Option<Millis>,
     /// The last exchange sent data to the server and succeeded. The server may still be reading that data.
     pub has_uploaded: bool,
     /// While the connection is idle and private to one client: its server's pool, with which it is closed.
-    pub pool: Option<std::sync::Weak<crate::pool::idle::Idle>>,
+    pub pool: Option<std::sync::Weak<crate::pool::idle::IdlePool>>,
 }
 
-impl Link {
+impl ServerConnection {
     /// Wraps a newly established connection.
-    pub(crate) fn new(side: Side, connection: Arc<Connection>, spec: ConnectSpec) -> Self {
+    pub(crate) fn new(side: Side, info: Arc<Connection>, spec: ConnectSpec) -> Self {
         Self {
             side,
-            connection,
+            info,
             spec,
             reused: false,
             private: false,
             uses: 0,
             kept_until: 0,
-            agreed: Agreed::default(),
-            patience: None,
+            agent_capabilities: AgentCapabilities::default(),
+            idle_timeout: None,
             has_uploaded: false,
             pool: None,
         }
     }
 
     /// A connection to a service or a cache within the process.
-    pub(crate) fn inside(side: Side) -> Held {
-        let mut link = Self::new(side, Arc::default(), ConnectSpec::default());
-        link.private = true;
-        Box::new(link)
+    pub(crate) fn internal(side: Side) -> Box<ServerConnection> {
+        let mut connection = Self::new(side, Arc::default(), ConnectSpec::default());
+        connection.private = true;
+        Box::new(connection)
     }
 
     /// Reserves the connection for its current client.
     pub(crate) fn keep_private(&mut self) {
         self.private = true;
-        if let Stream::Http2(stream) = &self.side.stream {
+        if let Transport::Multiplexed(stream) = &self.side.transport {
             stream.keep_private();
         }
     }
@@ -76,7 +73,7 @@ impl Link {
     /// Whether the server has neither closed the connection nor sent unsolicited data.
     pub(crate) fn is_alive(&mut self) -> bool {
         let silent = self.side.input.is_empty()
-            && self.side.input.fill_now(&mut self.side.stream).is_pending();
+            && self.side.input.fill_now(&mut self.side.transport).is_pending();
         if !silent {
             self.side.input.clear();
         }
@@ -84,25 +81,25 @@ impl Link {
     }
 }
 
-impl Drop for Link {
+impl Drop for ServerConnection {
     /// The side that closes first holds its port in TIME_WAIT for a minute, so under load the ports to this server
     /// would run out. A reset frees the port at once, but discards undelivered data, such as the rest of an upload to
     /// which the server responded early.
     fn drop(&mut self) {
         let is_sending = || self.has_uploaded && self.side.backlog().is_some_and(|it| it.has_data);
-        if !self.side.stream.is_closed_there() && !is_sending() {
+        if !self.side.transport.is_closed_by_peer() && !is_sending() {
             // Not in `mode tcp`, where a truncated stream would look complete.
             if self.uses > 0 {
-                self.side.stream.notify_server();
+                self.side.transport.notify_server();
             }
-            self.side.stream.reset_on_drop();
+            self.side.transport.reset_on_drop();
         }
     }
 }
 
 /// Why a connection attempt failed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum NoLink {
+pub(crate) enum ConnectError {
     /// The server refused the connection or is unreachable.
     Refused,
     /// The TLS handshake failed, with these values of `bc_err` and `ssl_bc_err`.
@@ -116,18 +113,18 @@ pub(crate) enum NoLink {
 /// A failed connection attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Failure {
-    pub why: NoLink,
+    pub why: ConnectError,
     /// Another request shared the attempt and counts it against the server, which has failed only once.
     pub is_shared: bool,
 }
 
-impl From<NoLink> for Failure {
-    fn from(why: NoLink) -> Self {
+impl From<ConnectError> for Failure {
+    fn from(why: ConnectError) -> Self {
         Self { why, is_shared: false }
     }
 }
 
-impl From<io::Error> for NoLink {
+impl From<io::Error> for ConnectError {
     fn from(error: io::Error) -> Self {
         use io::ErrorKind as Kind;
         match error.kind() {
@@ -140,9 +137,9 @@ impl From<io::Error> for NoLink {
 
 /// The capabilities from an SPOE agent's hello.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Agreed {
+pub(crate) struct AgentCapabilities {
     /// The maximum frame size.
-    pub largest: usize,
+    pub max_frame_size: usize,
     /// The agent accepts fragmented payloads.
     pub fragments: bool,
     /// The agent accepts the next notification before it has responded to the last.

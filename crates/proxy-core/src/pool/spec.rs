@@ -22,7 +22,7 @@ pub enum Protocol {
     /// FastCGI
     FastCgi(http::fcgi::Settings),
     /// Negotiated in the TLS handshake (ALPN).
-    Agreed(Settings),
+    Negotiated(Settings),
 }
 
 /// Everything that determines how a server connection is made.
@@ -31,7 +31,7 @@ pub struct ConnectSpec {
     /// The identity of the connection's server or, without one, of its backend.
     pub(crate) owner: usize,
     /// The destination.
-    pub to: To,
+    pub to: ConnectAddress,
     /// `socks4`: the proxy that relays the connection.
     pub via: Option<SocketAddr>,
     /// `source`: the source address.
@@ -67,23 +67,23 @@ pub struct ConnectSpec {
     /// The protocol that follows.
     pub protocol: Protocol,
     /// Receives what FastCGI scripts write to standard error.
-    pub listener: Option<Arc<dyn Stderr>>,
+    pub stderr: Option<Arc<dyn Stderr>>,
     /// An expression needs details of the TLS handshake.
-    pub watched: bool,
+    pub captures_handshake: bool,
     /// The id of the generation that requested the connection.
-    pub generation: u64,
+    pub generation_id: u64,
 }
 
 /// The destination of a connection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum To {
+pub enum ConnectAddress {
     /// An IP address and port.
     Ip(SocketAddr),
     /// A Unix socket; in the abstract namespace if it starts with a NUL.
     Unix(Vec<u8>),
 }
 
-impl To {
+impl ConnectAddress {
     /// The Unix socket that a host names, if it names one.
     pub fn unix(host: &Host) -> Option<Self> {
         match host {
@@ -102,7 +102,7 @@ impl To {
     }
 }
 
-impl std::fmt::Display for To {
+impl std::fmt::Display for ConnectAddress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Ip(address) => address.fmt(f),
@@ -116,7 +116,7 @@ impl std::fmt::Display for To {
     }
 }
 
-impl Default for To {
+impl Default for ConnectAddress {
     fn default() -> Self {
         Self::Unix(Vec::new())
     }
@@ -144,11 +144,11 @@ impl PartialEq for ConnectSpec {
             header,
             hello,
             protocol,
-            watched,
+            captures_handshake,
             // A FastCGI server is a different `owner` after each reload.
-            listener: _,
+            stderr: _,
             // The other fields decide whether the connection suits a later generation.
-            generation: _,
+            generation_id: _,
             // This matters only while connecting.
             timeout: _,
         } = self;
@@ -172,7 +172,7 @@ impl PartialEq for ConnectSpec {
             && (no_header || *header == other.header)
             && *hello == other.hello
             && *protocol == other.protocol
-            && *watched == other.watched
+            && *captures_handshake == other.captures_handshake
     }
 }
 

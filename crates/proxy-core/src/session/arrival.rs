@@ -6,18 +6,18 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use proxy_io::socket::Socket;
 use proxy_transport::accept::BindState;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use sample::inputs::Connection;
 
-use crate::state::sessions::Served;
-use crate::state::{Counted, Process, ProxyState, World};
+use crate::state::sessions::SessionHandle;
+use crate::state::{CountedSession, Generation, Process, ProxyState};
 use crate::upstream::multiplexed;
 
 /// An accepted connection on its way to its worker thread.
 #[derive(Debug)]
-pub struct Arrival {
+pub struct Accepted {
     /// The client's socket.
-    pub socket: Origin,
+    pub socket: AcceptedSocket,
     /// Its addresses and its listener.
     pub connection: Connection,
     /// The `bind` line that accepted it.
@@ -25,11 +25,11 @@ pub struct Arrival {
     /// The frontend.
     pub front: Arc<ProxyState>,
     /// The generation that accepted it.
-    pub world: Arc<World>,
+    pub generation: Arc<Generation>,
     /// Counts it as a session of the frontend.
-    pub counted: Counted,
+    pub counted: CountedSession,
     /// Its entry in the list of sessions.
-    pub served: Arc<Served>,
+    pub handle: Arc<SessionHandle>,
     /// See [`ProxyState::arriving`].
     pub arriving: Option<Arc<()>>,
     /// See [`Process::expect_session`].
@@ -38,21 +38,21 @@ pub struct Arrival {
 
 /// A client's socket before a worker thread has taken it over.
 #[derive(Debug)]
-pub enum Origin {
+pub enum AcceptedSocket {
     /// A TCP or Unix socket that was just accepted.
-    Connection(socket2::Socket),
+    Socket(socket2::Socket),
     /// A connection that needs no registration with an event loop: a UDP flow, QUIC, or memory.
-    Ready(Stream),
+    Ready(Transport),
 }
 
-impl Origin {
+impl AcceptedSocket {
     /// Takes the socket over on this thread. A client without an address uses a Unix socket.
-    pub(crate) fn into_stream(self, has_address: bool) -> io::Result<Stream> {
+    pub(crate) fn into_transport(self, has_address: bool) -> io::Result<Transport> {
         Ok(match self {
-            Self::Connection(socket) if has_address => {
-                Stream::Plain(std::net::TcpStream::from(socket).into())
+            Self::Socket(socket) if has_address => {
+                Transport::Plain(std::net::TcpStream::from(socket).into())
             }
-            Self::Connection(socket) => Stream::Plain(Socket::from_unix(socket.into())?),
+            Self::Socket(socket) => Transport::Plain(Socket::from_unix(socket.into())?),
             Self::Ready(stream) => stream,
         })
     }
@@ -60,60 +60,60 @@ impl Origin {
 
 /// Counts a connection in its process, listening socket and worker until it is dropped.
 #[derive(Debug)]
-pub struct Admitted {
+pub struct ConnectionGuard {
     process: Arc<Process>,
-    socket: Arc<AtomicU32>,
-    worker: Arc<AtomicU32>,
-    pub(crate) served: Arc<Served>,
+    socket_count: Arc<AtomicU32>,
+    worker_count: Arc<AtomicU32>,
+    pub(crate) handle: Arc<SessionHandle>,
     /// The connection is [draining](crate::state::draining), and holds no `maxconn` slot.
-    is_former: bool,
+    is_draining: bool,
 }
 
-impl Admitted {
+impl ConnectionGuard {
     /// Takes over the counts that the caller has just added to `process`, `socket` and `worker`.
     pub fn new(
         process: Arc<Process>,
-        socket: Arc<AtomicU32>,
-        worker: Arc<AtomicU32>,
-        served: Arc<Served>,
+        socket_count: Arc<AtomicU32>,
+        worker_count: Arc<AtomicU32>,
+        handle: Arc<SessionHandle>,
     ) -> Self {
-        Self { process, socket, worker, served, is_former: false }
+        Self { process, socket_count, worker_count, handle, is_draining: false }
     }
 
     /// Frees the connection's `maxconn` slots when a reload leaves it draining, and takes them again once it has
     /// migrated.
     #[inline]
-    pub(crate) fn follow_reloads(&mut self) {
-        if self.served.is_left_behind(&self.process.former) != self.is_former {
-            self.change_sides();
+    pub(crate) fn update_draining(&mut self) {
+        if self.handle.is_draining(&self.process.draining) != self.is_draining {
+            self.toggle_draining();
         }
     }
 
     #[cold]
-    fn change_sides(&mut self) {
-        self.is_former = !self.is_former;
-        let step: i32 = if self.is_former { 1 } else { -1 };
-        let own = self.served.socket.iter().chain([&self.served.front.counters]);
-        for former in own.map(|it| &it.former).chain([&self.process.former.count]) {
-            former.fetch_add(step.cast_unsigned(), Ordering::Relaxed);
+    fn toggle_draining(&mut self) {
+        self.is_draining = !self.is_draining;
+        let step: i32 = if self.is_draining { 1 } else { -1 };
+        let counters = self.handle.socket.iter().chain([&self.handle.front.counters]);
+        for draining in counters.map(|it| &it.draining).chain([&self.process.draining.count]) {
+            draining.fetch_add(step.cast_unsigned(), Ordering::Relaxed);
         }
-        self.socket.fetch_sub(step.cast_unsigned(), Ordering::Relaxed);
+        self.socket_count.fetch_sub(step.cast_unsigned(), Ordering::Relaxed);
     }
 }
 
-impl Drop for Admitted {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        if self.is_former {
-            self.change_sides();
+        if self.is_draining {
+            self.toggle_draining();
         }
         self.process.connections.fetch_sub(1, Ordering::Relaxed);
-        self.socket.fetch_sub(1, Ordering::Relaxed);
-        self.worker.fetch_sub(1, Ordering::Relaxed);
-        if let Some(own) = &self.served.socket {
-            own.end();
+        self.socket_count.fetch_sub(1, Ordering::Relaxed);
+        self.worker_count.fetch_sub(1, Ordering::Relaxed);
+        if let Some(counters) = &self.handle.socket {
+            counters.end_session();
         }
-        self.process.clients.leave(&self.served);
-        self.process.room.notify_waiters();
-        multiplexed::leave(self.served.number);
+        self.process.clients.unregister(&self.handle);
+        self.process.connection_closed.notify_waiters();
+        multiplexed::release_client(self.handle.number);
     }
 }

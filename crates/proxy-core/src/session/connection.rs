@@ -10,90 +10,92 @@ use pin_project_lite::pin_project;
 use proxy_io::guarded::guarded;
 
 use super::Session;
-use super::arrival::{Admitted, Arrival};
-use super::handshake::begin;
-use super::idle::Waiting;
+use super::arrival::{Accepted, ConnectionGuard};
+use super::handshake::establish;
+use super::idle::IdleSession;
 use crate::txn::Transaction;
 
 pin_project! {
     /// Serves a client connection until it ends or [`Served::end`] is called.
-    struct Client<F> {
+    struct ClientTask<F> {
         #[pin]
-        serving: F,
+        future: F,
         // Dropped last, because it counts the connection.
-        admitted: Admitted,
+        guard: ConnectionGuard,
     }
 }
 
-impl<F: Future<Output = ()>> Future for Client<F> {
+impl<F: Future<Output = ()>> Future for ClientTask<F> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let this = self.project();
-        if this.admitted.served.is_ended(context) {
+        if this.guard.handle.is_ended(context) {
             return Poll::Ready(());
         }
-        let polled = this.serving.poll(context);
-        this.admitted.follow_reloads();
+        let polled = this.future.poll(context);
+        this.guard.update_draining();
         polled
     }
 }
 
 /// Serves a connection in a new task of this thread.
-pub fn spawn(arrived: Box<(Arrival, Admitted)>) {
-    tokio::task::spawn_local(serve(arrived));
+pub fn spawn(incoming: Box<(Accepted, ConnectionGuard)>) {
+    tokio::task::spawn_local(serve(incoming));
 }
 
 /// Serves a connection until it ends.
-fn serve(arrived: Box<(Arrival, Admitted)>) -> impl Future<Output = ()> {
-    let (arrival, admitted) = *arrived;
-    let arrival = Box::new(arrival);
-    Client { serving: guarded(Task::busy(|| start(arrival)).run()), admitted }
+fn serve(incoming: Box<(Accepted, ConnectionGuard)>) -> impl Future<Output = ()> {
+    let (accepted, guard) = *incoming;
+    let accepted = Box::new(accepted);
+    ClientTask { future: guarded(ConnectionState::busy(|| start(accepted)).run()), guard }
 }
 
-async fn start(arrival: Box<Arrival>) -> Task {
-    match arrive(arrival).await {
-        None => Task::Ended,
+async fn start(accepted: Box<Accepted>) -> ConnectionState {
+    match establish_session(accepted).await {
+        None => ConnectionState::Closed,
         Some(session) if session.txn.front.config.mode == Mode::Http => {
-            Task::busy(|| session.first_request())
+            ConnectionState::busy(|| session.serve_first_request())
         }
-        Some(session) => Task::busy(|| async {
-            session.tcp().await.map_or(Task::Ended, |http| Task::busy(|| http.first_request()))
+        Some(session) => ConnectionState::busy(|| async {
+            session.serve_tcp().await.map_or(ConnectionState::Closed, |http| {
+                ConnectionState::busy(|| http.serve_first_request())
+            })
         }),
     }
 }
 
-async fn arrive(arrival: Box<Arrival>) -> Option<Box<Session>> {
-    let Arrival {
+async fn establish_session(accepted: Box<Accepted>) -> Option<Box<Session>> {
+    let Accepted {
         socket,
         connection,
         bind_state,
         front,
-        world,
+        generation,
         counted,
-        served,
+        handle,
         arriving,
         expected,
-    } = *arrival;
+    } = *accepted;
     // From here on the rate limits count the client as a session, or not at all.
     drop((arriving, expected));
-    let stream = socket.into_stream(connection.source.is_some()).ok()?;
+    let stream = socket.into_transport(connection.source.is_some()).ok()?;
     let http = front.config.mode == Mode::Http;
-    let mut txn = Transaction::new(world, front, connection, http);
-    txn.served = Some(served);
-    begin(stream, &bind_state, txn, counted).await
+    let mut txn = Transaction::new(generation, front, connection, http);
+    txn.handle = Some(handle);
+    establish(stream, &bind_state, txn, counted).await
 }
 
 /// What a connection's task is doing.
-pub(crate) enum Task {
+pub(crate) enum ConnectionState {
     /// Running the handshake, or serving a request, streams or bytes. The future returns the next state.
-    Busy(Pin<Box<dyn Future<Output = Task>>>),
+    Busy(Pin<Box<dyn Future<Output = ConnectionState>>>),
     /// Between two HTTP/1 requests.
-    Waiting(Waiting),
-    Ended,
+    Idle(IdleSession),
+    Closed,
 }
 
-impl Task {
+impl ConnectionState {
     pub(crate) fn busy<F: Future<Output = Self> + 'static>(work: impl FnOnce() -> F) -> Self {
         Self::Busy(Box::into_pin(boxed(work)))
     }
@@ -107,23 +109,21 @@ impl Task {
         loop {
             *self = match self {
                 Self::Busy(work) => ready!(work.as_mut().poll(context)),
-                Self::Waiting(waiting) => {
-                    let input = waiting.poll(context);
-                    if input.is_pending() && !waiting.take_reminder() {
+                Self::Idle(idle) => {
+                    let input = idle.poll(context);
+                    if input.is_pending() && !idle.take_reload_notice() {
                         return Poll::Pending;
                     }
-                    match (std::mem::replace(self, Self::Ended), input) {
-                        (Self::Waiting(waiting), Poll::Ready(Some(input))) => {
-                            let session = waiting.begin(input);
-                            Self::busy(|| session.later_request())
+                    match (std::mem::replace(self, Self::Closed), input) {
+                        (Self::Idle(idle), Poll::Ready(Some(input))) => {
+                            let session = idle.resume(input);
+                            Self::busy(|| session.serve_next_request())
                         }
-                        (Self::Waiting(waiting), Poll::Pending) => {
-                            Self::Waiting(waiting.catch_up())
-                        }
-                        _ => Self::Ended,
+                        (Self::Idle(idle), Poll::Pending) => Self::Idle(idle.adopt_generation()),
+                        _ => Self::Closed,
                     }
                 }
-                Self::Ended => return Poll::Ready(()),
+                Self::Closed => return Poll::Ready(()),
             };
         }
     }
@@ -140,7 +140,7 @@ pub(crate) fn boxed<T>(make: impl FnOnce() -> T) -> Box<T> {
 mod tests {
     /// tokio adds 104 bytes to a task, and rounds up to a multiple of 128.
     #[test]
-    fn an_idle_client_has_a_task_of_384_bytes() {
+    fn idle_client_task_fits_in_384_bytes() {
         fn size_of_result<A, F>(_: fn(A) -> F) -> usize {
             size_of::<F>()
         }
@@ -150,7 +150,7 @@ mod tests {
 
     /// That alignment leaves 112 bytes free before each task, of which malloc and `Arc` take 24.
     #[test]
-    fn its_place_in_the_list_fits_between_two_tasks() {
-        assert!(size_of::<crate::state::sessions::Served>() <= 112 - 24);
+    fn session_handle_fits_in_task_padding() {
+        assert!(size_of::<crate::state::sessions::SessionHandle>() <= 112 - 24);
     }
 }

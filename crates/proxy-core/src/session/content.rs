@@ -13,28 +13,28 @@ use sample::Needs;
 use sample::inputs::Bytes;
 
 use super::Session;
-use super::http::request::Rest;
-use super::rule_lists::{Outcome, RuleList, ScriptLimits, Visible};
+use super::http::request::RequestState;
+use super::rule_lists::{Outcome, RuleList, ScriptLimits, VisibleData};
 use crate::filters::script;
-use crate::filters::script::action::Said;
+use crate::filters::script::action::ChannelChanges;
 use crate::filters::spoe::Agents;
 use crate::rules;
 use crate::state::ProxyState;
-use crate::txn::Opening;
+use crate::txn::InspectState;
 use crate::txn::conditions::Received;
-use crate::txn::termination::End;
+use crate::txn::termination::Abort;
 
 /// One run of `tcp-request content` rules.
-struct Content<'a> {
+struct ContentRules<'a> {
     proxy: &'a ProxyState,
     /// The HTTP request's state. For a TCP stream it has no body.
-    rest: &'a mut Rest,
+    state: &'a mut RequestState,
     /// The end of `inspect-delay`; without one, the start of the run.
     deadline: Millis,
     /// No more bytes are waited for.
     is_complete: bool,
     /// The termination state if the client has disconnected or timed out. The remaining rules run first.
-    lost: Option<&'static [u8; 2]>,
+    client_failure: Option<&'static [u8; 2]>,
 }
 
 impl Session {
@@ -42,40 +42,42 @@ impl Session {
     ///
     /// # Errors
     /// A rule ended the session, the client reset it, or `timeout client` expired.
-    pub(super) async fn inspect(
+    pub(super) async fn run_content_rules(
         &mut self,
         proxy: &ProxyState,
-        rest: &mut Rest,
-    ) -> Result<Outcome, End> {
+        state: &mut RequestState,
+    ) -> Result<Outcome, Abort> {
         let (rules, delay) = &proxy.config.content_rules;
         let deadline =
             clock::now().saturating_add(delay.map_or(0, |delay| delay.as_millis() as Millis));
         let is_http = self.txn.record.http;
-        self.txn.opening = if is_http { Opening::Headed } else { Opening::Unread };
+        self.txn.inspect_state =
+            if is_http { InspectState::HeadComplete } else { InspectState::Unparsed };
         if rules.iter().any(has_script) {
-            self.txn.show_body(&mut self.client, rest.body);
+            self.txn.expose_body(&mut self.client, state.body);
         }
-        let mut list = Content { proxy, rest, deadline, is_complete: is_http, lost: None };
+        let mut list =
+            ContentRules { proxy, state, deadline, is_complete: is_http, client_failure: None };
         // Where bytes have arrived already, rules must neither see an empty stream nor run twice.
-        let reads = |rule: &Rule| {
+        let needs_data = |rule: &Rule| {
             delay.is_some()
                 || has_script(rule)
                 || rule.needs.intersects(Needs::PAYLOAD | Needs::HEAD)
         };
-        if !is_http && self.client.input.is_empty() && rules.iter().any(reads) {
+        if !is_http && self.client.input.is_empty() && rules.iter().any(needs_data) {
             // No peek before the read: the kernel reports a reset only once.
-            let first = self.client.input.fill(&mut self.client.stream);
+            let first = self.client.input.fill(&mut self.client.transport);
             if let Ok(read) = self.timer.within(clock::now(), first).await {
                 list.is_complete = !matches!(read, Ok(1..)) || list.is_datagram();
-                list.lost = read.is_err().then_some(b"CR");
+                list.client_failure = read.is_err().then_some(b"CR");
             }
         }
         let outcome = self.run_rules(proxy, rules, &mut list).await;
-        self.txn.opening = Opening::Settled;
-        match (outcome?, list.lost) {
-            (Outcome::Passed | Outcome::Service, Some(letters)) => {
-                self.txn.letters(letters);
-                Err(End::Close)
+        self.txn.inspect_state = InspectState::Settled;
+        match (outcome?, list.client_failure) {
+            (Outcome::Passed | Outcome::Service, Some(termination)) => {
+                self.txn.set_termination(termination);
+                Err(Abort::Close)
             }
             (outcome, _) => Ok(outcome),
         }
@@ -85,81 +87,83 @@ impl Session {
     ///
     /// # Errors
     /// The body's framing is invalid.
-    async fn gather_for_inspection(
+    async fn buffer_body_for_inspection(
         &mut self,
         deadline: Millis,
-        rest: &mut Rest,
-    ) -> Result<(), End> {
-        self.gather(deadline.saturating_sub(clock::now()), None, rest).await?;
-        self.txn.record.request = self.since_request();
+        state: &mut RequestState,
+    ) -> Result<(), Abort> {
+        self.buffer_body(deadline.saturating_sub(clock::now()), None, state).await?;
+        self.txn.record.request = self.request_elapsed();
         // A full buffer ends the inspection, and a dry run does not wait.
-        if (rest.body == Framing::None
-            || framing::is_complete(self.client.input.bytes(), rest.body))
+        if (state.body == Framing::None
+            || framing::is_complete(self.client.input.bytes(), state.body))
             && self.txn.trace.is_none()
-            && self.txn.world.config.global.written_for.is_at_least(2, 8)
+            && self.txn.generation.config.global.written_for.is_at_least(2, 8)
         {
-            self.txn.opening = Opening::Whole;
+            self.txn.inspect_state = InspectState::RequestComplete;
         }
         Ok(())
     }
 
     /// Parses a request at the start of the stream without consuming it. `complete`: no more bytes are waited for.
-    pub(crate) fn look_ahead(&mut self, complete: bool) {
+    pub(crate) fn peek_request(&mut self, complete: bool) {
         let input = &self.client.input;
-        let may_follow = self.txn.read_opening(input.bytes()) && !complete && !input.is_full();
-        self.txn.opening = if may_follow { Opening::Partial } else { Opening::Settled };
+        let may_follow =
+            self.txn.parse_leading_request(input.bytes()) && !complete && !input.is_full();
+        self.txn.inspect_state =
+            if may_follow { InspectState::PartialHead } else { InspectState::Settled };
     }
 
     /// Exposes the request to scripts and agents if its head has arrived. They may not need it, so this does not wait.
     /// A rule that does need it has it parsed again.
-    pub(crate) fn show_opening(&mut self) {
-        self.look_ahead(true);
-        self.txn.opening = Opening::Unread;
+    pub(crate) fn expose_request_head(&mut self) {
+        self.peek_request(true);
+        self.txn.inspect_state = InspectState::Unparsed;
     }
 }
 
-impl Content<'_> {
+impl ContentRules<'_> {
     /// A datagram is complete by itself: the next one is not a part of it.
     fn is_datagram(&self) -> bool {
         self.proxy.config.mode == Mode::Udp
     }
 
     /// Waits for more bytes of a stream, until `inspect-delay` or `timeout client` expires.
-    async fn read_more(&mut self, session: &mut Session) -> Result<(), End> {
+    async fn read_more(&mut self, session: &mut Session) -> Result<(), Abort> {
         let Session { txn, client, timer, .. } = session;
         let timeout = clock::now().saturating_add(txn.client_timeout());
-        let more = client.input.fill(&mut client.stream);
+        let more = client.input.fill(&mut client.transport);
         self.is_complete = match timer.within(self.deadline.min(timeout), more).await {
             Ok(Ok(0)) => true,
             Ok(Ok(_)) => self.is_datagram(),
             Ok(Err(_)) => {
-                txn.letters(b"CR");
-                return Err(End::Close);
+                txn.set_termination(b"CR");
+                return Err(Abort::Close);
             }
             Err(Elapsed) => {
-                let is_silent = timeout < self.deadline && txn.cut().is_none();
-                self.lost = is_silent.then_some(b"cR");
+                let is_silent = timeout < self.deadline && txn.cancellation().is_none();
+                self.client_failure = is_silent.then_some(b"cR");
                 true
             }
         };
-        if txn.opening == Opening::Partial {
-            txn.opening = Opening::Unread;
+        if txn.inspect_state == InspectState::PartialHead {
+            txn.inspect_state = InspectState::Unparsed;
         }
         Ok(())
     }
 }
 
-impl RuleList for Content<'_> {
-    fn resume(&mut self, session: &mut Session, remaining: &[Rule]) -> Result<bool, End> {
-        self.is_complete |= session.client.input.has_enough(session.limits().head);
-        if session.txn.opening == Opening::Unread && remaining.iter().any(has_script) {
-            session.show_opening();
+impl RuleList for ContentRules<'_> {
+    fn resume(&mut self, session: &mut Session, remaining: &[Rule]) -> Result<bool, Abort> {
+        self.is_complete |= session.client.input.has_enough(session.head_limits().head);
+        if session.txn.inspect_state == InspectState::Unparsed && remaining.iter().any(has_script) {
+            session.expose_request_head();
         }
         Ok(!remaining.is_empty())
     }
 
-    fn visible<'a>(&'a self, client: &'a Buffer) -> Visible<'a> {
-        Visible {
+    fn visible<'a>(&'a self, client: &'a Buffer) -> VisibleData<'a> {
+        VisibleData {
             data: client.bytes().into(),
             is_complete: self.is_complete,
             awaits_response_body: false,
@@ -174,30 +178,33 @@ impl RuleList for Content<'_> {
         &mut self,
         session: &mut Session,
         rules: &[Rule],
-        at: usize,
+        index: usize,
         may_restart: bool,
-    ) -> Result<usize, End> {
-        let next =
-            if may_restart && rules::starts_over(self.deadline, &session.txn) { 0 } else { at };
-        match session.txn.opening {
+    ) -> Result<usize, Abort> {
+        let next = if may_restart && rules::restarts_after_wait(self.deadline, &session.txn) {
+            0
+        } else {
+            index
+        };
+        match session.txn.inspect_state {
             // An action that waits needs more bytes of the stream, whatever is known of a request.
             _ if !may_restart => self.read_more(session).await?,
-            Opening::Unread if looks_at_head(&rules[at]) => {
-                session.look_ahead(self.is_complete);
-                return Ok(at);
+            InspectState::Unparsed if needs_head(&rules[index]) => {
+                session.peek_request(self.is_complete);
+                return Ok(index);
             }
-            Opening::Headed => {
-                session.txn.opening = Opening::Settled;
-                session.gather_for_inspection(self.deadline, self.rest).await?;
-                return Ok(at);
+            InspectState::HeadComplete => {
+                session.txn.inspect_state = InspectState::Settled;
+                session.buffer_body_for_inspection(self.deadline, self.state).await?;
+                return Ok(index);
             }
-            Opening::Whole => {
-                session.txn.opening = Opening::Settled;
+            InspectState::RequestComplete => {
+                session.txn.inspect_state = InspectState::Settled;
                 session.delay(self.deadline, b'R').await?;
-                session.txn.record.request = session.since_request();
+                session.txn.record.request = session.request_elapsed();
             }
             // Input ended, so the rule does not match.
-            _ if self.is_complete => return Ok(at + 1),
+            _ if self.is_complete => return Ok(index + 1),
             _ => self.read_more(session).await?,
         }
         Ok(next)
@@ -207,13 +214,13 @@ impl RuleList for Content<'_> {
         if is_denied {
             session.txn.count_front(|counters| &counters.denied_requests);
         }
-        session.txn.letters(if is_denied { b"PR" } else { b"LR" });
+        session.txn.set_termination(if is_denied { b"PR" } else { b"LR" });
     }
 
     fn reject(&self, session: &mut Session, disconnect: Disconnect) {
         let txn = &mut session.txn;
         txn.count_front(|counters| &counters.denied_requests);
-        txn.letters(b"PR");
+        txn.set_termination(b"PR");
         txn.record.request = -1;
         // A request that has reached a backend was a valid one.
         if txn.back.is_none() {
@@ -223,10 +230,10 @@ impl RuleList for Content<'_> {
     }
 
     fn agents<'a>(&'a mut self, session: &'a mut Session) -> Agents<'a> {
-        if session.txn.opening == Opening::Unread {
-            session.show_opening();
+        if session.txn.inspect_state == InspectState::Unparsed {
+            session.expose_request_head();
         }
-        session.request_agents(self.rest.body)
+        session.request_agents(self.state.body)
     }
 
     fn script_limits(&self) -> ScriptLimits {
@@ -234,18 +241,18 @@ impl RuleList for Content<'_> {
         ScriptLimits { reads_client: !self.is_complete && !self.is_datagram(), deadline }
     }
 
-    fn after_script(&mut self, session: &mut Session, said: Said) -> Vec<u8> {
-        if said.is_broken {
-            (self.lost, self.is_complete) = (Some(b"CR"), true);
+    fn after_script(&mut self, session: &mut Session, effects: ChannelChanges) -> Vec<u8> {
+        if effects.is_broken {
+            (self.client_failure, self.is_complete) = (Some(b"CR"), true);
         }
-        if let Some(edited) = said.edited {
+        if let Some(edited) = effects.edited {
             session.client.input.replace(&edited);
-            if session.txn.opening == Opening::Unread {
-                session.show_opening();
+            if session.txn.inspect_state == InspectState::Unparsed {
+                session.expose_request_head();
             }
         }
-        let [for_server, for_client] = said.sent;
-        script::keep_for_server(&mut session.txn, for_server);
+        let [for_server, for_client] = effects.sent;
+        script::buffer_for_server(&mut session.txn, for_server);
         for_client
     }
 
@@ -262,6 +269,6 @@ fn has_script(rule: &Rule) -> bool {
 }
 
 /// Whether a rule reads the request head.
-fn looks_at_head(rule: &Rule) -> bool {
+fn needs_head(rule: &Rule) -> bool {
     rule.needs.intersects(Needs::HEAD)
 }

@@ -15,20 +15,20 @@ use proxy_transport::sockopt::Disconnect;
 use sample::inputs::Bytes;
 
 use super::Session;
-use super::rule_lists::{RuleList, ScriptLimits, Visible};
+use super::rule_lists::{RuleList, ScriptLimits, VisibleData};
 use crate::body::flow::{self, Flow};
-use crate::filters::script::action::Said;
+use crate::filters::script::action::ChannelChanges;
 use crate::filters::spoe::Agents;
 use crate::rules;
 use crate::state::ProxyState;
 use crate::txn::Transaction;
 use crate::txn::conditions::Received;
-use crate::txn::termination::{End, Halt};
+use crate::txn::termination::{Abort, Halt};
 use crate::upstream::stick;
 
 /// A response, or a server's TCP stream, that rules inspect before it is forwarded.
 #[derive(Debug)]
-pub(super) struct Coming<'a> {
+pub(super) struct IncomingResponse<'a> {
     /// The server's connection.
     pub(super) server: &'a mut Side,
     /// The rest of the request, which is forwarded while rules wait.
@@ -39,7 +39,7 @@ pub(super) struct Coming<'a> {
 
 /// One run of response rules.
 struct ResponseRules<'a, 'b> {
-    coming: &'a mut Coming<'b>,
+    incoming: &'a mut IncomingResponse<'b>,
     /// Whether the list has an `inspect-delay`.
     has_delay: bool,
     /// Until when rules wait for more bytes.
@@ -49,7 +49,7 @@ struct ResponseRules<'a, 'b> {
     is_datagram: bool,
     is_http: bool,
     /// How many bytes of the body rules see at most.
-    room: usize,
+    max_body: usize,
 }
 
 impl Session {
@@ -57,33 +57,33 @@ impl Session {
     ///
     /// # Errors
     /// The client does not get the response.
-    pub(super) async fn response_rules(
+    pub(super) async fn run_response_rules(
         &mut self,
         proxy: &ProxyState,
         rules: &[Rule],
         delay: Option<Duration>,
-        coming: &mut Coming<'_>,
-    ) -> Result<(), End> {
+        incoming: &mut IncomingResponse<'_>,
+    ) -> Result<(), Abort> {
         if rules.is_empty() {
             return Ok(());
         }
         let mut list = ResponseRules {
-            coming,
+            incoming,
             has_delay: delay.is_some(),
             deadline: clock::now() + delay.map_or(0, |delay| delay.as_millis() as Millis),
             is_over: false,
             is_datagram: proxy.config.mode == Mode::Udp,
             is_http: self.txn.record.http,
-            room: self.limits().head.saturating_sub(self.txn.response.size()),
+            max_body: self.head_limits().head.saturating_sub(self.txn.response.size()),
         };
         self.run_rules(proxy, rules, &mut list).await.map(drop)
     }
 
     /// `stick store-response`, with as much of the response as has arrived.
-    pub(super) fn store_response(&self, back: &ProxyState, coming: &Coming<'_>) {
-        let data = coming.data();
+    pub(super) fn store_response(&self, back: &ProxyState, incoming: &IncomingResponse<'_>) {
+        let data = incoming.data();
         let received = ResponseRules::received(Bytes { data: &data, complete: true });
-        stick::remember(&self.txn, stick::stick_keys(&self.txn, back, received));
+        stick::store_server(&self.txn, stick::stick_keys(&self.txn, back, received));
     }
 
     /// The SPOE agents, with access to what the server sends.
@@ -102,7 +102,7 @@ impl Session {
     }
 }
 
-impl Coming<'_> {
+impl IncomingResponse<'_> {
     /// The part of the body that has arrived.
     pub(super) fn data(&self) -> Cow<'_, [u8]> {
         framing::payload(self.server.input.bytes(), self.framing)
@@ -112,28 +112,28 @@ impl Coming<'_> {
 impl ResponseRules<'_, '_> {
     /// Whether no more is waited for when the body has `length` bytes of data.
     fn is_complete(&self, length: usize) -> bool {
-        let input = &self.coming.server.input;
+        let input = &self.incoming.server.input;
         self.is_over
-            || length >= self.room
-            || framing::is_complete(input.bytes(), self.coming.framing)
+            || length >= self.max_body
+            || framing::is_complete(input.bytes(), self.incoming.framing)
     }
 
     /// A rule whose wait was cancelled has not decided whether the response may pass. A stream that its client has reset gets
     /// no response, and later rules still count it.
-    fn unless_cut(txn: &mut Transaction) -> Result<(), End> {
-        if txn.cut().is_none() || txn.is_given_up() {
+    fn check_cancelled(txn: &mut Transaction) -> Result<(), Abort> {
+        if txn.cancellation().is_none() || txn.is_stream_reset() {
             return Ok(());
         }
         txn.record.response = -1;
-        txn.letters(b"KH");
+        txn.set_termination(b"KH");
         Err(txn.error(502))
     }
 
     /// Waits for more bytes, and forwards the request meanwhile. `is_required`: a timeout ends the session with 504.
-    async fn read_more(&mut self, session: &mut Session, is_required: bool) -> Result<(), End> {
-        let Coming { server, up, framing } = &mut *self.coming;
+    async fn read_more(&mut self, session: &mut Session, is_required: bool) -> Result<(), Abort> {
+        let IncomingResponse { server, up, framing } = &mut *self.incoming;
         if framing::is_broken(server.input.bytes(), *framing) {
-            session.txn.halted(Halt::BadServer, b'H');
+            session.txn.record_halt(Halt::BadServer, b'H');
             return Err(session.txn.error(502));
         }
         framing::merge_chunks(&mut server.input, *framing);
@@ -147,20 +147,30 @@ impl ResponseRules<'_, '_> {
         let timeout = back.map_or(Millis::MAX, |back| session.silence_limits(back, false).server);
         let deadline = self.deadline.min(clock::now().saturating_add(timeout));
         let Session { txn, client, timer, .. } = session;
-        match flow::more((client, txn.aborts_on_close()), server, up, (timer, deadline)).await {
+        match flow::read_more_response(
+            (client, txn.aborts_on_close()),
+            server,
+            up,
+            (timer, deadline),
+        )
+        .await
+        {
             Ok(Ok(length)) => self.is_over = length == 0,
             Ok(Err(halt)) => {
-                txn.halted(halt, if self.is_http && halt == Halt::Client { b'H' } else { b'D' });
-                let filter = up.sieve.as_ref().filter(|_| self.is_http);
-                return Err(filter.and_then(|it| it.answer(txn)).unwrap_or(End::Close));
+                txn.record_halt(
+                    halt,
+                    if self.is_http && halt == Halt::ClientAbort { b'H' } else { b'D' },
+                );
+                let filter = up.filter.as_ref().filter(|_| self.is_http);
+                return Err(filter.and_then(|it| it.response(txn)).unwrap_or(Abort::Close));
             }
             Err(Elapsed) if is_required => {
                 txn.record.response = -1;
-                txn.letters(b"sR");
+                txn.set_termination(b"sR");
                 return Err(txn.error(504));
             }
             Err(Elapsed) => {
-                txn.unless_given_up(b'H')?;
+                txn.check_stream_reset(b'H')?;
                 self.is_over = true;
             }
         }
@@ -169,19 +179,19 @@ impl ResponseRules<'_, '_> {
 }
 
 impl RuleList for ResponseRules<'_, '_> {
-    fn resume(&mut self, session: &mut Session, remaining: &[Rule]) -> Result<bool, End> {
+    fn resume(&mut self, session: &mut Session, remaining: &[Rule]) -> Result<bool, Abort> {
         if !remaining.is_empty() {
-            Self::unless_cut(&mut session.txn)?;
+            Self::check_cancelled(&mut session.txn)?;
         }
         // A datagram is complete by itself: the next one is not a part of it.
-        self.is_over |= self.is_datagram && !self.coming.server.input.is_empty();
+        self.is_over |= self.is_datagram && !self.incoming.server.input.is_empty();
         Ok(!remaining.is_empty())
     }
 
-    fn visible<'a>(&'a self, _: &'a Buffer) -> Visible<'a> {
-        let data = self.coming.data();
+    fn visible<'a>(&'a self, _: &'a Buffer) -> VisibleData<'a> {
+        let data = self.incoming.data();
         let is_complete = self.is_complete(data.len());
-        Visible {
+        VisibleData {
             data,
             is_complete,
             awaits_response_body: self.has_delay && self.is_http && !is_complete,
@@ -196,29 +206,30 @@ impl RuleList for ResponseRules<'_, '_> {
         &mut self,
         session: &mut Session,
         _: &[Rule],
-        at: usize,
+        index: usize,
         may_restart: bool,
-    ) -> Result<usize, End> {
-        if may_restart && self.is_complete(self.coming.data().len()) {
+    ) -> Result<usize, Abort> {
+        if may_restart && self.is_complete(self.incoming.data().len()) {
             // Input ended, so the rule does not match.
-            return Ok(at + 1);
+            return Ok(index + 1);
         }
-        let restarts =
-            may_restart && self.has_delay && rules::starts_over(self.deadline, &session.txn);
+        let restarts = may_restart
+            && self.has_delay
+            && rules::restarts_after_wait(self.deadline, &session.txn);
         self.read_more(session, false).await?;
-        Ok(if restarts { 0 } else { at })
+        Ok(if restarts { 0 } else { index })
     }
 
     fn respond(&self, session: &mut Session, _: &Action, is_denied: bool) {
         if is_denied {
-            session.txn.denied_response();
+            session.txn.count_denied_response();
         }
-        session.txn.letters(if is_denied { b"PH" } else { b"LH" });
+        session.txn.set_termination(if is_denied { b"PH" } else { b"LH" });
     }
 
     fn reject(&self, session: &mut Session, disconnect: Disconnect) {
-        session.txn.denied_response();
-        session.txn.letters(b"PD");
+        session.txn.count_denied_response();
+        session.txn.set_termination(b"PD");
         session.txn.record.response = -1;
         if disconnect != Disconnect::Reset {
             session.reject(disconnect);
@@ -226,19 +237,19 @@ impl RuleList for ResponseRules<'_, '_> {
     }
 
     fn agents<'a>(&'a mut self, session: &'a mut Session) -> Agents<'a> {
-        session.response_agents(self.coming.server, self.coming.framing)
+        session.response_agents(self.incoming.server, self.incoming.framing)
     }
 
     fn script_limits(&self) -> ScriptLimits {
         ScriptLimits { reads_client: false, deadline: self.has_delay.then_some(self.deadline) }
     }
 
-    fn after_script(&mut self, _: &mut Session, said: Said) -> Vec<u8> {
-        if let Some(edited) = said.edited {
-            self.coming.server.input.replace(&edited);
+    fn after_script(&mut self, _: &mut Session, effects: ChannelChanges) -> Vec<u8> {
+        if let Some(edited) = effects.edited {
+            self.incoming.server.input.replace(&edited);
         }
-        let [for_server, for_client] = said.sent;
-        self.coming.up.head.extend_from_slice(&for_server);
+        let [for_server, for_client] = effects.sent;
+        self.incoming.up.head.extend_from_slice(&for_server);
         for_client
     }
 
@@ -247,12 +258,12 @@ impl RuleList for ResponseRules<'_, '_> {
         session: &mut Session,
         time: Option<Duration>,
         at_least: Option<u64>,
-    ) -> Result<(), End> {
+    ) -> Result<(), Abort> {
         // This rule has its own timeout, even if an earlier wait has expired.
         (self.deadline, self.is_over) = (clock::now().saturating_add(clock::span(time)), false);
         loop {
-            Self::unless_cut(&mut session.txn)?;
-            let length = self.coming.data().len();
+            Self::check_cancelled(&mut session.txn)?;
+            let length = self.incoming.data().len();
             if self.is_complete(length) || at_least.is_some_and(|least| length as u64 >= least) {
                 return Ok(());
             }
@@ -260,8 +271,8 @@ impl RuleList for ResponseRules<'_, '_> {
         }
     }
 
-    async fn pause(&mut self, session: &mut Session, until: Millis) -> Result<(), End> {
-        if self.coming.up.is_done() {
+    async fn pause(&mut self, session: &mut Session, until: Millis) -> Result<(), Abort> {
+        if self.incoming.up.is_done() {
             return session.delay(until, b'H').await;
         }
         session.timer.until(until).await;
@@ -270,9 +281,9 @@ impl RuleList for ResponseRules<'_, '_> {
 
     fn close_server(&mut self) {
         // What the server has sent can still be read.
-        if let Some(socket) = self.coming.server.stream.options() {
+        if let Some(socket) = self.incoming.server.transport.options() {
             let _ = socket.shutdown(std::net::Shutdown::Both);
         }
-        self.coming.up.abandon();
+        self.incoming.up.abandon();
     }
 }

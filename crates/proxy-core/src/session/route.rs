@@ -10,20 +10,20 @@ use proxy_io::clock::{self, NEVER};
 use sample::inputs::Bytes;
 
 use super::Session;
-use super::http::request::Rest;
+use super::http::request::RequestState;
 use super::rule_lists::Outcome;
-use crate::body::bandwidth::Brake;
-use crate::body::flow::{Flow, SilenceLimits};
+use crate::body::bandwidth::BandwidthLimiter;
+use crate::body::flow::{Flow, InactivityTimeouts};
 use crate::body::meter::Meter;
 use crate::filters::script::{filter, service};
 use crate::filters::{cache, reports, unless_rule_failed};
-use crate::pool::connection::Held;
+use crate::pool::connection::ServerConnection;
 use crate::state::phases::RequestPhase;
 use crate::state::slot::Slot;
 use crate::state::{ProxyState, count};
 use crate::txn::Transaction;
 use crate::txn::conditions::{self, Received, text};
-use crate::txn::termination::End;
+use crate::txn::termination::Abort;
 use crate::upstream::select::{Attempts, Dispatch};
 
 impl Session {
@@ -35,36 +35,36 @@ impl Session {
         &mut self,
         proxy: &Arc<ProxyState>,
         phases: &[RequestPhase],
-        rest: &mut Rest,
-    ) -> Result<Outcome, End> {
+        state: &mut RequestState,
+    ) -> Result<Outcome, Abort> {
         for phase in phases {
             match *phase {
-                RequestPhase::LuaFilters => filter::begin_filters(&mut self.txn, proxy)?,
+                RequestPhase::LuaFilters => filter::start_filters(&mut self.txn, proxy)?,
                 RequestPhase::Spoe(event) => {
-                    self.request_agents(rest.body).announce(Some(proxy), event).await?
+                    self.request_agents(state.body).notify_event(Some(proxy), event).await?
                 }
                 // As in HAProxy, this event is not replayed after a frontend in `mode http`.
                 RequestPhase::MissedSpoe(Event::FrontendHttp)
                     if self.txn.front.config.mode == Mode::Http => {}
                 RequestPhase::MissedSpoe(event) => {
-                    self.request_agents(rest.body).catch_up(proxy, event).await?
+                    self.request_agents(state.body).notify_missed_event(proxy, event).await?
                 }
                 RequestPhase::TcpRequestContent => {
-                    let counted = self.txn.tracked.following();
-                    let outcome = self.inspect(proxy, rest).await?;
-                    if !self.txn.record.http && outcome == Outcome::Http {
+                    let tracked_before = self.txn.tracked.active_mask();
+                    let outcome = self.run_content_rules(proxy, state).await?;
+                    if !self.txn.record.http && outcome == Outcome::SwitchToHttp {
                         return Ok(outcome);
                     }
                     // The request was counted after the frontend's rules, but not in the entries that a backend tracks.
                     if self.txn.record.http && !Arc::ptr_eq(proxy, &self.txn.front) {
-                        self.txn.tracked.count_request_without(counted);
+                        self.txn.tracked.count_request_except(tracked_before);
                     }
                 }
                 RequestPhase::MonitorUri => self.monitor(proxy)?,
-                RequestPhase::BufferRequest => self.buffer_request(proxy, rest).await?,
-                RequestPhase::ShowBody => self.txn.show_body(&mut self.client, rest.body),
+                RequestPhase::BufferRequest => self.buffer_request(proxy, state).await?,
+                RequestPhase::ShowBody => self.txn.expose_body(&mut self.client, state.body),
                 RequestPhase::HttpRequest => {
-                    if self.request_rules(proxy, &proxy.config.request_rules, rest).await?
+                    if self.run_request_rules(proxy, &proxy.config.request_rules, state).await?
                         == Outcome::Service
                     {
                         return Ok(Outcome::Service);
@@ -73,7 +73,7 @@ impl Session {
                 RequestPhase::RestrictHeaderNames => self.restrict_header_names(proxy)?,
                 RequestPhase::Stats => {
                     if let Some(page) = reports::page_for(&proxy.config, &self.txn.request) {
-                        Box::pin(self.statistics(proxy, page, rest)).await?;
+                        Box::pin(self.serve_stats(proxy, page, state)).await?;
                         return Ok(Outcome::Service);
                     }
                 }
@@ -88,44 +88,44 @@ impl Session {
     ///
     /// # Errors
     /// There is no backend for this request.
-    pub(crate) fn choose_backend(&mut self) -> Result<Arc<ProxyState>, End> {
+    pub(crate) fn choose_backend(&mut self) -> Result<Arc<ProxyState>, Abort> {
         let front = Arc::clone(&self.txn.front);
         let txn = &self.txn;
         let payload = Bytes { data: self.client.input.bytes(), complete: true };
         let received = Received { payload: Some(payload), ..Received::default() };
-        let is_open = |place: usize| is_open(place, txn, received);
+        let can_select = |index: usize| is_selectable(index, txn, received);
         let take = |switch: &Switch| {
-            let place = match &switch.to {
-                BackendChoice::Known(place) => Some(*place),
+            let index = match &switch.to {
+                BackendChoice::Known(index) => Some(*index),
                 BackendChoice::Named(name) => {
                     let name = text(name, txn, received);
                     std::str::from_utf8(&name)
                         .ok()
-                        .and_then(|name| txn.world.backends.get(name).copied())
+                        .and_then(|name| txn.generation.backends.get(name).copied())
                 }
             };
-            place.is_none_or(is_open).then_some(place)
+            index.is_none_or(can_select).then_some(index)
         };
         let lines = &front.config.switching;
         let chosen = conditions::first_applying(lines, |it| &it.when, txn, received, take);
-        let usual = || front.config.default_backend.filter(|place| is_open(*place));
-        let place = chosen.flatten().or_else(usual);
+        let default = || front.config.default_backend.filter(|index| can_select(*index));
+        let index = chosen.flatten().or_else(default);
         unless_rule_failed(&mut self.txn)?;
         let txn = &self.txn;
         // A service of the frontend responds instead of a backend.
-        let place = place.filter(|_| service::requested(&self.txn).is_none());
+        let index = index.filter(|_| service::requested(&self.txn).is_none());
         if let (None, Some(trace), Some(line)) =
-            (chosen.flatten(), &txn.trace, front.config.places.default_backend)
+            (chosen.flatten(), &txn.trace, front.config.spans.default_backend)
         {
-            trace.chose(line, true);
+            trace.record_choice(line, true);
         }
-        let back = match place.and_then(|place| txn.world.proxies.get(place)) {
+        let back = match index.and_then(|index| txn.generation.proxies.get(index)) {
             Some(back) => Arc::clone(back),
             None if front.config.kind.is_backend() || service::requested(&self.txn).is_some() => {
                 front
             }
             None => {
-                self.txn.letters(b"SC");
+                self.txn.set_termination(b"SC");
                 self.txn.record.request = -1;
                 return Err(self.txn.error(503));
             }
@@ -135,17 +135,17 @@ impl Session {
             return Ok(Arc::clone(&self.txn.front));
         }
         self.txn.record.backend = Some(Arc::clone(&back.config.name));
-        if let Some(served) = &self.txn.served {
-            served.goes_to(&back, None);
+        if let Some(handle) = &self.txn.handle {
+            handle.set_target(&back, None);
         }
         self.txn.back = Some(Arc::clone(&back));
         let datagrams = |proxy: &ProxyState| proxy.config.mode == Mode::Udp;
-        let fits = !self.txn.record.http
+        let is_compatible = !self.txn.record.http
             || back.config.mode == Mode::Http
             || service::requested(&self.txn).is_some();
-        if !fits || datagrams(&back) != datagrams(&self.txn.front) {
-            self.txn.letters(b"IR");
-            return Err(End::Close);
+        if !is_compatible || datagrams(&back) != datagrams(&self.txn.front) {
+            self.txn.set_termination(b"IR");
+            return Err(Abort::Close);
         }
         Ok(back)
     }
@@ -160,17 +160,17 @@ impl Session {
         back: &Arc<ProxyState>,
         attempts: &mut Attempts,
         body: Framing,
-    ) -> Result<(Held, Option<Slot>), End> {
+    ) -> Result<(Box<ServerConnection>, Option<Slot>), Abort> {
         // Rules whose wait was cancelled have not decided whether the request may pass.
-        self.txn.unless_cut(b'R')?;
-        if let Some(link) = service::begin(&mut self.txn) {
+        self.txn.check_cancelled(b'R')?;
+        if let Some(connection) = service::start(&mut self.txn) {
             (self.txn.record.queue, self.txn.record.connect) = (0, 0);
-            self.txn.letters(b"LR");
+            self.txn.set_termination(b"LR");
             count(&self.txn.front.front.intercepted);
-            return Ok((link, None));
+            return Ok((connection, None));
         }
         let mut dispatch = self.dispatch(back, attempts);
-        let criteria = dispatch.wish();
+        let criteria = dispatch.selection_criteria();
         unless_rule_failed(dispatch.txn)?;
         dispatch.acquire(criteria, body).await
     }
@@ -179,11 +179,11 @@ impl Session {
     /// client still sends, as over a WebSocket.
     pub(super) fn attach_meters(&mut self, up: &mut Flow, down: &mut Flow) {
         up.meter = Meter::new(&self.txn, false);
-        if let Some(mut later) = Brake::take(&mut self.txn, false) {
-            up.brake.get_or_insert_default().append(&mut later);
+        if let Some(mut later) = BandwidthLimiter::take(&mut self.txn, false) {
+            up.limiter.get_or_insert_default().append(&mut later);
         }
         down.meter = Meter::new(&self.txn, true);
-        down.brake = Brake::take(&mut self.txn, true);
+        down.limiter = BandwidthLimiter::take(&mut self.txn, true);
     }
 
     /// The parts of the session that server selection needs.
@@ -192,47 +192,47 @@ impl Session {
         back: &'a Arc<ProxyState>,
         attempts: &'a mut Attempts,
     ) -> Dispatch<'a> {
-        let Self { txn, client, timer, affinity, own, .. } = self;
-        Dispatch { txn, client, timer, affinity, own, back, attempts }
+        let Self { txn, client, timer, affinity, private_connections, .. } = self;
+        Dispatch { txn, client, timer, affinity, private: private_connections, back, attempts }
     }
 
     /// The inactivity timeouts of client and server. `tunnel`: bytes are forwarded without inspection.
-    pub(crate) fn silence_limits(&self, back: &ProxyState, tunnel: bool) -> SilenceLimits {
+    pub(crate) fn silence_limits(&self, back: &ProxyState, tunnel: bool) -> InactivityTimeouts {
         // UDP has no end of stream to pass on to the server.
-        let may_listen = back.config.mode != Mode::Udp;
+        let half_close_on_timeout = back.config.mode != Mode::Udp;
         // UDP sessions end only by timeout. A `timeout tunnel` of an hour in `defaults` would exhaust `maxconn`.
-        let usual = back.config.timeouts.tunnel.filter(|_| back.config.mode != Mode::Udp);
+        let default = back.config.timeouts.tunnel.filter(|_| back.config.mode != Mode::Udp);
         let (front, back) = (&self.txn.front.config.timeouts, &back.config.timeouts);
         let overrides = &self.txn.overrides.timeouts;
         let span = clock::span;
-        let both = match (tunnel, overrides.1.unwrap_or_else(|| span(usual))) {
-            (true, both) if both < NEVER => Some(both),
+        let tunnel_timeout = match (tunnel, overrides.1.unwrap_or_else(|| span(default))) {
+            (true, tunnel_timeout) if tunnel_timeout < NEVER => Some(tunnel_timeout),
             _ => None,
         };
-        let client = both.unwrap_or_else(|| self.txn.client_timeout());
+        let client = tunnel_timeout.unwrap_or_else(|| self.txn.client_timeout());
         let server = match service::requested(&self.txn).is_some() || self.txn.is_report {
             // An internal service has no timeout.
             true => NEVER,
-            false => both.or(overrides.0).unwrap_or_else(|| span(back.server)),
+            false => tunnel_timeout.or(overrides.0).unwrap_or_else(|| span(back.server)),
         };
-        let fin = |own: Option<std::time::Duration>, usual| {
-            own.map_or(usual, |own| own.as_millis() as u64)
+        let fin = |configured: Option<std::time::Duration>, default| {
+            configured.map_or(default, |configured| configured.as_millis() as u64)
         };
-        SilenceLimits {
+        InactivityTimeouts {
             client,
             server,
             client_fin: fin(front.client_fin, client),
             server_fin: fin(back.server_fin, server),
-            may_leave: self.txn.aborts_on_close(),
-            may_listen,
+            abort_on_close: self.txn.aborts_on_close(),
+            half_close_on_timeout,
             request_first: back.request_first && !tunnel,
         }
     }
 }
 
 /// Whether a rule may send this request to the backend at `index`.
-fn is_open(place: usize, txn: &Transaction, received: Received<'_>) -> bool {
-    let is_hidden = txn.world.config.passes_over(place);
+fn is_selectable(index: usize, txn: &Transaction, received: Received<'_>) -> bool {
+    let is_hidden = txn.generation.config.skips_backend(index);
     let mut forced = txn.front.config.forced_switches.iter();
     !is_hidden || forced.any(|when| conditions::applies(when, txn, received))
 }

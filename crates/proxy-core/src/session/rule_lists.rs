@@ -13,20 +13,20 @@ use proxy_io::buffer::Buffer;
 use proxy_io::clock::{self, Millis};
 use proxy_transport::side::{Gone, unless_gone};
 use proxy_transport::sockopt::Disconnect;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use sample::inputs::Bytes;
 
 use super::{ClientProtocol, Session};
-use crate::filters::script::action::{self, Inspection, Said};
+use crate::filters::script::action::{self, ChannelChanges, Inspection};
 use crate::filters::script::service;
 use crate::filters::spoe::Agents;
 use crate::filters::{reports, resolve};
 use crate::rules;
 use crate::state::ProxyState;
 use crate::txn::conditions::Received;
-use crate::txn::termination::{End, Halt};
+use crate::txn::termination::{Abort, Halt};
 use crate::txn::verdict::Verdict;
-use crate::txn::{Opening, local_response, size};
+use crate::txn::{InspectState, local_response, size};
 
 /// The result of a list that lets the session continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,11 +36,11 @@ pub(super) enum Outcome {
     /// A service responds, so later rules of this proxy are skipped.
     Service,
     /// `switch-mode http`
-    Http,
+    SwitchToHttp,
 }
 
 /// What rules can see of a stream or a body at this moment.
-pub(super) struct Visible<'a> {
+pub(super) struct VisibleData<'a> {
     pub(super) data: Cow<'a, [u8]>,
     /// No more data is waited for.
     pub(super) is_complete: bool,
@@ -62,10 +62,10 @@ pub(super) struct ScriptLimits {
 /// The configuration allows each action only in some lists. The methods with a default are for actions that not all have.
 pub(super) trait RuleList {
     /// Prepares for evaluating the `remaining` rules. `false`: the list is over.
-    fn resume(&mut self, session: &mut Session, remaining: &[Rule]) -> Result<bool, End>;
+    fn resume(&mut self, session: &mut Session, remaining: &[Rule]) -> Result<bool, Abort>;
 
     /// What has arrived of the stream or the body. `client` is the client's input buffer.
-    fn visible<'a>(&'a self, client: &'a Buffer) -> Visible<'a>;
+    fn visible<'a>(&'a self, client: &'a Buffer) -> VisibleData<'a>;
 
     /// Presents these bytes to expressions as the stream's payload, as the body, or as both.
     fn received(bytes: Bytes<'_>) -> Received<'_>;
@@ -76,9 +76,9 @@ pub(super) trait RuleList {
         &mut self,
         session: &mut Session,
         rules: &[Rule],
-        at: usize,
+        index: usize,
         may_restart: bool,
-    ) -> Result<usize, End>;
+    ) -> Result<usize, Abort>;
 
     /// Counts a response that `action` has made, and sets the termination state.
     fn respond(&self, session: &mut Session, action: &Action, is_denied: bool);
@@ -95,7 +95,7 @@ pub(super) trait RuleList {
     }
 
     /// Applies what a Lua action has done to the streams. Returns the bytes that it has for the client.
-    fn after_script(&mut self, _: &mut Session, _: Said) -> Vec<u8> {
+    fn after_script(&mut self, _: &mut Session, _: ChannelChanges) -> Vec<u8> {
         Vec::new()
     }
 
@@ -105,12 +105,12 @@ pub(super) trait RuleList {
         _: &mut Session,
         _time: Option<Duration>,
         _at_least: Option<u64>,
-    ) -> Result<(), End> {
+    ) -> Result<(), Abort> {
         Ok(())
     }
 
     /// `pause`
-    async fn pause(&mut self, session: &mut Session, until: Millis) -> Result<(), End> {
+    async fn pause(&mut self, session: &mut Session, until: Millis) -> Result<(), Abort> {
         session.delay(until, b'R').await
     }
 
@@ -133,53 +133,56 @@ impl Session {
         proxy: &ProxyState,
         rules: &[Rule],
         list: &mut L,
-    ) -> Result<Outcome, End> {
-        let mut at = 0;
-        while list.resume(self, &rules[at..])? {
+    ) -> Result<Outcome, Abort> {
+        let mut index = 0;
+        while list.resume(self, &rules[index..])? {
             let visible = list.visible(&self.client.input);
             let received =
                 L::received(Bytes { data: &visible.data, complete: visible.is_complete });
-            let opening = self.txn.opening;
+            let opening = self.txn.inspect_state;
             if visible.awaits_response_body {
-                self.txn.opening = Opening::Answered;
+                self.txn.inspect_state = InspectState::ResponseBodyPending;
             }
-            let mut verdict = rules::run(rules, &mut at, &mut self.txn, received);
-            self.txn.opening = opening;
+            let mut verdict = rules::run(rules, &mut index, &mut self.txn, received);
+            self.txn.inspect_state = opening;
 
             if let Verdict::Script(action) = verdict {
                 let ScriptLimits { reads_client, deadline } = list.script_limits();
                 let inspection = Inspection {
-                    stream: reads_client.then_some(&mut self.client.stream),
+                    stream: reads_client.then_some(&mut self.client.transport),
                     deadline,
                 };
-                let (txn, timer, mut said) = (&mut self.txn, &mut self.timer, Said::default());
+                let (txn, timer, mut effects) =
+                    (&mut self.txn, &mut self.timer, ChannelChanges::default());
                 verdict =
-                    Box::pin(action::run(action, txn, received, timer, &mut said, inspection))
+                    Box::pin(action::run(action, txn, received, timer, &mut effects, inspection))
                         .await;
-                let for_client = list.after_script(self, said);
+                let for_client = list.after_script(self, effects);
                 if !for_client.is_empty() {
-                    Box::pin(self.send(&for_client)).await;
+                    Box::pin(self.send_raw(&for_client)).await;
                 }
             }
 
             match verdict {
                 Verdict::Pass => break,
-                Verdict::Wait => at = list.wait(self, rules, at, true).await?,
-                Verdict::WaitHere => at = list.wait(self, rules, at, false).await?,
-                Verdict::Body(time, at_least) => list.wait_for_body(self, time, at_least).await?,
+                Verdict::Wait => index = list.wait(self, rules, index, true).await?,
+                Verdict::WaitHere => index = list.wait(self, rules, index, false).await?,
+                Verdict::WaitForBody(time, at_least) => {
+                    list.wait_for_body(self, time, at_least).await?
+                }
                 Verdict::Pause(time) => list.pause(self, clock::now() + time).await?,
-                Verdict::Hint => self.send_hints().await,
+                Verdict::SendHints => self.send_hints().await,
                 Verdict::SendGroup(engine, group) => {
                     list.agents(self).send_group(proxy, engine, group).await?
                 }
                 Verdict::Resolve(action, name) => {
                     Box::pin(self.resolve(action, name, list.resolve_deadline())).await?
                 }
-                Verdict::Ask(service) => {
-                    Box::pin(self.authorize(service)).await.inspect_err(|end| {
+                Verdict::AuthRequest(service) => {
+                    Box::pin(self.authorize(service)).await.inspect_err(|abort| {
                         // A client abort is not a denial.
-                        if !matches!(end, End::Close) {
-                            self.txn.denied(proxy);
+                        if !matches!(abort, Abort::Close) {
+                            self.txn.count_denied_request(proxy);
                         }
                     })?
                 }
@@ -188,28 +191,28 @@ impl Session {
                     return Ok(Outcome::Service);
                 }
                 Verdict::Prometheus => {
-                    self.txn.answer_here();
+                    self.txn.mark_local_response();
                     return reports::metrics(&mut self.txn).map(|()| Outcome::Service);
                 }
-                Verdict::Http(protocol) => {
-                    self.speaks = protocol.map_or(self.speaks, ClientProtocol::only);
-                    return Ok(Outcome::Http);
+                Verdict::SwitchToHttp(protocol) => {
+                    self.protocol = protocol.map_or(self.protocol, ClientProtocol::from_proto);
+                    return Ok(Outcome::SwitchToHttp);
                 }
-                Verdict::Part => {
+                Verdict::CloseServer => {
                     list.close_server();
                     break;
                 }
-                Verdict::Answer { body, denied } => {
+                Verdict::Respond { body, denied } => {
                     // An error in a condition responds before `index` has passed its rule, and always denies.
-                    list.respond(self, &rules[at.saturating_sub(1)].action, denied);
-                    return Err(End::Answer(body));
+                    list.respond(self, &rules[index.saturating_sub(1)].action, denied);
+                    return Err(Abort::Respond(body));
                 }
                 Verdict::Tarpit(reply) => return Err(self.tarpit(proxy, reply).await),
                 Verdict::Reject(disconnect) => {
                     list.reject(self, disconnect);
-                    return Err(End::Close);
+                    return Err(Abort::Close);
                 }
-                Verdict::Go
+                Verdict::Continue
                 | Verdict::Script(_)
                 | Verdict::ExpectProxy
                 | Verdict::ExpectNetscaler => {}
@@ -228,35 +231,37 @@ impl Session {
         action: &Action,
         name: String,
         deadline: Option<Millis>,
-    ) -> Result<(), End> {
-        let may_leave = deadline.is_none() && self.txn.aborts_on_close();
-        let client = may_leave.then_some((&mut self.client, Gone::Anyhow));
+    ) -> Result<(), Abort> {
+        let aborts_on_close = deadline.is_none() && self.txn.aborts_on_close();
+        let client = aborts_on_close.then_some((&mut self.client, Gone::Always));
         let deadline = deadline.unwrap_or(clock::NEVER);
-        let resolving = resolve::name(action, name, deadline, &mut self.txn, &mut self.timer);
+        let resolving = resolve::do_resolve(action, name, deadline, &mut self.txn, &mut self.timer);
         if unless_gone(client, resolving).await.is_none() {
-            self.txn.halted(Halt::Client, b'R');
-            return Err(End::Close);
+            self.txn.record_halt(Halt::ClientAbort, b'R');
+            return Err(Abort::Close);
         }
-        self.txn.unless_cut(b'R')
+        self.txn.check_cancelled(b'R')
     }
 
     /// Holds the request for `timeout tarpit`, then denies it.
-    async fn tarpit(&mut self, proxy: &ProxyState, reply: &Reply) -> End {
-        let began = clock::now();
-        self.txn.denied(proxy);
+    async fn tarpit(&mut self, proxy: &ProxyState, reply: &Reply) -> Abort {
+        let started = clock::now();
+        self.txn.count_denied_request(proxy);
         self.txn.count(Data::ErrorCount, 1);
-        self.txn.letters(b"PT");
-        if let Stream::Http2(stream) = &self.client.stream {
+        self.txn.set_termination(b"PT");
+        if let Transport::Multiplexed(stream) = &self.client.transport {
             stream.ignore_body();
         }
         let time = self.txn.tarpit_timeout(&proxy.config);
-        let over = self.timer.until(began.saturating_add(time));
-        let client =
-            self.txn.may_leave_tarpit(&proxy.config).then_some((&mut self.client, Gone::Anyhow));
+        let over = self.timer.until(started.saturating_add(time));
+        let client = self
+            .txn
+            .tarpit_ends_on_close(&proxy.config)
+            .then_some((&mut self.client, Gone::Always));
         unless_gone(client, over).await;
         self.txn.record.request = -1;
-        self.txn.record.queue = (clock::now() - began) as i64;
-        End::Answer(local_response::reply(&mut self.txn, reply))
+        self.txn.record.queue = (clock::now() - started) as i64;
+        Abort::Respond(local_response::reply(&mut self.txn, reply))
     }
 
     /// Sends the 103 response that `early-hint` rules have built.
@@ -264,7 +269,7 @@ impl Session {
         let hints = rules::take_hints(&mut self.txn);
         if self.txn.request.version() != http::Version::Http10 {
             self.txn.record.bytes_read += size(&hints);
-            self.tell(&hints).await;
+            self.send_interim_response(&hints).await;
         }
     }
 

@@ -7,7 +7,7 @@ use haproxy_cfg::model::proxy::Mode;
 use proxy_io::clock::{self, Millis, NEVER};
 use proxy_io::timer::Cancellation as _;
 
-use crate::pool::spec::{ConnectSpec, To};
+use crate::pool::spec::{ConnectAddress, ConnectSpec};
 use crate::state::ProxyState;
 use crate::state::view::is_reached_from_itself;
 use crate::txn::Transaction;
@@ -15,58 +15,67 @@ use crate::txn::renew::would_ban;
 use crate::upstream::affinity::Affinity;
 
 /// How often an active session checks its server.
-const LOOK: Millis = 1000;
+const CHECK_INTERVAL: Millis = 1000;
 
 /// Ends a session whose server was removed, is out of service or has a new address, or whose client a reload has
 /// banned. A UDP client is not notified and may keep sending forever, and a removed server has no health checks.
-pub(crate) struct Route {
+pub(crate) struct UdpWatch {
     /// When the next check is due.
-    due: Millis,
+    next_check: Millis,
     /// The configuration load at the last check. `None`: the one that admitted the session.
     loaded: Option<u64>,
 }
 
-impl Route {
+impl UdpWatch {
     /// Creates the watch for a new session. It never checks a TCP session.
     pub(crate) fn new(back: &ProxyState) -> Self {
-        let due = if back.config.mode == Mode::Udp { clock::now() + LOOK } else { NEVER };
-        Self { due, loaded: None }
+        let next_check =
+            if back.config.mode == Mode::Udp { clock::now() + CHECK_INTERVAL } else { NEVER };
+        Self { next_check, loaded: None }
     }
 
     /// Checks the session if that is due. Call it whenever the session is active. `to`: the destination of its
     /// datagrams.
-    pub(crate) fn look(&mut self, txn: &Transaction, affinity: Option<&Affinity>, to: &To) {
-        if clock::now() < self.due {
+    pub(crate) fn check(
+        &mut self,
+        txn: &Transaction,
+        affinity: Option<&Affinity>,
+        to: &ConnectAddress,
+    ) {
+        if clock::now() < self.next_check {
             return;
         }
-        self.due = clock::now() + LOOK;
-        let (Some(back), Some(server), Some(served)) = (&txn.back, &txn.server, &txn.served) else {
+        self.next_check = clock::now() + CHECK_INTERVAL;
+        let (Some(back), Some(server), Some(handle)) = (&txn.back, &txn.server, &txn.handle) else {
             return;
         };
-        let newer = txn.world.process.newer(&txn.world);
-        let world = newer.as_ref().unwrap_or(&txn.world);
+        let newer = txn.generation.process.newer(&txn.generation);
+        let generation = newer.as_ref().unwrap_or(&txn.generation);
         let source = txn.outgoing.as_ref().and_then(|it| it.source);
-        let is_good = world.backend(&back.config.name).is_some_and(|back| {
-            back.servers.iter().enumerate().any(|(place, now)| {
+        let is_usable = generation.backend(&back.config.name).is_some_and(|back| {
+            back.servers.iter().enumerate().any(|(index, now)| {
                 now.is(server)
-                    && affinity.is_none_or(|it| it.can_be(back, place))
+                    && affinity.is_none_or(|it| it.can_use(back, index))
                     && ConnectSpec::new(txn, back, Some(now))
                         .is_ok_and(|spec| spec.to == *to && !has_lost_source(&spec, source))
             })
         });
-        let front =
-            world.frontends.get(&txn.front.config.name).map(|at| &world.proxies[*at].config);
+        let front = generation
+            .frontends
+            .get(&txn.front.config.name)
+            .map(|index| &generation.proxies[*index].config);
         let is_reloaded =
-            self.loaded.replace(world.loaded).unwrap_or(txn.world.loaded) != world.loaded;
+            self.loaded.replace(generation.loaded_id).unwrap_or(txn.generation.loaded_id)
+                != generation.loaded_id;
         let is_banned = front.filter(|_| is_reloaded).is_some_and(|front| {
             let old = &txn.front.config;
             would_ban(&front.connection_rules, &old.connection_rules, txn)
                 || would_ban(&front.session_rules, &old.session_rules, txn)
         });
         if is_banned {
-            served.cancel(b'K');
-        } else if !is_good {
-            served.cancel(b'D');
+            handle.cancel(b'K');
+        } else if !is_usable {
+            handle.cancel(b'D');
         }
     }
 }
@@ -92,9 +101,9 @@ fn has_lost_source(spec: &ConnectSpec, source: Option<SocketAddr>) -> bool {
     }
     // A lack of descriptors says nothing about the address.
     let Ok(socket) = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)) else { return false };
-    let is_here = is_reached_from_itself(&socket, source);
-    if is_here {
-        FOUND.set(Some((source.ip(), clock::now() + LOOK / 10)));
+    let is_local = is_reached_from_itself(&socket, source);
+    if is_local {
+        FOUND.set(Some((source.ip(), clock::now() + CHECK_INTERVAL / 10)));
     }
-    !is_here
+    !is_local
 }

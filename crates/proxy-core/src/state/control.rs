@@ -13,13 +13,13 @@ use http::h1::Framing;
 use lua::Datum;
 use proxy_io::socket::Socket;
 
-use super::{Process, ProxyState, World};
+use super::{Generation, Process, ProxyState};
 
 /// The path under which a CA asks for the token of an `http-01` challenge.
 pub const ACME_PATH: &[u8] = b"/.well-known/acme-challenge/";
 
 /// A [`Report`] is sent in chunks of about this many bytes.
-pub const PIECE: usize = 16 << 10;
+pub const REPORT_CHUNK_SIZE: usize = 16 << 10;
 
 /// A future of the control plane. It runs on the caller's thread.
 pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
@@ -54,7 +54,7 @@ pub trait LocalServices {
     /// arrived. `is_admin`: a `stats admin` condition matches.
     fn statistics_page(
         &self,
-        world: &World,
+        generation: &Generation,
         proxy: &Arc<Proxy>,
         request: &Head,
         body: Option<&[u8]>,
@@ -78,18 +78,18 @@ pub trait LocalServices {
 /// A long response body that is written as fast as its client reads.
 pub trait Report: Debug {
     /// Whether `http-response` rules see the response. As in HAProxy, they do not see that of `stats uri`.
-    fn is_ruled(&self) -> bool;
+    fn applies_response_rules(&self) -> bool;
 
     /// Writes the body to `pipe`, in chunks or until the pipe closes.
     fn send<'a>(
         &'a self,
-        world: &'a World,
+        generation: &'a Generation,
         pipe: Socket,
         framing: Framing,
     ) -> LocalFuture<'a, io::Result<()>>;
 
     /// The whole body.
-    fn whole<'a>(&'a self, world: &'a World) -> LocalFuture<'a, String>;
+    fn to_text<'a>(&'a self, generation: &'a Generation) -> LocalFuture<'a, String>;
 }
 
 /// Name resolution.
@@ -116,14 +116,24 @@ pub trait Resolver {
 pub trait Admin {
     /// Runs a command at the admin level for a script of `world`, and returns the response. `None`: the proxy is not
     /// running yet.
-    fn run_command(&self, world: &World, words: &[String], payload: Option<&str>)
-    -> Option<String>;
+    fn run_command(
+        &self,
+        generation: &Generation,
+        words: &[String],
+        payload: Option<&str>,
+    ) -> Option<String>;
 
     /// The figures of `show info`.
-    fn process_statistics(&self, world: &World) -> Statistics;
+    fn process_statistics(&self, generation: &Generation) -> Statistics;
 
     /// The statistics of a proxy's frontend (`kind` 0) or backend (1), or of its server (2) or listener (3) `name`.
-    fn statistics(&self, world: &World, proxy: &str, kind: i64, name: &str) -> Option<Statistics>;
+    fn statistics(
+        &self,
+        generation: &Generation,
+        proxy: &str,
+        kind: i64,
+        name: &str,
+    ) -> Option<Statistics>;
 }
 
 /// Receives changes in the health of servers and backends.
@@ -132,5 +142,5 @@ pub trait Observer {
     fn availability_changed(&self, process: &Process);
 
     /// Sends an `email-alert`, if the proxy wants alerts of this syslog level.
-    fn send_alert(&self, world: &World, proxy: &ProxyState, level: u8, text: &str);
+    fn send_alert(&self, generation: &Generation, proxy: &ProxyState, level: u8, text: &str);
 }

@@ -24,7 +24,7 @@ pub struct Counters {
     /// All sessions (`stot`).
     pub sessions_total: AtomicU64,
     /// Sessions that a server was chosen for (`lbtot`).
-    pub chosen: AtomicU64,
+    pub selections: AtomicU64,
     /// Reused server connections (`reuse`).
     pub reuses: AtomicU64,
     /// All requests (`req_tot`).
@@ -90,19 +90,19 @@ pub struct Counters {
     /// The log line counter (`%lc`).
     pub(crate) numbered_lines: AtomicU64,
     /// How many of `sessions` are [draining](crate::state::draining) after a reload.
-    pub(crate) former: AtomicU32,
+    pub(crate) draining: AtomicU32,
     /// A backend's share of the [`Lingering`](proxy_transport::linger::Lingering) slots.
     pub(crate) lingering: linger::Share,
 }
 
 impl Counters {
     /// Counts a new session. Returns the number of current sessions, including it.
-    pub fn begin(&self) -> u32 {
+    pub fn start_session(&self) -> u32 {
         self.count_session();
-        self.take_place()
+        self.add_current()
     }
 
-    fn take_place(&self) -> u32 {
+    fn add_current(&self) -> u32 {
         let now = self.sessions.fetch_add(1, Ordering::Relaxed) + 1;
         raise(&self.sessions_max, now);
         now
@@ -115,12 +115,12 @@ impl Counters {
     }
 
     /// Counts the end of a session.
-    pub fn end(&self) {
+    pub fn end_session(&self) {
         self.sessions.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// Counts a response with this status that was sent to a client.
-    pub fn response(&self, status: u16) {
+    pub fn count_response(&self, status: u16) {
         let class = match status / 100 {
             class @ 1..=5 => class as usize - 1,
             _ => 5,
@@ -130,9 +130,9 @@ impl Counters {
 }
 
 /// Raises a maximum. Most values are not larger, and a plain load does not slow other threads.
-fn raise(most: &AtomicU32, value: u32) {
-    if value > most.load(Ordering::Relaxed) {
-        most.fetch_max(value, Ordering::Relaxed);
+fn raise(max: &AtomicU32, value: u32) {
+    if value > max.load(Ordering::Relaxed) {
+        max.fetch_max(value, Ordering::Relaxed);
     }
 }
 
@@ -174,7 +174,7 @@ impl Latencies {
 #[derive(Debug, Default)]
 pub struct Rate {
     rate: balance::rate::Rate,
-    most: AtomicU32,
+    max: AtomicU32,
 }
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -183,7 +183,7 @@ impl Rate {
     /// Counts an event.
     pub fn count(&self) {
         let now = self.rate.add(1, SECOND, Time::from_millis(clock::now()));
-        raise(&self.most, now);
+        raise(&self.max, now);
     }
 
     /// The number of events in the last second.
@@ -197,13 +197,13 @@ impl Rate {
     }
 
     /// Resets the peak (`clear counters`).
-    pub fn forget_most(&self) {
-        self.most.store(0, Ordering::Relaxed);
+    pub fn reset_max(&self) {
+        self.max.store(0, Ordering::Relaxed);
     }
 
     /// The peak rate per second.
-    pub fn most(&self) -> u32 {
-        self.most.load(Ordering::Relaxed)
+    pub fn max(&self) -> u32 {
+        self.max.load(Ordering::Relaxed)
     }
 }
 
@@ -227,12 +227,12 @@ impl Times {
 
 /// A session that is counted until this is dropped.
 #[derive(Debug)]
-pub struct Counted(Arc<Counters>);
+pub struct CountedSession(Arc<Counters>);
 
-impl Counted {
+impl CountedSession {
     /// Counts a new session.
-    pub fn begin(counters: &Arc<Counters>) -> Self {
-        counters.begin();
+    pub fn start(counters: &Arc<Counters>) -> Self {
+        counters.start_session();
         let now = clock::now() as i64;
         if counters.last_session.load(Ordering::Relaxed) != now {
             counters.last_session.store(now, Ordering::Relaxed);
@@ -242,14 +242,14 @@ impl Counted {
 
     /// Counts a frontend's client as current. It counts as a new session only after handshake and rules have admitted
     /// it: rejected clients must not use up the rate limit of others.
-    pub fn arrive(counters: &Arc<Counters>) -> Self {
-        counters.take_place();
+    pub fn accept(counters: &Arc<Counters>) -> Self {
+        counters.add_current();
         Self(Arc::clone(counters))
     }
 }
 
-impl Drop for Counted {
+impl Drop for CountedSession {
     fn drop(&mut self) {
-        self.0.end();
+        self.0.end_session();
     }
 }

@@ -21,10 +21,10 @@ impl Edit {
     }
 
     /// The index in the old list of an item of the new one. `None`: it is in the range that differs.
-    pub(crate) fn origin(&self, place: usize) -> Option<usize> {
-        match place.checked_sub(self.new.end) {
+    pub(crate) fn origin(&self, index: usize) -> Option<usize> {
+        match index.checked_sub(self.new.end) {
             Some(after) => Some(self.old.end + after),
-            None => (place < self.new.start).then_some(place),
+            None => (index < self.new.start).then_some(index),
         }
     }
 }
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_outside_of_the_edit_know_their_old_places() {
+    fn items_outside_the_edit_map_to_their_old_indexes() {
         for (old, new, origins) in [
             ("abc", "abcd", "012-"),
             ("abc", "ac", "02"),
@@ -44,7 +44,7 @@ mod tests {
             ("", "a", "-"),
         ] {
             let edit = Edit::between(old.as_bytes(), new.as_bytes(), u8::eq);
-            let origin = |place| edit.origin(place).map_or("-".to_owned(), |it| it.to_string());
+            let origin = |index| edit.origin(index).map_or("-".to_owned(), |it| it.to_string());
             assert_eq!((0..new.len()).map(origin).collect::<String>(), origins, "{old} {new}");
         }
     }

@@ -10,26 +10,26 @@ use http::h1::Malformed;
 use proxy_io::lock::lock;
 
 use super::log::accept_date;
-use super::{Label, ProxyState, ServerState};
+use super::{ProxyLabel, ProxyState, ServerState};
 
 /// The number of captures of all proxies since the start.
 static TOTAL: AtomicU64 = AtomicU64::new(0);
 /// The maximum number of bytes captured of a message.
-const MOST: usize = 16384;
+const MAX_CAPTURE: usize = 16384;
 /// Bytes in a line of the dump.
 const WIDTH: usize = 70;
 
 /// The last invalid request and the last invalid response.
 #[derive(Debug, Default)]
-pub struct Errors(Mutex<[Option<Refused>; 2]>);
+pub struct Errors(Mutex<[Option<InvalidMessage>; 2]>);
 
 #[derive(Debug)]
-struct Refused {
+struct InvalidMessage {
     when: SystemTime,
     number: u64,
     client: Option<SocketAddr>,
     /// The other side's proxy, and the server.
-    other: Option<Arc<Label>>,
+    other: Option<Arc<ProxyLabel>>,
     server: Option<(Arc<str>, u32)>,
     why: Malformed,
     bytes: Vec<u8>,
@@ -45,18 +45,24 @@ pub(crate) struct Parties<'a> {
 
 impl Errors {
     /// Captures an invalid message. `response`: it came from a server.
-    pub(crate) fn keep(&self, parties: Parties<'_>, response: bool, why: Malformed, bytes: &[u8]) {
+    pub(crate) fn capture(
+        &self,
+        parties: Parties<'_>,
+        response: bool,
+        why: Malformed,
+        bytes: &[u8],
+    ) {
         let Parties { client, other, server } = parties;
-        let refused = Refused {
+        let invalid = InvalidMessage {
             when: SystemTime::now(),
             number: TOTAL.fetch_add(1, Ordering::Relaxed),
             client,
             other: other.map(|it| Arc::clone(&it.label)),
             server: server.map(|it| (Arc::clone(&it.config.name), it.config.id)),
             why,
-            bytes: bytes[..bytes.len().min(MOST)].to_vec(),
+            bytes: bytes[..bytes.len().min(MAX_CAPTURE)].to_vec(),
         };
-        lock(&self.0)[usize::from(response)] = Some(refused);
+        lock(&self.0)[usize::from(response)] = Some(invalid);
     }
 }
 
@@ -67,26 +73,26 @@ pub fn show<'a>(proxies: impl Iterator<Item = &'a Arc<ProxyState>>, side: Option
         format!("Total events captured on [{}] : {total}\n", accept_date(SystemTime::now()));
     for proxy in proxies {
         let kept = lock(&proxy.errors.0);
-        for (refused, response) in kept.iter().zip([false, true]) {
-            if let Some(refused) = refused
+        for (invalid, response) in kept.iter().zip([false, true]) {
+            if let Some(invalid) = invalid
                 && side.is_none_or(|side| side == response)
             {
-                describe(&mut out, proxy, refused, response);
+                describe(&mut out, proxy, invalid, response);
             }
         }
     }
     out
 }
 
-fn describe(out: &mut String, proxy: &ProxyState, refused: &Refused, response: bool) {
+fn describe(out: &mut String, proxy: &ProxyState, invalid: &InvalidMessage, response: bool) {
     let (own, other) = if response { ("backend", "frontend") } else { ("frontend", "backend") };
     let what = if response { "response" } else { "request" };
     let named = |name: &str, id: i64| format!("{name} (#{id})");
     let config = &proxy.config;
-    let there = refused.other.as_ref().map(|it| named(&it.name, it.id.into()));
-    let server = refused.server.as_ref().map(|(name, id)| named(name, (*id).into()));
+    let other_proxy = invalid.other.as_ref().map(|it| named(&it.name, it.id.into()));
+    let server = invalid.server.as_ref().map(|(name, id)| named(name, (*id).into()));
     let none = || named("<NONE>", -1);
-    let client = refused
+    let client = invalid
         .client
         .map_or_else(|| "unix:1".to_owned(), |it| format!("{}:{}", it.ip(), it.port()));
     // Writing to a string cannot fail.
@@ -94,18 +100,18 @@ fn describe(out: &mut String, proxy: &ProxyState, refused: &Refused, response: b
         out,
         " \n[{}] {own} {} (#{}): invalid {what}\n  {other} {}, server {}, event #{}, src {client}\n  \
          len {}, error at position {}: {}\n  \n",
-        accept_date(refused.when),
+        accept_date(invalid.when),
         config.name,
         config.id,
-        there.unwrap_or_else(none),
+        other_proxy.unwrap_or_else(none),
         server.unwrap_or_else(none),
-        refused.number,
-        refused.bytes.len(),
-        refused.why.at,
-        refused.why.what,
+        invalid.number,
+        invalid.bytes.len(),
+        invalid.why.at,
+        invalid.why.what,
     );
     let mut at = 0;
-    for line in refused.bytes.split_inclusive(|&byte| byte == b'\n') {
+    for line in invalid.bytes.split_inclusive(|&byte| byte == b'\n') {
         for (part, piece) in line.chunks(WIDTH).enumerate() {
             let sign = if part == 0 { ' ' } else { '+' };
             let _ = writeln!(out, "  {at:05}{sign} {}", piece.escape_ascii());

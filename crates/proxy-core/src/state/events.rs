@@ -26,11 +26,11 @@ use super::{ProxyState, ServerState};
 /// Maximum number of queued events. Further ones are lost, and counted.
 pub const QUEUE: usize = 4096;
 /// Maximum number of events that are kept until there is a journal.
-const EARLY: usize = 256;
+const MAX_EARLY_EVENTS: usize = 256;
 /// A limit that is reached repeatedly is reported once in this interval.
-const SELDOM: Duration = Duration::from_secs(600);
+const LIMIT_REPORT_INTERVAL: Duration = Duration::from_secs(600);
 /// Maximum number of limits that are remembered.
-const REMEMBERED: usize = 1024;
+const MAX_LIMITS: usize = 1024;
 
 /// The queue of events for the journal.
 #[derive(Debug, Default)]
@@ -45,12 +45,12 @@ pub struct Events {
 
 impl Events {
     /// Adds an event.
-    pub fn tell(&self, record: impl FnOnce() -> Record) {
+    pub fn report(&self, record: impl FnOnce() -> Record) {
         let record = record();
         let mut early = lock(&self.early);
         let is_kept = match self.queue.get() {
             Some(queue) => queue.try_send(record).is_ok(),
-            None if early.len() < EARLY => {
+            None if early.len() < MAX_EARLY_EVENTS => {
                 early.push(record);
                 true
             }
@@ -62,34 +62,34 @@ impl Events {
     }
 
     /// Reports that a limit was reached, at most once per interval. An empty `frontend` means the process.
-    pub fn tell_limit(&self, kind: &'static str, of: &str, what: impl FnOnce() -> String) {
+    pub fn report_limit(&self, kind: &'static str, frontend: &str, what: impl FnOnce() -> String) {
         if self.queue.get().is_none() {
             return;
         }
         {
             let mut limits = lock(&self.limits);
-            let key = (kind, of.to_owned());
-            if limits.get(&key).is_some_and(|told| told.elapsed() < SELDOM) {
+            let key = (kind, frontend.to_owned());
+            if limits.get(&key).is_some_and(|reported| reported.elapsed() < LIMIT_REPORT_INTERVAL) {
                 return;
             }
-            if limits.len() >= REMEMBERED {
+            if limits.len() >= MAX_LIMITS {
                 limits.clear();
             }
             limits.insert(key, Instant::now());
         }
-        let subject = (!of.is_empty()).then_some(of);
-        self.tell(|| event(Severity::Warning, subject, kind, &what(), None));
+        let subject = (!frontend.is_empty()).then_some(frontend);
+        self.report(|| event(Severity::Warning, subject, kind, &what(), None));
     }
 
     /// Reports a change of a server's state. `reason` is as in the log, such as `reason: Layer4 timeout, …`.
-    pub fn tell_server(
+    pub fn report_server(
         &self,
         proxy: &ProxyState,
         server: &ServerState,
         change: &Change,
         reason: Option<&str>,
     ) {
-        self.tell(|| {
+        self.report(|| {
             let (severity, kind) = match change {
                 Change::Down(_) => (Severity::Warning, "server-down"),
                 Change::Stopping(_) => (Severity::Info, "server-stopping"),
@@ -104,7 +104,7 @@ impl Events {
             };
             let name = format!("{}/{}", proxy.config.name, server.config.name);
             let reason = reason.map(|it| it.strip_prefix("reason: ").unwrap_or(it).to_owned());
-            let by_hand = || match change {
+            let by_operator = || match change {
                 Change::Up(Cause::Operator)
                 | Change::Down(Cause::Operator)
                 | Change::Stopping(Cause::Operator)
@@ -114,29 +114,29 @@ impl Events {
                 | Change::Undrained(Cause::Operator) => Some("requested by an operator".to_owned()),
                 _ => None,
             };
-            let cause = reason.or_else(by_hand);
+            let cause = reason.or_else(by_operator);
             event(severity, Some(&name), kind, &change.to_string(), cause)
         });
     }
 
     /// Reports that a backend lost its last server, or has one again.
-    pub(crate) fn tell_backend(&self, proxy: &ProxyState, is_empty: bool) {
-        self.tell(|| backend_event(proxy, is_empty));
+    pub(crate) fn report_backend(&self, proxy: &ProxyState, is_empty: bool) {
+        self.report(|| backend_event(proxy, is_empty));
     }
 
     /// Reports that a command paused or resumed a frontend.
-    pub fn tell_pause(&self, front: &ProxyState, paused: bool) {
+    pub fn report_pause(&self, front: &ProxyState, paused: bool) {
         let (kind, text) = match paused {
             true => ("frontend-paused", "stopped accepting connections: `disable frontend`"),
             false => ("frontend-resumed", "accepts connections again"),
         };
-        self.tell(|| event(Severity::Info, Some(&*front.config.name), kind, text, None));
+        self.report(|| event(Severity::Info, Some(&*front.config.name), kind, text, None));
     }
 
     /// Reports that a command closed the sockets of a frontend.
-    pub fn tell_shutdown(&self, front: &ProxyState) {
+    pub fn report_shutdown(&self, front: &ProxyState) {
         let (name, text) = (&*front.config.name, "closed its sockets: `shutdown frontend`");
-        self.tell(|| event(Severity::Info, Some(name), "frontend-shut-down", text, None));
+        self.report(|| event(Severity::Info, Some(name), "frontend-shut-down", text, None));
     }
 
     /// The number of events that were dropped since the last call.
@@ -190,11 +190,11 @@ pub fn event(
         to: None,
         message: subject.map_or_else(|| text.to_owned(), |subject| format!("({subject}) {text}")),
         cause,
-        hint: what_to_do(kind).map(str::to_owned),
+        hint: hint_for(kind).map(str::to_owned),
     }
 }
 
-fn what_to_do(kind: &str) -> Option<&'static str> {
+fn hint_for(kind: &str) -> Option<&'static str> {
     Some(match kind {
         "descriptors-reached" => {
             "raise the file descriptor limit: LimitNOFILE= in the unit, ulimit-n in `global`"
@@ -217,12 +217,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_journal_gets_what_happened_before_it_began() {
+    fn the_journal_gets_events_from_before_it_was_opened() {
         let events = Events::default();
         let (queue, records) = sync_channel(QUEUE);
-        events.tell(|| event(Severity::Error, None, "backend-down", "", None));
+        events.report(|| event(Severity::Error, None, "backend-down", "", None));
         events.open(queue);
-        events.tell(|| event(Severity::Info, None, "backend-up", "", None));
+        events.report(|| event(Severity::Info, None, "backend-up", "", None));
         let kinds: Vec<String> = records.try_iter().map(|it| it.kind).collect();
         assert_eq!(kinds, ["backend-down", "backend-up"]);
     }

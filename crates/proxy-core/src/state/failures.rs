@@ -10,36 +10,36 @@ use sample::record::Record;
 use status::proxy::{self, Nature};
 
 use super::outage::Outage;
-use super::{Counters, World};
+use super::{Counters, Generation};
 
 /// A kind of failure is forgotten after this long without a recurrence.
-const PAUSE: Millis = 600_000;
+const EXPIRY: Millis = 600_000;
 /// Failures are compared with the traffic of the present period and the one before it.
 pub const PERIOD: Millis = 60_000;
 /// The minimum time between two log lines about failed connection attempts.
-const QUIET: Millis = 1000;
+const LOG_INTERVAL: Millis = 1000;
 /// Maximum number of kinds.
-const KINDS: usize = 16;
+const MAX_KINDS: usize = 16;
 
 /// The failures of a frontend, a backend or a server.
 #[derive(Debug, Default)]
-pub struct Failures(Mutex<Known>);
+pub struct Failures(Mutex<FailureHistory>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct FailureHistory {
     kinds: Vec<Kind>,
     outage: Outage,
     /// The totals at the start of the previous and of the current period.
-    marks: [Totals; 2],
+    period_starts: [Totals; 2],
     /// Why the last connection to the server failed.
-    refusal: String,
+    connect_error: String,
     /// When a failure to start a connection may next be logged.
-    next_complaint: Millis,
+    next_log: Millis,
 }
 
 #[derive(Debug)]
 struct Kind {
-    ended: [u8; 2],
+    termination: [u8; 2],
     reason: String,
     nature: Nature,
     count: u64,
@@ -73,8 +73,8 @@ impl Totals {
 }
 
 /// Starts the next [`PERIOD`].
-pub fn next_period(world: &World) {
-    for proxy in &world.proxies {
+pub fn next_period(generation: &Generation) {
+    for proxy in &generation.proxies {
         let servers = proxy.servers.iter().map(|server| (&server.counters, true));
         for (counters, is_server) in servers.chain([(&proxy.front, false), (&proxy.back, false)]) {
             counters.failures.next_period(Totals::of(counters, is_server));
@@ -99,9 +99,11 @@ const HANDSHAKE: [u8; 2] = *b"  ";
 
 impl Failures {
     /// Records a session's termination state if it is a failure. Client aborts and intended results of rules are not.
-    pub(crate) fn ended(&self, letters: [u8; 2], nature: Nature) {
-        if matches!(letters[0], b'S' | b's' | b'R' | b'I') || matches!(&letters, b"PC" | b"PH") {
-            self.note(letters, String::new(), nature);
+    pub(crate) fn session_ended(&self, termination: [u8; 2], nature: Nature) {
+        if matches!(termination[0], b'S' | b's' | b'R' | b'I')
+            || matches!(&termination, b"PC" | b"PH")
+        {
+            self.record(termination, String::new(), nature);
         }
     }
 
@@ -117,11 +119,11 @@ impl Failures {
 
     /// Records a failed client handshake. A client that only disconnected does not count: TCP health checks do so all
     /// the time.
-    pub(crate) fn handshake(&self, error: &std::io::Error) {
+    pub(crate) fn handshake_failed(&self, error: &std::io::Error) {
         if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) {
             let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
             // One side has rejected the other. Some clients do not encrypt their alert.
-            let is_judged = matches!(
+            let is_rejected = matches!(
                 inner,
                 Some(
                     rustls::Error::AlertReceived(_)
@@ -129,76 +131,84 @@ impl Failures {
                         | rustls::Error::DecryptError
                 )
             );
-            let nature = if is_judged { Nature::Fault } else { Nature::Stray };
-            self.note(HANDSHAKE, proxy_transport::tls::complaint(error), nature);
+            let nature = if is_rejected { Nature::Fault } else { Nature::Stray };
+            self.record(HANDSHAKE, proxy_transport::tls::describe_client_error(error), nature);
         }
     }
 
     /// Records why a connection to the server failed. Its session may still succeed with another one.
-    pub(crate) fn refused(&self, reason: &std::io::Error) {
-        lock(&self.0).refusal = proxy_transport::tls::objection(reason);
+    pub(crate) fn connect_failed(&self, reason: &std::io::Error) {
+        lock(&self.0).connect_error = proxy_transport::tls::describe_server_error(reason);
     }
 
     /// Whether a failure to start a connection should be logged now. This rate-limits the message.
-    pub(crate) fn may_complain(&self) -> bool {
-        let (now, known) = (clock::now(), &mut *lock(&self.0));
-        let may = now >= known.next_complaint;
+    pub(crate) fn may_log(&self) -> bool {
+        let (now, history) = (clock::now(), &mut *lock(&self.0));
+        let may = now >= history.next_log;
         if may {
-            known.next_complaint = now + QUIET;
+            history.next_log = now + LOG_INTERVAL;
         }
         may
     }
 
     fn next_period(&self, totals: Totals) {
-        let known = &mut *lock(&self.0);
-        known.marks = [known.marks[1], totals];
-        for kind in &mut known.kinds {
+        let history = &mut *lock(&self.0);
+        history.period_starts = [history.period_starts[1], totals];
+        for kind in &mut history.kinds {
             kind.recent = [kind.recent[1], 0];
         }
     }
 
-    fn note(&self, ended: [u8; 2], reason: String, nature: Nature) {
+    fn record(&self, termination: [u8; 2], reason: String, nature: Nature) {
         let now = clock::now();
-        let known = &mut *lock(&self.0);
-        known.kinds.retain(|kind| now.saturating_sub(kind.last) < PAUSE);
-        let is_it =
-            |kind: &Kind| (kind.ended, kind.nature, &kind.reason) == (ended, nature, &reason);
-        if let Some(place) = known.kinds.iter().position(is_it) {
-            let kind = &mut known.kinds[place];
+        let history = &mut *lock(&self.0);
+        history.kinds.retain(|kind| now.saturating_sub(kind.last) < EXPIRY);
+        let is_same_kind = |kind: &Kind| {
+            (kind.termination, kind.nature, &kind.reason) == (termination, nature, &reason)
+        };
+        if let Some(index) = history.kinds.iter().position(is_same_kind) {
+            let kind = &mut history.kinds[index];
             (kind.count, kind.last) = (kind.count + 1, now);
             kind.recent[1] += 1;
         } else {
             // Clients can create kinds at will, which must not crowd out the one that matters.
-            known.kinds.sort_by_key(|kind| std::cmp::Reverse(kind.last));
-            known.kinds.truncate(KINDS - 1);
-            let kind =
-                Kind { ended, reason, nature, count: 1, recent: [0, 1], first: now, last: now };
-            known.kinds.push(kind);
+            history.kinds.sort_by_key(|kind| std::cmp::Reverse(kind.last));
+            history.kinds.truncate(MAX_KINDS - 1);
+            let kind = Kind {
+                termination,
+                reason,
+                nature,
+                count: 1,
+                recent: [0, 1],
+                first: now,
+                last: now,
+            };
+            history.kinds.push(kind);
         }
     }
 
     /// The recent failures, the most frequent first.
-    pub fn now(&self, totals: Totals) -> Vec<proxy::Failures> {
+    pub fn current(&self, totals: Totals) -> Vec<proxy::Failures> {
         let now = clock::now();
         let ago = |at: Millis| (now.saturating_sub(at) / 1000) as u32;
-        let known = lock(&self.0);
+        let history = lock(&self.0);
         // Counters may have been cleared.
         let since = |total: u64, mark: u64| total.checked_sub(mark).unwrap_or(total);
-        let requests = since(totals.requests, known.marks[0].requests);
-        let handshakes = since(totals.handshakes, known.marks[0].handshakes);
+        let requests = since(totals.requests, history.period_starts[0].requests);
+        let handshakes = since(totals.handshakes, history.period_starts[0].handshakes);
         let failed = |kind: &Kind| kind.recent[0] + kind.recent[1];
-        let recent = known.kinds.iter().filter(|kind| now.saturating_sub(kind.last) < PAUSE);
+        let recent = history.kinds.iter().filter(|kind| now.saturating_sub(kind.last) < EXPIRY);
         let mut all: Vec<_> = recent
             .map(|kind| proxy::Failures {
-                ended: String::from_utf8_lossy(&kind.ended).trim().to_owned(),
-                reason: match kind.ended {
-                    [b'S', b'C'] => known.refusal.clone(),
+                ended: String::from_utf8_lossy(&kind.termination).trim().to_owned(),
+                reason: match kind.termination {
+                    [b'S', b'C'] => history.connect_error.clone(),
                     _ => kind.reason.clone(),
                 },
                 nature: kind.nature,
                 count: kind.count,
                 recent: failed(kind),
-                among: match kind.ended {
+                among: match kind.termination {
                     HANDSHAKE => handshakes + failed(kind),
                     // The failed requests may have started before the period.
                     _ => requests.max(failed(kind)),
@@ -217,45 +227,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_fails_is_counted_by_its_kind_and_what_is_meant_so_is_not() {
+    fn failures_are_counted_by_kind_and_intended_terminations_are_not() {
         let failures = Failures::default();
-        for letters in [b"sH", b"SC", b"sH", b"--", b"CD", b"PR", b"LR"] {
-            failures.ended(*letters, Nature::Fault);
+        for termination in [b"sH", b"SC", b"sH", b"--", b"CD", b"PR", b"LR"] {
+            failures.session_ended(*termination, Nature::Fault);
         }
-        failures.handshake(&ErrorKind::UnexpectedEof.into());
-        failures.refused(&std::io::Error::other("its certificate has expired"));
-        let told: Vec<_> = failures
-            .now(Totals::default())
+        failures.handshake_failed(&ErrorKind::UnexpectedEof.into());
+        failures.connect_failed(&std::io::Error::other("its certificate has expired"));
+        let reported: Vec<_> = failures
+            .current(Totals::default())
             .into_iter()
             .map(|it| (it.ended, it.count, it.reason))
             .collect();
         let expired = "its certificate has expired".to_owned();
-        assert_eq!(told, [("sH".into(), 2, String::new()), ("SC".into(), 1, expired)]);
+        assert_eq!(reported, [("sH".into(), 2, String::new()), ("SC".into(), 1, expired)]);
     }
 
     #[test]
     fn earlier_traffic_hides_no_outage() {
         let failures = Failures::default();
         let totals = |requests| Totals { requests, handshakes: 0 };
-        let share = |requests| failures.now(totals(requests)).pop().map(|it| (it.recent, it.among));
-        failures.ended(*b"SH", Nature::Fault);
+        let share =
+            |requests| failures.current(totals(requests)).pop().map(|it| (it.recent, it.among));
+        failures.session_ended(*b"SH", Nature::Fault);
         failures.next_period(totals(1000));
         assert_eq!(share(1000), Some((1, 1000)));
-        failures.ended(*b"SH", Nature::Fault);
+        failures.session_ended(*b"SH", Nature::Fault);
         failures.next_period(totals(1001));
-        failures.ended(*b"SH", Nature::Fault);
+        failures.session_ended(*b"SH", Nature::Fault);
         assert_eq!(share(1002), Some((2, 2)));
     }
 
     #[test]
     fn noise_leaves_room_for_a_new_kind() {
         let failures = Failures::default();
-        for number in 0..=KINDS {
-            failures.handshake(&std::io::Error::other(number.to_string()));
+        for number in 0..=MAX_KINDS {
+            failures.handshake_failed(&std::io::Error::other(number.to_string()));
         }
-        let told = failures.now(Totals::default());
-        assert_eq!(told.len(), KINDS);
-        assert!(told.iter().any(|it| it.reason == KINDS.to_string()));
+        let reported = failures.current(Totals::default());
+        assert_eq!(reported.len(), MAX_KINDS);
+        assert!(reported.iter().any(|it| it.reason == MAX_KINDS.to_string()));
     }
 
     #[test]

@@ -17,22 +17,33 @@ use proxy_io::clock;
 use proxy_io::lock::lock;
 
 use super::log::level;
-use super::{ProxyState, ServerState, World, time};
-use crate::pool::connection::{Failure, NoLink};
+use super::{Generation, ProxyState, ServerState, time};
+use crate::pool::connection::{ConnectError, Failure};
 
 /// Handles a server event: an operator's command, a traffic error or a check result. `reason` is for the log.
-pub fn tell(
-    world: &World,
+pub fn report_event(
+    generation: &Generation,
     proxy: &ProxyState,
     server: &ServerState,
     event: Event,
     reason: Option<&str>,
 ) {
-    happen(world, proxy, server, event, &Why { reason, ..Why::default() });
+    handle_event(
+        generation,
+        proxy,
+        server,
+        event,
+        &EventContext { reason, ..EventContext::default() },
+    );
 }
 
 /// `observe`: records that a request succeeded, or failed with an error such as `L4 unsuccessful connection`.
-pub fn observed(world: &World, proxy: &ProxyState, server: &ServerState, error: Option<&str>) {
+pub fn observe_traffic(
+    generation: &Generation,
+    proxy: &ProxyState,
+    server: &ServerState,
+    error: Option<&str>,
+) {
     let verdict = error.map(|error| {
         let count = server.config.error_limit;
         Verdict::new(Status::Traffic)
@@ -41,8 +52,8 @@ pub fn observed(world: &World, proxy: &ProxyState, server: &ServerState, error: 
     let reason =
         verdict.as_ref().map(|it| format!("reason: {}, info: \"{}\"", it.status.text(), it.info));
     let event = Event::Traffic(error.is_none());
-    let why = Why { reason: reason.as_deref(), ..Why::default() };
-    let changes = happen(world, proxy, server, event, &why);
+    let why = EventContext { reason: reason.as_deref(), ..EventContext::default() };
+    let changes = handle_event(generation, proxy, server, event, &why);
     // Too many errors bring the next check forward.
     if changes.contains(&Change::CheckSoon) {
         server.checks.traffic_failures.fetch_add(1, Ordering::Relaxed);
@@ -56,8 +67,8 @@ pub fn observed(world: &World, proxy: &ProxyState, server: &ServerState, error: 
 /// `observe`: records the result of a connection attempt. A failed attempt that many requests shared counts as one
 /// error. From the second consecutive failure on, each request counts: attempts to a hanging server fail only once a
 /// second, and each good check resets the count.
-pub(crate) fn observed_try(
-    world: &World,
+pub(crate) fn observe_connect(
+    generation: &Generation,
     proxy: &ProxyState,
     server: &ServerState,
     failure: Option<&Failure>,
@@ -68,59 +79,59 @@ pub(crate) fn observed_try(
         None => {
             in_a_row.store(0, Ordering::Relaxed);
             if !layer_7 {
-                observed(world, proxy, server, None);
+                observe_traffic(generation, proxy, server, None);
             }
         }
-        Some(Failure { why: NoLink::Exhausted, .. }) => {}
+        Some(Failure { why: ConnectError::Exhausted, .. }) => {}
         Some(Failure { is_shared: true, .. }) if in_a_row.load(Ordering::Relaxed) < 2 => {}
         Some(_) => {
             in_a_row.fetch_add(1, Ordering::Relaxed);
-            observed(world, proxy, server, Some("L4 unsuccessful connection"));
+            observe_traffic(generation, proxy, server, Some("L4 unsuccessful connection"));
         }
     }
 }
 
 /// Notes that a handshake with a server for a client has failed, or may have. Only the check responsible for the server
 /// is notified, which may be that of a tracked server: with `sni req.hdr(host)` any client can cause this.
-pub(crate) fn doubt_sessions(world: &World, server: &ServerState) {
-    for server in with_tracked(world, server) {
-        server.checks.doubts_sessions.store(true, Ordering::Relaxed);
+pub(crate) fn suspect_tls_sessions(generation: &Generation, server: &ServerState) {
+    for server in with_tracked(generation, server) {
+        server.checks.suspects_tls_sessions.store(true, Ordering::Relaxed);
     }
 }
 
 /// A server, the one that it tracks, and so on. The chain ends at a `disabled` backend, whose servers are not checked.
 pub fn with_tracked<'a>(
-    world: &'a World,
+    generation: &'a Generation,
     server: &'a ServerState,
 ) -> impl Iterator<Item = &'a ServerState> {
     let chain = std::iter::successors(Some(server), |server| {
-        let (backend, tracked) = world.tracked_by(server)?;
+        let (backend, tracked) = generation.tracked_server(server)?;
         (!backend.config.disabled).then_some(tracked)
     });
-    chain.take(world.followers.len() + 1)
+    chain.take(generation.tracking_servers.len() + 1)
 }
 
 /// `observe layer7`: records the status of a server's response, or its failure.
-pub fn observed_answer(
-    world: &World,
+pub fn observe_response(
+    generation: &Generation,
     proxy: &ProxyState,
     server: &ServerState,
-    answer: Result<u16, &str>,
+    response: Result<u16, &str>,
 ) {
     if server.config.observe != Some(true) {
         return;
     }
-    let error = match answer {
+    let error = match response {
         Ok(100..=499 | 501 | 505) => None,
         Ok(_) => Some("Wrong http response"),
         Err(error) => Some(error),
     };
-    observed(world, proxy, server, error);
+    observe_traffic(generation, proxy, server, error);
 }
 
 /// The context of a server event, for the log.
 #[derive(Default)]
-pub struct Why<'a> {
+pub struct EventContext<'a> {
     /// Nothing is logged.
     pub silent: bool,
     /// The reason to show in the log line.
@@ -136,23 +147,23 @@ pub struct Check<'a> {
     /// The result of the check.
     pub verdict: &'a Verdict,
     /// The status differs from that of the previous check.
-    pub news: bool,
+    pub status_changed: bool,
 }
 
 /// Locks the health of a server for an event. The state of a tracked server is read again: another thread may have
 /// changed it since, and already have propagated that change.
-fn lock_for<'a>(
-    world: &World,
+fn lock_health<'a>(
+    generation: &Generation,
     server: &'a ServerState,
     event: Event,
 ) -> (MutexGuard<'a, Health>, Event) {
     /// States are applied in the order in which they were read. Locking both servers could deadlock: a reload may
     /// reverse the direction of tracking.
-    static IN_TURN: Mutex<()> = Mutex::new(());
+    static TRACKING_LOCK: Mutex<()> = Mutex::new(());
     if matches!(event, Event::Tracked(_))
-        && let Some(tracked) = with_tracked(world, server).nth(1)
+        && let Some(tracked) = with_tracked(generation, server).nth(1)
     {
-        let _turn = lock(&IN_TURN);
+        let _guard = lock(&TRACKING_LOCK);
         let view = lock(&tracked.health).view();
         return (lock(&server.health), Event::Tracked(view));
     }
@@ -160,14 +171,14 @@ fn lock_for<'a>(
 }
 
 /// Applies an event to a server's health and propagates the result. Returns the changes.
-pub fn happen(
-    world: &World,
+pub fn handle_event(
+    generation: &Generation,
     proxy: &ProxyState,
     server: &ServerState,
     event: Event,
-    why: &Why<'_>,
+    why: &EventContext<'_>,
 ) -> Vec<Change> {
-    let newer = world.process.newer(world);
+    let newer = generation.process.newer(generation);
     if let Some(newer) = &newer {
         // After a reload only the old generation's requests use this server, so its state is frozen.
         let now = newer.backend(&proxy.config.name).and_then(|it| it.server(&server.config.name));
@@ -175,12 +186,12 @@ pub fn happen(
             return Vec::new();
         }
     }
-    let world = newer.as_deref().unwrap_or(world);
+    let generation = newer.as_deref().unwrap_or(generation);
     // A server whose check a command has enabled is checked soon.
-    let ordered = matches!(event, Event::Order(Order::Check(true)));
+    let check_enabled = matches!(event, Event::Order(Order::Check(true)));
     let now = Time::from_millis(clock::tick());
     let (changes, view, was_leaving) = {
-        let (mut health, event) = lock_for(world, server, event);
+        let (mut health, event) = lock_health(generation, server, event);
         let was_leaving = health.state() == State::Stopping || health.is_drained();
         let changes = health.handle(event, now);
         let down = health.state() == State::Stopped || health.is_maintained();
@@ -188,16 +199,16 @@ pub fn happen(
         (changes, health.view(), was_leaving)
     };
     // So is a server that leaves maintenance: it gets clients, and its check might otherwise wait for `downinter`.
-    if ordered || changes.iter().any(|change| matches!(change, Change::Released { .. })) {
-        server.checks.soon.notify_one();
+    if check_enabled || changes.iter().any(|change| matches!(change, Change::Released { .. })) {
+        server.checks.check_soon.notify_one();
     }
     let log_check = || {
         if let Some(check) = &why.check {
             let counted = changes.contains(&Change::Counted);
-            if proxy.config.options.log_checks && (counted || check.news) {
-                let text = checked(proxy, server, check);
-                say(world, proxy, level::NOTICE, &text);
-                alert(world, proxy, level::INFO, &text);
+            if proxy.config.options.log_checks && (counted || check.status_changed) {
+                let text = check_log_line(proxy, server, check);
+                log_event(generation, proxy, level::NOTICE, &text);
+                alert(generation, proxy, level::INFO, &text);
             }
         }
     };
@@ -205,9 +216,9 @@ pub fn happen(
         log_check();
         return changes;
     }
-    let Some(pool) = follow(world, proxy, server, &changes, now) else { return changes };
+    let Some(pool) = update_pool(generation, proxy, server, &changes, now) else { return changes };
     proxy.serve_queue();
-    let since = || with_tracked(world, server).map(|it| it.checks.since).max().unwrap_or(0);
+    let since = || with_tracked(generation, server).map(|it| it.checks.since).max().unwrap_or(0);
     // An agent's commands take effect before its response counts as a check.
     let first = changes.iter().position(|change| !change.is_administrative());
     let first = first.unwrap_or(changes.len());
@@ -217,7 +228,7 @@ pub fn happen(
         }
         match change {
             Change::Down(_) | Change::Maintained { .. } if server.config.shut_when_down => {
-                world.process.clients.cut_since(server, b'D', since());
+                generation.process.clients.cancel_on_server_since(server, b'D', since());
             }
             // Only if the clients will find a server that is not a backup.
             Change::Up(_) | Change::Released { state: State::Running | State::Starting, .. }
@@ -226,10 +237,10 @@ pub fn happen(
                     && pool.active > 0 =>
             {
                 for backup in proxy.servers.iter().filter(|other| other.config.backup) {
-                    world.process.clients.cut_since(backup, b'U', since());
+                    generation.process.clients.cancel_on_server_since(backup, b'U', since());
                 }
             }
-            Change::CheckSoon => server.checks.soon.notify_one(),
+            Change::CheckSoon => server.checks.check_soon.notify_one(),
             _ => {}
         }
         if change.is_logged() && !why.silent {
@@ -238,16 +249,16 @@ pub fn happen(
                 Tail::Left if !was_leaving => level::ALERT,
                 Tail::Left | Tail::Online | Tail::None => level::NOTICE,
             };
-            let told = why.check.is_some() && proxy.config.options.log_checks;
+            let is_logged_with_check = why.check.is_some() && proxy.config.options.log_checks;
             let published = why.check.as_ref().map(|it| it.verdict.published().to_string());
             let reason = published.as_deref().or(why.reason);
-            world.process.events.tell_server(proxy, server, change, reason);
-            let reason = why.reason.filter(|_| !told);
+            generation.process.events.report_server(proxy, server, change, reason);
+            let reason = why.reason.filter(|_| !is_logged_with_check);
             let text = pool.line(proxy, server, change, reason);
-            say(world, proxy, level, &text);
+            log_event(generation, proxy, level, &text);
             match change {
                 Change::Down(_) | Change::Up(_) | Change::Stopping(_) | Change::Drained(_) => {
-                    alert(world, proxy, level, &text);
+                    alert(generation, proxy, level, &text);
                 }
                 _ => {}
             }
@@ -261,20 +272,20 @@ pub fn happen(
         && let Some(is_empty) = note_outage(proxy, now)
         && !why.silent
     {
-        tell_outage(world, proxy, is_empty);
+        report_outage(generation, proxy, is_empty);
     } else {
-        world.process.availability_changed();
+        generation.process.availability_changed();
     }
     // Tracking servers are updated in reverse order of declaration.
-    for &(other, follower) in world.followers.iter().rev() {
-        let other = &world.proxies[other];
+    for &(other, follower) in generation.tracking_servers.iter().rev() {
+        let other = &generation.proxies[other];
         let follower = &other.servers[follower];
         let tracked = follower.config.track.as_ref();
         if tracked.is_some_and(|(backend, name)| {
             *backend == proxy.config.name && *name == server.config.name
         }) {
-            let why = Why { silent: why.silent, ..Why::default() };
-            happen(world, other, follower, Event::Tracked(view), &why);
+            let why = EventContext { silent: why.silent, ..EventContext::default() };
+            handle_event(generation, other, follower, Event::Tracked(view), &why);
         }
     }
     changes
@@ -289,22 +300,22 @@ fn note_outage(proxy: &ProxyState, now: Time) -> Option<bool> {
 }
 
 /// Reports that a backend has lost its last server, or has one again.
-fn tell_outage(world: &World, proxy: &ProxyState, is_empty: bool) {
+fn report_outage(generation: &Generation, proxy: &ProxyState, is_empty: bool) {
     // Record the event before anything that depends on the backend reacts to it.
-    world.process.events.tell_backend(proxy, is_empty);
-    world.process.availability_changed();
+    generation.process.events.report_backend(proxy, is_empty);
+    generation.process.availability_changed();
     if is_empty {
         let (section, name) = (section(proxy), &proxy.config.name);
         log::error!("{section} '{name}' has no server available!");
         let text = format!("{section} {name} has no server available!");
-        world.logger().event(&proxy.config.logs, level::EMERGENCY, &text);
+        generation.logger().event(&proxy.config.logs, level::EMERGENCY, &text);
     }
 }
 
 /// Logs to the proxy's targets and to standard error, where service managers collect server events.
-fn say(world: &World, proxy: &ProxyState, level: u8, text: &str) {
+fn log_event(generation: &Generation, proxy: &ProxyState, level: u8, text: &str) {
     log::warn!("{text}");
-    world.logger().event(&proxy.config.logs, level, text);
+    generation.logger().event(&proxy.config.logs, level, text);
 }
 
 fn section(proxy: &ProxyState) -> &'static str {
@@ -315,7 +326,7 @@ fn section(proxy: &ProxyState) -> &'static str {
 }
 
 /// The current figures of a backend, for log lines.
-struct Now {
+struct PoolSnapshot {
     active: usize,
     backups: usize,
     sessions: u32,
@@ -324,22 +335,22 @@ struct Now {
 }
 
 /// Applies health changes to the pool. `None`: the server is no longer in it.
-fn follow(
-    world: &World,
+fn update_pool(
+    generation: &Generation,
     proxy: &ProxyState,
     server: &ServerState,
     changes: &[Change],
     now: Time,
-) -> Option<Now> {
+) -> Option<PoolSnapshot> {
     let mut pool = lock(&proxy.pool);
-    let place = proxy.place(&pool, server)?;
-    let waited = pool.queued_at(place);
+    let index = proxy.pool_index(&pool, server)?;
+    let queued_before = pool.queued_at(index);
     for change in changes {
         match change {
             Change::Weight(weight) if pool.takes_weight(*weight, server.config.weight) => {
-                pool.set_weight(place, *weight);
+                pool.set_weight(index, *weight);
             }
-            Change::MaxConnections(most) => pool.set_maxconn(place, *most),
+            Change::MaxConnections(limit) => pool.set_maxconn(index, *limit),
             _ => {}
         }
     }
@@ -348,38 +359,38 @@ fn follow(
         let health = lock(&server.health);
         (health.usable(), health.throttle(now))
     };
-    pool.set_throttle(place, throttle);
-    proxy.refuse(&pool.set_usable(place, usable));
+    pool.set_throttle(index, throttle);
+    proxy.refuse(&pool.set_usable(index, usable));
     if usable == Usable::No
         && changes.iter().any(|change| matches!(change, Change::Maintained { .. }))
-        && world.config.global.written_for.is_at_least(3, 0)
+        && generation.config.global.written_for.is_at_least(3, 0)
     {
-        proxy.refuse(&pool.evacuate(place));
+        proxy.refuse(&pool.evacuate(index));
     }
     let (active, backups) = pool.usable();
-    Some(Now {
+    Some(PoolSnapshot {
         active,
         backups,
         sessions: server.counters.sessions.load(Ordering::Relaxed),
-        requeued: waited.saturating_sub(pool.queued_at(place)),
+        requeued: queued_before.saturating_sub(pool.queued_at(index)),
         queued: pool.queued(),
     })
 }
 
 /// Copies the health of a proxy's servers to its pool.
-pub fn align_pool(proxy: &ProxyState) {
+pub fn sync_pool(proxy: &ProxyState) {
     let mut pool = lock(&proxy.pool);
-    for place in 0..proxy.servers.len() {
-        let Some(usable) = pool.who(place).map(|it| lock(&it.health).usable()) else { break };
-        proxy.refuse(&pool.set_usable(place, usable));
+    for index in 0..proxy.servers.len() {
+        let Some(usable) = pool.who(index).map(|it| lock(&it.health).usable()) else { break };
+        proxy.refuse(&pool.set_usable(index, usable));
     }
-    crate::state::slot::follow_slow_starts(&mut pool);
+    crate::state::slot::update_slow_starts(&mut pool);
     drop(pool);
     proxy.serve_queue();
 }
 
 /// Starts and ends outages for a new generation, which can change them without any server event.
-pub fn align_outages(world: &World, proxy: &ProxyState) {
+pub fn sync_outages(generation: &Generation, proxy: &ProxyState) {
     if proxy.servers.is_empty() {
         return;
     }
@@ -388,41 +399,45 @@ pub fn align_outages(world: &World, proxy: &ProxyState) {
     for server in &proxy.servers {
         let health = lock(&server.health);
         if health.state() == State::Stopped || health.is_maintained() {
-            server.checks.outages.begin(now);
+            server.checks.outages.start(now);
         } else {
             server.checks.outages.set(false, now);
         }
     }
     // HAProxy would see such a server fail again after a reload.
-    align_backend(world, proxy, proxy.servers.iter().any(|server| has_failed(world, server)));
+    sync_backend_outage(
+        generation,
+        proxy,
+        proxy.servers.iter().any(|server| has_failed(generation, server)),
+    );
 }
 
 /// Whether a server is down after a check or agent has run, and not only because of a file.
-fn has_failed(world: &World, server: &ServerState) -> bool {
+fn has_failed(generation: &Generation, server: &ServerState) -> bool {
     let is_down = {
         let health = lock(&server.health);
         matches!(health.state(), State::Stopped | State::Stopping) && !health.is_maintained()
     };
     is_down
-        && with_tracked(world, server)
+        && with_tracked(generation, server)
             .flat_map(|it| [&it.checks.check, &it.checks.agent])
             .any(|verdict| lock(verdict).is_some())
 }
 
 /// Starts or ends a backend's outage to match its pool. A new outage is counted and reported only if `is_failure` is
 /// set.
-pub fn align_backend(world: &World, proxy: &ProxyState, is_failure: bool) {
+pub fn sync_backend_outage(generation: &Generation, proxy: &ProxyState, is_failure: bool) {
     let now = Time::from_millis(clock::tick());
     let pool = lock(&proxy.pool);
     let is_empty = pool.usable() == (0, 0);
-    let counts = !is_empty || proxy.outages.begin(now) && is_failure;
+    let counts = !is_empty || proxy.outages.start(now) && is_failure;
     if counts && proxy.outages.set(is_empty, now) {
         drop(pool);
-        tell_outage(world, proxy, is_empty);
+        report_outage(generation, proxy, is_empty);
     }
 }
 
-impl Now {
+impl PoolSnapshot {
     /// `Server be/s1 is DOWN, reason: …. 1 active and 0 backup servers left. …`
     fn line(
         &self,
@@ -469,7 +484,7 @@ impl Now {
 }
 
 /// `Health check for server be/s1 failed, reason: …, status: 1/3 UP.`
-fn checked(proxy: &ProxyState, server: &ServerState, check: &Check<'_>) -> String {
+fn check_log_line(proxy: &ProxyState, server: &ServerState, check: &Check<'_>) -> String {
     let (counter, drained) = {
         let health = lock(&server.health);
         let counter = if check.kind == "Agent" { health.agent() } else { health.check() };
@@ -494,8 +509,8 @@ fn checked(proxy: &ProxyState, server: &ServerState, check: &Check<'_>) -> Strin
 }
 
 /// The state of the server that this one tracks.
-pub fn tracked_view(world: &World, server: &ServerState) -> Option<View> {
-    let (backend, tracked) = world.tracked_by(server)?;
+pub fn tracked_view(generation: &Generation, server: &ServerState) -> Option<View> {
+    let (backend, tracked) = generation.tracked_server(server)?;
     // The servers of a `disabled` backend are not checked: only their own `disabled` takes them out.
     let unchecked = Settings { disabled: tracked.config.disabled, ..Settings::default() };
     Some(match backend.config.disabled {
@@ -505,9 +520,9 @@ pub fn tracked_view(world: &World, server: &ServerState) -> Option<View> {
 }
 
 /// `email-alert`
-fn alert(world: &World, proxy: &ProxyState, level: u8, text: &str) {
-    if let Some(control) = world.process.control {
-        control.send_alert(world, proxy, level, text);
+fn alert(generation: &Generation, proxy: &ProxyState, level: u8, text: &str) {
+    if let Some(control) = generation.process.control {
+        control.send_alert(generation, proxy, level, text);
     }
 }
 
@@ -516,19 +531,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn news_of_a_tracked_server_that_an_order_has_overtaken_does_not_undo_it() {
+    fn a_stale_event_of_a_tracked_server_does_not_undo_a_command() {
         let text = "listen web\n bind :80\n server a 127.0.0.1:9 check\n\
                     backend near\n server a 127.0.0.1:9 track web/a\n";
         let path = std::path::PathBuf::from("haproxy.cfg");
         let here = haproxy_cfg::Memory::new().with(&path, text);
         let config = haproxy_cfg::load(&[path], &haproxy_cfg::Options::default(), &here).config;
-        let world =
-            World::new(config.unwrap().into(), crate::state::Process::new(None).into(), None, 1);
-        let (web, near) = (&world.proxies[0], &world.proxies[1]);
+        let generation = Generation::new(
+            config.unwrap().into(),
+            crate::state::Process::new(None).into(),
+            None,
+            1,
+        );
+        let (web, near) = (&generation.proxies[0], &generation.proxies[1]);
         let before = lock(&web.servers[0].health).view();
-        tell(&world, web, &web.servers[0], Event::Order(Order::Maintain), None);
+        report_event(&generation, web, &web.servers[0], Event::Order(Order::Maintain), None);
         assert!(lock(&near.servers[0].health).is_maintained());
-        tell(&world, near, &near.servers[0], Event::Tracked(before), None);
+        report_event(&generation, near, &near.servers[0], Event::Tracked(before), None);
         assert!(lock(&near.servers[0].health).is_maintained());
     }
 }

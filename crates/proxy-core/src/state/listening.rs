@@ -10,7 +10,7 @@ use super::Counters;
 
 /// A socket that a frontend listens on.
 #[derive(Debug)]
-pub struct Listening {
+pub struct ListenerState {
     /// `id`, or else its position in the frontend.
     pub id: u32,
     /// `name`
@@ -18,21 +18,21 @@ pub struct Listening {
     /// The address that it listens on.
     pub endpoint: Endpoint,
     /// The settings that decide which clients can connect, and how.
-    pub(crate) access: Access,
+    pub(crate) access: ListenerAccess,
     /// `maxconn`
     pub limit: Option<u32>,
     /// The counters for `option socket-stats`.
     pub counters: Arc<Counters>,
 }
 
-impl Listening {
+impl ListenerState {
     /// Whether a client of `other` could have connected to this listener in the same way.
-    pub fn is_like(&self, other: &Self) -> bool {
+    pub fn is_equivalent(&self, other: &Self) -> bool {
         self.endpoint == other.endpoint && self.access == other.access
     }
 
     /// The listener's name in statistics.
-    pub fn title(&self) -> Cow<'_, str> {
+    pub fn display_name(&self) -> Cow<'_, str> {
         self.name.as_deref().map_or_else(|| format!("sock-{}", self.id).into(), Cow::from)
     }
 }
@@ -40,7 +40,7 @@ impl Listening {
 /// The settings of a `bind` line that decide where clients come from, what they must send first, and what their sockets
 /// inherit.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Access {
+pub struct ListenerAccess {
     network: Network,
     transparent: bool,
     v6_only: Option<bool>,
@@ -53,7 +53,7 @@ pub struct Access {
     user_timeout: Option<Duration>,
 }
 
-impl Access {
+impl ListenerAccess {
     /// Extracts these settings from a `bind` line.
     pub fn of(bind: &Bind) -> Self {
         // All fields are named, so that a new one needs a decision.
@@ -75,7 +75,7 @@ impl Access {
             id: _,
             maxconn: _,
             // These do not affect a client that is already connected.
-            place: _,
+            span: _,
             backlog: _,
             defer_accept: _,
             fast_open: _,

@@ -64,15 +64,15 @@ struct Inner {
     outlets: RwLock<Vec<Arc<Outlet>>>,
     rings: Arc<Rings>,
     /// The outlets of each ring's servers, by ring name.
-    followers: RwLock<HashMap<String, Vec<Arc<Outlet>>>>,
+    ring_outlets: RwLock<HashMap<String, Vec<Arc<Outlet>>>>,
     /// The last known servers of each ring. Sessions from before a reload may write to a ring that was removed.
     ring_servers: Mutex<HashMap<String, Vec<RingServer>>>,
     /// Backends of `mode log`, by name.
     backends: RwLock<HashMap<String, backend::Backend>>,
     /// How many lines each target with `sample` has seen, keyed by the target's memory address. A reload resets it.
-    seen: Mutex<HashMap<usize, u32>>,
+    sample_counts: Mutex<HashMap<usize, u32>>,
     /// The clients of `log-forward`.
-    forwarding: ends::Ends,
+    forwarding: ends::ConnectionList,
     received: AtomicU64,
 }
 
@@ -83,14 +83,14 @@ thread_local! {
 
 impl Logger {
     /// Records a connection to a `log-forward` section until the result is dropped.
-    pub fn enter_sender(&self, from: std::net::SocketAddr) -> impl Send + use<> {
-        self.0.forwarding.enter(from)
+    pub fn register_sender(&self, from: std::net::SocketAddr) -> impl Send + use<> {
+        self.0.forwarding.register(from)
     }
 
     /// Whether another process is connected to a `log-forward` section. A soft stop waits for these connections, but not
     /// for our own, which last until the process ends.
     pub fn has_foreign_senders(&self) -> bool {
-        !self.0.forwarding.are_among(&stream::OWN)
+        !self.0.forwarding.is_subset_of(&stream::OWN_CONNECTIONS)
     }
 
     /// Applies `log-tag`, `log-send-hostname` and the ring sizes, and opens all targets, which may be unreachable after
@@ -105,13 +105,14 @@ impl Logger {
             proxy_io::lock::lock(&self.0.ring_servers)
                 .insert(ring.name.clone(), ring.servers.clone());
         }
-        self.renew_followers(config);
-        let followers = config.rings.iter().map(|ring| {
+        self.update_ring_tls(config);
+        let ring_outlets = config.rings.iter().map(|ring| {
             let servers = ring.servers.iter();
             let outlets = servers.map(|it| self.outlet(&it.sink, it.tls.as_deref()));
-            (ring.name.clone(), outlets.inspect(|it| it.make_room(ring.size)).collect())
+            (ring.name.clone(), outlets.inspect(|it| it.reserve(ring.size)).collect())
         });
-        *self.0.followers.write().unwrap_or_else(PoisonError::into_inner) = followers.collect();
+        *self.0.ring_outlets.write().unwrap_or_else(PoisonError::into_inner) =
+            ring_outlets.collect();
         let targets = config.proxies.iter().flat_map(|proxy| &proxy.logs.targets);
         let others = config.forwards.iter().flat_map(|forward| &forward.targets);
         let scripts = config.applications.iter().flat_map(|it| &it.logs.targets);
@@ -127,14 +128,14 @@ impl Logger {
             }
         }
         {
-            let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
-            wanted.extend(followers.values().flatten().cloned());
+            let ring_outlets = self.0.ring_outlets.read().unwrap_or_else(PoisonError::into_inner);
+            wanted.extend(ring_outlets.values().flatten().cloned());
         }
         // Sessions of the previous generation reopen their outlets if they still need them.
         self.0.outlets.write().unwrap_or_else(PoisonError::into_inner).retain(|outlet| {
             let stays = wanted.iter().any(|it| Arc::ptr_eq(it, outlet));
             if !stays {
-                outlet.end();
+                outlet.close();
             }
             stays
         });
@@ -143,27 +144,27 @@ impl Logger {
                 self.0.rings.remove(name);
             }
         }
-        self.0.seen.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.0.sample_counts.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
     /// Updates the TLS settings of ring servers in place, so that each keeps its outlet and queued lines.
-    fn renew_followers(&self, config: &Config) {
-        let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
+    fn update_ring_tls(&self, config: &Config) {
+        let ring_outlets = self.0.ring_outlets.read().unwrap_or_else(PoisonError::into_inner);
         let secured = config.rings.iter().flat_map(|ring| {
             ring.servers.iter().filter_map(|it| Some((&ring.name, &it.sink, it.tls.as_deref()?)))
         });
         for (ring, sink, tls) in secured.clone() {
-            for outlet in followers.get(ring).into_iter().flatten() {
+            for outlet in ring_outlets.get(ring).into_iter().flatten() {
                 // Another ring may share the outlet and still need its old settings.
                 if !secured.clone().any(|(_, sink, tls)| outlet.is(sink, Some(tls))) {
-                    outlet.renew(sink, tls);
+                    outlet.update_tls(sink, tls);
                 }
             }
         }
     }
 
     /// Logs a new connection. This is the only line of a frontend without a log format.
-    pub fn arrival(&self, proxy: &Proxy, record: &Record) {
+    pub fn log_connect(&self, proxy: &Proxy, record: &Record) {
         self.event(&proxy.logs, level::INFO, &line::connect(proxy, record));
     }
 
@@ -179,7 +180,7 @@ impl Logger {
             return;
         }
         let usual =
-            if failed && proxy.options.log_errors_apart { level::ERROR } else { level::INFO };
+            if failed && proxy.options.log_separate_errors { level::ERROR } else { level::INFO };
         self.render(&proxy.logs, wanted.unwrap_or(usual), |message, structured| {
             format.render(inputs, message);
             if let Some(format) = &proxy.logs.structured {
@@ -189,7 +190,7 @@ impl Logger {
     }
 
     /// Logs a connection that ended before a session started, as after a failed handshake or an invalid PROXY header.
-    pub fn refused(&self, proxy: &Proxy, inputs: &Inputs<'_>, why: &str) {
+    pub fn log_refused(&self, proxy: &Proxy, inputs: &Inputs<'_>, why: &str) {
         /// HAProxy's error codes for connections that sent nothing, or nothing in time; 0: a rule rejected it before
         /// that.
         const SILENT: [u8; 9] = [0, 11, 12, 13, 18, 19, 20, 24, 26];
@@ -198,7 +199,7 @@ impl Logger {
         if is_plain || proxy.options.dont_log_null && SILENT.contains(&inputs.client.error) {
             return;
         }
-        let level = if proxy.options.log_errors_apart { level::ERROR } else { level::INFO };
+        let level = if proxy.options.log_separate_errors { level::ERROR } else { level::INFO };
         self.render(&proxy.logs, level, |message, structured| {
             match &proxy.logs.error_format {
                 Some(format) => format.render(inputs, message),
@@ -244,10 +245,10 @@ impl Logger {
     }
 
     /// Waits up to `timeout` per target until all lines are sent. For use at process exit.
-    pub fn flush(&self, patience: Duration) {
+    pub fn flush(&self, timeout: Duration) {
         let outlets = self.0.outlets.read().unwrap_or_else(PoisonError::into_inner).clone();
         for outlet in outlets {
-            outlet.flush(patience);
+            outlet.flush(timeout);
         }
     }
 
@@ -273,8 +274,8 @@ impl Logger {
     }
 
     /// Notified when any ring gets new messages.
-    pub fn ring_news(&self) -> &tokio::sync::Notify {
-        &self.0.rings.news
+    pub fn ring_notify(&self) -> &tokio::sync::Notify {
+        &self.0.rings.notify
     }
 
     fn render(&self, logging: &Logging, level: u8, write: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>)) {
@@ -294,8 +295,8 @@ impl Logger {
         let identity = self.0.identity.read().unwrap_or_else(PoisonError::into_inner);
         for target in self.sampled(logging.targets.iter().filter(wanted)) {
             line.clear();
-            let level = level.max(target.least_level);
-            identity.begin(line, target, level, logging.tag.as_deref(), now, structured);
+            let level = level.max(target.min_level);
+            identity.write_header(line, target, level, logging.tag.as_deref(), now, structured);
             line.extend_from_slice(message);
             line.truncate(target.length);
             line.push(b'\n');
@@ -318,8 +319,8 @@ impl Logger {
         };
         push(&self.outlet(sink, None));
         if let Sink::Ring(name) = sink {
-            let followers = self.0.followers.read().unwrap_or_else(PoisonError::into_inner);
-            if let Some(outlets) = followers.get(name) {
+            let ring_outlets = self.0.ring_outlets.read().unwrap_or_else(PoisonError::into_inner);
+            if let Some(outlets) = ring_outlets.get(name) {
                 for outlet in outlets {
                     push(outlet);
                 }
@@ -337,16 +338,16 @@ impl Logger {
         &self,
         targets: impl Iterator<Item = &'a Target> + Clone,
     ) -> impl Iterator<Item = &'a Target> {
-        let (mut locked, mut turns) = (None, Vec::new());
+        let (mut locked, mut selected) = (None, Vec::new());
         for target in targets.clone() {
             let Some((ranges, size)) = &target.sample else { continue };
-            let seen = locked.get_or_insert_with(|| proxy_io::lock::lock(&self.0.seen));
+            let seen = locked.get_or_insert_with(|| proxy_io::lock::lock(&self.0.sample_counts));
             let number = seen.entry(std::ptr::from_ref(target).addr()).or_insert(0);
             *number = *number % (*size).max(1) + 1;
-            turns.push(ranges.iter().any(|(first, last)| (*first..=*last).contains(number)));
+            selected.push(ranges.iter().any(|(first, last)| (*first..=*last).contains(number)));
         }
-        let mut turns = turns.into_iter();
-        targets.filter(move |target| target.sample.is_none() || turns.next() == Some(true))
+        let mut selected = selected.into_iter();
+        targets.filter(move |target| target.sample.is_none() || selected.next() == Some(true))
     }
 
     fn outlet(&self, sink: &Sink, tls: Option<&ClientTls>) -> Arc<Outlet> {
@@ -391,7 +392,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_much_waits_for_a_server_as_its_ring_holds() {
+    fn the_queue_of_a_ring_server_is_as_large_as_the_ring() {
         let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = server.local_addr().unwrap();
         let text = format!("ring r\n size 6000000\n server s {address}\nfrontend f\n bind :80\n");
@@ -408,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_that_has_left_the_file_is_forgotten() {
+    fn a_ring_removed_from_the_configuration_is_dropped() {
         let logger = Logger::default();
         for name in ["old", "new"] {
             let text = format!("ring {name}\nfrontend f\n bind :80\n log ring@{name} local0\n");
@@ -421,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn targets_that_take_turns_get_each_line_of_several_threads_once() {
+    fn alternating_targets_get_each_line_of_several_threads_once() {
         let text = "ring r\n size 1000000\nfrontend f\n bind :80\n \
                     log ring@r sample 1:2 local0\n log ring@r sample 2:2 local0\n";
         let here = Memory::new().with("/cfg", text);

@@ -78,7 +78,7 @@ impl Features {
         Self {
             has_agents: config.proxies.iter().any(|proxy| !proxy.engines.is_empty()),
             reads_bodies: config.needs.intersects(Needs::BODY | Needs::MAY_CHANGE),
-            has_acme: !config.managed.is_empty() || !config.nodes.is_empty(),
+            has_acme: !config.managed.is_empty() || !config.acme_nodes.is_empty(),
         }
     }
 }
@@ -151,7 +151,7 @@ fn response_phases(proxy: &Proxy, features: Features) -> Box<[ResponsePhase]> {
     let phases = [
         spoe(Event::ServerSession),
         spoe(Event::TcpResponse),
-        (!proxy.answer_rules.0.is_empty()).then_some(TcpResponseContent),
+        (!proxy.tcp_response_rules.0.is_empty()).then_some(TcpResponseContent),
         stores.then_some(StoreResponse),
         spoe(Event::HttpResponse),
         (!proxy.response_rules.is_empty()).then_some(HttpResponse),

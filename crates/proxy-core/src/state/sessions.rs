@@ -13,19 +13,19 @@ use proxy_io::lock::lock;
 use proxy_io::timer::Cancellation;
 use rustc_hash::FxHashSet;
 
-use super::draining::Former;
-use super::{Counters, Label, Process, ProxyState, ServerState};
+use super::draining::DrainState;
+use super::{Counters, Process, ProxyLabel, ProxyState, ServerState};
 
 /// Sessions by number, sharded so that threads rarely wait for each other.
 #[derive(Debug, Default)]
-pub struct ClientList {
+pub struct SessionList {
     next: AtomicU64,
-    parts: [Mutex<FxHashSet<ByNumber>>; 16],
+    shards: [Mutex<FxHashSet<ByNumber>>; 16],
 }
 
 /// A session that hashes and compares by its number. A map would store each number twice.
 #[derive(Debug)]
-struct ByNumber(Arc<Served>);
+struct ByNumber(Arc<SessionHandle>);
 
 impl Borrow<u64> for ByNumber {
     fn borrow(&self) -> &u64 {
@@ -50,7 +50,7 @@ impl Eq for ByNumber {}
 /// The handle through which other tasks see and control a client's session. Every client has one, idle ones too, so it
 /// is kept small.
 #[derive(Debug)]
-pub struct Served {
+pub struct SessionHandle {
     /// The session's number.
     pub number: u64,
     /// See [`Self::since`]. Six bytes last for 8,900 years.
@@ -58,26 +58,26 @@ pub struct Served {
     /// See [`Self::client`].
     client: (Ipv6Addr, u16),
     /// The frontend that accepted the connection. Only its label, since a connection may outlive many reloads.
-    pub front: Arc<Label>,
+    pub front: Arc<ProxyLabel>,
     /// The listener's counters (`option socket-stats`).
     pub socket: Option<Arc<Counters>>,
     /// [`ServerState::identity`] of the server; before there is one, [`ProxyState::identity`] of the backend or
     /// [`UNDECIDED`]; 0 between requests. Numeric ids would not do: a reload may renumber them.
-    at: AtomicUsize,
+    target: AtomicUsize,
     /// The low bits of the id of the session's generation. Each `add server` creates a generation.
-    generation: AtomicU32,
+    generation_id: AtomicU32,
     /// The thread that serves it.
     pub thread: u16,
     /// [`ACTIVE`], [`RELOAD_PENDING`], [`HAS_OLD_STREAMS`], [`CLOSING`] or [`ENDED`].
     state: AtomicU8,
     /// Why the request is cancelled, as the first character of a termination state; 0: it is not. May include
     /// [`WITH_SERVER`].
-    cut: AtomicU8,
+    cancellation: AtomicU8,
     waker: OnceLock<Waker>,
 }
 
 /// The timer of a session.
-pub(crate) type Timer = proxy_io::timer::Timer<Served>;
+pub(crate) type Timer = proxy_io::timer::Timer<SessionHandle>;
 
 /// The target of a session that has started a request but has no backend yet. No proxy or server has this identity.
 const UNDECIDED: usize = 1;
@@ -86,32 +86,32 @@ const UNDECIDED: usize = 1;
 const WITH_SERVER: u8 = 0x80;
 
 /// The normal state: nothing is pending.
-const SERVED: u8 = 0;
+const ACTIVE: u8 = 0;
 /// The task must end at once, without a response.
 const ENDED: u8 = 1;
 /// The session must close once it is idle.
-const PARTING: u8 = 2;
+const CLOSING: u8 = 2;
 /// The session must move to the active generation without waiting for a request.
-const BEHIND: u8 = 3;
+const RELOAD_PENDING: u8 = 3;
 /// The session has moved to a new generation, but some of its streams use an older one.
-const LAGGING: u8 = 4;
+const HAS_OLD_STREAMS: u8 = 4;
 
-impl ClientList {
-    fn part(&self, number: u64) -> &Mutex<FxHashSet<ByNumber>> {
-        &self.parts[number as usize % self.parts.len()]
+impl SessionList {
+    fn shard(&self, number: u64) -> &Mutex<FxHashSet<ByNumber>> {
+        &self.shards[number as usize % self.shards.len()]
     }
 
     /// Registers a connection that this generation has accepted.
-    pub fn enter(
+    pub fn register(
         &self,
-        generation: u64,
+        generation_id: u64,
         front: &ProxyState,
         socket: Option<Arc<Counters>>,
         client: Option<SocketAddr>,
         thread: u32,
-    ) -> Arc<Served> {
+    ) -> Arc<SessionHandle> {
         let [since @ .., _, _] = clock::now().to_le_bytes();
-        let served = Arc::new(Served {
+        let handle = Arc::new(SessionHandle {
             number: self.next.fetch_add(1, Ordering::Relaxed) + 1,
             since,
             client: match client {
@@ -121,89 +121,91 @@ impl ClientList {
             },
             front: Arc::clone(&front.label),
             socket,
-            at: AtomicUsize::new(UNDECIDED),
-            generation: AtomicU32::new(generation as u32),
+            target: AtomicUsize::new(UNDECIDED),
+            generation_id: AtomicU32::new(generation_id as u32),
             // There are never that many threads.
             thread: u16::try_from(thread).unwrap_or(u16::MAX),
-            state: AtomicU8::new(SERVED),
-            cut: AtomicU8::new(0),
+            state: AtomicU8::new(ACTIVE),
+            cancellation: AtomicU8::new(0),
             waker: OnceLock::new(),
         });
-        lock(self.part(served.number)).insert(ByNumber(Arc::clone(&served)));
-        served
+        lock(self.shard(handle.number)).insert(ByNumber(Arc::clone(&handle)));
+        handle
     }
 
     /// Removes a finished session.
-    pub fn leave(&self, served: &Served) {
-        lock(self.part(served.number)).remove(&served.number);
+    pub fn unregister(&self, handle: &SessionHandle) {
+        lock(self.shard(handle.number)).remove(&handle.number);
     }
 
     /// How many connections and streams there are.
     pub(crate) fn count(&self) -> usize {
-        self.parts.iter().map(|part| lock(part).len()).sum()
+        self.shards.iter().map(|part| lock(part).len()).sum()
     }
 
     /// The session with this number.
-    pub fn get(&self, number: u64) -> Option<Arc<Served>> {
-        lock(self.part(number)).get(&number).map(|it| Arc::clone(&it.0))
+    pub fn get(&self, number: u64) -> Option<Arc<SessionHandle>> {
+        lock(self.shard(number)).get(&number).map(|it| Arc::clone(&it.0))
     }
 
     /// All sessions, the oldest first.
-    pub fn all(&self) -> Vec<Arc<Served>> {
-        self.those(|_| true)
+    pub fn all(&self) -> Vec<Arc<SessionHandle>> {
+        self.matching(|_| true)
     }
 
     /// The matching sessions, the oldest first.
-    fn those(&self, is_wanted: impl Fn(&Served) -> bool) -> Vec<Arc<Served>> {
-        let mut those = Vec::new();
-        for part in &self.parts {
-            those.extend(lock(part).iter().map(|it| &it.0).filter(|it| is_wanted(it)).cloned());
+    fn matching(&self, is_wanted: impl Fn(&SessionHandle) -> bool) -> Vec<Arc<SessionHandle>> {
+        let mut found = Vec::new();
+        for part in &self.shards {
+            found.extend(lock(part).iter().map(|it| &it.0).filter(|it| is_wanted(it)).cloned());
         }
-        those.sort_by_key(|served| served.number);
-        those
+        found.sort_by_key(|handle| handle.number);
+        found
     }
 
     /// Cancels the sessions of generations older than `before`, or of all, except those between requests. Returns their
     /// number.
     pub fn hard_stop(&self, before: Option<u64>) -> usize {
-        let all = self.those(|it| it.at() != 0 && before.is_none_or(|before| it.is_older(before)));
+        let all =
+            self.matching(|it| it.target() != 0 && before.is_none_or(|before| it.is_older(before)));
         // The youngest first, so that a queued session does not get the slot of a cancelled one.
-        all.iter().rev().for_each(|served| served.cancel(b'K'));
+        all.iter().rev().for_each(|handle| handle.cancel(b'K'));
         all.len()
     }
 
     /// Cancels all current sessions of a server. `cause` is the first character of the termination state.
-    pub fn cut_with(&self, server: &ServerState, cause: u8) {
-        self.cut_since(server, cause, 0);
+    pub fn cancel_on_server(&self, server: &ServerState, cause: u8) {
+        self.cancel_on_server_since(server, cause, 0);
     }
 
     /// Like `cancel_on_server`, but spares sessions of generations before `first`.
-    pub(crate) fn cut_since(&self, server: &ServerState, cause: u8, first: u64) {
+    pub(crate) fn cancel_on_server_since(&self, server: &ServerState, cause: u8, first: u64) {
         let at = server.identity();
-        let is_meant = |it: &Served| it.at() == at && (first == 0 || !it.is_older(first));
+        let is_affected =
+            |it: &SessionHandle| it.target() == at && (first == 0 || !it.is_older(first));
         // Collect all before cancelling any, so that a session that inherits a freed slot is not included.
-        self.those(is_meant).iter().for_each(|served| served.cut_with_server(cause));
+        self.matching(is_affected).iter().for_each(|handle| handle.cancel_with_server(cause));
     }
 }
 
 /// Removes a session from the list when it is dropped.
 #[derive(Debug)]
-pub(crate) struct Listed(Arc<Process>, Arc<Served>);
+pub(crate) struct SessionRegistration(Arc<Process>, Arc<SessionHandle>);
 
-impl Listed {
+impl SessionRegistration {
     /// Takes over a session that was [registered](SessionList::register).
-    pub(crate) fn new(process: Arc<Process>, served: Arc<Served>) -> Self {
-        Self(process, served)
+    pub(crate) fn new(process: Arc<Process>, handle: Arc<SessionHandle>) -> Self {
+        Self(process, handle)
     }
 }
 
-impl Drop for Listed {
+impl Drop for SessionRegistration {
     fn drop(&mut self) {
-        self.0.clients.leave(&self.1);
+        self.0.clients.unregister(&self.1);
     }
 }
 
-impl Served {
+impl SessionHandle {
     /// When the connection was accepted.
     pub fn since(&self) -> Millis {
         let mut bytes = [0; 8];
@@ -218,80 +220,81 @@ impl Served {
     }
 
     /// Records that the session has moved to this generation.
-    pub(crate) fn goes_by(&self, generation: u64) {
-        self.generation.store(generation as u32, Ordering::Relaxed);
+    pub(crate) fn set_generation(&self, generation_id: u64) {
+        self.generation_id.store(generation_id as u32, Ordering::Relaxed);
     }
 
     /// Whether the session's generation is older than this one.
     pub fn is_older(&self, than: u64) -> bool {
-        (than as u32).wrapping_sub(self.generation.load(Ordering::Relaxed)).cast_signed() > 0
+        (than as u32).wrapping_sub(self.generation_id.load(Ordering::Relaxed)).cast_signed() > 0
     }
 
     /// Records that another request has started to arrive.
-    pub(crate) fn goes_on(&self) {
-        self.at.store(UNDECIDED, Ordering::Relaxed);
+    pub(crate) fn start_request(&self) {
+        self.target.store(UNDECIDED, Ordering::Relaxed);
     }
 
     /// Records the session's backend, and its server if it has one.
-    pub fn goes_to(&self, back: &ProxyState, server: Option<&ServerState>) {
+    pub fn set_target(&self, back: &ProxyState, server: Option<&ServerState>) {
         let at = server.map_or_else(|| back.identity(), ServerState::identity);
-        self.at.store(at, Ordering::Release);
+        self.target.store(at, Ordering::Release);
     }
 
     /// Records that the request is over, and clears its cancellation.
-    pub fn goes_nowhere(&self) {
-        self.at.store(0, Ordering::Relaxed);
-        self.cut.store(0, Ordering::Relaxed);
+    pub fn end_request(&self) {
+        self.target.store(0, Ordering::Relaxed);
+        self.cancellation.store(0, Ordering::Relaxed);
     }
 
     /// [`ServerState::identity`] of its server, or else [`ProxyState::identity`] of its backend, if it has one.
-    pub fn at(&self) -> usize {
-        self.at.load(Ordering::Acquire)
+    pub fn target(&self) -> usize {
+        self.target.load(Ordering::Acquire)
     }
 
     /// Notifies the session of a reload, which it may not have noticed.
-    pub fn remind(&self) {
-        self.change(SERVED, BEHIND);
+    pub fn notify_reload(&self) {
+        self.change_state(ACTIVE, RELOAD_PENDING);
         self.wake();
     }
 
     /// Whether the session was [notified](Self::notify_reload) of a reload and has not fully moved to the new
     /// generation.
-    pub(crate) fn is_left_behind(&self, former: &Former) -> bool {
+    pub(crate) fn is_draining(&self, draining: &DrainState) -> bool {
         match self.state.load(Ordering::Relaxed) {
-            SERVED => false,
-            LAGGING => true,
-            _ => self.is_older(former.before.load(Ordering::Relaxed)),
+            ACTIVE => false,
+            HAS_OLD_STREAMS => true,
+            _ => self.is_older(draining.before.load(Ordering::Relaxed)),
         }
     }
 
     /// Called after moving to a new generation: a notified session keeps draining as long as it `has_old` streams.
-    pub(crate) fn stay_with_streams(&self, has_old: impl FnOnce() -> bool) {
-        if let state @ (BEHIND | LAGGING) = self.state.load(Ordering::Relaxed) {
-            self.change(state, if has_old() { LAGGING } else { SERVED });
+    pub(crate) fn drain_old_streams(&self, has_old: impl FnOnce() -> bool) {
+        if let state @ (RELOAD_PENDING | HAS_OLD_STREAMS) = self.state.load(Ordering::Relaxed) {
+            self.change_state(state, if has_old() { HAS_OLD_STREAMS } else { ACTIVE });
         }
     }
 
     /// Whether the session was [notified](Self::notify_reload) of a reload since the last call.
-    pub(crate) fn take_reminder(&self) -> bool {
-        self.state.load(Ordering::Relaxed) == BEHIND && self.change(BEHIND, SERVED)
+    pub(crate) fn take_reload_notice(&self) -> bool {
+        self.state.load(Ordering::Relaxed) == RELOAD_PENDING
+            && self.change_state(RELOAD_PENDING, ACTIVE)
     }
 
-    fn change(&self, from: u8, to: u8) -> bool {
+    fn change_state(&self, from: u8, to: u8) -> bool {
         self.state.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
 
     /// Makes the session close once it is idle, because the process stops or the session is draining.
-    pub fn part(&self) {
-        let part = |state| (state != ENDED).then_some(PARTING);
+    pub fn close_when_idle(&self) {
+        let part = |state| (state != ENDED).then_some(CLOSING);
         if self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, part).is_ok() {
             self.wake();
         }
     }
 
     /// Whether the session must close once it is idle.
-    pub fn is_parting(&self) -> bool {
-        self.state.load(Ordering::Relaxed) == PARTING
+    pub fn is_closing(&self) -> bool {
+        self.state.load(Ordering::Relaxed) == CLOSING
     }
 
     /// Ends the session at once, without a response.
@@ -302,7 +305,7 @@ impl Served {
 
     /// Whether the task must end at once. If not, it is woken when it must.
     pub fn is_ended(&self, context: &Context<'_>) -> bool {
-        self.wake_up(context);
+        self.register_waker(context);
         self.state.load(Ordering::Relaxed) == ENDED
     }
 
@@ -315,7 +318,7 @@ impl Served {
     }
 
     /// Registers the task to be woken when its state changes.
-    fn wake_up(&self, context: &Context<'_>) {
+    fn register_waker(&self, context: &Context<'_>) {
         if self.waker.get().is_none() {
             let _ = self.waker.set(context.waker().clone());
             fence(Ordering::SeqCst);
@@ -323,36 +326,41 @@ impl Served {
     }
 
     /// Cancels the request because of its server, unless it is already cancelled.
-    fn cut_with_server(&self, cause: u8) {
-        let cut = cause | WITH_SERVER;
-        let _ = self.cut.compare_exchange(0, cut, Ordering::Relaxed, Ordering::Relaxed);
+    fn cancel_with_server(&self, cause: u8) {
+        let cancellation = cause | WITH_SERVER;
+        let _ = self.cancellation.compare_exchange(
+            0,
+            cancellation,
+            Ordering::Relaxed,
+            Ordering::Relaxed,
+        );
         self.wake();
     }
 
     /// Whether the request is cancelled only because of its server.
     pub(crate) fn has_lost_server(&self) -> bool {
-        self.cut.load(Ordering::Relaxed) & WITH_SERVER != 0
+        self.cancellation.load(Ordering::Relaxed) & WITH_SERVER != 0
     }
 
     /// Clears a cancellation that was due to the previous server, because the request is retried.
-    pub(crate) fn outlive_server(&self) {
-        let spared = |cut| (cut & WITH_SERVER != 0).then_some(0);
-        let _ = self.cut.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spared);
+    pub(crate) fn clear_server_cancellation(&self) {
+        let spared = |cancellation| (cancellation & WITH_SERVER != 0).then_some(0);
+        let _ = self.cancellation.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spared);
     }
 }
 
-impl Cancellation for Served {
+impl Cancellation for SessionHandle {
     fn cancel(&self, cause: u8) {
-        self.cut.store(cause, Ordering::Relaxed);
+        self.cancellation.store(cause, Ordering::Relaxed);
         self.wake();
     }
 
     fn cause(&self) -> Option<u8> {
-        Some(self.cut.load(Ordering::Relaxed) & !WITH_SERVER).filter(|cause| *cause != 0)
+        Some(self.cancellation.load(Ordering::Relaxed) & !WITH_SERVER).filter(|cause| *cause != 0)
     }
 
     fn poll_cancelled(&self, context: &Context<'_>) -> bool {
-        self.wake_up(context);
+        self.register_waker(context);
         self.cause().is_some()
     }
 }

@@ -17,19 +17,19 @@ use status::requests::{Batch, Choice, Passed, Spent};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-use super::World;
+use super::Generation;
 
 /// The maximum number of queued requests per subscriber.
 const QUEUE: usize = 1024;
 /// The maximum number of subscribers.
-const MOST: usize = 16;
+const MAX_TAILS: usize = 16;
 /// The maximum number of requests in a batch.
 const BATCH: usize = 64;
 
 /// All subscribers.
 #[derive(Debug, Default)]
 pub struct Tails {
-    many: AtomicUsize,
+    count: AtomicUsize,
     all: RwLock<Vec<Arc<Tail>>>,
 }
 
@@ -54,29 +54,29 @@ impl Tails {
     ///
     /// # Errors
     /// One sentence that says which filter is invalid, or that there are too many subscribers.
-    pub fn begin(&self, choice: Choice, world: &World) -> Result<Reader<'_>, String> {
-        let filter = Filter::new(choice, world)?;
+    pub fn subscribe(&self, choice: Choice, generation: &Generation) -> Result<Reader<'_>, String> {
+        let filter = Filter::new(choice, generation)?;
         let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
-        if all.len() >= MOST {
-            return Err(format!("the limit of {MOST} concurrent tail sessions is reached"));
+        if all.len() >= MAX_TAILS {
+            return Err(format!("the limit of {MAX_TAILS} concurrent tail sessions is reached"));
         }
         let (sender, queue) = channel(QUEUE);
         let tail = Arc::new(Tail { filter, queue: sender, missed: AtomicU64::new(0) });
         all.push(Arc::clone(&tail));
-        self.many.store(all.len(), Relaxed);
+        self.count.store(all.len(), Relaxed);
         Ok(Reader { tails: self, tail, queue })
     }
 
     /// Offers a finished request to all subscribers.
-    pub(crate) fn tell<'a>(&self, inputs: impl FnOnce() -> Inputs<'a>, spent: Spent) {
-        if self.many.load(Relaxed) == 0 {
+    pub(crate) fn publish<'a>(&self, inputs: impl FnOnce() -> Inputs<'a>, spent: Spent) {
+        if self.count.load(Relaxed) == 0 {
             return;
         }
         let inputs = inputs();
         for tail in &*self.all.read().unwrap_or_else(PoisonError::into_inner) {
-            if tail.filter.wants(&inputs, spent.total)
+            if tail.filter.matches(&inputs, spent.total)
                 && let Err(TrySendError::Full(_)) =
-                    tail.queue.try_send(passed(inputs.record, spent, tail.filter.values))
+                    tail.queue.try_send(tail_entry(inputs.record, spent, tail.filter.values))
             {
                 tail.missed.fetch_add(1, Relaxed);
             }
@@ -99,7 +99,7 @@ impl Drop for Reader<'_> {
     fn drop(&mut self) {
         let mut all = self.tails.all.write().unwrap_or_else(PoisonError::into_inner);
         all.retain(|it| !Arc::ptr_eq(it, &self.tail));
-        self.tails.many.store(all.len(), Relaxed);
+        self.tails.count.store(all.len(), Relaxed);
     }
 }
 
@@ -116,17 +116,17 @@ struct Filter {
 }
 
 impl Filter {
-    fn new(choice: Choice, world: &World) -> Result<Self, String> {
+    fn new(choice: Choice, generation: &Generation) -> Result<Self, String> {
         let Choice { frontend, backend, server, path, values, .. } = choice;
         let known = |kind: &str, name: &Option<String>, is_known: &dyn Fn(&str) -> bool| match name
         {
             Some(name) if !is_known(name) => Err(format!("there is no {kind} {name}")),
             _ => Ok(()),
         };
-        known("frontend", &frontend, &|name| world.frontends.contains_key(name))?;
-        known("backend", &backend, &|name| world.backends.contains_key(name))?;
-        known("server", &server, &|name| world.servers().any(|it| *it.config.name == *name))?;
-        let condition = choice.condition.map(|text| condition(&text, world)).transpose()?;
+        known("frontend", &frontend, &|name| generation.frontends.contains_key(name))?;
+        known("backend", &backend, &|name| generation.backends.contains_key(name))?;
+        known("server", &server, &|name| generation.servers().any(|it| *it.config.name == *name))?;
+        let condition = choice.condition.map(|text| condition(&text, generation)).transpose()?;
         Ok(Self {
             names: [frontend, backend, server],
             status: choice.status.as_deref().map(statuses).transpose()?,
@@ -139,29 +139,29 @@ impl Filter {
     }
 
     /// Whether a request matches. The cheap tests come first.
-    fn wants(&self, inputs: &Inputs<'_>, total: u64) -> bool {
+    fn matches(&self, inputs: &Inputs<'_>, total: u64) -> bool {
         let record = inputs.record;
         let found = [Some(&record.frontend), record.backend.as_ref(), record.server.as_ref()];
         let mut names = self.names.iter().zip(found);
         let ip = record.client.map(|client| client.ip());
         let is_from = |net: &Net| ip.is_some_and(|ip: IpAddr| net.contains(ip));
-        self.slower_than.is_none_or(|least| total > least)
+        self.slower_than.is_none_or(|threshold| total > threshold)
             && self.status.as_ref().is_none_or(|range| range.contains(&record.status))
             && names.all(|(wanted, found)| {
                 wanted.as_deref().is_none_or(|it| found.is_some_and(|found| **found == *it))
             })
             && self.client.as_ref().is_none_or(is_from)
-            && self.path.as_ref().is_none_or(|begin| {
-                let target = asked(record).map_or(&[][..], |(_, target)| target);
-                http::url::path_and_query(target).starts_with(begin.as_bytes())
+            && self.path.as_ref().is_none_or(|prefix| {
+                let target = method_and_target(record).map_or(&[][..], |(_, target)| target);
+                http::url::path_and_query(target).starts_with(prefix.as_bytes())
             })
             && self.condition.as_ref().is_none_or(|it| it.holds(inputs) == Holds::Yes)
     }
 }
 
 /// A condition as after `if`.
-fn condition(text: &str, world: &World) -> Result<Condition, String> {
-    let config = &world.config;
+fn condition(text: &str, generation: &Generation) -> Result<Condition, String> {
+    let config = &generation.config;
     let mut compiler =
         Compiler::new(&NoFiles, config.users.clone()).with_lists(config.lists.clone());
     let words: Vec<&str> = text.split_ascii_whitespace().collect();
@@ -194,13 +194,13 @@ fn statuses(text: &str) -> Result<RangeInclusive<u16>, String> {
 }
 
 /// Method and target of a request.
-fn asked(record: &Record) -> Option<(&[u8], &[u8])> {
+fn method_and_target(record: &Record) -> Option<(&[u8], &[u8])> {
     let mut words = record.request_line.as_deref()?.splitn(3, |&byte| byte == b' ');
     words.next().zip(words.next())
 }
 
 /// Splits the time of a finished request by phase.
-pub(crate) fn spent(record: &Record) -> Spent {
+pub(crate) fn time_spent(record: &Record) -> Spent {
     let (total, client, server) = match record.http {
         true => (record.active, record.request, record.response),
         false => (record.total, record.handshake, 0),
@@ -220,21 +220,21 @@ pub(crate) fn spent(record: &Record) -> Spent {
     Spent { client, queue, connect, server, transfer, total }
 }
 
-fn passed(record: &Record, spent: Spent, values: bool) -> Passed {
+fn tail_entry(record: &Record, spent: Spent, values: bool) -> Passed {
     let since = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let began = if record.http { record.requested } else { record.accepted };
-    let letters = if record.http { 4 } else { 2 };
-    let asked = asked(record);
+    let started = if record.http { record.requested } else { record.accepted };
+    let state_length = if record.http { 4 } else { 2 };
+    let request_parts = method_and_target(record);
     Passed {
-        time: Timestamp::from_micros(since(began).as_micros() as u64),
+        time: Timestamp::from_micros(since(started).as_micros() as u64),
         client: record.client,
-        method: asked.map(|(method, _)| shown(method, true)),
-        path: asked.map(|(_, target)| shown(target, values)),
+        method: request_parts.map(|(method, _)| sanitize(method, true)),
+        path: request_parts.map(|(_, target)| sanitize(target, values)),
         frontend: record.frontend.to_string(),
         backend: record.backend.as_ref().map(ToString::to_string),
         server: record.server.as_ref().map(ToString::to_string),
         status: Some(record.status).filter(|status| *status != 0),
-        termination: String::from_utf8_lossy(&record.termination[..letters]).into_owned(),
+        termination: String::from_utf8_lossy(&record.termination[..state_length]).into_owned(),
         spent,
         bytes_in: record.bytes_uploaded,
         bytes_out: record.bytes_read,
@@ -244,7 +244,7 @@ fn passed(record: &Record, spent: Spent, values: bool) -> Passed {
 
 /// Makes a target safe to display. Credentials before the host are removed. Without `values`, only the names of
 /// parameters remain, both in the query and in the path (`;jsessionid=…`).
-fn shown(target: &[u8], values: bool) -> String {
+fn sanitize(target: &[u8], values: bool) -> String {
     let text = String::from_utf8_lossy(target);
     let text = without_user(&text);
     let text = if values { text } else { without_values(&text).into() };
@@ -261,10 +261,12 @@ fn shown(target: &[u8], values: bool) -> String {
 /// A target with `…` for the values of its parameters.
 fn without_values(mut rest: &str) -> String {
     let mut out = String::with_capacity(rest.len());
-    while let Some((at, len, sign)) = signs(rest).find(|(.., sign)| "?#;".contains(*sign)) {
+    while let Some((at, len, separator)) =
+        separators(rest).find(|(.., separator)| "?#;".contains(*separator))
+    {
         let (path, parameters) = rest.split_at(at + len);
         out.push_str(path);
-        if sign != ';' {
+        if separator != ';' {
             for parameter in parameters.split_inclusive(['&', ';']) {
                 let text = parameter.trim_end_matches(['&', ';']);
                 out.push_str(&without_value(text));
@@ -283,7 +285,9 @@ fn without_values(mut rest: &str) -> String {
 fn without_value(parameter: &str) -> String {
     match parameter.split_once('=') {
         _ if parameter.is_empty() => String::new(),
-        Some((name, value)) if value.contains(|it| it != '=') && signs(name).next().is_none() => {
+        Some((name, value))
+            if value.contains(|it| it != '=') && separators(name).next().is_none() =>
+        {
             format!("{name}=…")
         }
         _ => "…".to_owned(),
@@ -291,12 +295,12 @@ fn without_value(parameter: &str) -> String {
 }
 
 /// The separators in a target, with offset and length. Includes `%3F`, and `%253F`, which some clients send by mistake.
-fn signs(text: &str) -> impl Iterator<Item = (usize, usize, char)> {
+fn separators(text: &str) -> impl Iterator<Item = (usize, usize, char)> {
     text.char_indices().filter_map(|(at, character)| match character {
         '?' | '#' | ';' | '&' | '=' => Some((at, 1, character)),
         '%' => {
             let code = text[at + 1..].trim_start_matches("25");
-            let sign = match code.get(..2)? {
+            let separator = match code.get(..2)? {
                 "3F" | "3f" => '?',
                 "3B" | "3b" => ';',
                 "3D" | "3d" => '=',
@@ -304,7 +308,7 @@ fn signs(text: &str) -> impl Iterator<Item = (usize, usize, char)> {
                 "26" => '&',
                 _ => return None,
             };
-            Some((at, text.len() - at - code.len() + 2, sign))
+            Some((at, text.len() - at - code.len() + 2, separator))
         }
         _ => None,
     })
@@ -335,16 +339,16 @@ mod tests {
     const CONFIG: &str = "defaults\n mode http\n timeout client 1s\n timeout server 1s\n timeout connect 1s\n\
                           frontend www\n bind :80\n default_backend api\nbackend api\n server a 192.0.2.1:80\n";
 
-    fn world() -> Arc<World> {
+    fn generation() -> Arc<Generation> {
         let path = PathBuf::from("h.cfg");
         let here = Memory::new().with(&path, CONFIG);
         let config = haproxy_cfg::load(&[path], &Options::default(), &here).config.unwrap();
-        Arc::new(World::new(Arc::new(config), Arc::new(Process::new(None)), None, 1))
+        Arc::new(Generation::new(Arc::new(config), Arc::new(Process::new(None)), None, 1))
     }
 
-    fn ended(world: &Arc<World>, line: &str, status: u16) -> Transaction {
-        let front = Arc::clone(&world.proxies[0]);
-        let mut txn = Transaction::new(Arc::clone(world), front, Default::default(), true);
+    fn ended(generation: &Arc<Generation>, line: &str, status: u16) -> Transaction {
+        let front = Arc::clone(&generation.proxies[0]);
+        let mut txn = Transaction::new(Arc::clone(generation), front, Default::default(), true);
         txn.request.begin_request(b"GET", b"/api/x?id=5", http::Version::Http11);
         let record = &mut txn.record;
         record.client = Some(([198, 51, 100, 7], 4000).into());
@@ -356,11 +360,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_looks_on_gets_what_fits_and_is_told_what_is_missing() {
-        let world = world();
-        let tails = &world.process.tails;
-        let txn = ended(&world, "GET /api/x?id=5 HTTP/1.1", 504);
-        tails.tell(|| txn.plain(), spent(&txn.record));
+    async fn a_subscriber_gets_matching_requests_and_the_number_dropped() {
+        let generation = generation();
+        let tails = &generation.process.tails;
+        let txn = ended(&generation, "GET /api/x?id=5 HTTP/1.1", 504);
+        tails.publish(|| txn.plain_inputs(), time_spent(&txn.record));
         let fits = Choice {
             frontend: Some("www".into()),
             backend: Some("api".into()),
@@ -371,7 +375,7 @@ mod tests {
             condition: Some("METH_POST || METH_GET !{ path /b }".into()),
             ..Choice::default()
         };
-        let mut reader = tails.begin(fits.clone(), &world).unwrap();
+        let mut reader = tails.subscribe(fits.clone(), &generation).unwrap();
         for other in [
             Choice { status: Some("200-499".into()), ..fits.clone() },
             Choice { slower_than_ms: Some(5003), ..fits.clone() },
@@ -380,11 +384,11 @@ mod tests {
             Choice { server: Some("a".into()), ..fits.clone() },
             Choice { condition: Some("METH_POST".into()), ..fits.clone() },
         ] {
-            let filter = Filter::new(other.clone(), &world).unwrap();
-            assert!(!filter.wants(&txn.plain(), 5003), "{other:?}");
+            let filter = Filter::new(other.clone(), &generation).unwrap();
+            assert!(!filter.matches(&txn.plain_inputs(), 5003), "{other:?}");
         }
         for _ in 0..QUEUE + 3 {
-            tails.tell(|| txn.plain(), spent(&txn.record));
+            tails.publish(|| txn.plain_inputs(), time_spent(&txn.record));
         }
         let first = reader.next().await;
         assert_eq!((first.requests.len(), first.missed), (BATCH, 3));
@@ -392,16 +396,16 @@ mod tests {
         assert_eq!(first.requests[0].spent, spent);
         assert_eq!(first.requests[0].path.as_deref(), Some("/api/x?id=…"));
         drop(reader);
-        assert_eq!(tails.many.load(Relaxed), 0);
+        assert_eq!(tails.count.load(Relaxed), 0);
     }
 
     #[test]
-    fn what_is_no_filter_says_so() {
-        let world = world();
-        let refused = |choice: Choice| Filter::new(choice, &world).unwrap_err();
+    fn an_invalid_filter_is_explained() {
+        let generation = generation();
+        let refused = |choice: Choice| Filter::new(choice, &generation).unwrap_err();
         for text in ["5x", "99", "xx", "400-", "x-y"] {
-            let told = refused(Choice { status: Some(text.into()), ..Choice::default() });
-            assert!(told.contains("5xx"), "{told}");
+            let output = refused(Choice { status: Some(text.into()), ..Choice::default() });
+            assert!(output.contains("5xx"), "{output}");
         }
         for (text, why) in [
             ("{ path_begg /a }", "unknown fetch method"),
@@ -410,16 +414,16 @@ mod tests {
             ("{ src,table_clr_gpc0(t) gt 0 }", "has side effects"),
             ("{ str(a),set-var(proc.x) -m found }", "has side effects"),
         ] {
-            let told = refused(Choice { condition: Some(text.into()), ..Choice::default() });
-            assert!(told.contains(why), "{told}");
+            let output = refused(Choice { condition: Some(text.into()), ..Choice::default() });
+            assert!(output.contains(why), "{output}");
         }
-        let told = refused(Choice { backend: Some("apy".into()), ..Choice::default() });
-        assert_eq!(told, "there is no backend apy");
+        let output = refused(Choice { backend: Some("apy".into()), ..Choice::default() });
+        assert_eq!(output, "there is no backend apy");
     }
 
     #[test]
-    fn values_are_secrets() {
-        for (target, told) in [
+    fn parameter_values_are_hidden() {
+        for (target, output) in [
             ("/a/b=c?user=x&token=y;z=1&flag", "/a/b=c?user=…&token=…;z=…&…"),
             ("/a;jsessionid=77/b?x", "/a;jsessionid=…/b?…"),
             ("http://me:secret@example.com/?a=b/c?d", "http://example.com/?a=…"),
@@ -432,8 +436,8 @@ mod tests {
             ("/a%20b#token=SECRET", "/a%20b#token=…"),
             ("/\u{1b}[2J", "/\\u{1b}[2J"),
         ] {
-            assert_eq!(shown(target.as_bytes(), false), told);
+            assert_eq!(sanitize(target.as_bytes(), false), output);
         }
-        assert_eq!(shown(b"/a?user=x&b=/;c=", true), "/a?user=x&b=/;c=");
+        assert_eq!(sanitize(b"/a?user=x&b=/;c=", true), "/a?user=x&b=/;c=");
     }
 }

@@ -11,7 +11,7 @@ use haproxy_cfg::model::server::{Host, Port};
 use sample::inputs::Connection;
 
 use super::view::is_local;
-use super::{ProxyState, ServerState, World};
+use super::{Generation, ProxyState, ServerState};
 
 /// Where a tunnel ends.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -32,7 +32,7 @@ impl TunnelEnd {
             (Host::Abstract(name), _) => return Some(Self::Abstract(name.clone())),
             (_, Some(now)) => Some(now.ip()),
             (Host::Ip(ip), None) => Some(*ip),
-            (Host::AsAsked, None) => None,
+            (Host::OriginalDestination, None) => None,
             (Host::Name(..), None) => return None,
         };
         let port = match line.port {
@@ -42,8 +42,8 @@ impl TunnelEnd {
         Some(Self::Ip(ip.filter(|ip| !ip.is_unspecified()), port))
     }
 
-    fn all(world: &World) -> HashSet<Self> {
-        let proxies = world.proxies.iter().filter(|proxy| proxy.config.mode == Mode::Tcp);
+    fn all(generation: &Generation) -> HashSet<Self> {
+        let proxies = generation.proxies.iter().filter(|proxy| proxy.config.mode == Mode::Tcp);
         proxies.flat_map(|proxy| &proxy.servers).filter_map(|server| Self::of(server)).collect()
     }
 
@@ -55,12 +55,12 @@ impl TunnelEnd {
 }
 
 /// The listeners of frontends in `mode tcp`. A port without an address covers all local addresses.
-pub(crate) struct Entrances(HashSet<TunnelEnd>);
+pub(crate) struct TcpListeners(HashSet<TunnelEnd>);
 
-impl Entrances {
-    pub(crate) fn of(world: &World) -> Self {
-        let proxies = world.proxies.iter().filter(|proxy| proxy.config.mode == Mode::Tcp);
-        let ends = proxies.flat_map(|proxy| &proxy.listening).filter_map(|it| match &it.endpoint {
+impl TcpListeners {
+    pub(crate) fn of(generation: &Generation) -> Self {
+        let proxies = generation.proxies.iter().filter(|proxy| proxy.config.mode == Mode::Tcp);
+        let ends = proxies.flat_map(|proxy| &proxy.listeners).filter_map(|it| match &it.endpoint {
             Endpoint::Ip(address) => {
                 let ip = Some(address.ip()).filter(|ip| !ip.is_unspecified());
                 Some(TunnelEnd::Ip(ip, Some(address.port())))
@@ -89,21 +89,21 @@ impl Entrances {
     }
 }
 
-impl World {
+impl Generation {
     /// Whether this client may have come through an internal tunnel. The tunnel uses its old configuration as long as
     /// the connection stays open: new bans and routes would not apply, and `hard-stop-after` would close it in the
     /// middle of a request.
     pub(crate) fn is_own_tunnel(&self, front: &ProxyState, client: &Connection) -> bool {
         let ends = self.tunnel_ends.get_or_init(|| TunnelEnd::all(self));
-        let socket = front.listening.iter().find(|it| it.id == client.listener);
+        let socket = front.listeners.iter().find(|it| it.id == client.listener);
         match socket.map(|it| &it.endpoint) {
             Some(Endpoint::Unix(path)) => {
                 path.file_name().is_some_and(|it| ends.contains(&TunnelEnd::File(it.to_owned())))
             }
             Some(Endpoint::Abstract(name)) => ends.contains(&TunnelEnd::Abstract(name.clone())),
             Some(Endpoint::Ip(_) | Endpoint::Descriptor(_)) => {
-                let (_, asked) = client.ends();
-                asked.into_iter().flat_map(TunnelEnd::at).any(|end| ends.contains(&end))
+                let (_, destination) = client.ends();
+                destination.into_iter().flat_map(TunnelEnd::at).any(|end| ends.contains(&end))
             }
             Some(Endpoint::Datagram(_)) | None => false,
         }

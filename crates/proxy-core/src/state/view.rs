@@ -15,13 +15,13 @@ use proxy_io::clock;
 use proxy_io::lock::lock;
 use sample::inputs::{
     self, Bytes, Call, Capacity, Connection, Overrides, ProcessStatus, ProxyStatus, ServerStatus,
-    SocketId, TcpState, Transport,
+    SocketId, TcpState, TransportInfo,
 };
 use sample::record::Record;
 use sample::variables::{Conditions, Name, Room, Variables};
 use sample::{Needs, Value};
 
-use super::{ProxyState, World};
+use super::{Generation, ProxyState};
 
 /// Whether this machine has the address.
 pub(crate) fn is_local(mut address: SocketAddr) -> bool {
@@ -44,14 +44,14 @@ pub(crate) fn is_reached_from_itself(socket: &UdpSocket, address: SocketAddr) ->
     from.is_ok_and(|from| from.ip() == address.ip())
 }
 
-impl World {
+impl Generation {
     /// Calls `evaluate` with the inputs that expressions have when there is no client.
     pub(crate) fn without_connection<T>(
         &self,
         variables: &RefCell<Variables>,
-        look: impl FnOnce(&inputs::Inputs<'_>) -> T,
+        evaluate: impl FnOnce(&inputs::Inputs<'_>) -> T,
     ) -> T {
-        look(&inputs::Inputs {
+        evaluate(&inputs::Inputs {
             world: self,
             client: &Connection::default(),
             server: None,
@@ -98,30 +98,34 @@ impl World {
     }
 
     /// The identifier with which expressions query the kernel about a connection. `None`: no expression does.
-    pub fn socket_id(&self, socket: &socket2::Socket) -> Option<Box<Transport>> {
+    pub fn socket_id(&self, socket: &socket2::Socket) -> Option<Box<TransportInfo>> {
         let is_wanted = self.config.needs.contains(Needs::SOCKET);
         let cookie = is_wanted.then(|| sys::accept::cookie(socket))?.ok()?;
-        Some(Box::new(Transport::Socket(SocketId { descriptor: socket.as_raw_fd(), cookie })))
+        Some(Box::new(TransportInfo::Socket(SocketId { descriptor: socket.as_raw_fd(), cookie })))
     }
 
     /// Whether the process is stopping and this client should be closed at the next opportunity. With
     /// `close-spread-time`, clients are picked at random over that period.
-    pub(crate) fn sends_away(&self) -> bool {
+    pub(crate) fn should_close_client(&self) -> bool {
         if !self.process.stopping.load(Relaxed) {
             return false;
         }
         let Some(window) = self.config.global.close_spread else { return true };
         let window = window.as_millis() as u64;
-        let age = self.process.stopped.get().map_or(0, |since| clock::now().saturating_sub(*since));
+        let age = self
+            .process
+            .stopping_since
+            .get()
+            .map_or(0, |since| clock::now().saturating_sub(*since));
         age >= window || fastrand::u64(0..window) < age
     }
 
     /// How much of a body agents get: what HAProxy's buffer holds beside the head and its reserve. With more, a message
     /// with head and body would not fit into a frame.
-    pub(crate) fn body_room(&self, head: &http::Head) -> usize {
+    pub(crate) fn body_capacity(&self, head: &http::Head) -> usize {
         let tune = &self.config.global.tune;
-        let reserve = tune.rewrite.max(LEAST_RESERVE.min(tune.buffer / 4));
-        tune.buffer.saturating_sub(reserve + taken_by(head))
+        let reserve = tune.rewrite.max(MIN_RESERVE.min(tune.buffer / 4));
+        tune.buffer.saturating_sub(reserve + buffer_usage(head))
     }
 
     /// The proxy with this name; a backend is preferred to a frontend.
@@ -137,7 +141,7 @@ fn host() -> &'static str {
     NAME.get_or_init(sys::users::host_name)
 }
 
-impl inputs::ProcessView for World {
+impl inputs::ProcessView for Generation {
     fn proxy(&self, name: &str) -> Option<ProxyStatus> {
         let proxy = Self::proxy(self, name)?;
         // A frontend and a backend may have the same name.
@@ -172,18 +176,18 @@ impl inputs::ProcessView for World {
         let slots = |place: usize| Some(pool.limit(place)?.saturating_sub(pool.served(place)));
         // Backups and drained servers count too, with `maxconn` as configured.
         let members = (0..).map_while(|place| Some((place, pool.member(place)?)));
-        let places = members.filter(|(_, it)| it.usable != Usable::No).map(|(place, it)| {
+        let free_capacity = members.filter(|(_, it)| it.usable != Usable::No).map(|(place, it)| {
             let taken = pool.served(place) + pool.queued_at(place) as u32;
             (it.maxconn > 0 && it.maxqueue > 0)
                 .then(|| (it.maxconn + it.maxqueue).saturating_sub(taken))
         });
         let free_slots = pool.in_use().iter().map(|&place| slots(place)).sum();
-        Some(Capacity { free_slots, free_places: places.sum() })
+        Some(Capacity { free_slots, free_places: free_capacity.sum() })
     }
 
     fn server(&self, backend: &str, server: &str) -> Option<ServerStatus> {
         let proxy = self.backend(backend)?;
-        let place = proxy.server_named(server)?;
+        let place = proxy.server_index(server)?;
         let state = &proxy.servers[place];
         let pool = lock(&proxy.pool);
         // A request that outlasts `del server` shares the pool, in which servers have moved.
@@ -210,10 +214,10 @@ impl inputs::ProcessView for World {
         &self.variables
     }
 
-    fn body_length(&self, head: &http::Head, came: usize) -> usize {
-        let room = self.body_room(head);
-        let is_cut = came > room && self.features.has_agents;
-        if is_cut { room } else { came }
+    fn body_length(&self, head: &http::Head, received: usize) -> usize {
+        let room = self.body_capacity(head);
+        let is_truncated = received > room && self.features.has_agents;
+        if is_truncated { room } else { received }
     }
 
     fn room(&self) -> Room {
@@ -230,9 +234,9 @@ impl inputs::ProcessView for World {
 
     fn process(&self) -> ProcessStatus {
         ProcessStatus {
-            stopping: self.process.told_to_stop.load(Relaxed),
+            stopping: self.process.stop_requested.load(Relaxed),
             threads: self.process.threads,
-            thread: proxy_io::thread::here(),
+            thread: proxy_io::thread::current_number(),
             host: host().into(),
             connections: self.process.connections.load(Relaxed),
             quic: cfg!(feature = "http3") && !self.config.global.tune.quic.off,
@@ -313,12 +317,12 @@ impl inputs::ProcessView for World {
 }
 
 /// Bytes of a frame that head and body leave to other arguments, however small `tune.maxrewrite` is.
-const LEAST_RESERVE: usize = 1024;
+const MIN_RESERVE: usize = 1024;
 /// HAProxy's buffer overhead in bytes for a message, and for each of its headers. These bytes too are left to other
 /// arguments.
 const OVERHEAD: (usize, usize) = (72, 8);
 
 /// The bytes that a head takes of HAProxy's buffer.
-pub(crate) fn taken_by(head: &http::Head) -> usize {
+pub(crate) fn buffer_usage(head: &http::Head) -> usize {
     OVERHEAD.0 + OVERHEAD.1 * head.fields().len() + head.size()
 }

@@ -10,17 +10,17 @@ use proxy_transport::framing;
 
 use super::Transaction;
 use crate::state::errors::Parties;
-use crate::state::tail::spent;
+use crate::state::tail::time_spent;
 use crate::state::{Counters, ProxyState, count};
 
 impl Transaction {
     /// Counts the request in the process, which gives it its number (`%rt`).
-    pub(crate) fn take_number(&mut self) {
-        self.record.number = self.world.process.requests.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn assign_number(&mut self) {
+        self.record.number = self.generation.process.requests.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Records the total time and the data transfer time so far, for the log.
-    pub(crate) fn take_times(&mut self) {
+    pub(crate) fn record_times(&mut self) {
         let total = (clock::now() - self.accepted) as i64;
         let record = &mut self.record;
         record.total = total;
@@ -29,16 +29,16 @@ impl Transaction {
             false => [record.handshake, record.queue, record.connect, 0],
         };
         if before.iter().all(|time| *time >= 0) {
-            let whole = if record.http { record.active } else { record.total };
-            record.data = (whole - before.iter().sum::<i64>()).max(0);
+            let duration = if record.http { record.active } else { record.total };
+            record.data = (duration - before.iter().sum::<i64>()).max(0);
         }
     }
 
     /// Records the connection counts of the process, frontend, backend and server, for the log.
-    pub(crate) fn see_connections(&mut self) {
+    pub(crate) fn record_connection_counts(&mut self) {
         let sessions = |counters: &Counters| counters.sessions.load(Ordering::Relaxed);
         self.record.connections = [
-            self.world.process.connections.load(Ordering::Relaxed),
+            self.generation.process.connections.load(Ordering::Relaxed),
             sessions(&self.front.front),
             self.back.as_ref().map_or(0, |back| sessions(&back.back)),
             self.server.as_ref().map_or(0, |server| sessions(&server.counters)),
@@ -55,22 +55,22 @@ impl Transaction {
     }
 
     /// Counts the server's status in stick tables, regardless of how rules change it.
-    pub(crate) fn judge_answer(&self) {
-        for data in counters_of(self) {
+    pub(crate) fn count_server_status(&self) {
+        for data in status_counters(self) {
             self.count(data, 1);
         }
     }
 
     /// Counts a response that has started, or a request that gets none. Proxies count the logged status, and the server
     /// the one that it sent: an error page must not hide its errors.
-    pub(crate) fn responded(&self) {
+    pub(crate) fn count_response(&self) {
         let back = self.back.as_ref().map(|back| &back.back);
         let server = self.server.as_ref().map(|server| &server.counters);
         for counters in [Some(&self.front.front), back].into_iter().flatten() {
-            counters.response(self.record.status);
+            counters.count_response(self.record.status);
         }
         if let Some(server) = server.filter(|_| self.record.server_status != 0) {
-            server.response(self.record.server_status);
+            server.count_response(self.record.server_status);
         }
         for counters in [back, server].into_iter().flatten() {
             count(&counters.requests_total);
@@ -79,22 +79,22 @@ impl Transaction {
 
     /// Counts the received part of a body as uploaded, although no server gets it.
     pub(crate) fn count_unsent(&mut self, input: &Buffer, body: Framing) {
-        let came = framing::payload(input.bytes(), body);
-        self.record.bytes_uploaded += came.len() as u64;
+        let received = framing::payload(input.bytes(), body);
+        self.record.bytes_uploaded += received.len() as u64;
     }
 
     /// Adds the request to the statistics and writes its log line. Call it after the server connection and slot are
     /// released.
-    pub(crate) fn conclude(&mut self, up: u64, down: u64) {
+    pub(crate) fn finish_and_log(&mut self, up: u64, down: u64) {
         self.record.bytes_uploaded += up;
         self.record.bytes_read += down;
-        self.take_times();
+        self.record_times();
         let record = &mut self.record;
         let back = self.back.as_ref().map(|back| &back.back);
         let server = self.server.as_ref().map(|server| &server.counters);
-        let socket = self.served.as_ref().and_then(|served| served.socket.as_ref());
+        let socket = self.handle.as_ref().and_then(|served| served.socket.as_ref());
         let all = [Some(&self.front.front), socket, back, server];
-        let counted = std::mem::take(&mut self.counted);
+        let counted = std::mem::take(&mut self.counted_bytes);
         let uploaded = record.bytes_uploaded.saturating_sub(counted.0);
         let read = record.bytes_read.saturating_sub(counted.1);
         for counters in all.into_iter().flatten() {
@@ -111,7 +111,8 @@ impl Transaction {
         }
         let [cause, phase, ..] = record.termination;
         let failures = &server.or(back).unwrap_or(&self.front.front).failures;
-        failures.ended([cause, phase], crate::state::failures::nature(record, back.is_some()));
+        failures
+            .session_ended([cause, phase], crate::state::failures::nature(record, back.is_some()));
         if crate::state::outage::has_failed(record) {
             // A backend without servers, such as one for unknown hosts, may exist in order to refuse.
             let with_servers = self.back.as_ref().filter(|back| !back.servers.is_empty());
@@ -120,35 +121,35 @@ impl Transaction {
                 .failures
                 .request_failed(record, crate::state::failures::Totals::of(counters, false));
         }
-        let spent = spent(record);
+        let spent = time_spent(record);
         if let Some(back) = back.filter(|_| record.http) {
             back.latency.count(spent.queue + spent.connect + spent.server);
         }
         record.early |= record.http && self.front.config.options.log_early;
-        self.see_connections();
+        self.record_connection_counts();
         self.count(balance::stick::Data::BytesInCount, uploaded);
         self.count(balance::stick::Data::BytesOutCount, read);
-        self.world.process.tails.tell(|| self.plain(), spent);
+        self.generation.process.tails.publish(|| self.plain_inputs(), spent);
         self.log();
     }
 
     /// Writes the line of a frontend without a log format: `Connect from …`.
-    pub(crate) fn log_arrival(&self) {
+    pub(crate) fn log_connect(&self) {
         let logs = &self.front.config.logs;
         if logs.format.is_none() && !logs.targets.is_empty() {
-            self.world.logger().arrival(&self.front.config, &self.record);
+            self.generation.logger().log_connect(&self.front.config, &self.record);
         }
     }
 
     /// `option logasap`: writes the log line while data still flows.
     pub(crate) fn log_early(&mut self) {
-        self.take_times();
+        self.record_times();
         self.record.early = true;
         // The request may still fail, and is then logged at its end.
         if self.front.config.options.dont_log_normal && !self.record.has_failed() {
             return;
         }
-        self.see_connections();
+        self.record_connection_counts();
         self.log();
         // An error in the log format must not affect later rules.
         self.record.rule_error.set(None);
@@ -162,9 +163,9 @@ impl Transaction {
         }
         match self.overrides.log_level {
             Some(None) => {}
-            level => self.world.logger().traffic(
+            level => self.generation.logger().traffic(
                 &self.front.config,
-                &self.plain(),
+                &self.plain_inputs(),
                 level.flatten(),
                 self.malformed,
             ),
@@ -172,25 +173,25 @@ impl Transaction {
     }
 
     /// Keeps an invalid request of this frontend, or response of this backend, for `show errors`.
-    pub(crate) fn keep_invalid(
+    pub(crate) fn capture_invalid(
         &self,
         proxy: &ProxyState,
         is_response: bool,
-        why: Malformed,
+        error: Malformed,
         bytes: &[u8],
     ) {
         let other = if is_response { Some(&*self.front) } else { self.back.as_deref() };
         let parties = Parties { client: self.client.source, other, server: self.server.as_deref() };
-        proxy.errors.keep(parties, is_response, why, bytes);
+        proxy.errors.capture(parties, is_response, error, bytes);
     }
 }
 
 /// The stick table counters that the response's status increments.
-pub(crate) fn counters_of(txn: &Transaction) -> impl Iterator<Item = Data> + use<> {
-    let (status, codes) = (txn.response.status(), &txn.world.config.global.counted_codes);
-    let counts = |which: usize, usual: bool| {
+pub(crate) fn status_counters(txn: &Transaction) -> impl Iterator<Item = Data> + use<> {
+    let (status, codes) = (txn.response.status(), &txn.generation.config.global.counted_codes);
+    let counts = |which: usize, default: bool| {
         let last = codes[which].iter().rfind(|(range, _)| range.contains(&status));
-        last.map_or(usual, |(_, counts)| *counts)
+        last.map_or(default, |(_, counts)| *counts)
     };
     let is_error = counts(0, matches!(status, 400..=499));
     let is_failure = counts(1, matches!(status, 500 | 502..=504 | 506..=599));

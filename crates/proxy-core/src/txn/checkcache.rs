@@ -6,11 +6,12 @@ use http::cache_control::{Directive, directives};
 /// Whether the response sets a cookie and a cache may store it. As in HAProxy, a response without caching headers
 /// passes.
 pub(crate) fn leaks_cookie(request: &Head, response: &Head) -> bool {
-    let sets = response.has(b"set-cookie") || response.has(b"set-cookie2");
-    if !sets || has_plain_pragma(response) {
+    let sets_cookie = response.has(b"set-cookie") || response.has(b"set-cookie2");
+    if !sets_cookie || has_plain_pragma(response) {
         return false;
     }
-    let (mut may_keep, mut lasts) = (is_usually_kept(request, response), has_hint(response));
+    let (mut is_cacheable, mut has_lifetime) =
+        (is_cacheable_by_default(request, response), has_validator_or_expires(response));
     for directive in directives(response) {
         use Directive::{MaxAge, NoCache, NoStore, Private, Public, SharedMaxAge};
         match directive {
@@ -18,12 +19,12 @@ pub(crate) fn leaks_cookie(request: &Head, response: &Head) -> bool {
             Private(_) | NoCache(_) | NoStore | MaxAge(Some(0)) | SharedMaxAge(Some(0)) => {
                 return false;
             }
-            MaxAge(_) | SharedMaxAge(_) => lasts = true,
-            Public => may_keep = true,
+            MaxAge(_) | SharedMaxAge(_) => has_lifetime = true,
+            Public => is_cacheable = true,
             _ => {}
         }
     }
-    may_keep && lasts
+    is_cacheable && has_lifetime
 }
 
 /// Whether the response has `Pragma: no-cache` as a whole value. Other caches may not find it in a list.
@@ -32,19 +33,19 @@ pub(crate) fn has_plain_pragma(response: &Head) -> bool {
 }
 
 /// Whether the response has a header from which a cache can estimate its lifetime.
-pub(crate) fn has_hint(response: &Head) -> bool {
+pub(crate) fn has_validator_or_expires(response: &Head) -> bool {
     [&b"etag"[..], b"last-modified", b"expires"].iter().any(|name| response.has(name))
 }
 
 /// Whether the method and status make the response cacheable. With `public`, any response is, including a redirect.
-pub(crate) fn is_usually_kept(request: &Head, response: &Head) -> bool {
+pub(crate) fn is_cacheable_by_default(request: &Head, response: &Head) -> bool {
     // Downstream caches see the method from before `set-method`.
     matches!(request.asked_method(), b"GET" | b"HEAD" | b"OPTIONS" | b"TRACE")
-        && is_lasting(response.status())
+        && is_cacheable_status(response.status())
 }
 
 /// Whether this status is heuristically cacheable (RFC 9110, section 15.1).
-pub(crate) fn is_lasting(status: u16) -> bool {
+pub(crate) fn is_cacheable_status(status: u16) -> bool {
     matches!(status, 200 | 203 | 204 | 206 | 300 | 301 | 404 | 405 | 410 | 414 | 501)
 }
 
@@ -61,7 +62,7 @@ mod tests {
 
     /// Each case was checked against HAProxy 2.6.12.
     #[test]
-    fn cookies_that_caches_would_keep_are_found() {
+    fn detects_cacheable_cookies() {
         for (method, status, name, value, leaks) in [
             ("GET", 200, "x", "y", false),
             ("GET", 200, "cache-control", "max-age=10", true),

@@ -18,8 +18,8 @@ pub struct Received<'a> {
 impl<'a> Received<'a> {
     /// The inputs for evaluating an expression on these bytes.
     pub(crate) fn inputs(self, txn: &'a Transaction) -> Inputs<'a> {
-        let nothing = Bytes { data: &[], complete: true };
-        txn.inputs(self.payload.unwrap_or(nothing), self.body)
+        let empty = Bytes { data: &[], complete: true };
+        txn.inputs(self.payload.unwrap_or(empty), self.body)
     }
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn first_applying<'a, T, U>(
 fn applies_in<'a>(series: &mut Series<'_, 'a>, when: &'a When, txn: &Transaction) -> bool {
     let applies = when.condition.as_ref().is_none_or(|it| series.holds(it) == Holds::Yes);
     if let Some(trace) = &txn.trace {
-        trace.chose(when.place, applies);
+        trace.record_choice(when.span, applies);
     }
     applies
 }
@@ -70,7 +70,7 @@ pub fn set_variable(
     name: &sample::variables::Name,
     value: Option<Value<'static>>,
 ) {
-    let process = &txn.world.variables;
+    let process = &txn.generation.variables;
     let mut shared;
     let variables = if name.scope == sample::variables::Scope::Process {
         shared = process.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
@@ -78,9 +78,9 @@ pub fn set_variable(
     } else {
         txn.variables.get_mut()
     };
-    let room = &txn.world.config.global.tune.variables;
+    let limits = &txn.generation.config.global.tune.variables;
     match value {
-        Some(value) if !variables.has_room(name, &value, room) => {}
+        Some(value) if !variables.has_room(name, &value, limits) => {}
         Some(value) => variables.set(name, value),
         None => variables.unset(name),
     }

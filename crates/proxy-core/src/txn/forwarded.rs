@@ -8,16 +8,16 @@ use super::Transaction;
 
 /// Appends this hop's element to the last `Forwarded` header if all existing ones are valid, and otherwise adds a new
 /// header.
-pub(crate) fn tell(told: &Forwarded, txn: &mut Transaction) {
+pub(crate) fn add_header(told: &Forwarded, txn: &mut Transaction) {
     let mut parts = Vec::new();
     if told.scheme {
         parts.push(format!("proto={}", if txn.client.tls.is_some() { "https" } else { "http" }));
     }
-    let text = |told: &ForwardedValue, own: Option<Vec<u8>>| match told {
+    let text = |told: &ForwardedValue, default: Option<Vec<u8>>| match told {
         ForwardedValue::No => None,
-        ForwardedValue::Yes => own,
+        ForwardedValue::Yes => default,
         ForwardedValue::As(expression) => {
-            expression.eval(&txn.plain()).value().map(|value| match value {
+            expression.eval(&txn.plain_inputs()).value().map(|value| match value {
                 // Brackets mark an IPv6 address in every parameter.
                 Value::Address(ip) if ip.is_ipv6() => format!("[{ip}]").into_bytes(),
                 value => value.into_bytes().into_owned(),
@@ -30,21 +30,21 @@ pub(crate) fn tell(told: &Forwarded, txn: &mut Transaction) {
         parts.push(format!("host=\"{}\"", String::from_utf8_lossy(&host)));
     }
     let client = &txn.client;
-    let ends = [("by", &told.by, client.destination), ("for", &told.client, client.source)];
-    for (which, (name, port), end) in ends {
+    let endpoints = [("by", &told.by, client.destination), ("for", &told.client, client.source)];
+    for (which, (name, port), endpoint) in endpoints {
         if matches!(name, ForwardedValue::No) {
             continue;
         }
-        let address = end.map(|end| match end.ip() {
+        let address = endpoint.map(|endpoint| match endpoint.ip() {
             std::net::IpAddr::V4(ip) => ip.to_string().into_bytes(),
             std::net::IpAddr::V6(ip) => format!("[{ip}]").into_bytes(),
         });
-        let mut node = word(text(name, address), |text| Name::parse(text).is_some())
+        let mut node = identifier(text(name, address), |text| Name::parse(text).is_some())
             .unwrap_or_else(|| "unknown".to_owned());
         let with_port = !matches!(port, ForwardedValue::No);
         let quoted = with_port || node.starts_with('[');
-        let number = end.map(|end| end.port().to_string().into_bytes());
-        if let Some(port) = word(text(port, number), |text| Port::parse(text).is_some()) {
+        let number = endpoint.map(|endpoint| endpoint.port().to_string().into_bytes());
+        if let Some(port) = identifier(text(port, number), |text| Port::parse(text).is_some()) {
             node = format!("{node}:{port}");
         }
         parts.push(if quoted { format!("{which}=\"{node}\"") } else { format!("{which}={node}") });
@@ -63,7 +63,7 @@ pub(crate) fn tell(told: &Forwarded, txn: &mut Transaction) {
 }
 
 /// Returns `text` if it is valid in the header, or else as an obfuscated identifier if it can be one.
-fn word(text: Option<Vec<u8>>, is_valid: impl Fn(&[u8]) -> bool) -> Option<String> {
+fn identifier(text: Option<Vec<u8>>, is_valid: impl Fn(&[u8]) -> bool) -> Option<String> {
     let text = text?;
     let word = String::from_utf8(text).ok()?;
     match word.as_bytes() {

@@ -52,9 +52,14 @@ pub(crate) fn to_server(head: &mut Head, keep_alive: bool, upgrade: bool) {
 }
 
 /// Sets a response's `Connection` header for the client.
-pub(crate) fn to_client(head: &mut Head, keep_alive: bool, asked: Version, upgraded: bool) {
+pub(crate) fn to_client(
+    head: &mut Head,
+    keep_alive: bool,
+    request_version: Version,
+    upgraded: bool,
+) {
     clean_connection(head);
-    let old = asked == Version::Http10 || head.version() == Version::Http10;
+    let old = request_version == Version::Http10 || head.version() == Version::Http10;
     match keep_alive {
         _ if upgraded => {}
         true if old => head.add(b"connection", b"keep-alive"),
@@ -65,14 +70,14 @@ pub(crate) fn to_client(head: &mut Head, keep_alive: bool, asked: Version, upgra
 
 /// Whether an HTTP/1 server accepted a WebSocket upgrade without `Sec-WebSocket-Accept`. HTTP/1 clients verify its
 /// value themselves. For HTTP/2 and HTTP/3 clients, a wrong value is detected here too.
-pub(crate) fn lacks_key(request: &Head, response: &Head) -> bool {
+pub(crate) fn has_bad_websocket_accept(request: &Head, response: &Head) -> bool {
     let websocket = |value: &[u8]| value.eq_ignore_ascii_case(b"websocket");
     response.status() == 101
         && response.version() < Version::Http2
         && request.get(b"upgrade").is_some_and(websocket)
         && match (response.get(b"sec-websocket-accept"), request.get(b"sec-websocket-key")) {
             (Some(answer), Some(key)) if request.version() >= Version::Http2 => {
-                answer != websocket::answer(key)
+                answer != websocket::accept_value(key)
             }
             (answer, _) => answer.is_none(),
         }
@@ -80,7 +85,7 @@ pub(crate) fn lacks_key(request: &Head, response: &Head) -> bool {
 
 /// Applies `option forwardfor`, `originalto` and `forwarded`. The backend's header name takes precedence, the
 /// exceptions of both proxies apply, and `if-none` applies only if both have it.
-pub(crate) fn forwarded(front: &Proxy, back: &Proxy, txn: &mut Transaction) {
+pub(crate) fn add_forwarding_headers(front: &Proxy, back: &Proxy, txn: &mut Transaction) {
     let Transaction { request, client, .. } = txn;
     let is_mapped = client.mapped.zip(client.source).is_some_and(|(own, now)| now.ip() == own);
     let mut add = |both: [&Option<ForwardedFor>; 2], address: Option<std::net::SocketAddr>| {
@@ -92,18 +97,18 @@ pub(crate) fn forwarded(front: &Proxy, back: &Proxy, txn: &mut Transaction) {
             Net::V4 { .. } => address.is_ipv4(),
             Net::V6 { .. } => address.is_ipv6() || is_mapped,
         });
-        let left_out = excepted.any(|net| net.contains(address.ip()));
-        if !(left_out || both.clone().all(|it| it.if_none) && request.has(name)) {
+        let is_excepted = excepted.any(|net| net.contains(address.ip()));
+        if !(is_excepted || both.clone().all(|it| it.if_none) && request.has(name)) {
             let mut text = Text::default();
             sample::ip(address.ip(), &mut text);
             request.add(name, &text);
         }
     };
-    let (ours, theirs) = (&front.options, &back.options);
-    add([&theirs.forwarded_for, &ours.forwarded_for], client.source);
-    add([&theirs.original_to, &ours.original_to], client.destination);
-    if let Some(told) = &theirs.forwarded {
-        crate::txn::forwarded::tell(told, txn);
+    let (front_options, back_options) = (&front.options, &back.options);
+    add([&back_options.forwarded_for, &front_options.forwarded_for], client.source);
+    add([&back_options.original_to, &front_options.original_to], client.destination);
+    if let Some(forwarded) = &back_options.forwarded {
+        crate::txn::forwarded::add_header(forwarded, txn);
     }
 }
 
@@ -119,21 +124,21 @@ pub(crate) fn capture(wanted: &[Capture], head: &Head, slots: &mut [Option<Vec<u
 }
 
 /// `capture cookie`: returns `name=value` of the first matching cookie, truncated to `length`.
-pub(crate) fn cookie(
+pub(crate) fn capture_cookie(
     head: &Head,
-    field: &[u8],
+    header: &[u8],
     name: &str,
-    begins: bool,
+    is_prefix: bool,
     length: usize,
 ) -> Option<Vec<u8>> {
     let name = &*sample::raw::show(name.as_bytes());
-    let fits = |found: &[u8]| match begins {
+    let name_matches = |found: &[u8]| match is_prefix {
         true => found.starts_with(name),
         false => found == name,
     };
-    let found = head.all(field).find_map(|line| match head.status() {
-        0 => http::cookie::all(line).find(|cookie| fits(cookie.name)),
-        _ => http::cookie::set_cookie(line).filter(|cookie| fits(cookie.name)),
+    let found = head.all(header).find_map(|line| match head.status() {
+        0 => http::cookie::all(line).find(|cookie| name_matches(cookie.name)),
+        _ => http::cookie::set_cookie(line).filter(|cookie| name_matches(cookie.name)),
     })?;
     let mut pair = [found.name, b"=", found.value].concat();
     pair.truncate(length);
@@ -147,7 +152,7 @@ pub(crate) fn is_bodiless(status: u16) -> bool {
 
 /// Makes `Content-Length` and `Transfer-Encoding` match `framing` exactly. Rules may have removed or changed them, and
 /// the rest of the body would then be taken for the next message.
-pub(crate) fn frame(head: &mut Head, framing: Framing) {
+pub(crate) fn set_framing(head: &mut Head, framing: Framing) {
     let (mut right, mut wrong) = (0, 0);
     for (name, value) in head.fields() {
         match (name, framing) {
@@ -192,9 +197,9 @@ mod tests {
         );
         assert_eq!(sent(request(Version::Http11, "close"), true), None);
         assert_eq!(sent(request(Version::Http11, "keep-alive"), false).as_deref(), Some("close"));
-        let answer = |version, asked, keep| {
+        let answer = |version, request_version, keep| {
             let mut head = Head::response(200, b"OK", version);
-            to_client(&mut head, keep, asked, false);
+            to_client(&mut head, keep, request_version, false);
             head.get(b"connection").map(|value| String::from_utf8_lossy(value).into_owned())
         };
         use Version::{Http10, Http11};
@@ -205,11 +210,11 @@ mod tests {
     }
 
     #[test]
-    fn a_head_says_where_its_body_ends() {
+    fn framing_headers_match_the_body() {
         let framed = |fields: &[(&str, &str)], framing| {
             let mut head = Head::request(b"POST", b"/", Version::Http11);
             fields.iter().for_each(|(name, value)| head.add(name.as_bytes(), value.as_bytes()));
-            frame(&mut head, framing);
+            set_framing(&mut head, framing);
             let fields = head.fields().map(|(name, value)| [name, b":", value].concat());
             String::from_utf8(fields.collect::<Vec<_>>().join(&b' ')).unwrap()
         };

@@ -10,19 +10,19 @@ use super::Transaction;
 
 impl Transaction {
     /// The limits on a head's size and number of headers.
-    pub(crate) fn limits(&self) -> Limits {
-        let tune = &self.world.config.global.tune;
-        Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.header_fields }
+    pub(crate) fn head_limits(&self) -> Limits {
+        let tune = &self.generation.config.global.tune;
+        Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.max_headers }
     }
 
     /// Parses the request that `bytes` start with, if any. `true`: the head is incomplete, and more bytes may complete
     /// it.
-    pub(crate) fn read_opening(&mut self, bytes: &[u8]) -> bool {
+    pub(crate) fn parse_leading_request(&mut self, bytes: &[u8]) -> bool {
         if bytes.starts_with(&PREFACE[..18]) {
             self.request.begin_request(b"PRI", b"*", Version::Http2);
             return false;
         }
-        let limits = self.limits();
+        let limits = self.head_limits();
         let is_partial = match h1::parse_request(bytes, &mut self.request, &limits, false) {
             Ok(Some(_)) => return false,
             Ok(None) => true,
@@ -33,20 +33,20 @@ impl Transaction {
     }
 
     /// Exposes the received part of the body to expressions.
-    pub(crate) fn show_body(&mut self, client: &mut Side, framing: Framing) {
-        if framing == Framing::None || !self.world.features.reads_bodies {
+    pub(crate) fn expose_body(&mut self, client: &mut Side, framing: Framing) {
+        if framing == Framing::None || !self.generation.features.reads_bodies {
             return;
         }
         client.read_for_rules();
-        client.take_what_came();
+        client.take_from_stream_now();
         self.body = framing::payload(client.input.bytes(), framing).into_owned();
     }
 
     /// Like [`Self::expose_body`], but first reads what has arrived since the head, up to one buffer. Does not wait.
-    pub(crate) fn show_latest_body(&mut self, client: &mut Side, framing: Framing) {
-        let most = self.limits().head;
+    pub(crate) fn expose_latest_body(&mut self, client: &mut Side, framing: Framing) {
+        let limit = self.head_limits().head;
         client.read_for_rules();
-        client.has_all_of(framing, most);
-        self.show_body(client, framing);
+        client.has_all_of(framing, limit);
+        self.expose_body(client, framing);
     }
 }

@@ -15,12 +15,12 @@ pub(crate) type Body = Vec<u8>;
 /// Builds the response for a status from the backend's or frontend's `errorfile` and related keywords, or else the
 /// built-in page. `None`: the connection closes without a response.
 pub(crate) fn error(txn: &mut Transaction, status: u16) -> Option<Body> {
-    let own = |errors: &[(u16, Reply)]| {
+    let configured = |errors: &[(u16, Reply)]| {
         let (_, reply) = errors.iter().rev().find(|(of, _)| *of == status)?;
         (!matches!(reply.content, Content::Default)).then(|| reply.clone())
     };
-    let back = txn.back.as_ref().and_then(|back| own(&back.config.errors));
-    match back.or_else(|| own(&txn.front.config.errors)) {
+    let back = txn.back.as_ref().and_then(|back| configured(&back.config.errors));
+    match back.or_else(|| configured(&txn.front.config.errors)) {
         None => Some(page(&mut txn.response, status)),
         Some(custom) => {
             // Log the error's status, not that of a redirect to an error page.
@@ -52,7 +52,7 @@ pub(crate) fn page(head: &mut Head, status: u16) -> Body {
 
 /// Builds the response of `return`, `deny` or `http-error`. `None`: nothing is sent.
 pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
-    let fields = |txn: &mut Transaction| -> Vec<_> {
+    let headers = |txn: &mut Transaction| -> Vec<_> {
         reply.headers.iter().map(|(name, format)| (name, text(txn, format, reply.status))).collect()
     };
     let body: Cow<'_, [u8]> = match &reply.content {
@@ -61,20 +61,20 @@ pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
             // Log the rule's status, whatever status the file has.
             txn.record.status = reply.status;
             // `/dev/null`: the connection closes without a response.
-            return (!raw.is_empty()).then(|| file(&mut txn.response, reply.status, raw));
+            return (!raw.is_empty()).then(|| from_errorfile(&mut txn.response, reply.status, raw));
         }
-        Content::Elsewhere(place) => {
-            let fields = fields(txn);
+        Content::Redirect(location) => {
+            let headers = headers(txn);
             let head = &mut txn.response;
             head.begin_response(
                 reply.status,
-                pages::moved(reply.status).as_bytes(),
+                pages::redirect_reason(reply.status).as_bytes(),
                 Version::Http11,
             );
             head.add(b"cache-control", b"no-cache");
             head.add(b"content-length", b"0");
-            head.add(b"location", &raw::show(place.as_bytes()));
-            for (name, value) in fields {
+            head.add(b"location", &raw::show(location.as_bytes()));
+            for (name, value) in headers {
                 head.add(name.as_bytes(), &value);
             }
             return Some(Body::new());
@@ -83,10 +83,10 @@ pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
         Content::Format(format) => Cow::Owned(text(txn, format, reply.status)),
         Content::Empty => Cow::Borrowed(b""),
     };
-    let fields = fields(txn);
+    let headers = headers(txn);
     let head = &mut txn.response;
     head.begin_response(reply.status, http::reason(reply.status).as_bytes(), Version::Http11);
-    for (name, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+    for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
         head.add(name.as_bytes(), value);
     }
     if !matches!(reply.status, 100..=199 | 204 | 304) {
@@ -102,22 +102,22 @@ pub(crate) fn reply(txn: &mut Transaction, reply: &Reply) -> Option<Body> {
 fn text(txn: &mut Transaction, format: &Format, status: u16) -> Vec<u8> {
     let logged = std::mem::replace(&mut txn.record.status, status);
     let mut text = Vec::new();
-    format.render(&txn.plain(), &mut text);
+    format.render(&txn.plain_inputs(), &mut text);
     txn.record.status = logged;
     text
 }
 
 /// Parses a complete response that was read from a file.
-fn file(head: &mut Head, status: u16, raw: &[u8]) -> Body {
+fn from_errorfile(head: &mut Head, status: u16, raw: &[u8]) -> Body {
     let limits = h1::Limits { head: raw.len(), fields: 1000 };
     let Ok(Some(parsed)) = h1::parse_response(raw, head, b"GET", &limits, true) else {
         return page(head, status);
     };
-    let (told, body) = raw.split_at(parsed.length);
+    let (raw_head, body) = raw.split_at(parsed.length);
     let body = body.to_vec();
     // The parser removed `Connection: close`.
     let closes = |line: &[u8]| line.trim_ascii().eq_ignore_ascii_case(b"connection: close");
-    if told.split(|&byte| byte == b'\n').any(closes) {
+    if raw_head.split(|&byte| byte == b'\n').any(closes) {
         head.add(b"connection", b"close");
     }
     if !head.has(b"content-length") {
@@ -139,15 +139,15 @@ pub(crate) fn authenticate(txn: &mut Transaction, realm: &str) -> Option<Body> {
 }
 
 /// A server's `redir`: redirects the client to that server's prefix.
-pub(crate) fn elsewhere(txn: &mut Transaction, prefix: &str) -> Body {
+pub(crate) fn server_redirect(txn: &mut Transaction, prefix: &str) -> Body {
     // `//a` would name a host.
     let prefix = if prefix == "/" { "" } else { prefix };
-    let place = [&*raw::show(prefix.as_bytes()), txn.request.path_and_query()].concat();
+    let location = [&*raw::show(prefix.as_bytes()), txn.request.path_and_query()].concat();
     let head = &mut txn.response;
-    head.begin_response(302, pages::moved(302).as_bytes(), Version::Http11);
+    head.begin_response(302, pages::redirect_reason(302).as_bytes(), Version::Http11);
     head.add(b"cache-control", b"no-cache");
     head.add(b"content-length", b"0");
-    head.add(b"location", &place);
+    head.add(b"location", &location);
     head.add(b"connection", b"close");
     Body::new()
 }
@@ -158,50 +158,50 @@ pub(crate) fn redirect(
     rule: &Redirect,
     received: Received<'_>,
 ) -> Option<Body> {
-    let mut place = Vec::new();
+    let mut location = Vec::new();
     let request = &txn.request;
     match &rule.to {
         RedirectTo::Location(format) => {
-            format.render(&received.inputs(txn), &mut place);
-            if place.is_empty() && rule.ignore_empty {
+            format.render(&received.inputs(txn), &mut location);
+            if location.is_empty() && rule.ignore_empty {
                 return None;
             }
             if let Some(query) = request.query().filter(|it| rule.keep_query && !it.is_empty()) {
-                place.push(if place.contains(&b'?') { b'&' } else { b'?' });
-                place.extend_from_slice(query);
+                location.push(if location.contains(&b'?') { b'&' } else { b'?' });
+                location.extend_from_slice(query);
             }
         }
         RedirectTo::Prefix(format) => {
-            format.render(&received.inputs(txn), &mut place);
-            if place == b"/" {
-                place.clear();
+            format.render(&received.inputs(txn), &mut location);
+            if location == b"/" {
+                location.clear();
             }
         }
         RedirectTo::Scheme(format) => {
-            format.render(&received.inputs(txn), &mut place);
-            place.extend_from_slice(b"://");
-            place.extend_from_slice(request.get(b"host").unwrap_or_default());
+            format.render(&received.inputs(txn), &mut location);
+            location.extend_from_slice(b"://");
+            location.extend_from_slice(request.get(b"host").unwrap_or_default());
         }
     }
     if !matches!(rule.to, RedirectTo::Location(_)) {
         let path = Some(request.path()).filter(|path| !path.is_empty()).unwrap_or(b"/");
-        place.extend_from_slice(path);
+        location.extend_from_slice(path);
         if rule.append_slash && path.last() != Some(&b'/') {
-            place.push(b'/');
+            location.push(b'/');
         }
         if let Some(query) = request.query().filter(|_| !rule.drop_query) {
-            place.push(b'?');
-            place.extend_from_slice(query);
+            location.push(b'?');
+            location.extend_from_slice(query);
         }
     }
     let text = |format| conditions::text(format, txn, received);
     let cookie = rule.cookie.as_ref().map(text);
-    let fields: Vec<_> = rule.fields.iter().map(|(name, value)| (name, text(value))).collect();
+    let headers: Vec<_> = rule.headers.iter().map(|(name, value)| (name, text(value))).collect();
     let head = &mut txn.response;
-    head.begin_response(rule.code, pages::moved(rule.code).as_bytes(), Version::Http11);
+    head.begin_response(rule.code, pages::redirect_reason(rule.code).as_bytes(), Version::Http11);
     head.add(b"content-length", b"0");
-    head.add(b"location", &place);
-    for (name, value) in fields {
+    head.add(b"location", &location);
+    for (name, value) in headers {
         head.add(name.as_bytes(), &value);
     }
     if matches!(rule.code, 302 | 303 | 307) {

@@ -54,7 +54,7 @@ pub(crate) fn raw(status: u16) -> Vec<u8> {
 }
 
 /// The reason phrase of a redirect.
-pub(crate) fn moved(status: u16) -> &'static str {
+pub(crate) fn redirect_reason(status: u16) -> &'static str {
     if status == 302 { "Found" } else { reason(status) }
 }
 

@@ -12,19 +12,19 @@ use sample::{Condition, Needs};
 
 use super::conditions::{Received, holds};
 use super::{Transaction, unique_id};
-use crate::state::{ProxyState, World};
+use crate::state::{Generation, ProxyState};
 
 impl Transaction {
     /// Migrates the connection to the active generation for its next request.
     ///
     /// Returns `false` if that request must be the last: the frontend is gone, no longer has this socket, would reject
     /// this client, would track it in other tables, or has different TLS requirements.
-    pub fn renew(&mut self) -> bool {
-        let Some(world) = self.world.process.newer(&self.world) else { return true };
+    pub fn migrate(&mut self) -> bool {
+        let Some(generation) = self.generation.process.newer(&self.generation) else { return true };
         self.variables.get_mut().refresh();
-        let Some(front) = self.front_in(&world) else { return false };
-        self.client.listener = self.socket_in(&front).unwrap_or(self.client.listener);
-        if let Some(socket) = front.listening.iter().find(|it| it.id == self.client.listener) {
+        let Some(front) = self.compatible_frontend(&generation) else { return false };
+        self.client.listener = self.matching_listener(&front).unwrap_or(self.client.listener);
+        if let Some(socket) = front.listeners.iter().find(|it| it.id == self.client.listener) {
             self.client.listener_name.clone_from(&socket.name);
         }
         self.captured_request = vec![None; front.config.captured_request.len()];
@@ -32,60 +32,65 @@ impl Transaction {
         if !matches!(self.record.unique_id.get_mut(), UniqueId::Made(_)) {
             self.record.unique_id = unique_id(&front);
         }
-        if let Some(served) = &self.served {
-            served.goes_by(world.generation);
+        if let Some(handle) = &self.handle {
+            handle.set_generation(generation.id);
         }
-        if world.loaded != self.world.loaded {
+        if generation.loaded_id != self.generation.loaded_id {
             // Variables that running streams set under the old rules must not reach new streams.
             self.variables.replace_with(|it| it.detached());
-            self.tracked.move_to(&self.world, &world);
+            self.tracked.migrate(&self.generation, &generation);
         }
         self.front = front;
-        self.world = world;
+        self.generation = generation;
         true
     }
 
     /// This frontend in a newer generation, if the connection can [migrate](Self::migrate) to it.
-    pub(crate) fn front_in(&mut self, world: &World) -> Option<Arc<ProxyState>> {
-        let place = world.frontends.get(&self.front.config.name);
-        let front = place.map(|place| Arc::clone(&world.proxies[*place]));
+    pub(crate) fn compatible_frontend(
+        &mut self,
+        generation: &Generation,
+    ) -> Option<Arc<ProxyState>> {
+        let index = generation.frontends.get(&self.front.config.name);
+        let front = index.map(|index| Arc::clone(&generation.proxies[*index]));
         let plain = self.client.tls.is_none();
         front.filter(|front| {
             front.config.mode == self.front.config.mode
-                && self.leads_to(front)
-                && sets_up_alike(&self.world.config, &world.config)
-                && (world.loaded == self.world.loaded
-                    || !self.world.is_own_tunnel(&self.front, &self.client))
-                && (world.loaded == self.world.loaded || !self.would_begin_otherwise(&front.config))
-                && counted_in(front, world).eq(counted_in(&self.front, &self.world))
-                && (plain || Arc::ptr_eq(&front.demands, &self.front.demands))
+                && self.listener_belongs_to(front)
+                && has_same_connection_settings(&self.generation.config, &generation.config)
+                && (generation.loaded_id == self.generation.loaded_id
+                    || !self.generation.is_own_tunnel(&self.front, &self.client))
+                && (generation.loaded_id == self.generation.loaded_id
+                    || !self.would_set_up_differently(&front.config))
+                && tracking_tables(front, generation)
+                    .eq(tracking_tables(&self.front, &self.generation))
+                && (plain || Arc::ptr_eq(&front.tls_policy, &self.front.tls_policy))
         })
     }
 
     /// The id of this connection's listening socket in a newer frontend. Ids are positions, which a reload may change.
-    fn socket_in(&self, front: &ProxyState) -> Option<u32> {
-        let old = self.front.listening.iter().find(|it| it.id == self.client.listener)?;
-        let same = front.listening.iter().filter(|it| it.is_like(old));
+    fn matching_listener(&self, front: &ProxyState) -> Option<u32> {
+        let old = self.front.listeners.iter().find(|it| it.id == self.client.listener)?;
+        let same = front.listeners.iter().filter(|it| it.is_equivalent(old));
         same.min_by_key(|it| (it.name != old.name, it.id != old.id)).map(|it| it.id)
     }
 
     /// Whether new clients of this listening socket reach `front`. If not, a keep-alive connection could use other
     /// rules than they do indefinitely.
-    fn leads_to(&self, front: &ProxyState) -> bool {
-        let has_socket = self.front.listening.iter().any(|it| it.id == self.client.listener);
-        (!has_socket || self.socket_in(front).is_some()) && !front.config.disabled
+    fn listener_belongs_to(&self, front: &ProxyState) -> bool {
+        let has_socket = self.front.listeners.iter().any(|it| it.id == self.client.listener);
+        (!has_socket || self.matching_listener(front).is_some()) && !front.config.disabled
     }
 
     /// Whether the frontend has changed so that it would reject this client, expect another header, track it
     /// differently, or possibly give it other variables or addresses. A client that a reload bans must not continue on
     /// a keep-alive connection, and rules must not miss state that they rely on.
-    fn would_begin_otherwise(&mut self, front: &Arc<Proxy>) -> bool {
+    fn would_set_up_differently(&mut self, front: &Arc<Proxy>) -> bool {
         let before = Arc::clone(&self.front.config);
         if Arc::ptr_eq(front, &before) {
             return false;
         }
         // Check this first: a condition that counts or bans must not be evaluated twice for one connection.
-        if sets_early(front) || sets_early(&before) {
+        if modifies_connection(front) || modifies_connection(&before) {
             return true;
         }
         let differ = |new, old, txn: &Self| {
@@ -98,7 +103,7 @@ impl Transaction {
         (self.client.source, self.client.destination) = self.client.ends();
         let for_sender = differ(&front.connection_rules, &before.connection_rules, self);
         // Session rules run before a request's `set-src`.
-        (self.client.source, self.client.destination) = self.session_ends.unwrap_or(named);
+        (self.client.source, self.client.destination) = self.session_addresses.unwrap_or(named);
         let for_client = differ(&front.session_rules, &before.session_rules, self);
         (self.client.source, self.client.destination) = named;
         for_sender
@@ -110,7 +115,7 @@ impl Transaction {
 
 /// Whether a connection that started under `before` has what it would get `now`: the same buffer size and HTTP/2
 /// settings, and the data that is collected only if an expression needs it.
-fn sets_up_alike(before: &Config, now: &Config) -> bool {
+fn has_same_connection_settings(before: &Config, now: &Config) -> bool {
     let settings =
         |config: &Config| proxy_transport::mux::settings(&config.global.tune, Role::Server);
     before.global.tune.buffer == now.global.tune.buffer
@@ -120,21 +125,21 @@ fn sets_up_alike(before: &Config, now: &Config) -> bool {
 
 /// Whether `tcp-request connection` or `session` rules would reject this connection if it arrived now. Runs no action.
 fn would_reject(rules: &[Rule], txn: &Transaction) -> bool {
-    rejecting(rules, txn).next().is_some()
+    rejecting_conditions(rules, txn).next().is_some()
 }
 
 /// Like [`would_reject`], but ignores a rule that would also reject the connection in the `old` list. That rule
 /// admitted it, so it is a limit for new connections, which this one may itself have reached. An address list is no
 /// such limit: `add acl` has changed it since.
 pub(crate) fn would_ban(new: &[Rule], old: &[Rule], txn: &Transaction) -> bool {
-    let limits: Vec<_> = rejecting(old, txn).collect();
+    let limits: Vec<_> = rejecting_conditions(old, txn).collect();
     let is_listed = |it: &Condition| it.holds_by_addresses(&Received::default().inputs(txn));
-    rejecting(new, txn).any(|it| it.is_some_and(is_listed) || !limits.contains(&it))
+    rejecting_conditions(new, txn).any(|it| it.is_some_and(is_listed) || !limits.contains(&it))
 }
 
 /// The conditions of all rules that would reject this connection, up to the first matching `accept`. A condition with
 /// side effects is not evaluated again: it has admitted the connection.
-fn rejecting<'a>(
+fn rejecting_conditions<'a>(
     rules: &'a [Rule],
     txn: &'a Transaction,
 ) -> impl Iterator<Item = Option<&'a Condition>> {
@@ -165,15 +170,15 @@ fn would_expect(rules: &[Rule], txn: &Transaction) -> bool {
 
 /// The counters and tables in which a frontend tracks connections from their start. A connection that started with
 /// others would escape limits and bans for as long as it stays open.
-fn counted_in<'a>(
+fn tracking_tables<'a>(
     front: &'a ProxyState,
-    world: &'a World,
+    generation: &'a Generation,
 ) -> impl Iterator<Item = (usize, &'a str, balance::stick::KeyType)> + 'a {
     let rules = front.config.connection_rules.iter().chain(&front.config.session_rules);
     rules.filter_map(|rule| {
         let Action::Track { counter, table, .. } = &rule.action else { return None };
         let name = table.as_deref().unwrap_or(&front.config.name);
-        Some((*counter, name, world.tables.get(name)?.settings().kind))
+        Some((*counter, name, generation.tables.get(name)?.settings().kind))
     })
 }
 
@@ -195,7 +200,7 @@ fn would_track<'a>(
 
 /// Whether a frontend's connection or session rules set variables, addresses or marks. A condition may have side
 /// effects too, as with `src_inc_gpc0`.
-fn sets_early(front: &Proxy) -> bool {
+fn modifies_connection(front: &Proxy) -> bool {
     let mut rules = front.connection_rules.iter().chain(&front.session_rules);
     rules.any(|rule| {
         matches!(rule.action, Action::SetVariable(..) | Action::Edit(_) | Action::Script { .. })

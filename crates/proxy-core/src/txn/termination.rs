@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use haproxy_cfg::model::proxy::Mode;
 use proxy_io::timer::Cancellation as _;
-use proxy_transport::mux::GIVEN_UP;
+use proxy_transport::mux::CLIENT_ABORT;
 use proxy_transport::side::Gone;
 
 use super::Transaction;
@@ -13,20 +13,20 @@ use crate::state::{ProxyState, count};
 
 /// How a session or request ends early. The termination state is already set.
 #[derive(Debug)]
-pub(crate) enum End {
+pub(crate) enum Abort {
     /// Close without a response.
     Close,
     /// Send a local response with this body. Its head is in [`Transaction::response`]. `None`: nothing is sent.
-    Answer(Option<Body>),
+    Respond(Option<Body>),
 }
 
 /// Why an exchange ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Halt {
     /// The client closed or broke its connection.
-    Client,
+    ClientAbort,
     /// The server closed or broke its connection.
-    Server,
+    ServerAbort,
     /// The client sent invalid data.
     BadClient,
     /// The server sent invalid data.
@@ -40,36 +40,36 @@ pub(crate) enum Halt {
 impl Transaction {
     /// Why the request was cancelled from outside, as the first character of its termination state.
     #[inline]
-    pub(crate) fn cut(&self) -> Option<u8> {
-        self.served.as_ref()?.cause()
+    pub(crate) fn cancellation(&self) -> Option<u8> {
+        self.handle.as_ref()?.cause()
     }
 
     /// Whether the client has reset its stream, and so wants no response.
-    pub(crate) fn is_given_up(&self) -> bool {
-        self.cut() == Some(GIVEN_UP)
+    pub(crate) fn is_stream_reset(&self) -> bool {
+        self.cancellation() == Some(CLIENT_ABORT)
     }
 
     /// Sets the termination state for the log: cause and phase.
-    pub(crate) fn letters(&mut self, &[cause, phase]: &[u8; 2]) {
-        let cut = self.cut();
+    pub(crate) fn set_termination(&mut self, &[cause, phase]: &[u8; 2]) {
+        let cancellation = self.cancellation();
         let record = &mut self.record;
-        let letters = match cut {
+        let termination = match cancellation {
             // Keep `LR`: health checks read only the start of a report.
             None if self.is_report => return,
             None => [cause, phase],
             // As in HAProxy, also while the response head is awaited.
-            Some(GIVEN_UP) if record.connect >= 0 => *b"CD",
+            Some(CLIENT_ABORT) if record.connect >= 0 => *b"CD",
             Some(cause) => [cause, if record.http { phase } else { b'-' }],
         };
-        record.termination[..2].copy_from_slice(&letters);
+        record.termination[..2].copy_from_slice(&termination);
     }
 
     /// Counts an exchange that ended early, and sets its termination state. `phase` is `D` during data, `H` before the
     /// response.
-    pub(crate) fn halted(&mut self, halt: Halt, phase: u8) {
+    pub(crate) fn record_halt(&mut self, halt: Halt, phase: u8) {
         let cause = match halt {
-            Halt::Client => b'C',
-            Halt::Server => b'S',
+            Halt::ClientAbort => b'C',
+            Halt::ServerAbort => b'S',
             Halt::BadClient | Halt::BadServer => b'P',
             Halt::ClientTimeout => b'c',
             Halt::ServerTimeout => b's',
@@ -79,14 +79,14 @@ impl Transaction {
         let counters = [Some(&self.front.front), back, server];
         for counters in counters.into_iter().flatten() {
             match halt {
-                _ if self.is_given_up() => count(&counters.client_aborts),
-                _ if self.cut().is_some() => {}
-                Halt::Client | Halt::ClientTimeout => count(&counters.client_aborts),
+                _ if self.is_stream_reset() => count(&counters.client_aborts),
+                _ if self.cancellation().is_some() => {}
+                Halt::ClientAbort | Halt::ClientTimeout => count(&counters.client_aborts),
                 Halt::BadClient => {}
-                Halt::Server | Halt::ServerTimeout | Halt::BadServer => {
+                Halt::ServerAbort | Halt::ServerTimeout | Halt::BadServer => {
                     if phase == b'D' && halt != Halt::BadServer {
                         count(&counters.server_aborts);
-                        if halt == Halt::Server {
+                        if halt == Halt::ServerAbort {
                             count(&counters.response_errors);
                         }
                     } else if self.record.http {
@@ -98,14 +98,14 @@ impl Transaction {
         if halt == Halt::BadClient {
             self.count_front(|counters| &counters.request_errors);
         }
-        self.letters(&[cause, phase]);
+        self.set_termination(&[cause, phase]);
     }
 
     /// Ends the request with the page of a status.
-    pub(crate) fn error(&mut self, status: u16) -> End {
-        match self.record.http && !self.is_given_up() {
-            true => End::Answer(crate::txn::local_response::error(self, status)),
-            false => End::Close,
+    pub(crate) fn error(&mut self, status: u16) -> Abort {
+        match self.record.http && !self.is_stream_reset() {
+            true => Abort::Respond(crate::txn::local_response::error(self, status)),
+            false => Abort::Close,
         }
     }
 
@@ -113,11 +113,11 @@ impl Transaction {
     ///
     /// # Errors
     /// The session is cancelled, and ends in this phase.
-    pub(crate) fn unless_cut(&mut self, phase: u8) -> Result<(), End> {
-        if self.cut().is_none() {
+    pub(crate) fn check_cancelled(&mut self, phase: u8) -> Result<(), Abort> {
+        if self.cancellation().is_none() {
             return Ok(());
         }
-        self.halted(Halt::Client, phase);
+        self.record_halt(Halt::ClientAbort, phase);
         Err(self.error(503))
     }
 
@@ -125,8 +125,8 @@ impl Transaction {
     ///
     /// # Errors
     /// The stream is reset, and ends in this phase. Later rules would rely on data that was not waited for.
-    pub(crate) fn unless_given_up(&mut self, phase: u8) -> Result<(), End> {
-        if self.is_given_up() { self.unless_cut(phase) } else { Ok(()) }
+    pub(crate) fn check_stream_reset(&mut self, phase: u8) -> Result<(), Abort> {
+        if self.is_stream_reset() { self.check_cancelled(phase) } else { Ok(()) }
     }
 
     /// `option abortonclose`: whether the request is aborted when its client closes the connection.
@@ -139,29 +139,29 @@ impl Transaction {
     }
 
     /// Which kind of client disconnect aborts an attempt to connect to a server. `None`: no kind does.
-    pub(crate) fn gone_at_try(&self, back: &ProxyState) -> Option<Gone> {
+    pub(crate) fn connect_abort_policy(&self, back: &ProxyState) -> Option<Gone> {
         let aborts = back.config.options.abort_on_close;
         // The first attempt is more lenient: a client that half-closes at once may still want a response.
         let is_retry = self.record.retries > 0;
         match back.config.mode {
             Mode::Udp => None,
-            _ if aborts && (self.record.http || is_retry) => Some(Gone::Anyhow),
-            Mode::Tcp if is_retry => Some(Gone::Wordless),
-            _ => aborts.then_some(Gone::Wordless),
+            _ if aborts && (self.record.http || is_retry) => Some(Gone::Always),
+            Mode::Tcp if is_retry => Some(Gone::IfResetOrEmpty),
+            _ => aborts.then_some(Gone::IfResetOrEmpty),
         }
     }
 
     /// Records that the proxy responds itself (`LR`). Without a backend, the frontend counts the request as
     /// intercepted.
-    pub(crate) fn answer_here(&mut self) {
-        self.letters(b"LR");
+    pub(crate) fn mark_local_response(&mut self) {
+        self.set_termination(b"LR");
         if self.back.is_none() {
             count(&self.front.front.intercepted);
         }
     }
 
     /// Counts a request that a rule of `proxy` denied.
-    pub(crate) fn denied(&mut self, proxy: &ProxyState) {
+    pub(crate) fn count_denied_request(&mut self, proxy: &ProxyState) {
         self.capture_cookie();
         self.count_front(|counters| &counters.denied_requests);
         if !Arc::ptr_eq(&proxy.front, &self.front.front) {
@@ -170,7 +170,7 @@ impl Transaction {
     }
 
     /// Counts a denied response in the frontend, backend and server.
-    pub(crate) fn denied_response(&self) {
+    pub(crate) fn count_denied_response(&self) {
         self.count_front(|counters| &counters.denied_responses);
         let back = self.back.as_ref().map(|back| &back.back);
         let server = self.server.as_ref().map(|server| &server.counters);

@@ -14,8 +14,8 @@ use super::Transaction;
 #[derive(Debug, Default)]
 pub struct Trace {
     steps: RefCell<Vec<Step>>,
-    looks: RefCell<Vec<AclTrace>>,
-    known: RefCell<Vec<Fact>>,
+    acls: RefCell<Vec<AclTrace>>,
+    snapshot: RefCell<Vec<Property>>,
     is_partial: Cell<bool>,
 }
 
@@ -23,11 +23,11 @@ pub struct Trace {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
     /// The line's location in the configuration.
-    pub place: Span,
+    pub span: Span,
     /// Whether its condition held. `NotYet`: it was never decided.
     pub holds: Holds,
     /// The ACLs that its condition evaluated.
-    pub looks: Vec<AclTrace>,
+    pub acls: Vec<AclTrace>,
     /// What its action changed.
     pub changes: Vec<Change>,
     /// Whether it responded to, ended or routed the request.
@@ -46,12 +46,12 @@ pub struct Change {
 }
 
 /// The name and value of something that rules can change.
-pub type Fact = (String, String);
+pub type Property = (String, String);
 
 impl Trace {
     /// The list in which conditions record the ACLs that they evaluate.
-    pub(crate) fn looks(&self) -> &RefCell<Vec<AclTrace>> {
-        &self.looks
+    pub(crate) fn acls(&self) -> &RefCell<Vec<AclTrace>> {
+        &self.acls
     }
 
     /// Whether the dry run skipped something: see [`Transaction::skip_in_dry_run`].
@@ -60,19 +60,19 @@ impl Trace {
     }
 
     /// Records the result of a line's condition.
-    pub(crate) fn judged(&self, place: Span, holds: Holds) {
-        let looks = self.looks.take();
+    pub(crate) fn record_condition(&self, location: Span, holds: Holds) {
+        let acls = self.acls.take();
         let mut steps = self.steps.borrow_mut();
         let decides = false;
         // A line that had to wait for more bytes is evaluated again.
-        steps.pop_if(|last| last.place == place && last.holds == Holds::NotYet);
-        steps.push(Step { place, holds, looks, changes: Vec::new(), decides });
+        steps.pop_if(|last| last.span == location && last.holds == Holds::NotYet);
+        steps.push(Step { span: location, holds, acls, changes: Vec::new(), decides });
     }
 
     /// Records what the last line's action changed, and whether it decided the request's fate.
-    pub(crate) fn acted(&self, txn: &Transaction, decides: bool) {
-        let now = facts_of(txn);
-        let before = self.known.replace(now.clone());
+    pub(crate) fn record_action(&self, txn: &Transaction, decides: bool) {
+        let now = properties_of(txn);
+        let before = self.snapshot.replace(now.clone());
         if let Some(step) = self.steps.borrow_mut().last_mut() {
             step.changes = changes(before, now);
             step.decides = decides;
@@ -80,27 +80,27 @@ impl Trace {
     }
 
     /// Records a line that only makes a choice, such as `use_backend`, `redirect` or `use-server`.
-    pub(crate) fn chose(&self, place: Span, holds: bool) {
-        self.judged(place, if holds { Holds::Yes } else { Holds::No });
+    pub(crate) fn record_choice(&self, location: Span, holds: bool) {
+        self.record_condition(location, if holds { Holds::Yes } else { Holds::No });
         if let Some(step) = self.steps.borrow_mut().last_mut() {
             step.decides = holds;
         }
     }
 
     /// Takes the changes since the last line, which belong to no line.
-    pub(crate) fn rest(&self, txn: &Transaction) -> Vec<Change> {
-        let now = facts_of(txn);
-        changes(self.known.replace(now.clone()), now)
+    pub(crate) fn take_changes(&self, txn: &Transaction) -> Vec<Change> {
+        let now = properties_of(txn);
+        changes(self.snapshot.replace(now.clone()), now)
     }
 
     /// The latest snapshot of everything that rules can change.
-    pub(crate) fn facts(&self) -> Vec<Fact> {
-        self.known.borrow().clone()
+    pub(crate) fn properties(&self) -> Vec<Property> {
+        self.snapshot.borrow().clone()
     }
 
     /// The last evaluated line, if it was decisive.
     pub(crate) fn decisive(&self) -> Option<Span> {
-        self.steps.borrow().last().filter(|step| step.decides).map(|step| step.place)
+        self.steps.borrow().last().filter(|step| step.decides).map(|step| step.span)
     }
 
     /// All evaluated lines, in order.
@@ -111,16 +111,16 @@ impl Trace {
 
 impl Transaction {
     /// Whether this is a dry run, in which the caller must skip its query or wait. If so, marks the trace as partial.
-    pub(crate) fn leaves_out(&self) -> bool {
+    pub(crate) fn skip_in_dry_run(&self) -> bool {
         self.trace.as_ref().inspect(|trace| trace.is_partial.set(true)).is_some()
     }
 }
 
 /// Everything that rules can change.
-fn facts_of(txn: &Transaction) -> Vec<Fact> {
+fn properties_of(txn: &Transaction) -> Vec<Property> {
     let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
     let mut all = Vec::new();
-    let fields = |head: &Head, of: &str| -> Vec<Fact> {
+    let fields = |head: &Head, of: &str| -> Vec<Property> {
         head.fields().map(|(name, value)| (format!("{of} {}", text(name)), text(value))).collect()
     };
     let request = &txn.request;
@@ -164,22 +164,26 @@ fn facts_of(txn: &Transaction) -> Vec<Fact> {
 }
 
 /// The difference between two states.
-fn changes(mut before: Vec<Fact>, now: Vec<Fact>) -> Vec<Change> {
+fn changes(mut before: Vec<Property>, now: Vec<Property>) -> Vec<Change> {
     let mut new = Vec::new();
-    for fact in now {
-        match before.iter().position(|old| *old == fact) {
-            Some(place) => drop(before.remove(place)),
-            None => new.push(fact),
+    for property in now {
+        match before.iter().position(|old| *old == property) {
+            Some(location) => drop(before.remove(location)),
+            None => new.push(property),
         }
     }
     let mut changes: Vec<Change> = Vec::new();
     for (what, after) in new {
         let old = before.iter().position(|(name, _)| *name == what);
-        let before = old.map(|place| before.remove(place).1);
+        let before = old.map(|location| before.remove(location).1);
         changes.push(Change { what, before, after: Some(after) });
     }
-    let gone = before.into_iter();
-    changes.extend(gone.map(|(what, before)| Change { what, before: Some(before), after: None }));
+    let removed = before.into_iter();
+    changes.extend(removed.map(|(what, before)| Change {
+        what,
+        before: Some(before),
+        after: None,
+    }));
     changes
 }
 
@@ -188,11 +192,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_are_what_came_what_went_and_what_is_different() {
-        let fact = |what: &str, value: &str| (what.to_owned(), value.to_owned());
-        let before = vec![fact("uri", "/a"), fact("header a", "1"), fact("header b", "2")];
-        let now = vec![fact("uri", "/b"), fact("header b", "2"), fact("header b", "3")];
-        let told: Vec<_> = changes(before, now)
+    fn changes_list_added_removed_and_modified_properties() {
+        let property = |what: &str, value: &str| (what.to_owned(), value.to_owned());
+        let before =
+            vec![property("uri", "/a"), property("header a", "1"), property("header b", "2")];
+        let now = vec![property("uri", "/b"), property("header b", "2"), property("header b", "3")];
+        let reported: Vec<_> = changes(before, now)
             .into_iter()
             .map(|it| (it.what, it.before.unwrap_or_default(), it.after.unwrap_or_default()))
             .collect();
@@ -200,7 +205,7 @@ mod tests {
             (what.to_owned(), before.to_owned(), after.to_owned())
         };
         assert_eq!(
-            told,
+            reported,
             [change("uri", "/a", "/b"), change("header b", "", "3"), change("header a", "1", "")]
         );
     }

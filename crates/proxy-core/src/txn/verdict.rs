@@ -15,7 +15,7 @@ use super::local_response::{self, Body};
 use crate::state::log::level;
 
 /// The least time between two warnings about errors in rules: any client can cause them.
-const WARNING_PAUSE: Millis = 60_000;
+const WARNING_INTERVAL: Millis = 60_000;
 
 /// Why the evaluation of a list stopped, and what the caller must do next.
 #[derive(Debug)]
@@ -27,15 +27,15 @@ pub enum Verdict<'a> {
     /// An action needs more bytes. The list resumes at the same rule.
     WaitHere,
     /// Wait for the body, with this timeout and minimum number of bytes.
-    Body(Option<std::time::Duration>, Option<u64>),
+    WaitForBody(Option<std::time::Duration>, Option<u64>),
     /// Ask an authorization service whether the request may continue.
-    Ask(&'a AuthRequest),
+    AuthRequest(&'a AuthRequest),
     /// Resolve this name for an [`Action::Resolve`].
     Resolve(&'a Action, String),
     /// End the connection without a response.
     Reject(Disconnect),
     /// Send a local response.
-    Answer {
+    Respond {
         /// The body. The head is in [`Transaction::response`]. `None`: nothing is sent.
         body: Option<Body>,
         /// Whether the response is a denial, as from `deny`.
@@ -48,7 +48,7 @@ pub enum Verdict<'a> {
     /// NetScaler's header must follow.
     ExpectNetscaler,
     /// Continue the session as HTTP, with this `proto`.
-    Http(Option<&'a str>),
+    SwitchToHttp(Option<&'a str>),
     /// Respond with the Prometheus metrics.
     Prometheus,
     /// Wait this many milliseconds before the next rule.
@@ -56,15 +56,15 @@ pub enum Verdict<'a> {
     /// Send a group of messages to an SPOE agent: the engine and the group.
     SendGroup(&'a str, &'a str),
     /// Send the early hints collected so far.
-    Hint,
+    SendHints,
     /// Close the server connection and skip the remaining rules. Bytes already received are still forwarded.
-    Part,
+    CloseServer,
     /// Run the script of an [`Action::Script`].
     Script(&'a Action),
     /// This service responds.
     Service(&'a Arc<str>),
     /// Continue with the next rule.
-    Go,
+    Continue,
 }
 
 impl Verdict<'_> {
@@ -75,8 +75,8 @@ impl Verdict<'_> {
 
     /// Whether the verdict ends the list.
     pub(crate) fn is_final(&self) -> bool {
-        use Verdict::{Answer, Pass, Prometheus, Reject, Service, Tarpit};
-        matches!(self, Pass | Answer { .. } | Reject(_) | Tarpit(_) | Prometheus | Service(_))
+        use Verdict::{Pass, Prometheus, Reject, Respond, Service, Tarpit};
+        matches!(self, Pass | Respond { .. } | Reject(_) | Tarpit(_) | Prometheus | Service(_))
     }
 }
 
@@ -84,24 +84,24 @@ impl Verdict<'_> {
 #[inline]
 pub(crate) fn rule_error(
     txn: &mut Transaction,
-    of_response: bool,
+    is_response: bool,
     rule: Option<&Rule>,
 ) -> Option<Verdict<'static>> {
     let error = txn.record.rule_error.take()?;
     // The server has executed the request: a failed script that only edits the response must not withhold it.
-    if of_response && matches!(error, RuleError::Script) && !rule.is_some_and(controls_access) {
+    if is_response && matches!(error, RuleError::Script) && !rule.is_some_and(controls_access) {
         return None;
     }
-    warn_of_error(txn, error, rule.map(|it| it.place));
-    let body = local_response::error(txn, if of_response { 502 } else { 500 });
+    warn_of_error(txn, error, rule.map(|it| it.span));
+    let body = local_response::error(txn, if is_response { 502 } else { 500 });
     // An error in the format of that page changes nothing.
     txn.record.rule_error.set(None);
-    Some(Verdict::Answer { body, denied: true })
+    Some(Verdict::Respond { body, denied: true })
 }
 
 /// Logs why traffic is refused.
 #[cold]
-fn warn_of_error(txn: &Transaction, error: RuleError, place: Option<Span>) {
+fn warn_of_error(txn: &Transaction, error: RuleError, span: Option<Span>) {
     static DUE: AtomicU64 = AtomicU64::new(0);
     let cause = match error {
         RuleError::Regex => "a regular expression took too many steps",
@@ -112,21 +112,21 @@ fn warn_of_error(txn: &Transaction, error: RuleError, place: Option<Span>) {
         RuleError::Script => return,
     };
     let now = clock::now();
-    let next = |due| (now >= due).then_some(now + WARNING_PAUSE);
+    let next = |due| (now >= due).then_some(now + WARNING_INTERVAL);
     if DUE.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_err() {
         return;
     }
-    let line = place.and_then(|place| txn.world.line(place));
+    let line = span.and_then(|span| txn.generation.line(span));
     let line = line.map(|(file, line)| format!(" at {file}:{line}")).unwrap_or_default();
     let text = format!("Proxy {} refused a request{line}: {cause}.", txn.front.config.name);
     log::warn!("{text}");
-    txn.world.logger().process_event(&txn.world.config.global, level::WARNING, &text);
+    txn.generation.logger().process_event(&txn.generation.config.global, level::WARNING, &text);
 }
 
 pub(crate) fn controls_access(rule: &Rule) -> bool {
-    use Action::{Allow, AskService, Authenticate, Deny, Reject, SilentDrop, Tarpit};
+    use Action::{Allow, AuthRequest, Authenticate, Deny, Reject, SilentDrop, Tarpit};
     matches!(
         rule.action,
-        Allow | Deny(_) | Authenticate(_) | AskService(_) | Reject | SilentDrop { .. } | Tarpit(_)
+        Allow | Deny(_) | Authenticate(_) | AuthRequest(_) | Reject | SilentDrop { .. } | Tarpit(_)
     )
 }

@@ -11,7 +11,7 @@ use proxy_io::lock::lock;
 use sample::Found;
 
 use super::stick::{StickKey, address_in, stick_key};
-use crate::state::{ProxyState, Seat, ServerState, Servers, time};
+use crate::state::{IndexedServer, ProxyState, ServerState, Servers, time};
 use crate::txn::Transaction;
 use crate::txn::conditions::{Received, applies, text};
 
@@ -60,18 +60,18 @@ impl Affinity {
         let counts = |when: &When| applies(when, txn, Received::default());
         let mut affinity = Self { rule, ..Self::default() };
         let named = config.use_server.iter().find_map(|(choice, when)| {
-            let place = match choice {
+            let index = match choice {
                 _ if !counts(when) => return None,
-                ServerChoice::Known(place) => Some(*place),
+                ServerChoice::Known(index) => Some(*index),
                 ServerChoice::Named(name) => {
                     let name = text(name, txn, Received::default());
-                    str::from_utf8(&name).ok().and_then(|name| back.server_named(name))
+                    str::from_utf8(&name).ok().and_then(|name| back.server_index(name))
                 }
             };
             // An unusable server defers to the next rule, an unknown name to `balance`.
-            place.is_none_or(|place| affinity.can_be(back, place)).then_some(place)
+            index.is_none_or(|index| affinity.can_use(back, index)).then_some(index)
         });
-        affinity.server = named.flatten().map(|place| (place, AffinityReason::UseServer));
+        affinity.server = named.flatten().map(|index| (index, AffinityReason::UseServer));
         affinity
     }
 
@@ -82,17 +82,18 @@ impl Affinity {
         back: &ProxyState,
         keys: &mut Vec<StickKey>,
     ) {
-        let stuck = self.stuck(txn, back, keys);
+        let from_table = self.stick_table_server(txn, back, keys);
         if self.server.is_none() {
-            let desktop = desktop_server(txn, back).filter(|&place| self.can_be(back, place));
-            self.server = desktop
-                .map(|place| (place, AffinityReason::Cookie))
-                .or_else(|| Some((stuck?, AffinityReason::StickTable)));
+            let from_rdp_cookie =
+                rdp_cookie_server(txn, back).filter(|&index| self.can_use(back, index));
+            self.server = from_rdp_cookie
+                .map(|index| (index, AffinityReason::Cookie))
+                .or_else(|| Some((from_table?, AffinityReason::StickTable)));
         }
     }
 
     /// The server that a stick table has for the client. Every rule renews its entry, also one that does not decide.
-    fn stuck(
+    fn stick_table_server(
         &self,
         txn: &Transaction,
         back: &ProxyState,
@@ -100,7 +101,7 @@ impl Affinity {
     ) -> Option<usize> {
         let rules = back.config.stick_rules.iter();
         let rules = rules.filter(|rule| rule.kind != StickKind::StoreResponse);
-        let places = rules.filter_map(|rule| {
+        let indexes = rules.filter_map(|rule| {
             if !applies(&rule.when, txn, Received::default()) {
                 return None;
             }
@@ -120,50 +121,50 @@ impl Affinity {
                 true => {
                     servers.clone().position(|it| address_in(&table, it).as_ref() == Some(name))
                 }
-                false => back.server_named(name),
+                false => back.server_index(name),
             });
             // Backends and nodes that share a table may have other names and ports for the same machines.
-            let place = named.or_else(|| servers.position(|it| it.config.id == id));
-            place.filter(|&place| self.can_be(back, place))
+            let index = named.or_else(|| servers.position(|it| it.config.id == id));
+            index.filter(|&index| self.can_use(back, index))
         });
-        places.reduce(|first, _| first)
+        indexes.reduce(|first, _| first)
     }
 
     /// Whether the client goes to its server even when that is down.
-    pub(crate) fn is_kept(&self, back: &ProxyState) -> bool {
+    pub(crate) fn is_forced(&self, back: &ProxyState) -> bool {
         self.rule == Some(PersistRule::Force) || back.config.options.persist
     }
 
     /// Whether persistence may select this server now.
-    pub(crate) fn can_be(&self, back: &ProxyState, place: usize) -> bool {
-        self.is_kept(back) || is_up(back, place)
+    pub(crate) fn can_use(&self, back: &ProxyState, index: usize) -> bool {
+        self.is_forced(back) || is_up(back, index)
     }
 }
 
 /// Whether the server at this index of the configuration accepts persistent clients.
-pub(crate) fn is_up(back: &ProxyState, place: usize) -> bool {
-    let server = back.servers.get(place);
-    server.is_some_and(|server| serves(&lock(&back.pool), &(place, Arc::clone(server))))
+pub(crate) fn is_up(back: &ProxyState, index: usize) -> bool {
+    let server = back.servers.get(index);
+    server.is_some_and(|server| is_usable(&lock(&back.pool), &(index, Arc::clone(server))))
 }
 
-pub(crate) fn serves(pool: &Servers, (place, server): &Seat) -> bool {
-    let place = pool.find(*place, |it| it.is(server));
-    place.and_then(|place| pool.member(place)).is_some_and(|member| member.usable != Usable::No)
+pub(crate) fn is_usable(pool: &Servers, (index, server): &IndexedServer) -> bool {
+    let index = pool.find(*index, |it| it.is(server));
+    index.and_then(|index| pool.member(index)).is_some_and(|member| member.usable != Usable::No)
 }
 
 /// The server that the RDP cookie names.
-fn desktop_server(txn: &Transaction, back: &ProxyState) -> Option<usize> {
-    let Found::Value(cookie) = back.config.desktop_cookie.as_ref()?.eval(&txn.plain()) else {
+fn rdp_cookie_server(txn: &Transaction, back: &ProxyState) -> Option<usize> {
+    let Found::Value(cookie) = back.config.rdp_cookie.as_ref()?.eval(&txn.plain_inputs()) else {
         return None;
     };
-    let address = desktop_address(&cookie.bytes())?;
+    let address = rdp_cookie_address(&cookie.bytes())?;
     let is_there = |server: &Arc<ServerState>| server.address() == Some(address);
     back.servers.iter().position(is_there)
 }
 
 /// Parses the address in an RDP cookie: in `3640205228.15629.0000`, the bytes of address and port are read as
 /// little-endian numbers.
-fn desktop_address(cookie: &[u8]) -> Option<SocketAddr> {
+fn rdp_cookie_address(cookie: &[u8]) -> Option<SocketAddr> {
     let mut parts = std::str::from_utf8(cookie).ok()?.split('.');
     let ip: u32 = parts.next()?.parse().ok()?;
     let port: u16 = parts.next()?.parse().ok()?;
@@ -176,8 +177,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cookie_of_a_remote_desktop_names_an_address() {
-        let address = |cookie: &str| desktop_address(cookie.as_bytes());
+    fn an_rdp_cookie_encodes_an_address() {
+        let address = |cookie: &str| rdp_cookie_address(cookie.as_bytes());
         assert_eq!(address("3640205228.15629.0000"), Some("172.31.249.216:3389".parse().unwrap()));
         for odd in ["", "1.2", "x.1.0000", "1.99999.0000"] {
             assert_eq!(address(odd), None, "{odd}");

@@ -18,85 +18,85 @@ use nix::sys::socket::sockopt::IpBindAddressNoPort;
 use proxy_io::clock::{self, Millis};
 use proxy_io::outbox::Tcp;
 use proxy_io::socket::Socket;
-use proxy_io::thread::here;
-use proxy_io::udp::Outlet;
+use proxy_io::thread::current_number;
+use proxy_io::udp::ServerSocket;
 use proxy_transport::mux::{Codec, Greeting};
 use proxy_transport::side::Side;
 use proxy_transport::sockopt::{self, PortTries, bind, bind_device};
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use proxy_transport::{socks, tls};
 use sample::inputs::{Connection, Tls};
 use socket2::{Domain, SockRef, Type};
 use sys::accept::Choice;
 use tokio::sync::Semaphore;
 
-use super::multiplexed::{self, Ending, Visitor, Waits};
+use super::multiplexed::{self, ClosePolicy, Requester, ReuseState};
 use super::private;
-use crate::pool::connection::{Failure, Held, Link, NoLink};
-use crate::pool::spec::{ConnectSpec, Protocol, To};
+use crate::pool::connection::{ConnectError, Failure, ServerConnection};
+use crate::pool::spec::{ConnectAddress, ConnectSpec, Protocol};
 use crate::state::log::level;
-use crate::state::sessions::{Listed, Timer};
+use crate::state::sessions::{SessionRegistration, Timer};
 use crate::state::slot::Slot;
-use crate::state::{Awaited, ProxyState, ServerState, World, count, health};
+use crate::state::{Generation, ProxyState, ServerState, StopBlocker, count, health};
 use crate::txn::Transaction;
 
 pub(crate) use self::coalesce::connect_or_join;
 
 /// Limits the streams of [`linger_stream`]: each takes memory, and one descriptor may carry any number.
-static LATE: Semaphore = Semaphore::const_new(1 << 17);
+static UNENDED_STREAMS: Semaphore = Semaphore::const_new(1 << 17);
 
 /// Describes the client that asks for a multiplexed connection, and which connections it may join.
-pub(crate) fn visitor(txn: &Transaction, back: &ProxyState) -> Visitor {
+pub(crate) fn requester(txn: &Transaction, back: &ProxyState) -> Requester {
     // A server that is itself a proxy ties connection-based authentication to our connection. FastCGI has no such
     // authentication.
-    let logs_in = back.config.application.is_none() && private::logs_in(&txn.request);
+    let logs_in = back.config.application.is_none() && private::has_connection_auth(&txn.request);
     let reuse = if logs_in { Reuse::Never } else { back.config.reuse };
-    let most_own = txn.front.config.own_connections;
-    Visitor { client: txn.connection(), reuse, first: txn.first, most_own }
+    let max_private = txn.front.config.max_session_server_connections;
+    Requester { client: txn.connection_id(), reuse, first: txn.is_first_request, max_private }
 }
 
 /// Takes an idle connection or a stream of a multiplexed one, if the request may reuse one.
-pub(crate) fn waiting(
+pub(crate) fn take_idle(
     txn: &Transaction,
     server: &ServerState,
     back: &ProxyState,
     spec: &ConnectSpec,
-) -> Option<Held> {
+) -> Option<Box<ServerConnection>> {
     if spec.protocol != Protocol::Plain
-        && let Some(found) = multiplexed::join(spec, &visitor(txn, back))
+        && let Some(found) = multiplexed::join(spec, &requester(txn, back))
     {
-        return Some(joined(spec, found));
+        return Some(from_stream(spec, found));
     }
-    let least = match back.config.reuse {
+    let min_uses = match back.config.reuse {
         Reuse::Never => return None,
-        Reuse::Safe if txn.first => return None,
-        Reuse::Aggressive if txn.first => 2,
+        Reuse::Safe if txn.is_first_request => return None,
+        Reuse::Aggressive if txn.is_first_request => 2,
         _ => 0,
     };
-    let shared = txn.world.config.global.tune.shared_idle;
-    server.idle.take(spec, least, shared.then_some(server.config.pool_low))
+    let shared = txn.generation.config.global.tune.shared_idle;
+    server.idle.take(spec, min_uses, shared.then_some(server.config.pool_low))
 }
 
 /// Wraps a new stream of an existing multiplexed connection.
-fn joined(
+fn from_stream(
     spec: &ConnectSpec,
-    (stream, connection): (proxy_transport::mux::Stream, Arc<Connection>),
-) -> Held {
-    let side = Side::new(Stream::Http2(Box::new(stream)));
-    Box::new(Link::new(side, connection, spec.clone()))
+    (stream, info): (proxy_transport::mux::Stream, Arc<Connection>),
+) -> Box<ServerConnection> {
+    let side = Side::new(Transport::Multiplexed(Box::new(stream)));
+    Box::new(ServerConnection::new(side, info, spec.clone()))
 }
 
 /// Keeps a connection for later requests, if the server's settings allow it.
-pub(crate) fn keep(mut link: Held, server: &ServerState) {
+pub(crate) fn keep_idle(mut connection: Box<ServerConnection>, server: &ServerState) {
     let config = &server.config;
-    let most = config.pool_max;
-    let used_up = config.max_reuse >= 0 && link.uses > config.max_reuse as u32;
-    let full = most >= 0 && server.idle.count() >= most as u32;
+    let max = config.pool_max;
+    let used_up = config.max_reuse >= 0 && connection.uses > config.max_reuse as u32;
+    let full = max >= 0 && server.idle.count() >= max as u32;
     if !(used_up || full) {
         let requests = server.counters.sessions.load(Ordering::Relaxed);
-        let patience = link.patience.unwrap_or(config.pool_purge.as_millis() as Millis);
-        link.kept_until = clock::now().saturating_add(patience);
-        server.idle.keep(link, requests, config.pool_low);
+        let timeout = connection.idle_timeout.unwrap_or(config.pool_purge.as_millis() as Millis);
+        connection.kept_until = clock::now().saturating_add(timeout);
+        server.idle.keep(connection, requests, config.pool_low);
     }
 }
 
@@ -104,29 +104,32 @@ pub(crate) fn keep(mut link: Held, server: &ServerState) {
 /// when its work is done: a reset would abort that work, and servers close connections with many resets. Until then the
 /// stream keeps its `slot` and counts as a session: it is shut down with the server's other sessions, and a soft stop
 /// waits for it.
-pub(crate) fn let_end(
-    link: Held,
+pub(crate) fn linger_stream(
+    connection: Box<ServerConnection>,
     slot: Option<Slot>,
     txn: &Transaction,
     back: &ProxyState,
-    patience: Millis,
+    timeout: Millis,
 ) {
-    let place = match &link.side.stream {
-        Stream::Http2(stream) if stream.is_unended() => stream.linger(&back.back.lingering),
+    let permit = match &connection.side.transport {
+        Transport::Multiplexed(stream) if stream.is_unended() => {
+            stream.linger(&back.back.lingering)
+        }
         _ => return,
     };
-    let Some(place) = place.zip(LATE.try_acquire().ok()) else { return };
-    let World { process, generation, .. } = &*txn.world;
-    let served = process.clients.enter(*generation, &txn.front, None, txn.client.source, here());
-    served.goes_to(back, slot.as_ref().map(|slot| &**slot.server()));
-    let mut timer = Timer::for_session(Some(Arc::clone(&served)));
-    let listed = Listed::new(Arc::clone(process), served);
-    let awaited = Awaited::begin(process);
+    let Some(permit) = permit.zip(UNENDED_STREAMS.try_acquire().ok()) else { return };
+    let Generation { process, id, .. } = &*txn.generation;
+    let handle =
+        process.clients.register(*id, &txn.front, None, txn.client.source, current_number());
+    handle.set_target(back, slot.as_ref().map(|slot| &**slot.server()));
+    let mut timer = Timer::for_session(Some(Arc::clone(&handle)));
+    let listed = SessionRegistration::new(Arc::clone(process), handle);
+    let awaited = StopBlocker::new(process);
     tokio::task::spawn_local(async move {
-        let Stream::Http2(stream) = &link.side.stream else { return };
+        let Transport::Multiplexed(stream) = &connection.side.transport else { return };
         let ended = poll_fn(|context| stream.poll_ended(context));
-        let _ = timer.within(clock::now().saturating_add(patience), ended).await;
-        drop((link, slot, place, listed, awaited));
+        let _ = timer.within(clock::now().saturating_add(timeout), ended).await;
+        drop((connection, slot, permit, listed, awaited));
     });
 }
 
@@ -136,14 +139,14 @@ pub(crate) fn let_end(
 /// See [`NoLink`].
 pub(crate) async fn connect(
     spec: ConnectSpec,
-    world: &World,
+    generation: &Generation,
     back: &ProxyState,
     server: Option<&ServerState>,
-    visitor: Option<Visitor>,
+    requested_by: Option<Requester>,
     timer: &mut Timer,
-) -> Result<Held, NoLink> {
+) -> Result<Box<ServerConnection>, ConnectError> {
     // Box the future, or every session would reserve its size for life.
-    Box::pin(make(spec, world, back, server, visitor, timer)).await
+    Box::pin(establish(spec, generation, back, server, requested_by, timer)).await
 }
 
 /// Waits for the settings of an HTTP/2 or FastCGI server. As in HAProxy, the connection is not established before that:
@@ -151,64 +154,67 @@ pub(crate) async fn connect(
 ///
 /// # Errors
 /// The server accepts no requests, or has sent nothing in time.
-pub(crate) async fn greeted(
-    link: &Link,
+pub(crate) async fn wait_for_settings(
+    connection: &ServerConnection,
     back: &ProxyState,
     is_last: bool,
     timer: &mut Timer,
 ) -> Result<(), Failure> {
-    let Stream::Http2(stream) = &link.side.stream else { return Ok(()) };
+    let Transport::Multiplexed(stream) = &connection.side.transport else { return Ok(()) };
     let times = &back.config.timeouts;
-    let connect = link.spec.timeout.or(times.connect);
+    let connect = connection.spec.timeout.or(times.connect);
     let limit = if is_last { times.server } else { connect.or(times.server) };
     let deadline = clock::now().saturating_add(clock::span(limit));
     let waited = timer.within(deadline, poll_fn(|context| stream.poll_greeted(context))).await;
     // A cancelled request does not show that the connection is faulty.
-    let judges = !link.reused && timer.cut().is_none();
+    let may_give_up = !connection.reused && timer.cancellation().is_none();
     match stream.greeting() {
-        Greeting::Welcome => return Ok(()),
-        _ if judges => stream.give_up_connection(),
+        Greeting::Ready => return Ok(()),
+        _ if may_give_up => stream.retire_connection(),
         // A request that has joined and has no retry left is repeated on a new connection if this one accepts nothing.
         Greeting::WithoutRoom if is_last => return Ok(()),
         // Only the request that opened the connection gives it up: it may wait longer.
         _ => {}
     }
-    let why = if waited.is_ok() { NoLink::Refused } else { NoLink::Timeout };
-    Err(Failure { why, is_shared: link.reused })
+    let why = if waited.is_ok() { ConnectError::Refused } else { ConnectError::Timeout };
+    Err(Failure { why, is_shared: connection.reused })
 }
 
-async fn make(
+async fn establish(
     spec: ConnectSpec,
-    world: &World,
+    generation: &Generation,
     back: &ProxyState,
     server: Option<&ServerState>,
-    visitor: Option<Visitor>,
+    requested_by: Option<Requester>,
     timer: &mut Timer,
-) -> Result<Held, NoLink> {
+) -> Result<Box<ServerConnection>, ConnectError> {
     if let Some(server) = server {
         count(&server.counters.connects);
         count(&back.back.connects);
     }
     let limit = spec.timeout.or(back.config.timeouts.connect);
     let deadline = clock::now().saturating_add(clock::span(limit));
-    let making = async {
-        let (socket, source) = open(&spec, world, back, server).await?;
-        let mut stream = Stream::Plain(socket);
+    let connecting = async {
+        let (socket, source) = open(&spec, generation, back, server).await?;
+        let mut stream = Transport::Plain(socket);
         stream.send(&spec.header).await?;
         Ok::<_, io::Error>(match (stream, &spec.tls) {
-            (Stream::Plain(mut socket), Some(tls)) => {
-                if spec.watched {
-                    socket.listen_in();
+            (Transport::Plain(mut socket), Some(tls)) => {
+                if spec.captures_handshake {
+                    socket.start_capture();
                 }
                 // Failed or cancelled handshakes must not exhaust the ports to this server.
                 if let Some(options) = socket.options() {
                     sys::closing::by_reset(&*options);
                 }
-                let made = Stream::connect_tls(tls, spec.name.as_deref(), socket).await;
+                let made = Transport::connect_tls(tls, spec.name.as_deref(), socket).await;
                 if let Some(server) = server
-                    && casts_doubt(server, made.as_ref().ok().map(|(_, session)| &**session))
+                    && may_have_refused_handshake(
+                        server,
+                        made.as_ref().ok().map(|(_, session)| &**session),
+                    )
                 {
-                    health::doubt_sessions(world, server);
+                    health::suspect_tls_sessions(generation, server);
                 }
                 let of_server = server.map(|server| &server.counters);
                 for counters in [Some(&back.back), of_server].into_iter().flatten() {
@@ -229,81 +235,86 @@ async fn make(
             (stream, _) => (stream, source, None),
         })
     };
-    let (stream, source, session) = match timer.within(deadline, making).await {
-        Err(_) => return Err(NoLink::Timeout),
+    let (stream, source, session) = match timer.within(deadline, connecting).await {
+        Err(_) => return Err(ConnectError::Timeout),
         Ok(Ok(made)) => made,
         Ok(Err(error)) => {
             if let Some(server) = server {
-                server.counters.failures.refused(&error);
+                server.counters.failures.connect_failed(&error);
             }
             return Err(match tls::server_failure(&error, spec.name.is_some()) {
-                Some((error, tls_error)) => NoLink::Handshake(error, tls_error),
+                Some((error, tls_error)) => ConnectError::Handshake(error, tls_error),
                 None => error.into(),
             });
         }
     };
     let agreed = session.as_ref().and_then(|tls| tls.alpn.as_deref()) == Some(b"h2");
-    if let (Protocol::Agreed(_), Some(server)) = (spec.protocol, server) {
-        server.idle.note_agreement(agreed);
+    if let (Protocol::Negotiated(_), Some(server)) = (spec.protocol, server) {
+        server.idle.set_negotiated_http2(agreed);
     }
-    let connection = Arc::new(Connection {
+    let info = Arc::new(Connection {
         source,
         destination: match spec.to {
-            To::Ip(to) => Some(to),
-            To::Unix(_) => None,
+            ConnectAddress::Ip(to) => Some(to),
+            ConnectAddress::Unix(_) => None,
         },
         tls: session,
-        transport: stream.options().and_then(|socket| world.socket_id(&socket)),
+        transport: stream.options().and_then(|socket| generation.socket_id(&socket)),
         ..Connection::default()
     });
     let mut side = Side::new(stream);
     let codec = match spec.protocol {
         Protocol::Http2(settings) => Some(Codec::http2(settings)),
-        Protocol::Agreed(settings) if agreed => Some(Codec::http2(settings)),
+        Protocol::Negotiated(settings) if agreed => Some(Codec::http2(settings)),
         Protocol::FastCgi(settings) => {
             // FastCGI has no flow control: all that is read at once may have to wait for a client.
             side.input.keep_small(true);
-            Some(Codec::FastCgi(http::fcgi::Connection::new(settings), spec.listener.clone()))
+            Some(Codec::FastCgi(http::fcgi::Connection::new(settings), spec.stderr.clone()))
         }
         _ => None,
     };
     if let Some(codec) = codec {
-        let waits = server
+        let reuse_state = server
             .filter(|server| server.config.pool_max != 0 && server.config.max_reuse != 0)
             .filter(|_| !codec.is_exclusive())
-            .zip(visitor)
-            .map(|(server, visitor)| Waits {
+            .zip(requested_by)
+            .map(|(server, requested_by)| ReuseState {
                 spec: spec.clone(),
-                connection: Arc::clone(&connection),
+                connection: Arc::clone(&info),
                 idle: Arc::clone(&server.idle),
-                low: server.config.pool_low,
-                high: u32::try_from(server.config.pool_max).unwrap_or(u32::MAX),
-                most_own: visitor.most_own,
-                delay: server.config.pool_purge.as_millis() as Millis,
-                client: Cell::new(visitor.client),
-                reuse: visitor.reuse,
-                left: Cell::new(false),
+                pool_low: server.config.pool_low,
+                pool_max: u32::try_from(server.config.pool_max).unwrap_or(u32::MAX),
+                max_private: requested_by.max_private,
+                idle_timeout: server.config.pool_purge.as_millis() as Millis,
+                client: Cell::new(requested_by.client),
+                reuse: requested_by.reuse,
+                released: Cell::new(false),
                 uses: Cell::new(1),
-                most: u32::try_from(server.config.max_reuse).map_or(u32::MAX, |most| most + 1),
+                max_uses: u32::try_from(server.config.max_reuse).map_or(u32::MAX, |max| max + 1),
             });
-        let patience = clock::span(back.config.timeouts.server);
-        let stream = multiplexed::begin(side, codec, waits, Ending { patience, in_order: false });
-        side = Side::new(Stream::Http2(Box::new(stream)));
+        let timeout = clock::span(back.config.timeouts.server);
+        let stream =
+            multiplexed::start(side, codec, reuse_state, ClosePolicy { timeout, graceful: false });
+        side = Side::new(Transport::Multiplexed(Box::new(stream)));
     }
-    side.listens = back.config.options.independent_streams;
-    Ok(Box::new(Link::new(side, connection, spec)))
+    side.is_independent = back.config.options.independent_streams;
+    Ok(Box::new(ServerConnection::new(side, info, spec)))
 }
 
 /// Whether the server may have refused a full handshake, which its health check skips by resuming. Without a `session`
 /// it has, with or without an alert. In TLS 1.3 it verifies our certificate after our side of the handshake is
 /// complete.
-fn casts_doubt(server: &ServerState, session: Option<&Tls>) -> bool {
+fn may_have_refused_handshake(server: &ServerState, session: Option<&Tls>) -> bool {
     let has_certificate = server.config.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
     session.is_none_or(|it| has_certificate && !it.resumed && it.version == "TLSv1.3")
 }
 
 /// Sets the socket options that TCP and UDP have in common.
-pub(crate) fn prepare(socket: &SockRef<'_>, spec: &ConnectSpec, to: SocketAddr) -> io::Result<()> {
+pub(crate) fn set_socket_options(
+    socket: &SockRef<'_>,
+    spec: &ConnectSpec,
+    to: SocketAddr,
+) -> io::Result<()> {
     if let Some(size) = spec.buffers.0 {
         socket.set_recv_buffer_size(size as usize)?;
     }
@@ -324,36 +335,36 @@ pub(crate) fn prepare(socket: &SockRef<'_>, spec: &ConnectSpec, to: SocketAddr) 
 /// Connects a socket, and returns it with its local address.
 async fn open(
     spec: &ConnectSpec,
-    world: &World,
+    generation: &Generation,
     back: &ProxyState,
     server: Option<&ServerState>,
 ) -> io::Result<(Socket, Option<SocketAddr>)> {
     let to = match &spec.to {
-        To::Ip(to) => *to,
-        To::Unix(path) => {
+        ConnectAddress::Ip(to) => *to,
+        ConnectAddress::Unix(path) => {
             return Ok((Socket::connect_unix(OsStr::from_bytes(path)).await?, None));
         }
     };
-    if let Some(dialer) = &world.process.dialer {
+    if let Some(dialer) = &generation.process.dialer {
         return Ok((dialer.connect(to)?, None));
     }
     if back.config.mode == Mode::Udp {
         let open = || udp_socket(spec, to);
         let socket = sys::netns::within(spec.namespace.as_deref(), open)?;
         let local = socket.local_addr().ok();
-        return Ok((Outlet::new(socket)?.into(), local));
+        return Ok((ServerSocket::new(socket)?.into(), local));
     }
     let next = spec.via.unwrap_or(to);
     let mut tries = PortTries::new(spec.from, spec.last_port);
     let stream = loop {
-        match Tcp::connect(tcp_socket(spec, world, back, server, to)?, next).await {
+        match Tcp::connect(tcp_socket(spec, generation, back, server, to)?, next).await {
             // Servers share a port range, so only this error shows that the port is already connected to this server.
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable && tries.again() => {}
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
-                if back.back.failures.may_complain() {
+                if back.back.failures.may_log() {
                     let name = &back.config.name;
                     let text = format!("Connect() failed for backend {name}: no free ports.");
-                    world.logger().event(&back.config.logs, level::ERROR, &text);
+                    generation.logger().event(&back.config.logs, level::ERROR, &text);
                 }
                 return Err(error);
             }
@@ -363,7 +374,7 @@ async fn open(
     let local = stream.socket().local_addr().ok().and_then(|it| it.as_socket());
     let mut stream = Socket::from(stream);
     if next != to {
-        socks::ask(&mut stream, to).await?;
+        socks::connect(&mut stream, to).await?;
     }
     Ok((stream, local))
 }
@@ -371,7 +382,7 @@ async fn open(
 /// A socket that is ready to connect.
 fn tcp_socket(
     spec: &ConnectSpec,
-    world: &World,
+    generation: &Generation,
     back: &ProxyState,
     server: Option<&ServerState>,
     to: SocketAddr,
@@ -379,21 +390,21 @@ fn tcp_socket(
     let next = spec.via.unwrap_or(to);
     let new = || socket2::Socket::new(Domain::for_address(next), Type::STREAM.nonblocking(), None);
     let socket = sys::netns::within(spec.namespace.as_deref(), new)?;
-    world.process.reserve.taken(socket.as_raw_fd(), world);
+    generation.process.descriptor_reserve.note_allocated(socket.as_raw_fd(), generation);
     socket.set_tcp_nodelay(true)?;
     let raw = SockRef::from(&socket);
-    prepare(&raw, spec, to)?;
+    set_socket_options(&raw, spec, to)?;
     if let Some(from) = spec.from {
         socket.set_reuse_address(true)?;
         // A port that is chosen at connect time can be used once for each server.
         let _ = setsockopt(&socket, IpBindAddressNoPort, &true);
         bind(|from| socket.bind(&from.into()), from, spec.last_port).inspect_err(|error| {
-            if back.back.failures.may_complain() {
+            if back.back.failures.may_log() {
                 let name = &back.config.name;
                 let text =
                     format!("Cannot bind to source address before connect() for backend {name}.");
                 log::error!("{text} {}: {error}", from.ip());
-                world.logger().event(&back.config.logs, level::EMERGENCY, &text);
+                generation.logger().event(&back.config.logs, level::EMERGENCY, &text);
             }
         })?;
     }
@@ -402,7 +413,7 @@ fn tcp_socket(
     }
     if let Some(probes) = &spec.probes {
         // As in HAProxy, a value that the kernel rejects does not prevent the connection.
-        let _ = sockopt::probe(&raw, probes);
+        let _ = sockopt::set_keepalive(&raw, probes);
     }
     // With `tfo` nothing is sent before the first write, and only the first read shows whether the server is up.
     let retry = &back.config.retry_on;
@@ -422,7 +433,7 @@ fn tcp_socket(
 fn udp_socket(spec: &ConnectSpec, to: SocketAddr) -> io::Result<std::net::UdpSocket> {
     let socket =
         socket2::Socket::new(Domain::for_address(to), Type::DGRAM, Some(socket2::Protocol::UDP))?;
-    prepare(&SockRef::from(&socket), spec, to)?;
+    set_socket_options(&SockRef::from(&socket), spec, to)?;
     // Any error of this socket ends its session, and a small MTU is no reason for that.
     let _ = sys::accept::allow_fragments(&socket, to.is_ipv6());
     if let Some(from) = spec.from {
@@ -433,13 +444,13 @@ fn udp_socket(spec: &ConnectSpec, to: SocketAddr) -> io::Result<std::net::UdpSoc
     Ok(socket.into())
 }
 
-impl Link {
+impl ServerConnection {
     /// Records this connection in the transaction, for expressions and logs.
-    pub(crate) fn show(&self, txn: &mut Transaction) {
-        txn.record.backend_address = self.connection.source;
-        txn.record.server_address = self.connection.destination;
+    pub(crate) fn record_in(&self, txn: &mut Transaction) {
+        txn.record.backend_address = self.info.source;
+        txn.record.server_address = self.info.destination;
         txn.record.reused = self.reused;
-        txn.outgoing = Some(Arc::clone(&self.connection));
+        txn.outgoing = Some(Arc::clone(&self.info));
     }
 }
 
@@ -458,20 +469,20 @@ mod tests {
         server.set_read_timeout(Some(std::time::Duration::from_secs(30))).unwrap();
         ours.set_nonblocking(true).unwrap();
         let written: usize = (0..4096).map_while(|_| ours.write(&[0; 65536]).ok()).sum();
-        let mut link = Link::inside(Side::new(Stream::Plain(ours.into())));
-        link.has_uploaded = has_uploaded;
-        drop(link);
+        let mut connection = ServerConnection::internal(Side::new(Transport::Plain(ours.into())));
+        connection.has_uploaded = has_uploaded;
+        drop(connection);
         (std::io::copy(&mut server, &mut std::io::sink()), written as u64)
     }
 
     #[test]
-    fn a_server_that_has_answered_early_gets_the_rest_of_the_upload() {
+    fn a_server_that_responds_early_gets_the_rest_of_the_upload() {
         let (read, written) = read_late(true);
         assert_eq!(read.unwrap(), written);
     }
 
     #[test]
-    fn a_packet_of_that_rest_that_is_lost_is_sent_again() {
+    fn a_lost_packet_of_an_upload_is_retransmitted_after_close() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let mut ours = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut server, _) = listener.accept().unwrap();
@@ -480,9 +491,9 @@ mod tests {
         let take_nothing = socket2::SockFilter::new(nix::libc::BPF_RET as u16, 0, 0, 0);
         SockRef::from(&server).attach_filter(&[take_nothing]).unwrap();
         ours.write_all(b"rest").unwrap();
-        let mut link = Link::inside(Side::new(Stream::Plain(ours.into())));
-        link.has_uploaded = true;
-        drop(link);
+        let mut connection = ServerConnection::internal(Side::new(Transport::Plain(ours.into())));
+        connection.has_uploaded = true;
+        drop(connection);
         SockRef::from(&server).detach_filter().unwrap();
         assert_eq!(std::io::copy(&mut server, &mut std::io::sink()).unwrap(), 4);
     }
@@ -492,14 +503,14 @@ mod tests {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let ours = sys::blocking::connect([listener.local_addr().unwrap()]).await.unwrap();
         drop(listener.accept().unwrap());
-        let mut side = Side::new(Stream::Plain(ours.into()));
-        assert_eq!(side.input.fill(&mut side.stream).await.unwrap(), 0);
-        let mut link = Link::inside(side);
-        assert_eq!((0..1000).position(|_| link.is_alive()), None);
+        let mut side = Side::new(Transport::Plain(ours.into()));
+        assert_eq!(side.input.fill(&mut side.transport).await.unwrap(), 0);
+        let mut connection = ServerConnection::internal(side);
+        assert_eq!((0..1000).position(|_| connection.is_alive()), None);
     }
 
     #[test]
-    fn an_upload_that_was_broken_off_ends_with_a_reset() {
+    fn an_aborted_upload_ends_with_a_reset() {
         let (read, _) = read_late(false);
         assert_eq!(read.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
     }

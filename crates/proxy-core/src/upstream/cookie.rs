@@ -8,10 +8,10 @@ use sample::raw;
 
 use super::affinity::{Affinity, AffinityReason, PersistRule, is_up};
 use crate::state::ProxyState;
-use crate::txn::checkcache::{has_hint, has_plain_pragma, is_usually_kept};
+use crate::txn::checkcache::{has_plain_pragma, has_validator_or_expires, is_cacheable_by_default};
 
 /// The headers that set a cookie; the second is from RFC 2965.
-const SETTERS: [&[u8]; 2] = [b"set-cookie", b"set-cookie2"];
+const SET_COOKIE_HEADERS: [&[u8]; 2] = [b"set-cookie", b"set-cookie2"];
 
 /// When the client's cookie was set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,13 +83,13 @@ pub(crate) fn read(
 ) -> (CookieDates, u8) {
     let dated = cookie.max_idle.is_some() || cookie.max_life.is_some();
     let undated = CookieDates { first: None, refresh: dated };
-    let Some(value) = telling(cookie, proxy, affinity, request).map(<[u8]>::to_vec) else {
+    let Some(value) = best_value(cookie, proxy, affinity, request).map(<[u8]>::to_vec) else {
         return (undated, b'N');
     };
     hide(cookie, request);
     let value = Value::read(cookie, &value);
-    if let Some(letter) = value.expired(cookie) {
-        return (undated, letter);
+    if let Some(flag) = value.expired(cookie) {
+        return (undated, flag);
     }
     let Value { id, last, first } = value;
     let refresh = (cookie.max_idle.is_some() != last.is_some())
@@ -100,31 +100,31 @@ pub(crate) fn read(
         return (dates, b'U');
     }
     // Several servers may share a value: take the first usable one.
-    let mut named = named(cookie, proxy, id);
+    let mut named = matching_servers(cookie, proxy, id);
     let Some(first) = named.next() else { return (dates, b'I') };
-    let server = std::iter::once(first).chain(named).find(|&place| affinity.can_be(proxy, place));
-    affinity.server = server.map(|place| (place, AffinityReason::Cookie));
-    (dates, if server.is_some_and(|place| is_up(proxy, place)) { b'V' } else { b'D' })
+    let server = std::iter::once(first).chain(named).find(|&index| affinity.can_use(proxy, index));
+    affinity.server = server.map(|index| (index, AffinityReason::Cookie));
+    (dates, if server.is_some_and(|index| is_up(proxy, index)) { b'V' } else { b'D' })
 }
 
 /// The indexes of the servers whose cookie is `id`.
-fn named(cookie: &Cookie, proxy: &ProxyState, id: &[u8]) -> impl Iterator<Item = usize> {
+fn matching_servers(cookie: &Cookie, proxy: &ProxyState, id: &[u8]) -> impl Iterator<Item = usize> {
     let is_number = id.len() == 16 && id.iter().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'));
     let digits = is_number.then(|| std::str::from_utf8(id).ok()).flatten();
     let number = digits.and_then(|it| u64::from_str_radix(it, 16).ok());
     let mut scratch = Vec::new();
-    proxy.servers.iter().enumerate().filter_map(move |(place, server)| {
+    proxy.servers.iter().enumerate().filter_map(move |(index, server)| {
         let is_named = match &server.config.cookie {
             Some(own) => !id.is_empty() && *raw::show(own.as_bytes()) == *id,
             None => number.is_some() && server.dynamic_cookie(cookie, &mut scratch) == number,
         };
-        is_named.then_some(place)
+        is_named.then_some(index)
     })
 }
 
 /// The value of the cookie. If a browser sends several of that name: the first unexpired one that names a usable
 /// server, or else any server.
-fn telling<'a>(
+fn best_value<'a>(
     cookie: &Cookie,
     proxy: &ProxyState,
     affinity: &Affinity,
@@ -137,12 +137,12 @@ fn telling<'a>(
     let Some(second) = values.next() else { return Some(first) };
     let mut unusable = None;
     for value in [first, second].into_iter().chain(values) {
-        let said = Value::read(cookie, value);
-        if said.expired(cookie).is_some() {
+        let parsed = Value::read(cookie, value);
+        if parsed.expired(cookie).is_some() {
             continue;
         }
-        for place in named(cookie, proxy, said.id) {
-            if affinity.can_be(proxy, place) {
+        for index in matching_servers(cookie, proxy, parsed.id) {
+            if affinity.can_use(proxy, index) {
                 return Some(value);
             }
             unusable.get_or_insert(value);
@@ -155,7 +155,7 @@ fn telling<'a>(
 fn hide(cookie: &Cookie, request: &mut Head) {
     let name = &*raw::show(cookie.name.as_bytes());
     let mut emptied = false;
-    change(request, b"cookie", |line| {
+    rewrite_headers(request, b"cookie", |line| {
         let line = match cookie.mode {
             CookieMode::Prefix => http::cookie::replace(line, name, without_prefix),
             CookieMode::Insert if cookie.indirect => http::cookie::remove(line, name),
@@ -175,10 +175,10 @@ fn without_prefix(value: &[u8]) -> &[u8] {
 }
 
 /// Replaces the value of each header of this name with the result of `new`, if there is one.
-fn change(head: &mut Head, name: &[u8], mut new: impl FnMut(&[u8]) -> Option<Vec<u8>>) {
+fn rewrite_headers(head: &mut Head, name: &[u8], mut new: impl FnMut(&[u8]) -> Option<Vec<u8>>) {
     let mut next = 0;
     loop {
-        let found = head.fields().enumerate().skip(next).find(|(_, (field, _))| *field == name);
+        let found = head.fields().enumerate().skip(next).find(|(_, (header, _))| *header == name);
         let Some((index, (_, line))) = found else { return };
         if let Some(line) = new(line) {
             head.replace(index, &line);
@@ -200,20 +200,20 @@ pub(crate) fn write(
         return b'N';
     }
     let name = &*raw::show(cookie.name.as_bytes());
-    let ours = |(field, line): (&[u8], &[u8])| {
-        SETTERS.contains(&field)
+    let ours = |(header, line): (&[u8], &[u8])| {
+        SET_COOKIE_HEADERS.contains(&header)
             && http::cookie::set_cookie(line).is_some_and(|set| set.name == name)
     };
     let stays = affinity.server.is_some();
-    let mut letter = b'N';
+    let mut flag = b'N';
     if response.fields().any(ours) {
-        letter = b'P';
+        flag = b'P';
         match (cookie.mode, id) {
-            _ if cookie.preserve => return letter,
+            _ if cookie.preserve => return flag,
             // The server's own cookie of this name would conflict with ours.
             (mode, _) if mode == CookieMode::Insert || stays && cookie.indirect => {
-                response.retain(|field, line| !ours((field, line)));
-                letter = b'D';
+                response.retain(|header, line| !ours((header, line)));
+                flag = b'D';
             }
             (CookieMode::Rewrite | CookieMode::Prefix, Some(id)) => {
                 let id = &*raw::show(id.as_bytes());
@@ -225,10 +225,10 @@ pub(crate) fn write(
                     };
                     http::cookie::replace_set(line, &value)
                 };
-                for field in SETTERS {
-                    change(response, field, new);
+                for header in SET_COOKIE_HEADERS {
+                    rewrite_headers(response, header, new);
                 }
-                letter = b'R';
+                flag = b'R';
             }
             // The server has no cookie value, or this mode rewrites nothing.
             _ => {}
@@ -238,7 +238,7 @@ pub(crate) fn write(
         || (stays && !dates.refresh)
         || (cookie.post_only && request.asked_method() != b"POST")
     {
-        return letter;
+        return flag;
     }
     let mut line = format!("{}={}", cookie.name, id.unwrap_or_default());
     if id.is_none() {
@@ -289,8 +289,10 @@ fn is_cacheable(request: &Head, response: &Head) -> bool {
             _ => {}
         }
     }
-    let may_guess = || (is_public || has_hint(response)) && !has_plain_pragma(response);
-    (is_public || is_usually_kept(request, response)) && shared.or(any).unwrap_or_else(may_guess)
+    let may_guess =
+        || (is_public || has_validator_or_expires(response)) && !has_plain_pragma(response);
+    (is_public || is_cacheable_by_default(request, response))
+        && shared.or(any).unwrap_or_else(may_guess)
 }
 
 /// Dates count in steps of 4 seconds, as five digits of 6 bits.
@@ -317,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_read_as_they_were_written() {
+    fn dates_round_trip() {
         let mut text = String::new();
         let now = now();
         write_date(now, &mut text);

@@ -17,14 +17,14 @@ use proxy_io::clock;
 use proxy_transport::framing;
 use proxy_transport::mux::Stderr;
 
-use crate::state::World;
+use crate::state::Generation;
 use crate::state::log::{Logger, level};
 use crate::txn::Transaction;
 use crate::txn::conditions::{self, Received};
 
 /// Headers that applications do not see without `pass-header`: hop-by-hop headers, credentials, and `Proxy`, which
 /// programs would mistake for their `HTTP_PROXY` setting.
-const HIDDEN: [&str; 9] = [
+const HIDDEN_HEADERS: [&str; 9] = [
     "connection",
     "keep-alive",
     "authorization",
@@ -38,27 +38,29 @@ const HIDDEN: [&str; 9] = [
 
 /// Logs what an application's scripts write to standard error.
 #[derive(Clone)]
-pub struct Listener {
+pub struct StderrLogger {
     application: Arc<Application>,
     logger: Logger,
 }
 
-impl fmt::Debug for Listener {
+impl fmt::Debug for StderrLogger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Listener").field(&self.application.name).finish()
+        f.debug_tuple("StderrLogger").field(&self.application.name).finish()
     }
 }
 
-impl Listener {
+impl StderrLogger {
     /// `None`: the application has no log target.
-    pub(crate) fn new(application: &Arc<Application>, world: &World) -> Option<Self> {
+    pub(crate) fn new(application: &Arc<Application>, generation: &Generation) -> Option<Self> {
         let wanted = !application.logs.targets.is_empty();
-        wanted
-            .then(|| Self { application: Arc::clone(application), logger: world.logger().clone() })
+        wanted.then(|| Self {
+            application: Arc::clone(application),
+            logger: generation.logger().clone(),
+        })
     }
 }
 
-impl Stderr for Listener {
+impl Stderr for StderrLogger {
     fn log(&self, errors: &[u8]) {
         let lines = errors.split(|byte| matches!(byte, b'\n' | b'\r' | 0));
         for line in lines.filter(|line| !line.is_empty()) {
@@ -71,17 +73,17 @@ impl Stderr for Listener {
 /// The FastCGI connection settings for an application.
 pub(crate) fn settings(application: &Application, tune: &Tune) -> Settings {
     Settings {
-        keep: application.keep,
-        ask: application.ask,
+        keep: application.keep_conn,
+        ask: application.get_values,
         multiplexes: application.multiplexes,
-        requests: application.requests,
+        requests: application.max_requests,
         head: limits(tune),
     }
 }
 
 /// The size limits of a response head.
 pub fn limits(tune: &Tune) -> Limits {
-    Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.header_fields }
+    Limits { head: tune.buffer.saturating_sub(tune.rewrite), fields: tune.max_headers }
 }
 
 /// Finds the script in a path, by the groups of `path-info`.
@@ -118,9 +120,12 @@ pub(crate) fn parameters(
     let holds =
         |condition: &Option<_>| conditions::holds(condition.as_ref(), txn, Received::default());
     let passes = |name: &str| {
-        application.passed.iter().any(|(passed, condition)| passed == name && holds(condition))
+        application
+            .pass_headers
+            .iter()
+            .any(|(passed, condition)| passed == name && holds(condition))
     };
-    let hidden: Vec<&str> = HIDDEN.into_iter().filter(|name| !passes(name)).collect();
+    let hidden: Vec<&str> = HIDDEN_HEADERS.into_iter().filter(|name| !passes(name)).collect();
     let mut own: Vec<(String, Vec<u8>)> = Vec::new();
     for (name, format, condition) in &application.parameters {
         if holds(condition) {
@@ -130,7 +135,7 @@ pub(crate) fn parameters(
     }
     // An empty value is treated as if the parameter were not configured.
     own.retain(|(_, value)| !value.is_empty());
-    let told = CgiContext {
+    let context = CgiContext {
         root: &application.root,
         index: application.index.as_deref(),
         client: txn.client.source,
@@ -142,22 +147,22 @@ pub(crate) fn parameters(
         length,
         own,
     };
-    write(&told, application, &txn.request)
+    write(&context, application, &txn.request)
 }
 
 fn write(
-    told: &CgiContext<'_>,
+    context: &CgiContext<'_>,
     application: &Application,
     request: &Head,
 ) -> Result<Vec<u8>, Refused> {
     // A path with an encoded newline would match as if it ended there.
-    let strange = application.path_info.is_some()
+    let has_encoded_newline = application.path_info.is_some()
         && request.path().windows(3).any(|escape| escape.eq_ignore_ascii_case(b"%0a"));
-    if strange {
+    if has_encoded_newline {
         return Err(Refused::Path);
     }
     let gave_up = Cell::new(false);
-    let written = told.write(request, |path| {
+    let written = context.write(request, |path| {
         let groups = application.path_info.as_ref()?.groups(path);
         split(&groups.inspect_err(|_| gave_up.set(true)).ok()??)
     });
@@ -165,13 +170,13 @@ fn write(
 }
 
 /// The parameters of a health check, which no rule sees.
-pub fn of_check(
+pub fn check_parameters(
     application: &Application,
     server: Option<SocketAddr>,
     request: &Head,
     length: u64,
 ) -> Option<Vec<u8>> {
-    let told = CgiContext {
+    let context = CgiContext {
         server,
         root: &application.root,
         index: application.index.as_deref(),
@@ -179,11 +184,11 @@ pub fn of_check(
         length,
         ..CgiContext::default()
     };
-    write(&told, application, request).ok()
+    write(&context, application, request).ok()
 }
 
 /// Adds the `Date` header if the script has left it out.
-pub(crate) fn complete(response: &mut Head) {
+pub(crate) fn add_date(response: &mut Head) {
     if !response.has(b"date") {
         let now = clock::date(clock::now()).duration_since(UNIX_EPOCH).unwrap_or_default();
         response.add(b"date", &http::date::text(now.as_secs()));
@@ -191,7 +196,7 @@ pub(crate) fn complete(response: &mut Head) {
 }
 
 /// The length of a body. A chunked body must be completely buffered.
-pub(crate) fn length(input: &[u8], framing: Framing) -> Option<u64> {
+pub(crate) fn body_length(input: &[u8], framing: Framing) -> Option<u64> {
     match framing {
         Framing::None => Some(0),
         Framing::Length(length) => Some(length),
@@ -207,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_sent_a_request() {
+    fn login_is_read_from_authorization() {
         let of = |value: &str| {
             let mut head = Head::request(b"GET", b"/", http::Version::Http11);
             head.add(b"authorization", value.as_bytes());

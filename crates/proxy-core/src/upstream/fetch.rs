@@ -8,9 +8,9 @@ use http::h1::{self, Body, Framing, Limits};
 use proxy_transport::side::Side;
 
 /// Reads once, waiting for `idle_timeout` at most.
-async fn more(side: &mut Side, silence: Option<Duration>) -> io::Result<usize> {
-    let reading = side.input.fill(&mut side.stream);
-    match silence {
+async fn read_more(side: &mut Side, idle_timeout: Option<Duration>) -> io::Result<usize> {
+    let reading = side.input.fill(&mut side.transport);
+    match idle_timeout {
         Some(time) => tokio::time::timeout(time, reading).await?,
         None => reading.await,
     }
@@ -20,15 +20,15 @@ async fn more(side: &mut Side, silence: Option<Duration>) -> io::Result<usize> {
 ///
 /// # Errors
 /// The body is truncated, invalid, longer than `max_size` bytes, or has stalled for `idle_timeout`.
-pub(crate) async fn body(
+pub(crate) async fn read_body(
     side: &mut Side,
     framing: Framing,
-    most: usize,
-    silence: Option<Duration>,
+    max_size: usize,
+    idle_timeout: Option<Duration>,
 ) -> io::Result<Vec<u8>> {
     let (mut body, mut data) = (Body::new(framing), Vec::new());
     while !body.is_done() {
-        if side.input.is_empty() && more(side, silence).await? == 0 {
+        if side.input.is_empty() && read_more(side, idle_timeout).await? == 0 {
             if body.may_close() {
                 break;
             }
@@ -38,7 +38,7 @@ pub(crate) async fn body(
         let piece = body.advance(bytes).map_err(|_| io::ErrorKind::InvalidData)?;
         data.extend_from_slice(&bytes[piece.data.clone()]);
         side.input.consume(piece.consumed);
-        if data.len() > most {
+        if data.len() > max_size {
             return Err(io::ErrorKind::OutOfMemory.into());
         }
     }
@@ -49,11 +49,11 @@ pub(crate) async fn body(
 ///
 /// # Errors
 /// The response is truncated, invalid, has a body longer than `max_size` bytes, or has stalled for `idle_timeout`.
-pub async fn answer(
+pub async fn read_response(
     side: &mut Side,
     method: &[u8],
-    most: usize,
-    silence: Option<Duration>,
+    max_size: usize,
+    idle_timeout: Option<Duration>,
 ) -> io::Result<(Head, Vec<u8>)> {
     let broken = |_| io::Error::from(io::ErrorKind::InvalidData);
     let mut head = Head::default();
@@ -66,10 +66,10 @@ pub async fn answer(
             if !matches!(head.status(), 100..=199) {
                 break parsed.framing;
             }
-        } else if more(side, silence).await? == 0 {
+        } else if read_more(side, idle_timeout).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     };
-    let data = body(side, framing, most, silence).await?;
+    let data = read_body(side, framing, max_size, idle_timeout).await?;
     Ok((head, data))
 }

@@ -5,50 +5,55 @@ use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
 use http::Head;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 
-use crate::pool::connection::{Held, Link};
+use crate::pool::connection::ServerConnection;
 use crate::pool::spec::ConnectSpec;
 
 thread_local! {
     /// The lists of this thread's clients that may have idle private connections.
-    static OCCUPIED: RefCell<Vec<Weak<RefCell<Kept>>>> = const { RefCell::new(Vec::new()) };
+    static IDLE_LISTS: RefCell<Vec<Weak<RefCell<IdleList>>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Closes this thread's connections that their servers have closed, or that a reload has not kept: a client may stay
 /// for hours without using them again. Call it once a second.
 pub fn purge() {
-    OCCUPIED.with_borrow_mut(|clients| {
-        clients.retain(|kept| kept.upgrade().is_some_and(|kept| kept.borrow_mut().purge()));
+    IDLE_LISTS.with_borrow_mut(|clients| {
+        clients.retain(|idle| idle.upgrade().is_some_and(|idle| idle.borrow_mut().purge()));
     });
 }
 
 /// A client's private connections. Most HTTP/1 clients have none, and allocate nothing.
 #[derive(Debug, Default)]
-pub(crate) struct OwnLinks(Option<Rc<RefCell<Kept>>>);
+pub(crate) struct PrivateConnections(Option<Rc<RefCell<IdleList>>>);
 
 /// The idle private connections of a client.
 #[derive(Debug, Default)]
-struct Kept {
+struct IdleList {
     /// The oldest first.
-    links: Vec<Held>,
+    connections: Vec<Box<ServerConnection>>,
     /// Whether the list is in [`IDLE_LISTS`].
     is_listed: bool,
 }
 
-impl Kept {
+impl IdleList {
     /// [`purge`] for this client. `true`: some connections remain.
     fn purge(&mut self) -> bool {
-        let is_closed = |link: &Held| {
-            link.pool.as_ref().is_some_and(|pool| pool.upgrade().is_none_or(|it| it.is_closed()))
+        let is_closed = |connection: &ServerConnection| {
+            connection
+                .pool
+                .as_ref()
+                .is_some_and(|pool| pool.upgrade().is_none_or(|it| it.is_closed()))
         };
-        self.links.retain_mut(|link| link.is_alive() && (link.private || !is_closed(link)));
-        self.is_listed = !self.links.is_empty();
+        self.connections.retain_mut(|connection| {
+            connection.is_alive() && (connection.private || !is_closed(connection))
+        });
+        self.is_listed = !self.connections.is_empty();
         self.is_listed
     }
 }
 
-impl OwnLinks {
+impl PrivateConnections {
     /// Another handle to the same connections, for a stream.
     pub(crate) fn share(&mut self) -> Self {
         Self(Some(Rc::clone(self.0.get_or_insert_default())))
@@ -56,65 +61,73 @@ impl OwnLinks {
 
     /// Whether there is no idle connection.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.as_ref().is_none_or(|kept| kept.borrow().links.is_empty())
+        self.0.as_ref().is_none_or(|idle| idle.borrow().connections.is_empty())
     }
 
     /// The first result of `select`, starting with the most recently used connection.
-    pub(crate) fn find_latest<T>(&self, look: impl FnMut(&Held) -> Option<T>) -> Option<T> {
-        self.0.as_ref()?.borrow().links.iter().rev().find_map(look)
+    pub(crate) fn find_latest<T>(
+        &self,
+        select: impl FnMut(&ServerConnection) -> Option<T>,
+    ) -> Option<T> {
+        self.0.as_ref()?.borrow().connections.iter().rev().map(Box::as_ref).find_map(select)
     }
 
     /// Takes the most recently used connection that matches `spec`.
-    pub(crate) fn take(&self, spec: &ConnectSpec) -> Option<Held> {
-        let mut kept = self.0.as_ref()?.borrow_mut();
-        let at = kept.links.iter().rposition(|link| link.spec == *spec)?;
-        Some(kept.links.remove(at))
+    pub(crate) fn take(&self, spec: &ConnectSpec) -> Option<Box<ServerConnection>> {
+        let mut idle = self.0.as_ref()?.borrow_mut();
+        let at = idle.connections.iter().rposition(|connection| connection.spec == *spec)?;
+        Some(idle.connections.remove(at))
     }
 
     /// Keeps a connection, and closes the oldest ones beyond `max`.
-    pub(crate) fn keep(&mut self, link: Held, most: usize) {
-        let kept = &*self.0.get_or_insert_default();
-        let Kept { links, is_listed } = &mut *kept.borrow_mut();
+    pub(crate) fn keep(&mut self, connection: Box<ServerConnection>, max: usize) {
+        let idle = &*self.0.get_or_insert_default();
+        let IdleList { connections, is_listed } = &mut *idle.borrow_mut();
         if !std::mem::replace(is_listed, true) {
-            OCCUPIED.with_borrow_mut(|clients| clients.push(Rc::downgrade(kept)));
+            IDLE_LISTS.with_borrow_mut(|clients| clients.push(Rc::downgrade(idle)));
         }
-        links.push(link);
-        let more = links.len().saturating_sub(most);
-        links.drain(..more);
+        connections.push(connection);
+        let excess = connections.len().saturating_sub(max);
+        connections.drain(..excess);
     }
 }
 
 /// Whether, after this request and response, the server may attribute everything on the connection to this client.
-pub(crate) fn is_login(link: &Link, request: &Head, response: &Head) -> bool {
+pub(crate) fn is_connection_auth(
+    connection: &ServerConnection,
+    request: &Head,
+    response: &Head,
+) -> bool {
     // Streams stay load-balanced. `connect::requester` has kept such a request off the HTTP/2 connections of other
     // clients.
-    !matches!(link.side.stream, Stream::Http2(_)) && logs_in(request)
-        || matches!(response.status(), 401 | 407) && is_for_the_connection(response)
+    !matches!(connection.side.transport, Transport::Multiplexed(_)) && has_connection_auth(request)
+        || matches!(response.status(), 401 | 407) && asks_for_connection_auth(response)
 }
 
 /// Whether the response's challenge authenticates the connection rather than single requests.
-fn is_for_the_connection(response: &Head) -> bool {
+fn asks_for_connection_auth(response: &Head) -> bool {
     let name = if response.status() == 401 { "www-authenticate" } else { "proxy-authenticate" };
-    response.all(name.as_bytes()).flat_map(http::list::values).any(is_scheme_of_connections)
+    response.all(name.as_bytes()).flat_map(http::list::values).any(is_connection_auth_scheme)
 }
 
 /// Whether the request may authenticate its connection. With Kerberos one request is enough, even without a challenge.
-pub(crate) fn logs_in(request: &Head) -> bool {
+pub(crate) fn has_connection_auth(request: &Head) -> bool {
     request.fields().any(|(name, value)| {
-        matches!(name, b"authorization" | b"proxy-authorization") && is_scheme_of_connections(value)
+        matches!(name, b"authorization" | b"proxy-authorization")
+            && is_connection_auth_scheme(value)
     })
 }
 
 /// Whether the request has an initial authentication token, such as a Kerberos ticket, which any server accepts on any
 /// connection.
-pub(crate) fn begins_login(request: &Head) -> bool {
+pub(crate) fn starts_connection_auth(request: &Head) -> bool {
     // Such a token begins with the byte 0x60 (RFC 2743, section 3.1), which is `Y` in Base64.
     let mut values = request.all(b"authorization").chain(request.all(b"proxy-authorization"));
     values.any(|value| value.starts_with(b"Negotiate Y"))
 }
 
-fn is_scheme_of_connections(value: &[u8]) -> bool {
+fn is_connection_auth_scheme(value: &[u8]) -> bool {
     // `Negotiate` or `Nego2`
-    let begin = value.get(..4).unwrap_or_default();
-    begin.eq_ignore_ascii_case(b"NTLM") || begin.eq_ignore_ascii_case(b"Nego")
+    let prefix = value.get(..4).unwrap_or_default();
+    prefix.eq_ignore_ascii_case(b"NTLM") || prefix.eq_ignore_ascii_case(b"Nego")
 }

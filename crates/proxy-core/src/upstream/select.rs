@@ -12,23 +12,23 @@ use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_transport::side::{Gone, Side, unless_gone};
 use proxy_transport::tls;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use sample::inputs::Connection;
 
-use super::affinity::{Affinity, PersistRule, serves};
-use super::private::{self, OwnLinks};
+use super::affinity::{Affinity, PersistRule, is_usable};
+use super::private::{self, PrivateConnections};
 use super::stick::StickKey;
 use super::{connect, multiplexed};
-use crate::pool::connection::{Failure, Held, NoLink};
+use crate::pool::connection::{ConnectError, Failure, ServerConnection};
 use crate::pool::spec::{ConnectSpec, Protocol};
 use crate::state::sessions::Timer;
 use crate::state::slot::{NoSlot, Slot};
-use crate::state::{Counters, ProxyState, Seat, ServerState, Servers, count, health};
-use crate::txn::termination::{End, Halt};
+use crate::state::{Counters, IndexedServer, ProxyState, ServerState, Servers, count, health};
+use crate::txn::termination::{Abort, Halt};
 use crate::txn::{Transaction, local_response};
 
 /// The longest pause before the same server is tried again.
-const PAUSE: Duration = Duration::from_secs(1);
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The retry state of a request.
 #[derive(Debug)]
@@ -36,9 +36,9 @@ pub(crate) struct Attempts {
     /// The retries that are left.
     pub left: u32,
     /// When the wait for a server began.
-    pub began: Millis,
+    pub started: Millis,
     /// The server that failed last, and whether the next attempt may be redispatched.
-    last: Option<(Seat, bool)>,
+    last: Option<(IndexedServer, bool)>,
     /// The next attempt is already counted as a retry.
     is_counted: bool,
     /// `stick on` and `store-request`: the keys under which the server is to be stored.
@@ -49,7 +49,7 @@ impl Attempts {
     /// The state for a new request.
     pub(crate) fn new(txn: &Transaction, back: &ProxyState) -> Self {
         let left = txn.overrides.retries.unwrap_or(back.config.retries);
-        Self { left, began: clock::now(), last: None, is_counted: false, keys: Vec::new() }
+        Self { left, started: clock::now(), last: None, is_counted: false, keys: Vec::new() }
     }
 }
 
@@ -61,14 +61,14 @@ pub(crate) struct Dispatch<'a> {
     /// The server that the client belongs to. `None`: it was not looked up yet.
     pub(crate) affinity: &'a mut Option<Affinity>,
     /// The connections that only this client may use.
-    pub(crate) own: &'a OwnLinks,
+    pub(crate) private: &'a PrivateConnections,
     pub(crate) back: &'a Arc<ProxyState>,
     pub(crate) attempts: &'a mut Attempts,
 }
 
 impl Dispatch<'_> {
     /// Resolves the client's persistence, and returns the criteria for selecting a server.
-    pub(crate) fn wish(&mut self) -> SelectionCriteria {
+    pub(crate) fn selection_criteria(&mut self) -> SelectionCriteria {
         let by_rule =
             || Affinity::by_rule(self.txn, self.back, PersistRule::of(self.txn, self.back));
         let mut affinity = self.affinity.unwrap_or_else(by_rule);
@@ -81,9 +81,9 @@ impl Dispatch<'_> {
         let priority = &self.txn.overrides.priority;
         let key = self.back.config.balance.key.as_ref();
         SelectionCriteria {
-            hash: key.and_then(|key| key.hash(&self.txn.plain(), &self.back.config.hash)),
+            hash: key.and_then(|key| key.hash(&self.txn.plain_inputs(), &self.back.config.hash)),
             server: affinity.server.map(|(server, _)| server),
-            force: affinity.is_kept(self.back),
+            force: affinity.is_forced(self.back),
             stays: affinity.server.is_some() && self.back.config.redispatch == 0,
             avoid: None,
             class: priority.0,
@@ -100,7 +100,7 @@ impl Dispatch<'_> {
         &mut self,
         mut criteria: SelectionCriteria,
         body: Framing,
-    ) -> Result<(Held, Option<Slot>), End> {
+    ) -> Result<(Box<ServerConnection>, Option<Slot>), Abort> {
         let config = &self.back.config;
         if criteria.server.is_none() && criteria.hash.is_none() {
             criteria.server = self.last_server();
@@ -118,17 +118,17 @@ impl Dispatch<'_> {
             let is_last = self.attempts.left == 0 || !config.retry_on.connect;
             let outcome = self.connect(slot.as_ref(), is_last).await?;
             if let Some(slot) = &slot {
-                health::observed_try(
-                    &self.txn.world,
+                health::observe_connect(
+                    &self.txn.generation,
                     self.back,
                     slot.server(),
                     outcome.as_ref().err(),
                 );
             }
             match outcome {
-                Ok(link) => {
-                    self.record_connection(&link, slot.as_ref());
-                    return Ok((link, slot));
+                Ok(connection) => {
+                    self.record_connection(&connection, slot.as_ref());
+                    return Ok((connection, slot));
                 }
                 Err(failure) => {
                     self.record_failure(failure, slot.as_ref(), is_last)?;
@@ -140,11 +140,11 @@ impl Dispatch<'_> {
 
     /// `dispatch` is for clients without persistence, or that are redispatched after a failure.
     fn fall_back_to_dispatch(&mut self, criteria: &mut SelectionCriteria) {
-        if let Some(((_, failed), _)) = self.attempts.last.take_if(|(_, elsewhere)| *elsewhere) {
+        if let Some(((_, failed), _)) = self.attempts.last.take_if(|(_, redispatch)| *redispatch) {
             count_try(self.back, Some(&failed), |counters| &counters.redispatches);
             self.txn.record.redispatched = true;
             (criteria.server, self.txn.server, self.txn.record.server) = (None, None, None);
-            self.settle(None);
+            self.update_affinity(None);
         }
     }
 
@@ -153,7 +153,7 @@ impl Dispatch<'_> {
         &mut self,
         criteria: &mut SelectionCriteria,
         body: Framing,
-    ) -> Result<Slot, End> {
+    ) -> Result<Slot, Abort> {
         let (back, config) = (self.back, &self.back.config);
         let failed = self.consider_last_attempt(criteria);
         let timeout = || clock::span(config.timeouts.queue.or(config.timeouts.connect));
@@ -161,28 +161,28 @@ impl Dispatch<'_> {
         let deadline =
             clock::now().saturating_add(self.txn.overrides.queue_timeout.unwrap_or_else(timeout));
         let gone = match config.mode {
-            _ if config.options.abort_on_close => Some(Gone::Anyhow),
-            Mode::Tcp => Some(Gone::Wordless),
+            _ if config.options.abort_on_close => Some(Gone::Always),
+            Mode::Tcp => Some(Gone::IfResetOrEmpty),
             // The reset of a stream cancels its session.
-            _ if matches!(self.client.stream, Stream::Http2(_)) => None,
-            _ => (body != Framing::None).then_some(Gone::Within(body)),
+            _ if matches!(self.client.transport, Transport::Multiplexed(_)) => None,
+            _ => (body != Framing::None).then_some(Gone::IfIncomplete(body)),
         };
         let client = gone.map(|gone| (&mut *self.client, gone));
-        let (served, queued) = (self.txn.served.as_ref(), &mut self.txn.record.queued);
-        let taking = Slot::take(back, criteria, served, self.timer, deadline, queued);
+        let (handle, queued) = (self.txn.handle.as_ref(), &mut self.txn.record.queued);
+        let taking = Slot::acquire(back, criteria, handle, self.timer, deadline, queued);
         let slot = match unless_gone(client, taking).await {
             Some(Ok(slot)) => slot,
             Some(Err(why)) => return Err(self.no_slot(why)),
             None => {
                 self.txn.record.queue = self.waited();
-                self.txn.halted(Halt::Client, b'Q');
-                return Err(End::Close);
+                self.txn.record_halt(Halt::ClientAbort, b'Q');
+                return Err(Abort::Close);
             }
         };
-        if let Some(left) = failed.or_else(|| self.left_home(&slot)) {
-            self.moved(&left, slot.server());
+        if let Some(left) = failed.or_else(|| self.missed_affinity_server(&slot)) {
+            self.record_redispatch(&left, slot.server());
         }
-        self.settle(Some(&slot));
+        self.update_affinity(Some(&slot));
         Ok(slot)
     }
 
@@ -191,22 +191,22 @@ impl Dispatch<'_> {
         &mut self,
         criteria: &mut SelectionCriteria,
     ) -> Option<Arc<ServerState>> {
-        let ((place, server), elsewhere) = self.attempts.last.take()?;
-        if !elsewhere {
+        let ((index, server), redispatch) = self.attempts.last.take()?;
+        if !redispatch {
             // The server's index has changed if another server was deleted meanwhile.
             criteria.server = self.back.servers.iter().position(|it| it.is(&server));
             return None;
         }
-        let avoid = lock(&self.back.pool).find(place, |it| it.is(&server));
+        let avoid = lock(&self.back.pool).find(index, |it| it.is(&server));
         *criteria =
             SelectionCriteria { server: None, force: false, stays: false, avoid, ..*criteria };
         Some(server)
     }
 
     /// Ends a request for which no server has a slot.
-    fn no_slot(&mut self, why: NoSlot) -> End {
-        let (letters, server) = match why {
-            NoSlot::Nobody => (b"SC", None),
+    fn no_slot(&mut self, why: NoSlot) -> Abort {
+        let (termination, server) = match why {
+            NoSlot::NoServer => (b"SC", None),
             NoSlot::Full(server) => (b"SQ", server),
             NoSlot::Timeout(server) => {
                 self.txn.record.queue = self.waited();
@@ -215,11 +215,11 @@ impl Dispatch<'_> {
         };
         self.txn.record.server = server.as_ref().map(|it| Arc::clone(&it.config.name));
         self.txn.server = server;
-        if let Err(end) = self.txn.unless_cut(b'Q') {
+        if let Err(end) = self.txn.check_cancelled(b'Q') {
             return end;
         }
         count_try(self.back, self.txn.server.as_deref(), |counters| &counters.connect_errors);
-        self.txn.letters(letters);
+        self.txn.set_termination(termination);
         self.txn.error(503)
     }
 
@@ -228,10 +228,10 @@ impl Dispatch<'_> {
         if let Some(server) = slot.map(Slot::server) {
             self.txn.record.server = Some(Arc::clone(&server.config.name));
             let is_it = |it: &Arc<ServerState>| it.is(server);
-            let wanted = criteria.server.and_then(|place| self.back.servers.get(place));
+            let wanted = criteria.server.and_then(|index| self.back.servers.get(index));
             if !self.txn.server.as_ref().is_some_and(is_it) && !wanted.is_some_and(is_it) {
-                count(&server.counters.chosen);
-                count(&self.back.back.chosen);
+                count(&server.counters.selections);
+                count(&self.back.back.selections);
             }
             self.txn.server = Some(Arc::clone(server));
         }
@@ -241,12 +241,12 @@ impl Dispatch<'_> {
     }
 
     /// The server's `redir`
-    fn redirect(&mut self, slot: Option<&Slot>) -> Result<(), End> {
+    fn redirect(&mut self, slot: Option<&Slot>) -> Result<(), Abort> {
         if let Some(prefix) = slot.and_then(|slot| slot.server().config.redirect.as_ref())
             && matches!(self.txn.request.asked_method(), b"GET" | b"HEAD")
         {
-            self.txn.letters(b"LC");
-            return Err(End::Answer(Some(local_response::elsewhere(self.txn, prefix))));
+            self.txn.set_termination(b"LC");
+            return Err(Abort::Respond(Some(local_response::server_redirect(self.txn, prefix))));
         }
         Ok(())
     }
@@ -259,26 +259,26 @@ impl Dispatch<'_> {
         &mut self,
         slot: Option<&Slot>,
         is_last: bool,
-    ) -> Result<Result<Held, Failure>, End> {
+    ) -> Result<Result<Box<ServerConnection>, Failure>, Abort> {
         let server = slot.map(Slot::server);
         let mut outcome = match ConnectSpec::new(self.txn, self.back, server.map(Arc::as_ref)) {
-            Err(error) => Err(NoLink::from(error).into()),
-            Ok(spec) => match self.waiting(server, &spec) {
-                Some(link) => Ok(link),
+            Err(error) => Err(ConnectError::from(error).into()),
+            Ok(spec) => match self.take_idle(server, &spec) {
+                Some(connection) => Ok(connection),
                 // Box the future: most requests reuse a connection, and should not reserve its size.
                 None => Box::pin(self.open(spec, slot)).await?,
             },
         };
-        if let Ok(link) = &outcome
-            && link.spec.protocol != Protocol::Plain
+        if let Ok(connection) = &outcome
+            && connection.spec.protocol != Protocol::Plain
         {
-            let client = self.txn.aborts_on_close().then_some((&mut *self.client, Gone::Anyhow));
-            let greeting = connect::greeted(link, self.back, is_last, self.timer);
+            let client = self.txn.aborts_on_close().then_some((&mut *self.client, Gone::Always));
+            let greeting = connect::wait_for_settings(connection, self.back, is_last, self.timer);
             let greeted = unless_gone(client, greeting).await.ok_or_else(|| self.client_left())?;
             outcome = greeted.and(outcome);
         }
         if outcome.is_err() {
-            self.txn.unless_cut(b'C')?;
+            self.txn.check_cancelled(b'C')?;
         }
         Ok(outcome)
     }
@@ -288,12 +288,12 @@ impl Dispatch<'_> {
         &mut self,
         spec: ConnectSpec,
         slot: Option<&Slot>,
-    ) -> Result<Result<Held, Failure>, End> {
+    ) -> Result<Result<Box<ServerConnection>, Failure>, Abort> {
         // For the log line, in case the connection fails.
         self.txn.record.server_address = spec.to.ip();
-        let client = self.txn.gone_at_try(self.back).map(|gone| (&mut *self.client, gone));
+        let client = self.txn.connect_abort_policy(self.back).map(|gone| (&mut *self.client, gone));
         if let Some(slot) = slot {
-            slot.make_way(&spec, self.txn.world.config.global.tune.shared_idle);
+            slot.evict_idle(&spec, self.txn.generation.config.global.tune.shared_idle);
         }
         let outcome = {
             let connecting = pin!(connect::connect_or_join(
@@ -308,12 +308,12 @@ impl Dispatch<'_> {
         outcome.ok_or_else(|| self.client_left())
     }
 
-    fn record_connection(&mut self, link: &Held, slot: Option<&Slot>) {
+    fn record_connection(&mut self, connection: &ServerConnection, slot: Option<&Slot>) {
         self.txn.record.connect = self.waited() - self.txn.record.queue;
         if let Some(slot) = slot.filter(|_| !self.txn.record.http) {
             slot.report(Duration::from_millis(self.txn.record.connect.unsigned_abs()), false);
         }
-        link.show(self.txn);
+        connection.record_in(self.txn);
     }
 
     /// Counts a failed attempt.
@@ -325,89 +325,94 @@ impl Dispatch<'_> {
         Failure { why, is_shared }: Failure,
         slot: Option<&Slot>,
         is_last: bool,
-    ) -> Result<(), End> {
+    ) -> Result<(), Abort> {
         if let Some(slot) = slot.filter(|_| !is_shared) {
             slot.report(Duration::ZERO, true);
         }
         // The SNI name mostly comes from the client, and another attempt would send the same.
-        if !is_last && !matches!(why, NoLink::Handshake(tls::SNI_MISMATCH, _)) {
+        if !is_last && !matches!(why, ConnectError::Handshake(tls::SNI_MISMATCH, _)) {
             return Ok(());
         }
         count_try(self.back, slot.map(|slot| &**slot.server()), |counters| {
             &counters.connect_errors
         });
-        if let NoLink::Handshake(error, tls_error) = why {
+        if let ConnectError::Handshake(error, tls_error) = why {
             self.txn.outgoing =
                 Some(Arc::new(Connection { error, tls_error, ..Connection::default() }));
         }
-        self.txn.letters(match why {
-            NoLink::Refused | NoLink::Handshake(..) => b"SC",
-            NoLink::Timeout => b"sC",
-            NoLink::Exhausted => b"RC",
+        self.txn.set_termination(match why {
+            ConnectError::Refused | ConnectError::Handshake(..) => b"SC",
+            ConnectError::Timeout => b"sC",
+            ConnectError::Exhausted => b"RC",
         });
         Err(self.txn.error(503))
     }
 
     /// Gives up the slot if the next attempt may go to another server, and pauses if it will not.
-    async fn prepare_retry(&mut self, why: NoLink, slot: &mut Option<Slot>) -> Result<(), End> {
-        let elsewhere = self.again(slot.as_ref());
-        if elsewhere {
+    async fn prepare_retry(
+        &mut self,
+        why: ConnectError,
+        slot: &mut Option<Slot>,
+    ) -> Result<(), Abort> {
+        let redispatch = self.start_retry(slot.as_ref());
+        if redispatch {
             *slot = None;
         } else if let Some(slot) = slot {
             // For the server, each attempt is a session.
             count(&slot.server().counters.sessions_total);
         }
         // If no other server is left, the next one is the same. It may just be restarting.
-        let is_same = !elsewhere || lock(&self.back.pool).usable().0 <= 1;
-        if !is_same || matches!(why, NoLink::Timeout) {
+        let is_same = !redispatch || lock(&self.back.pool).usable().0 <= 1;
+        if !is_same || matches!(why, ConnectError::Timeout) {
             return Ok(());
         }
-        let pause = PAUSE.min(self.back.config.timeouts.connect.unwrap_or(PAUSE));
-        let client = self.txn.gone_at_try(self.back).map(|gone| (&mut *self.client, gone));
+        let pause =
+            MAX_RETRY_PAUSE.min(self.back.config.timeouts.connect.unwrap_or(MAX_RETRY_PAUSE));
+        let client = self.txn.connect_abort_policy(self.back).map(|gone| (&mut *self.client, gone));
         let pausing = self.timer.until(clock::now() + pause.as_millis() as Millis);
         unless_gone(client, pausing).await.ok_or_else(|| self.client_left())
     }
 
     /// Ends a request whose client has left before there was a connection.
-    fn client_left(&mut self) -> End {
-        self.txn.halted(Halt::Client, b'C');
-        End::Close
+    fn client_left(&mut self) -> Abort {
+        self.txn.record_halt(Halt::ClientAbort, b'C');
+        Abort::Close
     }
 
     /// Milliseconds since the wait for a server began.
     fn waited(&self) -> i64 {
-        (clock::now() - self.attempts.began) as i64
+        (clock::now() - self.attempts.started) as i64
     }
 
     /// Starts a retry of a request that a server has received. It counts as a retry even if it is redispatched.
-    pub(crate) fn repeat(&mut self, slot: Option<&Slot>) {
+    pub(crate) fn retry_request(&mut self, slot: Option<&Slot>) {
         // Logs and statistics describe the last attempt, which may not get as far.
         (self.txn.record.connect, self.txn.record.response) = (-1, -1);
         self.txn.outgoing = None;
-        if self.again(slot) {
+        if self.start_retry(slot) {
             count_try(self.back, slot.map(|slot| &**slot.server()), |counters| &counters.retries);
             self.attempts.is_counted = true;
         }
     }
 
     /// Starts another attempt. `true`: it may go to another server.
-    fn again(&mut self, slot: Option<&Slot>) -> bool {
+    fn start_retry(&mut self, slot: Option<&Slot>) -> bool {
         self.attempts.left -= 1;
         self.attempts.is_counted = false;
         self.txn.record.retries += 1;
-        let elsewhere = slot.is_some_and(|slot| self.may_leave(slot));
-        if !elsewhere {
+        let redispatch = slot.is_some_and(|slot| self.may_redispatch(slot));
+        if !redispatch {
             count_try(self.back, slot.map(|slot| &**slot.server()), |counters| &counters.retries);
-        } else if let Some(served) = &self.txn.served {
+        } else if let Some(handle) = &self.txn.handle {
             // The session must not be shut down with those of the server that it has left.
-            served.goes_to(self.back, None);
+            handle.set_target(self.back, None);
         }
-        self.attempts.last = slot.map(|slot| (slot.seat().clone(), elsewhere));
-        elsewhere
+        self.attempts.last = slot.map(|slot| (slot.indexed_server().clone(), redispatch));
+        redispatch
     }
 
     /// `option redispatch`: whether the next attempt may go to another server than the one that failed.
-    fn may_leave(&self, failed: &Slot) -> bool {
+    fn may_redispatch(&self, failed: &Slot) -> bool {
         let affinity = self.affinity.unwrap_or_default();
         if self.back.config.redispatch == 0 || affinity.rule == Some(PersistRule::Force) {
             return false;
@@ -424,18 +429,18 @@ impl Dispatch<'_> {
         // A request that is not bound to the server by persistence or a hash need not wait for it.
         let any_would_do =
             affinity.server.is_none() && pool.settings().algorithm != Algorithm::Hash;
-        any_would_do && pool.usable().0 > 1 || !serves(&pool, failed.seat())
+        any_would_do && pool.usable().0 > 1 || !is_usable(&pool, failed.indexed_server())
     }
 
     /// The client's persistent server, if the slot belongs to another: its queue was too long, or it went down
     /// meanwhile.
-    fn left_home(&self, slot: &Slot) -> Option<Arc<ServerState>> {
-        let (home, _) = (*self.affinity)?.server?;
-        self.back.servers.get(home).filter(|home| !slot.server().is(home)).cloned()
+    fn missed_affinity_server(&self, slot: &Slot) -> Option<Arc<ServerState>> {
+        let (preferred, _) = (*self.affinity)?.server?;
+        self.back.servers.get(preferred).filter(|preferred| !slot.server().is(preferred)).cloned()
     }
 
     /// Counts a redispatch from `failed` to `server`, or a retry if they are the same.
-    fn moved(&mut self, failed: &ServerState, server: &ServerState) {
+    fn record_redispatch(&mut self, failed: &ServerState, server: &ServerState) {
         let record = &mut self.txn.record;
         record.queue = -1;
         if server.is(failed) {
@@ -452,10 +457,10 @@ impl Dispatch<'_> {
     }
 
     /// Clears the affinity unless the slot is on the persistent server. That decides whether the cookie is set again.
-    fn settle(&mut self, slot: Option<&Slot>) {
+    fn update_affinity(&mut self, slot: Option<&Slot>) {
         let Some(affinity) = self.affinity.as_mut() else { return };
-        affinity.server = affinity.server.filter(|(place, _)| {
-            let server = self.back.servers.get(*place);
+        affinity.server = affinity.server.filter(|(index, _)| {
+            let server = self.back.servers.get(*index);
             slot.zip(server).is_some_and(|(slot, server)| slot.server().is(server))
         });
     }
@@ -464,52 +469,61 @@ impl Dispatch<'_> {
     /// authenticated, or `option prefer-last-server` is set.
     fn last_server(&self) -> Option<usize> {
         let server_of = |spec: &ConnectSpec, is_login: bool| {
-            let place = self.back.servers.iter().position(|server| spec.is_of(server))?;
+            let index = self.back.servers.iter().position(|server| spec.is_of(server))?;
             let pool = lock(&self.back.pool);
-            let now = pool.find(place, |it| it.is(&self.back.servers[place]))?;
-            let logs_in = is_login && !private::begins_login(&self.txn.request);
-            may_stay(self.back, &pool, now, logs_in).then_some(place)
+            let now = pool.find(index, |it| it.is(&self.back.servers[index]))?;
+            let logs_in = is_login && !private::starts_connection_auth(&self.txn.request);
+            may_stay(self.back, &pool, now, logs_in).then_some(index)
         };
-        let client = self.txn.connection();
+        let client = self.txn.connection_id();
         let find = |is_login: bool| {
-            let of = |it: &Held| (it.private == is_login).then(|| server_of(&it.spec, is_login))?;
+            let of = |it: &ServerConnection| {
+                (it.private == is_login).then(|| server_of(&it.spec, is_login))?
+            };
             let with_streams =
-                || multiplexed::find_own(client, is_login, |it| server_of(it, is_login));
-            self.own.find_latest(of).or_else(with_streams)
+                || multiplexed::find_private(client, is_login, |it| server_of(it, is_login));
+            self.private.find_latest(of).or_else(with_streams)
         };
         find(true).or_else(|| self.back.config.options.prefer_last_server.then(|| find(false))?)
     }
 
     /// Takes an idle connection that matches `spec`: a private one, or else a shared one.
-    fn waiting(&mut self, server: Option<&Arc<ServerState>>, spec: &ConnectSpec) -> Option<Held> {
-        let own = self.own.take(spec).and_then(|mut link| link.is_alive().then_some(link));
-        let mut link = match (own, server) {
+    fn take_idle(
+        &mut self,
+        server: Option<&Arc<ServerState>>,
+        spec: &ConnectSpec,
+    ) -> Option<Box<ServerConnection>> {
+        let own = self
+            .private
+            .take(spec)
+            .and_then(|mut connection| connection.is_alive().then_some(connection));
+        let mut connection = match (own, server) {
             (Some(own), _) => own,
             (None, Some(server)) if self.txn.record.http => {
-                connect::waiting(self.txn, server, self.back, spec)?
+                connect::take_idle(self.txn, server, self.back, spec)?
             }
             _ => return None,
         };
-        link.reused = true;
+        connection.reused = true;
         // If this request is cancelled, the kernel must not deliver it later.
-        link.has_uploaded = false;
+        connection.has_uploaded = false;
         if let Some(server) = server {
             count(&server.counters.reuses);
             count(&self.back.back.reuses);
         }
-        Some(link)
+        Some(connection)
     }
 }
 
 /// Whether a client with a private connection to the server at this pool index may stay there.
-fn may_stay(back: &ProxyState, pool: &Servers, place: usize, logs_in: bool) -> bool {
-    let Some(member) = pool.member(place) else { return false };
+fn may_stay(back: &ProxyState, pool: &Servers, index: usize, logs_in: bool) -> bool {
+    let Some(member) = pool.member(index) else { return false };
     // A reload may have made the server a backup. Only an authenticated connection is worth staying for.
     let is_in_reserve = member.backup && pool.usable().0 > 0 && !logs_in;
     let usable = member.usable == Usable::Yes && member.weight > 0 && !is_in_reserve;
-    let free = pool.limit(place).is_none_or(|limit| pool.served(place) < limit);
-    let waits = pool.queued_at(place) as u32 + 1;
-    let may_wait = logs_in || back.config.keep_alive_queue.is_none_or(|most| waits < most);
+    let free = pool.limit(index).is_none_or(|limit| pool.served(index) < limit);
+    let waits = pool.queued_at(index) as u32 + 1;
+    let may_wait = logs_in || back.config.keep_alive_queue.is_none_or(|max| waits < max);
     usable && (free || may_wait)
 }
 

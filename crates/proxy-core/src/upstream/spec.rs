@@ -17,8 +17,8 @@ use proxy_transport::proxy_protocol::{self, ClientInfo, TlsInfo};
 use sample::{Found, Needs};
 use x509::Certificate;
 
-use super::fcgi::{self, Listener};
-use crate::pool::spec::{ConnectSpec, Protocol, To};
+use super::fcgi::{self, StderrLogger};
+use crate::pool::spec::{ConnectAddress, ConnectSpec, Protocol};
 use crate::state::{ProxyState, ServerState};
 use crate::txn::Transaction;
 
@@ -38,11 +38,11 @@ impl ConnectSpec {
             (None, Some(Dispatch::Address(address))) => Some(address),
             (None, _) => None,
         };
-        let to = match address.and_then(|address| To::unix(&address.host)) {
+        let to = match address.and_then(|address| ConnectAddress::unix(&address.host)) {
             Some(unix) => unix,
-            None => To::Ip(place(txn, server, address)?),
+            None => ConnectAddress::Ip(server_address(txn, server, address)?),
         };
-        let tune = &txn.world.config.global.tune;
+        let tune = &txn.generation.config.global.tune;
         let options = &back.config.options;
         let mut spec = Self {
             owner: server.map_or_else(|| Arc::as_ptr(&back.back).addr(), owner),
@@ -64,35 +64,35 @@ impl ConnectSpec {
             header: Vec::new(),
             hello: None,
             protocol: Protocol::Plain,
-            listener: None,
-            watched: txn.world.config.needs.contains(Needs::KEYS),
-            generation: txn.world.generation,
+            stderr: None,
+            captures_handshake: txn.generation.config.needs.contains(Needs::KEYS),
+            generation_id: txn.generation.id,
         };
         let own = server.and_then(|server| server.config.source.as_ref());
         if let Some(source) = own.or(back.config.source.as_ref()) {
-            let is_six = matches!(spec.to, To::Ip(SocketAddr::V6(_)));
+            let is_ipv6 = matches!(spec.to, ConnectAddress::Ip(SocketAddr::V6(_)));
             // The fallback for a client without an address.
-            let ours = source.address.map(|ours| match is_six {
-                _ if ours.is_ipv6() == is_six => SocketAddr::new(ours.ip(), 0),
+            let ours = source.address.map(|ours| match is_ipv6 {
+                _ if ours.is_ipv6() == is_ipv6 => SocketAddr::new(ours.ip(), 0),
                 true => SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)),
                 false => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
             });
             spec.interface.clone_from(&source.interface);
-            spec.last_port = source.last_port.filter(|_| source.as_client.is_none());
-            spec.transparent = source.as_client.is_some();
-            spec.from = match &source.as_client {
+            spec.last_port = source.last_port.filter(|_| source.usesrc.is_none());
+            spec.transparent = source.usesrc.is_some();
+            spec.from = match &source.usesrc {
                 None => source.address,
-                Some(how) => from_client(txn, how, is_six).or(ours),
+                Some(how) => from_client(txn, how, is_ipv6).or(ours),
             };
         }
         let Some(server) = server else { return Ok(spec) };
         if let Some(tls) = &server.tls {
             spec.tls = Some(tls.clone().map_err(io::Error::other)?);
             let settings = server.config.tls.as_ref();
-            let is_named = back.config.mode == Mode::Http && !txn.is_question;
+            let is_named = back.config.mode == Mode::Http && !txn.is_subrequest;
             let host = server.config.auto_sni.as_ref().filter(|_| is_named);
             let sni = settings.and_then(|tls| tls.sni.as_ref()).or(host);
-            spec.name = sni.and_then(|sni| match sni.eval(&txn.plain()) {
+            spec.name = sni.and_then(|sni| match sni.eval(&txn.plain_inputs()) {
                 Found::Value(value) => {
                     // Invalid UTF-8 still yields a name, but one that matches no server.
                     let mut name = String::from_utf8_lossy(&value.into_bytes()).into_owned();
@@ -110,33 +110,35 @@ impl ConnectSpec {
             });
         }
         if let Some(name) = &server.config.pool_name {
-            spec.pool_name = name.eval(&txn.plain()).value().map(|it| it.into_bytes().into_owned());
+            spec.pool_name =
+                name.eval(&txn.plain_inputs()).value().map(|it| it.into_bytes().into_owned());
         }
         if let Some(protocol) = &server.config.send_proxy {
-            spec.header = header(txn, protocol)?;
+            spec.header = proxy_header(txn, protocol)?;
         }
         if server.config.protocol.as_deref() == Some("fcgi") {
             let missing = || io::Error::other("the backend has no FastCGI application");
             let application = back.config.application.as_ref().ok_or_else(missing)?;
             spec.protocol = Protocol::FastCgi(fcgi::settings(application, tune));
-            spec.listener = Listener::new(application, &txn.world).map(|it| Arc::new(it) as _);
+            spec.stderr =
+                StderrLogger::new(application, &txn.generation).map(|it| Arc::new(it) as _);
         } else if txn.record.http {
-            spec.agree(txn, &server.config);
+            spec.choose_protocol(txn, &server.config);
         }
         Ok(spec)
     }
 
     /// Chooses the HTTP version by `proto`, `alpn` and `ws`. A WebSocket upgrade may use another version.
-    fn agree(&mut self, txn: &Transaction, server: &Server) {
+    fn choose_protocol(&mut self, txn: &Transaction, server: &Server) {
         if server.protocol.is_none() && server.tls.is_none() && server.websocket.is_none() {
             return;
         }
-        let settings = mux::settings(&txn.world.config.global.tune, Role::Client);
+        let settings = mux::settings(&txn.generation.config.global.tune, Role::Client);
         let alpn = server.tls.as_ref().map_or(&[][..], |tls| &tls.alpn);
         let knows = |name: &[u8]| alpn.iter().any(|known| known == name);
         self.protocol = match server.protocol.as_deref() {
             Some("h2") => Protocol::Http2(settings),
-            None if knows(b"h2") => Protocol::Agreed(settings),
+            None if knows(b"h2") => Protocol::Negotiated(settings),
             _ => Protocol::Plain,
         };
         let websocket = |value: &[u8]| value.eq_ignore_ascii_case(b"websocket");
@@ -146,7 +148,7 @@ impl ConnectSpec {
         let only: &[u8] = match server.websocket {
             Some(WebSocket::Http1) => b"http/1.1",
             Some(WebSocket::Http2) => b"h2",
-            None if matches!(self.protocol, Protocol::Agreed(_)) && knows(b"http/1.1") => {
+            None if matches!(self.protocol, Protocol::Negotiated(_)) && knows(b"http/1.1") => {
                 b"http/1.1"
             }
             None => return,
@@ -181,19 +183,19 @@ fn owner(server: &ServerState) -> usize {
 }
 
 /// The address of the server for this client.
-fn place(
+fn server_address(
     txn: &Transaction,
     server: Option<&ServerState>,
     address: Option<&Address>,
 ) -> io::Result<SocketAddr> {
-    let asked = txn.client.destination;
+    let destination = txn.client.destination;
     let missing =
         || io::Error::new(io::ErrorKind::AddrNotAvailable, "the server has no address yet");
     let now = server.and_then(ServerState::address);
-    let Some(address) = address else { return now.or(asked).ok_or_else(missing) };
+    let Some(address) = address else { return now.or(destination).ok_or_else(missing) };
     let ip = match (&address.host, now) {
-        (Host::AsAsked, None) => asked.ok_or_else(missing)?.ip(),
-        (_, Some(now)) if now.ip().is_unspecified() => asked.ok_or_else(missing)?.ip(),
+        (Host::OriginalDestination, None) => destination.ok_or_else(missing)?.ip(),
+        (_, Some(now)) if now.ip().is_unspecified() => destination.ok_or_else(missing)?.ip(),
         (_, Some(now)) => now.ip(),
         (Host::Ip(ip), None) => *ip,
         // Only for `dispatch`. A server's address from startup may belong to another machine by now.
@@ -208,7 +210,7 @@ fn place(
     let offset = if let Port::Offset(offset) = address.port { offset } else { 0 };
     let port = match port {
         // The port that the client connected to, plus the offset.
-        0 => u16::try_from(i32::from(asked.ok_or_else(missing)?.port()) + offset)
+        0 => u16::try_from(i32::from(destination.ok_or_else(missing)?.port()) + offset)
             .map_err(|_| missing())?,
         port => port,
     };
@@ -216,29 +218,29 @@ fn place(
 }
 
 /// The source address for `usesrc`. `is_ipv6`: the server has an IPv6 address.
-fn from_client(txn: &Transaction, how: &UseSource, is_six: bool) -> Option<SocketAddr> {
+fn from_client(txn: &Transaction, how: &UseSource, is_ipv6: bool) -> Option<SocketAddr> {
     match how {
         UseSource::Client => txn.client.source,
         UseSource::ClientIp => txn.client.source.map(|from| SocketAddr::new(from.ip(), 0)),
         UseSource::Address(address) => Some(*address),
-        UseSource::Header(name, place) => {
-            header_address(txn, name, *place).filter(|it| it.is_ipv6() == is_six)
+        UseSource::Header(name, occurrence) => {
+            header_address(txn, name, *occurrence).filter(|it| it.is_ipv6() == is_ipv6)
         }
     }
 }
 
 /// `usesrc hdr_ip(name, occurrence)`: counted from the first (1) or the last (−1) value.
-fn header_address(txn: &Transaction, name: &str, place: i32) -> Option<SocketAddr> {
+fn header_address(txn: &Transaction, name: &str, occurrence: i32) -> Option<SocketAddr> {
     let values: Vec<_> = txn
         .request
         .all(name.as_bytes())
         .flat_map(|value| value.split(|&byte| byte == b','))
         .map(<[u8]>::trim_ascii)
         .collect();
-    let at = if place < 0 {
-        values.len().checked_sub(place.unsigned_abs() as usize)?
+    let at = if occurrence < 0 {
+        values.len().checked_sub(occurrence.unsigned_abs() as usize)?
     } else {
-        (place as usize).saturating_sub(1)
+        (occurrence as usize).saturating_sub(1)
     };
     let ip = sample::whole_address(values.get(at)?)?;
     Some(SocketAddr::new(ip.to_canonical(), 0))
@@ -251,22 +253,24 @@ fn header_address(txn: &Transaction, name: &str, place: i32) -> Option<SocketAdd
 pub fn proxy_values(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<(u8, Vec<u8>)>> {
     let values = protocol.values.iter().map(|(kind, format)| {
         let mut value = Vec::new();
-        format.render(&txn.plain(), &mut value);
+        format.render(&txn.plain_inputs(), &mut value);
         (*kind, value)
     });
     let values: Vec<_> = values.collect();
-    if values.iter().map(|(_, value)| 3 + value.len()).sum::<usize>() > proxy_protocol::ROOM {
+    if values.iter().map(|(_, value)| 3 + value.len()).sum::<usize>()
+        > proxy_protocol::MAX_TLV_BYTES
+    {
         return Err(io::Error::other("the values of set-proxy-v2-tlv-fmt are too long"));
     }
     Ok(values)
 }
 
 /// The PROXY header that describes this client to a server.
-fn header(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<u8>> {
+fn proxy_header(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<u8>> {
     let values = proxy_values(txn, protocol)?;
     let wants = |option: &str| protocol.options.iter().any(|it| it == option);
     let tls = txn.client.tls.as_ref();
-    let id = if wants("unique-id") { txn.plain().unique_id() } else { None };
+    let id = if wants("unique-id") { txn.plain_inputs().unique_id() } else { None };
     let wants_tls = ["ssl", "cert-cn", "cert-key", "cert-sig", "ssl-cipher"].into_iter().any(wants);
     let theirs = tls.and_then(|tls| Certificate::parse(tls.peer.first()?));
     let ours = tls.filter(|_| wants("cert-key") || wants("cert-sig"));
@@ -276,7 +280,7 @@ fn header(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<u8>> {
         version: tls.map(|tls| tls.version),
         certified: theirs.is_some(),
         resumed: tls.is_some_and(|tls| tls.resumed),
-        verdict: tls.map_or(0, |tls| tls.verified.last),
+        verify_result: tls.map_or(0, |tls| tls.verified.last),
         name: theirs
             .as_ref()
             .filter(|_| wants("cert-cn"))
@@ -286,8 +290,8 @@ fn header(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<u8>> {
         cipher: tls.filter(|_| wants("ssl-cipher")).map(|tls| &*tls.cipher),
     };
     // The name from an incoming PROXY header takes precedence over SNI.
-    let heard = txn.client.origin.as_ref().and_then(|origin| origin.authority.as_deref());
-    let authority = heard.or_else(|| Some(tls?.sni.as_ref()?.as_bytes()));
+    let forwarded = txn.client.origin.as_ref().and_then(|origin| origin.authority.as_deref());
+    let authority = forwarded.or_else(|| Some(tls?.sni.as_ref()?.as_bytes()));
     let info = ClientInfo {
         addresses: txn.client.source.zip(txn.client.destination),
         tls: wants_tls.then_some(tls_info),
@@ -298,15 +302,15 @@ fn header(txn: &Transaction, protocol: &ProxyProtocol) -> io::Result<Vec<u8>> {
         unique_id: id.as_deref(),
         values: &values,
     };
-    Ok(written(&info, protocol))
+    Ok(encode_header(&info, protocol))
 }
 
 /// The PROXY header of a connection that serves all clients, and so names none.
 pub fn header_without_client(protocol: &ProxyProtocol) -> Vec<u8> {
-    written(&ClientInfo::default(), protocol)
+    encode_header(&ClientInfo::default(), protocol)
 }
 
-fn written(info: &ClientInfo<'_>, protocol: &ProxyProtocol) -> Vec<u8> {
+fn encode_header(info: &ClientInfo<'_>, protocol: &ProxyProtocol) -> Vec<u8> {
     let mut header = Vec::new();
     match protocol.version {
         1 => proxy_protocol::write_text(info, &mut header),

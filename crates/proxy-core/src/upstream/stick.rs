@@ -33,7 +33,7 @@ pub(crate) fn stick_keys(
 }
 
 /// Stores the request's server under these keys.
-pub(crate) fn remember(txn: &Transaction, keys: Vec<StickKey>) {
+pub(crate) fn store_server(txn: &Transaction, keys: Vec<StickKey>) {
     let Some(server) = txn.server.as_ref().filter(|server| !server.config.non_stick) else {
         return;
     };
@@ -59,7 +59,7 @@ pub(crate) fn stick_key(
     received: Received<'_>,
 ) -> Option<StickKey> {
     let table = match &rule.table {
-        Some(name) => txn.world.tables.get(&**name),
+        Some(name) => txn.generation.tables.get(&**name),
         None => back.table.as_ref(),
     }?;
     match rule.key.eval(&received.inputs(txn)) {

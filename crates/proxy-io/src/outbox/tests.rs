@@ -35,7 +35,7 @@ async fn write(ours: &mut Tcp, bytes: &[u8]) -> io::Result<usize> {
     poll_fn(|context| ours.poll_write(context, &[IoSlice::new(bytes)])).await
 }
 
-fn waits(ours: &Tcp) -> bool {
+fn is_deferred(ours: &Tcp) -> bool {
     lock(&ours.shared.unsent).bytes.is_some()
 }
 
@@ -50,7 +50,7 @@ fn fill(ours: &Tcp) -> usize {
 }
 
 /// Reads to the end of the stream, while the event loop runs.
-async fn all(mut peer: std::net::TcpStream) -> Vec<u8> {
+async fn read_all(mut peer: std::net::TcpStream) -> Vec<u8> {
     #[expect(clippy::disallowed_methods, reason = "a test may panic")]
     let reading = tokio::task::spawn_blocking(move || {
         let mut all = Vec::new();
@@ -60,47 +60,47 @@ async fn all(mut peer: std::net::TcpStream) -> Vec<u8> {
 }
 
 #[test]
-fn an_answer_leaves_when_the_others_have_had_their_turn() {
+fn a_response_is_sent_after_the_other_tasks_have_run() {
     with_pair(async |mut ours, mut peer| {
         write(&mut ours, b"a").await.unwrap();
-        assert!(waits(&ours));
+        assert!(is_deferred(&ours));
         tokio::task::yield_now().await;
         assert_eq!(peer.read(&mut [0; 16]).unwrap(), 1);
     });
 }
 
 #[test]
-fn a_long_turn_holds_no_answer_back() {
+fn a_long_poll_does_not_delay_a_response() {
     with_pair(async |mut ours, _peer| {
         write(&mut ours, b"a").await.unwrap();
-        std::thread::sleep(DELAY);
-        crate::guarded::guarded(async { assert!(!waits(&ours)) }).await;
+        std::thread::sleep(MAX_DELAY);
+        crate::guarded::guarded(async { assert!(!is_deferred(&ours)) }).await;
     });
 }
 
 #[test]
-fn a_thread_that_has_slept_answers_at_once() {
+fn a_thread_that_has_slept_responds_at_once() {
     with_pair(async |mut ours, _peer| {
         BUSY.set(true);
         tokio::time::sleep(Duration::from_millis(1)).await;
         poll_fn(|context| ours.poll_write(context, &[IoSlice::new(b"a")])).await.unwrap();
-        assert!(!waits(&ours));
+        assert!(!is_deferred(&ours));
     });
 }
 
 #[test]
-fn an_answer_leaves_before_what_follows_it() {
+fn a_deferred_response_is_sent_before_later_writes_and_the_close() {
     with_pair(async |mut ours, peer| {
         write(&mut ours, b"a").await.unwrap();
         write(&mut ours, b"b").await.unwrap();
-        assert!(!waits(&ours));
+        assert!(!is_deferred(&ours));
         drop(ours);
-        assert_eq!(all(peer).await, b"ab");
+        assert_eq!(read_all(peer).await, b"ab");
     });
     with_pair(async |mut ours, peer| {
         write(&mut ours, b"a").await.unwrap();
         poll_fn(|context| ours.poll_shutdown(context)).await.unwrap();
-        assert_eq!(all(peer).await, b"a");
+        assert_eq!(read_all(peer).await, b"a");
     });
     with_pair(async |mut ours, mut peer| {
         write(&mut ours, b"a").await.unwrap();
@@ -114,12 +114,12 @@ fn an_answer_leaves_before_what_follows_it() {
 fn a_slow_peer_gets_everything_in_order() {
     with_pair(async |mut ours, peer| {
         let filled = fill(&ours);
-        write(&mut ours, &[1; SHORT]).await.unwrap();
+        write(&mut ours, &[1; MAX_DEFERRED_LENGTH]).await.unwrap();
         tokio::task::yield_now().await;
-        assert!(waits(&ours));
+        assert!(is_deferred(&ours));
         let writing = async move { write(&mut ours, &[2]).await.unwrap() };
-        let (_, all) = tokio::join!(writing, all(peer));
-        assert_eq!(all[filled..], [&[1; SHORT][..], &[2]].concat());
+        let (_, all) = tokio::join!(writing, read_all(peer));
+        assert_eq!(all[filled..], [&[1; MAX_DEFERRED_LENGTH][..], &[2]].concat());
     });
 }
 
@@ -127,40 +127,40 @@ fn a_slow_peer_gets_everything_in_order() {
 fn the_owner_can_wait_until_a_slow_peer_has_made_room() {
     with_pair(async |mut ours, peer| {
         let filled = fill(&ours);
-        write(&mut ours, &[1; SHORT]).await.unwrap();
+        write(&mut ours, &[1; MAX_DEFERRED_LENGTH]).await.unwrap();
         assert!(ours.poll_sent(&mut Context::from_waker(Waker::noop())).is_pending());
         let waiting = async move {
             poll_fn(|context| ours.poll_sent(context)).await.unwrap();
-            assert!(!waits(&ours));
+            assert!(!is_deferred(&ours));
         };
-        let ((), all) = tokio::join!(waiting, all(peer));
-        assert_eq!(all[filled..], [1; SHORT]);
+        let ((), all) = tokio::join!(waiting, read_all(peer));
+        assert_eq!(all[filled..], [1; MAX_DEFERRED_LENGTH]);
     });
 }
 
 #[test]
-fn a_slow_peer_gets_the_last_answer_before_the_process_ends() {
+fn a_slow_peer_gets_the_last_response_before_the_process_ends() {
     with_pair(async |mut ours, peer| {
         let filled = fill(&ours);
-        write(&mut ours, &[1; SHORT]).await.unwrap();
+        write(&mut ours, &[1; MAX_DEFERRED_LENGTH]).await.unwrap();
         drop(ours);
         assert!(!is_idle());
-        assert_eq!(all(peer).await[filled..], [1; SHORT]);
+        assert_eq!(read_all(peer).await[filled..], [1; MAX_DEFERRED_LENGTH]);
     });
 }
 
 #[test]
-fn peers_that_take_nothing_hold_few_descriptors() {
+fn peers_that_do_not_read_hold_few_descriptors() {
     with_pair(async |mut ours, _peer| {
         let mut peers = Vec::new();
-        for _ in 0..MOST_BLOCKED {
+        for _ in 0..MAX_BLOCKED {
             let (mut dropped, peer) = pair().await;
             fill(&dropped);
-            write(&mut dropped, &[1; SHORT]).await.unwrap();
+            write(&mut dropped, &[1; MAX_DEFERRED_LENGTH]).await.unwrap();
             peers.push(peer);
         }
         write(&mut ours, b"a").await.unwrap();
-        assert!(!waits(&ours));
+        assert!(!is_deferred(&ours));
         drop(peers);
         while BLOCKED_HERE.get() > 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -169,10 +169,10 @@ fn peers_that_take_nothing_hold_few_descriptors() {
 }
 
 #[test]
-fn a_connection_that_is_reset_waits_for_nobody() {
+fn a_connection_that_is_reset_does_not_linger() {
     with_pair(async |mut ours, _peer| {
         fill(&ours);
-        write(&mut ours, &[1; SHORT]).await.unwrap();
+        write(&mut ours, &[1; MAX_DEFERRED_LENGTH]).await.unwrap();
         ours.socket().set_linger(Some(Duration::ZERO)).unwrap();
         let socket = Arc::downgrade(&ours.shared);
         drop(ours);
@@ -183,7 +183,7 @@ fn a_connection_that_is_reset_waits_for_nobody() {
 }
 
 #[test]
-fn a_reset_is_not_taken_for_the_proper_end() {
+fn a_reset_is_not_mistaken_for_a_clean_close() {
     for is_known in [false, true] {
         with_pair(async |mut ours, peer| {
             SockRef::from(&peer).set_linger(Some(Duration::ZERO)).unwrap();

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use haproxy_cfg::model::action::Admission;
+use haproxy_cfg::model::action::QuicInitialAction;
 use haproxy_cfg::model::bind::Endpoint as Address;
 use proxy_io::udp::Readable;
 use quinn_proto::{
@@ -26,28 +26,28 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::AbortHandle;
 
 use self::keys::{Keys, key};
-use super::{Current, Frontend, is_privileged};
-use crate::listen::{dedicated, persist};
+use super::{CurrentFrontend, Frontend, is_privileged};
+use crate::listen::{dedicated, retry_until_listening};
 use crate::quic::congestion::Algorithm;
 use crate::quic::shutdown::Entry;
 use crate::quic::window::{self, Window};
-use crate::quic::{Connection, Gate, Handshake, Message, Told};
-use crate::tls::Secured;
+use crate::quic::{Connection, EndpointMessage, Handshake, Message, SharedSocket};
+use crate::tls::TlsGuard;
 use crate::tls::quic::{Crypto, VERSION};
-use crate::transport::Stream;
+use crate::transport::Transport;
 
 /// The most datagrams queued for a connection's thread; further ones are dropped.
-const WAITING: usize = 4096;
+const MAX_QUEUED: usize = 4096;
 /// How many datagrams, or GRO groups of them, one system call receives.
 const BATCH: usize = 8;
 /// The maximum length of a GRO group.
-const LONGEST: usize = 65536;
+const MAX_GRO_LENGTH: usize = 65536;
 /// How many unidirectional streams a client may open. HTTP/3 defines three.
-const OTHERS: u8 = 16;
+const MAX_UNI_STREAMS: u8 = 16;
 
 thread_local! {
     /// Datagrams that were just read.
-    static ROOM: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static RECEIVE_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 /// A new socket sends no stateless resets for this long: an unknown connection may belong to a process that is about to
@@ -58,49 +58,49 @@ const OVERLAP: Duration = Duration::from_secs(3);
 pub type Closing = Rc<Notify>;
 
 /// Receives datagrams on a socket until `closing` is notified, then serves the remaining connections until they end.
-pub async fn receive(shared: Current, closing: Closing) {
-    let begin = || {
-        let gate = Gate::new(UdpSocket::from(shared().socket().try_clone()?))?;
-        io::Result::Ok((listen_at(&gate)?, Arc::new(gate)))
+pub async fn receive(current: CurrentFrontend, closing: Closing) {
+    let start = || {
+        let udp = SharedSocket::new(UdpSocket::from(current().socket().try_clone()?))?;
+        io::Result::Ok((register(&udp)?, Arc::new(udp)))
     };
-    let address = shared().endpoint().clone();
-    let (waiting, gate) = tokio::select! {
+    let address = current().endpoint().clone();
+    let (waiting, udp) = tokio::select! {
         biased;
-        begun = persist(&address, begin) => begun,
+        started = retry_until_listening(&address, start) => started,
         () = closing.notified() => return,
     };
-    let context = shared();
-    let (sender, mut told) = mpsc::unbounded_channel();
-    let mut socket = Socket::new(shared, &context, gate, sender);
-    drop(context);
-    socket.serve(&waiting, &mut told, &closing).await;
+    let frontend = current();
+    let (sender, mut events) = mpsc::unbounded_channel();
+    let mut socket = Socket::new(current, &frontend, udp, sender);
+    drop(frontend);
+    socket.serve(&waiting, &mut events, &closing).await;
     // The next listener on this address must get all datagrams that are not from our clients.
     drop(waiting);
-    let ways = socket.part();
-    while !ways.borrow().paths.is_empty()
-        && let Some(event) = told.recv().await
+    let router = socket.hand_over();
+    while !router.borrow().routes.is_empty()
+        && let Some(event) = events.recv().await
     {
-        ways.borrow_mut().hear(event);
+        router.borrow_mut().handle_event(event);
     }
 }
 
 /// Registers the socket with the event loop.
-fn listen_at(gate: &Gate) -> io::Result<Readable> {
-    Readable::new(&gate.socket)
+fn register(udp: &SharedSocket) -> io::Result<Readable> {
+    Readable::new(&udp.socket)
 }
 
 /// Reads some datagrams. `false`: there are none.
-fn read(waiting: &Readable, gate: &Gate, mut take: impl FnMut(&RecvMeta, &[u8])) -> bool {
-    ROOM.with_borrow_mut(|room| {
-        room.resize(BATCH * LONGEST, 0);
+fn read(waiting: &Readable, udp: &SharedSocket, mut take: impl FnMut(&RecvMeta, &[u8])) -> bool {
+    RECEIVE_BUFFER.with_borrow_mut(|capacity| {
+        capacity.resize(BATCH * MAX_GRO_LENGTH, 0);
         let mut metas = [RecvMeta::default(); BATCH];
-        let mut parts = room.chunks_exact_mut(LONGEST);
+        let mut parts = capacity.chunks_exact_mut(MAX_GRO_LENGTH);
         let mut parts: [_; BATCH] =
             std::array::from_fn(|_| IoSliceMut::new(parts.next().unwrap_or_default()));
-        let read = || gate.state.recv((&gate.socket).into(), &mut parts, &mut metas);
+        let read = || udp.state.recv((&udp.socket).into(), &mut parts, &mut metas);
         // An error belongs to one datagram.
         let Ok(count) = waiting.try_read(read) else { return false };
-        for (meta, part) in metas.iter().zip(room.chunks_exact(LONGEST)).take(count) {
+        for (meta, part) in metas.iter().zip(capacity.chunks_exact(MAX_GRO_LENGTH)).take(count) {
             take(meta, &part[..meta.len]);
         }
         true
@@ -108,16 +108,16 @@ fn read(waiting: &Readable, gate: &Gate, mut take: impl FnMut(&RecvMeta, &[u8]))
 }
 
 /// The channel to a connection.
-struct Path {
+struct Route {
     sender: mpsc::UnboundedSender<Message>,
-    waiting: Arc<AtomicUsize>,
+    queued: Arc<AtomicUsize>,
     /// The client's address, and the local address that it sends to.
-    ends: (SocketAddr, Option<IpAddr>),
+    addresses: (SocketAddr, Option<IpAddr>),
     /// The task that reads the connection's dedicated socket.
     reader: Option<AbortHandle>,
 }
 
-impl Drop for Path {
+impl Drop for Route {
     fn drop(&mut self) {
         if let Some(reader) = &self.reader {
             reader.abort();
@@ -126,68 +126,73 @@ impl Drop for Path {
 }
 
 /// Routes datagrams to the connections of one address.
-struct Ways {
+struct Router {
     endpoint: Endpoint,
-    paths: HashMap<ConnectionHandle, Path>,
+    routes: HashMap<ConnectionHandle, Route>,
     out: Vec<u8>,
     /// When stateless resets start. `None`: never, because an unknown connection may belong to the next process.
     resets_from: Option<Instant>,
 }
 
-impl Ways {
+impl Router {
     /// Handles an event from a connection.
-    fn hear(&mut self, (handle, event): Told) {
+    fn handle_event(&mut self, (handle, event): EndpointMessage) {
         if event.is_drained() {
-            self.paths.remove(&handle);
+            self.routes.remove(&handle);
         }
         if let Some(event) = self.endpoint.handle_event(handle, event) {
-            self.pass(handle, event);
+            self.forward(handle, event);
         }
     }
 
-    fn pass(&self, handle: ConnectionHandle, event: ConnectionEvent) {
-        let Some(path) = self.paths.get(&handle) else { return };
-        if path.waiting.fetch_add(1, Ordering::Relaxed) >= WAITING
-            || path.sender.send(Message::Event(event)).is_err()
+    fn forward(&self, handle: ConnectionHandle, event: ConnectionEvent) {
+        let Some(route) = self.routes.get(&handle) else { return };
+        if route.queued.fetch_add(1, Ordering::Relaxed) >= MAX_QUEUED
+            || route.sender.send(Message::Event(event)).is_err()
         {
-            path.waiting.fetch_sub(1, Ordering::Relaxed);
+            route.queued.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
     /// Routes a datagram. Returns the connection attempt if it starts one.
-    fn take(&mut self, gate: &Gate, meta: &RecvMeta, datagram: &[u8]) -> Option<Incoming> {
+    fn handle_datagram(
+        &mut self,
+        udp: &SharedSocket,
+        meta: &RecvMeta,
+        datagram: &[u8],
+    ) -> Option<Incoming> {
         self.out.clear();
         let ecn = meta.ecn.and_then(|ecn| EcnCodepoint::from_bits(ecn as u8));
-        let (ends, data) = ((meta.addr, meta.dst_ip), BytesMut::from(datagram));
+        let (addresses, data) = ((meta.addr, meta.dst_ip), BytesMut::from(datagram));
         let now = Instant::now();
-        let event = self.endpoint.handle(now, ends.0, ends.1, ecn, data, &mut self.out);
+        let event = self.endpoint.handle(now, addresses.0, addresses.1, ecn, data, &mut self.out);
         match event? {
             DatagramEvent::ConnectionEvent(handle, event) => {
-                if let Some(path) = self.paths.get_mut(&handle) {
-                    path.ends = ends;
+                if let Some(route) = self.routes.get_mut(&handle) {
+                    route.addresses = addresses;
                 }
-                self.pass(handle, event);
+                self.forward(handle, event);
             }
             DatagramEvent::NewConnection(incoming) => return Some(incoming),
             // A stateless reset. All other responses have a long header.
             DatagramEvent::Response(_)
                 if self.out.first().is_some_and(|first| *first < 0x80)
                     && self.resets_from.is_none_or(|from| now < from) => {}
-            DatagramEvent::Response(answer) => drop(gate.send(&answer, &self.out)),
+            DatagramEvent::Response(response) => drop(udp.send(&response, &self.out)),
         }
         None
     }
 }
 
 /// Receives one client's datagrams on its dedicated socket.
-async fn read_own(ways: Rc<RefCell<Ways>>, waiting: Readable, gate: Arc<Gate>) {
+async fn read_dedicated(router: Rc<RefCell<Router>>, waiting: Readable, udp: Arc<SharedSocket>) {
     while waiting.readable().await.is_ok() {
-        read(&waiting, &gate, |meta, bytes| {
-            let mut ways = ways.borrow_mut();
+        read(&waiting, &udp, |meta, bytes| {
+            let mut router = router.borrow_mut();
             for datagram in bytes.chunks(meta.stride.max(1)) {
-                if let Some(incoming) = ways.take(&gate, meta, datagram) {
+                if let Some(incoming) = router.handle_datagram(&udp, meta, datagram) {
                     // The client retransmits, and may reach the next process.
-                    ways.endpoint.ignore(incoming);
+                    router.endpoint.ignore(incoming);
                 }
             }
         });
@@ -196,25 +201,25 @@ async fn read_own(ways: Rc<RefCell<Ways>>, waiting: Readable, gate: Arc<Gate>) {
 }
 
 struct Socket {
-    shared: Current,
+    current: CurrentFrontend,
     /// The frontend that `config` was built for. Weak, so that an idle listener does not keep an old generation alive.
-    context: Weak<dyn Frontend>,
+    frontend: Weak<dyn Frontend>,
     config: Option<Arc<ServerConfig>>,
     keys: Keys,
-    gate: Arc<Gate>,
+    udp: Arc<SharedSocket>,
     handshakes: Arc<AtomicU32>,
-    ways: Ways,
-    sender: mpsc::UnboundedSender<Told>,
+    router: Router,
+    sender: mpsc::UnboundedSender<EndpointMessage>,
 }
 
 /// The QUIC settings of this `bind` line.
-fn config(context: &dyn Frontend) -> Option<Arc<ServerConfig>> {
-    let bind = &context.bind_state().bind;
-    let (global, own) = (&context.config().global, bind.quic.unwrap_or_default());
+fn config(frontend: &dyn Frontend) -> Option<Arc<ServerConfig>> {
+    let bind = &frontend.bind_state().bind;
+    let (global, own) = (&frontend.config().global, bind.quic.unwrap_or_default());
     let (tune, quic) = (&global.tune, &global.tune.quic);
     let crypto = Crypto {
-        acceptor: Arc::clone(context.bind_state().tls.as_ref()?),
-        tells_keys: context.config().needs.contains(Needs::KEYS),
+        acceptor: Arc::clone(frontend.bind_state().tls.as_ref()?),
+        logs_keys: frontend.config().needs.contains(Needs::KEYS),
     };
     let number = |value: usize| VarInt::from_u32(value.min(u32::MAX as usize) as u32);
     let all = Window::new(tune).size();
@@ -224,22 +229,22 @@ fn config(context: &dyn Frontend) -> Option<Arc<ServerConfig>> {
     let mut transport = TransportConfig::default();
     transport
         .max_concurrent_bidi_streams(quic.streams.into())
-        .max_concurrent_uni_streams(OTHERS.into())
+        .max_concurrent_uni_streams(MAX_UNI_STREAMS.into())
         .max_idle_timeout(idle)
         .receive_window(number(all))
-        .stream_receive_window(number(all.min(window::OF_STREAM)))
+        .stream_receive_window(number(all.min(window::STREAM_WINDOW)))
         .send_window(u64::from(quic.buffers) * tune.buffer as u64)
         .datagram_receive_buffer_size(None)
         .congestion_controller_factory(Arc::new(Algorithm(own.congestion)))
-        .enable_segmentation_offload(!quic.single);
-    let mut config = ServerConfig::new(Arc::new(crypto), Arc::new(key(context)));
+        .enable_segmentation_offload(!quic.no_gso);
+    let mut config = ServerConfig::new(Arc::new(crypto), Arc::new(key(frontend)));
     config.transport_config(Arc::new(transport));
     Some(Arc::new(config))
 }
 
 /// How often a waiting client is pinged, given `max-idle-timeout`. The client has its own limit, usually 30 s, and the
 /// shorter one applies.
-fn rhythm(idle: Duration) -> Duration {
+fn ping_interval(idle: Duration) -> Duration {
     let theirs = Duration::from_secs(30);
     let shorter = if idle.is_zero() { theirs } else { idle.min(theirs) };
     shorter / 3
@@ -247,62 +252,62 @@ fn rhythm(idle: Duration) -> Duration {
 
 impl Socket {
     fn new(
-        shared: Current,
-        context: &Rc<dyn Frontend>,
-        gate: Arc<Gate>,
-        sender: mpsc::UnboundedSender<Told>,
+        current: CurrentFrontend,
+        frontend: &Rc<dyn Frontend>,
+        udp: Arc<SharedSocket>,
+        sender: mpsc::UnboundedSender<EndpointMessage>,
     ) -> Self {
-        let keys = Keys::new(&**context);
+        let keys = Keys::new(&**frontend);
         let (mut settings, own) = (EndpointConfig::new(Arc::new(keys.clone())), keys.clone());
         settings
             .cid_generator(move || Box::new(own.clone()))
             .min_reset_interval(Duration::ZERO)
             .supported_versions(vec![VERSION]);
-        let (config, context) = (config(&**context), Rc::downgrade(context));
-        let finds_sizes = !gate.state.may_fragment();
-        let endpoint = Endpoint::new(Arc::new(settings), config.clone(), finds_sizes, None);
-        let (paths, out) = (HashMap::new(), Vec::new());
-        let ways = Ways { endpoint, paths, out, resets_from: Some(Instant::now() + OVERLAP) };
-        Self { shared, context, config, keys, gate, handshakes: Arc::default(), ways, sender }
+        let (config, frontend) = (config(&**frontend), Rc::downgrade(frontend));
+        let discovers_mtu = !udp.state.may_fragment();
+        let endpoint = Endpoint::new(Arc::new(settings), config.clone(), discovers_mtu, None);
+        let (routes, out) = (HashMap::new(), Vec::new());
+        let router = Router { endpoint, routes, out, resets_from: Some(Instant::now() + OVERLAP) };
+        Self { current, frontend, config, keys, udp, handshakes: Arc::default(), router, sender }
     }
 
     /// Switches to the active generation's settings, and returns its frontend.
-    fn renew(&mut self) -> Rc<dyn Frontend> {
-        let context = (self.shared)();
-        if !std::ptr::addr_eq(Rc::as_ptr(&context), self.context.as_ptr()) {
-            self.config = config(&*context);
-            self.keys.renew(&*context);
-            self.ways.endpoint.set_server_config(self.config.clone());
-            self.context = Rc::downgrade(&context);
+    fn refresh(&mut self) -> Rc<dyn Frontend> {
+        let frontend = (self.current)();
+        if !std::ptr::addr_eq(Rc::as_ptr(&frontend), self.frontend.as_ptr()) {
+            self.config = config(&*frontend);
+            self.keys.renew(&*frontend);
+            self.router.endpoint.set_server_config(self.config.clone());
+            self.frontend = Rc::downgrade(&frontend);
         }
-        context
+        frontend
     }
 
     /// Receives datagrams until the listener must close.
     async fn serve(
         &mut self,
         waiting: &Readable,
-        told: &mut mpsc::UnboundedReceiver<Told>,
+        events: &mut mpsc::UnboundedReceiver<EndpointMessage>,
         closing: &Notify,
     ) {
-        let gate = Arc::clone(&self.gate);
+        let udp = Arc::clone(&self.udp);
         let mut end = pin!(closing.notified());
         loop {
             tokio::select! {
                 _ = waiting.readable() => {}
-                Some(event) = told.recv() => {
-                    self.ways.hear(event);
-                    while let Ok(more) = told.try_recv() {
-                        self.ways.hear(more);
+                Some(event) = events.recv() => {
+                    self.router.handle_event(event);
+                    while let Ok(more) = events.try_recv() {
+                        self.router.handle_event(more);
                     }
                     continue;
                 }
                 () = &mut end => return,
             }
             // After a failover the first datagrams belong to connections that no longer exist.
-            self.renew();
+            self.refresh();
             for _ in 0..8 {
-                if !read(waiting, &gate, |meta, bytes| self.take(meta, bytes)) {
+                if !read(waiting, &udp, |meta, bytes| self.handle_datagrams(meta, bytes)) {
                     break;
                 }
             }
@@ -311,125 +316,126 @@ impl Socket {
     }
 
     /// Handles a group of datagrams from one client.
-    fn take(&mut self, meta: &RecvMeta, bytes: &[u8]) {
+    fn handle_datagrams(&mut self, meta: &RecvMeta, bytes: &[u8]) {
         if is_privileged(meta.addr)
-            && (self.shared)().config().global.tune.quic.rejects_privileged_ports
+            && (self.current)().config().global.tune.quic.rejects_privileged_ports
         {
             return;
         }
         for datagram in bytes.chunks(meta.stride.max(1)) {
-            if let Some(incoming) = self.ways.take(&self.gate, meta, datagram) {
-                self.begin(incoming);
+            if let Some(incoming) = self.router.handle_datagram(&self.udp, meta, datagram) {
+                self.accept(incoming);
             }
         }
     }
 
     /// Gives each connection a dedicated socket, and closes this one. A connection that cannot get one is closed.
-    fn part(self) -> Rc<RefCell<Ways>> {
-        let Self { gate, mut ways, shared, .. } = self;
+    fn hand_over(self) -> Rc<RefCell<Router>> {
+        let Self { udp: gate, router: mut ways, current: shared, .. } = self;
         // Until it is connected, a dedicated socket receives datagrams from any client.
         ways.resets_from = None;
-        let context = shared();
-        let namespace = context.bind_state().bind.network.namespace.as_deref();
-        let own = |(client, asked)| {
-            let own = Gate::new(dedicated::open(&gate.socket, namespace, client, asked)?)?;
-            io::Result::Ok((listen_at(&own)?, Arc::new(own)))
+        let frontend = shared();
+        let namespace = frontend.bind_state().bind.network.namespace.as_deref();
+        let own = |(client, local)| {
+            let own = SharedSocket::new(dedicated::open(&gate.socket, namespace, client, local)?)?;
+            io::Result::Ok((register(&own)?, Arc::new(own)))
         };
-        let ways = Rc::new(RefCell::new(ways));
-        ways.borrow_mut().paths.retain(|_, path| {
+        let router = Rc::new(RefCell::new(ways));
+        router.borrow_mut().routes.retain(|_, route| {
             let lost = |error: &io::Error| {
-                log::debug!("dropping the connection of {}: {error}", path.ends.0);
+                log::debug!("dropping the connection of {}: {error}", route.addresses.0);
             };
-            let own = own(path.ends).inspect_err(lost).ok();
-            let gate = own.as_ref().map(|(_, gate)| Arc::clone(gate));
-            let _ = path.sender.send(Message::Parted(gate));
-            if let Some((waiting, gate)) = own {
-                let reader = tokio::task::spawn_local(read_own(Rc::clone(&ways), waiting, gate));
-                path.reader = Some(reader.abort_handle());
+            let own = own(route.addresses).inspect_err(lost).ok();
+            let udp = own.as_ref().map(|(_, udp)| Arc::clone(udp));
+            let _ = route.sender.send(Message::HandOver(udp));
+            if let Some((waiting, udp)) = own {
+                let reader =
+                    tokio::task::spawn_local(read_dedicated(Rc::clone(&router), waiting, udp));
+                route.reader = Some(reader.abort_handle());
             }
-            path.reader.is_some()
+            route.reader.is_some()
         });
-        ways
+        router
     }
 
-    fn begin(&mut self, incoming: Incoming) {
-        let context = self.renew();
+    fn accept(&mut self, incoming: Incoming) {
+        let frontend = self.refresh();
         // There is no accept queue: a client that gets no response retransmits.
-        let room = context.free_places();
-        if room == 0 {
-            context.tell_limit("get no response");
-            return self.ways.endpoint.ignore(incoming);
+        let capacity = frontend.free_slots();
+        if capacity == 0 {
+            frontend.report_limit("get no response");
+            return self.router.endpoint.ignore(incoming);
         }
-        let (bind, tune) = (&context.bind_state().bind, &context.config().global.tune);
-        let Address::Datagram(own) = *context.endpoint() else {
-            return self.ways.endpoint.ignore(incoming);
+        let (bind, tune) = (&frontend.bind_state().bind, &frontend.config().global.tune);
+        let Address::Datagram(own) = *frontend.endpoint() else {
+            return self.router.endpoint.ignore(incoming);
         };
         let from = (incoming.remote_address(), incoming.local_ip());
-        let asked = incoming.local_ip().map_or(own, |ip| SocketAddr::new(ip, own.port()));
-        let ends = (Some(incoming.remote_address()), Some(asked));
-        let must_prove = match context.initial_rules(ends) {
-            None | Some(Admission::Accept) => false,
-            Some(Admission::Retry) => true,
-            Some(Admission::Drop) => return self.ways.endpoint.ignore(incoming),
-            Some(Admission::Reject) => {
-                let answer = self.ways.endpoint.refuse(incoming, &mut self.ways.out);
-                let _ = self.gate.send(&answer, &self.ways.out);
+        let local = incoming.local_ip().map_or(own, |ip| SocketAddr::new(ip, own.port()));
+        let addresses = (Some(incoming.remote_address()), Some(local));
+        let must_retry = match frontend.initial_rules(addresses) {
+            None | Some(QuicInitialAction::Accept) => false,
+            Some(QuicInitialAction::Retry) => true,
+            Some(QuicInitialAction::Drop) => return self.router.endpoint.ignore(incoming),
+            Some(QuicInitialAction::Reject) => {
+                let response = self.router.endpoint.refuse(incoming, &mut self.router.out);
+                let _ = self.udp.send(&response, &self.router.out);
                 return;
             }
         };
         // Clients with unvalidated addresses must not use up the slots of the others.
-        let most = tune.quic.retry.min(room / 2);
-        let crowded = self.handshakes.load(Ordering::Relaxed) >= most;
-        let proof = must_prove || crowded || bind.quic.is_some_and(|quic| quic.proof);
-        if proof && !incoming.remote_address_validated() {
-            if let Ok(answer) = self.ways.endpoint.retry(incoming, &mut self.ways.out) {
-                let _ = self.gate.send(&answer, &self.ways.out);
+        let max_handshakes = tune.quic.retry.min(capacity / 2);
+        let crowded = self.handshakes.load(Ordering::Relaxed) >= max_handshakes;
+        let needs_retry = must_retry || crowded || bind.quic.is_some_and(|quic| quic.force_retry);
+        if needs_retry && !incoming.remote_address_validated() {
+            if let Ok(response) = self.router.endpoint.retry(incoming, &mut self.router.out) {
+                let _ = self.udp.send(&response, &self.router.out);
             }
             return;
         }
         let (sender, messages) = mpsc::unbounded_channel();
         let Some(entry) = Entry::new(&sender) else {
             // The client retransmits, and may reach the next process.
-            return self.ways.endpoint.ignore(incoming);
+            return self.router.endpoint.ignore(incoming);
         };
-        let handshake = Handshake::begin(&self.handshakes);
-        let is_proven = incoming.remote_address_validated();
-        let ways = &mut self.ways;
+        let handshake = Handshake::new(&self.handshakes);
+        let is_validated = incoming.remote_address_validated();
+        let router = &mut self.router;
         let accepted =
-            ways.endpoint.accept(incoming, Instant::now(), &mut ways.out, self.config.clone());
+            router.endpoint.accept(incoming, Instant::now(), &mut router.out, self.config.clone());
         let (handle, inner) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                if let Some(answer) = error.response {
-                    let _ = self.gate.send(&answer, &self.ways.out);
+                if let Some(response) = error.response {
+                    let _ = self.udp.send(&response, &self.router.out);
                 }
-                return context.handshake_failed(ends, &error.cause.into());
+                return frontend.handshake_failed(addresses, &error.cause.into());
             }
         };
         let waiting = Arc::new(AtomicUsize::new(0));
-        let path = Path { sender, waiting: Arc::clone(&waiting), ends: from, reader: None };
-        self.ways.paths.insert(handle, path);
+        let route = Route { sender, queued: Arc::clone(&waiting), addresses: from, reader: None };
+        self.router.routes.insert(handle, route);
         let connection = Connection {
             inner,
             handle,
-            gate: Arc::clone(&self.gate),
-            has_own_gate: false,
+            udp: Arc::clone(&self.udp),
+            has_dedicated_socket: false,
             incoming: messages,
-            waiting,
+            queued: waiting,
             endpoint: self.sender.clone(),
             timer: None,
-            rhythm: rhythm(tune.quic.idle),
+            ping_interval: ping_interval(tune.quic.idle),
             ping: None,
             unsent: None,
             window: Window::new(tune),
             handshake: Some(handshake),
-            is_proven,
-            parts: false,
+            is_validated,
+            is_closing: false,
             mute: AtomicBool::new(false),
-            _secured: Secured::begin(),
+            _secured: TlsGuard::new(),
             _entry: entry,
         };
-        context.admit(Stream::Quic(Box::new(connection)), ends);
+        frontend.admit(Transport::Quic(Box::new(connection)), addresses);
     }
 }
 
@@ -439,7 +445,8 @@ mod tests {
 
     #[test]
     fn pings_come_within_the_limits_of_both_sides() {
-        let seconds = [0, 3, 30, 300].map(|idle| rhythm(Duration::from_secs(idle)).as_secs());
+        let seconds =
+            [0, 3, 30, 300].map(|idle| ping_interval(Duration::from_secs(idle)).as_secs());
         assert_eq!(seconds, [10, 1, 10, 10]);
     }
 }

@@ -22,73 +22,74 @@ fn output(text: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_long_answer_of_a_script_goes_on_as_soon_as_there_is_room() {
+fn a_long_fastcgi_response_resumes_as_soon_as_there_is_room() {
     const LENGTH: usize = 1_000_000;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     socket.set_nonblocking(true).unwrap();
     let (mut script, _) = listener.accept().unwrap();
-    let said = output(&[b"\r\n".as_slice(), &[b'x'; LENGTH]].concat());
+    let records = output(&[b"\r\n".as_slice(), &[b'x'; LENGTH]].concat());
     // Its connection stays open.
-    let script = std::thread::spawn(move || script.write_all(&said).map(|()| script));
+    let script = std::thread::spawn(move || script.write_all(&records).map(|()| script));
 
-    let heard = proxy_io::runtime::runtime().unwrap().block_on(async {
+    let received = proxy_io::runtime::runtime().unwrap().block_on(async {
         clock::tick();
-        let side = Side::new(transport::Stream::Plain(Socket::from(socket)));
+        let side = Side::new(transport::Transport::Plain(Socket::from(socket)));
         let application = fcgi::Connection::new(fcgi::Settings::default());
-        let mut carrier = Carrier::over(side, Codec::FastCgi(application, None));
-        let mut stream = Stream::to_server(Arc::clone(&carrier.shared));
-        stream.begin_script(b"", false, Framing::None);
-        let mut heard = 0;
+        let mut driver = Driver::with_codec(side, Codec::FastCgi(application, None));
+        let mut stream = Stream::to_server(Arc::clone(&driver.shared));
+        stream.send_fastcgi_request(b"", false, Framing::None);
+        let mut received = 0;
         let reading = std::future::poll_fn(|context| {
             // The driver is polled only when its waker fires.
-            let _ = carrier.poll(context);
+            let _ = driver.poll(context);
             let mut room = [0; 20_000];
-            while heard < LENGTH {
+            while received < LENGTH {
                 let mut room = ReadBuf::new(&mut room);
                 std::task::ready!(stream.poll_read(context, &mut room)).unwrap();
-                heard += room.filled().len();
+                received += room.filled().len();
             }
             Poll::Ready(())
         });
         let _ = <Timer>::default().within(clock::now() + 10_000, reading).await;
-        heard
+        received
     });
-    assert_eq!(heard, LENGTH);
+    assert_eq!(received, LENGTH);
     script.join().unwrap().unwrap();
 }
 
 #[test]
-fn an_answer_that_another_thread_brings_is_read_in_chunks() {
+fn a_response_received_by_another_thread_is_read_in_chunks() {
     const LENGTH: usize = 300_000;
     let application = Codec::FastCgi(fcgi::Connection::new(fcgi::Settings::default()), None);
-    let shared = Carrier::over(Side::new(transport::Stream::nowhere()), application).shared;
+    let shared =
+        Driver::with_codec(Side::new(transport::Transport::disconnected()), application).shared;
     let mut stream = Stream::to_server(Arc::clone(&shared));
-    stream.begin_script(b"", false, Framing::None);
+    stream.send_fastcgi_request(b"", false, Framing::None);
     lock(&shared).connection.receive(&output(b"\r\n"));
     let mut body = http::h1::Body::new(stream.take_head().unwrap().1.framing);
-    let carrier = std::thread::spawn(move || {
+    let driver = std::thread::spawn(move || {
         for _ in 0..LENGTH {
             let record = output(b"x");
             lock(&shared).connection.receive(&record);
         }
     });
 
-    let (mut heard, mut room) = (0, [0; 1000]);
+    let (mut received, mut room) = (0, [0; 1000]);
     loop {
-        let is_all_there = carrier.is_finished();
+        let is_all_there = driver.is_finished();
         let mut room = ReadBuf::new(&mut room);
         let read = stream.poll_read(&Context::from_waker(Waker::noop()), &mut room);
         if read.is_pending() && is_all_there {
             break;
         }
-        heard += body.advance(room.filled()).unwrap().data.len();
+        received += body.advance(room.filled()).unwrap().data.len();
     }
-    assert_eq!(heard, LENGTH);
+    assert_eq!(received, LENGTH);
 }
 
 /// The connection of a client, and the stream of its request.
-fn asked() -> (Carrier, Stream) {
+fn with_request() -> (Driver, Stream) {
     let mut client = Connection::<User>::new(Role::Client, Settings::default());
     let id = client.open().unwrap();
     let mut request = Head::request(b"GET", b"/", Version::Http11);
@@ -96,22 +97,23 @@ fn asked() -> (Carrier, Stream) {
     client.send_head(id, &request, true, b"http");
     let mut server = Connection::new(Role::Server, Settings::default());
     server.receive(client.output());
-    let carrier = Carrier::over(Side::new(transport::Stream::nowhere()), Codec::Http2(server));
-    let stream = carrier.stream(id);
-    (carrier, stream)
+    let driver =
+        Driver::with_codec(Side::new(transport::Transport::disconnected()), Codec::Http2(server));
+    let stream = driver.stream(id);
+    (driver, stream)
 }
 
 #[test]
-fn a_client_that_has_closed_gets_an_answer_that_just_fits_into_its_window() {
+fn a_half_closed_client_gets_a_response_that_just_fits_its_window() {
     for (rest, is_whole) in [("\r\n0\r\n\r\n", true), ("\r\n1\r\nx\r\n0\r\n\r\n", false)] {
-        let (carrier, mut stream) = asked();
-        lock(&carrier.shared).connection.hang_up();
-        stream.begin(&Head::response(200, b"", Version::Http11), Framing::Chunked);
+        let (driver, mut stream) = with_request();
+        lock(&driver.shared).connection.hang_up();
+        stream.send_head(&Head::response(200, b"", Version::Http11), Framing::Chunked);
         let body = format!("ffff\r\n{}{rest}", "x".repeat(0xffff));
         let (mut body, context) = (body.as_bytes(), Context::from_waker(Waker::noop()));
         while !body.is_empty() {
-            let all = lock(&carrier.shared).connection.output().len();
-            lock(&carrier.shared).connection.sent(all);
+            let all = lock(&driver.shared).connection.output().len();
+            lock(&driver.shared).connection.sent(all);
             match stream.poll_send(&context, [body, b""]) {
                 Poll::Ready(Ok(length)) => body = &body[length..],
                 Poll::Ready(Err(_)) => break,
@@ -123,18 +125,18 @@ fn a_client_that_has_closed_gets_an_answer_that_just_fits_into_its_window() {
 }
 
 #[test]
-fn interim_heads_do_not_pile_up_for_a_client_that_takes_nothing() {
-    let (carrier, mut stream) = asked();
+fn interim_responses_do_not_pile_up_for_a_client_that_does_not_read() {
+    let (driver, mut stream) = with_request();
     // Returns whether one more was queued.
-    let mut tell = || {
-        let waiting = || lock(&carrier.shared).connection.output().len();
+    let mut send_interim = || {
+        let waiting = || lock(&driver.shared).connection.output().len();
         let before = waiting();
-        stream.tell(&Head::response(103, b"Early Hints", Version::Http11));
+        stream.send_interim(&Head::response(103, b"Early Hints", Version::Http11));
         waiting() > before
     };
 
-    assert!((10..100).contains(&(0..1000).filter(|_| tell()).count()));
-    let all = lock(&carrier.shared).connection.output().len();
-    lock(&carrier.shared).connection.sent(all);
-    assert!(tell(), "the client has caught up");
+    assert!((10..100).contains(&(0..1000).filter(|_| send_interim()).count()));
+    let all = lock(&driver.shared).connection.output().len();
+    lock(&driver.shared).connection.sent(all);
+    assert!(send_interim(), "the client has caught up");
 }

@@ -27,9 +27,9 @@ pub(crate) fn open(
     listener: &UdpSocket,
     namespace: Option<&str>,
     client: SocketAddr,
-    asked: Option<IpAddr>,
+    local_ip: Option<IpAddr>,
 ) -> io::Result<UdpSocket> {
-    let request = (namespace.map(str::to_owned), listener.local_addr()?, client, asked);
+    let request = (namespace.map(str::to_owned), listener.local_addr()?, client, local_ip);
     match DELEGATE.get() {
         Some(delegate) if fstat(listener)?.st_uid != geteuid().as_raw() => delegate(&request),
         _ => bind(&request),
@@ -40,10 +40,10 @@ pub(crate) fn open(
 ///
 /// # Errors
 /// The address cannot be shared, or the client cannot be reached.
-pub fn bind((namespace, listener, client, asked): &Request) -> io::Result<UdpSocket> {
+pub fn bind((namespace, listener, client, local_ip): &Request) -> io::Result<UdpSocket> {
     let mut local = *listener;
-    if let Some(asked) = asked.filter(|_| local.ip().is_unspecified()) {
-        local.set_ip(asked);
+    if let Some(local_ip) = local_ip.filter(|_| local.ip().is_unspecified()) {
+        local.set_ip(local_ip);
     }
     sys::netns::within(namespace.as_deref(), || {
         let own = Socket::new(Domain::for_address(local), Type::DGRAM, Some(Protocol::UDP))?;

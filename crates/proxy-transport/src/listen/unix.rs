@@ -11,11 +11,11 @@ use socket2::{Domain, SockAddr, Socket, Type};
 use sys::fsafe::set_socket_access;
 
 /// Binds a socket to a temporary path. It is renamed later, so that clients always find a listening socket.
-pub(super) fn open(bind: &Bind, path: &Path, backlog: i32) -> io::Result<(Socket, Beside)> {
-    let (socket, beside) = Beside::bind(path)?;
+pub(super) fn open(bind: &Bind, path: &Path, backlog: i32) -> io::Result<(Socket, TemporaryFile)> {
+    let (socket, temporary) = TemporaryFile::bind(path)?;
     let (mode, uid, gid) = bind.permissions;
-    set_socket_access(&beside.file, mode, uid, gid)?;
-    Ok((super::listening(socket, backlog)?, beside))
+    set_socket_access(&temporary.file, mode, uid, gid)?;
+    Ok((super::listening(socket, backlog)?, temporary))
 }
 
 /// Whether a socket is bound to the file. A process that has exited leaves a stale file.
@@ -38,8 +38,8 @@ pub(super) fn change_permissions(
     let changed = |old: Option<u32>, new: Option<u32>, of: fn(&Metadata) -> u32| match (old, new) {
         // The setting was removed, so the umask and the directory decide. A new file shows the result.
         (Some(_), None) => {
-            let (_socket, beside) = Beside::bind(path)?;
-            fs::symlink_metadata(&beside.file).map(|usual| Some(of(&usual)))
+            let (_socket, temporary) = TemporaryFile::bind(path)?;
+            fs::symlink_metadata(&temporary.file).map(|usual| Some(of(&usual)))
         }
         _ => Ok(new.filter(|_| new != old)),
     };
@@ -50,35 +50,35 @@ pub(super) fn change_permissions(
 }
 
 /// The file of a new socket, next to its final path. It is removed on drop unless it was installed.
-pub(super) struct Beside {
+pub(super) struct TemporaryFile {
     file: PathBuf,
-    place: PathBuf,
+    target: PathBuf,
 }
 
-impl Beside {
+impl TemporaryFile {
     /// A socket that does not listen yet.
     fn bind(path: &Path) -> io::Result<(Socket, Self)> {
         let mut name = path.as_os_str().to_owned();
         name.push(format!(".{}.tmp", std::process::id()));
-        let beside = Self { file: name.into(), place: path.to_owned() };
-        let _ = fs::remove_file(&beside.file);
+        let temporary = Self { file: name.into(), target: path.to_owned() };
+        let _ = fs::remove_file(&temporary.file);
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-        socket.bind(&SockAddr::unix(&beside.file)?)?;
-        Ok((socket, beside))
+        socket.bind(&SockAddr::unix(&temporary.file)?)?;
+        Ok((socket, temporary))
     }
 
     /// Renames the file to its final path, so that clients reach this socket instead of the previous one.
-    pub(super) fn move_in(self) -> io::Result<()> {
-        match fs::rename(&self.file, &self.place) {
+    pub(super) fn install(self) -> io::Result<()> {
+        match fs::rename(&self.file, &self.target) {
             // Lines with the same path share this file too. It holds the last line's socket, and was renamed for the
             // first.
-            Err(error) if error.kind() == io::ErrorKind::NotFound && self.place.exists() => Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound && self.target.exists() => Ok(()),
             moved => moved,
         }
     }
 }
 
-impl Drop for Beside {
+impl Drop for TemporaryFile {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.file);
     }

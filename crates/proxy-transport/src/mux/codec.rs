@@ -73,10 +73,10 @@ impl Codec {
     }
 
     /// Whether there may be output to send.
-    pub(super) fn speaks(&self) -> bool {
+    pub(super) fn wants_write(&self) -> bool {
         match self {
             #[cfg(feature = "http3")]
-            Self::Http3(it) => it.speaks(),
+            Self::Http3(it) => it.wants_write(),
             _ => !self.output().is_empty(),
         }
     }
@@ -113,18 +113,18 @@ impl Codec {
     }
 
     /// Calls `notify` for each stream that has changed, in order. Its flag is `true` if the stream was reset.
-    pub(super) fn tell_changed(&mut self, mut tell: impl FnMut(&mut User, bool)) {
+    pub(super) fn for_each_changed(&mut self, mut notify: impl FnMut(&mut User, bool)) {
         match self {
-            Self::Http2(it) => it.tell_changed(tell),
+            Self::Http2(it) => it.tell_changed(notify),
             Self::FastCgi(it, _) => {
                 while let Some(id) = it.changed() {
                     if let Some(user) = it.user(id) {
-                        tell(user, false);
+                        notify(user, false);
                     }
                 }
             }
             #[cfg(feature = "http3")]
-            Self::Http3(it) => it.tell_changed(tell),
+            Self::Http3(it) => it.for_each_changed(notify),
         }
     }
 
@@ -139,7 +139,7 @@ impl Codec {
     }
 
     /// Whether the peer has closed its direction. It may still read.
-    pub(crate) fn is_silent(&self) -> bool {
+    pub(crate) fn is_read_closed(&self) -> bool {
         matches!(self, Self::Http2(it) if it.is_silent())
     }
 
@@ -168,7 +168,7 @@ impl Codec {
         match self {
             Self::Http2(it) => {
                 // Clients' deadlines also pass while the process is suspended.
-                it.set_time(proxy_io::clock::passed());
+                it.set_time(proxy_io::clock::now_with_suspended());
                 it.receive(input)
             }
             Self::FastCgi(it, listener) => {
@@ -205,12 +205,12 @@ impl Codec {
     }
 
     /// Resets the count of frames that make no progress.
-    pub(crate) fn calm_down(&mut self) {
+    pub(crate) fn reset_flood_count(&mut self) {
         match self {
             Self::Http2(it) => it.calm_down(),
             Self::FastCgi(..) => {}
             #[cfg(feature = "http3")]
-            Self::Http3(it) => it.calm_down(),
+            Self::Http3(it) => it.reset_flood_count(),
         }
     }
 
@@ -225,7 +225,7 @@ impl Codec {
     }
 
     /// Whether a stream can become a tunnel.
-    pub(super) fn tunnels(&self) -> bool {
+    pub(super) fn supports_tunnels(&self) -> bool {
         matches!(self, Self::Http2(it) if it.tunnels())
     }
 

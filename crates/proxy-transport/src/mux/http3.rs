@@ -14,7 +14,7 @@ use http::h2::{Pace, Read, Reason, Settings, WAITED};
 use http::h3::{self, Code, Failure, Peer, Reader, Request, Seen};
 use proxy_io::clock::{self, Millis};
 use quinn_proto::{Dir, Event, ReadError, Side, StreamEvent, StreamId, VarInt, WriteError};
-use sample::inputs::Transport;
+use sample::inputs::TransportInfo;
 
 use self::control::Control;
 use self::unwanted::Unwanted;
@@ -22,13 +22,13 @@ use super::User;
 use crate::quic::Connection;
 
 /// The most data that a stream buffers at once.
-const PIECE: usize = 16384;
+const CHUNK_SIZE: usize = 16384;
 /// How many frames that make no progress are tolerated; see `http::h2`.
-const PATIENCE: u32 = 10_000;
+const FLOOD_LIMIT: u32 = 10_000;
 /// A reset stream counts as this many such frames.
-const BROKEN_OFF: u32 = 10;
+const RESET_COST: u32 = 10;
 /// After this time a client has received `GOAWAY`, and a stopping process has released its socket.
-const NOTICE: Millis = 1000;
+const GOAWAY_GRACE: Millis = 1000;
 
 /// A request with its response.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ struct Exchange {
     user: User,
     request: Request,
     /// The request head has arrived.
-    begun: bool,
+    has_head: bool,
     /// Output that the connection had no room for.
     out: Vec<u8>,
     /// Its position among the streams that wait for room.
@@ -47,13 +47,13 @@ struct Exchange {
     /// The response status is 300 or higher.
     refused: bool,
     /// The client ended its body early after such a response, as curl does. It still reads the response.
-    cut: bool,
+    is_truncated: bool,
     /// The whole response has been queued.
-    said: bool,
+    is_response_complete: bool,
     /// The stream was reset.
     reset: bool,
     /// Its user is gone; only `out` remains to be sent.
-    left: bool,
+    is_released: bool,
     /// From this time on the client may cancel it without penalty: see [`WAITED`].
     due: Millis,
     /// It had no head at the previous periodic check.
@@ -70,7 +70,7 @@ pub struct Client {
     /// The client's unidirectional streams.
     peers: Vec<(StreamId, Peer)>,
     control: Control,
-    fresh: Vec<u32>,
+    unaccepted: Vec<u32>,
     changed: Vec<u32>,
     /// Streams that may have room again, with their positions in the queue.
     writable: Vec<(u64, u32)>,
@@ -78,16 +78,16 @@ pub struct Client {
     turns: u64,
     last: u32,
     /// When the first `GOAWAY` was sent.
-    parting: Option<Millis>,
+    goaway_at: Option<Millis>,
     /// The last stream that will be served.
     limit: Option<u32>,
     ended: bool,
     /// There may be output to send.
-    speaks: bool,
-    nuisance: u32,
+    wants_write: bool,
+    flood_count: u32,
     pace: Pace,
     /// The number of `STREAM` frames sent, at the last check.
-    pieces: u64,
+    frames_sent: u64,
     /// See [`Self::take_malformed`].
     malformed: u32,
 }
@@ -96,7 +96,7 @@ fn stream(id: u32) -> StreamId {
     StreamId::new(Side::Client, Dir::Bi, u64::from(id) - 1)
 }
 
-fn number(code: Code) -> VarInt {
+fn error_code(code: Code) -> VarInt {
     VarInt::from_u32(code as u32)
 }
 
@@ -113,18 +113,18 @@ impl Client {
             unwanted: Unwanted::default(),
             peers: Vec::new(),
             control,
-            fresh: Vec::new(),
+            unaccepted: Vec::new(),
             changed: Vec::new(),
             writable: Vec::new(),
             turns: 0,
             last: 0,
-            parting: None,
+            goaway_at: None,
             limit: None,
             ended: false,
-            speaks: true,
-            nuisance: 0,
-            pace: Pace::since(clock::passed()),
-            pieces: 0,
+            wants_write: true,
+            flood_count: 0,
+            pace: Pace::since(clock::now_with_suspended()),
+            frames_sent: 0,
             malformed: 0,
         }
     }
@@ -132,39 +132,40 @@ impl Client {
     /// Receives and sends as much as possible. Returns whether the client was active: it used a stream, accepted
     /// pending output or, without open streams, sent any packet.
     pub(crate) fn drive(&mut self, context: &mut Context<'_>) -> bool {
-        let came = self.connection.take_in(context);
-        if self.connection.parts && !self.ended {
-            self.lose();
+        let received = self.connection.receive(context);
+        if self.connection.is_closing && !self.ended {
+            self.mark_ended();
         }
-        let mut moved = came && if self.is_stuck() { self.goes_on() } else { self.streams() == 0 };
+        let mut moved =
+            received && if self.is_stuck() { self.has_progressed() } else { self.streams() == 0 };
         while let Some(event) = self.connection.inner.poll() {
             match event {
                 Event::Stream(event) => {
                     moved = true;
-                    self.hear(event);
+                    self.handle_event(event);
                 }
-                Event::ConnectionLost { .. } => self.lose(),
+                Event::ConnectionLost { .. } => self.mark_ended(),
                 _ => {}
             }
         }
         // Before the responses, which would leave the control stream no room.
         self.control.flush(&mut self.connection.inner);
-        self.share_room();
-        self.nuisance += std::mem::take(&mut self.reader.nuisance);
-        self.nuisance += std::mem::take(&mut self.seen.nuisance);
-        if self.nuisance > PATIENCE {
+        self.flush_writable();
+        self.flood_count += std::mem::take(&mut self.reader.nuisance);
+        self.flood_count += std::mem::take(&mut self.seen.nuisance);
+        if self.flood_count > FLOOD_LIMIT {
             self.fail(Code::ExcessiveLoad);
-        } else if self.nuisance > PATIENCE / 2 {
+        } else if self.flood_count > FLOOD_LIMIT / 2 {
             // A legitimate client continues on a new connection, and its current requests finish on this one.
             self.part();
         }
         if self.seen.leaving && self.is_quiet() {
             self.fail(Code::NoError);
         }
-        self.speaks = false;
+        self.wants_write = false;
         let waits = self.streams() > 0 && !self.ended;
-        self.connection.stay_in_touch(waits);
-        self.connection.put_out(context);
+        self.connection.keep_alive(waits);
+        self.connection.transmit(context);
         moved
     }
 
@@ -179,19 +180,19 @@ impl Client {
     }
 
     /// See [`Connection::transport`].
-    pub(crate) fn transport(&self) -> Transport {
+    pub(crate) fn transport(&self) -> TransportInfo {
         self.connection.transport()
     }
 
     /// Ends the connection without sending anything more.
-    pub(crate) fn fall_silent(&mut self) {
-        self.connection.fall_silent();
-        self.lose();
+    pub(crate) fn mute(&mut self) {
+        self.connection.mute();
+        self.mark_ended();
     }
 
     /// Whether there may be output to send.
-    pub(crate) fn speaks(&self) -> bool {
-        self.speaks
+    pub(crate) fn wants_write(&self) -> bool {
+        self.wants_write
     }
 
     /// Whether the client has not received all our output.
@@ -204,9 +205,9 @@ impl Client {
     }
 
     /// Whether stream data was sent since the last call, which shows that the client reads.
-    fn goes_on(&mut self) -> bool {
+    fn has_progressed(&mut self) -> bool {
         let sent = self.connection.inner.stats().frame_tx.stream;
-        std::mem::replace(&mut self.pieces, sent) != sent
+        std::mem::replace(&mut self.frames_sent, sent) != sent
     }
 
     /// How many malformed requests were reset since the last call. These get no session.
@@ -244,13 +245,13 @@ impl Client {
 
     /// The number of streams in use.
     pub(crate) fn streams(&self) -> usize {
-        self.exchanges.iter().filter(|exchange| exchange.begun).count()
+        self.exchanges.iter().filter(|exchange| exchange.has_head).count()
     }
 
     /// Sends `GOAWAY`. Requests that still arrive are served, but see [`Self::set_limit`].
     pub(crate) fn part(&mut self) {
-        if self.parting.is_none() && !self.ended {
-            self.parting = Some(clock::now());
+        if self.goaway_at.is_none() && !self.ended {
+            self.goaway_at = Some(clock::now());
             // The last stream is not known yet (RFC 9114, section 5.2).
             self.go_away((1 << 62) - 4);
         }
@@ -258,12 +259,12 @@ impl Client {
 
     /// By when the client has received `GOAWAY`, if one was sent.
     pub(crate) fn notice_ends(&self) -> Option<Millis> {
-        self.parting.map(|since| since + NOTICE)
+        self.goaway_at.map(|since| since + GOAWAY_GRACE)
     }
 
     /// When data last arrived for a request that already has its response.
     pub(crate) fn last_discard(&self) -> Millis {
-        self.unwanted.heard
+        self.unwanted.last_received
     }
 
     /// Names the last stream to a client that still opens new ones after `GOAWAY`. quic-go does so up to the ID in that
@@ -271,12 +272,12 @@ impl Client {
     fn set_limit(&mut self) {
         let stays = self.notice_ends().is_some_and(|end| end <= clock::now());
         // Its next connection comes from the same port. Our dedicated socket would hide that from the next process.
-        if !stays || self.limit.is_some() || self.connection.has_own_gate {
+        if !stays || self.limit.is_some() || self.connection.has_dedicated_socket {
             return;
         }
         // This many requests may be in flight, and not every client can retry one.
-        let most = self.connection.inner.max_concurrent_streams(Dir::Bi);
-        let limit = self.last.saturating_add(most as u32);
+        let max_streams = self.connection.inner.max_concurrent_streams(Dir::Bi);
+        let limit = self.last.saturating_add(max_streams as u32);
         self.limit = Some(limit);
         self.go_away(u64::from(limit) * 4);
     }
@@ -285,7 +286,7 @@ impl Client {
     fn go_away(&mut self, first: u64) {
         h3::write_go_away(first, &mut self.control.out);
         self.control.flush(&mut self.connection.inner);
-        self.speaks = true;
+        self.wants_write = true;
     }
 
     /// Ends the connection.
@@ -301,29 +302,29 @@ impl Client {
                 self.connection.send_now();
             }
             self.connection.close(code as u32);
-            self.lose();
+            self.mark_ended();
         }
     }
 
-    fn lose(&mut self) {
+    fn mark_ended(&mut self) {
         self.ended = true;
-        self.speaks = true;
+        self.wants_write = true;
         for exchange in &mut self.exchanges {
-            exchange.reset |= !(exchange.request.has_ended() && exchange.said);
+            exchange.reset |= !(exchange.request.has_ended() && exchange.is_response_complete);
             self.changed.push(exchange.id);
         }
-        self.exchanges.retain(|exchange| exchange.begun && !exchange.left);
+        self.exchanges.retain(|exchange| exchange.has_head && !exchange.is_released);
     }
 
     /// Runs periodically. Resets the flood count, and the streams that still have no head since the previous call.
-    pub(crate) fn calm_down(&mut self) {
-        self.nuisance = 0;
+    pub(crate) fn reset_flood_count(&mut self) {
+        self.flood_count = 0;
         self.unwanted.stop_old(&mut self.connection.inner);
         for at in (0..self.exchanges.len()).rev() {
             let exchange = &mut self.exchanges[at];
-            if !exchange.begun && std::mem::replace(&mut exchange.old, true) {
+            if !exchange.has_head && std::mem::replace(&mut exchange.old, true) {
                 let id = exchange.id;
-                self.break_off(id, Code::RequestIncomplete);
+                self.reset_stream(id, Code::RequestIncomplete);
                 self.exchanges.remove(at);
             }
         }
@@ -335,7 +336,7 @@ impl Client {
         self.exchanges.len() as u64 / 2 >= self.connection.inner.max_concurrent_streams(Dir::Bi)
     }
 
-    fn hear(&mut self, event: StreamEvent) {
+    fn handle_event(&mut self, event: StreamEvent) {
         match event {
             StreamEvent::Opened { dir: Dir::Bi } => {
                 self.set_limit();
@@ -345,8 +346,8 @@ impl Client {
                         return self.fail(Code::NoError);
                     };
                     if self.limit.is_some_and(|limit| id > limit) || self.has_too_many() {
-                        self.nuisance += BROKEN_OFF;
-                        self.break_off(id, Code::RequestRejected);
+                        self.flood_count += RESET_COST;
+                        self.reset_stream(id, Code::RequestRejected);
                         continue;
                     }
                     self.last = id;
@@ -354,50 +355,50 @@ impl Client {
                         id,
                         user: User::default(),
                         request: Request::default(),
-                        begun: false,
+                        has_head: false,
                         out: Vec::new(),
                         turn: 0,
                         offered: None,
                         refused: false,
-                        cut: false,
-                        said: false,
+                        is_truncated: false,
+                        is_response_complete: false,
                         reset: false,
-                        left: false,
+                        is_released: false,
                         due: clock::now() + WAITED,
                         old: false,
                     });
-                    self.take_in(self.exchanges.len() - 1);
+                    self.read_request(self.exchanges.len() - 1);
                 }
             }
             StreamEvent::Opened { dir: Dir::Uni } => {
                 while let Some(id) = self.connection.inner.streams().accept(Dir::Uni) {
                     self.peers.push((id, Peer::default()));
-                    self.listen(self.peers.len() - 1);
+                    self.read_uni_stream(self.peers.len() - 1);
                 }
             }
             StreamEvent::Readable { id } if id.dir() == Dir::Uni => {
                 if let Some(at) = self.peers.iter().position(|(peer, _)| *peer == id) {
-                    self.listen(at);
+                    self.read_uni_stream(at);
                 }
             }
             StreamEvent::Readable { id } => {
                 if self.unwanted.discard(&mut self.connection.inner, id) {
                     return;
                 }
-                let Some(at) = self.place_of(id) else { return };
-                if !self.exchanges[at].begun {
-                    return self.take_in(at);
+                let Some(at) = self.index_of(id) else { return };
+                if !self.exchanges[at].has_head {
+                    return self.read_request(at);
                 }
                 let id = self.exchanges[at].id;
                 // The stream's user may not be reading, but must learn of a reset.
                 if let Ok(Some(_)) = self.connection.inner.recv_stream(stream(id)).received_reset()
                 {
-                    self.give_up(at);
+                    self.cancel(at);
                 }
                 self.changed.push(id);
             }
             StreamEvent::Writable { id } => {
-                if let Some(at) = self.place_of(id) {
+                if let Some(at) = self.index_of(id) {
                     self.writable.push((self.exchanges[at].turn, self.exchanges[at].id));
                 }
             }
@@ -407,8 +408,8 @@ impl Client {
             }
             // The client no longer wants the response.
             StreamEvent::Stopped { id, .. } => {
-                if let Some(at) = self.place_of(id) {
-                    self.give_up(at);
+                if let Some(at) = self.index_of(id) {
+                    self.cancel(at);
                 }
             }
             StreamEvent::Finished { .. } | StreamEvent::Available { .. } => {}
@@ -416,14 +417,14 @@ impl Client {
     }
 
     /// Reads one of the client's unidirectional streams.
-    fn listen(&mut self, at: usize) {
+    fn read_uni_stream(&mut self, at: usize) {
         let Self { connection, peers, seen, .. } = self;
         let (id, peer) = &mut peers[at];
         let mut stream = connection.inner.recv_stream(*id);
         let Ok(mut chunks) = stream.read(true) else { return };
         let mut over = false;
         let read = loop {
-            match chunks.next(PIECE) {
+            match chunks.next(CHUNK_SIZE) {
                 Ok(Some(chunk)) => {
                     if let Err(code) = peer.receive(&chunk.bytes, seen) {
                         break Err(code);
@@ -441,56 +442,58 @@ impl Client {
         };
         let _ = chunks.finalize();
         if peer.is_unknown() {
-            let _ = stream.stop(number(Code::StreamCreation));
+            let _ = stream.stop(error_code(Code::StreamCreation));
             over = true;
         }
         if over {
             peers.swap_remove(at);
         }
-        self.speaks = true;
+        self.wants_write = true;
         if let Err(code) = read {
             self.fail(code);
         }
     }
 
-    fn place(&self, id: u32) -> Option<usize> {
+    fn index(&self, id: u32) -> Option<usize> {
         self.exchanges.binary_search_by_key(&id, |exchange| exchange.id).ok()
     }
 
-    pub(super) fn place_of(&self, id: StreamId) -> Option<usize> {
-        self.place(u32::try_from(id.index() + 1).ok()?)
+    pub(super) fn index_of(&self, id: StreamId) -> Option<usize> {
+        self.index(u32::try_from(id.index() + 1).ok()?)
     }
 
     /// Handles a request that the client has cancelled.
-    pub(super) fn give_up(&mut self, at: usize) {
+    pub(super) fn cancel(&mut self, at: usize) {
         let exchange = &mut self.exchanges[at];
         // The client cancels each direction; count it once.
         if !exchange.reset {
-            self.nuisance = match clock::now() < exchange.due {
+            self.flood_count = match clock::now() < exchange.due {
                 // The client may have a short deadline and a slow server. That does not excuse a stream without a head.
-                true if exchange.begun && self.pace.excuses(clock::passed()) => self.nuisance,
-                true => self.nuisance + BROKEN_OFF,
-                false => self.nuisance.saturating_sub(BROKEN_OFF),
+                true if exchange.has_head && self.pace.excuses(clock::now_with_suspended()) => {
+                    self.flood_count
+                }
+                true => self.flood_count + RESET_COST,
+                false => self.flood_count.saturating_sub(RESET_COST),
             };
         }
         (exchange.reset, exchange.out) = (true, Vec::new());
-        let (id, nobody) = (exchange.id, !exchange.begun || exchange.left);
+        let (id, is_unused) = (exchange.id, !exchange.has_head || exchange.is_released);
         self.changed.push(id);
-        self.break_off(id, Code::RequestCancelled);
-        if nobody {
+        self.reset_stream(id, Code::RequestCancelled);
+        if is_unused {
             self.exchanges.remove(at);
         }
     }
 
     /// Ends both directions of a stream, if they are still open.
-    pub(super) fn break_off(&mut self, id: u32, code: Code) {
-        let _ = self.connection.inner.send_stream(stream(id)).reset(number(code));
-        let _ = self.connection.inner.recv_stream(stream(id)).stop(number(code));
-        self.speaks = true;
+    pub(super) fn reset_stream(&mut self, id: u32, code: Code) {
+        let _ = self.connection.inner.send_stream(stream(id)).reset(error_code(code));
+        let _ = self.connection.inner.recv_stream(stream(id)).stop(error_code(code));
+        self.wants_write = true;
     }
 
     /// Reads as much of a request as fits in its buffer.
-    pub(super) fn take_in(&mut self, at: usize) {
+    pub(super) fn read_request(&mut self, at: usize) {
         let Self { connection, exchanges, reader, .. } = self;
         let exchange = &mut exchanges[at];
         if exchange.reset || exchange.request.has_ended() {
@@ -501,10 +504,10 @@ impl Client {
         let Ok(mut chunks) = stream.read(true) else { return };
         let mut gone = false;
         let read = loop {
-            if exchange.request.unread() >= PIECE {
+            if exchange.request.unread() >= CHUNK_SIZE {
                 break Ok(());
             }
-            let read = match chunks.next(PIECE) {
+            let read = match chunks.next(CHUNK_SIZE) {
                 Ok(Some(chunk)) => exchange.request.receive(&chunk.bytes, reader),
                 Ok(None) => break exchange.request.end(reader),
                 Err(ReadError::Blocked) => break exchange.request.settle(reader),
@@ -517,31 +520,33 @@ impl Client {
                 break read;
             }
         };
-        self.speaks |= chunks.finalize().should_transmit();
+        self.wants_write |= chunks.finalize().should_transmit();
         match read {
-            Ok(()) if gone => self.give_up(at),
+            Ok(()) if gone => self.cancel(at),
             Ok(()) => {
-                if !exchange.begun && exchange.request.has_head() {
-                    exchange.begun = true;
-                    self.fresh.push(id);
+                if !exchange.has_head && exchange.request.has_head() {
+                    exchange.has_head = true;
+                    self.unaccepted.push(id);
                     if !exchange.request.has_ended() {
-                        let uploads =
-                            self.exchanges.iter().filter(|it| it.begun && !it.request.has_ended());
+                        let uploads = self
+                            .exchanges
+                            .iter()
+                            .filter(|it| it.has_head && !it.request.has_ended());
                         self.connection.window.widen(uploads.count(), &mut self.connection.inner);
                     }
                 }
             }
             Err(Failure::Connection(code)) => self.fail(code),
             Err(Failure::Stream(_)) if exchange.refused && exchange.request.has_ended() => {
-                exchange.cut = true;
+                exchange.is_truncated = true;
             }
             Err(Failure::Stream(code)) => {
-                self.nuisance += BROKEN_OFF;
+                self.flood_count += RESET_COST;
                 exchange.reset = true;
-                let begun = exchange.begun;
+                let has_head = exchange.has_head;
                 self.changed.push(id);
-                self.break_off(id, code);
-                if !begun {
+                self.reset_stream(id, code);
+                if !has_head {
                     self.malformed += u32::from(code == Code::Message);
                     self.exchanges.remove(at);
                 }
@@ -551,9 +556,9 @@ impl Client {
 
     /// The next request to serve. Its head has arrived.
     pub(crate) fn accept(&mut self) -> Option<u32> {
-        while !self.fresh.is_empty() {
-            let id = self.fresh.remove(0);
-            match self.place(id) {
+        while !self.unaccepted.is_empty() {
+            let id = self.unaccepted.remove(0);
+            match self.index(id) {
                 Some(at) if !self.exchanges[at].reset => return Some(id),
                 // It was cancelled at once, so it needs no session.
                 Some(at) => drop(self.exchanges.remove(at)),
@@ -564,53 +569,55 @@ impl Client {
     }
 
     pub(crate) fn user(&mut self, id: u32) -> Option<&mut User> {
-        let at = self.place(id)?;
+        let at = self.index(id)?;
         Some(&mut self.exchanges[at].user)
     }
 
     /// Calls `notify` for each stream that has changed. Its flag is `true` if the stream was reset.
-    pub(crate) fn tell_changed(&mut self, mut tell: impl FnMut(&mut User, bool)) {
+    pub(crate) fn for_each_changed(&mut self, mut notify: impl FnMut(&mut User, bool)) {
         for id in std::mem::take(&mut self.changed) {
-            if let Some(at) = self.place(id) {
+            if let Some(at) = self.index(id) {
                 let exchange = &mut self.exchanges[at];
-                tell(&mut exchange.user, exchange.reset);
+                notify(&mut exchange.user, exchange.reset);
             }
         }
     }
 
     pub(crate) fn has_head(&self, id: u32) -> bool {
-        self.place(id)
+        self.index(id)
             .is_none_or(|at| self.exchanges[at].request.has_head() || self.exchanges[at].reset)
     }
 
     pub(crate) fn is_reset(&self, id: u32) -> bool {
-        self.place(id).is_none_or(|at| self.exchanges[at].reset)
+        self.index(id).is_none_or(|at| self.exchanges[at].reset)
     }
 
     pub(crate) fn take_head(&mut self, id: u32) -> Option<(Head, Parsed)> {
-        let at = self.place(id)?;
+        let at = self.index(id)?;
         self.exchanges[at].request.take_head()
     }
 
     /// How many bytes of data are received but not read yet.
     pub(crate) fn unread(&mut self, id: u32) -> usize {
-        let Some(at) = self.place(id) else { return 0 };
+        let Some(at) = self.index(id) else { return 0 };
         if self.exchanges[at].request.unread() == 0 {
-            self.take_in(at);
+            self.read_request(at);
         }
         // Reading may have removed the exchange.
-        self.place(id).map_or(0, |at| self.exchanges[at].request.unread())
+        self.index(id).map_or(0, |at| self.exchanges[at].request.unread())
     }
 
     /// Reads received data.
     pub(crate) fn read(&mut self, id: u32, room: &mut [u8]) -> Read {
-        let there = self.unread(id);
-        let Some(at) = self.place(id) else { return Read::Reset };
+        let available = self.unread(id);
+        let Some(at) = self.index(id) else { return Read::Reset };
         let exchange = &mut self.exchanges[at];
-        match there {
-            0 if exchange.reset || exchange.cut && exchange.said => Read::Reset,
+        match available {
+            0 if exchange.reset || exchange.is_truncated && exchange.is_response_complete => {
+                Read::Reset
+            }
             // A server must not mistake a truncated body for a complete one.
-            0 if exchange.cut => Read::Nothing,
+            0 if exchange.is_truncated => Read::Nothing,
             0 if exchange.request.has_ended() => Read::End,
             0 => Read::Nothing,
             _ => Read::Data(exchange.request.read(room)),
@@ -619,61 +626,61 @@ impl Client {
 
     /// The received trailers, as HTTP/1 lines.
     pub(crate) fn trailers(&mut self, id: u32) -> Vec<u8> {
-        let at = self.place(id);
+        let at = self.index(id);
         at.map(|at| self.exchanges[at].request.take_trailers()).unwrap_or_default()
     }
 
     /// How many bytes of data may be sent now. `None`: the client wants no more.
     pub(crate) fn room(&mut self, id: u32) -> Option<usize> {
-        let exchange = &self.exchanges[self.place(id)?];
+        let exchange = &self.exchanges[self.index(id)?];
         if exchange.reset {
             return None;
         }
-        Some(if exchange.out.is_empty() { PIECE } else { 0 })
+        Some(if exchange.out.is_empty() { CHUNK_SIZE } else { 0 })
     }
 
     /// The index of the exchange, if it is still open for sending.
-    fn speaking(&mut self, id: u32) -> Option<usize> {
-        let at = self.place(id)?;
+    fn sendable_index(&mut self, id: u32) -> Option<usize> {
+        let at = self.index(id)?;
         let exchange = &self.exchanges[at];
-        (!(exchange.said || exchange.reset)).then_some(at)
+        (!(exchange.is_response_complete || exchange.reset)).then_some(at)
     }
 
     pub(crate) fn send_head(&mut self, id: u32, head: &Head, ends: bool) {
-        let Some(at) = self.speaking(id) else { return };
+        let Some(at) = self.sendable_index(id) else { return };
         if head.status() >= 200 {
             self.exchanges[at].due = 0;
         }
         let mut out = Vec::with_capacity(512);
         h3::write_response(head, &mut out);
         self.exchanges[at].refused = head.status() >= 300;
-        self.say(at, &out, ends);
+        self.write(at, &out, ends);
     }
 
     pub(crate) fn send_trailers(&mut self, id: u32, lines: &[u8]) {
-        let Some(at) = self.speaking(id) else { return };
+        let Some(at) = self.sendable_index(id) else { return };
         let mut out = Vec::new();
         h3::write_trailers(lines, &mut out);
-        self.say(at, &out, true);
+        self.write(at, &out, true);
     }
 
     /// Sends data.
     pub(crate) fn send(&mut self, id: u32, data: &[u8], ends: bool) {
-        let Some(at) = self.speaking(id) else { return };
-        self.nuisance = self.nuisance.saturating_sub(1);
+        let Some(at) = self.sendable_index(id) else { return };
+        self.flood_count = self.flood_count.saturating_sub(1);
         if !data.is_empty() {
             let mut out = Vec::with_capacity(16);
             h3::write_data(data.len(), &mut out);
-            self.say(at, &out, false);
+            self.write(at, &out, false);
         }
-        self.say(at, data, ends);
+        self.write(at, data, ends);
     }
 
     /// Sends as much as there is room for, and queues the rest.
-    fn say(&mut self, at: usize, bytes: &[u8], ends: bool) {
+    fn write(&mut self, at: usize, bytes: &[u8], ends: bool) {
         let exchange = &mut self.exchanges[at];
-        exchange.said |= ends;
-        if ends && exchange.cut {
+        exchange.is_response_complete |= ends;
+        if ends && exchange.is_truncated {
             self.changed.push(exchange.id);
         }
         let mut sent = 0;
@@ -688,17 +695,17 @@ impl Client {
             exchange.turn = self.turns;
         }
         exchange.out.extend_from_slice(&bytes[sent..]);
-        self.speaks = true;
+        self.wants_write = true;
         self.finish(at);
     }
 
     /// Flushes the writable streams, longest-waiting first. quinn reports the newest first: on a slow path some
     /// responses would get all the room, and the others none until `timeout client`.
-    pub(super) fn share_room(&mut self) {
+    pub(super) fn flush_writable(&mut self) {
         let mut writable = std::mem::take(&mut self.writable);
         writable.sort_unstable();
         for (_, id) in writable {
-            if let Some(at) = self.place(id) {
+            if let Some(at) = self.index(id) {
                 self.exchanges[at].offered = Some(clock::now());
                 self.flush(at);
             }
@@ -707,7 +714,7 @@ impl Client {
 
     /// When the client last had room for this stream, even if those ahead of it took all of that.
     pub(crate) fn last_offer(&self, id: u32) -> Option<Millis> {
-        self.exchanges[self.place(id)?].offered
+        self.exchanges[self.index(id)?].offered
     }
 
     /// Sends the queued output.
@@ -719,7 +726,7 @@ impl Client {
             match stream.write(&exchange.out[sent..]) {
                 Ok(more) => sent += more,
                 Err(WriteError::Blocked) => break,
-                Err(_) => return self.give_up(at),
+                Err(_) => return self.cancel(at),
             }
         }
         exchange.out.drain(..sent);
@@ -727,17 +734,17 @@ impl Client {
             exchange.out = Vec::new();
             self.changed.push(exchange.id);
         }
-        self.speaks |= sent > 0;
+        self.wants_write |= sent > 0;
         self.finish(at);
     }
 
     /// Ends our direction once all output is handed to QUIC.
     fn finish(&mut self, at: usize) {
         let exchange = &self.exchanges[at];
-        if exchange.said && exchange.out.is_empty() && !exchange.reset {
+        if exchange.is_response_complete && exchange.out.is_empty() && !exchange.reset {
             // Finishing twice has no effect.
             let _ = self.connection.inner.send_stream(stream(exchange.id)).finish();
-            if exchange.left {
+            if exchange.is_released {
                 self.exchanges.remove(at);
             }
         }
@@ -745,29 +752,29 @@ impl Client {
 
     /// Resets a stream.
     pub(crate) fn reset(&mut self, id: u32, reason: Reason) {
-        let Some(at) = self.place(id).filter(|at| !self.exchanges[*at].reset) else { return };
+        let Some(at) = self.index(id).filter(|at| !self.exchanges[*at].reset) else { return };
         self.exchanges[at].reset = true;
         self.exchanges[at].out = Vec::new();
         self.changed.push(id);
-        self.break_off(id, reason.into());
+        self.reset_stream(id, reason.into());
     }
 
     /// Releases a stream whose user is done with it.
     pub(crate) fn leave(&mut self, id: u32) {
-        let Some(at) = self.place(id) else { return };
+        let Some(at) = self.index(id) else { return };
         let exchange = &mut self.exchanges[at];
-        if !(exchange.said || exchange.reset) {
+        if !(exchange.is_response_complete || exchange.reset) {
             self.reset(id, Reason::Cancel);
         } else if !exchange.reset {
-            self.nuisance = self.nuisance.saturating_sub(BROKEN_OFF);
+            self.flood_count = self.flood_count.saturating_sub(RESET_COST);
             if !exchange.request.has_ended() {
                 self.unwanted.add(&mut self.connection.inner, stream(id));
-                self.speaks = true;
+                self.wants_write = true;
             }
         }
         let exchange = &mut self.exchanges[at];
         exchange.user = User::default();
-        exchange.left = true;
+        exchange.is_released = true;
         if exchange.out.is_empty() || exchange.reset {
             self.exchanges.remove(at);
         }

@@ -12,7 +12,7 @@ use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::timer::Cancellation;
-use sample::inputs::Transport;
+use sample::inputs::TransportInfo;
 use tokio::io::ReadBuf;
 
 use super::{Codec, Shared};
@@ -20,20 +20,20 @@ use crate::linger::{Lingering, Share};
 use crate::sockopt::Disconnect;
 
 /// The room that a chunk needs beside its data: its size, and two line ends.
-const AROUND: usize = 20;
+const CHUNK_OVERHEAD: usize = 20;
 
 /// The ID of a stream that could not be opened. No real stream has it.
-const NOWHERE: u32 = u32::MAX;
+const NOT_OPENED: u32 = u32::MAX;
 
 /// If a request is abandoned when its server has sent nothing for this long despite pending requests, the connection
 /// gets no more requests.
-pub(super) const SILENCE: Millis = 1000;
+pub(super) const UNRESPONSIVE_AFTER: Millis = 1000;
 
 /// How many interim responses may be queued for a client. Flow control does not limit them.
-const INTERIM: u8 = 32;
+const MAX_INTERIM: u8 = 32;
 
 /// A connection with more streams than this has [many](Stream::is_one_of_many).
-const FEW: usize = 16;
+const MANY_STREAMS: usize = 16;
 
 /// One stream of a multiplexed connection.
 #[derive(Debug)]
@@ -41,18 +41,18 @@ pub struct Stream {
     shared: Arc<Mutex<Shared>>,
     id: u32,
     /// Set on streams to a server: see [`super::ClientEpochs`].
-    turn: Option<u32>,
-    reads: Form,
+    epoch: Option<u32>,
+    read_mode: ReadMode,
     /// Converted input that did not fit in the reader's buffer.
-    early: Vec<u8>,
+    overflow: Vec<u8>,
     /// The body that we send.
-    sends: Body,
+    outgoing: Body,
     /// Its final head has been sent.
-    begun: bool,
+    is_head_sent: bool,
     /// Interim responses queued since the client last caught up.
-    told: u8,
+    interim_count: u8,
     /// For a request to a server: the result of [`Shared::note_request`] when it was sent.
-    asked: Option<Millis>,
+    first_unanswered: Option<Millis>,
     /// A final response head has arrived.
     is_answered: bool,
     /// See [`Self::is_one_of_many`].
@@ -67,12 +67,12 @@ pub enum Greeting {
     /// Its settings have arrived, but it accepts no request.
     WithoutRoom,
     /// It accepts requests, although others may have taken all the room.
-    Welcome,
+    Ready,
 }
 
 /// How received data is presented to the reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum ReadMode {
     /// Unchanged, because its length is known.
     Plain,
     /// In chunks.
@@ -83,17 +83,17 @@ enum Form {
 
 impl Stream {
     pub(crate) fn new(shared: Arc<Mutex<Shared>>, id: u32) -> Self {
-        let sends = Body::new(Framing::None);
+        let outgoing = Body::new(Framing::None);
         Self {
             shared,
             id,
-            turn: None,
-            reads: Form::Plain,
-            early: Vec::new(),
-            sends,
-            begun: false,
-            told: 0,
-            asked: None,
+            epoch: None,
+            read_mode: ReadMode::Plain,
+            overflow: Vec::new(),
+            outgoing,
+            is_head_sent: false,
+            interim_count: 0,
+            first_unanswered: None,
             is_answered: false,
             is_one_of_many: false,
         }
@@ -101,22 +101,22 @@ impl Stream {
 
     /// Reserves a stream for a request to a server. [`Self::send_head`] opens it.
     pub fn to_server(shared: Arc<Mutex<Shared>>) -> Self {
-        let turn = {
+        let epoch = {
             let mut shared = lock(&shared);
             shared.reserved += 1;
-            shared.turns.enter()
+            shared.epochs.enter()
         };
         let mut stream = Self::new(shared, 0);
-        stream.turn = Some(turn);
+        stream.epoch = Some(epoch);
         stream
     }
 
     /// Sets the session that serves the stream, and that a reset cancels.
-    pub fn belongs_to(&mut self, served: Arc<dyn Cancellation>) {
+    pub fn set_session(&mut self, cancellation: Arc<dyn Cancellation>) {
         let connection = &mut lock(&self.shared).connection;
-        self.is_one_of_many = connection.streams() > FEW;
+        self.is_one_of_many = connection.streams() > MANY_STREAMS;
         if let Some(user) = connection.user(self.id) {
-            user.served = Some(served);
+            user.cancellation = Some(cancellation);
         }
     }
 
@@ -127,7 +127,7 @@ impl Stream {
     }
 
     /// The transport data for sample fetches. `None`: they query the kernel.
-    pub fn transport(&self) -> Option<Transport> {
+    pub fn transport(&self) -> Option<TransportInfo> {
         match &lock(&self.shared).connection {
             Codec::Http2(_) | Codec::FastCgi(..) => None,
             #[cfg(feature = "http3")]
@@ -144,7 +144,7 @@ impl Stream {
     /// Their requests would run under its login, so the login then gets a new connection.
     pub fn keep_private(&self) {
         let mut shared = lock(&self.shared);
-        if shared.turns.earlier == 0 {
+        if shared.epochs.earlier == 0 {
             shared.private = true;
         }
     }
@@ -155,7 +155,7 @@ impl Stream {
         if shared.connection.is_greeted() || !shared.connection.is_open() {
             return Poll::Ready(());
         }
-        shared.greeting.push(context.waker().clone());
+        shared.settings_waiters.push(context.waker().clone());
         Poll::Pending
     }
 
@@ -165,12 +165,12 @@ impl Stream {
         match connection.room_for_streams() + connection.streams() {
             _ if !connection.is_greeted() => Greeting::Missing,
             0 => Greeting::WithoutRoom,
-            _ => Greeting::Welcome,
+            _ => Greeting::Ready,
         }
     }
 
     /// Ensures that its connection gets no more requests.
-    pub fn give_up_connection(&self) {
+    pub fn retire_connection(&self) {
         lock(&self.shared).connection.part();
     }
 
@@ -178,7 +178,7 @@ impl Stream {
     /// the room.
     pub fn is_crowded_out(&self) -> bool {
         let connection = &lock(&self.shared).connection;
-        self.id == NOWHERE && connection.room_for_streams() == 0 && connection.streams() > 0
+        self.id == NOT_OPENED && connection.room_for_streams() == 0 && connection.streams() > 0
     }
 
     /// Waits until a head has arrived, or none can arrive any more.
@@ -192,8 +192,8 @@ impl Stream {
     }
 
     /// Whether nothing was sent, because the connection accepted no more requests.
-    pub fn is_nowhere(&self) -> bool {
-        self.id == NOWHERE
+    pub fn failed_to_open(&self) -> bool {
+        self.id == NOT_OPENED
     }
 
     /// Whether it followed other requests, and its server [has not processed it](http::h2::Connection::is_turned_away).
@@ -210,7 +210,7 @@ impl Stream {
     }
 
     /// Waits until the peer resets the stream.
-    pub(crate) fn poll_broken(&self, context: &Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_reset(&self, context: &Context<'_>) -> Poll<()> {
         let mut shared = lock(&self.shared);
         if shared.connection.is_reset(self.id) {
             return Poll::Ready(());
@@ -221,8 +221,8 @@ impl Stream {
 
     /// Waits until the peer resets the stream (`true`) or closes its connection.
     pub(crate) fn poll_gone(&self, context: &Context<'_>) -> Poll<bool> {
-        match self.poll_broken(context) {
-            Poll::Pending if lock(&self.shared).connection.is_silent() => Poll::Ready(false),
+        match self.poll_reset(context) {
+            Poll::Pending if lock(&self.shared).connection.is_read_closed() => Poll::Ready(false),
             broken => broken.map(|()| true),
         }
     }
@@ -246,9 +246,10 @@ impl Stream {
     /// is free.
     pub fn linger(&self, share: &Share) -> Option<Arc<Lingering>> {
         let mut shared = lock(&self.shared);
-        let place = shared.lingering.upgrade().or_else(|| Lingering::of(share).map(Arc::new))?;
-        shared.lingering = Arc::downgrade(&place);
-        Some(place)
+        let slot =
+            shared.lingering.upgrade().or_else(|| Lingering::acquire_for(share).map(Arc::new))?;
+        shared.lingering = Arc::downgrade(&slot);
+        Some(slot)
     }
 
     /// Takes a received head.
@@ -256,28 +257,29 @@ impl Stream {
         let mut shared = lock(&self.shared);
         let taken = shared.connection.take_head(self.id);
         if let Some((head, parsed)) = &taken {
-            self.is_answered = self.asked.is_some() && (parsed.upgrade || head.status() >= 200);
-            shared.is_given_up &= !self.is_answered;
-            self.reads = match parsed.framing {
-                _ if parsed.upgrade => Form::Tunnel,
-                Framing::None | Framing::Length(_) => Form::Plain,
-                Framing::Chunked => Form::Chunked,
-                Framing::UntilClose => Form::Tunnel,
+            self.is_answered =
+                self.first_unanswered.is_some() && (parsed.upgrade || head.status() >= 200);
+            shared.has_abandoned_request &= !self.is_answered;
+            self.read_mode = match parsed.framing {
+                _ if parsed.upgrade => ReadMode::Tunnel,
+                Framing::None | Framing::Length(_) => ReadMode::Plain,
+                Framing::Chunked => ReadMode::Chunked,
+                Framing::UntilClose => ReadMode::Tunnel,
             };
         }
         taken
     }
 
     /// Takes a received head and puts it as text before its body, for readers that know only HTTP/1.
-    pub fn spell_head(&mut self) {
+    pub fn head_to_http1(&mut self) {
         if let Some((mut head, parsed)) = self.take_head() {
             if parsed.framing == Framing::Chunked {
                 head.set(b"transfer-encoding", b"chunked");
             } else {
                 // The head may have no length; then only the end of the stream marks the end of the body.
-                self.reads = Form::Tunnel;
+                self.read_mode = ReadMode::Tunnel;
             }
-            h1::write_head(&head, &mut self.early);
+            h1::write_head(&head, &mut self.overflow);
         }
     }
 
@@ -292,7 +294,7 @@ impl Stream {
         let has_ended = lock(&self.shared).connection.read(self.id, &mut []) != Read::Nothing;
         if parsed.framing == Framing::None && !has_ended {
             parsed.framing = Framing::Chunked;
-            self.reads = Form::Chunked;
+            self.read_mode = ReadMode::Chunked;
         }
     }
 
@@ -302,12 +304,12 @@ impl Stream {
         if !lock(&self.shared).connection.may_have_trailers(self.id) {
             return false;
         }
-        self.reads = Form::Chunked;
+        self.read_mode = ReadMode::Chunked;
         if !read.is_empty() {
-            self.early.reserve(read.len() + AROUND);
-            h1::write_chunk_size(read.len() as u64, &mut self.early);
-            self.early.extend_from_slice(read);
-            self.early.extend_from_slice(b"\r\n");
+            self.overflow.reserve(read.len() + CHUNK_OVERHEAD);
+            h1::write_chunk_size(read.len() as u64, &mut self.overflow);
+            self.overflow.extend_from_slice(read);
+            self.overflow.extend_from_slice(b"\r\n");
         }
         true
     }
@@ -316,57 +318,61 @@ impl Stream {
     pub(crate) fn without_chunks(&mut self, parsed: &mut Parsed) {
         if parsed.framing == Framing::Chunked {
             parsed.framing = Framing::UntilClose;
-            self.reads = Form::Tunnel;
+            self.read_mode = ReadMode::Tunnel;
         }
     }
 
     /// Sends an interim response, unless too many are queued.
-    pub fn tell(&mut self, head: &Head) {
+    pub fn send_interim(&mut self, head: &Head) {
         let mut shared = lock(&self.shared);
-        self.told = if shared.connection.is_stuck() { self.told.saturating_add(1) } else { 0 };
-        if self.told >= INTERIM {
+        self.interim_count =
+            if shared.connection.is_stuck() { self.interim_count.saturating_add(1) } else { 0 };
+        if self.interim_count >= MAX_INTERIM {
             return;
         }
         shared.connection.send_head(self.id, head, false, b"http");
-        shared.wake_carrier();
+        shared.wake_driver();
     }
 
     /// Sends a head; [`Self::poll_send`] takes its body.
-    pub fn begin(&mut self, head: &Head, framing: Framing) {
-        self.sends = Body::new(framing);
-        self.begun = true;
+    pub fn send_head(&mut self, head: &Head, framing: Framing) {
+        self.outgoing = Body::new(framing);
+        self.is_head_sent = true;
         let mut shared = lock(&self.shared);
         if self.id == 0 {
             shared.reserved -= 1;
-            self.asked = Some(shared.note_request());
+            self.first_unanswered = Some(shared.note_request());
             // If the stream cannot be opened, the request fails as if the server had closed.
-            let speaks = head.method() == b"CONNECT" || framing != Framing::UntilClose;
-            let opened =
-                if speaks || shared.connection.tunnels() { shared.connection.open() } else { None };
-            self.id = opened.unwrap_or(NOWHERE);
+            let is_supported = head.method() == b"CONNECT" || framing != Framing::UntilClose;
+            let opened = if is_supported || shared.connection.supports_tunnels() {
+                shared.connection.open()
+            } else {
+                None
+            };
+            self.id = opened.unwrap_or(NOT_OPENED);
         }
         // Always `https`, like HAProxy, whatever the client used.
-        shared.connection.send_head(self.id, head, self.sends.is_done(), b"https");
-        shared.wake_carrier();
+        shared.connection.send_head(self.id, head, self.outgoing.is_done(), b"https");
+        shared.wake_driver();
     }
 
     /// Sends a FastCGI request, which has parameters instead of a head. The stream must be new or
     /// [renewed](Self::renew).
-    pub fn begin_script(&mut self, parameters: &[u8], head_only: bool, framing: Framing) {
-        self.sends = Body::new(framing);
-        self.begun = true;
+    pub fn send_fastcgi_request(&mut self, parameters: &[u8], head_only: bool, framing: Framing) {
+        self.outgoing = Body::new(framing);
+        self.is_head_sent = true;
         let mut shared = lock(&self.shared);
         shared.reserved -= 1;
-        (self.asked, self.is_answered) = (Some(shared.note_request()), false);
-        self.id = shared.connection.open().unwrap_or(NOWHERE);
+        (self.first_unanswered, self.is_answered) = (Some(shared.note_request()), false);
+        self.id = shared.connection.open().unwrap_or(NOT_OPENED);
         if let Codec::FastCgi(connection, _) = &mut shared.connection {
-            connection.begin(self.id, parameters, head_only, self.sends.is_done());
+            connection.begin(self.id, parameters, head_only, self.outgoing.is_done());
         }
-        shared.wake_carrier();
+        shared.wake_driver();
     }
 
     /// Whether the peer is a FastCGI application.
-    pub fn is_script(&self) -> bool {
+    pub fn is_fastcgi(&self) -> bool {
         matches!(lock(&self.shared).connection, Codec::FastCgi(..))
     }
 
@@ -385,12 +391,13 @@ impl Stream {
     pub fn renew(&mut self) -> bool {
         let mut shared = lock(&self.shared);
         let Codec::FastCgi(connection, _) = &mut shared.connection else { return false };
-        if !(connection.is_exclusive() && connection.may_go_on(self.id) && self.early.is_empty()) {
+        if !(connection.is_exclusive() && connection.may_go_on(self.id) && self.overflow.is_empty())
+        {
             return false;
         }
         connection.leave(self.id);
         shared.reserved += 1;
-        (self.id, self.reads, self.sends) = (0, Form::Plain, Body::new(Framing::None));
+        (self.id, self.read_mode, self.outgoing) = (0, ReadMode::Plain, Body::new(Framing::None));
         true
     }
 
@@ -399,38 +406,38 @@ impl Stream {
         self.id == 0 && lock(&self.shared).connection.room_for_streams() > 0
     }
 
-    /// Sends the available part of a body; see [`crate::transport::Transport::poll_send`].
+    /// Sends the available part of a body; see [`crate::transport::TransportInfo::poll_send`].
     pub(crate) fn poll_send(
         &mut self,
         context: &Context<'_>,
         parts: [&[u8]; 2],
     ) -> Poll<io::Result<usize>> {
-        let Self { shared, id, sends, .. } = self;
+        let Self { shared, id, outgoing, .. } = self;
         let mut shared = lock(shared);
         let (length, mut taken) = (parts[0].len() + parts[1].len(), 0);
         for mut input in parts {
-            while !input.is_empty() && !sends.is_done() {
+            while !input.is_empty() && !outgoing.is_done() {
                 let Some(room) = shared.connection.room(*id, length) else {
                     return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
                 };
                 // Without room, only the lines between chunks are consumed.
                 let line = || input.iter().position(|&byte| byte == b'\n').map_or(1, |at| at + 1);
-                let most = match room {
-                    0 if sends.plain() > 0 => break,
+                let limit = match room {
+                    0 if outgoing.plain() > 0 => break,
                     0 => line(),
                     room => room,
                 };
-                let piece = sends.advance(&input[..input.len().min(most)]);
+                let piece = outgoing.advance(&input[..input.len().min(limit)]);
                 let piece = piece.map_err(|_| io::Error::from(ErrorKind::InvalidData))?;
                 if !piece.data.is_empty() && !shared.is_backed_up() {
-                    shared.took = clock::now();
+                    shared.last_progress = clock::now();
                 }
                 match &piece.instead {
-                    Some(trailers) if sends.is_done() && trailers.len() > 2 => {
+                    Some(trailers) if outgoing.is_done() && trailers.len() > 2 => {
                         shared.connection.send_trailers(*id, trailers);
                     }
-                    _ if !piece.data.is_empty() || sends.is_done() => {
-                        shared.connection.send(*id, &input[piece.data], sends.is_done());
+                    _ if !piece.data.is_empty() || outgoing.is_done() => {
+                        shared.connection.send(*id, &input[piece.data], outgoing.is_done());
                     }
                     _ => {}
                 }
@@ -442,10 +449,10 @@ impl Stream {
             }
         }
         if taken > 0 {
-            shared.wake_carrier();
+            shared.wake_driver();
             return Poll::Ready(Ok(taken));
         }
-        if sends.is_done() || shared.connection.is_starved(*id) {
+        if outgoing.is_done() || shared.connection.is_starved(*id) {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
         }
         wait(&mut shared, *id, context);
@@ -456,7 +463,9 @@ impl Stream {
     pub(crate) fn last_turn(&self) -> Option<Millis> {
         let shared = lock(&self.shared);
         match &shared.connection {
-            Codec::Http2(connection) => connection.waits_for_turn(self.id).then_some(shared.took),
+            Codec::Http2(connection) => {
+                connection.waits_for_turn(self.id).then_some(shared.last_progress)
+            }
             Codec::FastCgi(..) => None,
             #[cfg(feature = "http3")]
             Codec::Http3(client) => client.last_offer(self.id),
@@ -478,16 +487,16 @@ impl Stream {
     ) -> Poll<io::Result<()>> {
         // Hold the lock throughout: data that another thread added in between would be read without chunk framing.
         let mut shared = lock(&self.shared);
-        if self.early.is_empty() && self.reads == Form::Chunked {
-            self.reads = chunk(&mut shared.connection, self.id, room, &mut self.early);
+        if self.overflow.is_empty() && self.read_mode == ReadMode::Chunked {
+            self.read_mode = chunk(&mut shared.connection, self.id, room, &mut self.overflow);
         }
-        if !self.early.is_empty() {
-            let length = self.early.len().min(room.remaining());
-            room.put_slice(&self.early[..length]);
-            self.early.drain(..length);
+        if !self.overflow.is_empty() {
+            let length = self.overflow.len().min(room.remaining());
+            room.put_slice(&self.overflow[..length]);
+            self.overflow.drain(..length);
         }
         if !room.filled().is_empty() {
-            shared.taken();
+            shared.after_read();
             return Poll::Ready(Ok(()));
         }
         if self.id == 0 && shared.connection.room_for_streams() > 0 {
@@ -496,14 +505,18 @@ impl Stream {
         match shared.connection.read(self.id, room.initialize_unfilled()) {
             Read::Data(length) => {
                 room.advance(length);
-                shared.taken();
+                shared.after_read();
                 Poll::Ready(Ok(()))
             }
             Read::Reset => Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
             // A server that closes its connection before the end of the stream has truncated the response.
-            Read::Gone if self.asked.is_some() => Poll::Ready(Err(ErrorKind::UnexpectedEof.into())),
+            Read::Gone if self.first_unanswered.is_some() => {
+                Poll::Ready(Err(ErrorKind::UnexpectedEof.into()))
+            }
             Read::Gone => Poll::Ready(Ok(())),
-            Read::End if self.reads == Form::Tunnel || shared.connection.is_silent() => {
+            Read::End
+                if self.read_mode == ReadMode::Tunnel || shared.connection.is_read_closed() =>
+            {
                 Poll::Ready(Ok(()))
             }
             // A peer that has finished sending still reads.
@@ -518,7 +531,7 @@ impl Stream {
     pub(crate) fn mark(&self, marks: (Option<u8>, Option<u32>)) {
         let mut shared = lock(&self.shared);
         shared.marks = (marks.0.or(shared.marks.0), marks.1.or(shared.marks.1));
-        shared.wake_carrier();
+        shared.wake_driver();
     }
 
     /// Ends the whole connection.
@@ -529,48 +542,54 @@ impl Stream {
         }
         shared.connection.reset(self.id, Reason::EnhanceYourCalm);
         shared.connection.end(Reason::EnhanceYourCalm);
-        shared.wake_carrier();
+        shared.wake_driver();
     }
 
     /// Resets an unfinished stream with `INTERNAL_ERROR` instead of `CANCEL`.
     pub fn fail(&self) {
         let mut shared = lock(&self.shared);
-        if !self.begun || !self.sends.is_done() {
+        if !self.is_head_sent || !self.outgoing.is_done() {
             shared.connection.reset(self.id, Reason::Internal);
-            shared.wake_carrier();
+            shared.wake_driver();
         }
     }
 
     /// Ends our direction: normally if the message is complete, and otherwise with a reset.
     pub fn close(&mut self) {
         let mut shared = lock(&self.shared);
-        if !self.begun {
+        if !self.is_head_sent {
             // No response was sent, so the client may retry.
             shared.connection.reset(self.id, Reason::RefusedStream);
-        } else if self.sends.may_close() {
+        } else if self.outgoing.may_close() {
             shared.connection.send(self.id, b"", true);
         } else {
             shared.connection.reset(self.id, Reason::Cancel);
         }
-        shared.wake_carrier();
+        shared.wake_driver();
     }
 }
 
 /// Encodes the available data as a chunk, and the end of the stream as the last chunk. What does not fit goes into
 /// `overflow`. Returns how the stream is read from now on.
-fn chunk(connection: &mut Codec, id: u32, room: &mut ReadBuf<'_>, early: &mut Vec<u8>) -> Form {
-    let there = connection.unread(id);
-    if there > 0 {
-        let length = there.min(room.remaining().saturating_sub(AROUND).max(AROUND));
+fn chunk(
+    connection: &mut Codec,
+    id: u32,
+    room: &mut ReadBuf<'_>,
+    overflow: &mut Vec<u8>,
+) -> ReadMode {
+    let available = connection.unread(id);
+    if available > 0 {
+        let length =
+            available.min(room.remaining().saturating_sub(CHUNK_OVERHEAD).max(CHUNK_OVERHEAD));
         let mut line = Text::default();
         h1::write_chunk_size(length as u64, &mut line);
-        if room.remaining() < length + AROUND {
+        if room.remaining() < length + CHUNK_OVERHEAD {
             let start = line.len();
             line.resize(start + length, 0);
             connection.read(id, &mut line[start..]);
             line.extend_from_slice(b"\r\n");
-            *early = line.into();
-            return Form::Chunked;
+            *overflow = line.into();
+            return ReadMode::Chunked;
         }
         room.put_slice(&line);
         connection.read(id, room.initialize_unfilled_to(length));
@@ -580,14 +599,14 @@ fn chunk(connection: &mut Codec, id: u32, room: &mut ReadBuf<'_>, early: &mut Ve
     if connection.unread(id) == 0 && connection.read(id, &mut []) == Read::End {
         let trailers = connection.trailers(id);
         let parts = [b"0\r\n", &trailers[..], b"\r\n"];
-        if room.remaining() < trailers.len() + AROUND {
-            *early = parts.concat();
+        if room.remaining() < trailers.len() + CHUNK_OVERHEAD {
+            *overflow = parts.concat();
         } else {
             parts.into_iter().for_each(|part| room.put_slice(part));
         }
-        return Form::Plain;
+        return ReadMode::Plain;
     }
-    Form::Chunked
+    ReadMode::Chunked
 }
 
 /// Registers the task to be woken when the stream changes.
@@ -604,20 +623,22 @@ impl Drop for Stream {
     fn drop(&mut self) {
         let mut shared = lock(&self.shared);
         // The path to the server may have failed silently, so the next request uses another connection.
-        let is_dead = |asked: Millis| asked.max(shared.heard) + SILENCE <= clock::now();
-        if self.asked.is_some_and(is_dead)
+        let is_dead =
+            |since: Millis| since.max(shared.last_received) + UNRESPONSIVE_AFTER <= clock::now();
+        if self.first_unanswered.is_some_and(is_dead)
             && shared.connection.read(self.id, &mut []) == Read::Nothing
         {
             shared.connection.part();
         }
-        shared.is_given_up |= self.asked.is_some() && !self.is_answered && !self.is_nowhere();
-        if let Some(turn) = self.turn {
-            shared.turns.leave(turn);
+        shared.has_abandoned_request |=
+            self.first_unanswered.is_some() && !self.is_answered && !self.failed_to_open();
+        if let Some(epoch) = self.epoch {
+            shared.epochs.leave(epoch);
         }
         match self.id {
             0 => shared.reserved -= 1,
             id => shared.connection.leave(id),
         }
-        shared.wake_carrier();
+        shared.wake_driver();
     }
 }

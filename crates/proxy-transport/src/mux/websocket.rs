@@ -8,7 +8,7 @@ use http::{Head, Version};
 /// 16 bytes in base64.
 pub type Key = [u8; 24];
 
-fn is_asked(request: &Head) -> bool {
+fn is_websocket(request: &Head) -> bool {
     http::h2::protocol(request).is_some_and(|name| name.eq_ignore_ascii_case(b"websocket"))
 }
 
@@ -23,7 +23,7 @@ pub fn remove_placeholder(request: &mut Head) {
 /// from us: nghttpx would forward it beside its own, and servers refuse two.
 pub fn add_key(request: &mut Head) {
     if request.version() >= Version::Http2
-        && is_asked(request)
+        && is_websocket(request)
         && !request.has(b"sec-websocket-key")
     {
         request.add(b"sec-websocket-key", &key());
@@ -32,13 +32,13 @@ pub fn add_key(request: &mut Head) {
 
 /// The key of a WebSocket request.
 pub fn key_of(request: &Head) -> Option<Key> {
-    request.get(b"sec-websocket-key").filter(|_| is_asked(request))?.try_into().ok()
+    request.get(b"sec-websocket-key").filter(|_| is_websocket(request))?.try_into().ok()
 }
 
 /// Adds `Sec-WebSocket-Accept` if the server uses HTTP/2, or rules have removed the header.
-pub fn add_answer(response: &mut Head, key: &Key) {
+pub fn add_accept(response: &mut Head, key: &Key) {
     if response.status() == 101 && !response.has(b"sec-websocket-accept") {
-        response.add(b"sec-websocket-accept", &answer(key));
+        response.add(b"sec-websocket-accept", &accept_value(key));
     }
 }
 
@@ -48,7 +48,7 @@ pub fn key() -> Vec<u8> {
 }
 
 /// The `Sec-WebSocket-Accept` value for a key.
-pub fn answer(key: &[u8]) -> Vec<u8> {
+pub fn accept_value(key: &[u8]) -> Vec<u8> {
     let salted = [key, b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"].concat();
     sample::in_base64(&sample::sha1(&salted))
 }
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_is_that_of_the_rfc() {
-        assert_eq!(answer(b"dGhlIHNhbXBsZSBub25jZQ=="), b"s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
+    fn the_accept_value_matches_the_rfc() {
+        assert_eq!(accept_value(b"dGhlIHNhbXBsZSBub25jZQ=="), b"s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
     }
 }

@@ -11,7 +11,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::Message;
 
 /// The longest that a stalled thread can delay the exit.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The channels to all connections, by number. `None`: the process is exiting.
 static ALL: Mutex<Option<BTreeMap<u64, UnboundedSender<Message>>>> =
@@ -22,10 +22,10 @@ pub fn close_all() {
     let (token, dropped) = mpsc::channel();
     let all = lock(&ALL).take().unwrap_or_default();
     for connection in all.into_values() {
-        let _ = connection.send(Message::Last(token.clone()));
+        let _ = connection.send(Message::Shutdown(token.clone()));
     }
     drop(token);
-    let _ = dropped.recv_timeout(PATIENCE);
+    let _ = dropped.recv_timeout(TIMEOUT);
 }
 
 /// Keeps a connection in the list until it is dropped.

@@ -10,7 +10,7 @@ use haproxy_cfg::model::global::Tune;
 use quinn_proto::VarInt;
 
 /// The maximum receive window of a stream.
-pub(crate) const OF_STREAM: usize = 1 << 18;
+pub(crate) const STREAM_WINDOW: usize = 1 << 18;
 
 /// Bytes that can still be borrowed.
 static RESERVE: AtomicUsize = AtomicUsize::new(128 << 20);
@@ -39,7 +39,7 @@ impl Window {
     /// Makes room for this many concurrent uploads, if the reserve allows.
     pub(crate) fn widen(&mut self, uploads: usize, connection: &mut quinn_proto::Connection) {
         // quinn announces free room only when it reaches an eighth of the window.
-        let more = uploads.saturating_mul(OF_STREAM * 8 / 7).saturating_sub(self.size());
+        let more = uploads.saturating_mul(STREAM_WINDOW * 8 / 7).saturating_sub(self.size());
         if more == 0 || self.is_fixed {
             return;
         }

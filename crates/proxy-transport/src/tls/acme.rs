@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 
 use acme::{Challenge, Curve, Key, KeyKind, certificate};
-use haproxy_cfg::model::acme::Managed;
+use haproxy_cfg::model::acme::AcmeCertificate;
 use haproxy_cfg::model::bind::ServerTls;
 use rustls::ServerConfig;
 use rustls::server::ClientHello;
@@ -32,7 +32,7 @@ impl AlpnChallenge {
         let pem = certificate::tls_alpn(&key, subject, proof, sys::clock::unix_now().as_secs())
             .map_err(|error| error.to_string())?;
         let settings = ServerTls { alpn: vec![PROTOCOL.to_vec()], ..ServerTls::default() };
-        let config = super::only(&settings, pem.as_bytes())?;
+        let config = super::single_certificate(&settings, pem.as_bytes())?;
         let mut open = OPEN.write().unwrap_or_else(PoisonError::into_inner);
         open.push((subject.server_name().to_string(), Arc::clone(&config)));
         ANY.store(true, Ordering::Release);
@@ -49,7 +49,7 @@ impl Drop for AlpnChallenge {
 }
 
 /// The settings for a handshake that validates a challenge. `None` for any other handshake.
-pub(super) fn proving(hello: &ClientHello<'_>) -> Option<Arc<ServerConfig>> {
+pub(super) fn challenge_config(hello: &ClientHello<'_>) -> Option<Arc<ServerConfig>> {
     if !ANY.load(Ordering::Acquire) {
         return None;
     }
@@ -60,7 +60,7 @@ pub(super) fn proving(hello: &ClientHello<'_>) -> Option<Arc<ServerConfig>> {
 }
 
 /// A placeholder until the CA has issued a certificate: PEM, with its key.
-pub fn temporary(managed: &Managed) -> Result<String, String> {
+pub fn temporary(managed: &AcmeCertificate) -> Result<String, String> {
     static KEY: LazyLock<Option<Key>> =
         LazyLock::new(|| Key::generate(KeyKind::Ecdsa(Curve::P256)).ok());
     let key = KEY.as_ref().ok_or("cannot generate a key for the temporary certificate")?;

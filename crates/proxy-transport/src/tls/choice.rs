@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 
-use haproxy_cfg::model::bind::{Certificate, OwnTls, ServerTls, Verify};
+use haproxy_cfg::model::bind::{Certificate, CrtListOptions, ServerTls, Verify};
 use proxy_io::lock::lock;
 use rustls::pki_types::UnixTime;
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -15,10 +15,10 @@ use rustls::{CommonState, ServerConfig, SignatureAlgorithm, SupportedCipherSuite
 use sample::inputs;
 use x509::ocsp;
 
-use super::clients::Clients;
+use super::clients::ClientVerifier;
 use super::issue::Issuer;
 use super::signature::{Allowed, signs_in_tls13};
-use super::{certified, cipher, held, naming_file, sessions};
+use super::{cached_key, cipher, naming_file, parse_certified_key, sessions};
 
 /// The TLS settings of a `bind` line with `ssl`.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub struct Acceptor {
     /// `strict-sni`: the default is never served, but generated certificates use its settings.
     strict: bool,
     /// For clients that match no certificate. rustls sends them an alert.
-    nobody: Arc<ServerConfig>,
+    without_certificate: Arc<ServerConfig>,
     /// `generate-certificates`: issues certificates for names that have none.
     issuer: Option<Issuer>,
     /// `tune.ssl.capture-buffer-size`: how many bytes of a client's offer are kept.
@@ -44,9 +44,9 @@ pub struct Acceptor {
 pub(super) struct Choice {
     pub(super) config: Arc<ServerConfig>,
     /// The verifier of client certificates.
-    pub(super) clients: Option<Arc<Clients>>,
+    pub(super) verifier: Option<Arc<ClientVerifier>>,
     /// The certificate itself.
-    pub(super) own: Arc<[u8]>,
+    pub(super) der: Arc<[u8]>,
     /// Its name for the runtime API.
     name: Option<Arc<str>>,
     pub(super) key: Arc<CertifiedKey>,
@@ -58,19 +58,19 @@ pub(super) struct Choice {
 
 /// The only certificate of a configuration.
 #[derive(Debug, Default)]
-struct Only {
+struct FixedCertificate {
     key: Option<Arc<CertifiedKey>>,
     /// The same certificate with an OCSP response, and the Unix times at which that is valid. Clients refuse a
     /// certificate with an expired response.
     stapled: Option<(Arc<CertifiedKey>, Range<i64>)>,
 }
 
-impl Only {
+impl FixedCertificate {
     fn new(key: &Arc<CertifiedKey>, response: Option<&[u8]>) -> Self {
         let stapled = response.and_then(|der| {
             let response = ocsp::Response::parse(der)?;
             let own = x509::Certificate::parse(key.cert.first()?)?;
-            let counts = response.counts().filter(|_| response.is_for(&own))?;
+            let counts = response.staple_period().filter(|_| response.is_for(&own))?;
             let key = CertifiedKey { ocsp: Some(der.to_vec()), ..CertifiedKey::clone(key) };
             Some((Arc::new(key), counts))
         });
@@ -78,7 +78,7 @@ impl Only {
     }
 }
 
-impl ResolvesServerCert for Only {
+impl ResolvesServerCert for FixedCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let now = sys::clock::unix_now().as_secs().cast_signed();
         let stapled = self.stapled.as_ref().filter(|(_, counts)| counts.contains(&now));
@@ -88,38 +88,39 @@ impl ResolvesServerCert for Only {
 
 /// Client verifiers in use, by their rules, whether they name CAs, and their signature schemes. A revocation list is
 /// large, and a `crt-list` may have thousands of lines with the same one.
-static JUDGES: LazyLock<Judges> = LazyLock::new(Mutex::default);
-type Judges = Mutex<HashMap<(Vec<u8>, bool, Vec<u16>), Weak<Clients>>>;
+static VERIFIERS: LazyLock<Verifiers> = LazyLock::new(Mutex::default);
+type Verifiers = Mutex<HashMap<(Vec<u8>, bool, Vec<u16>), Weak<ClientVerifier>>>;
 
 /// Drops the verifiers that are no longer in use.
 pub(super) fn forget_unused() {
-    lock(&JUDGES).retain(|_, it| it.strong_count() > 0);
+    lock(&VERIFIERS).retain(|_, it| it.strong_count() > 0);
 }
 
 /// Settings without a certificate yet, the client verifier, and the allowed signature schemes.
-type Base = (ServerConfig, Option<Arc<Clients>>, Allowed);
+type Base = (ServerConfig, Option<Arc<ClientVerifier>>, Allowed);
 
 /// The client verifier for a line with these [`sessions::rules`].
-fn judge(tls: &ServerTls, rules: &[u8]) -> Result<Arc<Clients>, String> {
-    let authorities = [tls.authorities.as_deref(), tls.unnamed_authorities.as_deref()];
-    if authorities == [None, None] {
+fn client_verifier(tls: &ServerTls, rules: &[u8]) -> Result<Arc<ClientVerifier>, String> {
+    let cas = [tls.ca_file.as_deref(), tls.ca_verify_file.as_deref()];
+    if cas == [None, None] {
         return Err("verify needs a ca-file".to_owned());
     }
     let signatures = Allowed::client(&tls.versions)?;
     let schemes = signatures.offer().into_iter().map(u16::from).collect();
-    let name = (rules.to_vec(), tls.no_names, schemes);
-    if let Some(known) = lock(&JUDGES).get(&name).and_then(Weak::upgrade) {
+    let name = (rules.to_vec(), tls.no_ca_names, schemes);
+    if let Some(known) = lock(&VERIFIERS).get(&name).and_then(Weak::upgrade) {
         return Ok(known);
     }
     let ignored = [&tls.ignored_errors, &tls.ignored_ca_errors].map(Clone::clone);
     let required = tls.verify == Verify::Required;
-    let clients = Clients::new(authorities, tls.revoked.as_deref(), required, ignored);
-    let ca_files = [tls.authorities.as_ref(), tls.unnamed_authorities.as_ref()];
-    let clients = clients.map_err(|error| naming_file(error, &ca_files, tls.revoked.as_ref()))?;
-    let clients = clients.signing(signatures);
-    let clients = Arc::new(if tls.no_names { clients.unnamed() } else { clients });
-    lock(&JUDGES).insert(name, Arc::downgrade(&clients));
-    Ok(clients)
+    let verifier = ClientVerifier::new(cas, tls.crl_file.as_deref(), required, ignored);
+    let ca_files = [tls.ca_file.as_ref(), tls.ca_verify_file.as_ref()];
+    let verifier =
+        verifier.map_err(|error| naming_file(error, &ca_files, tls.crl_file.as_ref()))?;
+    let verifier = verifier.signing(signatures);
+    let verifier = Arc::new(if tls.no_ca_names { verifier.unnamed() } else { verifier });
+    lock(&VERIFIERS).insert(name, Arc::downgrade(&verifier));
+    Ok(verifier)
 }
 
 fn base(tls: &ServerTls) -> Result<Base, String> {
@@ -129,16 +130,16 @@ fn base(tls: &ServerTls) -> Result<Base, String> {
         .map_err(|error| error.to_string())?;
     let rules = (tls.verify != Verify::None).then(|| sessions::rules(tls));
     let rules = rules.as_ref().map(AsRef::as_ref);
-    let clients = rules.map(|rules| judge(tls, rules)).transpose()?;
-    let builder = match &clients {
-        Some(clients) => builder.with_client_cert_verifier(Arc::clone(clients) as _),
+    let verifier = rules.map(|rules| client_verifier(tls, rules)).transpose()?;
+    let builder = match &verifier {
+        Some(verifier) => builder.with_client_cert_verifier(Arc::clone(verifier) as _),
         None => builder.with_no_client_auth(),
     };
-    let mut config = builder.with_cert_resolver(Arc::new(Only::default()));
+    let mut config = builder.with_cert_resolver(Arc::new(FixedCertificate::default()));
     config.alpn_protocols.clone_from(&tls.alpn);
     // Configured ciphers imply the server's order, unless the line prefers the client's.
     let named = tls.versions.ciphers.is_some() || tls.versions.suites.is_some();
-    config.ignore_client_order = named && !tls.client_order;
+    config.ignore_client_order = named && !tls.prefer_client_ciphers;
     config.send_tls13_tickets = 1;
     // Without tickets sessions are kept here.
     config.session_storage = sessions::storage(rules);
@@ -148,16 +149,17 @@ fn base(tls: &ServerTls) -> Result<Base, String> {
     {
         config.ticketer = tickets;
     }
-    Ok((config, clients, Allowed::server(&tls.versions, false)?))
+    Ok((config, verifier, Allowed::server(&tls.versions, false)?))
 }
 
 /// Settings that serve one certificate to every client. `pem` includes its key.
 ///
 /// # Errors
 /// The certificate cannot be used.
-pub fn only(tls: &ServerTls, pem: &[u8]) -> Result<Arc<ServerConfig>, String> {
+pub fn single_certificate(tls: &ServerTls, pem: &[u8]) -> Result<Arc<ServerConfig>, String> {
     let (mut config, ..) = base(tls)?;
-    config.cert_resolver = Arc::new(Only::new(&Arc::new(certified(pem)?), None));
+    config.cert_resolver =
+        Arc::new(FixedCertificate::new(&Arc::new(parse_certified_key(pem)?), None));
     Ok(Arc::new(config))
 }
 
@@ -173,14 +175,14 @@ pub fn served_names(certificate: &Certificate, own: &[u8]) -> (Vec<String>, Vec<
 }
 
 /// Whether the certificate at this index of a line serves clients without a known name, unless `strict-sni` is set.
-pub fn is_default(tls: &ServerTls, place: usize) -> bool {
+pub fn is_default(tls: &ServerTls, index: usize) -> bool {
     // If `site.pem.rsa` is a default, so is `site.pem.ecdsa`.
     let bundle = |path: &Path| {
         let kind = path.extension()?.to_str()?;
         matches!(kind, "rsa" | "ecdsa" | "dsa").then(|| path.with_extension(""))
     };
-    let (first, it) = (&tls.certificates[0], &tls.certificates[place]);
-    place == 0
+    let (first, it) = (&tls.certificates[0], &tls.certificates[index]);
+    index == 0
         || it.is_default
         || bundle(&it.path).is_some_and(|own| Some(own) == bundle(&first.path))
 }
@@ -192,33 +194,34 @@ impl Acceptor {
     /// A certificate, key or list cannot be used; the text says which.
     pub fn new(tls: &ServerTls) -> Result<Self, String> {
         let common = base(tls)?;
-        let nobody = Arc::new(common.0.clone());
-        let captured = tls.captured;
-        let record = (1..16384).contains(&tls.record).then(|| tls.record.max(32) as u16);
+        let without_certificate = Arc::new(common.0.clone());
+        let captured = tls.capture_size;
+        let record = (1..16384).contains(&tls.max_record).then(|| tls.max_record.max(32) as u16);
         let issuer = tls
-            .issuer
+            .ca_sign_file
             .as_ref()
             .map(|file| Issuer::new(&file.pem).map_err(|error| format!("{}: {error}", file.path)));
         let issuer = issuer.transpose()?;
         let (names, default) = (HashMap::new(), Vec::new());
         let strict = tls.strict_sni;
-        let mut all = Self { names, default, strict, nobody, issuer, captured, record };
+        let mut all =
+            Self { names, default, strict, without_certificate, issuer, captured, record };
         // Each line with options copies this. A list may have thousands, most of them with the same ones.
         let line = ServerTls { certificates: Vec::new(), ..tls.clone() };
-        let mut bases = HashMap::<_, (&Arc<OwnTls>, Base)>::new();
-        for (place, certificate) in tls.certificates.iter().enumerate() {
+        let mut bases = HashMap::<_, (&Arc<CrtListOptions>, Base)>::new();
+        for (index, certificate) in tls.certificates.iter().enumerate() {
             let named = |error: String| format!("{}: {error}", certificate.path.display());
             let settings = match &certificate.settings {
                 None => common.clone(),
                 Some(own) => {
-                    let words = certificate.listed.as_ref().map(|it| &it.options);
+                    let words = certificate.list_entry.as_ref().map(|it| &it.options);
                     if bases.get(&words).is_none_or(|(known, _)| *known != own) {
-                        bases.insert(words, (own, base(&own.over(&line)).map_err(named)?));
+                        bases.insert(words, (own, base(&own.merged_with(&line)).map_err(named)?));
                     }
                     bases[&words].1.clone()
                 }
             };
-            all.add(certificate, settings, is_default(tls, place)).map_err(named)?;
+            all.add(certificate, settings, is_default(tls, index)).map_err(named)?;
         }
         if tls.certificates.is_empty() && !strict {
             return Err("no certificate: add 'crt'".to_owned());
@@ -232,16 +235,18 @@ impl Acceptor {
         settings: Base,
         is_default: bool,
     ) -> Result<(), String> {
-        let (mut config, clients, signatures) = settings;
-        let key = signatures.limit(held(certificate)?);
+        let (mut config, verifier, signatures) = settings;
+        let key = signatures.limit(cached_key(certificate)?);
         let own: Arc<[u8]> = key.cert.first().map_or(&[][..], |der| der).into();
         let (names, mut excluded) = served_names(certificate, &own);
         // `!` limits only wildcards: a name that the line spells out keeps its settings, such as `verify`.
         excluded.retain(|name| !names.contains(name));
-        config.cert_resolver = Arc::new(Only::new(&key, certificate.response.as_deref()));
+        config.cert_resolver =
+            Arc::new(FixedCertificate::new(&key, certificate.ocsp_response.as_deref()));
         let (config, is_temporary) = (Arc::new(config), certificate.pem.is_empty());
         let name = Some(Arc::from(certificate.path.to_string_lossy()));
-        let choice = Arc::new(Choice { config, clients, own, name, key, excluded, is_temporary });
+        let choice =
+            Arc::new(Choice { config, verifier, der: own, name, key, excluded, is_temporary });
         for name in names {
             self.names.entry(name).or_default().push(Arc::clone(&choice));
         }
@@ -287,9 +292,11 @@ impl Acceptor {
     /// The settings of what [`Self::choose`] has found, for one handshake.
     pub(super) fn config(&self, choice: Option<&Choice>) -> Arc<ServerConfig> {
         match choice {
-            Some(Choice { config, clients: Some(_), .. }) => Arc::new(sessions::inheriting(config)),
+            Some(Choice { config, verifier: Some(_), .. }) => {
+                Arc::new(sessions::inheriting(config))
+            }
             Some(Choice { config, .. }) => Arc::clone(config),
-            None => Arc::clone(&self.nobody),
+            None => Arc::clone(&self.without_certificate),
         }
     }
 }
@@ -307,12 +314,13 @@ fn best<'a>(
     for list in lists {
         // A client must not bypass client certificate verification through its choice of algorithms.
         let is_open = |it: &&&Arc<Choice>| first.is_none_or(|first| first.asks_no_more_than(it));
-        let judged = || list.iter().filter(|choice| choice.speaks(hello)).filter(is_open);
-        if let Some(found) = judged().find(is_ecdsa) {
+        let supported =
+            || list.iter().filter(|choice| choice.is_supported_by(hello)).filter(is_open);
+        if let Some(found) = supported().find(is_ecdsa) {
             let serves = |it: &&Arc<Choice>| !it.has_expired() && signs_in_tls13(&*it.key.key);
             return Some(Arc::clone(other_kind.filter(serves).unwrap_or(found)));
         }
-        other_kind = other_kind.or_else(|| judged().next().copied());
+        other_kind = other_kind.or_else(|| supported().next().copied());
         first = first.or_else(|| list.first().copied());
     }
     other_kind.or(first).cloned()
@@ -320,13 +328,13 @@ fn best<'a>(
 
 impl Choice {
     fn has_expired(&self) -> bool {
-        let end = x509::Certificate::parse(&self.own).and_then(|it| x509::seconds(it.not_after));
+        let end = x509::Certificate::parse(&self.der).and_then(|it| x509::seconds(it.not_after));
         end.is_some_and(|end| end < sys::clock::unix_now().as_secs().cast_signed())
     }
 
     /// Whether every client that passes the verification of `other` also passes this one's.
     fn asks_no_more_than(&self, other: &Self) -> bool {
-        match (&self.clients, &other.clients) {
+        match (&self.verifier, &other.verifier) {
             (None, _) => true,
             (Some(own), Some(other)) => Arc::ptr_eq(own, other),
             (Some(_), None) => false,
@@ -338,12 +346,12 @@ impl Choice {
         let key = Arc::new(key);
         let own = key.cert.first().map_or(&[][..], |der| der).into();
         let mut config = ServerConfig::clone(&self.config);
-        config.cert_resolver = Arc::new(Only::new(&key, None));
-        let clients = self.clients.clone();
+        config.cert_resolver = Arc::new(FixedCertificate::new(&key, None));
+        let verifier = self.verifier.clone();
         Self {
             config: Arc::new(config),
-            clients,
-            own,
+            verifier,
+            der: own,
             name: None,
             key,
             excluded: Vec::new(),
@@ -352,20 +360,21 @@ impl Choice {
     }
 
     /// Adds our certificate, and the verification result of the client's, to the session data.
-    pub(super) fn add_facts(&self, session: &CommonState, tls: &mut inputs::Tls) {
-        tls.own = Arc::clone(&self.own);
+    pub(super) fn add_session_info(&self, session: &CommonState, tls: &mut inputs::Tls) {
+        tls.own = Arc::clone(&self.der);
         tls.own_name.clone_from(&self.name);
-        let Some((clients, chain)) = self.clients.as_ref().zip(session.peer_certificates()) else {
+        let Some((verifier, chain)) = self.verifier.as_ref().zip(session.peer_certificates())
+        else {
             return;
         };
-        tls.trust = Some(Arc::new(inputs::Trust::new(Arc::clone(clients) as _)));
-        if clients.is_lenient() {
-            tls.verified = clients.judge(chain, UnixTime::now());
+        tls.trust = Some(Arc::new(inputs::Trust::new(Arc::clone(verifier) as _)));
+        if verifier.is_lenient() {
+            tls.verified = verifier.judge(chain, UnixTime::now());
         }
     }
 
     /// Whether the client supports this key's signatures, and a cipher suite for it.
-    fn speaks(&self, hello: &ClientHello<'_>) -> bool {
+    fn is_supported_by(&self, hello: &ClientHello<'_>) -> bool {
         let fits = |suite: &SupportedCipherSuite| match suite {
             SupportedCipherSuite::Tls13(_) => true,
             SupportedCipherSuite::Tls12(suite) => {

@@ -15,7 +15,7 @@ use super::odd_name::Transcript;
 
 /// The record limit of a TLS 1.2 connection, which cannot update its keys. rustls would close it after 2^24 records,
 /// which a busy one sends in hours; OpenSSL has no limit.
-const MOST_RECORDS: u64 = 1 << 40;
+const MAX_RECORDS: u64 = 1 << 40;
 
 /// A provider with all supported algorithms. It is built once, because rustls needs `'static` suites.
 pub(super) fn provider() -> Arc<CryptoProvider> {
@@ -27,7 +27,7 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
     for suite in &mut Arc::make_mut(&mut provider).cipher_suites {
         match suite {
             SupportedCipherSuite::Tls12(suite) => {
-                let confidentiality_limit = suite.common.confidentiality_limit.max(MOST_RECORDS);
+                let confidentiality_limit = suite.common.confidentiality_limit.max(MAX_RECORDS);
                 let common = CipherSuiteCommon { confidentiality_limit, ..own(&suite.common) };
                 *suite = Box::leak(Box::new(Tls12CipherSuite { common, ..**suite }));
             }
@@ -50,7 +50,7 @@ pub(super) fn allowed(
     let mut provider = None;
     let mut change = || CryptoProvider::clone(&PROVIDER);
     let none = |what: &str, text: &str| {
-        format!("{what} '{text}': the TLS library supports none of them, only {}", has(what))
+        format!("{what} '{text}': the TLS library supports none of them, only {}", supported(what))
     };
     let is_13 = |it: &SupportedCipherSuite| it.tls13().is_some();
     for (text, of_13) in [(&wanted.ciphers, false), (&wanted.suites, true)] {
@@ -74,20 +74,19 @@ pub(super) fn allowed(
             return Err(none("curves", text));
         }
     }
-    if wanted.most.is_some_and(|most| most < 13) {
+    if wanted.max.is_some_and(|max| max < 13) {
         // TLS 1.3 suites fit any key, and the remaining suites decide which certificate is selected.
         provider.get_or_insert_with(&mut change).cipher_suites.retain(|it| !is_13(it));
     }
     let provider = provider.map_or_else(|| Arc::clone(&PROVIDER), Arc::new);
     let between = |version| {
-        wanted.least.is_none_or(|least| least <= version)
-            && wanted.most.is_none_or(|most| version <= most)
+        wanted.min.is_none_or(|min| min <= version) && wanted.max.is_none_or(|max| version <= max)
     };
     let has_suites = |of_13| provider.cipher_suites.iter().any(|it| is_13(it) == of_13);
     let both = [(12, false, &rustls::version::TLS12), (13, true, &rustls::version::TLS13)];
-    let codec = both.iter().filter(|(version, ..)| between(*version));
-    let possible: Vec<_> = codec.clone().filter(|(_, of_13, _)| has_suites(*of_13)).collect();
-    match (codec.count(), possible.is_empty(), &wanted.ciphers, &wanted.suites) {
+    let in_range = both.iter().filter(|(version, ..)| between(*version));
+    let possible: Vec<_> = in_range.clone().filter(|(_, of_13, _)| has_suites(*of_13)).collect();
+    match (in_range.count(), possible.is_empty(), &wanted.ciphers, &wanted.suites) {
         (0, ..) => {
             Err("only TLS 1.2 and 1.3 are supported, and the settings allow neither".to_owned())
         }
@@ -100,7 +99,7 @@ pub(super) fn allowed(
     }
 }
 
-fn has(what: &str) -> &'static str {
+fn supported(what: &str) -> &'static str {
     match what {
         "curves" => "X25519, P-256 and P-384",
         _ => "AES-GCM and ChaCha20 with ECDHE",
@@ -115,19 +114,19 @@ mod tests {
     fn busy_connections_of_tls_12_are_not_closed() {
         for suite in &PROVIDER.cipher_suites {
             if let SupportedCipherSuite::Tls12(suite) = suite {
-                assert!(suite.common.confidentiality_limit >= MOST_RECORDS, "{suite:?}");
+                assert!(suite.common.confidentiality_limit >= MAX_RECORDS, "{suite:?}");
             }
         }
     }
 
     #[test]
-    fn versions_without_ciphers_are_not_spoken() {
+    fn versions_without_ciphers_are_disabled() {
         let text = |text: &str| Some(text.to_owned());
         let mut wanted = Versions::default();
         wanted.ciphers = text("kRSA");
         let (_, versions) = allowed(&wanted).expect("TLS 1.3 is left");
         assert_eq!(versions, [&rustls::version::TLS13]);
-        wanted.most = Some(12);
+        wanted.max = Some(12);
         let error = allowed(&wanted).expect_err("nothing is left");
         assert!(error.starts_with("ciphers 'kRSA'"), "{error}");
         let mut wanted = Versions::default();

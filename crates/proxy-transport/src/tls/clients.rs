@@ -8,33 +8,33 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use sample::inputs::{Authorities, Verified};
 use x509::Purpose;
-use x509::judge::{Flaw, Judge, error, handshake, listed};
+use x509::judge::{ChainVerifier, VerifyError, error, handshake, root_store};
 
 use super::signature::Allowed;
 
 /// Implements `verify` on a `bind` line.
 #[derive(Debug)]
-pub(super) struct Clients {
+pub(super) struct ClientVerifier {
     is_required: bool,
     /// The CA names from `ca-file` that are sent to clients.
     names: Vec<DistinguishedName>,
-    judge: Judge,
+    judge: ChainVerifier,
     /// `crt-ignore-err` and `ca-ignore-err`: `None`: no error; empty: any.
     ignored: [Option<Vec<u32>>; 2],
     signatures: Allowed,
 }
 
-impl Clients {
+impl ClientVerifier {
     /// `cas`: the CAs whose names are sent to clients, and the others.
     pub(super) fn new(
-        authorities: [Option<&[u8]>; 2],
+        cas: [Option<&[u8]>; 2],
         revoked: Option<&[u8]>,
         required: bool,
         ignored: [Option<Vec<u32>>; 2],
     ) -> Result<Self, String> {
-        let named = authorities[0].map(listed).transpose()?;
-        let all = authorities.into_iter().flatten().collect::<Vec<_>>().join(&b'\n');
-        let judge = Judge::new(&all, revoked, Purpose::Client)?;
+        let named = cas[0].map(root_store).transpose()?;
+        let all = cas.into_iter().flatten().collect::<Vec<_>>().join(&b'\n');
+        let judge = ChainVerifier::new(&all, revoked, Purpose::Client)?;
         let mut names = named.map(|named| named.subjects()).unwrap_or_default();
         // A directory may contain each CA several times, and Java refuses messages over 32 kB.
         let mut seen = HashSet::new();
@@ -61,25 +61,25 @@ impl Clients {
     /// The verification errors of a client's certificate and of its CAs.
     pub(super) fn judge(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verified {
         let Some((leaf, sent)) = chain.split_first() else { return Verified::default() };
-        told(&self.flaws(leaf, sent, now))
+        summarize(&self.flaws(leaf, sent, now))
     }
 
     /// The errors of a chain, in OpenSSL's order.
-    fn flaws(&self, leaf: &[u8], sent: &[CertificateDer<'_>], now: UnixTime) -> Vec<Flaw> {
-        let mut flaws = self.judge.flaws(leaf, sent, Purpose::Client, now);
-        flaws.sort_by_key(Flaw::turn);
+    fn flaws(&self, leaf: &[u8], sent: &[CertificateDer<'_>], now: UnixTime) -> Vec<VerifyError> {
+        let mut flaws = self.judge.verify(leaf, sent, Purpose::Client, now);
+        flaws.sort_by_key(VerifyError::order);
         flaws
     }
 
-    fn is_ignored(&self, flaw: &Flaw) -> bool {
+    fn is_ignored(&self, flaw: &VerifyError) -> bool {
         let ignored = &self.ignored[usize::from(flaw.depth > 0)];
-        ignored.as_ref().is_some_and(|all| all.is_empty() || all.contains(&flaw.number))
+        ignored.as_ref().is_some_and(|all| all.is_empty() || all.contains(&flaw.code))
     }
 }
 
 /// Summarises the errors as HAProxy does, except that an error that a rule may ignore never hides a forged signature.
-fn told(flaws: &[Flaw]) -> Verified {
-    let number = |flaw: Option<&Flaw>| flaw.map_or(0, |it| it.number);
+fn summarize(flaws: &[VerifyError]) -> Verified {
+    let number = |flaw: Option<&VerifyError>| flaw.map_or(0, |it| it.code);
     let forged = flaws.iter().filter(|it| it.is_forgery());
     let ranked = forged.clone().chain(flaws);
     let above = ranked.clone().find(|it| it.depth > 0);
@@ -93,13 +93,13 @@ fn told(flaws: &[Flaw]) -> Verified {
     }
 }
 
-impl Authorities for Clients {
+impl Authorities for ClientVerifier {
     fn root(&self, chain: &[Vec<u8>]) -> Option<Vec<u8>> {
         self.judge.root(chain, Purpose::Client, UnixTime::now())
     }
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         self.is_required
     }
@@ -119,8 +119,8 @@ impl ClientCertVerifier for Clients {
             None => Ok(ClientCertVerified::assertion()),
             Some(fatal) => {
                 let chain = [std::slice::from_ref(end_entity), intermediates].concat();
-                super::unfinished::refuse(&chain, told(&flaws[..=fatal]));
-                Err(error(flaws[fatal].number))
+                super::unfinished::refuse(&chain, summarize(&flaws[..=fatal]));
+                Err(error(flaws[fatal].code))
             }
         }
     }
@@ -152,14 +152,15 @@ impl ClientCertVerifier for Clients {
 
 #[cfg(test)]
 mod tests {
-    use super::{Flaw, told};
+    use super::{VerifyError, summarize};
 
     #[test]
     fn neither_an_expired_list_nor_a_date_hides_a_forged_signature() {
         let of = |numbers: &[u32]| {
-            let flaws: Vec<_> = numbers.iter().map(|&number| Flaw { depth: 0, number }).collect();
-            let told = told(&flaws);
-            (told.own, told.last)
+            let flaws: Vec<_> =
+                numbers.iter().map(|&code| VerifyError { depth: 0, code }).collect();
+            let summary = summarize(&flaws);
+            (summary.own, summary.last)
         };
         assert_eq!(of(&[12, 10]), (12, 10));
         assert_eq!(of(&[12, 7, 10]), (7, 7));

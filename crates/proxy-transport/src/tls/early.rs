@@ -12,7 +12,7 @@ use sample::handshake::RawHello;
 const EXTENSION: u16 = 42;
 /// How many bytes are skipped. Tickets allow 16 kB, but rustls counts each record again whenever more bytes arrive
 /// behind it: with its own limit, half of that breaks the connection.
-const MOST: u32 = 1 << 20;
+const MAX_SKIPPED: u32 = 1 << 20;
 
 /// Whether the hello says that early data follows.
 pub(super) fn is_announced(hello: &RawHello) -> bool {
@@ -20,8 +20,8 @@ pub(super) fn is_announced(hello: &RawHello) -> bool {
 }
 
 /// Changes the settings for the handshake of such a client.
-pub(super) fn pass_over(config: &mut ServerConfig) {
-    config.max_early_data_size = MOST;
+pub(super) fn skip(config: &mut ServerConfig) {
+    config.max_early_data_size = MAX_SKIPPED;
     // With that limit the library would accept the data of a stored session, and allow it in new tickets.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;

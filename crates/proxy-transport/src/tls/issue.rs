@@ -12,14 +12,14 @@ use rustls::sign::CertifiedKey;
 use x509::Certificate;
 use x509::issue::{self, Algorithm, AltName, Extension, Template};
 
-use super::certified;
 use super::choice::Choice;
+use super::parse_certified_key;
 
 const DAY: u64 = 24 * 60 * 60;
 /// A certificate is valid for a year, and is reissued after this many seconds.
-const KEPT: u64 = 30 * DAY;
+const RENEW_AFTER: u64 = 30 * DAY;
 /// The cache is cleared when it holds this many certificates.
-const MOST: usize = 1000;
+const MAX_CACHED: usize = 1000;
 
 /// The CA's possible signature schemes, and their identifiers in a certificate.
 const ALGORITHMS: [(SignatureScheme, Algorithm); 5] = [
@@ -33,9 +33,9 @@ const ALGORITHMS: [(SignatureScheme, Algorithm); 5] = [
 /// A CA, with the certificates that it has signed.
 #[derive(Debug)]
 pub(super) struct Issuer {
-    authority: CertifiedKey,
+    ca: CertifiedKey,
     /// Each with the time at which it was signed.
-    made: Mutex<HashMap<String, (u64, Arc<Choice>)>>,
+    cache: Mutex<HashMap<String, (u64, Arc<Choice>)>>,
 }
 
 impl Issuer {
@@ -44,22 +44,22 @@ impl Issuer {
     /// # Errors
     /// The certificate or the key is missing or unusable.
     pub(super) fn new(pem: &[u8]) -> Result<Self, String> {
-        Ok(Self { authority: certified(pem)?, made: Mutex::default() })
+        Ok(Self { ca: parse_certified_key(pem)?, cache: Mutex::default() })
     }
 
     /// The certificate for this name, with the key and settings of `model`. `now` is in seconds since 1970.
     pub(super) fn choice(&self, name: &str, model: &Choice, now: u64) -> Option<Arc<Choice>> {
-        if let Some((signed, known)) = lock(&self.made).get(name)
-            && now.checked_sub(*signed).is_some_and(|age| age < KEPT)
+        if let Some((signed, known)) = lock(&self.cache).get(name)
+            && now.checked_sub(*signed).is_some_and(|age| age < RENEW_AFTER)
         {
             return Some(Arc::clone(known));
         }
-        let der = CertificateDer::from(self.sign(name, &model.own, now)?);
-        let chain = [&[der], &self.authority.cert[..]].concat();
+        let der = CertificateDer::from(self.sign(name, &model.der, now)?);
+        let chain = [&[der], &self.ca.cert[..]].concat();
         let key = CertifiedKey::new(chain, Arc::clone(&model.key.key));
         let choice = Arc::new(model.with(key));
-        let mut made = lock(&self.made);
-        if made.len() >= MOST {
+        let mut made = lock(&self.cache);
+        if made.len() >= MAX_CACHED {
             made.clear();
         }
         made.insert(name.to_owned(), (now, Arc::clone(&choice)));
@@ -68,18 +68,18 @@ impl Issuer {
 
     /// A certificate for a name, with the key of another one.
     fn sign(&self, name: &str, of: &[u8], now: u64) -> Option<Vec<u8>> {
-        let authority = Certificate::parse(self.authority.cert.first()?)?;
+        let ca = Certificate::parse(self.ca.cert.first()?)?;
         let schemes = ALGORITHMS.map(|(scheme, _)| scheme);
-        let signer = self.authority.key.choose_scheme(&schemes)?;
+        let signer = self.ca.key.choose_scheme(&schemes)?;
         let (_, algorithm) =
             ALGORITHMS.into_iter().find(|(scheme, _)| *scheme == signer.scheme())?;
         let own = Certificate::parse(of)?;
         let authority_key_id =
-            authority.key_id().map_or_else(|| sample::sha1(authority.key_bits), <[u8]>::to_vec);
+            ca.key_id().map_or_else(|| sample::sha1(ca.key_bits), <[u8]>::to_vec);
         let content = Template {
             serial: &serial(now),
-            issuer: authority.subject.der,
-            subject: &issue::name(Some(&authority.subject), Some(name)),
+            issuer: ca.subject.der,
+            subject: &issue::name(Some(&ca.subject), Some(name)),
             validity: now - DAY..=now + 365 * DAY,
             public_key: own.whole_key,
             extensions: &[

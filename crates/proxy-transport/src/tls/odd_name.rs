@@ -20,7 +20,7 @@ const NAME: u8 = 0;
 /// An extension type that IANA has reserved, and that no hello has.
 const HIDDEN: u8 = 46;
 /// The longest name that OpenSSL takes.
-const LONGEST: usize = 255;
+const MAX_NAME_LENGTH: usize = 255;
 
 tokio::task_local! {
     /// Whether the name is hidden in the handshake that is being computed.
@@ -40,7 +40,7 @@ pub(super) async fn read_hello(socket: &mut Socket) -> io::Result<(Accepted, boo
         let read = LazyConfigAcceptor::new(Acceptor::default(), both).await;
         match read.map(|start| start.accepted) {
             Ok(hello) => return Ok((hello, is_hidden)),
-            Err(error) if !is_hidden && is_refused(&error) && written(socket).is_some() => {
+            Err(error) if !is_hidden && is_refused(&error) && raw_name(socket).is_some() => {
                 socket.read_again(hide);
                 is_hidden = true;
             }
@@ -62,15 +62,15 @@ pub(super) fn is_refused(error: &io::Error) -> bool {
 
 /// The SNI of the captured hello, in its original case, because rules compare it with `Host`. `None` for a name that
 /// could inject lines into logs or heads.
-pub(super) fn written(socket: &Socket) -> Option<String> {
-    let name = String::from_utf8(ClientHello::name(socket.heard_so_far()?)?).ok()?;
-    (name.len() <= LONGEST && !name.contains(char::is_control)).then_some(name)
+pub(super) fn raw_name(socket: &Socket) -> Option<String> {
+    let name = String::from_utf8(ClientHello::name(socket.captured_input()?)?).ok()?;
+    (name.len() <= MAX_NAME_LENGTH && !name.contains(char::is_control)).then_some(name)
 }
 
 /// Hides the SNI in the `fresh` bytes, which begin at `start` in all that the client has `sent`.
 fn hide(sent: &[u8], start: usize, fresh: &mut [u8]) {
-    for place in ClientHello::places_of_kind(sent, NAME) {
-        if let Some(kind) = place.checked_sub(start).and_then(|at| fresh.get_mut(at)) {
+    for offset in ClientHello::places_of_kind(sent, NAME) {
+        if let Some(kind) = offset.checked_sub(start).and_then(|at| fresh.get_mut(at)) {
             *kind = HIDDEN;
         }
     }
@@ -89,9 +89,9 @@ fn is_hidden() -> bool {
 pub(super) fn as_sent(messages: &[u8]) -> Cow<'_, [u8]> {
     let mut messages = Cow::Borrowed(messages);
     if is_hidden()
-        && let Some(place) = ClientHello::place_of_kind(&messages, HIDDEN)
+        && let Some(offset) = ClientHello::place_of_kind(&messages, HIDDEN)
     {
-        messages.to_mut()[place] = NAME;
+        messages.to_mut()[offset] = NAME;
     }
     messages
 }

@@ -4,7 +4,7 @@
 use std::any::Any;
 use std::sync::{Arc, LazyLock};
 
-use proxy_io::socket::Heard;
+use proxy_io::socket::Capture;
 use quinn_proto::crypto::rustls::QuicServerConfig;
 use quinn_proto::crypto::{
     self, ExportKeyingMaterialError, HeaderKey, KeyPair, Keys, PacketKey, UnsupportedVersion,
@@ -19,18 +19,18 @@ use sample::inputs;
 
 use super::choice::Choice;
 use super::watch::{self, Secrets};
-use super::{Acceptor, PROVIDER, txn};
+use super::{Acceptor, PROVIDER, session_info};
 
 /// The only version of QUIC (RFC 9000).
 pub(crate) const VERSION: u32 = 1;
 
 /// The limit for a client's hello. With new algorithms one takes 2 KB.
-const LONGEST: usize = 65536;
+const MAX_HELLO_LENGTH: usize = 65536;
 /// The header of a handshake message: its type and its length.
 const HEAD: usize = 4;
 
 /// Provides the keys of Initial packets, which anyone can compute.
-static FIRST: LazyLock<Option<Arc<QuicServerConfig>>> = LazyLock::new(|| {
+static INITIAL: LazyLock<Option<Arc<QuicServerConfig>>> = LazyLock::new(|| {
     let config = ServerConfig::builder_with_provider(Arc::clone(&PROVIDER));
     let config = config.with_protocol_versions(&[&TLS13]).ok()?.with_no_client_auth();
     let config = config.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));
@@ -41,16 +41,16 @@ static FIRST: LazyLock<Option<Arc<QuicServerConfig>>> = LazyLock::new(|| {
 pub(crate) struct Crypto {
     pub(crate) acceptor: Arc<Acceptor>,
     /// Whether the configuration uses the secrets of sessions.
-    pub(crate) tells_keys: bool,
+    pub(crate) logs_keys: bool,
 }
 
 impl crypto::ServerConfig for Crypto {
     fn initial_keys(&self, version: u32, to: &ConnectionId) -> Result<Keys, UnsupportedVersion> {
-        FIRST.as_ref().ok_or(UnsupportedVersion)?.initial_keys(version, to)
+        INITIAL.as_ref().ok_or(UnsupportedVersion)?.initial_keys(version, to)
     }
 
     fn retry_tag(&self, version: u32, to: &ConnectionId, packet: &[u8]) -> [u8; 16] {
-        FIRST.as_ref().map_or([0; 16], |first| first.retry_tag(version, to, packet))
+        INITIAL.as_ref().map_or([0; 16], |first| first.retry_tag(version, to, packet))
     }
 
     fn start_session(
@@ -63,12 +63,12 @@ impl crypto::ServerConfig for Crypto {
         Box::new(Session {
             crypto: self,
             ours,
-            heard: Heard::default(),
-            begun: None,
+            capture: Capture::default(),
+            connection: None,
             choice: None,
             secrets: None,
             next: None,
-            told: false,
+            is_hello_reported: false,
         })
     }
 }
@@ -79,14 +79,14 @@ struct Session {
     /// Our QUIC transport parameters.
     ours: Vec<u8>,
     /// The first handshake messages of both sides, without record framing.
-    heard: Heard,
+    capture: Capture,
     /// Created once the hello has selected the settings.
-    begun: Option<Connection>,
+    connection: Option<Connection>,
     choice: Option<Arc<Choice>>,
     secrets: Option<Arc<Secrets>>,
     next: Option<NextKeys>,
     /// quinn has been told that the client's hello was read.
-    told: bool,
+    is_hello_reported: bool,
 }
 
 /// Wraps messages in TLS records, as over TCP.
@@ -101,21 +101,23 @@ fn records(messages: &[u8]) -> Vec<u8> {
 }
 
 /// The error for a client that violates the protocol.
-fn broken(why: String) -> TransportError {
+fn protocol_violation(why: String) -> TransportError {
     TransportError { code: TransportErrorCode::PROTOCOL_VIOLATION, frame: None, reason: why }
 }
 
 impl Session {
     /// Parses the client's hello, and starts TLS with the settings for that client.
-    fn begin(&mut self) -> Result<(), TransportError> {
+    fn start(&mut self) -> Result<(), TransportError> {
         let mut start = rustls::server::Acceptor::default();
-        let records = records(&self.heard.read);
+        let records = records(&self.capture.read);
         let mut input = &records[..];
         while !input.is_empty() {
-            start.read_tls(&mut input).map_err(|error| broken(error.to_string()))?;
+            start.read_tls(&mut input).map_err(|error| protocol_violation(error.to_string()))?;
         }
-        let accepted = start.accept().map_err(|(error, _)| broken(error.to_string()))?;
-        let accepted = accepted.ok_or_else(|| broken("not a TLS handshake message".to_owned()))?;
+        let accepted =
+            start.accept().map_err(|(error, _)| protocol_violation(error.to_string()))?;
+        let accepted =
+            accepted.ok_or_else(|| protocol_violation("not a TLS handshake message".to_owned()))?;
         let hello = accepted.client_hello();
         let acceptor = &self.crypto.acceptor;
         self.choice = acceptor.choose(&hello, hello.server_name());
@@ -123,15 +125,15 @@ impl Session {
         if config.alpn_protocols != [b"h3"] {
             Arc::make_mut(&mut config).alpn_protocols = vec![b"h3".to_vec()];
         }
-        if self.crypto.tells_keys {
+        if self.crypto.logs_keys {
             let secrets = Arc::new(Secrets::default());
             Arc::make_mut(&mut config).key_log = Arc::clone(&secrets) as _;
             self.secrets = Some(secrets);
         }
-        let begun = ServerConnection::new(config, Version::V1, std::mem::take(&mut self.ours));
+        let connection = ServerConnection::new(config, Version::V1, std::mem::take(&mut self.ours));
         // Without TLS 1.3 there is no QUIC.
-        let begun = begun.map_err(|error| broken(error.to_string()))?;
-        self.begun = Some(Connection::Server(begun));
+        let connection = connection.map_err(|error| protocol_violation(error.to_string()))?;
+        self.connection = Some(Connection::Server(connection));
         Ok(())
     }
 }
@@ -144,22 +146,22 @@ impl crypto::Session for Session {
 
     /// A [`inputs::Tls`].
     fn handshake_data(&self) -> Option<Box<dyn Any>> {
-        let begun = self.begun.as_ref().filter(|_| self.told)?;
-        let mut tls: Box<inputs::Tls> = txn(begun);
-        let heard = Heard {
-            read: records(&self.heard.read),
-            written: records(&self.heard.written),
+        let connection = self.connection.as_ref().filter(|_| self.is_hello_reported)?;
+        let mut tls: Box<inputs::Tls> = session_info(connection);
+        let capture = Capture {
+            read: records(&self.capture.read),
+            written: records(&self.capture.written),
             edit: None,
         };
-        if let Connection::Server(server) = begun {
-            let written = sample::handshake::ClientHello::name(&heard.read);
-            tls.sni = server.server_name().map(|name| watch::spelled(name, written));
+        if let Connection::Server(server) = connection {
+            let written = sample::handshake::ClientHello::name(&capture.read);
+            tls.sni = server.server_name().map(|name| watch::original_case(name, written));
         }
-        tls.hello = watch::offer(&heard, self.crypto.acceptor.captured);
+        tls.hello = watch::offer(&capture, self.crypto.acceptor.captured);
         let secrets = self.secrets.as_ref();
-        tls.keys = secrets.and_then(|it| watch::keys([&heard.read, &heard.written], it));
+        tls.keys = secrets.and_then(|it| watch::keys([&capture.read, &capture.written], it));
         if let Some(choice) = &self.choice {
-            choice.add_facts(begun, &mut tls);
+            choice.add_session_info(connection, &mut tls);
         }
         Some(tls)
     }
@@ -177,52 +179,52 @@ impl crypto::Session for Session {
     }
 
     fn is_handshaking(&self) -> bool {
-        self.begun.as_ref().is_none_or(|begun| begun.is_handshaking())
+        self.connection.as_ref().is_none_or(|connection| connection.is_handshaking())
     }
 
     fn read_handshake(&mut self, input: &[u8]) -> Result<bool, TransportError> {
         let hello;
         let mut input = input;
-        if self.begun.is_none() {
-            self.heard.read.extend_from_slice(input);
+        if self.connection.is_none() {
+            self.capture.read.extend_from_slice(input);
             let length = self
-                .heard
+                .capture
                 .read
                 .first_chunk::<HEAD>()
                 .map(|&[_, a, b, c]| HEAD + u32::from_be_bytes([0, a, b, c]) as usize);
             match length {
-                Some(length) if length > LONGEST => {
-                    return Err(broken("the handshake message is too long".to_owned()));
+                Some(length) if length > MAX_HELLO_LENGTH => {
+                    return Err(protocol_violation("the handshake message is too long".to_owned()));
                 }
-                Some(length) if length <= self.heard.read.len() => self.begin()?,
+                Some(length) if length <= self.capture.read.len() => self.start()?,
                 _ => return Ok(false),
             }
-            hello = self.heard.read.clone();
+            hello = self.capture.read.clone();
             input = &hello;
         }
-        let Some(begun) = &mut self.begun else { return Ok(false) };
-        begun.read_hs(input).map_err(|error| match begun.alert() {
+        let Some(connection) = &mut self.connection else { return Ok(false) };
+        connection.read_hs(input).map_err(|error| match connection.alert() {
             Some(alert) => TransportError {
                 code: TransportErrorCode::crypto(alert.into()),
                 frame: None,
                 reason: error.to_string(),
             },
-            None => broken(error.to_string()),
+            None => protocol_violation(error.to_string()),
         })?;
-        Ok(!std::mem::replace(&mut self.told, true))
+        Ok(!std::mem::replace(&mut self.is_hello_reported, true))
     }
 
     fn transport_parameters(&self) -> Result<Option<TransportParameters>, TransportError> {
-        let theirs = self.begun.as_ref().and_then(Connection::quic_transport_parameters);
+        let theirs = self.connection.as_ref().and_then(Connection::quic_transport_parameters);
         let theirs = theirs.map(|mut theirs| TransportParameters::read(Side::Server, &mut theirs));
         Ok(theirs.transpose()?)
     }
 
     fn write_handshake(&mut self, out: &mut Vec<u8>) -> Option<Keys> {
         let start = out.len();
-        let change = self.begun.as_mut()?.write_hs(out);
-        if self.secrets.is_some() && self.heard.written.is_empty() {
-            self.heard.written.extend_from_slice(&out[start..]);
+        let change = self.connection.as_mut()?.write_hs(out);
+        if self.secrets.is_some() && self.capture.written.is_empty() {
+            self.capture.written.extend_from_slice(&out[start..]);
         }
         let keys = match change? {
             KeyChange::Handshake { keys } => keys,
@@ -259,8 +261,8 @@ impl crypto::Session for Session {
         label: &[u8],
         context: &[u8],
     ) -> Result<(), ExportKeyingMaterialError> {
-        let begun = self.begun.as_ref().ok_or(ExportKeyingMaterialError)?;
-        let exported = begun.export_keying_material(out, label, Some(context));
+        let connection = self.connection.as_ref().ok_or(ExportKeyingMaterialError)?;
+        let exported = connection.export_keying_material(out, label, Some(context));
         exported.map(drop).map_err(|_| ExportKeyingMaterialError)
     }
 }

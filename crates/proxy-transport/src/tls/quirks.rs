@@ -37,7 +37,7 @@ impl Quirks {
     /// Changes the settings for this client's handshake. `record`: `tune.ssl.maxrecord`.
     pub(super) fn adapt(self, config: &mut Arc<ServerConfig>, record: Option<u16>) {
         if self.has_early_data {
-            early::pass_over(Arc::make_mut(config));
+            early::skip(Arc::make_mut(config));
         }
         if self.may_fail_on_ticket {
             Arc::make_mut(config).send_tls13_tickets = 0;

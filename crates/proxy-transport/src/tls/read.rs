@@ -28,7 +28,7 @@ pub(crate) fn poll(
         failed @ Poll::Ready(Err(_)) => failed,
         read => {
             if !had_output && stream.get_ref().1.wants_write() {
-                tell_of_renegotiation(stream);
+                warn_of_renegotiation(stream);
             }
             read
         }
@@ -50,14 +50,14 @@ fn has_read_rest(
 /// Called when a read made rustls queue output. In TLS 1.2 that is its refusal to renegotiate, which it reports in no
 /// other way. The request then hits `timeout server`, and nothing else shows why.
 #[cold]
-fn tell_of_renegotiation(stream: &TlsStream<Socket>) {
-    static SAID: Once = Once::new();
+fn warn_of_renegotiation(stream: &TlsStream<Socket>) {
+    static LOGGED: Once = Once::new();
     let (socket, session) = stream.get_ref();
     if matches!(stream, TlsStream::Client(_))
         && session.protocol_version() == Some(ProtocolVersion::TLSv1_2)
         && let Some(server) = socket.options().and_then(|it| it.peer_addr().ok()?.as_socket())
     {
-        SAID.call_once(|| {
+        LOGGED.call_once(|| {
             log::warn!(
                 "the server at {server} wants to renegotiate TLS, which is not supported, so \
                  such requests fail. If it requires a client certificate on some paths, \

@@ -14,16 +14,17 @@ use rustls::server::{ProducesTickets, ServerSessionMemoryCache, StoresServerSess
 
 /// Ticket keys, shared by all listeners and generations so that sessions outlive a reload. Not for lines that verify
 /// client certificates: a ticket would replace a certificate that was never presented.
-static TICKETS: LazyLock<Option<Arc<dyn ProducesTickets>>> = LazyLock::new(own);
+static TICKETS: LazyLock<Option<Arc<dyn ProducesTickets>>> = LazyLock::new(rotating_ticketer);
 /// The session cache for clients without tickets, shared in the same way.
-static KEPT: LazyLock<Arc<Aging<Cache>>> =
-    LazyLock::new(|| kept(|| ServerSessionMemoryCache::new(MOST.load(Ordering::Relaxed) as usize)));
+static CACHE: LazyLock<Arc<Aging<Cache>>> = LazyLock::new(|| {
+    new_cache(|| ServerSessionMemoryCache::new(CACHE_SIZE.load(Ordering::Relaxed) as usize))
+});
 /// `tune.ssl.lifetime` in seconds.
 static LIFETIME: AtomicU32 = AtomicU32::new(300);
 /// `tune.ssl.cachesize`
-static MOST: AtomicU32 = AtomicU32::new(20_000);
+static CACHE_SIZE: AtomicU32 = AtomicU32::new(20_000);
 /// The cache size for lines that verify client certificates, per set of [`rules`].
-const FEW: usize = 1024;
+const PRIVATE_CACHE_SIZE: usize = 1024;
 /// The caches and ticket keys of lines that verify client certificates, by their [`rules`]. A `crt-list` may have
 /// thousands of lines with the same rules.
 static PRIVATE: LazyLock<Mutex<HashMap<Vec<u8>, Private>>> = LazyLock::new(Mutex::default);
@@ -33,18 +34,18 @@ type Cache = LazyLock<Arc<ServerSessionMemoryCache>>;
 /// A session cache and a ticket producer.
 type Private = (Arc<Aging<Cache>>, Option<Arc<dyn ProducesTickets>>);
 /// The length of a key's name in a ticket.
-const NAME: usize = 16;
+const KEY_NAME_LENGTH: usize = 16;
 
 /// Applies the settings of `global`.
 pub fn configure(global: &Global) {
     let lifetime = global.tls.lifetime.map_or(300, |it| it.as_secs().clamp(1, 86400) as u32);
     LIFETIME.store(lifetime, Ordering::Relaxed);
-    MOST.store(global.tls.sessions.unwrap_or(20_000), Ordering::Relaxed);
+    CACHE_SIZE.store(global.tls.sessions.unwrap_or(20_000), Ordering::Relaxed);
 }
 
 /// A digest of the rules by which a line verifies client certificates.
 pub(super) fn rules(tls: &ServerTls) -> Digest {
-    let files = [&tls.authorities, &tls.unnamed_authorities, &tls.revoked];
+    let files = [&tls.ca_file, &tls.ca_verify_file, &tls.crl_file];
     let mut all = Context::new(&SHA256);
     for file in files.map(|file| file.as_deref().unwrap_or_default()) {
         all.update(digest(&SHA256, file).as_ref());
@@ -52,7 +53,7 @@ pub(super) fn rules(tls: &ServerTls) -> Digest {
     let ignored = (&tls.ignored_errors, &tls.ignored_ca_errors);
     all.update(format!("{:?} {ignored:?}", tls.verify).as_bytes());
     // An empty file is not the same as none.
-    all.update(&[u8::from(tls.revoked.is_some())]);
+    all.update(&[u8::from(tls.crl_file.is_some())]);
     all.finish()
 }
 
@@ -73,27 +74,29 @@ pub(super) fn tickets(keys: &[Vec<u8>], rules: Option<&[u8]>) -> Option<Arc<dyn 
 
 /// Where sessions without tickets are kept.
 pub(super) fn storage(rules: Option<&[u8]>) -> Arc<dyn StoresServerSessions> {
-    rules.map_or_else(|| Arc::clone(&KEPT), |rules| private(rules).0)
+    rules.map_or_else(|| Arc::clone(&CACHE), |rules| private(rules).0)
 }
 
 fn private(rules: &[u8]) -> Private {
     let mut all = lock(&PRIVATE);
     if !all.contains_key(rules) {
         // Drop the entries of earlier configurations.
-        all.retain(|_, (kept, _)| Arc::strong_count(kept) > 1);
+        all.retain(|_, (cache, _)| Arc::strong_count(cache) > 1);
     }
     all.entry(rules.to_vec())
-        .or_insert_with(|| (kept(|| ServerSessionMemoryCache::new(FEW)), own()))
+        .or_insert_with(|| {
+            (new_cache(|| ServerSessionMemoryCache::new(PRIVATE_CACHE_SIZE)), rotating_ticketer())
+        })
         .clone()
 }
 
 /// A ticket producer whose keys are generated locally and rotated.
-fn own() -> Option<Arc<dyn ProducesTickets>> {
+fn rotating_ticketer() -> Option<Arc<dyn ProducesTickets>> {
     let tickets = rustls::crypto::aws_lc_rs::Ticketer::new().ok()?;
     Some(Arc::new(Aging(tickets)))
 }
 
-fn kept(make: fn() -> Arc<ServerSessionMemoryCache>) -> Arc<Aging<Cache>> {
+fn new_cache(make: fn() -> Arc<ServerSessionMemoryCache>) -> Arc<Aging<Cache>> {
     Arc::new(Aging(LazyLock::new(make)))
 }
 
@@ -147,7 +150,7 @@ impl StoresServerSessions for Aging<Cache> {
     }
 
     fn can_cache(&self) -> bool {
-        MOST.load(Ordering::Relaxed) > 0
+        CACHE_SIZE.load(Ordering::Relaxed) > 0
     }
 }
 
@@ -155,8 +158,8 @@ impl StoresServerSessions for Aging<Cache> {
 /// new ticket. That must inherit the session's age, or a certificate would stay valid forever.
 pub(super) fn inheriting(config: &ServerConfig) -> ServerConfig {
     let mut config = config.clone();
-    let (tickets, kept) = (config.ticketer, config.session_storage);
-    let heir = Arc::new(Heir { tickets, kept, shown: OnceLock::new() });
+    let (tickets, cache) = (config.ticketer, config.session_storage);
+    let heir = Arc::new(InheritedAge { tickets, cache, verified_at: OnceLock::new() });
     config.ticketer = Arc::clone(&heir) as _;
     config.session_storage = heir;
     config
@@ -164,26 +167,28 @@ pub(super) fn inheriting(config: &ServerConfig) -> ServerConfig {
 
 /// Gives the session that a handshake stores the age of the one that it resumed.
 #[derive(Debug)]
-struct Heir {
+struct InheritedAge {
     tickets: Arc<dyn ProducesTickets>,
-    kept: Arc<dyn StoresServerSessions>,
+    cache: Arc<dyn StoresServerSessions>,
     /// When the certificate was presented.
-    shown: OnceLock<[u8; 8]>,
+    verified_at: OnceLock<[u8; 8]>,
 }
 
-impl Heir {
-    fn left(&self, session: &[u8]) -> Vec<u8> {
-        self.shown.get().map_or_else(|| stamped(session), |shown| [shown, session].concat())
+impl InheritedAge {
+    fn stamp(&self, session: &[u8]) -> Vec<u8> {
+        self.verified_at
+            .get()
+            .map_or_else(|| stamped(session), |verified_at| [verified_at, session].concat())
     }
 
-    fn found(&self, stamped: &[u8]) -> Option<Vec<u8>> {
-        let (session, shown) = fresh(stamped).zip(stamped.first_chunk())?;
+    fn unstamp(&self, stamped: &[u8]) -> Option<Vec<u8>> {
+        let (session, verified_at) = fresh(stamped).zip(stamped.first_chunk())?;
         // A client may offer several sessions, and rustls takes one of them, so all must have the same age.
-        (self.shown.get_or_init(|| *shown) == shown).then_some(session)
+        (self.verified_at.get_or_init(|| *verified_at) == verified_at).then_some(session)
     }
 }
 
-impl ProducesTickets for Heir {
+impl ProducesTickets for InheritedAge {
     fn enabled(&self) -> bool {
         self.tickets.enabled()
     }
@@ -193,29 +198,29 @@ impl ProducesTickets for Heir {
     }
 
     fn encrypt(&self, plain: &[u8]) -> Option<Vec<u8>> {
-        self.tickets.encrypt(&self.left(plain))
+        self.tickets.encrypt(&self.stamp(plain))
     }
 
     fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
-        self.found(&self.tickets.decrypt(ticket)?)
+        self.unstamp(&self.tickets.decrypt(ticket)?)
     }
 }
 
-impl StoresServerSessions for Heir {
+impl StoresServerSessions for InheritedAge {
     fn put(&self, key: Vec<u8>, value: Vec<u8>) -> bool {
-        self.kept.put(key, self.left(&value))
+        self.cache.put(key, self.stamp(&value))
     }
 
     fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.found(&self.kept.get(key)?)
+        self.unstamp(&self.cache.get(key)?)
     }
 
     fn take(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.found(&self.kept.take(key)?)
+        self.unstamp(&self.cache.take(key)?)
     }
 
     fn can_cache(&self) -> bool {
-        self.kept.can_cache()
+        self.cache.can_cache()
     }
 }
 
@@ -226,7 +231,7 @@ struct Shared(Vec<Key>);
 /// A line of that file.
 #[derive(Debug)]
 struct Key {
-    name: [u8; NAME],
+    name: [u8; KEY_NAME_LENGTH],
     cipher: RandomizedNonceKey,
 }
 
@@ -258,7 +263,7 @@ impl ProducesTickets for Shared {
     }
 
     fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
-        let (name, rest) = ticket.split_first_chunk::<NAME>()?;
+        let (name, rest) = ticket.split_first_chunk::<KEY_NAME_LENGTH>()?;
         let (nonce, sealed) = rest.split_first_chunk::<NONCE_LEN>()?;
         let key = self.0.iter().find(|key| key.name == *name)?;
         let mut plain = sealed.to_vec();
@@ -279,7 +284,7 @@ mod tests {
         let old = tickets(&[key(1, 80), key(2, 80), key(3, 80)], None).unwrap();
         let new = tickets(&[key(2, 80), key(3, 80), key(4, 80)], None).unwrap();
         let ticket = old.encrypt(b"session").unwrap();
-        assert_eq!(ticket[..NAME], [2; NAME], "the last key but one");
+        assert_eq!(ticket[..KEY_NAME_LENGTH], [2; KEY_NAME_LENGTH], "the last key but one");
         assert_eq!(new.decrypt(&ticket).as_deref(), Some(&b"session"[..]));
         let other = tickets(&[key(5, 48), key(6, 48), key(7, 48)], None).unwrap();
         assert_eq!(other.decrypt(&ticket), None);
@@ -290,11 +295,11 @@ mod tests {
     }
 
     #[test]
-    fn tickets_are_worth_something_only_where_the_same_certificates_are_asked_for() {
+    fn tickets_are_valid_only_under_the_same_verification_rules() {
         use haproxy_cfg::model::bind::{PemFile, Verify};
-        let line = |verify, revoked: &[u8]| {
-            let revoked = Some(PemFile { path: "".into(), pem: revoked.into() });
-            let tls = ServerTls { verify, revoked, ..ServerTls::default() };
+        let line = |verify, crl_file: &[u8]| {
+            let crl_file = Some(PemFile { path: "".into(), pem: crl_file.into() });
+            let tls = ServerTls { verify, crl_file, ..ServerTls::default() };
             tickets(&[vec![1; 80]], Some(rules(&tls).as_ref())).unwrap()
         };
         let open = tickets(&[vec![1; 80]], None).unwrap();

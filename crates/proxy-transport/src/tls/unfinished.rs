@@ -14,7 +14,7 @@ use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
 use x509::Certificate;
 
-use super::{odd_name, txn};
+use super::{odd_name, session_info};
 
 /// The most bytes that a record can carry.
 const FULL_RECORD: u16 = 16384;
@@ -29,7 +29,7 @@ tokio::task_local! {
 
 /// The SNI and the highest version in the captured hello.
 pub(super) fn offered(socket: &Socket) -> Box<Tls> {
-    let newest = socket.heard_so_far().and_then(ClientHello::read).map(|hello| {
+    let newest = socket.captured_input().and_then(ClientHello::read).map(|hello| {
         let has_13 = hello.versions.chunks(2).any(|version| version == [3, 4]);
         if has_13 { 0x304 } else { hello.version }
     });
@@ -41,7 +41,7 @@ pub(super) fn offered(socket: &Socket) -> Box<Tls> {
         Some(0x304) => "TLSv1.3",
         _ => "",
     };
-    let sni = odd_name::written(socket);
+    let sni = odd_name::raw_name(socket);
     Box::new(Tls { version, cipher: "(NONE)".to_owned(), sni, ..Tls::default() })
 }
 
@@ -52,21 +52,21 @@ pub(super) fn refuse(chain: &[CertificateDer<'_>], verified: Verified) {
         let names = [it.subject.one_line(), it.issuer.one_line(), it.printed_names()];
         !names.iter().flatten().chain(it.not_before).chain(it.not_after).any(u8::is_ascii_control)
     };
-    let is_told = chain.first().and_then(|der| Certificate::parse(der)).is_some_and(is_harmless);
-    let chain = chain.iter().filter(|_| is_told).map(|der| der.to_vec()).collect();
+    let is_logged = chain.first().and_then(|der| Certificate::parse(der)).is_some_and(is_harmless);
+    let chain = chain.iter().filter(|_| is_logged).map(|der| der.to_vec()).collect();
     // The task-local is not set for QUIC.
     let _ = REFUSED.try_with(|refused| refused.set(Some((chain, verified))));
 }
 
 /// Takes the response to a TLS 1.2 hello from rustls, with one record per message. rustls would send them all in one
 /// record, of which BusyBox reads only the first message.
-fn take_answer(session: &mut ServerConnection, longest: u16) -> Option<Vec<u8>> {
+fn take_server_flight(session: &mut ServerConnection, longest: u16) -> Option<Vec<u8>> {
     if session.protocol_version() != Some(ProtocolVersion::TLSv1_2) {
         return None;
     }
-    let mut answer = Vec::<u8>::new();
-    while session.write_tls(&mut answer).is_ok_and(|written| written > 0) {}
-    Some(in_own_records(&answer, longest))
+    let mut flight = Vec::<u8>::new();
+    while session.write_tls(&mut flight).is_ok_and(|written| written > 0) {}
+    Some(in_own_records(&flight, longest))
 }
 
 /// Responds to the hello and completes the handshake. `known` gets the negotiated parameters, and any refused
@@ -74,23 +74,23 @@ fn take_answer(session: &mut ServerConnection, longest: u16) -> Option<Vec<u8>> 
 ///
 /// # Errors
 /// The handshake failed.
-pub(super) async fn go_on(
+pub(super) async fn complete(
     start: StartHandshake<Socket>,
     config: Arc<ServerConfig>,
     longest_record: Option<u16>,
     known: &mut Tls,
 ) -> io::Result<TlsStream<Socket>> {
     let rest = async {
-        let mut answer = None;
-        let mut begun = start.into_stream_with(config, |session| {
-            *known = Tls { sni: known.sni.take(), ..*txn(session) };
-            answer = take_answer(session, longest_record.unwrap_or(FULL_RECORD));
+        let mut flight = None;
+        let mut accepting = start.into_stream_with(config, |session| {
+            *known = Tls { sni: known.sni.take(), ..*session_info(session) };
+            flight = take_server_flight(session, longest_record.unwrap_or(FULL_RECORD));
         });
-        if let Some((answer, socket)) = answer.zip(begun.get_mut()) {
-            socket.write_all(&answer).await?;
+        if let Some((flight, socket)) = flight.zip(accepting.get_mut()) {
+            socket.write_all(&flight).await?;
         }
         // By reference, so that this future does not keep room for it twice.
-        let stream = (&mut begun).await;
+        let stream = (&mut accepting).await;
         if let Some(refused) = REFUSED.with(Cell::take) {
             (known.peer, known.verified) = refused;
         }

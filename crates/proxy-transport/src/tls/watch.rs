@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use proxy_io::lock::lock;
-use proxy_io::socket::Heard;
+use proxy_io::socket::Capture;
 use rustls::KeyLog;
 use sample::handshake::{ClientHello, ServerHello};
 use sample::inputs::{Keys, Offer};
@@ -26,16 +26,16 @@ impl KeyLog for Secrets {
 }
 
 /// What the client offered, up to `limit` bytes.
-pub(super) fn offer(heard: &Heard, most: usize) -> Option<Box<Offer>> {
-    let mut hello = ClientHello::read(&heard.read).filter(|_| most > 0)?;
+pub(super) fn offer(capture: &Capture, limit: usize) -> Option<Box<Offer>> {
+    let mut hello = ClientHello::read(&capture.read).filter(|_| limit > 0)?;
     let digest = xxh64(&hello.ciphers, 0);
-    hello.cut(most);
+    hello.cut(limit);
     Some(Box::new(Offer { hello, digest }))
 }
 
 /// Restores the case in which the client has `written` a name that rustls has lowercased. Rules compare it with `Host`.
 #[cfg(feature = "http3")]
-pub(super) fn spelled(name: &str, written: Option<Vec<u8>>) -> String {
+pub(super) fn original_case(name: &str, written: Option<Vec<u8>>) -> String {
     let written = written.and_then(|it| String::from_utf8(it).ok());
     written.filter(|it| it.eq_ignore_ascii_case(name)).unwrap_or_else(|| name.to_owned())
 }

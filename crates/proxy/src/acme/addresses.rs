@@ -6,23 +6,23 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 /// How often to poll for a new address while an order or an OCSP query may need one.
-pub(super) const LOOK: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the result of one poll is reused for all certificates.
-const FRESH: Duration = Duration::from_secs(1);
+const CACHE_TIME: Duration = Duration::from_secs(1);
 
 /// The result of the last poll.
 #[derive(Default)]
 pub(super) struct Addresses {
     known: BTreeSet<IpAddr>,
-    looked: Option<Instant>,
+    last_poll: Option<Instant>,
     gains: u64,
 }
 
 impl Addresses {
     /// How many polls have found a new address.
     pub(super) fn gains(&mut self) -> u64 {
-        if self.looked.is_none_or(|it| it.elapsed() >= FRESH) {
-            self.looked = Some(Instant::now());
+        if self.last_poll.is_none_or(|it| it.elapsed() >= CACHE_TIME) {
+            self.last_poll = Some(Instant::now());
             if let Some(present) = present() {
                 self.gains += u64::from(!present.is_subset(&self.known));
                 self.known = present;

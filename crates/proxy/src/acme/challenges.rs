@@ -11,12 +11,12 @@ use proxy_transport::tls::acme::AlpnChallenge;
 use sample::pattern::{Reference, Which};
 
 /// Whether any challenge is pending. While none is, traffic reads only this flag.
-static SOME: AtomicBool = AtomicBool::new(false);
-static ALL: RwLock<Vec<Arc<Proof>>> = RwLock::new(Vec::new());
+static ANY_PENDING: AtomicBool = AtomicBool::new(false);
+static PENDING: RwLock<Vec<Arc<PendingChallenge>>> = RwLock::new(Vec::new());
 
 /// The challenge for one name.
 #[derive(Debug)]
-struct Proof {
+struct PendingChallenge {
     challenge: Challenge,
     /// For `tls-alpn-01`.
     _handshake: Option<AlpnChallenge>,
@@ -24,8 +24,8 @@ struct Proof {
 
 /// Keeps challenges published until it is dropped.
 #[derive(Debug)]
-pub(super) struct Open {
-    proofs: Vec<Arc<Proof>>,
+pub(super) struct ChallengeGuard {
+    pending: Vec<Arc<PendingChallenge>>,
     map: Option<Arc<Reference>>,
 }
 
@@ -33,13 +33,16 @@ pub(super) struct Open {
 ///
 /// # Errors
 /// No certificate can be made for `tls-alpn-01`.
-pub(super) fn open(challenges: &[Challenge], map: Option<&Arc<Reference>>) -> Result<Open, String> {
+pub(super) fn open(
+    challenges: &[Challenge],
+    map: Option<&Arc<Reference>>,
+) -> Result<ChallengeGuard, String> {
     let proof = |challenge: &Challenge| {
         let is_handshake = challenge.kind == ChallengeKind::TlsAlpn;
         let _handshake = is_handshake.then(|| AlpnChallenge::open(challenge)).transpose()?;
-        Ok(Arc::new(Proof { challenge: challenge.clone(), _handshake }))
+        Ok(Arc::new(PendingChallenge { challenge: challenge.clone(), _handshake }))
     };
-    let proofs = challenges.iter().map(proof).collect::<Result<Vec<_>, String>>()?;
+    let pending = challenges.iter().map(proof).collect::<Result<Vec<_>, String>>()?;
     for challenge in challenges {
         let thumbprint =
             challenge.key_authorization.split_once('.').map(|(_, thumbprint)| thumbprint);
@@ -47,33 +50,33 @@ pub(super) fn open(challenges: &[Challenge], map: Option<&Arc<Reference>>) -> Re
             map.add(&challenge.token, thumbprint)?;
         }
     }
-    let mut all = ALL.write().unwrap_or_else(PoisonError::into_inner);
-    all.extend(proofs.iter().cloned());
-    SOME.store(true, Ordering::Release);
-    Ok(Open { proofs, map: map.cloned() })
+    let mut all = PENDING.write().unwrap_or_else(PoisonError::into_inner);
+    all.extend(pending.iter().cloned());
+    ANY_PENDING.store(true, Ordering::Release);
+    Ok(ChallengeGuard { pending, map: map.cloned() })
 }
 
-impl Drop for Open {
+impl Drop for ChallengeGuard {
     fn drop(&mut self) {
-        let mut all = ALL.write().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|it| !self.proofs.iter().any(|own| Arc::ptr_eq(own, it)));
-        SOME.store(!all.is_empty(), Ordering::Release);
+        let mut all = PENDING.write().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|it| !self.pending.iter().any(|own| Arc::ptr_eq(own, it)));
+        ANY_PENDING.store(!all.is_empty(), Ordering::Release);
         if let Some(map) = &self.map {
-            for own in &self.proofs {
+            for own in &self.pending {
                 map.remove(Which::Key(&own.challenge.token));
             }
         }
     }
 }
 
-fn find(which: impl Fn(&Proof) -> bool) -> Option<Arc<Proof>> {
-    let all = ALL.read().unwrap_or_else(PoisonError::into_inner);
+fn find(which: impl Fn(&PendingChallenge) -> bool) -> Option<Arc<PendingChallenge>> {
+    let all = PENDING.read().unwrap_or_else(PoisonError::into_inner);
     all.iter().find(|proof| which(proof)).cloned()
 }
 
 /// The key authorization for an `http-01` request. `None`: the request is not for a pending token.
-pub(crate) fn page(request: &Head) -> Option<Vec<u8>> {
-    if !SOME.load(Ordering::Acquire) {
+pub(crate) fn key_authorization(request: &Head) -> Option<Vec<u8>> {
+    if !ANY_PENDING.load(Ordering::Acquire) {
         return None;
     }
     let token = request.path().strip_prefix(ACME_PATH)?;
@@ -84,7 +87,7 @@ pub(crate) fn page(request: &Head) -> Option<Vec<u8>> {
 }
 
 /// Builds the response head for a token request, and returns the body. Without `proof` the response is a 404.
-pub(crate) fn answer(head: &mut Head, proof: Option<Vec<u8>>) -> Vec<u8> {
+pub(crate) fn build_response(head: &mut Head, proof: Option<Vec<u8>>) -> Vec<u8> {
     let (status, reason) = if proof.is_some() { (200, "OK") } else { (404, "Not Found") };
     let body = proof.unwrap_or_default();
     head.begin_response(status, reason.as_bytes(), Version::Http11);

@@ -13,33 +13,33 @@ use haproxy_cfg::model::bind::Verify;
 use haproxy_cfg::model::server::ClientTls;
 use http::{Head, Version, h1};
 use proxy_core::upstream::fetch;
-use proxy_io::hosts::{self, Asker};
+use proxy_io::hosts::{self, Requester};
 use proxy_io::socket::Socket;
 use proxy_transport::side::Side;
 use proxy_transport::tls;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::dns;
 
 /// The timeout for a request and its response.
-const PATIENCE: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The connect timeout for each of the CA's addresses.
-const CONNECTING: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum response size, in bytes.
-const LARGEST: usize = 1 << 20;
+const MAX_RESPONSE_LEN: usize = 1 << 20;
 
 /// A client for one CA.
 pub(super) struct Client {
-    authority: Arc<Ca>,
+    ca: Arc<Ca>,
     tls: Arc<tls::Connector>,
 }
 
 /// Parts of a URL.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Url<'a> {
-    secured: bool,
+    is_https: bool,
     /// The host, with the port if the URL has one.
     pub(super) authority: &'a str,
     pub(super) host: &'a str,
@@ -50,7 +50,7 @@ pub(super) struct Url<'a> {
 impl<'a> Url<'a> {
     pub(super) fn parse(text: &'a str) -> Option<Self> {
         let (scheme, rest) = text.split_once("://")?;
-        let secured = scheme.eq_ignore_ascii_case("https");
+        let is_https = scheme.eq_ignore_ascii_case("https");
         let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         let (host, port) = match authority.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             Some((host, port)) => (host, port.strip_prefix(':')),
@@ -58,25 +58,25 @@ impl<'a> Url<'a> {
                 .split_once(':')
                 .map_or((authority, None), |(host, port)| (host, Some(port))),
         };
-        let usual = if secured { 443 } else { 80 };
-        let port = port.map_or(Some(usual), |port| port.parse().ok())?;
+        let default_port = if is_https { 443 } else { 80 };
+        let port = port.map_or(Some(default_port), |port| port.parse().ok())?;
         let target = format!("/{}", target.strip_prefix('/').unwrap_or(target));
-        let fits = (secured || scheme.eq_ignore_ascii_case("http")) && !host.is_empty();
-        fits.then_some(Self { secured, authority, host, port, target })
+        let is_valid = (is_https || scheme.eq_ignore_ascii_case("http")) && !host.is_empty();
+        is_valid.then_some(Self { is_https, authority, host, port, target })
     }
 }
 
 impl Client {
     /// The CA's own certificate is verified according to `httpclient.ssl.verify` and `httpclient.ssl.ca-file`.
-    pub(super) fn new(config: &Config, authority: Arc<Ca>) -> Result<Self, String> {
+    pub(super) fn new(config: &Config, ca: Arc<Ca>) -> Result<Self, String> {
         let global = &config.global.tls;
         let settings = ClientTls {
             traffic: true,
-            verify: if global.trusting_scripts { Verify::None } else { Verify::Required },
-            authorities: global.authorities_of_scripts.clone(),
+            verify: if global.http_client_no_verify { Verify::None } else { Verify::Required },
+            ca_file: global.http_client_ca_file.clone(),
             ..ClientTls::default()
         };
-        Ok(Self { authority, tls: tls::connecting(&settings)? })
+        Ok(Self { ca, tls: tls::new_connector(&settings)? })
     }
 
     /// Sends a request.
@@ -86,35 +86,39 @@ impl Client {
     pub(super) async fn send(&self, request: &Request) -> Result<Response, String> {
         let url = Url::parse(&request.url);
         let url = url.ok_or_else(|| format!("'{}' is not an HTTP or HTTPS URL", request.url))?;
-        match timeout(PATIENCE, self.exchange(&url, request)).await {
-            Ok(Ok(answer)) => Ok(answer),
+        match timeout(REQUEST_TIMEOUT, self.exchange(&url, request)).await {
+            Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => Err(format!("{}: {error}", url.authority)),
-            Err(_) => {
-                Err(format!("{}: no response within {} s", url.authority, PATIENCE.as_secs()))
-            }
+            Err(_) => Err(format!(
+                "{}: no response within {} s",
+                url.authority,
+                REQUEST_TIMEOUT.as_secs()
+            )),
         }
     }
 
     /// Connects to the first address that can be reached: a machine may have IPv6 only.
     async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
-        let is_own = Url::parse(&self.authority.directory).is_some_and(|own| own.host == host);
-        if let Some(address) = host.parse().ok().or(self.authority.address.filter(|_| is_own)) {
+        let is_own = Url::parse(&self.ca.directory).is_some_and(|own| own.host == host);
+        if let Some(address) = host.parse().ok().or(self.ca.address.filter(|_| is_own)) {
             return sys::blocking::connect([SocketAddr::new(address, port)]).await;
         }
-        let section = &self.authority.resolvers;
+        let section = &self.ca.resolvers;
         let (mut tried, mut failure) = (BTreeSet::new(), None);
         for ipv4_first in [true, false] {
             let mut found = dns::look_up_host(section, ipv4_first, host).await;
             // The section may be what `/etc/resolv.conf` said at the last reload, months ago or before DHCP.
             let is_unknown = found.is_empty() && tried.is_empty() && !ipv4_first;
             if is_unknown && section.name == "default" && !hosts::lacks_files().await {
-                let of_system = hosts::look_up(Asker::Service, host, port).await;
+                let of_system = hosts::look_up(Requester::Service, host, port).await;
                 found.extend(of_system.iter().map(SocketAddr::ip));
             }
             for address in found.into_iter().filter(|it| tried.insert(*it)) {
-                let connected =
-                    timeout(CONNECTING, sys::blocking::connect([SocketAddr::new(address, port)]))
-                        .await;
+                let connected = timeout(
+                    CONNECT_TIMEOUT,
+                    sys::blocking::connect([SocketAddr::new(address, port)]),
+                )
+                .await;
                 match connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                     Ok(socket) => return Ok(socket),
                     Err(error) => failure = failure.or(Some(error)),
@@ -133,9 +137,9 @@ impl Client {
         let socket = self.connect(url.host, url.port).await?;
         socket.set_nodelay(true)?;
         let socket = Socket::from(socket);
-        let stream = match url.secured {
-            true => Stream::connect_tls(&self.tls, Some(url.host), socket).await?.0,
-            false => Stream::Plain(socket),
+        let stream = match url.is_https {
+            true => Transport::connect_tls(&self.tls, Some(url.host), socket).await?.0,
+            false => Transport::Plain(socket),
         };
         let method = request.method.as_bytes();
         let mut head = Head::request(method, url.target.as_bytes(), Version::Http11);
@@ -151,22 +155,22 @@ impl Client {
         h1::write_head(&head, &mut out);
         out.extend_from_slice(&request.body);
         let mut side = Side::new(stream);
-        side.stream.send(&out).await?;
-        let (head, body) = fetch::answer(&mut side, method, LARGEST, None).await?;
-        let field =
+        side.transport.send(&out).await?;
+        let (head, body) = fetch::read_response(&mut side, method, MAX_RESPONSE_LEN, None).await?;
+        let header =
             |name: &[u8]| head.get(name).map(|value| String::from_utf8_lossy(value).into_owned());
         Ok(Response {
             status: head.status(),
-            nonce: field(b"replay-nonce"),
-            location: field(b"location"),
-            retry_after: field(b"retry-after").and_then(|text| pause(&text)),
+            nonce: header(b"replay-nonce"),
+            location: header(b"location"),
+            retry_after: header(b"retry-after").and_then(|text| parse_retry_after(&text)),
             body,
         })
     }
 }
 
 /// `retry-after`: seconds, or a date.
-fn pause(text: &str) -> Option<Duration> {
+fn parse_retry_after(text: &str) -> Option<Duration> {
     let seconds = text.trim().parse().ok().or_else(|| {
         let date = http::date::read(text.trim().as_bytes())?;
         Some(date.saturating_sub(super::now().unsigned_abs()))
@@ -180,7 +184,7 @@ mod tests {
 
     #[test]
     fn urls_have_ports_and_addresses() {
-        let parts = |text| Url::parse(text).map(|it| (it.secured, it.host, it.port, it.target));
+        let parts = |text| Url::parse(text).map(|it| (it.is_https, it.host, it.port, it.target));
         assert_eq!(
             parts("https://ca.example/dir"),
             Some((true, "ca.example", 443, "/dir".to_owned()))

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 
 use acme::key::ExternalAccount;
 use acme::{Challenge, ChallengeKind, KeyKind, Leaf, Order, Schedule, Subject};
-use haproxy_cfg::model::acme::{Ca, Managed, Ready};
+use haproxy_cfg::model::acme::{AcmeCertificate, Ca, ChallengeReady};
 use haproxy_cfg::model::{Config, Name};
-use proxy_core::state::World;
+use proxy_core::state::Generation;
 use proxy_io::lock::lock;
 use tokio::sync::Notify;
 
@@ -27,22 +27,22 @@ pub(crate) struct ManagedCertificates(Mutex<BTreeMap<PathBuf, Arc<ManagedCertifi
 #[derive(Debug)]
 pub(crate) struct ManagedCertificate {
     pub(super) file: PathBuf,
-    wish: Wish,
+    spec: OrderSpec,
     pub(super) state: Mutex<State>,
     /// Notified when the renewal may have become due earlier.
-    pub(super) soon: Notify,
+    pub(super) rescheduled: Notify,
     /// Notified when `acme challenge_ready` confirms a record.
-    pub(super) told: Notify,
+    pub(super) record_confirmed: Notify,
 }
 
 /// What to order, and from which CA. A change discards the order in progress and earlier failures.
 #[derive(Debug, PartialEq, Eq)]
-struct Wish {
+struct OrderSpec {
     subjects: Vec<Subject>,
     section: Name,
     directory: String,
     challenge: ChallengeKind,
-    ready: Ready,
+    ready: ChallengeReady,
     contact: Option<String>,
     external: Option<ExternalAccount>,
     profile: Option<String>,
@@ -51,16 +51,16 @@ struct Wish {
 
 #[derive(Debug)]
 pub(super) struct State {
-    pub(super) managed: Arc<Managed>,
+    pub(super) managed: Arc<AcmeCertificate>,
     pub(super) schedule: Schedule,
     /// The certificate that the schedule was made for.
     pem: Arc<[u8]>,
     /// The validity period. `None`: there is no usable certificate.
     dates: Option<(i64, i64)>,
     /// The current step of the order in progress.
-    pub(super) doing: Option<String>,
+    pub(super) activity: Option<String>,
     /// `acme renew` has requested it, regardless of `acme.scheduler`.
-    pub(super) ordered: bool,
+    pub(super) is_requested: bool,
     /// An order whose certificate could not be fetched, and since when.
     pub(super) unfetched: Option<(Order, i64)>,
     /// A certificate that is not written to disk yet.
@@ -92,18 +92,18 @@ fn other_origin<'a>(pem: &'a [u8], directory: &str) -> Option<&'a str> {
     line.strip_prefix(ORIGIN).filter(|origin| *origin != directory)
 }
 
-impl Wish {
-    fn new(managed: &Managed, authority: &Ca) -> Self {
+impl OrderSpec {
+    fn new(managed: &AcmeCertificate, ca: &Ca) -> Self {
         Self {
             subjects: managed.subjects.clone(),
-            section: managed.authority.clone(),
-            directory: authority.directory.clone(),
-            challenge: authority.challenge,
-            ready: authority.ready,
-            contact: authority.contact.clone(),
-            external: authority.external.clone(),
-            profile: authority.profile.clone(),
-            key: authority.key,
+            section: managed.ca.clone(),
+            directory: ca.directory.clone(),
+            challenge: ca.challenge,
+            ready: ca.ready,
+            contact: ca.contact.clone(),
+            external: ca.external_account.clone(),
+            profile: ca.profile.clone(),
+            key: ca.key,
         }
     }
 
@@ -116,7 +116,7 @@ impl Wish {
 }
 
 impl State {
-    fn new(managed: Arc<Managed>, pem: Arc<[u8]>, directory: &str) -> Self {
+    fn new(managed: Arc<AcmeCertificate>, pem: Arc<[u8]>, directory: &str) -> Self {
         let dates = dates(&pem, &managed.subjects);
         // A certificate from another CA, such as a staging one, must be replaced however long it is valid.
         let is_wanted = other_origin(&pem, directory).is_none();
@@ -125,8 +125,8 @@ impl State {
             managed,
             pem,
             dates,
-            doing: None,
-            ordered: false,
+            activity: None,
+            is_requested: false,
             unfetched: None,
             unsaved: None,
             replaced: Vec::new(),
@@ -136,11 +136,11 @@ impl State {
     }
 
     /// The state for a changed spec. It may keep a certificate that is not saved yet.
-    fn successor(&self, managed: Arc<Managed>, found: Arc<[u8]>, wish: &Wish) -> Self {
-        if !self.prevails_over(&found, wish) {
-            return Self::new(managed, found, &wish.directory);
+    fn successor(&self, managed: Arc<AcmeCertificate>, found: Arc<[u8]>, spec: &OrderSpec) -> Self {
+        if !self.prevails_over(&found, spec) {
+            return Self::new(managed, found, &spec.directory);
         }
-        let new = Self::new(managed, Arc::clone(&self.pem), &wish.directory);
+        let new = Self::new(managed, Arc::clone(&self.pem), &spec.directory);
         let (unsaved, replaced) = (self.unsaved.clone(), self.replaced.clone());
         Self { unsaved, replaced, is_displaced: true, ..new }
     }
@@ -159,10 +159,10 @@ impl State {
 
     /// Whether the unsaved certificate is used instead of the one that a reload found. The better match wins. In a tie,
     /// a found certificate that we have not replaced is the administrator's choice, unless it is due.
-    fn prevails_over(&self, found: &[u8], wish: &Wish) -> bool {
+    fn prevails_over(&self, found: &[u8], spec: &OrderSpec) -> bool {
         let is_due = |pem| Leaf::from_pem(pem).is_none_or(|it| it.default_renewal() <= now());
         self.unsaved.is_some()
-            && match wish.rank(&self.pem).cmp(&wish.rank(found)) {
+            && match spec.rank(&self.pem).cmp(&spec.rank(found)) {
                 Ordering::Equal => {
                     self.replaced.iter().any(|it| **it == *found)
                         || is_due(found) && !is_due(&self.pem)
@@ -179,8 +179,8 @@ impl State {
 
 impl ManagedCertificates {
     /// Updates the set to match a generation, and returns it. A certificate whose spec has changed gets a new entry.
-    pub(super) fn arrange(&self, world: &World) -> Vec<Arc<ManagedCertificate>> {
-        let config = &world.config;
+    pub(super) fn reconcile(&self, generation: &Generation) -> Vec<Arc<ManagedCertificate>> {
+        let config = &generation.config;
         let mut certificates = lock(&self.0);
         let files: BTreeSet<_> = config.managed.iter().map(|it| &it.file).collect();
         certificates.retain(|file, _| files.contains(file));
@@ -188,20 +188,20 @@ impl ManagedCertificates {
             // `set ssl cert` may have given another certificate to a line with another path.
             let used = in_use(config, &managed.file).min_by_key(|it| it.file != managed.file);
             let used = used.map(|it| Arc::clone(&it.pem));
-            let authority = config.authorities.iter().find(|it| it.name == managed.authority);
-            let Some(wish) = authority.map(|it| Wish::new(managed, it)) else { continue };
-            let Some(known) = certificates.get(&managed.file).filter(|it| it.wish == wish) else {
+            let ca = config.acme_cas.iter().find(|it| it.name == managed.ca);
+            let Some(spec) = ca.map(|it| OrderSpec::new(managed, it)) else { continue };
+            let Some(known) = certificates.get(&managed.file).filter(|it| it.spec == spec) else {
                 let pem = used.unwrap_or_else(|| Arc::clone(&managed.pem));
                 let state = match certificates.get(&managed.file) {
-                    Some(old) => lock(&old.state).successor(Arc::clone(managed), pem, &wish),
-                    None => State::new(Arc::clone(managed), pem, &wish.directory),
+                    Some(old) => lock(&old.state).successor(Arc::clone(managed), pem, &spec),
+                    None => State::new(Arc::clone(managed), pem, &spec.directory),
                 };
                 let certificate = ManagedCertificate {
                     file: managed.file.clone(),
                     state: Mutex::new(state),
-                    wish,
-                    soon: Notify::new(),
-                    told: Notify::new(),
+                    spec,
+                    rescheduled: Notify::new(),
+                    record_confirmed: Notify::new(),
                 };
                 certificates.insert(managed.file.clone(), Arc::new(certificate));
                 continue;
@@ -209,15 +209,16 @@ impl ManagedCertificates {
             // A `crt-store` certificate that no line uses: the configuration does not see its renewals.
             let Some(pem) = used else { continue };
             let mut state = lock(&known.state);
-            if state.prevails_over(&pem, &wish) {
+            if state.prevails_over(&pem, &spec) {
                 state.is_displaced = true;
-                known.soon.notify_one();
+                known.rescheduled.notify_one();
             } else if *state.pem != *pem {
                 // The certificate was replaced from outside. An order in progress continues.
-                let (doing, records) = (state.doing.take(), std::mem::take(&mut state.records));
-                let new = State::new(Arc::clone(managed), pem, &wish.directory);
-                *state = State { doing, records, ..new };
-                known.soon.notify_one();
+                let (activity, records) =
+                    (state.activity.take(), std::mem::take(&mut state.records));
+                let new = State::new(Arc::clone(managed), pem, &spec.directory);
+                *state = State { activity, records, ..new };
+                known.rescheduled.notify_one();
             }
         }
         certificates.values().cloned().collect()
@@ -242,12 +243,12 @@ impl ManagedCertificates {
         let certificate = certificate
             .ok_or_else(|| format!("No ACME configuration defined for file '{name}'.\n"))?;
         let mut state = lock(&certificate.state);
-        if state.doing.is_some() {
+        if state.activity.is_some() {
             return Err(format!("An ACME task is already running for certificate '{name}'.\n"));
         }
-        state.ordered = true;
+        state.is_requested = true;
         state.schedule.renew_now(now());
-        certificate.soon.notify_one();
+        certificate.rescheduled.notify_one();
         Ok(())
     }
 
@@ -256,18 +257,18 @@ impl ManagedCertificates {
     /// # Errors
     /// No challenge is pending for this domain.
     pub(crate) fn ready(&self, name: &str, domain: &str) -> Result<usize, String> {
-        let nobody = || {
+        let not_pending = || {
             format!("Certificate '{name}' has no pending challenge for the domain '{domain}'.\n")
         };
-        let certificate = self.find(name).ok_or_else(nobody)?;
+        let certificate = self.find(name).ok_or_else(not_pending)?;
         let mut state = lock(&certificate.state);
         let before = state.records.len();
         let is_it = |it: &Challenge| it.subject.to_string().trim_start_matches("*.") == domain;
         state.records.retain(|it| !is_it(it));
         if state.records.len() == before {
-            return Err(nobody());
+            return Err(not_pending());
         }
-        certificate.told.notify_one();
+        certificate.record_confirmed.notify_one();
         Ok(state.records.len())
     }
 
@@ -278,14 +279,15 @@ impl ManagedCertificates {
             .to_owned();
         for certificate in lock(&self.0).values() {
             let state = lock(&certificate.state);
-            let (name, section) = (state.managed.name.display(), &state.managed.authority);
-            let (word, next) = match (&state.doing, config.global.orders_no_certificates) {
+            let (name, section) = (state.managed.name.display(), &state.managed.ca);
+            let (word, next) = match (&state.activity, config.global.acme_scheduler_off) {
                 (Some(_), _) => ("Running", None),
-                (None, true) if !state.ordered => ("Stopped", None),
+                (None, true) if !state.is_requested => ("Stopped", None),
                 _ => ("Scheduled", Some(state.schedule.next())),
             };
-            let [expires, scheduled] = [state.dates.map(|(_, until)| until), next].map(shown);
-            let remarks = remarks(&state, &certificate.wish.directory);
+            let [expires, scheduled] =
+                [state.dates.map(|(_, until)| until), next].map(time_columns);
+            let remarks = remarks(&state, &certificate.spec.directory);
             text += &format!("{name}\t{section}\t{word}\t{expires}\t{scheduled}\t{remarks}\n");
         }
         text
@@ -294,8 +296,8 @@ impl ManagedCertificates {
 
 fn remarks(state: &State, directory: &str) -> String {
     let mut parts = Vec::new();
-    if let Some(doing) = &state.doing {
-        parts.push(doing.clone());
+    if let Some(activity) = &state.activity {
+        parts.push(activity.clone());
     }
     for record in &state.records {
         parts.push(format!("waits for TXT {} \"{}\"", record.record(), record.text()));
@@ -337,7 +339,7 @@ fn clock(time: i64) -> (i64, i64, i64) {
 }
 
 /// A time and what is left until then, in two columns.
-fn shown(time: Option<i64>) -> String {
+fn time_columns(time: Option<i64>) -> String {
     let Some(time) = time else { return "-\t-".to_owned() };
     // A renewal that is due at once has no date of its own.
     let time = if time <= 0 { now() } else { time };
@@ -353,7 +355,7 @@ mod tests {
     use super::*;
 
     /// A generation with one certificate, whose `acme` section also has these lines.
-    fn world_with(lines: &str) -> World {
+    fn generation_with(lines: &str) -> Generation {
         let text = format!(
             "acme LE\n directory https://ca.example/dir\n{lines}\nfrontend f\n mode http\n \
              bind :443 ssl crt /a.pem acme LE domains a.example\n"
@@ -361,7 +363,7 @@ mod tests {
         let file = PathBuf::from("/haproxy.cfg");
         let here = Memory::new().with(&file, text.as_str());
         let config = haproxy_cfg::load(&[file], &Options::default(), &here).config.unwrap();
-        World::new(Arc::new(config), Arc::new(crate::new_process()), None, 1)
+        Generation::new(Arc::new(config), Arc::new(crate::new_process()), None, 1)
     }
 
     #[test]
@@ -371,36 +373,36 @@ mod tests {
 
     #[test]
     fn a_reload_brings_no_older_certificate_back_while_the_disk_is_full() {
-        let world = world_with("");
+        let generation = generation_with("");
         let certificates = ManagedCertificates::default();
-        let certificate = certificates.arrange(&world).remove(0);
-        let new = proxy_transport::tls::acme::temporary(&world.config.managed[0]).unwrap();
+        let certificate = certificates.reconcile(&generation).remove(0);
+        let new = proxy_transport::tls::acme::temporary(&generation.config.managed[0]).unwrap();
         lock(&certificate.state).renewed(&new);
-        certificates.arrange(&world);
+        certificates.reconcile(&generation);
         let state = || lock(&certificate.state);
         assert!(state().is_displaced && state().pem() == new.as_bytes());
         // The file on disk counts again once the certificate is saved.
         state().unsaved = None;
-        certificates.arrange(&world);
+        certificates.reconcile(&generation);
         assert!(state().pem().is_empty());
     }
 
     #[test]
-    fn another_wish_keeps_what_the_disk_has_not_taken() {
-        let (world, certificates) = (world_with(""), ManagedCertificates::default());
-        let new = proxy_transport::tls::acme::temporary(&world.config.managed[0]).unwrap();
-        lock(&certificates.arrange(&world)[0].state).renewed(&new);
-        let after = certificates.arrange(&world_with("contact a@example.com")).remove(0);
+    fn a_changed_spec_keeps_an_unsaved_certificate() {
+        let (generation, certificates) = (generation_with(""), ManagedCertificates::default());
+        let new = proxy_transport::tls::acme::temporary(&generation.config.managed[0]).unwrap();
+        lock(&certificates.reconcile(&generation)[0].state).renewed(&new);
+        let after = certificates.reconcile(&generation_with("contact a@example.com")).remove(0);
         let state = lock(&after.state);
         assert!(state.is_displaced && state.pem() == new.as_bytes());
         assert_eq!(state.unsaved, Some(new));
     }
 
     #[test]
-    fn of_an_unwritten_certificate_and_a_found_one_the_one_that_fits_serves() {
+    fn the_better_match_of_an_unsaved_and_a_loaded_certificate_is_used() {
         const DAY: i64 = 86_400;
-        let config = Arc::clone(&world_with("").config);
-        let wish = Wish::new(&config.managed[0], &config.authorities[0]);
+        let config = Arc::clone(&generation_with("").config);
+        let spec = OrderSpec::new(&config.managed[0], &config.acme_cas[0]);
         let key = acme::Key::generate(acme::KeyKind::Ecdsa(acme::Curve::P256)).unwrap();
         let made = |name: &str, later: i64| {
             let (subjects, at) = ([Subject::Host(name.to_owned())], now() + later);
@@ -410,7 +412,7 @@ mod tests {
             let managed = &config.managed[0];
             let mut state = State::new(Arc::clone(managed), before.as_bytes().into(), "");
             state.renewed(new);
-            let next = state.successor(Arc::clone(managed), found.as_bytes().into(), &wish);
+            let next = state.successor(Arc::clone(managed), found.as_bytes().into(), &spec);
             assert_eq!(next.pem(), if next.unsaved.is_some() { new } else { found }.as_bytes());
             next.unsaved.is_some()
         };
@@ -429,9 +431,9 @@ mod tests {
 
     #[test]
     fn records_are_still_awaited_when_another_certificate_comes() {
-        let world = world_with("challenge dns-01");
+        let generation = generation_with("challenge dns-01");
         let certificates = ManagedCertificates::default();
-        let certificate = certificates.arrange(&world).remove(0);
+        let certificate = certificates.reconcile(&generation).remove(0);
         lock(&certificate.state).pem = b"the one before".to_vec().into();
         lock(&certificate.state).records.push(Challenge {
             subject: Subject::Host("a.example".to_owned()),
@@ -439,16 +441,16 @@ mod tests {
             token: String::new(),
             key_authorization: String::new(),
         });
-        certificates.arrange(&world);
+        certificates.reconcile(&generation);
         assert_eq!(certificates.ready("/a.pem", "a.example"), Ok(0));
     }
 
     #[test]
-    fn another_way_to_learn_of_records_ends_the_order() {
+    fn changing_challenge_ready_cancels_the_order() {
         let certificates = ManagedCertificates::default();
         let [first, same, other] = ["cli", "cli", "dns"].map(|how| {
-            let world = world_with(&format!("challenge dns-01\nchallenge-ready {how}"));
-            certificates.arrange(&world).remove(0)
+            let generation = generation_with(&format!("challenge dns-01\nchallenge-ready {how}"));
+            certificates.reconcile(&generation).remove(0)
         });
         assert!(Arc::ptr_eq(&first, &same) && !Arc::ptr_eq(&same, &other));
     }

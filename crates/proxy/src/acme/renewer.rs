@@ -21,19 +21,19 @@ use status::Severity;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::addresses::{Addresses, LOOK};
+use super::addresses::{Addresses, POLL_INTERVAL};
 use super::client::Client;
 use super::managed::{ManagedCertificate, ORIGIN, date, timestamp};
-use super::{Keeper, challenges, now};
+use super::{CertificateWriter, challenges, now};
 use crate::running::Running;
 use crate::{certificates, dns};
 
 /// Maximum number of concurrent orders, and of concurrent requests for renewal information.
-const MOST: usize = 4;
+const MAX_CONCURRENT: usize = 4;
 /// The longest sleep, in seconds. The clock may have been set meanwhile.
-const LONGEST: i64 = 3600;
+const MAX_SLEEP: i64 = 3600;
 /// The delay before retrying a failed write, in seconds.
-const AGAIN: i64 = 600;
+const SAVE_RETRY_INTERVAL: i64 = 600;
 /// How long to wait for TXT records if the CA does not say when the authorizations expire, in seconds.
 const DEFAULT_EXPIRY: i64 = 24 * 3600;
 /// The step before the first request.
@@ -42,8 +42,8 @@ const STARTING: &str = "starting";
 /// The state shared by all certificate tasks.
 pub(super) struct Renewer {
     running: Arc<dyn Running>,
-    keeper: Option<Arc<dyn Keeper>>,
-    places: Semaphore,
+    writer: Option<Arc<dyn CertificateWriter>>,
+    order_permits: Semaphore,
     /// Separate from `order_permits`, so that an order does not queue behind these requests.
     info_requests: Semaphore,
     /// The account keys that we have generated, by file.
@@ -52,17 +52,17 @@ pub(super) struct Renewer {
 }
 
 /// Keeps a certificate renewed as long as the task lives.
-pub(super) async fn tend(certificate: Arc<ManagedCertificate>, renewer: Rc<Renewer>) {
+pub(super) async fn run(certificate: Arc<ManagedCertificate>, renewer: Rc<Renewer>) {
     let mut gains = renewer.gains();
     loop {
         renewer.save(&certificate);
         renewer.restore(&certificate);
-        let stopped = renewer.running.world().config.global.orders_no_certificates;
+        let stopped = renewer.running.generation().config.global.acme_scheduler_off;
         let now = now();
         let (due, info_due, unsaved, awaits_address) = {
             let mut state = lock(&certificate.state);
             state.schedule.follow_clock(now);
-            let due = if stopped && !state.ordered { i64::MAX } else { state.schedule.next() };
+            let due = if stopped && !state.is_requested { i64::MAX } else { state.schedule.next() };
             let info_due = state.schedule.next_info(now).filter(|_| !stopped).unwrap_or(i64::MAX);
             (due, info_due, state.unsaved.is_some(), !stopped && state.schedule.awaits_address())
         };
@@ -70,22 +70,22 @@ pub(super) async fn tend(certificate: Arc<ManagedCertificate>, renewer: Rc<Renew
         if info_due <= now {
             tokio::select! {
                 () = renewer.update_renewal_info(&certificate) => {}
-                () = certificate.soon.notified() => {}
+                () = certificate.rescheduled.notified() => {}
             }
             continue;
         }
         let left = due.min(info_due).saturating_sub(now);
         if left > 0 {
-            let most = if unsaved { AGAIN } else { LONGEST };
-            let pause = Duration::from_secs(left.min(most).unsigned_abs());
-            let news = async {
+            let max_sleep = if unsaved { SAVE_RETRY_INTERVAL } else { MAX_SLEEP };
+            let pause = Duration::from_secs(left.min(max_sleep).unsigned_abs());
+            let wakeup = async {
                 match awaits_address {
                     true => renewer.await_address(&certificate, &mut gains).await,
-                    false => certificate.soon.notified().await,
+                    false => certificate.rescheduled.notified().await,
                 }
             };
             // After a wakeup or a timeout alike, evaluate everything again.
-            let _ = timeout(pause, news).await;
+            let _ = timeout(pause, wakeup).await;
             continue;
         }
         // An address that comes during the attempt may be too late for it.
@@ -99,16 +99,26 @@ fn section<'a>(
     config: &'a Config,
     certificate: &ManagedCertificate,
 ) -> Result<&'a Arc<Ca>, String> {
-    let name = lock(&certificate.state).managed.authority.clone();
-    let found = config.authorities.iter().find(|it| it.name == name);
+    let name = lock(&certificate.state).managed.ca.clone();
+    let found = config.acme_cas.iter().find(|it| it.name == name);
     found.ok_or_else(|| format!("the acme section '{name}' no longer exists"))
 }
 
 impl Renewer {
-    pub(super) fn new(running: Arc<dyn Running>, keeper: Option<Arc<dyn Keeper>>) -> Self {
-        let (places, accounts) = (Semaphore::new(MOST), RefCell::default());
-        let info_requests = Semaphore::new(MOST);
-        Self { running, keeper, places, info_requests, accounts, addresses: RefCell::default() }
+    pub(super) fn new(
+        running: Arc<dyn Running>,
+        writer: Option<Arc<dyn CertificateWriter>>,
+    ) -> Self {
+        let (order_permits, accounts) = (Semaphore::new(MAX_CONCURRENT), RefCell::default());
+        let info_requests = Semaphore::new(MAX_CONCURRENT);
+        Self {
+            running,
+            writer,
+            order_permits,
+            info_requests,
+            accounts,
+            addresses: RefCell::default(),
+        }
     }
 
     fn gains(&self) -> u64 {
@@ -117,7 +127,7 @@ impl Renewer {
 
     /// Waits until the certificate is rescheduled, or the machine has gained an address since `seen`.
     async fn await_address(&self, certificate: &ManagedCertificate, seen: &mut u64) {
-        while timeout(LOOK, certificate.soon.notified()).await.is_err() {
+        while timeout(POLL_INTERVAL, certificate.rescheduled.notified()).await.is_err() {
             let gains = self.gains();
             if std::mem::replace(seen, gains) != gains {
                 let schedule = &mut lock(&certificate.state).schedule;
@@ -128,25 +138,31 @@ impl Renewer {
         }
     }
 
-    fn say(&self, certificate: &ManagedCertificate, level: u8, text: &str) {
+    fn log(&self, certificate: &ManagedCertificate, level: u8, text: &str) {
         let said = text;
         let text = format!("acme: {}: {text}", lock(&certificate.state).managed.name.display());
         match level {
             level::ERROR | level::WARNING => log::warn!("{text}"),
             _ => log::info!("{text}"),
         }
-        let world = self.running.world();
-        world.logger().process_event(&world.config.global, level, &text);
+        let generation = self.running.generation();
+        generation.logger().process_event(&generation.config.global, level, &text);
         if level == level::ERROR {
-            self.tell(certificate, Severity::Warning, "certificate-failed", said);
+            self.journal(certificate, Severity::Warning, "certificate-failed", said);
         }
     }
 
     /// Adds an event to the journal.
-    fn tell(&self, certificate: &ManagedCertificate, severity: Severity, kind: &str, text: &str) {
+    fn journal(
+        &self,
+        certificate: &ManagedCertificate,
+        severity: Severity,
+        kind: &str,
+        text: &str,
+    ) {
         let name = lock(&certificate.state).managed.name.display().to_string();
-        let events = &self.running.world().process.events;
-        events.tell(|| event(severity, Some(&name), kind, text, None));
+        let events = &self.running.generation().process.events;
+        events.report(|| event(severity, Some(&name), kind, text, None));
     }
 
     /// Asks the CA when to renew (RFC 9773), and updates the schedule.
@@ -168,15 +184,15 @@ impl Renewer {
                 let text = format!("{renews}, as the CA suggests");
                 match info.explanation_url {
                     Some(url) => {
-                        self.say(certificate, level::NOTICE, &format!("{text}; see {url}"));
+                        self.log(certificate, level::NOTICE, &format!("{text}; see {url}"));
                     }
-                    None => self.say(certificate, level::INFO, &text),
+                    None => self.log(certificate, level::INFO, &text),
                 }
             }
             Ok(_) => {}
             Err(failure) => {
                 let text = format!("{renews}; no renewal information: {}", failure.reason);
-                self.say(certificate, level::INFO, &text);
+                self.log(certificate, level::INFO, &text);
             }
         }
     }
@@ -189,10 +205,10 @@ impl Renewer {
         let _permit = self.info_requests.acquire().await;
         let failed = |error: String| Failure::temporary(renewal::STEP, error);
         let (client, request) = {
-            let config = &self.running.world().config;
-            let authority = section(config, certificate).map_err(failed)?;
-            let client = Client::new(config, Arc::clone(authority)).map_err(failed)?;
-            (client, Request::get(&authority.directory))
+            let config = &self.running.generation().config;
+            let ca = section(config, certificate).map_err(failed)?;
+            let client = Client::new(config, Arc::clone(ca)).map_err(failed)?;
+            (client, Request::get(&ca.directory))
         };
         let directory = client.send(&request).await.map_err(failed)?;
         let Some(request) = RenewalInfo::request(&directory, id)? else { return Ok(None) };
@@ -207,15 +223,16 @@ impl Renewer {
             unfetched.filter(|(_, since)| state.schedule.keeps_order(*since, now())).unzip()
         };
         // A stuck order may be the reason for `acme renew`, so it is resumed only once more.
-        let is_last_try = std::mem::take(&mut lock(&certificate.state).ordered) && order.is_some();
+        let is_last_try =
+            std::mem::take(&mut lock(&certificate.state).is_requested) && order.is_some();
         let names = {
             let mut state = lock(&certificate.state);
-            state.doing = Some(STARTING.to_owned());
+            state.activity = Some(STARTING.to_owned());
             let names: Vec<_> = state.managed.subjects.iter().map(ToString::to_string).collect();
-            format!("{} from '{}'", names.join(", "), state.managed.authority)
+            format!("{} from '{}'", names.join(", "), state.managed.ca)
         };
-        let does = if order.is_some() { "resuming the order of a" } else { "ordering a" };
-        self.say(certificate, level::NOTICE, &format!("{does} certificate for {names}"));
+        let verb = if order.is_some() { "resuming the order of a" } else { "ordering a" };
+        self.log(certificate, level::NOTICE, &format!("{verb} certificate for {names}"));
         let made = self.order(certificate, &mut order).await;
         let made = made.and_then(|pem| {
             let fits = tls::check_pair(pem.as_bytes());
@@ -223,7 +240,7 @@ impl Renewer {
         });
         {
             let mut state = lock(&certificate.state);
-            state.doing = None;
+            state.activity = None;
             state.records.clear();
             let kept = order.filter(|_| !is_last_try).and_then(Order::resumed);
             state.unfetched = kept.zip(since.or(Some(now())));
@@ -243,7 +260,7 @@ impl Renewer {
                 };
                 // The failure comes last because it may end with a link.
                 let text = format!("order failed, next attempt in {next}: {failure}");
-                self.say(certificate, level::ERROR, &text);
+                self.log(certificate, level::ERROR, &text);
             }
         }
     }
@@ -259,12 +276,12 @@ impl Renewer {
         match certificates::install(&*self.running, &certificate.file, &pem) {
             Ok(()) => {
                 let text = format!("new certificate installed; renews on {}", date(due));
-                self.say(certificate, level::NOTICE, &text);
-                self.tell(certificate, Severity::Info, "certificate-renewed", &text);
+                self.log(certificate, level::NOTICE, &text);
+                self.journal(certificate, Severity::Info, "certificate-renewed", &text);
             }
             Err(error) => {
                 let text = format!("cannot install the new certificate: {error}");
-                self.say(certificate, level::ERROR, &text);
+                self.log(certificate, level::ERROR, &text);
             }
         }
     }
@@ -272,13 +289,13 @@ impl Renewer {
     /// Writes a new certificate to the disk, if that has not been done.
     fn save(&self, certificate: &ManagedCertificate) {
         let Some(pem) = lock(&certificate.state).unsaved.clone() else { return };
-        match self.keep(&certificate.file, &pem) {
+        match self.write_file(&certificate.file, &pem) {
             Ok(()) => lock(&certificate.state).unsaved = None,
             Err(error) => {
                 let text = format!(
                     "{error}; the new certificate is only in memory, and a restart would lose it"
                 );
-                self.say(certificate, level::ERROR, &text);
+                self.log(certificate, level::ERROR, &text);
             }
         }
     }
@@ -293,32 +310,32 @@ impl Renewer {
         let Some(pem) = pem else { return };
         if let Err(error) = certificates::install(&*self.running, &certificate.file, &pem) {
             let text = format!("cannot install the new certificate: {error}");
-            self.say(certificate, level::ERROR, &text);
+            self.log(certificate, level::ERROR, &text);
         }
     }
 
-    fn keep(&self, file: &std::path::Path, pem: &str) -> Result<(), String> {
-        let keeper =
-            self.keeper.as_ref().ok_or("no process is available to write certificate files")?;
-        keeper.keep(file, pem).map_err(|error| format!("cannot write {}: {error}", file.display()))
+    fn write_file(&self, file: &std::path::Path, pem: &str) -> Result<(), String> {
+        let writer =
+            self.writer.as_ref().ok_or("no process is available to write certificate files")?;
+        writer.write(file, pem).map_err(|error| format!("cannot write {}: {error}", file.display()))
     }
 
     /// The account's key: that of the file, or a new one.
-    fn account(&self, authority: &Ca) -> Result<Arc<Key>, Failure> {
+    fn account(&self, ca: &Ca) -> Result<Arc<Key>, Failure> {
         let said = |error: acme::key::KeyError| {
             Failure::refused("loading the account key", error.to_string())
         };
-        if let Some(pem) = &authority.account {
+        if let Some(pem) = &ca.account {
             return Ok(Arc::new(Key::from_pem(pem).map_err(said)?));
         }
-        let file = &authority.account_file;
+        let file = &ca.account_file;
         if let Some(known) = self.accounts.borrow().get(file) {
             return Ok(Arc::clone(known));
         }
         let key = Arc::new(Key::generate(KeyKind::ACCOUNT).map_err(said)?);
-        let (name, path) = (&authority.name, file.display());
+        let (name, path) = (&ca.name, file.display());
         // As with certificates, a file that cannot be written does not stop the renewal.
-        match self.keep(file, &key.to_pem().map_err(said)?) {
+        match self.write_file(file, &key.to_pem().map_err(said)?) {
             Ok(()) => log::info!("acme: created the account key of '{name}' in {path}"),
             Err(error) => log::error!(
                 "acme: {error}; the account key of '{name}' is only in memory, and a restart would lose it"
@@ -334,52 +351,52 @@ impl Renewer {
         certificate: &Arc<ManagedCertificate>,
         order: &mut Option<Order>,
     ) -> Result<String, Failure> {
-        let world = self.running.world();
+        let generation = self.running.generation();
         let (managed, before, replaces) = {
             let state = lock(&certificate.state);
             let replaces = state.schedule.certificate_id().map(str::to_owned);
             (Arc::clone(&state.managed), state.pem().to_vec(), replaces)
         };
         let failed = |error: String| Failure::refused(STARTING, error);
-        let mut place = self.places.acquire().await.ok();
-        let authority = section(&world.config, certificate).map_err(failed)?;
-        let old = if authority.reuses_key { Key::from_pem(&before).ok() } else { None };
-        let key = old.map_or_else(|| Key::generate(authority.key), Ok);
-        let client = Client::new(&world.config, Arc::clone(authority)).map_err(failed)?;
+        let mut permit = self.order_permits.acquire().await.ok();
+        let ca = section(&generation.config, certificate).map_err(failed)?;
+        let old = if ca.reuses_key { Key::from_pem(&before).ok() } else { None };
+        let key = old.map_or_else(|| Key::generate(ca.key), Ok);
+        let client = Client::new(&generation.config, Arc::clone(ca)).map_err(failed)?;
         let plan = Plan {
-            directory: authority.directory.clone(),
-            contact: authority.contact.clone(),
-            external: authority.external.clone(),
-            challenge: authority.challenge,
-            profile: authority.profile.clone(),
+            directory: ca.directory.clone(),
+            contact: ca.contact.clone(),
+            external: ca.external_account.clone(),
+            challenge: ca.challenge,
+            profile: ca.profile.clone(),
             subjects: managed.subjects.clone(),
             replaces,
-            account: self.account(authority)?,
+            account: self.account(ca)?,
             key: Arc::new(key.map_err(|error| failed(error.to_string()))?),
         };
         let order = order.get_or_insert_with(|| Order::new(plan));
         let mut _open = None;
         loop {
-            let doing = order.activity();
-            lock(&certificate.state).doing = Some(doing.clone());
+            let activity = order.activity();
+            lock(&certificate.state).activity = Some(activity.clone());
             match order.action()? {
                 Action::Send(request) => {
                     let response = client.send(&request).await;
-                    let response = response.map_err(|error| Failure::temporary(doing, error))?;
+                    let response = response.map_err(|error| Failure::temporary(activity, error))?;
                     order.handle_response(&response)?;
                 }
                 Action::Provision { challenges: wanted, expires } => {
-                    let open = challenges::open(&wanted, authority.map.as_ref());
-                    _open = Some(open.map_err(|error| Failure::refused(doing, error))?);
-                    if authority.challenge == ChallengeKind::Dns {
+                    let open = challenges::open(&wanted, ca.map.as_ref());
+                    _open = Some(open.map_err(|error| Failure::refused(activity, error))?);
+                    if ca.challenge == ChallengeKind::Dns {
                         // This may take days, so other orders must not wait for it.
-                        place.take();
-                        self.await_records(certificate, authority, &wanted, expires).await?;
+                        permit.take();
+                        self.await_records(certificate, ca, &wanted, expires).await?;
                     }
                     order.provisioned();
                 }
                 Action::Wait(time) => sleep(time).await,
-                Action::Done(pem) => return Ok(format!("{ORIGIN}{}\n{pem}", authority.directory)),
+                Action::Done(pem) => return Ok(format!("{ORIGIN}{}\n{pem}", ca.directory)),
             }
         }
     }
@@ -389,7 +406,7 @@ impl Renewer {
     async fn await_records(
         &self,
         certificate: &ManagedCertificate,
-        authority: &Ca,
+        ca: &Ca,
         wanted: &[Challenge],
         expires: Option<i64>,
     ) -> Result<(), Failure> {
@@ -399,24 +416,24 @@ impl Renewer {
         for it in wanted {
             let (name, value) = (it.record(), it.text());
             let text = format!("needs the record {name} TXT \"{value}\" before {deadline}");
-            self.say(certificate, level::NOTICE, &text);
+            self.log(certificate, level::NOTICE, &text);
         }
         let ready = async {
-            if authority.ready.told {
+            if ca.ready.cli {
                 self.await_confirmation(certificate, wanted).await;
             }
-            if authority.ready.delayed {
-                sleep(authority.delay).await;
+            if ca.ready.delay {
+                sleep(ca.delay).await;
             }
-            let until = Instant::now() + authority.dns_timeout;
-            for it in wanted.iter().filter(|_| authority.ready.seen) {
+            let until = Instant::now() + ca.dns_timeout;
+            for it in wanted.iter().filter(|_| ca.ready.dns) {
                 let (name, value) = (it.record(), it.text());
-                while !dns::texts(&authority.resolvers, &name).await.contains(&value) {
-                    if Instant::now() + authority.delay > until {
+                while !dns::txt_records(&ca.resolvers, &name).await.contains(&value) {
+                    if Instant::now() + ca.delay > until {
                         let reason = format!("{name} did not appear in DNS within 'dns-timeout'");
                         return Err(Failure::refused(STEP, reason));
                     }
-                    sleep(authority.delay).await;
+                    sleep(ca.delay).await;
                 }
             }
             Ok(())
@@ -432,10 +449,10 @@ impl Renewer {
         let name = lock(&certificate.state).managed.name.display().to_string();
         let text =
             format!("confirm each record with 'acme challenge_ready {name} domain <domain>'");
-        self.say(certificate, level::NOTICE, &text);
+        self.log(certificate, level::NOTICE, &text);
         lock(&certificate.state).records = wanted.to_vec();
         while !lock(&certificate.state).records.is_empty() {
-            certificate.told.notified().await;
+            certificate.record_confirmed.notified().await;
         }
     }
 }

@@ -41,8 +41,8 @@ use std::os::unix::net::UnixStream as StdUnixStream;
 use std::sync::Arc;
 
 use haproxy_cfg::model::bind::{Bind, Endpoint};
-use proxy_core::state::Awaited;
-use proxy_transport::listen::{Listener, persist};
+use proxy_core::state::StopBlocker;
+use proxy_transport::listen::{Listener, retry_until_listening};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::JoinSet;
@@ -52,12 +52,17 @@ pub use crate::running::Running;
 pub use self::pattern::Drafts;
 pub use self::process::usage;
 pub(crate) use self::show::states;
-pub use self::talk::{follows, is_http, last_border, split, with_payload};
+pub use self::talk::{is_follow_command, is_http, last_separator, split, with_payload};
 pub use crate::certificates::revocation_lists;
 
 /// Runs a command at admin level for a Lua script, and returns the response. `loaded` is the `Generation::loaded` of
 /// the script's configuration.
-pub fn say(words: &[String], payload: Option<&str>, loaded: u64, proxy: &dyn Running) -> String {
+pub fn run_for_script(
+    words: &[String],
+    payload: Option<&str>,
+    loaded: u64,
+    proxy: &dyn Running,
+) -> String {
     let mut session =
         talk::Session::new(haproxy_cfg::model::bind::Level::Admin, std::time::Duration::ZERO);
     session.script = Some(loaded);
@@ -70,13 +75,13 @@ pub struct Clients(Arc<Semaphore>, u32);
 
 impl Clients {
     /// `stats maxconn`
-    pub fn new(most: Option<u32>) -> Self {
-        let most = most.unwrap_or(CLIENTS).min(1 << 20);
-        Self(Arc::new(Semaphore::new(most as usize)), most)
+    pub fn new(limit: Option<u32>) -> Self {
+        let limit = limit.unwrap_or(DEFAULT_MAX_CLIENTS).min(1 << 20);
+        Self(Arc::new(Semaphore::new(limit as usize)), limit)
     }
 
     /// Waits until no client is being served.
-    pub async fn gone(&self) {
+    pub async fn wait_until_idle(&self) {
         let _ = self.0.acquire_many(self.1).await;
     }
 }
@@ -99,7 +104,7 @@ pub(crate) async fn serve_all(
     }
     let _ = stopped.changed().await;
     listening.shutdown().await;
-    clients.gone().await;
+    clients.wait_until_idle().await;
 }
 
 /// Accepts clients on one `stats socket` until the task is cancelled. Runs on a single-threaded runtime.
@@ -112,8 +117,8 @@ pub async fn serve(
     proxy: Arc<dyn Running>,
     clients: Clients,
 ) -> io::Result<()> {
-    let process = Arc::clone(&proxy.world().process);
-    let _awaited = Awaited::begin(&process);
+    let process = Arc::clone(&proxy.generation().process);
+    let _awaited = StopBlocker::new(&process);
     let socket = &listener.socket;
     socket2::SockRef::from(socket).set_nonblocking(true)?;
     let bind = Arc::new(bind.clone());
@@ -124,14 +129,14 @@ pub async fn serve(
             .domain()
             .is_ok_and(|domain| domain == socket2::Domain::UNIX),
     };
-    let begin = || {
+    let register = || {
         let own = socket.try_clone()?;
         io::Result::Ok(match is_unix {
             true => (Some(UnixListener::from_std(own.into())?), None),
             false => (None, Some(TcpListener::from_std(own.into())?)),
         })
     };
-    let (unix, tcp) = persist(&listener.endpoint, begin).await;
+    let (unix, tcp) = retry_until_listening(&listener.endpoint, register).await;
     loop {
         let (bind, proxy) = (Arc::clone(&bind), Arc::clone(&proxy));
         let accepted = match (&unix, &tcp) {
@@ -141,16 +146,16 @@ pub async fn serve(
         };
         match accepted {
             Ok(client) => {
-                let (places, process) = (Arc::clone(&clients.0), Arc::clone(&process));
+                let (slots, process) = (Arc::clone(&clients.0), Arc::clone(&process));
                 let (admit, admitted) = oneshot::channel();
                 // The client waits in its own task, which survives a reload.
                 tokio::spawn(async move {
                     // Take the slot only after accepting: otherwise an idle socket would withhold one from the others.
-                    let Ok(permit) = places.acquire_owned().await else { return };
-                    let awaited = Awaited::begin(&process);
+                    let Ok(permit) = slots.acquire_owned().await else { return };
+                    let awaited = StopBlocker::new(&process);
                     let _ = admit.send(());
                     // An error means that the client has disconnected.
-                    let _ = talk::talk(client, awaited, &bind, &*proxy).await;
+                    let _ = talk::serve_client(client, awaited, &bind, &*proxy).await;
                     drop(permit);
                 });
                 let _ = admitted.await;
@@ -168,11 +173,11 @@ pub async fn serve(
 ///
 /// # Errors
 /// The client has disconnected.
-pub async fn answer(client: StdUnixStream, proxy: &dyn Running) -> io::Result<()> {
+pub async fn serve_master_client(client: StdUnixStream, proxy: &dyn Running) -> io::Result<()> {
     client.set_nonblocking(true)?;
     let client = talk::Client::Unix(UnixStream::from_std(client)?);
-    let awaited = Awaited::begin(&proxy.world().process);
-    talk::talk(client, awaited, &Bind::api(Vec::new(), (None, None, None)), proxy).await
+    let awaited = StopBlocker::new(&proxy.generation().process);
+    talk::serve_client(client, awaited, &Bind::api(Vec::new(), (None, None, None)), proxy).await
 }
 
 #[cfg(test)]
@@ -180,4 +185,4 @@ mod states_tests;
 #[cfg(test)]
 mod tests;
 
-const CLIENTS: u32 = 64;
+const DEFAULT_MAX_CLIENTS: u32 = 64;

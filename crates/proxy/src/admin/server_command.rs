@@ -1,19 +1,19 @@
 //! Operator commands on a server, shared by the runtime API and the statistics page.
 
 use balance::health::{Event, Order as HealthOrder};
-use proxy_core::state::{ProxyState, ServerState, World, health};
+use proxy_core::state::{Generation, ProxyState, ServerState, health};
 use proxy_io::lock::lock;
 
 /// A command on a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum ServerCommand {
     /// Changes its health or administrative state.
     Health(HealthOrder),
     /// Terminates all its sessions.
     Shutdown,
 }
 
-impl Order {
+impl ServerCommand {
     /// The commands of the statistics page: the value of `action`, the command, and its label.
     pub(crate) const FORM: [(&'static str, Self, &'static str); 13] = [
         ("ready", Self::Health(HealthOrder::Ready), "put in service (READY)"),
@@ -39,25 +39,32 @@ impl Order {
                 Some(Self::Health(HealthOrder::Maintained(action == "disable")))
             }
             "stop" | "start" => Some(Self::Health(HealthOrder::Drained(action == "stop"))),
-            _ => Self::FORM.iter().find(|(word, ..)| *word == action).map(|(_, order, _)| *order),
+            _ => {
+                Self::FORM.iter().find(|(word, ..)| *word == action).map(|(_, command, _)| *command)
+            }
         }
     }
 
     /// Whether the command has any effect on this server.
-    pub(crate) fn concerns(self, server: &ServerState) -> bool {
+    pub(crate) fn applies_to(self, server: &ServerState) -> bool {
         match self {
-            Self::Health(order) => lock(&server.health).heeds(order),
+            Self::Health(command) => lock(&server.health).heeds(command),
             Self::Shutdown => true,
         }
     }
 }
 
 /// Executes a command on a server of a proxy.
-pub(crate) fn carry_out(world: &World, proxy: &ProxyState, server: &ServerState, order: Order) {
-    match order {
-        Order::Health(order) => {
-            health::tell(world, proxy, server, Event::Order(order), None);
+pub(crate) fn execute(
+    generation: &Generation,
+    proxy: &ProxyState,
+    server: &ServerState,
+    command: ServerCommand,
+) {
+    match command {
+        ServerCommand::Health(command) => {
+            health::report_event(generation, proxy, server, Event::Order(command), None);
         }
-        Order::Shutdown => world.process.clients.cut_with(server, b'K'),
+        ServerCommand::Shutdown => generation.process.clients.cancel_on_server(server, b'K'),
     }
 }

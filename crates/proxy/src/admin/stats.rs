@@ -30,20 +30,20 @@ use std::sync::Arc;
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::Stats;
 use http::{Head, Version};
-use proxy_core::state::World;
+use proxy_core::state::Generation;
 use proxy_core::state::control::{LocalBody, LocalResponse};
 
 use self::object::Selection;
-use self::output::Form;
+use self::output::OutputFormat;
 use self::report::Report;
-use super::server_command::{self, Order};
+use super::server_command::{self, ServerCommand};
 
 pub(crate) use self::info::VERSION;
 pub(crate) use self::value::Value;
 
 /// A locally generated response. The session adds `content-length`.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     /// Its status.
     pub status: u16,
     /// Its headers, with lower-case names.
@@ -61,7 +61,7 @@ pub(crate) enum Body {
     Report(Report),
 }
 
-impl Answer {
+impl Response {
     fn new(status: u16, kind: &str, body: Body) -> Self {
         let headers =
             vec![("cache-control", "no-cache".to_owned()), ("content-type", kind.to_owned())];
@@ -74,14 +74,18 @@ impl Answer {
     }
 }
 
-impl From<Answer> for LocalResponse {
-    fn from(answer: Answer) -> Self {
+impl From<Response> for LocalResponse {
+    fn from(response: Response) -> Self {
         let mut head = Head::default();
-        head.begin_response(answer.status, http::reason(answer.status).as_bytes(), Version::Http11);
-        for (name, value) in &answer.headers {
+        head.begin_response(
+            response.status,
+            http::reason(response.status).as_bytes(),
+            Version::Http11,
+        );
+        for (name, value) in &response.headers {
             head.add(name.as_bytes(), value.as_bytes());
         }
-        let body = match answer.body {
+        let body = match response.body {
             Body::Short(text) => LocalBody::Short(text),
             Body::Report(report) => LocalBody::Report(Box::new(report)),
         };
@@ -91,43 +95,43 @@ impl From<Answer> for LocalResponse {
 
 /// Responds to an authorized request for `stats uri`. `body` is the POST body, if it is complete. `admin` is whether a
 /// `stats admin` condition matches.
-pub(crate) fn answer(
-    world: &World,
+pub(crate) fn respond(
+    generation: &Generation,
     proxy: &Arc<Proxy>,
     head: &Head,
     body: Option<&[u8]>,
     admin: bool,
-) -> Option<Answer> {
+) -> Option<Response> {
     let settings = proxy.stats.as_ref()?;
     let target = String::from_utf8_lossy(head.path_and_query()).into_owned();
-    let wanted = Wanted::parse(target.strip_prefix(&settings.uri).unwrap_or_default());
+    let options = UriOptions::parse(target.strip_prefix(&settings.uri).unwrap_or_default());
     if head.method() == b"POST" {
         // Guard against CSRF: a browser submits any site's forms with its user's address and password.
         let is_allowed = admin && !http::url::is_foreign(head);
         let outcome = match body {
             _ if !is_allowed => "DENY",
-            Some(form) => orders(world, settings, proxy, form),
+            Some(form) => execute_form(generation, settings, proxy, form),
             // A truncated form is not executed: `s=web1` may be a prefix of `s=web10`.
             None => "EXCD",
         };
-        let place = format!("{};st={outcome}{}", settings.uri, wanted.suffix());
-        return Some(Answer::new(303, "text/plain", Body::Short("")).with("location", place));
+        let location = format!("{};st={outcome}{}", settings.uri, options.suffix());
+        return Some(Response::new(303, "text/plain", Body::Short("")).with("location", location));
     }
-    if wanted.schema {
-        return Some(Answer::new(200, "application/json", Body::Report(Report::Schema)));
+    if options.schema {
+        return Some(Response::new(200, "application/json", Body::Report(Report::Schema)));
     }
     let mut selection = Selection {
-        up: wanted.up,
-        no_maintenance: wanted.no_maintenance,
-        open: settings.legends,
+        up: options.up,
+        no_maintenance: options.no_maintenance,
+        show_legends: settings.legends,
         proxies: scope(settings, proxy),
         ..Selection::default()
     };
-    if !wanted.scope.is_empty() {
-        let names = world.proxies.iter().map(|it| it.config.name.to_string());
+    if !options.scope.is_empty() {
+        let names = generation.proxies.iter().map(|it| it.config.name.to_string());
         let allowed =
             |name: &String| selection.proxies.is_empty() || selection.proxies.contains(name);
-        let part = wanted.scope.to_ascii_lowercase();
+        let part = options.scope.to_ascii_lowercase();
         let mut found: Vec<_> = names
             .filter(|name| name.to_ascii_lowercase().contains(&part) && allowed(name))
             .collect();
@@ -137,29 +141,31 @@ pub(crate) fn answer(
         }
         selection.proxies = found;
     }
-    let refresh = settings.refresh.filter(|_| !wanted.no_refresh);
-    let (kind, report) = match wanted.form {
-        Some(Form::Json) => ("application/json", Report::Objects(selection, Form::Json)),
+    let refresh = settings.refresh.filter(|_| !options.no_refresh);
+    let (kind, report) = match options.form {
+        Some(OutputFormat::Json) => {
+            ("application/json", Report::Objects(selection, OutputFormat::Json))
+        }
         Some(form) => ("text/plain", Report::Objects(selection, form)),
-        None => ("text/html", Report::Page { proxy: Arc::clone(proxy), wanted, selection, admin }),
+        None => ("text/html", Report::Page { proxy: Arc::clone(proxy), options, selection, admin }),
     };
-    let mut answer = Answer::new(200, kind, Body::Report(report));
+    let mut response = Response::new(200, kind, Body::Report(report));
     if let Some(refresh) = refresh {
-        answer = answer.with("refresh", refresh.as_secs().to_string());
+        response = response.with("refresh", refresh.as_secs().to_string());
     }
-    Some(answer)
+    Some(response)
 }
 
 /// Responds to a scrape of `use-service prometheus-exporter`.
-pub(crate) fn prometheus(head: &Head) -> Answer {
+pub(crate) fn prometheus(head: &Head) -> Response {
     match prometheus::Query::parse(head.query().unwrap_or_default()) {
         Some(query) => {
-            Answer::new(200, "text/plain; version=0.0.4", Body::Report(Report::Metrics(query)))
+            Response::new(200, "text/plain; version=0.0.4", Body::Report(Report::Metrics(query)))
         }
         None => {
             let page = "<html><body><h1>400 Bad request</h1>\n\
                         Your browser sent an invalid request.\n</body></html>\n";
-            Answer::new(400, "text/html", Body::Short(page))
+            Response::new(400, "text/html", Body::Short(page))
         }
     }
 }
@@ -172,8 +178,8 @@ fn scope(settings: &Stats, proxy: &Proxy) -> Vec<String> {
 
 /// What follows `stats uri`: `;csv`, `;up`, `;norefresh`, `;st=DONE`, `;scope=be`, also `?scope=be`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wanted {
-    form: Option<Form>,
+pub(crate) struct UriOptions {
+    form: Option<OutputFormat>,
     /// `;json-schema`: the schema of `;json`.
     schema: bool,
     up: bool,
@@ -184,26 +190,26 @@ pub(crate) struct Wanted {
     outcome: String,
 }
 
-impl Wanted {
+impl UriOptions {
     fn parse(suffix: &str) -> Self {
-        let mut wanted = Self::default();
+        let mut options = Self::default();
         for word in suffix.split([';', '?', '&']) {
             // Tools add a slash to the URL that they are given.
             let word = word.trim_end_matches('/');
             match word.split_once('=').unwrap_or((word, "")) {
-                (form, _) if form.starts_with("csv") => wanted.form = Some(Form::Plain),
-                ("typed", _) => wanted.form = Some(Form::Typed),
-                ("json", _) => wanted.form = Some(Form::Json),
-                ("json-schema", _) => wanted.schema = true,
-                ("up", _) => wanted.up = true,
-                ("no-maint", _) => wanted.no_maintenance = true,
-                ("norefresh", _) => wanted.no_refresh = true,
-                ("scope", scope) => wanted.scope = scope.to_owned(),
-                ("st", outcome) => wanted.outcome = outcome.to_owned(),
+                (form, _) if form.starts_with("csv") => options.form = Some(OutputFormat::Plain),
+                ("typed", _) => options.form = Some(OutputFormat::Typed),
+                ("json", _) => options.form = Some(OutputFormat::Json),
+                ("json-schema", _) => options.schema = true,
+                ("up", _) => options.up = true,
+                ("no-maint", _) => options.no_maintenance = true,
+                ("norefresh", _) => options.no_refresh = true,
+                ("scope", scope) => options.scope = scope.to_owned(),
+                ("st", outcome) => options.outcome = outcome.to_owned(),
                 _ => {}
             }
         }
-        wanted
+        options
     }
 
     /// The URI suffix that selects the same view, for links.
@@ -225,17 +231,22 @@ impl Wanted {
 }
 
 /// Executes the form `s=server&s=…&action=…&b=backend`, and returns the code for `st=`.
-fn orders(world: &World, settings: &Stats, proxy: &Proxy, body: &[u8]) -> &'static str {
+fn execute_form(
+    generation: &Generation,
+    settings: &Stats,
+    proxy: &Proxy,
+    body: &[u8],
+) -> &'static str {
     let (mut servers, mut action, mut backend) = (Vec::new(), None, None);
     for field in body.split(|&byte| byte == b'&') {
         let Some(equals) = field.iter().position(|&byte| byte == b'=') else { continue };
         let value = unescape(&field[equals + 1..]);
         match &field[..equals] {
             b"s" => servers.push(value),
-            b"action" => action = Some(Order::from_form(&value)),
+            b"action" => action = Some(ServerCommand::from_form(&value)),
             b"b" => {
                 let id = value.strip_prefix('#').and_then(|id| id.parse::<u32>().ok());
-                let found = world.proxies.iter().position(|it| match id {
+                let found = generation.proxies.iter().position(|it| match id {
                     Some(id) => it.config.id == id,
                     None => *it.config.name == *value && it.config.kind.is_backend(),
                 });
@@ -247,19 +258,19 @@ fn orders(world: &World, settings: &Stats, proxy: &Proxy, body: &[u8]) -> &'stat
     let allowed = scope(settings, proxy);
     let visible = |index: &usize| {
         allowed.is_empty()
-            || allowed.iter().any(|name| **name == *world.proxies[*index].config.name)
+            || allowed.iter().any(|name| **name == *generation.proxies[*index].config.name)
     };
     // A missing parameter is not an error, and changes nothing.
     let (Some(action), Some(backend)) = (action, backend) else { return "NONE" };
     let (Some(action), Some(backend)) = (action, backend.filter(visible)) else { return "ERRP" };
-    let state = &world.proxies[backend];
+    let state = &generation.proxies[backend];
     let (mut done, mut failed) = (0, 0);
     for name in &servers {
         let server = state.servers.iter().find(|server| *server.config.name == **name);
         match server {
-            Some(server) if !action.concerns(server) => {}
+            Some(server) if !action.applies_to(server) => {}
             Some(server) => {
-                server_command::carry_out(world, state, server, action);
+                server_command::execute(generation, state, server, action);
                 done += 1;
             }
             None => failed += 1,

@@ -20,11 +20,11 @@ use haproxy_cfg::model::check::{CheckKind, HttpRequest, StepAction};
 use haproxy_cfg::model::proxy::Mode;
 use proxy_core::state::failures::Totals;
 use proxy_core::state::tail::Reader;
-use proxy_core::state::{ServerState, World, health};
+use proxy_core::state::{Generation, ServerState, health};
 use proxy_io::lock::lock;
-use proxy_io::thread::here;
+use proxy_io::thread::current_number;
 use proxy_io::{background, clock, reserve};
-use proxy_transport::listen::persist;
+use proxy_transport::listen::retry_until_listening;
 use status::daemon::ConfigurationFile;
 use status::proxy::{
     Backend, Frontend, Part, ProxyConfiguration, ProxyReply, ProxyRequest, ProxyStatus, Server,
@@ -37,27 +37,27 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
 
 use super::api::revocation_lists;
-use super::journal::served;
+use super::journal::served_certificates;
 use super::stats::object::{Kind, Object, Selection, objects};
 use super::stats::view::HealthView;
 use crate::running::{Notices, Running};
 
 /// A thread is stalled if it has not ticked during this many polls by a client, one per second.
-const STANDSTILL: u8 = 4;
+const STALL_THRESHOLD: u8 = 4;
 
 /// The state shared with watchers.
 #[derive(Debug)]
 pub(crate) struct Watchers {
     /// Notified when the availability of a part may have changed. `true`: the process was asked to stop and is waiting
     /// for its watchers.
-    news: watch::Sender<bool>,
+    changes: watch::Sender<bool>,
     /// The number of watchers that have not released the proxy.
-    holding: AtomicUsize,
+    subscribers: AtomicUsize,
     /// When each worker thread last ticked. A thread ticks once a second.
-    turns: Mutex<Vec<Instant>>,
+    last_ticks: Mutex<Vec<Instant>>,
     /// The detector of the last client that was notified of a stall. New clients start from it, so that a hung proxy
     /// does not appear healthy to a restarted failover role.
-    standstill: Mutex<Seen>,
+    last_stall: Mutex<StallDetector>,
     /// Passes a new listening socket to the thread that serves watchers.
     sockets: Mutex<Option<mpsc::UnboundedSender<StdListener>>>,
 }
@@ -65,10 +65,10 @@ pub(crate) struct Watchers {
 impl Default for Watchers {
     fn default() -> Self {
         Self {
-            news: watch::Sender::new(false),
-            holding: AtomicUsize::new(0),
-            turns: Mutex::default(),
-            standstill: Mutex::default(),
+            changes: watch::Sender::new(false),
+            subscribers: AtomicUsize::new(0),
+            last_ticks: Mutex::default(),
+            last_stall: Mutex::default(),
             sockets: Mutex::default(),
         }
     }
@@ -76,54 +76,54 @@ impl Default for Watchers {
 
 impl Watchers {
     /// Wakes the watchers, because the availability of a part may have changed.
-    pub(crate) fn tell(&self) {
-        self.news.send_modify(|_| {});
+    pub(crate) fn notify(&self) {
+        self.changes.send_modify(|_| {});
     }
 
     /// Records the current thread's tick. Called once a second.
-    pub(crate) fn turn(&self) {
-        let (place, mut turns) = (here() as usize, lock(&self.turns));
+    pub(crate) fn tick(&self) {
+        let (place, mut ticks) = (current_number() as usize, lock(&self.last_ticks));
         let now = Instant::now();
-        if turns.len() <= place {
-            turns.resize(place + 1, now);
+        if ticks.len() <= place {
+            ticks.resize(place + 1, now);
         }
-        turns[place] = now;
+        ticks[place] = now;
     }
 
     /// Whether a thread is stalled, for one-off queries. This is also true just after the whole process was paused, so
     /// failover must not depend on it: use [`StallDetector`] for that.
     fn is_stalled(&self) -> bool {
-        lock(&self.turns).iter().any(|last| last.elapsed().as_secs() > STANDSTILL.into())
+        lock(&self.last_ticks).iter().any(|last| last.elapsed().as_secs() > STALL_THRESHOLD.into())
     }
 
     /// Whether a thread is stalled, for a client that polls once a second.
-    fn is_seen_stalled(&self, seen: &mut Seen) -> bool {
-        let is_stalled = seen.is_stalled(&lock(&self.turns));
+    fn poll_stalled(&self, detector: &mut StallDetector) -> bool {
+        let is_stalled = detector.is_stalled(&lock(&self.last_ticks));
         if is_stalled {
-            lock(&self.standstill).clone_from(seen);
+            lock(&self.last_stall).clone_from(detector);
         }
         is_stalled
     }
 
     /// Notifies the watchers that the process is about to stop. Returns `false` if there are none.
-    pub(crate) fn leave(&self) -> bool {
+    pub(crate) fn announce_stop(&self) -> bool {
         let watched = !self.is_released();
         if watched {
-            self.news.send_replace(true);
+            self.changes.send_replace(true);
         }
         watched
     }
 
     /// Whether all watchers have released the proxy.
     pub(crate) fn is_released(&self) -> bool {
-        self.holding.load(Relaxed) == 0
+        self.subscribers.load(Relaxed) == 0
     }
 }
 
 /// Starts accepting on this socket, on a dedicated thread. Clients of an earlier socket stay connected.
 pub(crate) fn listen(listener: StdListener, proxy: Arc<dyn Running>) -> io::Result<()> {
     listener.set_nonblocking(true)?;
-    let process = Arc::clone(&proxy.world().process);
+    let process = Arc::clone(&proxy.generation().process);
     let mut known = lock(&process.extension::<Watchers>().sockets);
     let sockets = match known.take() {
         Some(sockets) => sockets,
@@ -153,7 +153,8 @@ async fn accept_on_latest(
 
 async fn accept(socket: StdListener, proxy: &Arc<dyn Running>) -> Infallible {
     let place = Endpoint::Unix(status::proxy::DIRECTORY.into());
-    let listener = persist(&place, move || UnixListener::from_std(socket.try_clone()?)).await;
+    let listener =
+        retry_until_listening(&place, move || UnixListener::from_std(socket.try_clone()?)).await;
     loop {
         reserve::fill();
         let accepted = match listener.accept().await {
@@ -171,81 +172,81 @@ async fn accept(socket: StdListener, proxy: &Arc<dyn Running>) -> Infallible {
         let proxy = Arc::clone(proxy);
         tokio::task::spawn_local(async move {
             // An error means that the client has disconnected.
-            let _ = talk(&mut client, &*proxy).await;
+            let _ = serve_client(&mut client, &*proxy).await;
             if let Ok(client) = client.into_std() {
                 let _ = client.shutdown(Shutdown::Both);
-                reserve::give(client.into());
+                reserve::release(client.into());
             }
         });
     }
 }
 
 /// A watcher's subscription. A stopping proxy waits until it is dropped.
-struct Watching<'a> {
+struct Subscription<'a> {
     watchers: &'a Watchers,
     parts: Vec<Part>,
     stalled: bool,
-    told: Option<ProxyReply>,
+    last_sent: Option<ProxyReply>,
 }
 
 /// Stall detection for a client that polls once a second: each thread's last tick, and for how many polls it has not
 /// changed.
 #[derive(Clone, Debug, Default)]
-struct Seen(Vec<(Option<Instant>, u8)>);
+struct StallDetector(Vec<(Option<Instant>, u8)>);
 
-impl Seen {
+impl StallDetector {
     /// Records one poll, and returns whether a thread is stalled.
-    fn is_stalled(&mut self, turns: &[Instant]) -> bool {
-        self.0.resize(turns.len(), (None, 0));
-        for ((before, same), now) in self.0.iter_mut().zip(turns) {
+    fn is_stalled(&mut self, ticks: &[Instant]) -> bool {
+        self.0.resize(ticks.len(), (None, 0));
+        for ((before, same), now) in self.0.iter_mut().zip(ticks) {
             *same = if *before == Some(*now) { same.saturating_add(1) } else { 0 };
             *before = Some(*now);
         }
-        self.0.iter().any(|(_, same)| *same >= STANDSTILL)
+        self.0.iter().any(|(_, same)| *same >= STALL_THRESHOLD)
     }
 }
 
-impl<'a> Watching<'a> {
-    fn begin(watchers: &'a Watchers, parts: Vec<Part>, stalled: bool) -> Self {
-        watchers.holding.fetch_add(1, Relaxed);
-        Self { watchers, parts, stalled, told: None }
+impl<'a> Subscription<'a> {
+    fn new(watchers: &'a Watchers, parts: Vec<Part>, stalled: bool) -> Self {
+        watchers.subscribers.fetch_add(1, Relaxed);
+        Self { watchers, parts, stalled, last_sent: None }
     }
 
     /// The update for this watcher, if it differs from the last one sent.
-    fn news(&mut self, world: &World) -> Option<ProxyReply> {
+    fn next_update(&mut self, generation: &Generation) -> Option<ProxyReply> {
         let stalled = self.stalled;
-        let leaving = *self.watchers.news.borrow();
+        let leaving = *self.watchers.changes.borrow();
         // The proxy was released and only `grace` keeps it running. That must not clear the FAULT of a failover role
         // that connects now.
-        let has_left = leaving && world.process.told_to_stop.load(Relaxed);
-        let serves = |part: &&Part| !stalled && !has_left && can_serve(world, part);
+        let has_left = leaving && generation.process.stop_requested.load(Relaxed);
+        let serves = |part: &&Part| !stalled && !has_left && can_serve(generation, part);
         let parts: Vec<Part> = self.parts.iter().filter(serves).cloned().collect();
-        let untried = parts.iter().filter(|part| is_untried(world, part)).cloned().collect();
+        let untried = parts.iter().filter(|part| is_untried(generation, part)).cloned().collect();
         let now =
             ProxyReply::Serving { watched: self.parts.clone(), parts, untried, leaving, stalled };
-        (self.told.as_ref() != Some(&now)).then(|| {
-            self.told = Some(now.clone());
+        (self.last_sent.as_ref() != Some(&now)).then(|| {
+            self.last_sent = Some(now.clone());
             now
         })
     }
 }
 
-impl Drop for Watching<'_> {
+impl Drop for Subscription<'_> {
     fn drop(&mut self) {
-        self.watchers.holding.fetch_sub(1, Relaxed);
+        self.watchers.subscribers.fetch_sub(1, Relaxed);
     }
 }
 
-async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
-    let process = Arc::clone(&proxy.world().process);
-    let mut news = process.extension::<Watchers>().news.subscribe();
+async fn serve_client(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
+    let process = Arc::clone(&proxy.generation().process);
+    let mut updates = process.extension::<Watchers>().changes.subscribe();
     let (reading, mut writing) = client.split();
     let mut lines = BufReader::new(reading).lines();
-    let mut watching: Option<Watching<'_>> = None;
+    let mut subscription: Option<Subscription<'_>> = None;
     let mut tail: Option<Reader<'_>> = None;
-    let mut seen = lock(&process.extension::<Watchers>().standstill).clone();
+    let mut detector = lock(&process.extension::<Watchers>().last_stall).clone();
     loop {
-        let passing = async {
+        let next_batch = async {
             match &mut tail {
                 Some(tail) => tail.next().await,
                 None => std::future::pending().await,
@@ -255,37 +256,37 @@ async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
             line = lines.next_line() => {
                 let Some(line) = line? else { return Ok(()) };
                 match serde_json::from_str(&line) {
-                    Ok(ProxyRequest::Status) => Some(ProxyReply::Status(status(&proxy.world()))),
+                    Ok(ProxyRequest::Status) => Some(ProxyReply::Status(status(&proxy.generation()))),
                     Ok(ProxyRequest::Configuration) => {
-                        Some(ProxyReply::Configuration(configuration(&proxy.world())))
+                        Some(ProxyReply::Configuration(configuration(&proxy.generation())))
                     }
                     Ok(ProxyRequest::Certificates) => {
                         let ends = process.stopping.load(Relaxed);
-                        let shown = if ends { Vec::new() } else { served(&proxy.world()) };
+                        let shown = if ends { Vec::new() } else { served_certificates(&proxy.generation()) };
                         Some(ProxyReply::Certificates(shown))
                     }
                     Ok(ProxyRequest::Revocations) => {
-                        Some(ProxyReply::Revocations(revocation_lists(&proxy.world().config)))
+                        Some(ProxyReply::Revocations(revocation_lists(&proxy.generation().config)))
                     }
                     Ok(ProxyRequest::RuntimeChanges) => {
-                        let changes = crate::reload::changes::since_load(&proxy.world());
+                        let changes = crate::reload::changes::since_load(&proxy.generation());
                         Some(ProxyReply::RuntimeChanges { pid: std::process::id(), changes })
                     }
                     Ok(ProxyRequest::Watch { parts }) => {
-                        let stalled = match &watching {
+                        let stalled = match &subscription {
                             // A reload can resubscribe at any time, so this does not count as a poll.
                             Some(before) if before.parts != parts => before.stalled,
-                            _ => process.extension::<Watchers>().is_seen_stalled(&mut seen),
+                            _ => process.extension::<Watchers>().poll_stalled(&mut detector),
                         };
-                        let begun = Watching::begin(process.extension::<Watchers>(), parts, stalled);
-                        watching.insert(begun).news(&proxy.world())
+                        let new_subscription = Subscription::new(process.extension::<Watchers>(), parts, stalled);
+                        subscription.insert(new_subscription).next_update(&proxy.generation())
                     }
                     Ok(ProxyRequest::Release) => {
-                        watching = None;
+                        subscription = None;
                         None
                     }
                     Ok(ProxyRequest::Requests { choice }) => {
-                        Some(match process.tails.begin(choice, &proxy.world()) {
+                        Some(match process.tails.subscribe(choice, &proxy.generation()) {
                             Ok(reader) => {
                                 tail = Some(reader);
                                 let pid = std::process::id();
@@ -297,12 +298,12 @@ async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
                     Err(error) => Some(ProxyReply::Error(format!("invalid request: {error}"))),
                 }
             }
-            changed = news.changed() => {
+            changed = updates.changed() => {
                 // The process lives as long as this task.
                 changed.map_err(io::Error::other)?;
-                watching.as_mut().and_then(|it| it.news(&proxy.world()))
+                subscription.as_mut().and_then(|it| it.next_update(&proxy.generation()))
             }
-            batch = passing => Some(ProxyReply::Requests(batch)),
+            batch = next_batch => Some(ProxyReply::Requests(batch)),
         };
         if let Some(reply) = reply {
             let mut line = serde_json::to_vec(&reply)?;
@@ -313,19 +314,19 @@ async fn talk(client: &mut UnixStream, proxy: &dyn Running) -> io::Result<()> {
 }
 
 /// Whether a part can serve now.
-fn can_serve(world: &World, part: &Part) -> bool {
-    if world.process.stopping.load(Relaxed) {
+fn can_serve(generation: &Generation, part: &Part) -> bool {
+    if generation.process.stopping.load(Relaxed) {
         return false;
     }
     let accepts = |place: &usize| {
-        let proxy = &world.proxies[*place];
+        let proxy = &generation.proxies[*place];
         let config = &proxy.config;
         !config.disabled && !config.binds.is_empty() && !proxy.paused.load(Relaxed)
     };
     match part {
-        Part::Proxy => world.frontends.values().any(accepts),
-        Part::Frontend(name) => world.frontends.get(name.as_str()).is_some_and(accepts),
-        Part::Backend(name) => world.backend(name).is_some_and(|proxy| {
+        Part::Proxy => generation.frontends.values().any(accepts),
+        Part::Frontend(name) => generation.frontends.get(name.as_str()).is_some_and(accepts),
+        Part::Backend(name) => generation.backend(name).is_some_and(|proxy| {
             let (active, backups) = lock(&proxy.pool).usable();
             let needs_none = proxy.servers.is_empty() && proxy.config.works_without_servers();
             !proxy.config.disabled && (active + backups > 0 || needs_none)
@@ -334,40 +335,40 @@ fn can_serve(world: &World, part: &Part) -> bool {
 }
 
 /// Whether a backend serves only because servers are UP until their first check.
-fn is_untried(world: &World, part: &Part) -> bool {
+fn is_untried(generation: &Generation, part: &Part) -> bool {
     let Part::Backend(name) = part else { return false };
-    world.backend(name).is_some_and(|proxy| {
+    generation.backend(name).is_some_and(|proxy| {
         let servers = &proxy.servers;
-        !servers.is_empty() && !servers.iter().any(|server| is_known_to_serve(world, server))
+        !servers.is_empty() && !servers.iter().any(|server| is_known_to_serve(generation, server))
     })
 }
 
 /// Whether this server and those that it tracks are usable, and none awaits its first check. A tracking server goes
 /// down shortly after its target, when watchers have already been woken.
-fn is_known_to_serve(world: &World, server: &ServerState) -> bool {
-    health::with_tracked(world, server).all(|server| {
+fn is_known_to_serve(generation: &Generation, server: &ServerState) -> bool {
+    health::with_tracked(generation, server).all(|server| {
         let has_verdict = lock(&server.checks.check).is_some();
         let health = lock(&server.health);
         health.usable() == Usable::Yes && (has_verdict || !health.is_checked())
     })
 }
 
-fn status(world: &World) -> ProxyStatus {
-    let process = &world.process;
+fn status(generation: &Generation) -> ProxyStatus {
+    let process = &generation.process;
     let mut status = ProxyStatus {
         pid: std::process::id(),
         uptime: proxy_io::clock::start().elapsed().as_secs(),
         stopping: process.stopping.load(Relaxed),
         stalled: process.extension::<Watchers>().is_stalled(),
         connections: process.connections.load(Relaxed),
-        maxconn: Some(process.places()).filter(|most| (1..u32::MAX).contains(most)),
-        exhausted: lock(&process.extension::<Notices>().exhausted)
+        maxconn: Some(process.effective_maxconn()).filter(|limit| (1..u32::MAX).contains(limit)),
+        exhausted: lock(&process.extension::<Notices>().exhausted_at)
             .map(|at| (clock::now().saturating_sub(at) / 1000) as u32),
-        reload_refused: lock(&process.extension::<Notices>().refusal).clone(),
+        reload_refused: lock(&process.extension::<Notices>().reload_error).clone(),
         ..ProxyStatus::default()
     };
     let (mut servers, mut traffic) = (Vec::new(), Traffic::default());
-    for object in objects(world, &Selection { open: true, ..Selection::default() }) {
+    for object in objects(generation, &Selection { show_legends: true, ..Selection::default() }) {
         let counters = object.counters;
         let sessions = counters.sessions.load(Relaxed);
         match (object.kind, object.proxy.config.mode == Mode::Http) {
@@ -394,7 +395,8 @@ fn status(world: &World) -> ProxyStatus {
         }
         let (name, state) = (object.proxy.config.name.to_string(), object.status().to_owned());
         let totals = Totals::of(counters, object.kind == Kind::Server);
-        let (failures, outage) = (counters.failures.now(totals), counters.failures.outage(totals));
+        let (failures, outage) =
+            (counters.failures.current(totals), counters.failures.outage(totals));
         let (check, output) = object.health().and_then(last_check).unwrap_or_default();
         match object.kind {
             Kind::Frontend => {
@@ -427,7 +429,7 @@ fn status(world: &World) -> ProxyStatus {
                 changed: object.changed(),
                 check,
                 output,
-                by_hand: by_hand(&object).unwrap_or_default(),
+                by_hand: manual_check_command(&object).unwrap_or_default(),
                 failures,
             }),
             Kind::Listener => {}
@@ -437,12 +439,12 @@ fn status(world: &World) -> ProxyStatus {
     status
 }
 
-fn configuration(world: &World) -> ProxyConfiguration {
+fn configuration(generation: &Generation) -> ProxyConfiguration {
     let file = |file: &SourceFile| ConfigurationFile {
         path: file.path().display().to_string(),
         text: whole::<HaProxy>(file.text()),
     };
-    let files = world.config.sources.files().map(|(_, it)| file(it)).collect();
+    let files = generation.config.sources.files().map(|(_, it)| file(it)).collect();
     ProxyConfiguration { pid: std::process::id(), files }
 }
 
@@ -454,18 +456,19 @@ fn last_check(health: &HealthView) -> Option<(String, String)> {
     let output = sys::terminal::one_line(output.trim());
     if agent.is_some() {
         // A later response, or a missing one, leaves the server down without a reason.
-        let said = text.strip_prefix("via agent : ").unwrap_or("down");
-        return Some((format!("Agent reported: {said}"), output));
+        let reported = text.strip_prefix("via agent : ").unwrap_or("down");
+        return Some((format!("Agent reported: {reported}"), output));
     }
-    let about = if check.description.is_empty() { &check.status } else { check.description };
+    let description = if check.description.is_empty() { &check.status } else { check.description };
     let code = check.code.filter(|code| *code != 0 && check.status.ends_with("L7STS"));
-    let about = code.map_or_else(|| about.to_owned(), |code| format!("{about}, code {code}"));
+    let description =
+        code.map_or_else(|| description.to_owned(), |code| format!("{description}, code {code}"));
     let text = sys::terminal::one_line(text.trim());
-    Some((if text.is_empty() { about } else { format!("{about}: {text}") }, output))
+    Some((if text.is_empty() { description } else { format!("{description}: {text}") }, output))
 }
 
 /// A `curl` command that repeats the HTTP check of a server that is down.
-fn by_hand(object: &Object<'_>) -> Option<String> {
+fn manual_check_command(object: &Object<'_>) -> Option<String> {
     let server = object.server.filter(|_| object.status().starts_with("DOWN"))?;
     let CheckKind::Http(steps) = &object.proxy.config.checks_of(&server.config).kind else {
         return None;
@@ -474,10 +477,10 @@ fn by_hand(object: &Object<'_>) -> Option<String> {
         StepAction::Request(request) => Some(request),
         _ => None,
     })?;
-    let (check, known) = (&server.config.check, server.own_address()?);
+    let (check, known) = (&server.config.check, server.address_without_client()?);
     let to =
         SocketAddr::new(check.address.unwrap_or(known.ip()), check.port.unwrap_or(known.port()));
-    let scheme = if server.config.is_checked_by_tls() { "https" } else { "http" };
+    let scheme = if server.config.checks_use_tls() { "https" } else { "http" };
     Some(curl(request, &format!("{scheme}://{to}")))
 }
 
@@ -492,14 +495,14 @@ fn curl(request: &HttpRequest, server: &str) -> String {
     }
     let host = request.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host"));
     if let Some((_, host)) = host {
-        command += &format!(" -H {}", argument(&format!("host: {}", host.text())));
+        command += &format!(" -H {}", shell_quote(&format!("host: {}", host.text())));
     }
     let target = request.uri.text();
-    format!("{command} {}", argument(&format!("{server}{target}")))
+    format!("{command} {}", shell_quote(&format!("{server}{target}")))
 }
 
 /// Quotes text as one shell argument.
-fn argument(text: &str) -> String {
+fn shell_quote(text: &str) -> String {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.,:/@%+=".contains(it);
     match text.chars().all(is_plain) {
         true => text.to_owned(),
@@ -513,59 +516,59 @@ mod tests {
 
     use super::*;
 
-    fn world(text: &str) -> World {
+    fn generation(text: &str) -> Generation {
         let path = std::path::PathBuf::from("haproxy.cfg");
         let here = haproxy_cfg::Memory::new().with(&path, text);
         let config = haproxy_cfg::load(&[path], &haproxy_cfg::Options::default(), &here).config;
-        World::new(config.unwrap().into(), crate::new_process().into(), None, 1)
+        Generation::new(config.unwrap().into(), crate::new_process().into(), None, 1)
     }
 
     #[test]
     fn a_server_that_tracks_another_is_untried_until_that_one_is_checked() {
         use balance::health::{Event, Outcome, Status, Verdict};
-        let world = world(
+        let generation = generation(
             "listen web\n bind :80\n server a 127.0.0.1:9 check\n\
              backend near\n server a 127.0.0.1:9 track web/a\n\
              backend far\n server a 127.0.0.1:9 track near/a\n\
              backend plain\n server a 127.0.0.1:9\n",
         );
         let names = ["web", "near", "far", "plain"];
-        let untried = || names.map(|name| is_untried(&world, &Part::Backend(name.into())));
+        let untried = || names.map(|name| is_untried(&generation, &Part::Backend(name.into())));
         assert_eq!(untried(), [true, true, true, false]);
-        *lock(&world.proxies[0].servers[0].checks.check) = Some(Verdict::new(Status::L4Ok));
+        *lock(&generation.proxies[0].servers[0].checks.check) = Some(Verdict::new(Status::L4Ok));
         assert_eq!(untried(), [false; 4]);
         // If that check had failed, the tracking servers would not be down yet.
         let failed = Event::Check(Outcome::Failed);
-        lock(&world.proxies[0].servers[0].health).handle(failed, proxy_core::state::time());
+        lock(&generation.proxies[0].servers[0].health).handle(failed, proxy_core::state::time());
         assert_eq!(untried(), [true, true, true, false]);
     }
 
     #[test]
     fn a_backend_without_servers_cannot_serve() {
-        let world = world(
+        let generation = generation(
             "listen web\n bind :80\n server a 127.0.0.1:9\n\
              backend empty\n\
              backend sometimes\n mode http\n http-request return if { path /ping }\n\
              backend always\n mode http\n http-request return\n\
              backend direct\n dispatch 127.0.0.1:9\n",
         );
-        let serves = |name: &str| can_serve(&world, &Part::Backend(name.into()));
+        let serves = |name: &str| can_serve(&generation, &Part::Backend(name.into()));
         assert_eq!(["web", "empty", "direct"].map(serves), [true, false, true]);
         assert_eq!(["sometimes", "always"].map(serves), [false, true]);
     }
 
     #[test]
-    fn an_answer_that_did_not_come_is_an_error_of_its_server() {
-        let world = world("listen web\n mode http\n bind :80\n server a 127.0.0.1:9\n");
-        world.proxies[0].servers[0].counters.response_errors.store(3, Relaxed);
-        assert_eq!(status(&world).backends[0].servers[0].errors, 3);
+    fn a_missing_response_counts_as_a_server_error() {
+        let generation = generation("listen web\n mode http\n bind :80\n server a 127.0.0.1:9\n");
+        generation.proxies[0].servers[0].counters.response_errors.store(3, Relaxed);
+        assert_eq!(status(&generation).backends[0].servers[0].errors, 3);
     }
 
     #[test]
-    fn the_answer_to_a_check_cannot_control_a_terminal() {
+    fn check_output_cannot_control_a_terminal() {
         use balance::health::{Status, Verdict};
-        let world = world("listen web\n bind :80\n server a 127.0.0.1:9 check\n");
-        let server = &world.proxies[0].servers[0];
+        let generation = generation("listen web\n bind :80\n server a 127.0.0.1:9 check\n");
+        let server = &generation.proxies[0].servers[0];
         *lock(&server.checks.check) = Some(Verdict::new(Status::L4Ok));
         let mut health = HealthView::of(server, proxy_core::state::time());
         health.check.as_mut().unwrap().text = "a\x1b[2J\x07b\u{9b}c\nä".to_owned();
@@ -576,9 +579,10 @@ mod tests {
     }
 
     #[test]
-    fn a_passed_check_is_not_the_reason_where_the_agent_said_down() {
-        let world = world("listen web\n bind :80\n server a 127.0.0.1:9 check\n");
-        let mut health = HealthView::of(&world.proxies[0].servers[0], proxy_core::state::time());
+    fn a_passed_check_is_not_the_reason_when_the_agent_reports_down() {
+        let generation = generation("listen web\n bind :80\n server a 127.0.0.1:9 check\n");
+        let mut health =
+            HealthView::of(&generation.proxies[0].servers[0], proxy_core::state::time());
         health.agent.clone_from(&health.check);
         let agent = health.agent.as_mut().unwrap();
         agent.text = "via agent : down (disk full)".to_owned();
@@ -591,8 +595,8 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_asked_by_hand_what_its_check_asks() {
-        let asked = |method: &str, uri, headers| {
+    fn the_curl_command_repeats_the_check_request() {
+        let command_for = |method: &str, uri, headers| {
             let request = HttpRequest {
                 method: method.to_owned(),
                 uri: Format::literal(uri),
@@ -601,22 +605,22 @@ mod tests {
             };
             curl(&request, "http://192.0.2.7:80")
         };
-        assert_eq!(asked("GET", "/admin", vec![]), "curl -i http://192.0.2.7:80/admin");
+        assert_eq!(command_for("GET", "/admin", vec![]), "curl -i http://192.0.2.7:80/admin");
         let host = vec![("Host".to_owned(), Format::literal("www.example.com"))];
         assert_eq!(
-            asked("OPTIONS", "/a?b=c&d", host),
+            command_for("OPTIONS", "/a?b=c&d", host),
             "curl -i -X OPTIONS -H 'host: www.example.com' 'http://192.0.2.7:80/a?b=c&d'"
         );
     }
 
     #[test]
-    fn a_thread_without_turns_stands_still_until_it_has_one() {
-        let (mut seen, start) = (Seen::default(), Instant::now());
+    fn a_thread_is_stalled_until_it_ticks_again() {
+        let (mut detector, start) = (StallDetector::default(), Instant::now());
         let mut is_stalled =
-            |turns: [u64; 2]| seen.is_stalled(&turns.map(|it| start + Duration::from_secs(it)));
-        assert!((0..9).all(|turn| !is_stalled([turn, turn / 2])));
-        let stands = [(); 5].map(|()| is_stalled([10, 7]));
-        assert_eq!(stands, [false, false, false, false, true]);
+            |ticks: [u64; 2]| detector.is_stalled(&ticks.map(|it| start + Duration::from_secs(it)));
+        assert!((0..9).all(|tick| !is_stalled([tick, tick / 2])));
+        let stalled = [(); 5].map(|()| is_stalled([10, 7]));
+        assert_eq!(stalled, [false, false, false, false, true]);
         assert!(is_stalled([11, 7]) && !is_stalled([11, 8]));
     }
 }

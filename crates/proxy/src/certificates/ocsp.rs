@@ -17,25 +17,27 @@ pub(crate) fn certificates(config: &Config) -> impl Iterator<Item = &Certificate
 
 /// The OCSP response for the certificate at `path`.
 pub(crate) fn of_file(config: &Config, path: &str) -> Option<Arc<[u8]>> {
-    certificates(config).find(|it| it.path == Path::new(path))?.response.clone()
+    certificates(config).find(|it| it.path == Path::new(path))?.ocsp_response.clone()
 }
 
 /// The key of a response: its certificate ID in hexadecimal.
 pub(crate) fn key(der: &[u8]) -> String {
-    Response::parse(der).map_or_else(String::new, |it| digits(it.id).to_lowercase())
+    Response::parse(der).map_or_else(String::new, |it| upper_hex(it.id).to_lowercase())
 }
 
 /// Whether a response is for the certificate in `pem`.
-pub(crate) fn means(response: &Response<'_>, pem: &[u8]) -> bool {
+pub(crate) fn matches_certificate(response: &Response<'_>, pem: &[u8]) -> bool {
     let Ok(der) = CertificateDer::from_pem_slice(pem) else { return false };
     x509::Certificate::parse(&der).is_some_and(|it| response.is_for(&it))
 }
 
 /// Whether the response is valid now and is for this certificate, so that it would be stapled.
-pub(crate) fn serves(der: &[u8], certificate: &Certificate) -> bool {
+pub(crate) fn is_usable_for(der: &[u8], certificate: &Certificate) -> bool {
     let now = sys::clock::unix_now().as_secs().cast_signed();
-    let counts = |it: &Response<'_>| it.counts().is_some_and(|counts| counts.contains(&now));
-    Response::parse(der).is_some_and(|it| counts(&it) && means(&it, &certificate.pem))
+    let validity =
+        |it: &Response<'_>| it.staple_period().is_some_and(|validity| validity.contains(&now));
+    Response::parse(der)
+        .is_some_and(|it| validity(&it) && matches_certificate(&it, &certificate.pem))
 }
 
 /// Reads a response that a client sends as base64.
@@ -51,25 +53,28 @@ pub(crate) fn replace(
     response: Option<&Arc<[u8]>>,
     which: impl Fn(&Certificate) -> bool,
 ) {
-    amend(config, |it| which(it).then(|| response.cloned()));
+    replace_each(config, |it| which(it).then(|| response.cloned()));
 }
 
 /// Replaces or removes the response of each certificate for which `replacement` returns `Some`.
-pub(crate) fn amend(config: &mut Config, news: impl Fn(&Certificate) -> Option<Option<Arc<[u8]>>>) {
+pub(crate) fn replace_each(
+    config: &mut Config,
+    replacement: impl Fn(&Certificate) -> Option<Option<Arc<[u8]>>>,
+) {
     for proxy in &mut config.proxies {
         let mut tls = proxy.binds.iter().filter_map(|bind| bind.tls.as_ref());
-        if !tls.any(|tls| tls.certificates.iter().any(|it| news(it).is_some())) {
+        if !tls.any(|tls| tls.certificates.iter().any(|it| replacement(it).is_some())) {
             continue;
         }
         let binds = Arc::make_mut(proxy).binds.iter_mut().filter_map(|bind| bind.tls.as_mut());
         for it in binds.flat_map(|tls| &mut tls.certificates) {
-            if let Some(response) = news(it) {
-                Arc::make_mut(it).response = response;
+            if let Some(response) = replacement(it) {
+                Arc::make_mut(it).ocsp_response = response;
             }
         }
     }
 }
 
-pub(crate) fn digits(bytes: &[u8]) -> String {
+pub(crate) fn upper_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02X}")).collect()
 }

@@ -4,18 +4,21 @@ use balance::health::{Report, Status, Verdict};
 use haproxy_cfg::model::check::Agent;
 use tokio::time::Instant;
 
-use super::link::{ConnectSpec, Deadline, Link};
+use super::link::{CheckConnection, ConnectSpec, Deadline};
 use super::subject::Subject;
 
 /// Queries the agent once. There is no report if the response is unusable. Keep the connection until the report is
 /// applied: agents take the close as confirmation.
-pub(super) async fn ask(subject: &Subject, agent: &Agent) -> (Verdict, Option<(Report, Link)>) {
-    let began = Instant::now();
-    let (verdict, report) = match answer(subject, agent).await {
-        Ok(link) => {
-            let answer = link.input.bytes();
-            match Report::parse(answer, subject.server.config.weight) {
-                Some(report) => (verdict(answer, &report), Some((report, link))),
+pub(super) async fn query(
+    subject: &Subject,
+    agent: &Agent,
+) -> (Verdict, Option<(Report, CheckConnection)>) {
+    let started = Instant::now();
+    let (verdict, report) = match read_response(subject, agent).await {
+        Ok(connection) => {
+            let response = connection.input.bytes();
+            match Report::parse(response, subject.server.config.weight) {
+                Some(report) => (verdict(response, &report), Some((report, connection))),
                 // The line may be truncated: "maxconn:3" instead of 30.
                 None => {
                     let text = "Ignoring incomplete line from agent";
@@ -25,35 +28,36 @@ pub(super) async fn ask(subject: &Subject, agent: &Agent) -> (Verdict, Option<(R
         }
         Err(verdict) => (verdict, None),
     };
-    (Verdict { took: began.elapsed(), ..verdict }, report)
+    (Verdict { took: started.elapsed(), ..verdict }, report)
 }
 
-async fn answer(subject: &Subject, agent: &Agent) -> Result<Link, Verdict> {
+async fn read_response(subject: &Subject, agent: &Agent) -> Result<CheckConnection, Verdict> {
     let mut deadline = Deadline::new(subject, agent.interval);
     let spec = ConnectSpec::to_agent(subject, agent)?;
-    let mut link = Link::open(&spec, false, &mut deadline).await?;
+    let mut connection = CheckConnection::open(&spec, false, &mut deadline).await?;
     if let Some(text) = &agent.send {
-        link.send(&sample::raw::show(text.as_bytes()), &deadline).await?;
+        connection.send(&sample::raw::show(text.as_bytes()), &deadline).await?;
     }
-    let is_whole = |bytes: &[u8]| bytes.iter().any(|byte| matches!(byte, b'\r' | b'\n'));
-    while !is_whole(link.input.bytes()) && !link.ended && !link.input.is_full() {
-        link.hear(Status::L7Timeout, &deadline).await?;
+    let is_complete = |bytes: &[u8]| bytes.iter().any(|byte| matches!(byte, b'\r' | b'\n'));
+    while !is_complete(connection.input.bytes()) && !connection.ended && !connection.input.is_full()
+    {
+        connection.receive(Status::L7Timeout, &deadline).await?;
     }
-    if link.input.is_empty() {
+    if connection.input.is_empty() {
         let step = if agent.send.is_some() { 3 } else { 2 };
         let text = format!("TCPCHK got an empty response at step {step}");
         return Err(Verdict::new(Status::L7Response).info(text));
     }
-    Ok(link)
+    Ok(connection)
 }
 
 /// The verdict that statistics and logs show for an agent's response.
-fn verdict(answer: &[u8], report: &Report) -> Verdict {
+fn verdict(response: &[u8], report: &Report) -> Verdict {
     match report.up {
         None => Verdict::new(Status::Checked),
         Some(true) => Verdict::new(Status::L7Ok).info("via agent : up"),
         Some(false) => {
-            let text = String::from_utf8_lossy(answer).to_ascii_lowercase();
+            let text = String::from_utf8_lossy(response).to_ascii_lowercase();
             let mut words = text.split(|it: char| !it.is_ascii_alphanumeric());
             let word = words.find(|word| matches!(*word, "down" | "fail" | "stopped"));
             let word = word.unwrap_or("down");
@@ -72,16 +76,16 @@ mod tests {
 
     /// As HAProxy 2.6.12 logged them.
     #[test]
-    fn a_reason_stands_in_brackets() {
-        for (answer, expected) in [
+    fn a_reason_is_shown_in_parentheses() {
+        for (response, expected) in [
             ("up\n", "via agent : up"),
             ("down\n", "via agent : down"),
             ("down # reason here\n", "via agent : down (reason here)"),
             ("stopped#gone\n", "via agent : stopped (gone)"),
             ("75%\n", ""),
         ] {
-            let report = Report::parse(answer.as_bytes(), 1).expect("a line");
-            assert_eq!(verdict(answer.as_bytes(), &report).info, expected);
+            let report = Report::parse(response.as_bytes(), 1).expect("a line");
+            assert_eq!(verdict(response.as_bytes(), &report).info, expected);
         }
     }
 }

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use balance::health::{Status, Verdict};
-use haproxy_cfg::model::check::{Expect, Expected, Step, StepAction, Wanted};
+use haproxy_cfg::model::check::{Expect, Expected, HeaderPattern, Step, StepAction};
 use sample::inputs::Bytes;
 use sample::pattern::{Patterns, Regex, TooManySteps};
 
@@ -14,13 +14,13 @@ use super::script::{Run, is_hex, unhex};
 type Judged = Option<Result<Verdict, Verdict>>;
 
 /// The implicit rule: status 2xx or 3xx.
-pub(super) fn usual() -> Step {
+pub(super) fn default_step() -> Step {
     let expect = Expect {
         negated: false,
-        what: Expected::Status(vec![(200, 399)]),
-        least: None,
+        pattern: Expected::Status(vec![(200, 399)]),
+        min_recv: None,
         statuses: (None, None, None),
-        texts: (None, None),
+        messages: (None, None),
         code: None,
     };
     Step { action: StepAction::Expect(Box::new(expect)), comment: None }
@@ -45,7 +45,7 @@ fn matches(regex: &Regex, over_hex: bool, bytes: &[u8]) -> Result<bool, TooManyS
 
 /// Whether content is found, for the expectations that look for some. A search that gives up fails the expectation.
 fn found(run: &Run<'_>, expect: &Expect, bytes: &[u8]) -> bool {
-    match &expect.what {
+    match &expect.pattern {
         Expected::Contains(wanted) => contains(bytes, wanted),
         Expected::ContainsFormat(format, hex) => {
             let wanted = run.render(format);
@@ -61,8 +61,8 @@ fn found(run: &Run<'_>, expect: &Expect, bytes: &[u8]) -> bool {
 /// The failure of a rule whose format yields an empty string, as with an unset variable, which would match anywhere.
 /// Likewise if `binary-lf` yields anything but pairs of hexadecimal digits.
 fn without_pattern(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Option<Verdict> {
-    let failure = |text: &str| bad(run, expect, mismatch(0, text), comment);
-    let is_empty = match &expect.what {
+    let failure = |text: &str| failed_verdict(run, expect, mismatch(0, text), comment);
+    let is_empty = match &expect.pattern {
         Expected::ContainsFormat(format, hex) => {
             let text = run.render(format);
             if *hex && !is_hex(&text) {
@@ -72,7 +72,7 @@ fn without_pattern(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Opt
         }
         Expected::Header { name, value, .. } => std::iter::once(name)
             .chain(value)
-            .any(|part| matches!(part, Wanted::Made(_, format) if run.render(format).is_empty())),
+            .any(|part| matches!(part, HeaderPattern::Format(_, format) if run.render(format).is_empty())),
         _ => false,
     };
     is_empty.then(|| failure("log-format string evaluated to an empty string"))
@@ -80,10 +80,10 @@ fn without_pattern(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Opt
 
 /// The part of a response that is searched. HAProxy sees at most `tune.bufsize` bytes, head included. A negated pattern
 /// may appear later in a good response, as in the scripts at the end of a page.
-fn searched<'a>(run: &Run<'_>, expect: &Expect, all: Bytes<'a>) -> Bytes<'a> {
+fn search_window<'a>(run: &Run<'_>, expect: &Expect, all: Bytes<'a>) -> Bytes<'a> {
     let head: usize = run.txn.response.fields().map(|(name, value)| name.len() + value.len()).sum();
-    let most = run.subject.world.config.global.tune.buffer.saturating_sub(head).max(1);
-    match all.data.get(..most) {
+    let max_len = run.subject.generation.config.global.tune.buffer.saturating_sub(head).max(1);
+    match all.data.get(..max_len) {
         Some(data) if expect.negated => Bytes { data, complete: true },
         _ => all,
     }
@@ -98,13 +98,13 @@ pub(super) fn tcp(
     ended: bool,
 ) -> Judged {
     let all = Bytes { data: run.input(), complete: ended };
-    let Bytes { data: input, complete: ended } = searched(run, expect, all);
-    let least = match (&expect.what, expect.least) {
-        (Expected::Contains(wanted), Some(least)) => least.max(wanted.len()),
+    let Bytes { data: input, complete: ended } = search_window(run, expect, all);
+    let min_len = match (&expect.pattern, expect.min_recv) {
+        (Expected::Contains(wanted), Some(min_len)) => min_len.max(wanted.len()),
         // Even with `min-recv 0`, wait for at least one byte.
-        (_, least) => least.unwrap_or(0).max(1),
+        (_, min_len) => min_len.unwrap_or(0).max(1),
     };
-    if input.len() < least && !ended {
+    if input.len() < min_len && !ended {
         return None;
     }
     if let Some(failure) = without_pattern(run, expect, comment) {
@@ -112,13 +112,13 @@ pub(super) fn tcp(
     }
     let found = found(run, expect, input);
     // With `min-recv`, the bytes received so far decide.
-    if !found && !ended && expect.least.is_none() {
+    if !found && !ended && expect.min_recv.is_none() {
         return None;
     }
     if found != expect.negated {
-        return Some(Ok(good(run, expect, 0, "(tcp-check)")));
+        return Some(Ok(success(run, expect, 0, "(tcp-check)")));
     }
-    let what = match &expect.what {
+    let what = match &expect.pattern {
         Expected::Contains(wanted) if is_text(wanted) => {
             format!("'{}'", String::from_utf8_lossy(wanted))
         }
@@ -133,14 +133,14 @@ pub(super) fn tcp(
         false => "TCPCHK did not match content",
     };
     let verdict = mismatch(0, text).quote(&format!(" {what} at step {number}"));
-    Some(Err(bad(run, expect, verdict, comment)))
+    Some(Err(failed_verdict(run, expect, verdict, comment)))
 }
 
 /// The patterns for a header name or value. Text that is not a valid pattern matches nothing.
-fn wanted<'a>(run: &Run<'_>, part: &'a Wanted) -> Option<Cow<'a, Patterns>> {
+fn wanted<'a>(run: &Run<'_>, part: &'a HeaderPattern) -> Option<Cow<'a, Patterns>> {
     match part {
-        Wanted::Fixed(patterns) => Some(Cow::Borrowed(patterns)),
-        Wanted::Made(method, format) => {
+        HeaderPattern::Fixed(patterns) => Some(Cow::Borrowed(patterns)),
+        HeaderPattern::Format(method, format) => {
             let text = String::from_utf8_lossy(&run.render(format)).into_owned();
             Patterns::new(*method, true, &[&text]).ok().map(Cow::Owned)
         }
@@ -158,7 +158,7 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
     if status == 404 && checks.disable_on_404 && run.subject.is_up() {
         return Some(Ok(Verdict::new(Status::L7Conditional).code(404)));
     }
-    let is_expected = match &expect.what {
+    let is_expected = match &expect.pattern {
         Expected::Status(ranges) => {
             ranges.iter().any(|(first, last)| (*first..=*last).contains(&status))
         }
@@ -170,13 +170,13 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
                 return Some(Err(failure));
             }
             let (name, value) = (wanted(run, name), value.as_ref().map(|it| wanted(run, it)));
-            head.fields().any(|(field, content)| {
+            head.fields().any(|(header_name, content)| {
                 let is = |wanted: &Option<Cow<'_, Patterns>>, text: &[u8]| {
                     wanted
                         .as_ref()
                         .is_some_and(|wanted| wanted.matches_text(text).unwrap_or(expect.negated))
                 };
-                is(&name, field)
+                is(&name, header_name)
                     && value.as_ref().is_none_or(|value| match full {
                         true => is(value, content),
                         false => content
@@ -186,19 +186,19 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
             })
         }
         _ => {
-            let body = searched(run, expect, run.body());
+            let body = search_window(run, expect, run.body());
             if body.data.is_empty() && !body.complete {
                 return None;
             }
             if body.data.is_empty() {
                 // An empty body fails even a negated rule.
                 let text = "HTTP content check could not find a response body";
-                return Some(Err(bad(run, expect, mismatch(status, text), comment)));
+                return Some(Err(failed_verdict(run, expect, mismatch(status, text), comment)));
             }
             if let Some(failure) = without_pattern(run, expect, comment) {
                 return Some(Err(failure));
             }
-            let enough = expect.least.is_some_and(|least| body.data.len() >= least);
+            let enough = expect.min_recv.is_some_and(|min_len| body.data.len() >= min_len);
             let found = found(run, expect, body.data);
             if !found && !body.complete && !enough {
                 return None;
@@ -208,28 +208,28 @@ pub(super) fn http(run: &Run<'_>, expect: &Expect, comment: Option<&str>) -> Jud
                     true => "HTTP check matched unwanted content",
                     false => "HTTP content check did not match",
                 };
-                return Some(Err(bad(run, expect, mismatch(status, text), comment)));
+                return Some(Err(failed_verdict(run, expect, mismatch(status, text), comment)));
             }
             true
         }
     };
     let is_content = !matches!(
-        expect.what,
+        expect.pattern,
         Expected::Status(_) | Expected::StatusRegex(_) | Expected::Header { .. }
     );
     if is_content || is_expected != expect.negated {
-        return Some(Ok(good(run, expect, status.into(), "")));
+        return Some(Ok(success(run, expect, status.into(), "")));
     }
     let reason = String::from_utf8_lossy(head.reason());
     let verdict = Verdict::new(Status::L7Status).code(status.into()).quote(&reason);
-    Some(Err(bad(run, expect, verdict, comment)))
+    Some(Err(failed_verdict(run, expect, verdict, comment)))
 }
 
-fn good(run: &Run<'_>, expect: &Expect, code: i64, text: &str) -> Verdict {
+fn success(run: &Run<'_>, expect: &Expect, code: i64, text: &str) -> Verdict {
     let status = expect.statuses.0.as_deref().and_then(Status::named).unwrap_or(Status::L7Ok);
     let code = expect.code.as_ref().and_then(|code| run.number(code)).unwrap_or(code);
     let verdict = Verdict::new(status).code(code);
-    match &expect.texts.0 {
+    match &expect.messages.0 {
         Some(format) => verdict.quote(&first_line(&run.render(format))),
         None => verdict.info(text),
     }
@@ -240,10 +240,15 @@ fn mismatch(code: u16, text: &str) -> Verdict {
 }
 
 /// Applies the rule's options to a failure verdict.
-fn bad(run: &Run<'_>, expect: &Expect, mut verdict: Verdict, comment: Option<&str>) -> Verdict {
+fn failed_verdict(
+    run: &Run<'_>,
+    expect: &Expect,
+    mut verdict: Verdict,
+    comment: Option<&str>,
+) -> Verdict {
     verdict.status = expect.statuses.1.as_deref().and_then(Status::named).unwrap_or(verdict.status);
     verdict.code = expect.code.as_ref().and_then(|code| run.number(code)).unwrap_or(verdict.code);
-    match (&expect.texts.1, comment) {
+    match (&expect.messages.1, comment) {
         (Some(format), _) => verdict.info("").quote(&first_line(&run.render(format))),
         (None, Some(comment)) => verdict.quote(&format!(" comment: {comment}")),
         (None, None) => verdict,

@@ -20,21 +20,21 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
-use super::subject::{Subject, put_off};
+use super::subject::{Subject, postponed};
 
 pub(super) use probe::command::ChildReaper;
 
 /// The search path for programs, unless `external-check path` is set.
 const PATH: &str = "/bin:/usr/bin";
 /// How long a command waits for the one from before a reload. That one may hang, and the reload may have fixed it.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PREVIOUS_COMMAND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits for the server's last command. One that takes too long does not delay later ones too.
-async fn turn(subject: &Subject) -> OwnedMutexGuard<()> {
+async fn wait_for_previous_command(subject: &Subject) -> OwnedMutexGuard<()> {
     let command = &subject.server.checks.command;
     loop {
         let last = Arc::clone(&*lock(command));
-        if let Ok(turn) = timeout(PATIENCE, last.lock_owned()).await {
+        if let Ok(turn) = timeout(PREVIOUS_COMMAND_TIMEOUT, last.lock_owned()).await {
             return turn;
         }
         *lock(command) = Arc::default();
@@ -46,22 +46,22 @@ pub(super) async fn run(
     subject: &Subject,
     command: &str,
     path: Option<&str>,
-    within: Duration,
+    time_limit: Duration,
     reaper: &Rc<ChildReaper>,
 ) -> Verdict {
     let program = in_path(command, OsStr::new(path.unwrap_or(PATH)));
-    let command = prepared(ScriptCommand::new(program), subject, path);
+    let command = with_arguments_and_environment(ScriptCommand::new(program), subject, path);
     let owner = Arc::as_ptr(&subject.server).addr() as u64;
-    let (turn, reaper) = (turn(subject).await, Rc::clone(reaper));
+    let (turn, reaper) = (wait_for_previous_command(subject).await, Rc::clone(reaper));
     // Use a separate task, which no reload cancels: a script that leaves its lock behind fails from then on.
     let running = spawn_local(async move {
         let _turn = turn;
-        probe::command::outcome(&command, within, owner, &reaper).await
+        probe::command::outcome(&command, time_limit, owner, &reaper).await
     });
     let outcome = match running.await {
         Ok(Ok(outcome)) => outcome,
-        Ok(Err(shortage)) => return put_off(shortage.reason),
-        Err(error) => return put_off(error.to_string()),
+        Ok(Err(shortage)) => return postponed(shortage.reason),
+        Err(error) => return postponed(error.to_string()),
     };
     match outcome {
         Outcome::Exited(0) => Verdict::new(Status::ProcessOk),
@@ -69,12 +69,16 @@ pub(super) async fn run(
         Outcome::Signalled(_) => Verdict::new(Status::ProcessError).code(-1),
         Outcome::TimedOut => Verdict::new(Status::ProcessTimeout),
         // All servers of the backend have this command, so a failure would empty it.
-        Outcome::NotStarted(reason) => put_off(reason),
+        Outcome::NotStarted(reason) => postponed(reason),
     }
 }
 
 /// Adds HAProxy's arguments and environment variables to the command.
-fn prepared(command: ScriptCommand, subject: &Subject, path: Option<&str>) -> ScriptCommand {
+fn with_arguments_and_environment(
+    command: ScriptCommand,
+    subject: &Subject,
+    path: Option<&str>,
+) -> ScriptCommand {
     let proxy = &*subject.proxy.config;
     let server = &*subject.server.config;
     let listener = proxy.binds.iter().flat_map(|bind| &bind.endpoints).find_map(|it| match it {
@@ -83,11 +87,12 @@ fn prepared(command: ScriptCommand, subject: &Subject, path: Option<&str>) -> Sc
         _ => None,
     });
     let (proxy_address, proxy_port) = listener.unwrap_or_default();
-    let (server_address, server_port) = match (&server.address.host, subject.server.own_address()) {
-        (Host::Unix(path), _) => (path.display().to_string(), String::new()),
-        (_, Some(address)) => (address.ip().to_string(), address.port().to_string()),
-        _ => Default::default(),
-    };
+    let (server_address, server_port) =
+        match (&server.address.host, subject.server.address_without_client()) {
+            (Host::Unix(path), _) => (path.display().to_string(), String::new()),
+            (_, Some(address)) => (address.ip().to_string(), address.port().to_string()),
+            _ => Default::default(),
+        };
     let or_unused = |text: &String| match text.is_empty() {
         true => "NOT_USED".to_owned(),
         false => text.clone(),
@@ -117,7 +122,7 @@ fn prepared(command: ScriptCommand, subject: &Subject, path: Option<&str>) -> Sc
         ("HAPROXY_SERVER_SSL", flag(server.tls.as_ref().is_some_and(|tls| tls.traffic))),
         ("HAPROXY_SERVER_PROTO", protocol.to_owned()),
     ];
-    let mut all = inherited(&subject.world.config);
+    let mut all = inherited(&subject.generation.config);
     let path = path.map(|path| ("PATH", path.to_owned()));
     all.extend(variables.into_iter().chain(path).map(|(name, value)| (name.to_owned(), value)));
     let variables = Some(all.iter().map(|(name, value)| format!("{name}={value}")).collect());

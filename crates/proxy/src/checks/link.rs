@@ -17,7 +17,7 @@ use http::Head;
 use http::h1::{self, Limits};
 use http::h2::Role;
 use probe::{AfterConnect, Cause, Errno, Target};
-use proxy_core::pool::spec::{Protocol, To};
+use proxy_core::pool::spec::{ConnectAddress, Protocol};
 use proxy_core::upstream::spec::proxy_values;
 use proxy_core::upstream::{fcgi, multiplexed};
 use proxy_io::buffer::Buffer;
@@ -29,12 +29,12 @@ use proxy_transport::side::Side;
 use proxy_transport::sockopt::{PortTries, bind};
 use proxy_transport::socks;
 use proxy_transport::tls::Connector;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use socket2::SockRef;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{Instant, timeout_at};
 
-use super::subject::{Subject, no_address, put_off};
+use super::subject::{Subject, no_address, postponed};
 
 /// The deadline for each connection of a check. `timeout check` restarts once the connection is established.
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +53,7 @@ impl Deadline {
         let timeouts = &subject.proxy.config.timeouts;
         let read = timeouts.check;
         let connect = timeouts.connect.filter(|_| read.is_some()).unwrap_or(interval).min(interval);
-        let is_strict = subject.world.config.global.written_for.is_at_least(2, 8);
+        let is_strict = subject.generation.config.global.written_for.is_at_least(2, 8);
         Self { until: Instant::now() + connect, connect, read, is_strict }
     }
 
@@ -78,10 +78,10 @@ impl Deadline {
     /// Waits for `future`. On timeout the verdict has `timeout_status`.
     pub(super) async fn wait<T>(
         &self,
-        late: Status,
+        timeout_status: Status,
         future: impl Future<Output = T>,
     ) -> Result<T, Verdict> {
-        timeout_at(self.until, future).await.map_err(|_| Verdict::new(late))
+        timeout_at(self.until, future).await.map_err(|_| Verdict::new(timeout_status))
     }
 
     /// The remaining time.
@@ -93,7 +93,7 @@ impl Deadline {
 /// Where a check connects to, and how.
 #[derive(Debug)]
 pub(super) struct ConnectSpec<'a> {
-    to: To,
+    to: ConnectAddress,
     /// `source`
     source: Option<&'a Source>,
     /// `tcp-ut`
@@ -103,11 +103,11 @@ pub(super) struct ConnectSpec<'a> {
     /// The server's `namespace`.
     namespace: Option<&'a str>,
     /// `socks4`: the proxy to connect through.
-    via: Option<SocketAddr>,
+    socks4: Option<SocketAddr>,
     /// The version of the PROXY header.
-    header: Option<u8>,
+    proxy_version: Option<u8>,
     /// `set-proxy-v2-tlv-fmt`: a server may reject connections without these TLVs.
-    values: Vec<(u8, Vec<u8>)>,
+    proxy_tlvs: Vec<(u8, Vec<u8>)>,
     /// `pp2-never-send-local`: the PROXY header presents the check as a client.
     as_client: bool,
     tls: Option<Tls<'a>>,
@@ -134,54 +134,63 @@ impl<'a> ConnectSpec<'a> {
         let server = &*subject.server.config;
         let check = &server.check;
         let default = line.is_none_or(|line| line.default);
-        let known = subject.server.own_address();
+        let known = subject.server.address_without_client();
         let own = line.and_then(|line| line.address);
         let port = port.or(own.map(|it| it.port()).filter(|port| *port > 0));
-        let to = match (To::unix(&server.address.host), own.map(|it| it.ip()).or(check.address)) {
+        let to = match (
+            ConnectAddress::unix(&server.address.host),
+            own.map(|it| it.ip()).or(check.address),
+        ) {
             (Some(unix), None) => unix,
             (_, address) => {
                 let ip = address.or(known.map(|it| it.ip())).ok_or_else(no_address)?;
                 let port = port.or(check.port).or(known.map(|it| it.port()));
                 let port = port.filter(|port| *port != 0).ok_or_else(no_address)?;
-                To::Ip(SocketAddr::new(ip, port))
+                ConnectAddress::Ip(SocketAddr::new(ip, port))
             }
         };
-        let tls = line.is_some_and(|line| line.tls) || (default && server.is_checked_by_tls());
+        let tls = line.is_some_and(|line| line.tls) || (default && server.checks_use_tls());
         let version = server.send_proxy.as_ref().map_or(1, |it| it.version);
-        let header = line.is_some_and(|line| line.send_proxy) || (default && check.send_proxy);
-        let values = match server.send_proxy.as_ref().filter(|it| header && !it.values.is_empty()) {
-            Some(protocol) => proxy_values(&super::script::transaction(subject, http), protocol)
-                .map_err(|error| Verdict::error(Status::SocketError, &error))?,
-            None => Vec::new(),
-        };
-        let header = header.then_some(version);
+        let proxy_version =
+            line.is_some_and(|line| line.send_proxy) || (default && check.send_proxy);
+        let proxy_tlvs =
+            match server.send_proxy.as_ref().filter(|it| proxy_version && !it.values.is_empty()) {
+                Some(protocol) => {
+                    proxy_values(&super::script::transaction(subject, http), protocol)
+                        .map_err(|error| Verdict::error(Status::SocketError, &error))?
+                }
+                None => Vec::new(),
+            };
+        let proxy_version = proxy_version.then_some(version);
         let through = line.is_some_and(|line| line.via_socks4) || (default && check.via_socks4);
-        let via = server.socks4.filter(|_| through);
+        let socks4 = server.socks4.filter(|_| through);
         let own = line.and_then(|line| line.protocol.as_ref());
-        let usual = check.protocol.as_ref().or(server.protocol.as_ref()).filter(|_| default);
+        let configured = check.protocol.as_ref().or(server.protocol.as_ref()).filter(|_| default);
         let application = subject.proxy.config.application.as_ref();
-        let tune = &subject.world.config.global.tune;
+        let tune = &subject.generation.config.global.tune;
         let settings = mux::settings(tune, Role::Client);
-        let protocol = match own.or(usual).map(String::as_str) {
+        let protocol = match own.or(configured).map(String::as_str) {
             _ if !http => Protocol::Plain,
             Some("fcgi") if application.is_some() => Protocol::FastCgi(http::fcgi::Settings {
                 head: fcgi::limits(tune),
                 ..Default::default()
             }),
-            None => Protocol::Agreed(settings),
+            None => Protocol::Negotiated(settings),
             Some("h2") => Protocol::Http2(settings),
             Some(_) => Protocol::Plain,
         };
         // A server may require the ALPN protocols of traffic. An HTTP/1 check offers only those that it can speak.
-        let speaks_them = match protocol {
+        let supports_traffic_alpn = match protocol {
             Protocol::Http2(_) => true,
-            Protocol::Agreed(_) => subject.world.config.global.written_for.is_at_least(3, 2),
+            Protocol::Negotiated(_) => {
+                subject.generation.config.global.written_for.is_at_least(3, 2)
+            }
             _ => !http,
         };
         let of_traffic =
             server.tls.iter().filter(|_| check.alpn.is_empty()).flat_map(|tls| &tls.alpn);
         let inherited: Vec<Vec<u8>> = of_traffic
-            .filter(|name| speaks_them || name.starts_with(b"http/1."))
+            .filter(|name| supports_traffic_alpn || name.starts_with(b"http/1."))
             .cloned()
             .collect();
         let alpn = line.map(|line| line.alpn.as_slice()).filter(|it| !it.is_empty());
@@ -194,11 +203,19 @@ impl<'a> ConnectSpec<'a> {
             }),
             false => None,
         };
-        Ok(Self { via, header, values, tls, protocol, application, ..Self::plain(subject, to) })
+        Ok(Self {
+            socks4,
+            proxy_version,
+            proxy_tlvs,
+            tls,
+            protocol,
+            application,
+            ..Self::plain(subject, to)
+        })
     }
 
     /// Sets the SNI, unless there is one already.
-    pub(super) fn or_named(self, name: Option<&'a str>) -> Self {
+    pub(super) fn with_default_sni(self, name: Option<&'a str>) -> Self {
         let tls = self.tls.map(|tls| Tls { name: tls.name.or(name), ..tls });
         Self { tls, ..self }
     }
@@ -207,15 +224,15 @@ impl<'a> ConnectSpec<'a> {
     pub(super) fn to_agent(subject: &'a Subject, agent: &Agent) -> Result<Self, Verdict> {
         let ip = agent
             .address
-            .or(subject.server.own_address().map(|it| it.ip()))
+            .or(subject.server.address_without_client().map(|it| it.ip()))
             .ok_or_else(no_address)?;
         let server = &*subject.server.config;
-        let via = server.socks4.filter(|_| server.check.via_socks4);
-        Ok(Self { via, ..Self::plain(subject, To::Ip((ip, agent.port).into())) })
+        let socks4 = server.socks4.filter(|_| server.check.via_socks4);
+        Ok(Self { socks4, ..Self::plain(subject, ConnectAddress::Ip((ip, agent.port).into())) })
     }
 
     /// A spec with the server's source settings, without TLS or PROXY header.
-    fn plain(subject: &'a Subject, to: To) -> Self {
+    fn plain(subject: &'a Subject, to: ConnectAddress) -> Self {
         let options = &subject.proxy.config.options;
         Self {
             to,
@@ -223,10 +240,10 @@ impl<'a> ConnectSpec<'a> {
             user_timeout: subject.server.config.user_timeout,
             probes: options.keep_alive_server.then_some(options.probes_server),
             namespace: subject.namespace(),
-            via: None,
-            header: None,
-            values: Vec::new(),
-            as_client: subject.world.config.global.checks_as_clients,
+            socks4: None,
+            proxy_version: None,
+            proxy_tlvs: Vec::new(),
+            as_client: subject.generation.config.global.pp2_never_send_local,
             tls: None,
             protocol: Protocol::Plain,
             application: None,
@@ -236,8 +253,8 @@ impl<'a> ConnectSpec<'a> {
 
 /// An established check connection.
 #[derive(Debug)]
-pub(super) struct Link {
-    stream: Stream,
+pub(super) struct CheckConnection {
+    transport: Transport,
     /// The bytes received since [`Self::send`].
     pub(super) input: Buffer,
     /// The input has ended.
@@ -252,54 +269,54 @@ pub(super) struct Link {
     must_reset: bool,
 }
 
-impl Link {
+impl CheckConnection {
     /// Connects, sends the PROXY header and performs the TLS handshake. The connection ends with a reset unless
     /// `graceful_close` is set.
     pub(super) async fn open(
         spec: &ConnectSpec<'_>,
-        in_order: bool,
+        graceful_close: bool,
         deadline: &mut Deadline,
     ) -> Result<Self, Verdict> {
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::TimedOut => Verdict::new(Status::L4Timeout),
-            _ if is_exhausted(&error) => put_off(Errno::of(&error).to_string()),
+            _ if is_exhausted(&error) => postponed(Errno::of(&error).to_string()),
             _ => Verdict::error(Status::L4Connection, &error),
         };
         deadline.connecting();
         let socket = match &spec.to {
-            To::Ip(to) => {
-                let next = spec.via.unwrap_or(*to);
+            ConnectAddress::Ip(to) => {
+                let next = spec.socks4.unwrap_or(*to);
                 let mut socket = Socket::from(connect(next, spec, deadline.left()).await?);
-                if spec.via.is_some() {
-                    let asked = socks::ask(&mut socket, *to);
-                    deadline.wait(Status::L4Timeout, asked).await?.map_err(failed)?;
+                if spec.socks4.is_some() {
+                    let request = socks::connect(&mut socket, *to);
+                    deadline.wait(Status::L4Timeout, request).await?.map_err(failed)?;
                 }
                 socket
             }
-            To::Unix(path) => {
+            ConnectAddress::Unix(path) => {
                 let path = OsStr::from_bytes(path);
-                let stream = deadline.wait(Status::L4Timeout, UnixStream::connect(path)).await?;
-                Socket::from(stream.map_err(failed)?)
+                let transport = deadline.wait(Status::L4Timeout, UnixStream::connect(path)).await?;
+                Socket::from(transport.map_err(failed)?)
             }
         };
         deadline.connected();
-        if !in_order && let Some(options) = socket.options() {
+        if !graceful_close && let Some(options) = socket.options() {
             // A reset frees the server's port and ours at once.
             sys::closing::by_reset(&*options);
         }
         // Otherwise a segment would wait for the ACK of the previous one, and a reset would drop it.
         let _ = socket.options().map(|options| options.set_tcp_nodelay(true));
-        let mut plain = Stream::Plain(socket);
-        if let Some(version) = spec.header {
+        let mut plain = Transport::Plain(socket);
+        if let Some(version) = spec.proxy_version {
             let header = proxy_header(version, spec, &plain);
             let sent = deadline.wait(Status::L4Timeout, plain.send(&header)).await?;
             sent.map_err(|error| Verdict::error(Status::SocketError, &error))?;
         }
         let secure = spec.tls.is_some();
-        let mut agreed = false;
-        let stream = match (&spec.tls, plain) {
-            (Some(tls), Stream::Plain(socket)) => {
-                let handshake = Stream::connect_tls(&tls.config, tls.name, socket);
+        let mut negotiated_h2 = false;
+        let transport = match (&spec.tls, plain) {
+            (Some(tls), Transport::Plain(socket)) => {
+                let handshake = Transport::connect_tls(&tls.config, tls.name, socket);
                 let failed = |error: std::io::Error| {
                     use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
                     Verdict::new(Status::L6Response).info(match error.kind() {
@@ -308,47 +325,54 @@ impl Link {
                         }
                         _ => format!(
                             "SSL handshake failure ({})",
-                            proxy_transport::tls::objection(&error)
+                            proxy_transport::tls::describe_server_error(&error)
                         ),
                     })
                 };
                 let made = deadline.wait(Status::L6Timeout, handshake).await?.map_err(failed)?;
-                agreed = made.1.alpn.as_deref() == Some(b"h2");
+                negotiated_h2 = made.1.alpn.as_deref() == Some(b"h2");
                 made.0
             }
             (_, plain) => plain,
         };
         deadline.ready();
-        let carried = |stream, codec| {
-            let ending = multiplexed::Ending { patience: 0, in_order };
-            Stream::Http2(Box::new(multiplexed::begin(Side::new(stream), codec, None, ending)))
+        let multiplex = |transport, codec| {
+            let ending = multiplexed::ClosePolicy { timeout: 0, graceful: graceful_close };
+            Transport::Multiplexed(Box::new(multiplexed::start(
+                Side::new(transport),
+                codec,
+                None,
+                ending,
+            )))
         };
-        let stream = match spec.protocol {
-            Protocol::Http2(settings) => carried(stream, Codec::http2(settings)),
-            Protocol::Agreed(settings) if agreed => carried(stream, Codec::http2(settings)),
-            Protocol::FastCgi(settings) => {
-                carried(stream, Codec::FastCgi(http::fcgi::Connection::new(settings), None))
+        let transport = match spec.protocol {
+            Protocol::Http2(settings) => multiplex(transport, Codec::http2(settings)),
+            Protocol::Negotiated(settings) if negotiated_h2 => {
+                multiplex(transport, Codec::http2(settings))
             }
-            _ => stream,
+            Protocol::FastCgi(settings) => {
+                multiplex(transport, Codec::FastCgi(http::fcgi::Connection::new(settings), None))
+            }
+            _ => transport,
         };
         let application = spec.application.cloned();
         let server = spec.to.ip();
         let from = spec.source.and_then(|source| source.address);
-        let must_reset = !in_order && from.is_some_and(|from| from.port() != 0);
+        let must_reset = !graceful_close && from.is_some_and(|from| from.port() != 0);
         let input = Buffer::default();
-        Ok(Self { stream, input, ended: false, secure, application, server, must_reset })
+        Ok(Self { transport, input, ended: false, secure, application, server, must_reset })
     }
 
     /// Whether the protocol is HTTP/2 or FastCGI.
-    pub(super) fn is_stream(&self) -> bool {
-        matches!(self.stream, Stream::Http2(_))
+    pub(super) fn is_multiplexed(&self) -> bool {
+        matches!(self.transport, Transport::Multiplexed(_))
     }
 
     /// Discards earlier input and sends `bytes`.
     pub(super) async fn send(&mut self, bytes: &[u8], deadline: &Deadline) -> Result<(), Verdict> {
         self.input.clear();
         let mut rest = bytes;
-        if let Stream::Http2(stream) = &mut self.stream {
+        if let Transport::Multiplexed(stream) = &mut self.transport {
             let greeted = poll_fn(|context| stream.poll_greeted(context));
             deadline.wait(Status::L7Timeout, greeted).await?;
             let mut head = Head::default();
@@ -360,34 +384,40 @@ impl Link {
                 );
             };
             rest = &bytes[parsed.length..];
-            match self.application.as_ref().filter(|_| stream.is_script()) {
+            match self.application.as_ref().filter(|_| stream.is_fastcgi()) {
                 Some(application) => {
-                    let asked = fcgi::of_check(application, self.server, &head, rest.len() as u64);
+                    let request =
+                        fcgi::check_parameters(application, self.server, &head, rest.len() as u64);
                     let failed = || {
                         Verdict::new(Status::SocketError).info("cannot build the FastCGI request")
                     };
-                    let asked = asked.ok_or_else(failed)?;
-                    stream.begin_script(&asked, head.method() == b"HEAD", parsed.framing);
+                    let request = request.ok_or_else(failed)?;
+                    stream.send_fastcgi_request(&request, head.method() == b"HEAD", parsed.framing);
                 }
-                None => stream.begin(&head, parsed.framing),
+                None => stream.send_head(&head, parsed.framing),
             }
         }
-        let sent = deadline.wait(Status::L7Timeout, self.stream.send(rest)).await?;
+        let sent = deadline.wait(Status::L7Timeout, self.transport.send(rest)).await?;
         sent.map_err(|error| Verdict::error(Status::SocketError, &error))
     }
 
     /// Waits for more bytes, or for the end.
-    pub(super) async fn hear(&mut self, late: Status, deadline: &Deadline) -> Result<(), Verdict> {
+    pub(super) async fn receive(
+        &mut self,
+        timeout_status: Status,
+        deadline: &Deadline,
+    ) -> Result<(), Verdict> {
         let before = self.input.bytes().len();
         // The server application sees the connection only after our next packet, and may have to send first.
-        let _ = self.stream.options().map(|options| options.set_tcp_quickack(true));
-        if let Stream::Http2(stream) = &mut self.stream
+        let _ = self.transport.options().map(|options| options.set_tcp_quickack(true));
+        if let Transport::Multiplexed(stream) = &mut self.transport
             && (before == 0 || !stream.is_answered())
         {
-            let _ = deadline.wait(late, poll_fn(|context| stream.poll_head(context))).await?;
-            stream.spell_head();
+            let _ =
+                deadline.wait(timeout_status, poll_fn(|context| stream.poll_head(context))).await?;
+            stream.head_to_http1();
         }
-        match deadline.wait(late, self.input.fill(&mut self.stream)).await? {
+        match deadline.wait(timeout_status, self.input.fill(&mut self.transport)).await? {
             Ok(0) => self.ended = true,
             Ok(_) => {}
             // An error after some data counts as the end of the response.
@@ -403,26 +433,26 @@ impl Link {
         if self.must_reset {
             return;
         }
-        if let Some(options) = self.stream.options() {
+        if let Some(options) = self.transport.options() {
             sys::closing::in_order(&*options);
         }
-        let _ = tokio::time::timeout(Duration::from_millis(100), self.stream.close()).await;
+        let _ = tokio::time::timeout(Duration::from_millis(100), self.transport.close()).await;
     }
 }
 
 async fn connect(
     to: SocketAddr,
     spec: &ConnectSpec<'_>,
-    within: Duration,
+    time_limit: Duration,
 ) -> Result<TcpStream, Verdict> {
     let source = spec.source;
     // A source address of the other family fails as it does for traffic, unless traffic uses the clients' addresses.
     let from = source.and_then(|source| {
-        source.address.filter(|from| source.as_client.is_none() || from.is_ipv4() == to.is_ipv4())
+        source.address.filter(|from| source.usesrc.is_none() || from.is_ipv4() == to.is_ipv4())
     });
     let mut target = Target {
         interface: source.and_then(|source| source.interface.as_deref()).map(Into::into),
-        timeout: within,
+        timeout: time_limit,
         ..Target::new(to)
     };
     let last_port = source.and_then(|source| source.last_port);
@@ -435,7 +465,7 @@ async fn connect(
                 let _ = socket.set_tcp_user_timeout(spec.user_timeout);
             }
             if let Some(probes) = &spec.probes {
-                let _ = proxy_transport::sockopt::probe(socket, probes);
+                let _ = proxy_transport::sockopt::set_keepalive(socket, probes);
             }
             let Some(from) = with_port else { return Ok(()) };
             socket.set_reuse_address(true)?;
@@ -469,7 +499,7 @@ async fn connect(
         cause @ Cause::Socket { error, .. }
             if is_exhausted(&io::Error::from_raw_os_error(error.0)) =>
         {
-            put_off(cause.to_string())
+            postponed(cause.to_string())
         }
         cause => Verdict::new(Status::SocketError).info(cause.to_string()),
     })
@@ -485,7 +515,7 @@ fn is_missing_interface(cause: &Cause) -> bool {
 }
 
 /// Builds the PROXY header. Version 1 carries our own address; version 2 marks the connection as LOCAL.
-fn proxy_header(version: u8, spec: &ConnectSpec<'_>, stream: &Stream) -> Vec<u8> {
+fn proxy_header(version: u8, spec: &ConnectSpec<'_>, stream: &Transport) -> Vec<u8> {
     let address = |found: io::Result<socket2::SockAddr>| found.ok()?.as_socket();
     let addresses = stream
         .options()
@@ -493,6 +523,9 @@ fn proxy_header(version: u8, spec: &ConnectSpec<'_>, stream: &Stream) -> Vec<u8>
         .and_then(|options| address(options.local_addr()).zip(address(options.peer_addr())));
     let mut header = Vec::with_capacity(108);
     let write = if version == 2 { write_binary } else { write_text };
-    write(&ClientInfo { addresses, values: &spec.values, ..ClientInfo::default() }, &mut header);
+    write(
+        &ClientInfo { addresses, values: &spec.proxy_tlvs, ..ClientInfo::default() },
+        &mut header,
+    );
     header
 }

@@ -24,10 +24,10 @@ pub(super) fn write(run: &Run<'_>, request: &HttpRequest, is_stream: bool) -> Ve
         _ => &request.version,
     };
     put(&[request.method.as_bytes(), b" ", &uri, b" ", version.as_bytes(), b"\r\n"]);
-    let (proxy, global) = (&run.subject.proxy.config, &run.subject.world.config.global);
+    let (proxy, global) = (&run.subject.proxy.config, &run.subject.generation.config.global);
     let case = if proxy.options.adjust_case_server { &global.header_case[..] } else { &[] };
     let body = request.body.as_ref().map(|body| run.render(body)).unwrap_or_default();
-    for (name, value) in fields(run, request, version, body.len()) {
+    for (name, value) in headers(run, request, version, body.len()) {
         let name = case.iter().find(|(from, _)| *from == name).map_or(&name, |(_, to)| to);
         put(&[name.as_bytes(), b": ", &value, b"\r\n"]);
     }
@@ -44,7 +44,7 @@ fn target(run: &Run<'_>, request: &HttpRequest) -> Vec<u8> {
     if uri.starts_with(b"/") {
         return uri;
     }
-    let Some(host) = written_host(run, request) else { return uri };
+    let Some(host) = configured_host(run, request) else { return uri };
     let mut head = Head::default();
     head.set_target(&uri);
     head.add(b"host", &host);
@@ -53,19 +53,19 @@ fn target(run: &Run<'_>, request: &HttpRequest) -> Vec<u8> {
 }
 
 /// The `Host` that the configuration gives a request.
-fn written_host(run: &Run<'_>, request: &HttpRequest) -> Option<Vec<u8>> {
+fn configured_host(run: &Run<'_>, request: &HttpRequest) -> Option<Vec<u8>> {
     let (_, value) = request.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host"))?;
     Some(run.render(value)).filter(|host| !host.is_empty())
 }
 
 /// The `Host` of a request, without its port.
 pub(super) fn host(run: &Run<'_>, request: &HttpRequest) -> Option<String> {
-    let value = String::from_utf8(written_host(run, request)?).ok()?;
+    let value = String::from_utf8(configured_host(run, request)?).ok()?;
     Some(probe::tls::without_port(&value)).filter(|host| !host.is_empty()).map(str::to_owned)
 }
 
 /// The headers of a request whose body has this length.
-fn fields(
+fn headers(
     run: &Run<'_>,
     request: &HttpRequest,
     version: &str,
@@ -109,18 +109,19 @@ fn fields(
 fn state(subject: &Subject) -> String {
     let server = &*subject.server;
     let load = |counters: &proxy_core::state::Counters| counters.sessions.load(Ordering::Relaxed);
-    let (address, port) = match (&server.config.address.host, subject.server.own_address()) {
-        (Host::Unix(_) | Host::Abstract(_), _) => ("unix".to_owned(), "unix".to_owned()),
-        (_, Some(address)) => (address.ip().to_string(), address.port().to_string()),
-        _ => ("0.0.0.0".to_owned(), "0".to_owned()),
-    };
+    let (address, port) =
+        match (&server.config.address.host, subject.server.address_without_client()) {
+            (Host::Unix(_) | Host::Abstract(_), _) => ("unix".to_owned(), "unix".to_owned()),
+            (_, Some(address)) => (address.ip().to_string(), address.port().to_string()),
+            _ => ("0.0.0.0".to_owned(), "0".to_owned()),
+        };
     let status = lock(&server.health).status();
     let (weight, total, queued) = {
         let pool = lock(&subject.proxy.pool);
-        let place = subject.proxy.place(&pool, server).unwrap_or(usize::MAX);
-        (pool.weight(place), pool.total_weight(), pool.queued_at(place))
+        let index = subject.proxy.pool_index(&pool, server).unwrap_or(usize::MAX);
+        (pool.weight(index), pool.total_weight(), pool.queued_at(index))
     };
-    let node = crate::running::node(&subject.world.config.global);
+    let node = crate::running::node(&subject.generation.config.global);
     format!(
         "{status}; address={address}; port={port}; name={}; node={node}; weight={weight}/{total}; \
          scur={}/{}; qcur={queued}",

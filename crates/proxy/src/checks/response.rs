@@ -14,7 +14,7 @@ pub(crate) struct Response {
     pub(super) broken_at: Option<usize>,
     /// How many input bytes have been parsed.
     read: usize,
-    rest: Option<Body>,
+    decoder: Option<Body>,
 }
 
 /// The response is not HTTP.
@@ -32,7 +32,7 @@ impl Response {
         (to_method, limits, lenient): (&[u8], &Limits, bool),
         ended: bool,
     ) -> Result<(), NotHttp> {
-        while self.rest.is_none() {
+        while self.decoder.is_none() {
             let (is_first, input) = (self.read == 0, &input[self.read..]);
             let head = if is_first { &mut *head } else { &mut Head::default() };
             // RTSP, ICAP and SIP respond like HTTP, under their own protocol names.
@@ -47,9 +47,9 @@ impl Response {
             };
             self.read += parsed.length + input.len() - as_http.len();
             let is_interim = matches!(head.status(), 100 | 102..=199);
-            self.rest = (!is_interim).then(|| Body::new(parsed.framing));
+            self.decoder = (!is_interim).then(|| Body::new(parsed.framing));
         }
-        let Some(rest) = &mut self.rest else { return Ok(()) };
+        let Some(rest) = &mut self.decoder else { return Ok(()) };
         while self.read < input.len() && !rest.is_done() {
             let Ok(piece) = rest.advance(&input[self.read..]) else {
                 self.complete = true;
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_response_is_told() {
+    fn input_that_is_not_http_is_an_error() {
         let read = |input: &[u8], ended| {
             Response::default().read(
                 input,

@@ -12,7 +12,7 @@ use proxy_core::txn::conditions::set_variable;
 use sample::inputs::{Bytes, Connection};
 use sample::{Expression, Format, Found, Value};
 
-use super::link::{ConnectSpec, Deadline, Link};
+use super::link::{CheckConnection, ConnectSpec, Deadline};
 use super::response::Response;
 use super::subject::{Subject, no_address};
 use super::{expect, request};
@@ -23,7 +23,7 @@ pub(super) struct Run<'a> {
     pub(super) txn: Transaction,
     /// `http-check`; otherwise `tcp-check`.
     pub(super) http: bool,
-    link: Option<Link>,
+    connection: Option<CheckConnection>,
     /// The response to the last request.
     response: Response,
     /// The method of the request on this connection; empty until it is sent.
@@ -33,12 +33,12 @@ pub(super) struct Run<'a> {
 /// The transaction in which a check's expressions are evaluated.
 pub(super) fn transaction(subject: &Subject, http: bool) -> Transaction {
     let proxy = &subject.proxy;
-    let world = Arc::clone(&subject.world);
-    let mut txn = Transaction::new(world, Arc::clone(proxy), Connection::default(), http);
+    let generation = Arc::clone(&subject.generation);
+    let mut txn = Transaction::new(generation, Arc::clone(proxy), Connection::default(), http);
     txn.back = Some(Arc::clone(proxy));
     txn.server = Some(Arc::clone(&subject.server));
     txn.record.server = Some(Arc::clone(&subject.server.config.name));
-    txn.record.server_address = subject.server.own_address();
+    txn.record.server_address = subject.server.address_without_client();
     txn
 }
 
@@ -51,16 +51,16 @@ pub(super) async fn run(
 ) -> Result<Verdict, Verdict> {
     let txn = transaction(subject, http);
     let response = Response::default();
-    let mut run = Run { subject, txn, http, link: None, response, method: Vec::new() };
+    let mut run = Run { subject, txn, http, connection: None, response, method: Vec::new() };
     // Without `expect` after the last request, 2xx and 3xx are good.
-    let usual = expect::usual();
+    let default_expect = expect::default_step();
     let mut from_last = steps.iter().rev();
     let is_judged = from_last.find_map(|step| match step.action {
         StepAction::Expect(_) => Some(true),
         StepAction::Request(_) => Some(false),
         _ => None,
     });
-    let implied = (http && is_judged != Some(true)).then_some(&usual);
+    let implied = (http && is_judged != Some(true)).then_some(&default_expect);
     // Stays `None` if the script only connects.
     let mut last = None;
     let mut last_connect = None;
@@ -70,18 +70,18 @@ pub(super) async fn run(
         }
         last = run.step(step, number, last_connect, deadline).await?.or(last);
     }
-    if run.link.is_none() {
+    if run.connection.is_none() {
         run.connect(None, deadline).await?;
     }
-    let asked = steps.iter().any(|it| {
+    let exchanges_data = steps.iter().any(|it| {
         matches!(
             it.action,
             StepAction::Send(_) | StepAction::SendFormat(..) | StepAction::Expect(_)
         )
     });
-    let secure = run.link.as_ref().is_some_and(|link| link.secure);
+    let secure = run.connection.as_ref().is_some_and(|connection| connection.secure);
     Ok(last.unwrap_or_else(|| {
-        let status = match (asked, secure) {
+        let status = match (exchanges_data, secure) {
             (true, _) => Status::L7Ok,
             (false, true) => Status::L6Ok,
             (false, false) => Status::L4Ok,
@@ -102,11 +102,11 @@ impl Run<'_> {
         let http = self.http;
         match &step.action {
             StepAction::Connect(line) => {
-                if let Some(before) = self.link.take() {
+                if let Some(before) = self.connection.take() {
                     before.close().await;
                 }
                 let made = self.connect(Some(line), deadline).await;
-                made.map_err(|verdict| place(http, step, number, verdict))?;
+                made.map_err(|verdict| with_step_info(http, step, number, verdict))?;
             }
             StepAction::Send(bytes) => self.send(bytes, deadline).await?,
             StepAction::SendFormat(format, hex) => {
@@ -123,17 +123,18 @@ impl Run<'_> {
             StepAction::Request(wanted) => {
                 // A connection carries one request. The next one repeats the last `connect`.
                 if !self.method.is_empty()
-                    && let Some(before) = self.link.take()
+                    && let Some(before) = self.connection.take()
                 {
                     before.close().await;
                 }
-                if self.link.is_none() {
+                if self.connection.is_none() {
                     let is_named =
                         last_connect.is_none() && self.subject.server.config.check.auto_sni;
                     let host = if is_named { request::host(self, wanted) } else { None };
                     self.connect_as(last_connect, host.as_deref(), deadline).await?;
                 }
-                let is_stream = self.link.as_ref().is_some_and(Link::is_stream);
+                let is_stream =
+                    self.connection.as_ref().is_some_and(CheckConnection::is_multiplexed);
                 let bytes = request::write(self, wanted, is_stream);
                 self.method = wanted.method.clone().into_bytes();
                 self.send(&bytes, deadline).await?;
@@ -162,7 +163,7 @@ impl Run<'_> {
         &mut self,
         line: Option<&Connect>,
         deadline: &mut Deadline,
-    ) -> Result<&mut Link, Verdict> {
+    ) -> Result<&mut CheckConnection, Verdict> {
         self.connect_as(line, None, deadline).await
     }
 
@@ -172,31 +173,31 @@ impl Run<'_> {
         line: Option<&Connect>,
         host: Option<&str>,
         deadline: &mut Deadline,
-    ) -> Result<&mut Link, Verdict> {
+    ) -> Result<&mut CheckConnection, Verdict> {
         let port = line.and_then(|line| line.port.as_ref()).and_then(|port| self.number(port));
         let port = port.and_then(|port| u16::try_from(port).ok());
-        let spec = ConnectSpec::new(self.subject, line, (port, self.http))?.or_named(host);
-        let in_order = line.is_some_and(|line| line.linger);
-        let link = Link::open(&spec, in_order, deadline).await?;
-        self.forget();
+        let spec = ConnectSpec::new(self.subject, line, (port, self.http))?.with_default_sni(host);
+        let graceful_close = line.is_some_and(|line| line.linger);
+        let connection = CheckConnection::open(&spec, graceful_close, deadline).await?;
+        self.reset_response();
         self.method.clear();
-        self.txn.record.server_address = link.server;
-        Ok(self.link.insert(link))
+        self.txn.record.server_address = connection.server;
+        Ok(self.connection.insert(connection))
     }
 
     /// Discards the previous response.
-    fn forget(&mut self) {
+    fn reset_response(&mut self) {
         self.response = Response::default();
         self.txn.response.clear();
     }
 
     async fn send(&mut self, bytes: &[u8], deadline: &mut Deadline) -> Result<(), Verdict> {
-        self.forget();
-        let link = match &mut self.link {
-            Some(link) => link,
+        self.reset_response();
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
             None => self.connect(None, deadline).await?,
         };
-        link.send(bytes, deadline).await
+        connection.send(bytes, deadline).await
     }
 
     async fn expect(
@@ -206,18 +207,18 @@ impl Run<'_> {
         number: usize,
         deadline: &mut Deadline,
     ) -> Result<Verdict, Verdict> {
-        if self.link.is_none() {
+        if self.connection.is_none() {
             self.connect(None, deadline).await?;
         }
         let status = |word: &Option<String>| word.as_deref().and_then(Status::named);
-        let late = status(&wanted.statuses.2).unwrap_or(Status::L7Timeout);
+        let timeout_status = status(&wanted.statuses.2).unwrap_or(Status::L7Timeout);
         loop {
-            let Some(link) = &mut self.link else { return Err(no_address()) };
-            let full = link.input.is_full();
-            let ended = link.ended || full;
+            let Some(connection) = &mut self.connection else { return Err(no_address()) };
+            let full = connection.input.is_full();
+            let ended = connection.ended || full;
             let judged = if self.http {
                 let head = &mut self.txn.response;
-                let fields = self.subject.world.config.global.tune.header_fields;
+                let fields = self.subject.generation.config.global.tune.max_headers;
                 // The buffer limits the bytes.
                 let limits = Limits { head: usize::MAX, fields };
                 // A head that would give clients a 502 fails the check. That of a multiplexed stream is already
@@ -225,16 +226,16 @@ impl Run<'_> {
                 let proxy = &self.subject.proxy.config;
                 let lenient = proxy.options.accept_invalid_response
                     || proxy.mode != Mode::Http
-                    || link.is_stream();
+                    || connection.is_multiplexed();
                 let how = (&self.method[..], &limits, lenient);
-                let read = self.response.read(link.input.bytes(), head, how, ended);
+                let read = self.response.read(connection.input.bytes(), head, how, ended);
                 // Clients could not read it either. HAProxy sees no further than its buffer.
-                let seen = self.subject.world.config.global.tune.buffer;
+                let seen = self.subject.generation.config.global.tune.buffer;
                 if read.is_err() || self.response.broken_at.is_some_and(|at| at < seen) {
                     return Err(Verdict::new(Status::L7Response));
                 }
                 expect::http(self, wanted, step.comment.as_deref())
-            } else if ended && link.input.is_empty() {
+            } else if ended && connection.input.is_empty() {
                 let status = status(&wanted.statuses.1).unwrap_or(Status::L7Response);
                 let text = format!("TCPCHK got an empty response at step {number}");
                 return Err(Verdict::new(status).info(text));
@@ -244,19 +245,21 @@ impl Run<'_> {
             if let Some(judged) = judged {
                 return judged;
             }
-            let Some(link) = &mut self.link else { return Err(no_address()) };
-            if link.ended {
+            let Some(connection) = &mut self.connection else { return Err(no_address()) };
+            if connection.ended {
                 return Err(Verdict::new(Status::L7Response));
             }
-            let heard = link.hear(late, deadline).await;
-            heard.map_err(|verdict| place(self.http, step, number, verdict))?;
+            let received = connection.receive(timeout_status, deadline).await;
+            received.map_err(|verdict| with_step_info(self.http, step, number, verdict))?;
         }
     }
 
     /// The received bytes, as expressions see them.
     fn payload(&self) -> Bytes<'_> {
-        match &self.link {
-            Some(link) => Bytes { data: link.input.bytes(), complete: link.ended },
+        match &self.connection {
+            Some(connection) => {
+                Bytes { data: connection.input.bytes(), complete: connection.ended }
+            }
             None => Bytes::default(),
         }
     }
@@ -295,7 +298,7 @@ impl Run<'_> {
 }
 
 /// Adds the `tcp-check` step to the verdict of a failed connection or a timeout.
-fn place(http: bool, step: &Step, number: usize, verdict: Verdict) -> Verdict {
+fn with_step_info(http: bool, step: &Step, number: usize, verdict: Verdict) -> Verdict {
     if http {
         return verdict;
     }
@@ -308,7 +311,7 @@ fn place(http: bool, step: &Step, number: usize, verdict: Verdict) -> Verdict {
             }
             None => "connect".to_owned(),
         },
-        StepAction::Expect(wanted) => match &wanted.what {
+        StepAction::Expect(wanted) => match &wanted.pattern {
             Expected::Contains(bytes) if expect::is_text(bytes) => {
                 format!("expect string '{}'", String::from_utf8_lossy(bytes))
             }

@@ -11,65 +11,65 @@ use haproxy_cfg::model::check::{
     CheckKind, Checks, Conversation, ConversationStep as Step, LoginAction, MysqlLogin,
 };
 use haproxy_cfg::model::server::{ClientTls, Source};
-use proxy_core::state::{ProxyState, ServerState, World};
+use proxy_core::state::{Generation, ProxyState, ServerState};
 use proxy_io::lock::lock;
 use proxy_transport::tls::Connector;
 use tokio::time::Instant;
 
 use super::external::{self, ChildReaper};
-use super::link::{ConnectSpec, Deadline, Link};
+use super::link::{CheckConnection, ConnectSpec, Deadline};
 use super::script;
 
 /// A server of a backend.
 #[derive(Clone, Debug)]
 pub(super) struct Subject {
-    pub(super) world: Arc<World>,
+    pub(super) generation: Arc<Generation>,
     pub(super) proxy: Arc<ProxyState>,
     pub(super) server: Arc<ServerState>,
     /// Created by the first check that needs it.
-    client: OnceCell<Result<Arc<Connector>, String>>,
+    tls_connector: OnceCell<Result<Arc<Connector>, String>>,
 }
 
 impl Subject {
     pub(super) fn new(
-        world: &Arc<World>,
+        generation: &Arc<Generation>,
         proxy: &Arc<ProxyState>,
         server: &Arc<ServerState>,
     ) -> Self {
         Self {
-            world: Arc::clone(world),
+            generation: Arc::clone(generation),
             proxy: Arc::clone(proxy),
             server: Arc::clone(server),
-            client: OnceCell::new(),
+            tls_connector: OnceCell::new(),
         }
     }
 
     /// Switches to the active generation. `false`: the server is gone or has other settings, so another task checks it.
-    pub(super) fn renew(&mut self) -> bool {
-        self.go_over(|old, new| std::ptr::eq(old, new))
+    pub(super) fn refresh(&mut self) -> bool {
+        self.switch_generation(|old, new| std::ptr::eq(old, new))
     }
 
     /// Like [`Self::refresh`], for a task that continues while address and check are unchanged.
     pub(super) fn follow_reloads(&mut self) -> bool {
-        self.client.take();
-        self.go_over(|old, new| Arc::ptr_eq(&old.checks, &new.checks))
+        self.tls_connector.take();
+        self.switch_generation(|old, new| Arc::ptr_eq(&old.checks, &new.checks))
     }
 
-    fn go_over(&mut self, is_same: fn(&ServerState, &ServerState) -> bool) -> bool {
-        let Some(world) = self.world.process.newer(&self.world) else { return true };
-        let proxy = world.backend(&self.proxy.config.name).cloned();
+    fn switch_generation(&mut self, is_same: fn(&ServerState, &ServerState) -> bool) -> bool {
+        let Some(generation) = self.generation.process.newer(&self.generation) else { return true };
+        let proxy = generation.backend(&self.proxy.config.name).cloned();
         let same = |it: &&Arc<ServerState>| is_same(&self.server, it);
         let server = proxy.as_ref().and_then(|proxy| proxy.servers.iter().find(same)).cloned();
         let (Some(proxy), Some(server)) = (proxy, server) else { return false };
-        (self.world, self.proxy, self.server) = (world, proxy, server);
+        (self.generation, self.proxy, self.server) = (generation, proxy, server);
         true
     }
 
     /// If a traffic handshake may have failed, makes the next check do a full handshake. A resumed session exchanges no
     /// certificates, and could be resumed forever.
-    pub(super) fn doubt_sessions(&mut self) {
-        if self.server.checks.doubts_sessions.swap(false, Relaxed) {
-            self.client.take();
+    pub(super) fn reset_suspect_tls_sessions(&mut self) {
+        if self.server.checks.suspects_tls_sessions.swap(false, Relaxed) {
+            self.tls_connector.take();
         }
     }
 
@@ -81,9 +81,9 @@ impl Subject {
                 alpn: self.server.config.check.alpn.clone(),
                 ..self.server.config.tls.as_deref().cloned().unwrap_or_default()
             };
-            proxy_transport::tls::connecting(&settings)
+            proxy_transport::tls::new_connector(&settings)
         };
-        let config = self.client.get_or_init(make).clone();
+        let config = self.tls_connector.get_or_init(make).clone();
         let config = config.map_err(|why| Verdict::new(Status::SocketError).info(why))?;
         Ok(match alpn {
             Some(alpn) if !alpn.is_empty() => config.offering(alpn.to_vec()),
@@ -118,7 +118,7 @@ impl Subject {
 
     /// Checks the server once.
     pub(super) async fn check(&self, reaper: &Rc<ChildReaper>) -> Verdict {
-        let began = Instant::now();
+        let started = Instant::now();
         let interval = self.server.config.check.interval;
         let mut deadline = Deadline::new(self, interval);
         let result = match &self.checks().kind {
@@ -127,45 +127,48 @@ impl Subject {
             CheckKind::External { command, path } => {
                 Ok(external::run(self, command, path.as_deref(), interval, reaper).await)
             }
-            CheckKind::Connect => self.converse(None, &mut deadline).await,
-            CheckKind::Protocol(it) => self.converse(Some(it), &mut deadline).await,
+            CheckKind::Connect => self.run_protocol(None, &mut deadline).await,
+            CheckKind::Protocol(it) => self.run_protocol(Some(it), &mut deadline).await,
         };
         let verdict = result.unwrap_or_else(|verdict| verdict);
-        Verdict { took: began.elapsed(), ..verdict }
+        Verdict { took: started.elapsed(), ..verdict }
     }
 
     /// Connects as the server line says, and runs the built-in protocol check, if any.
-    async fn converse(
+    async fn run_protocol(
         &self,
         conversation: Option<&Conversation>,
         deadline: &mut Deadline,
     ) -> Result<Verdict, Verdict> {
         let spec = ConnectSpec::new(self, None, (None, false))?;
-        let in_order = conversation.is_some_and(|it| it.ends_in_order);
-        let mut link = Link::open(&spec, in_order, deadline).await?;
+        let graceful_close = conversation.is_some_and(|it| it.graceful_close);
+        let mut connection = CheckConnection::open(&spec, graceful_close, deadline).await?;
         let Some(Conversation { steps, .. }) = conversation else {
-            let status = if link.secure { Status::L6Ok } else { Status::L4Ok };
+            let status = if connection.secure { Status::L6Ok } else { Status::L4Ok };
             return Ok(Verdict::new(status));
         };
         let mut last = Verdict::new(Status::L7Ok);
         // With a graceful close, connecting counts as a step of its own.
-        for (step, number) in steps.iter().zip(if in_order { 2.. } else { 1.. }) {
+        for (step, number) in steps.iter().zip(if graceful_close { 2.. } else { 1.. }) {
             match step {
-                Step::Send(bytes) => link.send(bytes, deadline).await?,
+                Step::Send(bytes) => connection.send(bytes, deadline).await?,
                 Step::SendAt(bytes) => {
                     let now = sys::clock::unix_now().as_secs();
-                    link.send(&bytes(now as u32), deadline).await?;
+                    connection.send(&bytes(now as u32), deadline).await?;
                 }
                 Step::MysqlLogin(login) => {
-                    last = log_in(login.clone(), &mut link, deadline).await?;
+                    last = log_in(login.clone(), &mut connection, deadline).await?;
                 }
-                Step::Expect(answer) => loop {
-                    if link.ended && link.input.is_empty() {
+                Step::Expect(expected) => loop {
+                    if connection.ended && connection.input.is_empty() {
                         let text = format!("TCPCHK got an empty response at step {number}");
-                        return Err(Verdict::new(answer.refused).info(text));
+                        return Err(Verdict::new(expected.on_close).info(text));
                     }
-                    match answer.judge(link.input.bytes(), link.ended || link.input.is_full()) {
-                        None => link.hear(answer.late, deadline).await?,
+                    match expected.evaluate(
+                        connection.input.bytes(),
+                        connection.ended || connection.input.is_full(),
+                    ) {
+                        None => connection.receive(expected.on_timeout, deadline).await?,
                         Some(verdict) => {
                             last = verdict?;
                             break;
@@ -181,28 +184,28 @@ impl Subject {
 /// Runs a MySQL login. The connection's input holds the server's greeting.
 async fn log_in(
     mut login: MysqlLogin,
-    link: &mut Link,
+    connection: &mut CheckConnection,
     deadline: &Deadline,
 ) -> Result<Verdict, Verdict> {
     loop {
-        match login.handle(link.input.bytes()) {
-            Some(LoginAction::Send(bytes)) => link.send(&bytes, deadline).await?,
+        match login.handle(connection.input.bytes()) {
+            Some(LoginAction::Send(bytes)) => connection.send(&bytes, deadline).await?,
             Some(LoginAction::Quit(verdict, bytes)) => {
                 // The login has succeeded, even if the server has closed the connection since.
-                let _ = link.send(bytes, deadline).await;
+                let _ = connection.send(bytes, deadline).await;
                 return Ok(verdict);
             }
             Some(LoginAction::Fail(verdict)) => return Err(verdict),
-            None if link.ended || link.input.is_full() => {
+            None if connection.ended || connection.input.is_full() => {
                 return Err(Verdict::new(Status::L7Response));
             }
-            None => link.hear(Status::L7Timeout, deadline).await?,
+            None => connection.receive(Status::L7Timeout, deadline).await?,
         }
     }
 }
 
 /// The verdict when a local resource, such as descriptors, is lacking. The server's state stays unchanged.
-pub(super) fn put_off(reason: impl Into<String>) -> Verdict {
+pub(super) fn postponed(reason: impl Into<String>) -> Verdict {
     Verdict::new(Status::Checked).info(reason.into())
 }
 

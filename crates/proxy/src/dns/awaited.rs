@@ -10,17 +10,17 @@ use haproxy_cfg::model::section::Resolvers;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::client::{Client, full_name};
-use super::{Order, Trouble, addresses, first_answer, lacks_ipv4, order};
+use super::client::{Client, parse_fqdn};
+use super::{FamilyOrder, ResolveError, addresses, first_response, lacks_ipv4, order};
 
 /// The delay before retrying a query that found no free descriptor.
-const PUT_OFF: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long only the system resolver is queried: enough for `/etc/hosts` on a busy machine.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// The system resolver's result, or the section's if that is empty or late. On every lookup, the system resolver waits
 /// 5 s for an unresponsive name server before it tries the next.
-pub(super) async fn either<T>(
+pub(super) async fn system_or_section<T>(
     of_system: impl Future<Output = Vec<T>>,
     of_section: impl Future<Output = Vec<T>>,
 ) -> Vec<T> {
@@ -37,34 +37,43 @@ pub(super) async fn either<T>(
 
 /// All addresses of a name, if any. Name servers that are restarting or overloaded fail at once; they get as many tries
 /// and as much time as unresponsive ones.
-pub(super) async fn ask_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAddr> {
-    let (began, order) = (Instant::now(), order(section, ipv4_first));
-    let can_ask = || !section.servers.is_empty() && full_name(name).is_some();
+pub(super) async fn resolve_all(section: &Resolvers, ipv4_first: bool, name: &str) -> Vec<IpAddr> {
+    let (started, order) = (Instant::now(), order(section, ipv4_first));
+    let can_query = || !section.servers.is_empty() && parse_fqdn(name).is_some();
     for tried in 1..section.retries {
-        let answer = ask_once(section, order, name).await;
-        match (answer, section.timeout.saturating_mul(tried).checked_sub(began.elapsed())) {
-            (Err(why), Some(left)) if !why.is_denial() && can_ask() => sleep(left).await,
+        let answer = resolve_once(section, order, name).await;
+        match (answer, section.timeout.saturating_mul(tried).checked_sub(started.elapsed())) {
+            (Err(why), Some(left)) if !why.is_denial() && can_query() => sleep(left).await,
             // The error came late, or the time was spent on another, unresponsive name server.
-            (Err(Trouble::Refused | Trouble::Other), None) if tried == 1 => {}
+            (Err(ResolveError::Refused | ResolveError::Other), None) if tried == 1 => {}
             (answer, _) => return answer.unwrap_or_default(),
         }
     }
-    ask_once(section, order, name).await.unwrap_or_default()
+    resolve_once(section, order, name).await.unwrap_or_default()
 }
 
 /// Queries all name servers at once, because a client is waiting and one may be down. The result is negative only if
 /// all say so: a failing name server may be the one that knows the name.
-async fn ask_once(section: &Resolvers, order: Order, name: &str) -> Result<Vec<IpAddr>, Trouble> {
-    let (mut questions, denials) = (JoinSet::new(), Arc::new(AtomicUsize::new(0)));
-    let (began, longest) = (Instant::now(), section.timeout.saturating_mul(section.retries.max(1)));
+async fn resolve_once(
+    section: &Resolvers,
+    order: FamilyOrder,
+    name: &str,
+) -> Result<Vec<IpAddr>, ResolveError> {
+    let (mut queries, denials) = (JoinSet::new(), Arc::new(AtomicUsize::new(0)));
+    let (started, total_timeout) =
+        (Instant::now(), section.timeout.saturating_mul(section.retries.max(1)));
     for server in &section.servers {
-        let Ok(resolver) = Client::new(section, server).map(Client::sharing) else { continue };
+        let Ok(resolver) = Client::new(section, server).map(Client::with_shared_sockets) else {
+            continue;
+        };
         let (name, denials) = (name.to_owned(), Arc::clone(&denials));
-        questions.spawn(async move {
+        queries.spawn(async move {
             // Retry if no descriptor is free: other queries end soon.
             loop {
                 match addresses(&resolver, order, &name).await {
-                    Err(Trouble::Unasked) if began.elapsed() < longest => sleep(PUT_OFF).await,
+                    Err(ResolveError::OutOfResources) if started.elapsed() < total_timeout => {
+                        sleep(RETRY_DELAY).await
+                    }
                     Err(why) if why.is_denial() => {
                         denials.fetch_add(1, Ordering::Relaxed);
                         return Err(why);
@@ -74,11 +83,11 @@ async fn ask_once(section: &Resolvers, order: Order, name: &str) -> Result<Vec<I
             }
         });
     }
-    let is_poor = |ips: &Vec<IpAddr>| lacks_ipv4(order, ips);
-    let asked = questions.len();
-    match first_answer(questions, section.timeout, section.timeout, is_poor).await {
-        Err(why) if why.is_denial() && denials.load(Ordering::Relaxed) < asked => {
-            Err(Trouble::Other)
+    let is_incomplete = |ips: &Vec<IpAddr>| lacks_ipv4(order, ips);
+    let queried = queries.len();
+    match first_response(queries, section.timeout, section.timeout, is_incomplete).await {
+        Err(why) if why.is_denial() && denials.load(Ordering::Relaxed) < queried => {
+            Err(ResolveError::Other)
         }
         answer => answer,
     }
@@ -97,11 +106,11 @@ mod tests {
 
     #[tokio::test]
     async fn the_system_goes_first_unless_it_is_late() {
-        assert_eq!(either(ready(vec![1_u8]), ready(vec![2])).await, [1]);
-        assert_eq!(either(ready(Vec::new()), ready(vec![2_u8])).await, [2]);
-        assert_eq!(either(pending(), ready(vec![2_u8])).await, [2]);
-        assert_eq!(either(late(vec![1]), ready(Vec::new())).await, [1]);
-        assert_eq!(either(late(vec![1]), pending()).await, [1]);
-        assert_eq!(either(late(Vec::new()), late(vec![2])).await, [2]);
+        assert_eq!(system_or_section(ready(vec![1_u8]), ready(vec![2])).await, [1]);
+        assert_eq!(system_or_section(ready(Vec::new()), ready(vec![2_u8])).await, [2]);
+        assert_eq!(system_or_section(pending(), ready(vec![2_u8])).await, [2]);
+        assert_eq!(system_or_section(late(vec![1]), ready(Vec::new())).await, [1]);
+        assert_eq!(system_or_section(late(vec![1]), pending()).await, [1]);
+        assert_eq!(system_or_section(late(Vec::new()), late(vec![2])).await, [2]);
     }
 }

@@ -10,10 +10,10 @@ use proxy_io::lock::lock;
 use super::ports::is_shortage;
 
 /// The address for which HAProxy looks up a route. Nothing is sent to it.
-const FAR_AWAY: Ipv6Addr = Ipv6Addr::new(0x2001, 0, 0, 0, 0, 0, 0, 0);
+const ROUTE_PROBE_ADDRESS: Ipv6Addr = Ipv6Addr::new(0x2001, 0, 0, 0, 0, 0, 0, 0);
 
 /// How long the result of the route lookup is cached.
-const KEPT: Duration = Duration::from_secs(30);
+const CACHE_TIME: Duration = Duration::from_secs(30);
 
 /// IPv4 alone (`true`), IPv6 alone, or both.
 pub(super) fn only_ipv4(section: &Resolvers) -> Option<bool> {
@@ -23,9 +23,9 @@ pub(super) fn only_ipv4(section: &Resolvers) -> Option<bool> {
 fn has_ipv6_route() -> bool {
     static LAST: Mutex<Option<(Instant, bool)>> = Mutex::new(None);
     let mut last = lock(&LAST);
-    if last.is_none_or(|(at, _)| at.elapsed() >= KEPT) {
+    if last.is_none_or(|(at, _)| at.elapsed() >= CACHE_TIME) {
         let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
-        let routed = socket.and_then(|socket| socket.connect((FAR_AWAY, 53)));
+        let routed = socket.and_then(|socket| socket.connect((ROUTE_PROBE_ADDRESS, 53)));
         // A lack of descriptors or ports says nothing of routes.
         if !routed.as_ref().is_err_and(is_shortage) {
             *last = Some((Instant::now(), routed.is_ok()));

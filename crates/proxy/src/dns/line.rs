@@ -16,11 +16,11 @@ use super::ports::connected;
 
 /// Maximum concurrent queries per socket: its buffer holds this many responses of typical size. In a burst of larger
 /// ones some may be lost and are retried.
-const MOST_QUESTIONS: usize = 32;
+const MAX_QUERIES: usize = 32;
 /// How long a socket accepts new queries. This limits a forger's time to find its port.
 const OPEN_FOR: Duration = Duration::from_millis(250);
 /// Maximum datagrams queued for a query until it reads them.
-const UNREAD: usize = 4;
+const MAX_UNREAD: usize = 4;
 
 thread_local! {
     /// The newest socket for each name server and payload size. A query that reads for others needs a buffer as large
@@ -36,15 +36,15 @@ struct Socket {
 }
 
 /// One query's registration on a socket.
-pub(super) struct Line {
+pub(super) struct QuerySocket {
     socket: Arc<Socket>,
     id: u16,
     /// Datagrams that other queries have read for this one.
-    passed: Receiver<Vec<u8>>,
+    forwarded: Receiver<Vec<u8>>,
 }
 
-impl Line {
-    pub(super) fn own(socket: std::net::UdpSocket, id: u16) -> io::Result<Self> {
+impl QuerySocket {
+    pub(super) fn dedicated(socket: std::net::UdpSocket, id: u16) -> io::Result<Self> {
         let udp = UdpSocket::from_std(socket)?;
         let socket = Socket { udp, since: Instant::now(), waiting: Mutex::default() };
         Ok(Self::join(Arc::new(socket), id))
@@ -54,7 +54,7 @@ impl Line {
         let has_room = |it: &Arc<Socket>| {
             let waiting = lock(&it.waiting);
             it.since.elapsed() < OPEN_FOR
-                && waiting.len() < MOST_QUESTIONS
+                && waiting.len() < MAX_QUERIES
                 && !waiting.contains_key(&id)
         };
         NEWEST.with_borrow_mut(|all| {
@@ -62,16 +62,16 @@ impl Line {
             if let Some(socket) = newest.upgrade().filter(has_room) {
                 return Ok(Self::join(socket, id));
             }
-            let line = Self::own(connected(0, to)?, id)?;
-            *newest = Arc::downgrade(&line.socket);
-            Ok(line)
+            let query_socket = Self::dedicated(connected(0, to)?, id)?;
+            *newest = Arc::downgrade(&query_socket.socket);
+            Ok(query_socket)
         })
     }
 
     fn join(socket: Arc<Socket>, id: u16) -> Self {
-        let (sender, passed) = channel(UNREAD);
+        let (sender, forwarded) = channel(MAX_UNREAD);
         lock(&socket.waiting).insert(id, sender);
-        Self { socket, id, passed }
+        Self { socket, id, forwarded }
     }
 
     pub(super) async fn send(&self, bytes: &[u8]) -> io::Result<usize> {
@@ -87,7 +87,7 @@ impl Line {
         loop {
             let length = tokio::select! {
                 biased;
-                Some(bytes) = self.passed.recv() => return io::Read::read(&mut bytes.as_slice(), buffer),
+                Some(bytes) = self.forwarded.recv() => return io::Read::read(&mut bytes.as_slice(), buffer),
                 length = self.socket.udp.recv(buffer) => length?,
             };
             let id = buffer[..length].first_chunk::<2>().map(|it| u16::from_be_bytes(*it));
@@ -99,7 +99,7 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for QuerySocket {
     fn drop(&mut self) {
         lock(&self.socket.waiting).remove(&self.id);
     }

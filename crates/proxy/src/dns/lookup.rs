@@ -9,19 +9,19 @@ use std::time::Duration;
 
 use haproxy_cfg::model::section::Resolvers;
 use hickory_resolver::net::NetError;
-use proxy_core::build::is_service;
+use proxy_core::build::is_srv_name;
 use proxy_core::state::Process;
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
-use super::silent::Silent;
-use super::tally::{Tallies, Tally};
-use super::{Families, Question, Record, Trouble, first_answer};
+use super::silent::UnansweredHosts;
+use super::tally::{NameServerCounters, ResolverCounters};
+use super::{Families, NameQuery, Record, ResolveError, first_response};
 
 /// The minimum time between two queries for a name.
-const SHORTEST: Duration = Duration::from_millis(10);
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The names that are resolved periodically, by section and name.
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub(crate) struct Lookups(RefCell<HashMap<(String, String), Rc<Lookup>>>);
 
 impl Lookups {
     /// The shared lookup of this name through this section.
-    pub(super) fn of(
+    pub(super) fn get_or_create(
         &self,
         process: &Process,
         section: &Resolvers,
@@ -42,7 +42,7 @@ impl Lookups {
         // All names of a section share its connections.
         let sources = match all.values().find(|other| other.section == *section) {
             Some(other) => other.sources.clone(),
-            None => Source::all(process, section)?,
+            None => Upstream::all(process, section)?,
         };
         let (name, section) = (name.to_owned(), section.clone());
         let new = Rc::new(Lookup { name, section, sources, last: Default::default() });
@@ -60,36 +60,36 @@ impl Lookups {
 pub(super) struct Lookup {
     name: String,
     section: Resolvers,
-    sources: Vec<Source>,
+    sources: Vec<Upstream>,
     /// Indexed by the preferred family, then by whether both are wanted. The querying task holds the lock.
-    last: [[Mutex<Last>; 2]; 2],
+    last: [[Mutex<LastRound>; 2]; 2],
 }
 
 /// The last round, and the hosts that timed out in it.
-type Last = (Option<Round>, Silent);
+type LastRound = (Option<Round>, UnansweredHosts);
 
 /// A name server and its counters.
 #[derive(Clone)]
-pub(super) struct Source {
+pub(super) struct Upstream {
     pub(super) resolver: Rc<Client>,
-    tally: Arc<Tally>,
+    counters: Arc<NameServerCounters>,
 }
 
 /// The result of querying all name servers once.
 #[derive(Clone)]
 pub(super) struct Round {
-    pub(super) answers: Result<Vec<Record>, Trouble>,
+    pub(super) records: Result<Vec<Record>, ResolveError>,
     /// When the next round is due.
     pub(super) due: Instant,
 }
 
-impl Source {
+impl Upstream {
     fn all(process: &Process, section: &Resolvers) -> Result<Vec<Self>, NetError> {
         let sources = section.servers.iter().map(|server| {
             let resolver = Rc::new(Client::new(section, server)?);
             Ok(Self {
                 resolver,
-                tally: process.extension::<Tallies>().of(&section.name, &server.name),
+                counters: process.extension::<ResolverCounters>().of(&section.name, &server.name),
             })
         });
         sources.collect()
@@ -100,48 +100,55 @@ impl Lookup {
     /// Returns a round that the caller has not seen: another backend's, or a new one. `known` is the [`Round::due`] of
     /// the caller's last round.
     pub(super) async fn next(&self, families: Families, known: Option<Instant>) -> Round {
-        let interval = self.section.interval.max(SHORTEST);
+        let interval = self.section.interval.max(MIN_INTERVAL);
         // A first round must end after this call: a reload may be made because the name has moved.
-        let least = Instant::now() + if known.is_none() { interval } else { Duration::ZERO };
+        let min_due = Instant::now() + if known.is_none() { interval } else { Duration::ZERO };
         let mut guard =
             self.last[usize::from(families.order[0])][usize::from(families.both)].lock().await;
         let (last, silent) = &mut *guard;
-        if let Some(round) = last.as_ref().filter(|it| it.due > least && Some(it.due) != known) {
+        if let Some(round) = last.as_ref().filter(|it| it.due > min_due && Some(it.due) != known) {
             return round.clone();
         }
-        let before = last.as_ref().and_then(|it| it.answers.as_deref().ok()).unwrap_or_default();
-        let began = Instant::now();
-        let mut answers = self.ask(families, before, &silent.hosts()).await;
+        let before = last.as_ref().and_then(|it| it.records.as_deref().ok()).unwrap_or_default();
+        let started = Instant::now();
+        let mut answers = self.query_all(families, before, &silent.hosts()).await;
         // A transient failure must not count for a whole round, which may be longer than `hold`.
-        let is_news = last.as_ref().is_none_or(|it| it.answers.is_ok());
+        let is_first_failure = last.as_ref().is_none_or(|it| it.records.is_ok());
         for tried in 1..self.section.retries.max(2) {
-            let trouble = match &answers {
-                Ok(records) => self.loss(before, records, interval + began.elapsed()),
-                Err(why) => is_news.then_some(*why),
+            let error = match &answers {
+                Ok(records) => self.address_loss(before, records, interval + started.elapsed()),
+                Err(why) => is_first_failure.then_some(*why),
             };
-            let is_early = began.elapsed() < self.section.timeout.saturating_mul(tried);
-            let asks_again = trouble.is_some_and(|why| match why {
+            let is_early = started.elapsed() < self.section.timeout.saturating_mul(tried);
+            let should_retry = error.is_some_and(|why| match why {
                 // A timeout has been retried already, but a refused connection has not.
-                Trouble::Timeout => is_early,
-                Trouble::Refused | Trouble::Other => is_early || tried == 1,
-                Trouble::NoName | Trouble::NoRecord | Trouble::Unasked => tried == 1,
+                ResolveError::Timeout => is_early,
+                ResolveError::Refused | ResolveError::Other => is_early || tried == 1,
+                ResolveError::NxDomain | ResolveError::NoRecord | ResolveError::OutOfResources => {
+                    tried == 1
+                }
             });
-            if !asks_again {
+            if !should_retry {
                 break;
             }
             sleep(self.section.timeout.min(interval)).await;
-            answers = self.ask(families, before, &silent.hosts()).await;
+            answers = self.query_all(families, before, &silent.hosts()).await;
         }
         let records = answers.as_deref().unwrap_or_default();
-        let pause = self.section.timeout.max(SHORTEST);
+        let pause = self.section.timeout.max(MIN_INTERVAL);
         silent.watch(records, &self.sources, families.order, pause);
         let due = Instant::now() + interval;
-        last.insert(Round { answers, due }).clone()
+        last.insert(Round { records: answers, due }).clone()
     }
 
     /// The error that would cost an SRV target the address it had `before`, in a round of this `age`. Also `None` if
     /// other records have changed, which must not be delayed.
-    fn loss(&self, before: &[Record], now: &[Record], age: Duration) -> Option<Trouble> {
+    fn address_loss(
+        &self,
+        before: &[Record],
+        now: &[Record],
+        age: Duration,
+    ) -> Option<ResolveError> {
         let why = now.iter().find_map(|record| {
             let why = *record.ips.as_ref().err()?;
             let had_one = |old: &Record| old.ips.is_ok() && old.target == record.target;
@@ -155,31 +162,33 @@ impl Lookup {
     }
 
     /// Queries all name servers at once; the first good response wins. `before` holds the records of the last round.
-    async fn ask(
+    async fn query_all(
         &self,
         families: Families,
         before: &[Record],
-        silent: &HashSet<String>,
-    ) -> Result<Vec<Record>, Trouble> {
-        let mut questions = JoinSet::new();
+        unanswered: &HashSet<String>,
+    ) -> Result<Vec<Record>, ResolveError> {
+        let mut queries = JoinSet::new();
         for source in &self.sources {
             let all = self.sources.iter().map(|it| Rc::clone(&it.resolver));
             let others = all.filter(|it| !Rc::ptr_eq(it, &source.resolver)).collect();
-            let (name, patience) = (self.name.clone(), self.section.timeout);
-            let (source, silent) = (source.clone(), silent.clone());
-            let question = Question { name, families, source, others, patience, silent };
-            questions.spawn_local(async move {
-                Tally::count(&question.source.tally.sent);
-                let answer = question.ask().await;
-                question.source.tally.judge(answer.as_ref().err());
+            let (name, denial_grace) = (self.name.clone(), self.section.timeout);
+            let (source, unanswered) = (source.clone(), unanswered.clone());
+            let query =
+                NameQuery { name, families, source, others, timeout: denial_grace, unanswered };
+            queries.spawn_local(async move {
+                NameServerCounters::count(&query.source.counters.sent);
+                let answer = query.resolve().await;
+                query.source.counters.count_result(answer.as_ref().err());
                 answer
             });
         }
         // A name server that has the SRV records may still be resolving their targets. A negative response from another
         // must not cancel that.
-        let patience = if is_service(&self.name) { Duration::MAX } else { self.section.timeout };
-        let is_poor = |records: &Vec<Record>| lacks_family(families, before, records);
-        first_answer(questions, patience, self.section.timeout, is_poor).await
+        let denial_grace =
+            if is_srv_name(&self.name) { Duration::MAX } else { self.section.timeout };
+        let is_incomplete = |records: &Vec<Record>| lacks_family(families, before, records);
+        first_response(queries, denial_grace, self.section.timeout, is_incomplete).await
     }
 }
 

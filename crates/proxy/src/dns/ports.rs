@@ -10,7 +10,7 @@ use hickory_resolver::proto::rr::Name;
 use proxy_io::reserve::is_exhausted;
 
 /// After this time all names get new ports.
-const LIFE: Duration = Duration::from_secs(60);
+const PORT_LIFETIME: Duration = Duration::from_secs(60);
 
 /// The source ports for one name server, chosen at random by the kernel.
 pub(super) struct Ports {
@@ -25,7 +25,7 @@ impl Ports {
 
     /// Opens a socket for a query for this name. If the name's port is in use, any other is taken.
     pub(super) fn open(&mut self, name: &Name, to: SocketAddr) -> io::Result<UdpSocket> {
-        if self.since.elapsed() >= LIFE {
+        if self.since.elapsed() >= PORT_LIFETIME {
             *self = Self::new();
         }
         let known = self.by_name.get(name).and_then(|port| connected(*port, to).ok());
@@ -35,7 +35,7 @@ impl Ports {
         Ok(socket)
     }
 
-    pub(super) fn knows(&self, name: &Name) -> bool {
+    pub(super) fn has_port(&self, name: &Name) -> bool {
         self.by_name.contains_key(name)
     }
 
@@ -67,14 +67,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_in_use_is_no_obstacle_and_old_ones_are_forgotten() {
+    fn a_busy_port_is_skipped_and_old_ports_expire() {
         let (mut ports, name) = (Ports::new(), Name::root());
         let to = SocketAddr::from((Ipv4Addr::LOCALHOST, 53));
         let first = ports.open(&name, to).expect("a socket");
         let port = first.local_addr().expect("an address").port();
         ports.open(&name, to).expect("a socket");
         assert_eq!(ports.by_name[&name], port);
-        ports.since -= LIFE;
+        ports.since -= PORT_LIFETIME;
         ports.open(&name, to).expect("a socket");
         assert_ne!(ports.by_name[&name], port);
     }

@@ -18,8 +18,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
-use super::client::sooner;
-use super::turns::Turns;
+use super::client::hedged;
+use super::turns::ConnectionPermits;
 
 type Connection = tokio_rustls::client::TlsStream<TcpStream>;
 
@@ -31,35 +31,35 @@ struct Shared {
     connector: Arc<tls::Connector>,
     name: ServerName<'static>,
     /// A handshake failure has been logged.
-    has_complained: AtomicBool,
+    failure_logged: AtomicBool,
 }
 
 /// A DNS-over-TLS client for one name server.
-pub(super) struct Secured {
-    way: Arc<Way>,
+pub(super) struct TlsClient {
+    pool: Arc<ConnectionPool>,
     /// The running queries, cancelled on drop.
-    questions: Mutex<JoinSet<()>>,
+    queries: Mutex<JoinSet<()>>,
 }
 
 /// The connections to one name server.
-struct Way {
+struct ConnectionPool {
     address: SocketAddr,
     source: Option<SocketAddr>,
     shared: Arc<Shared>,
     /// Connections without a query in flight.
     idle: Mutex<Vec<Connection>>,
     /// One permit for each connection that may stay open.
-    free: Turns,
+    permits: ConnectionPermits,
 }
 
-impl Secured {
+impl TlsClient {
     /// # Errors
     /// The TLS settings are unusable.
     pub(super) fn new(
         address: SocketAddr,
         settings: &Arc<ClientTls>,
         source: Option<SocketAddr>,
-        round: Duration,
+        interval: Duration,
     ) -> io::Result<Self> {
         let mut known = lock(&KNOWN);
         known.retain(|(line, _)| line.strong_count() > 0);
@@ -69,89 +69,90 @@ impl Secured {
             Arc::clone(shared)
         } else {
             let shared = Arc::new(Shared {
-                connector: tls::connecting(settings).map_err(io::Error::other)?,
+                connector: tls::new_connector(settings).map_err(io::Error::other)?,
                 name: tls::server_name(settings.sni.as_ref().and_then(Expression::constant)),
-                has_complained: AtomicBool::new(false),
+                failure_logged: AtomicBool::new(false),
             });
             known.push((line, Arc::clone(&shared)));
             shared
         };
-        let free = Turns::new(round);
-        let way = Arc::new(Way { address, source, shared, idle: Mutex::default(), free });
-        Ok(Self { way, questions: Mutex::default() })
+        let permits = ConnectionPermits::new(interval);
+        let pool =
+            Arc::new(ConnectionPool { address, source, shared, idle: Mutex::default(), permits });
+        Ok(Self { pool, queries: Mutex::default() })
     }
 
     /// Sends a query. On a pooled connection it continues even if the caller stops waiting. Otherwise a name server
     /// that is slower than another would get a handshake for each name.
-    pub(super) async fn ask(
+    pub(super) async fn query(
         &self,
-        question: &Message,
+        query: &Message,
         tries: u32,
-        patience: Duration,
+        try_timeout: Duration,
     ) -> io::Result<Message> {
-        let (way, question) = (Arc::clone(&self.way), question.clone());
-        let (mut asker, answer) = oneshot::channel::<io::Result<Message>>();
-        while lock(&self.questions).try_join_next().is_some() {}
-        lock(&self.questions).spawn(async move {
+        let (pool, query) = (Arc::clone(&self.pool), query.clone());
+        let (mut sender, response) = oneshot::channel::<io::Result<Message>>();
+        while lock(&self.queries).try_join_next().is_some() {}
+        lock(&self.queries).spawn(async move {
             // If slow queries hold all connections, this one gets its own, which is closed after the response.
             let permit = tokio::select! {
                 biased;
-                () = asker.closed() => return,
-                permit = way.free.take(patience) => permit,
+                () = sender.closed() => return,
+                permit = pool.permits.acquire(try_timeout) => permit,
             };
-            let keeps = permit.is_some();
-            let answer = tokio::select! {
-                () = asker.closed(), if !keeps => return,
-                answer = way.ask(keeps, &question, tries, patience) => answer,
+            let is_pooled = permit.is_some();
+            let response = tokio::select! {
+                () = sender.closed(), if !is_pooled => return,
+                response = pool.query(is_pooled, &query, tries, try_timeout) => response,
             };
-            let _ = asker.send(answer);
+            let _ = sender.send(response);
         });
-        answer.await.map_err(io::Error::other)?
+        response.await.map_err(io::Error::other)?
     }
 }
 
-impl Way {
+impl ConnectionPool {
     /// Queries over an idle connection, or over at most `tries` new ones. `is_pooled`: the query has a permit.
-    async fn ask(
+    async fn query(
         &self,
-        keeps: bool,
-        question: &Message,
+        is_pooled: bool,
+        query: &Message,
         tries: u32,
-        patience: Duration,
+        try_timeout: Duration,
     ) -> io::Result<Message> {
-        let kept = lock(&self.idle).pop_if(|_| keeps);
-        if self.free.is_calm() {
+        let kept = lock(&self.idle).pop_if(|_| is_pooled);
+        if self.permits.is_uncontended() {
             lock(&self.idle).clear();
         }
         // The name server may have closed the idle connection.
         let tries = tries.saturating_add(kept.is_some().into());
-        let first = Box::pin(self.ask_over(kept, question, tries));
-        let second = || async { self.ask_over(None, question, 1).await.ok().map(io::Result::Ok) };
-        let (answer, connection) =
-            sooner(first, second, tries, patience).await.ok_or(ErrorKind::TimedOut)??;
-        lock(&self.idle).extend(keeps.then_some(connection));
-        Ok(answer)
+        let first = Box::pin(self.query_over(kept, query, tries));
+        let second = || async { self.query_over(None, query, 1).await.ok().map(io::Result::Ok) };
+        let (response, connection) =
+            hedged(first, second, tries, try_timeout).await.ok_or(ErrorKind::TimedOut)??;
+        lock(&self.idle).extend(is_pooled.then_some(connection));
+        Ok(response)
     }
 
     /// Queries, replacing any connection that fails. Returns the response and its connection.
-    async fn ask_over(
+    async fn query_over(
         &self,
         mut kept: Option<Connection>,
-        question: &Message,
+        query: &Message,
         tries: u32,
     ) -> io::Result<(Message, Connection)> {
         let mut failure = ErrorKind::TimedOut.into();
         for _ in 0..tries {
-            let asking = async {
+            let attempt = async {
                 let mut connection = match kept.take() {
                     Some(connection) => connection,
                     None => self.connect().await?,
                 };
-                let answer = exchange(&mut connection, question).await?;
-                io::Result::Ok((answer, connection))
+                let response = exchange(&mut connection, query).await?;
+                io::Result::Ok((response, connection))
             };
-            match asking.await {
-                Ok(answer) => return Ok(answer),
+            match attempt.await {
+                Ok(response) => return Ok(response),
                 Err(error) => failure = error,
             }
         }
@@ -159,7 +160,7 @@ impl Way {
     }
 
     async fn connect(&self) -> io::Result<Connection> {
-        let Shared { connector, name, has_complained } = &*self.shared;
+        let Shared { connector, name, failure_logged } = &*self.shared;
         let socket =
             if self.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         if let Some(source) = self.source {
@@ -168,24 +169,28 @@ impl Way {
         let socket = socket.connect(self.address).await?;
         socket.set_nodelay(true)?;
         let made = TlsConnector::from(connector.config()).connect(name.clone(), socket).await;
-        let is_news = !has_complained.swap(made.is_err(), Ordering::Relaxed);
+        let should_log = !failure_logged.swap(made.is_err(), Ordering::Relaxed);
         made.inspect_err(|error| {
             connector.forget(name);
-            if is_news {
-                log::warn!("cannot query nameserver {}: {}", self.address, tls::objection(error));
+            if should_log {
+                log::warn!(
+                    "cannot query nameserver {}: {}",
+                    self.address,
+                    tls::describe_server_error(error)
+                );
             }
         })
     }
 }
 
 /// Sends a query and reads its response. Each message has a length prefix.
-async fn exchange(connection: &mut Connection, question: &Message) -> io::Result<Message> {
-    let bytes = question.to_vec().map_err(io::Error::other)?;
+async fn exchange(connection: &mut Connection, query: &Message) -> io::Result<Message> {
+    let bytes = query.to_vec().map_err(io::Error::other)?;
     let length = u16::try_from(bytes.len()).map_err(io::Error::other)?;
     connection.write_all(&[&length.to_be_bytes()[..], &bytes].concat()).await?;
     connection.flush().await?;
     let mut bytes = vec![0; connection.read_u16().await?.into()];
     connection.read_exact(&mut bytes).await?;
-    let answer = probe::dns::decode(&bytes).filter(|it| it.id == question.id);
-    answer.ok_or_else(|| ErrorKind::InvalidData.into())
+    let response = probe::dns::decode(&bytes).filter(|it| it.id == query.id);
+    response.ok_or_else(|| ErrorKind::InvalidData.into())
 }

@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex};
 
 use proxy_io::lock::lock;
 
-use super::Trouble;
+use super::ResolveError;
 
 /// The counters of one name server.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct NameServerCounters {
     /// Queries sent.
     pub sent: AtomicU64,
     /// Usable responses.
@@ -25,30 +25,32 @@ pub(crate) struct Tally {
     pub other: AtomicU64,
 }
 
-impl Tally {
+impl NameServerCounters {
     pub(super) fn count(counter: &AtomicU64) {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts the result of a query.
-    pub(super) fn judge(&self, trouble: Option<&Trouble>) {
-        Self::count(match trouble {
+    pub(super) fn count_result(&self, error: Option<&ResolveError>) {
+        Self::count(match error {
             None => &self.valid,
-            Some(Trouble::NoName) => &self.missing,
-            Some(Trouble::Timeout) => &self.timeouts,
-            Some(Trouble::Refused) => &self.refused,
-            Some(Trouble::NoRecord | Trouble::Unasked | Trouble::Other) => &self.other,
+            Some(ResolveError::NxDomain) => &self.missing,
+            Some(ResolveError::Timeout) => &self.timeouts,
+            Some(ResolveError::Refused) => &self.refused,
+            Some(ResolveError::NoRecord | ResolveError::OutOfResources | ResolveError::Other) => {
+                &self.other
+            }
         });
     }
 }
 
 /// The counters of all name servers, by section and name. They survive reloads.
 #[derive(Debug, Default)]
-pub(crate) struct Tallies(Mutex<BTreeMap<(String, String), Arc<Tally>>>);
+pub(crate) struct ResolverCounters(Mutex<BTreeMap<(String, String), Arc<NameServerCounters>>>);
 
-impl Tallies {
+impl ResolverCounters {
     /// The counters of one name server.
-    pub(crate) fn of(&self, section: &str, server: &str) -> Arc<Tally> {
+    pub(crate) fn of(&self, section: &str, server: &str) -> Arc<NameServerCounters> {
         let mut all = lock(&self.0);
         Arc::clone(all.entry((section.to_owned(), server.to_owned())).or_default())
     }

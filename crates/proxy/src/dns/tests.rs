@@ -4,7 +4,7 @@ use super::*;
 
 /// The order in which HAProxy 2.6.12 assigns addresses to servers.
 #[test]
-fn answers_have_an_order_of_their_own() {
+fn addresses_are_sorted_in_haproxy_order() {
     for (network, is_service, expected) in [
         ("127.0.0.", true, [5, 3, 6, 2, 4, 7, 1]),
         ("127.0.0.", false, [6, 2, 7, 1, 3, 5, 4]),
@@ -14,18 +14,18 @@ fn answers_have_an_order_of_their_own() {
         numbers.sort_by_key(|number| {
             let host = is_service.then(|| format!("Pod{number}.x").into());
             let ip = format!("{network}{number}").parse().expect("an address");
-            Answer { host, ip, service: None }.rank()
+            ResolvedAddress { host, ip, service: None }.sort_key()
         });
         assert_eq!(numbers, expected);
     }
 }
 
 #[test]
-fn a_host_that_is_not_answered_is_where_it_was() {
+fn an_unresolved_host_keeps_its_address_during_hold() {
     let [short, long] = [1, 30].map(Duration::from_secs);
     let (valid, obsolete, nx) = (long, Duration::ZERO, short);
     let hold = Hold { valid, obsolete, nx, refused: long, timeout: long, other: long };
-    let record = |ip: Result<&str, Trouble>| Record {
+    let record = |ip: Result<&str, ResolveError>| Record {
         target: "a.example.".to_owned(),
         ips: ip.map(|ip| vec![ip.parse().expect("an address")]),
         service: Some((80, 1)),
@@ -36,14 +36,14 @@ fn a_host_that_is_not_answered_is_where_it_was() {
         let found = targets.locate(vec![record(ip)], &[], &hold, now);
         found.first().map(|answer| answer.ip.to_string())
     };
-    assert_eq!(locate(Err(Trouble::Timeout), 0), None);
+    assert_eq!(locate(Err(ResolveError::Timeout), 0), None);
     let known = Some("203.0.113.1".to_owned());
     assert_eq!(locate(Ok("203.0.113.1"), 0), known);
-    assert_eq!(locate(Err(Trouble::Timeout), 29_000), known);
-    assert_eq!(locate(Err(Trouble::NoName), 500), None);
+    assert_eq!(locate(Err(ResolveError::Timeout), 29_000), known);
+    assert_eq!(locate(Err(ResolveError::NxDomain), 500), None);
     assert_eq!(locate(Ok("203.0.113.2"), 0), Some("203.0.113.2".to_owned()));
-    assert_eq!(locate(Err(Trouble::NoName), 900), Some("203.0.113.2".to_owned()));
-    assert_eq!(locate(Err(Trouble::Timeout), 29_200), None);
+    assert_eq!(locate(Err(ResolveError::NxDomain), 900), Some("203.0.113.2".to_owned()));
+    assert_eq!(locate(Err(ResolveError::Timeout), 29_200), None);
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn a_host_stays_at_an_address_as_long_as_it_has_no_better_one() {
 }
 
 #[test]
-fn weights_of_records_begin_and_end_an_outage() {
+fn srv_weights_start_and_end_an_outage() {
     let text = "resolvers dns\n nameserver one 127.0.0.1:53\n\
                 listen web\n bind :80\n balance roundrobin\n \
                 server-template s 1 _web._tcp.example resolvers dns init-addr none\n";
@@ -69,12 +69,16 @@ fn weights_of_records_begin_and_end_an_outage() {
     let config =
         haproxy_cfg::load(&["/cfg".into()], &haproxy_cfg::Options::default(), &here).config;
     let process = crate::new_process();
-    let world = Arc::new(World::new(Arc::new(config.unwrap()), Arc::new(process), None, 1));
-    let group = groups(&world).remove(0);
+    let generation =
+        Arc::new(Generation::new(Arc::new(config.unwrap()), Arc::new(process), None, 1));
+    let group = groups(&generation).remove(0);
     for weight in [1, 0, 1] {
         let (host, ip) = (Some("a.example".into()), IpAddr::from([203, 0, 113, 1]));
-        group.assign(&group.proxy.servers, &[Answer { host, ip, service: Some((80, weight)) }]);
-        let is_news = group.proxy.outages.set(weight == 0, proxy_core::state::time());
-        assert!(!is_news, "weight {weight}");
+        group.assign(
+            &group.proxy.servers,
+            &[ResolvedAddress { host, ip, service: Some((80, weight)) }],
+        );
+        let changed = group.proxy.outages.set(weight == 0, proxy_core::state::time());
+        assert!(!changed, "weight {weight}");
     }
 }

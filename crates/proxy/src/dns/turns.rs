@@ -9,48 +9,53 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
 /// Maximum number of connections that stay open.
-pub(super) const KEPT: usize = 8;
+pub(super) const MAX_CONNECTIONS: usize = 8;
 /// A query waits for the first connection for its timeout, or the resolve interval if shorter, divided by this.
-const PART: u32 = 20;
+const WAIT_DIVISOR: u32 = 20;
 /// Shorter resolve intervals do not justify more connections.
-const LEAST_ROUND: Duration = Duration::from_secs(1);
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// Extra connections are closed when they have not been needed for this long.
-const CALM: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Permits for the connections to one name server.
-pub(super) struct Turns {
+pub(super) struct ConnectionPermits {
     first: Semaphore,
-    further: Semaphore,
-    round: Duration,
+    extra: Semaphore,
+    interval: Duration,
     /// When the first connection was last insufficient.
-    crowded: Mutex<Option<Instant>>,
+    last_contended: Mutex<Option<Instant>>,
 }
 
-impl Turns {
+impl ConnectionPermits {
     /// `interval`: the time between two resolutions of a name.
-    pub(super) fn new(round: Duration) -> Self {
-        let (first, further) = (Semaphore::new(1), Semaphore::new(KEPT - 1));
-        Self { first, further, round: round.max(LEAST_ROUND), crowded: Mutex::new(None) }
+    pub(super) fn new(interval: Duration) -> Self {
+        let (first, extra) = (Semaphore::new(1), Semaphore::new(MAX_CONNECTIONS - 1));
+        Self {
+            first,
+            extra,
+            interval: interval.max(MIN_INTERVAL),
+            last_contended: Mutex::new(None),
+        }
     }
 
     /// A permit for a connection that may stay open. `None`: slow queries hold all of them.
-    pub(super) async fn take(&self, patience: Duration) -> Option<SemaphorePermit<'_>> {
-        let further = async {
-            sleep(patience.min(self.round) / PART).await;
-            *lock(&self.crowded) = Some(Instant::now());
-            self.further.acquire().await
+    pub(super) async fn acquire(&self, try_timeout: Duration) -> Option<SemaphorePermit<'_>> {
+        let extra = async {
+            sleep(try_timeout.min(self.interval) / WAIT_DIVISOR).await;
+            *lock(&self.last_contended) = Some(Instant::now());
+            self.extra.acquire().await
         };
         tokio::select! {
             biased;
             permit = self.first.acquire() => permit.ok(),
-            permit = further => permit.ok(),
-            () = sleep(patience) => None,
+            permit = extra => permit.ok(),
+            () = sleep(try_timeout) => None,
         }
     }
 
     /// One connection has been enough lately.
-    pub(super) fn is_calm(&self) -> bool {
-        lock(&self.crowded).is_none_or(|at| at.elapsed() >= CALM)
+    pub(super) fn is_uncontended(&self) -> bool {
+        lock(&self.last_contended).is_none_or(|at| at.elapsed() >= IDLE_TIMEOUT)
     }
 }
 
@@ -59,23 +64,26 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn slow_names_get_further_connections_but_only_so_many() {
-        let (turns, patience) = (Turns::new(LEAST_ROUND), Duration::from_millis(100));
-        let mut held = vec![turns.take(patience).await];
-        assert!(turns.is_calm());
-        for _ in 1..KEPT {
-            held.push(turns.take(patience).await);
+    async fn slow_names_get_extra_connections_up_to_the_limit() {
+        let (permits, try_timeout) =
+            (ConnectionPermits::new(MIN_INTERVAL), Duration::from_millis(100));
+        let mut held = vec![permits.acquire(try_timeout).await];
+        assert!(permits.is_uncontended());
+        for _ in 1..MAX_CONNECTIONS {
+            held.push(permits.acquire(try_timeout).await);
         }
         assert!(held.iter().all(Option::is_some));
-        assert!(turns.take(patience).await.is_none());
-        assert!(!turns.is_calm());
+        assert!(permits.acquire(try_timeout).await.is_none());
+        assert!(!permits.is_uncontended());
     }
 
     #[tokio::test]
-    async fn long_patience_does_not_delay_a_further_connection() {
-        let (turns, patience) = (Turns::new(LEAST_ROUND), Duration::from_secs(1000));
-        let _first = turns.take(patience).await;
-        let second = tokio::time::timeout(Duration::from_secs(10), turns.take(patience)).await;
+    async fn a_long_timeout_does_not_delay_an_extra_connection() {
+        let (permits, try_timeout) =
+            (ConnectionPermits::new(MIN_INTERVAL), Duration::from_secs(1000));
+        let _first = permits.acquire(try_timeout).await;
+        let second =
+            tokio::time::timeout(Duration::from_secs(10), permits.acquire(try_timeout)).await;
         assert!(second.is_ok_and(|permit| permit.is_some()));
     }
 }

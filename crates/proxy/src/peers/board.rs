@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use ::peers::{Position, Shared, Status};
-use proxy_core::pool::spec::To;
+use proxy_core::pool::spec::ConnectAddress;
 use proxy_core::state::Process;
 use proxy_io::lock::lock;
 
 /// The state of a section, shared with other threads.
 #[derive(Debug)]
-pub(crate) struct Board {
+pub(crate) struct SectionStats {
     pub(crate) name: String,
     pub(crate) tables: std::sync::Arc<[Shared]>,
     pub(crate) members: Vec<Member>,
@@ -26,15 +26,15 @@ pub(crate) struct Member {
     pub(crate) name: std::sync::Arc<str>,
     /// The peer is this process.
     pub(crate) local: bool,
-    pub(crate) address: Option<To>,
+    pub(crate) address: Option<ConnectAddress>,
     pub(crate) tls: bool,
     pub(crate) state: Mutex<State>,
 }
 
 /// The number of active peer sessions in all sections.
 pub(crate) fn sessions(process: &Process) -> u32 {
-    let boards = lock(&process.extension::<Boards>().all).clone();
-    let members = boards.iter().flat_map(|board| &board.members);
+    let sections = lock(&process.extension::<PeersStats>().all).clone();
+    let members = sections.iter().flat_map(|section| &section.members);
     members.filter(|member| lock(&member.state).active).count() as u32
 }
 
@@ -46,11 +46,11 @@ pub(crate) struct State {
     /// The status of the last handshake.
     pub(crate) status: Option<Status>,
     /// The time of the last handshake.
-    pub(crate) greeted: Option<Instant>,
+    pub(crate) last_handshake: Option<Instant>,
     /// The local and the remote address of the connection.
-    pub(crate) ends: Option<(SocketAddr, SocketAddr)>,
+    pub(crate) addresses: Option<(SocketAddr, SocketAddr)>,
     /// Outgoing connection attempts.
-    pub(crate) calls: u32,
+    pub(crate) connection_attempts: u32,
     /// Sessions ended by a protocol error, and by a timeout.
     pub(crate) faults: (u32, u32),
     /// Connections closed because there were two at once.
@@ -63,8 +63,8 @@ pub(crate) struct State {
 
 /// The state of all `peers` sections. An extension of the process.
 #[derive(Debug, Default)]
-pub(crate) struct Boards {
-    pub(crate) all: Mutex<Vec<Arc<Board>>>,
+pub(crate) struct PeersStats {
+    pub(crate) all: Mutex<Vec<Arc<SectionStats>>>,
     /// The next process on this machine is receiving our stick tables.
     pub(crate) handing_over: AtomicBool,
 }

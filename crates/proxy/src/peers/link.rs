@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use ::peers::{Event, Fault, Position, Session};
 use haproxy_cfg::model::server::Source;
-use proxy_core::pool::spec::To;
+use proxy_core::pool::spec::ConnectAddress;
 use proxy_core::state::time;
 use proxy_io::buffer::Buffer;
 use proxy_io::lock::lock;
 use proxy_io::socket::Socket;
-use proxy_transport::sockopt::leave_from;
-use proxy_transport::transport::Stream;
+use proxy_transport::sockopt::bind_source;
+use proxy_transport::transport::Transport;
 use socket2::SockRef;
 use tokio::net::{TcpSocket, UnixStream};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::section::Section;
 
 /// Changes are sent at once, but at most this often, so that bursts are batched.
-const GATHER: Duration = Duration::from_millis(1);
+const BATCH_INTERVAL: Duration = Duration::from_millis(1);
 /// The most unsent bytes that the kernel queues for a peer. By default it takes megabytes at once, and the session
 /// would not see that a slow peer is still reading a full resync.
 const MAX_UNSENT: u32 = 64 * 1024;
@@ -54,14 +54,16 @@ pub(super) enum Ended {
 }
 
 /// Connects to a peer from its configured `source`.
-pub(super) async fn connect(to: &To, source: Option<&Source>) -> io::Result<Socket> {
+pub(super) async fn connect(to: &ConnectAddress, source: Option<&Source>) -> io::Result<Socket> {
     let address = match to {
-        To::Ip(address) => *address,
-        To::Unix(path) => return Ok(UnixStream::connect(OsStr::from_bytes(path)).await?.into()),
+        ConnectAddress::Ip(address) => *address,
+        ConnectAddress::Unix(path) => {
+            return Ok(UnixStream::connect(OsStr::from_bytes(path)).await?.into());
+        }
     };
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     if let Some(source) = source {
-        leave_from(&SockRef::from(&socket), source, address)?;
+        bind_source(&SockRef::from(&socket), source, address)?;
     }
     let _ = socket.set_nodelay(true);
     Ok(socket.connect(address).await?.into())
@@ -71,8 +73,8 @@ pub(super) async fn connect(to: &To, source: Option<&Source>) -> io::Result<Sock
 type Read<T, E> = fn(&[u8]) -> Result<Option<(T, usize)>, E>;
 
 /// Reads one complete message. Returns it with the bytes that followed it.
-pub(super) async fn hear<T, E>(
-    stream: &mut Stream,
+pub(super) async fn read_message<T, E>(
+    stream: &mut Transport,
     read: Read<T, E>,
 ) -> io::Result<(Result<T, E>, Vec<u8>)> {
     let mut input = Buffer::default();
@@ -89,10 +91,10 @@ pub(super) async fn hear<T, E>(
 }
 
 /// The parameters of a session with a peer.
-pub(super) struct Talk<'a> {
+pub(super) struct PeerConnection<'a> {
     pub(super) section: &'a Section,
     /// The peer's index.
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) role: Role,
     pub(super) timed: bool,
     pub(super) positions: Vec<Position>,
@@ -100,39 +102,39 @@ pub(super) struct Talk<'a> {
     pub(super) digests: Vec<u64>,
 }
 
-impl Talk<'_> {
+impl PeerConnection<'_> {
     /// Runs the session until it ends. `save_progress` is called to record the peer's positions.
-    pub(super) async fn go_on(
+    pub(super) async fn run(
         &self,
-        mut stream: Stream,
+        mut stream: Transport,
         early: Vec<u8>,
-        keep: impl Fn(&Session),
+        save_progress: impl Fn(&Session),
     ) -> Ended {
         // A Unix socket lacks this option, and has a small buffer anyway.
         let _ = stream.options().map(|socket| socket.set_tcp_notsent_lowat(MAX_UNSENT));
         let section = self.section;
-        let tables = std::sync::Arc::clone(&section.board.tables);
+        let tables = std::sync::Arc::clone(&section.stats.tables);
         let mut session = Session::new(tables, &self.positions, self.timed, time());
         session.recall(&self.digests);
         if self.role == Role::Successor {
             session.teach();
         }
-        let mut heard = !early.is_empty();
+        let mut has_received = !early.is_empty();
         if let Err(fault) = session.handle(&early, time()) {
             return Ended::Fault(fault);
         }
         let (mut out, mut sent) = (Vec::new(), 0);
         let mut input = Buffer::default();
-        let mut told = Instant::now();
+        let mut last_update = Instant::now();
         loop {
             // Any notification from here on wakes the `select!` below.
-            let news = section.notifier.notify.notified();
-            let turn = section.turn.notified();
-            tokio::pin!(news, turn);
-            news.as_mut().enable();
-            turn.as_mut().enable();
+            let table_changed = section.notifier.notify.notified();
+            let learning_changed = section.learning_changed.notified();
+            tokio::pin!(table_changed, learning_changed);
+            table_changed.as_mut().enable();
+            learning_changed.as_mut().enable();
             section.notifier.awaited.store(true, Ordering::SeqCst);
-            if self.heed(&mut session, heard) {
+            if self.handle_events(&mut session, has_received) {
                 return Ended::Done;
             }
             if sent == out.len() {
@@ -142,8 +144,8 @@ impl Talk<'_> {
                 session.hold_back(learning.is_taught());
                 session.poll_output(learning.is_complete(), time(), &mut out);
             }
-            keep(&session);
-            self.show(&session);
+            save_progress(&session);
+            self.update_stats(&session);
             let exchange = poll_fn(|context| {
                 let before = sent;
                 while sent < out.len()
@@ -163,18 +165,18 @@ impl Talk<'_> {
                     Ok(None) => {}
                     Ok(Some(0)) | Err(_) => return Ended::Closed,
                     Ok(Some(_)) => {
-                        heard = true;
+                        has_received = true;
                         if let Err(fault) = session.handle(input.bytes(), time()) {
                             return Ended::Fault(fault);
                         }
                         input.clear();
                     }
                 },
-                () = &mut news => {
-                    sleep_until(told + GATHER).await;
-                    told = Instant::now();
+                () = &mut table_changed => {
+                    sleep_until(last_update + BATCH_INTERVAL).await;
+                    last_update = Instant::now();
                 }
-                () = &mut turn => {}
+                () = &mut learning_changed => {}
                 () = sleep(session.poll_timeout().since(time())) => {
                     proxy_io::clock::tick();
                     if let Err(fault) = session.handle_timeout(time(), &mut out) {
@@ -186,7 +188,7 @@ impl Talk<'_> {
     }
 
     /// Handles the session's events, and requests a full resync if one is due. `true`: the successor has all tables.
-    fn heed(&self, session: &mut Session, heard: bool) -> bool {
+    fn handle_events(&self, session: &mut Session, has_received: bool) -> bool {
         let mut learning = self.section.learning.borrow_mut();
         let mut changed = false;
         while let Some(event) = session.poll_event() {
@@ -202,19 +204,19 @@ impl Talk<'_> {
             }
         }
         if let Role::Peer(peer) = self.role
-            && learning.asks(peer, heard && session.has_caught_up())
+            && learning.asks(peer, has_received && session.has_caught_up())
         {
             session.ask();
         }
         drop(learning);
         if changed {
-            self.section.note_learning();
+            self.section.publish_learning();
         }
         false
     }
 
-    fn show(&self, session: &Session) {
-        let mut state = lock(&self.section.board.members[self.place].state);
+    fn update_stats(&self, session: &Session) {
+        let mut state = lock(&self.section.stats.members[self.index].state);
         state.heartbeats = session.heartbeats();
         session.positions().clone_into(&mut state.positions);
     }

@@ -9,7 +9,7 @@ use ::peers::Shared;
 use haproxy_cfg::model::bind::{Endpoint, ServerTls};
 use haproxy_cfg::model::section::Peers as Settings;
 use haproxy_cfg::model::server::{ClientTls, Host, Port, Server, Source};
-use proxy_core::pool::spec::To;
+use proxy_core::pool::spec::ConnectAddress;
 use proxy_core::upstream::spec::header_without_client;
 use proxy_transport::listen::{Listener, Listeners};
 use proxy_transport::tls;
@@ -18,28 +18,28 @@ use socket2::SockRef;
 /// The resolved settings of a section.
 pub(super) struct Plan {
     pub(super) name: String,
-    pub(super) own: Arc<str>,
+    pub(super) local_name: Arc<str>,
     pub(super) tables: Arc<[Shared]>,
     pub(super) peers: Vec<Peer>,
     /// The listening sockets; empty once the section stops accepting.
     pub(super) bound_sockets: RefCell<Vec<Rc<BoundSocket>>>,
     /// Where this process can be reached.
-    pub(super) affinity: Option<To>,
+    pub(super) local_address: Option<ConnectAddress>,
 }
 
 /// A configured peer.
 pub(super) struct Peer {
     pub(super) name: Arc<str>,
     /// `None`: it is this process, or `disabled`.
-    pub(super) address: Option<To>,
-    pub(super) way: Way,
+    pub(super) address: Option<ConnectAddress>,
+    pub(super) options: ConnectOptions,
     /// Built from [`ConnectOptions::tls`].
     pub(super) tls: Option<Arc<tls::Connector>>,
 }
 
 /// How to connect to a peer. Nothing else is kept of its line, so whatever is used is also compared on reload.
 #[derive(PartialEq)]
-pub(super) struct Way {
+pub(super) struct ConnectOptions {
     pub(super) source: Option<Source>,
     /// The PROXY header of `send-proxy`, or empty.
     pub(super) header: Vec<u8>,
@@ -56,10 +56,10 @@ pub(super) struct BoundSocket {
 
 impl BoundSocket {
     /// The address at which this machine reaches the socket.
-    fn way_in(&self) -> Option<To> {
+    fn local_address(&self) -> Option<ConnectAddress> {
         match &self.listener.endpoint {
-            Endpoint::Unix(path) => return To::unix(&Host::Unix(path.clone())),
-            Endpoint::Abstract(name) => return To::unix(&Host::Abstract(name.clone())),
+            Endpoint::Unix(path) => return ConnectAddress::unix(&Host::Unix(path.clone())),
+            Endpoint::Abstract(name) => return ConnectAddress::unix(&Host::Abstract(name.clone())),
             _ => {}
         }
         let mut address = SockRef::from(&self.listener.socket).local_addr().ok()?.as_socket()?;
@@ -68,7 +68,7 @@ impl BoundSocket {
             IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
             _ => {}
         }
-        Some(To::Ip(address))
+        Some(ConnectAddress::Ip(address))
     }
 }
 
@@ -96,41 +96,52 @@ impl Plan {
             }
         }
         let mut peers = Vec::new();
-        let own = Arc::clone(&settings.peers[local].name);
+        let local_name = Arc::clone(&settings.peers[local].name);
         for server in &settings.peers {
             let tls = server.tls.as_ref().filter(|tls| tls.traffic);
-            let tls = tls.map(|tls| tls::connecting(tls)).transpose();
+            let tls = tls.map(|tls| tls::new_connector(tls)).transpose();
             let tls = tls.map_err(|error| format!("peer {}: {error}", server.name))?;
-            let called = server.name != own && !server.disabled;
+            let is_remote = server.name != local_name && !server.disabled;
             let header = server.send_proxy.as_ref().map(header_without_client).unwrap_or_default();
             peers.push(Peer {
                 name: Arc::clone(&server.name),
-                address: address(server).filter(|_| called),
-                way: Way { source: server.source.clone(), header, tls: server.tls.clone() },
+                address: address(server).filter(|_| is_remote),
+                options: ConnectOptions {
+                    source: server.source.clone(),
+                    header,
+                    tls: server.tls.clone(),
+                },
                 tls,
             });
         }
-        let affinity = bound_sockets.first().and_then(|bound| bound.way_in());
+        let local_address = bound_sockets.first().and_then(|bound| bound.local_address());
         let bound_sockets = RefCell::new(bound_sockets);
-        Ok(Self { name: settings.name.clone(), own, tables, peers, bound_sockets, affinity })
+        Ok(Self {
+            name: settings.name.clone(),
+            local_name,
+            tables,
+            peers,
+            bound_sockets,
+            local_address,
+        })
     }
 
     /// Whether both plans are equivalent, so that established connections may stay.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        fn called(Peer { name, address, way, tls: _ }: &Peer) -> impl PartialEq {
-            (name, address, way)
+        fn peer_key(Peer { name, address, options, tls: _ }: &Peer) -> impl PartialEq {
+            (name, address, options)
         }
-        fn heard(bound: &Rc<BoundSocket>) -> impl PartialEq {
+        fn socket_key(bound: &Rc<BoundSocket>) -> impl PartialEq {
             let BoundSocket { listener, settings, tls: _ } = &**bound;
             (Arc::as_ptr(&listener.socket), settings)
         }
         // The name selects which plans are compared, and `local_address` follows from the sockets.
-        let Self { own, tables, peers, bound_sockets, name: _, affinity: _ } = self;
+        let Self { local_name, tables, peers, bound_sockets, name: _, local_address: _ } = self;
         let sockets = [bound_sockets.borrow(), other.bound_sockets.borrow()];
-        *own == other.own
+        *local_name == other.local_name
             && same_tables(tables, &other.tables)
-            && peers.iter().map(called).eq(other.peers.iter().map(called))
-            && sockets[0].iter().map(heard).eq(sockets[1].iter().map(heard))
+            && peers.iter().map(peer_key).eq(other.peers.iter().map(peer_key))
+            && sockets[0].iter().map(socket_key).eq(sockets[1].iter().map(socket_key))
     }
 }
 
@@ -143,14 +154,14 @@ pub(super) fn same_table(one: &Shared, two: &Shared) -> bool {
     Arc::ptr_eq(&one.table, &two.table) && one.name == two.name
 }
 
-fn address(server: &Server) -> Option<To> {
+fn address(server: &Server) -> Option<ConnectAddress> {
     let ip = match server.address.host {
         Host::Ip(ip) => ip,
         Host::Name(_, ip) => ip?,
-        _ => return To::unix(&server.address.host),
+        _ => return ConnectAddress::unix(&server.address.host),
     };
     match server.address.port {
-        Port::Fixed(port) => Some(To::Ip((ip, port).into())),
+        Port::Fixed(port) => Some(ConnectAddress::Ip((ip, port).into())),
         Port::Offset(_) => None,
     }
 }

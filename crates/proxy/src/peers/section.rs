@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use ::peers::{Greeting, Learning, Position, Shared, Status};
-use proxy_core::pool::spec::To;
+use proxy_core::pool::spec::ConnectAddress;
 use proxy_core::state::time;
 use proxy_io::lock::lock;
 use proxy_io::socket::Socket;
-use proxy_transport::listen::persist;
+use proxy_transport::listen::retry_until_listening;
 use proxy_transport::preface::skip_proxy_header;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use sys::readiness::Readiness;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, Semaphore};
@@ -23,29 +23,29 @@ use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::TableNotifier;
-use super::board::{self, Board};
+use super::board::{self, SectionStats};
 use super::link::{self, Ended, Role};
 use super::plan::{BoundSocket, Plan, same_table};
 
 /// The timeout for connecting and the handshake.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first and the longest delay between connection attempts; it doubles. A starting HAProxy waits only five seconds
 /// for a peer to resync from, and may be unable to connect to us.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(1));
+const RECONNECT_DELAYS: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(1));
 /// Failed attempts before a peer is logged as unreachable. A peer that only reloads responds sooner.
-const MISSED: u32 = 4;
+const FAILURES_BEFORE_WARNING: u32 = 4;
 /// Maximum incoming connections that have not identified themselves yet.
-const STRANGERS: usize = 64;
+const MAX_PENDING_HANDSHAKES: usize = 64;
 /// An outgoing connection younger than this is not given up for an incoming one.
-const FRESH: Duration = Duration::from_secs(1);
+const COLLISION_WINDOW: Duration = Duration::from_secs(1);
 
 pub(super) struct Section {
     pub(super) plan: Plan,
-    pub(super) board: Arc<Board>,
+    pub(super) stats: Arc<SectionStats>,
     pub(super) notifier: Arc<TableNotifier>,
     pub(super) learning: RefCell<Learning>,
     /// Notified when another peer may be asked for a full resync.
-    pub(super) turn: Notify,
+    pub(super) learning_changed: Notify,
     members: Vec<Member>,
 }
 
@@ -78,23 +78,23 @@ impl Section {
         plan: Plan,
         before: Option<&Self>,
         notifier: Arc<TableNotifier>,
-        succeeds: bool,
+        has_predecessor: bool,
     ) -> Rc<Self> {
-        let places = plan
+        let indexes = plan
             .peers
             .iter()
             .map(|peer| before?.plan.peers.iter().position(|it| it.name == peer.name));
         let learning = match before {
-            Some(before) => before.learning_for(&plan).among(places.clone()),
-            None => Learning::new(plan.peers.len(), succeeds, time()),
+            Some(before) => before.learning_for(&plan).among(indexes.clone()),
+            None => Learning::new(plan.peers.len(), has_predecessor, time()),
         };
-        let members = places.map(|place| {
-            let known = |table| before?.position(place?, table);
+        let members = indexes.map(|index| {
+            let known = |table| before?.position(index?, table);
             let positions = plan.tables.iter().map(|table| known(table).unwrap_or_default());
             Member { positions: RefCell::new(positions.collect()), ..Member::default() }
         });
         let members = members.collect();
-        let board = Board {
+        let stats = SectionStats {
             name: plan.name.clone(),
             tables: Arc::clone(&plan.tables),
             complete: AtomicBool::new(learning.is_complete()),
@@ -103,9 +103,9 @@ impl Section {
                 .iter()
                 .map(|peer| board::Member {
                     name: Arc::clone(&peer.name),
-                    local: peer.name == plan.own,
-                    address: if peer.name == plan.own {
-                        plan.affinity.clone()
+                    local: peer.name == plan.local_name,
+                    address: if peer.name == plan.local_name {
+                        plan.local_address.clone()
                     } else {
                         peer.address.clone()
                     },
@@ -116,10 +116,10 @@ impl Section {
         };
         Rc::new(Self {
             plan,
-            board: Arc::new(board),
+            stats: Arc::new(stats),
             notifier,
             learning: RefCell::new(learning),
-            turn: Notify::new(),
+            learning_changed: Notify::new(),
             members,
         })
     }
@@ -139,27 +139,28 @@ impl Section {
 
     /// A peer's position in a table, if the table belongs to this section.
     fn position(&self, peer: usize, table: &Shared) -> Option<Position> {
-        let place = self.plan.tables.iter().position(|it| same_table(it, table))?;
-        self.members[peer].positions.borrow().get(place).copied()
+        let index = self.plan.tables.iter().position(|it| same_table(it, table))?;
+        self.members[peer].positions.borrow().get(index).copied()
     }
 
     /// Starts listening and connecting to the other peers.
-    pub(super) fn begin(self: &Rc<Self>) -> JoinSet<()> {
+    pub(super) fn start(self: &Rc<Self>) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         for bound in &*self.plan.bound_sockets.borrow() {
             let (section, bound) = (Rc::clone(self), Rc::clone(bound));
             tasks.spawn_local(async move {
                 let listening =
-                    persist(&bound.listener.endpoint, || bound.listener.readiness()).await;
+                    retry_until_listening(&bound.listener.endpoint, || bound.listener.readiness())
+                        .await;
                 section.accept(bound, listening).await;
             });
         }
-        for (place, peer) in self.plan.peers.iter().enumerate() {
+        for (index, peer) in self.plan.peers.iter().enumerate() {
             if let Some(address) = peer.address.clone() {
-                tasks.spawn_local(Rc::clone(self).call(place, address));
+                tasks.spawn_local(Rc::clone(self).connect_loop(index, address));
             }
         }
-        tasks.spawn_local(Rc::clone(self).wait_for_teachers());
+        tasks.spawn_local(Rc::clone(self).run_resync_timer());
         tasks
     }
 
@@ -169,47 +170,48 @@ impl Section {
     }
 
     /// Declares the tables complete after a timeout if no peer provides a resync.
-    async fn wait_for_teachers(self: Rc<Self>) {
+    async fn run_resync_timer(self: Rc<Self>) {
         loop {
             let until = self.learning.borrow().poll_timeout();
             // There is no timeout during a resync. It applies again if that peer is incomplete itself or disconnects.
             let left = until.map(|until| until.since(time()));
             tokio::select! {
                 () = sleep(left.unwrap_or_default()), if left.is_some() => {}
-                () = self.turn.notified() => {}
+                () = self.learning_changed.notified() => {}
             }
             proxy_io::clock::tick();
             self.learning.borrow_mut().handle_timeout(time());
-            self.note_learning();
+            self.publish_learning();
         }
     }
 
     /// Publishes a change of the resync state.
-    pub(super) fn note_learning(&self) {
-        self.board.complete.store(self.learning.borrow().is_complete(), Ordering::Relaxed);
-        self.turn.notify_waiters();
+    pub(super) fn publish_learning(&self) {
+        self.stats.complete.store(self.learning.borrow().is_complete(), Ordering::Relaxed);
+        self.learning_changed.notify_waiters();
     }
 
     async fn accept(self: Rc<Self>, bound: Rc<BoundSocket>, listener: Readiness) {
-        let strangers = Rc::new(Semaphore::new(STRANGERS));
-        let mut served = JoinSet::new();
+        let handshakes = Rc::new(Semaphore::new(MAX_PENDING_HANDSHAKES));
+        let mut sessions = JoinSet::new();
         loop {
-            while served.try_join_next().is_some() {}
+            while sessions.try_join_next().is_some() {}
             let Ok((socket, _)) = bound.listener.accept(&listener).await else {
                 sleep(Duration::from_millis(100)).await;
                 continue;
             };
-            if strangers.available_permits() == 0 {
+            if handshakes.available_permits() == 0 {
                 continue;
             }
-            let (section, strangers) = (Rc::clone(&self), Rc::clone(&strangers));
+            let (section, handshakes) = (Rc::clone(&self), Rc::clone(&handshakes));
             let bound = Rc::clone(&bound);
-            served.spawn_local(async move {
-                let Ok(permit) = strangers.try_acquire() else { return };
-                let heard = timeout(PATIENCE, section.greet(&bound, socket)).await;
+            sessions.spawn_local(async move {
+                let Ok(permit) = handshakes.try_acquire() else { return };
+                let handshake =
+                    timeout(CONNECT_TIMEOUT, section.accept_handshake(&bound, socket)).await;
                 drop(permit);
-                if let Ok(Ok((peer, greeting, stream, early))) = heard {
-                    let role = match section.plan.peers[peer].name == section.plan.own {
+                if let Ok(Ok((peer, greeting, stream, early))) = handshake {
+                    let role = match section.plan.peers[peer].name == section.plan.local_name {
                         true => Role::Predecessor,
                         false => Role::Peer(peer),
                     };
@@ -220,26 +222,26 @@ impl Section {
     }
 
     /// Reads the greeting of an incoming connection, and accepts or rejects it.
-    async fn greet(
+    async fn accept_handshake(
         &self,
         bound: &BoundSocket,
         mut socket: Socket,
-    ) -> io::Result<(usize, Greeting, Stream, Vec<u8>)> {
+    ) -> io::Result<(usize, Greeting, Transport, Vec<u8>)> {
         // Regardless of `accept-proxy`: HAProxy 2.6 sends no header despite `send-proxy`, and nothing depends on a
         // peer's address.
         skip_proxy_header(&mut socket).await?;
         let mut stream = match &bound.tls {
-            Some(acceptor) => Stream::accept_tls(acceptor, socket, &mut None).await?.0,
-            None => Stream::Plain(socket),
+            Some(acceptor) => Transport::accept_tls(acceptor, socket, &mut None).await?.0,
+            None => Transport::Plain(socket),
         };
-        let (greeting, early) = link::hear(&mut stream, Greeting::read).await?;
-        let found = greeting.and_then(|greeting| Ok((self.know(&greeting)?, greeting)));
+        let (greeting, early) = link::read_message(&mut stream, Greeting::read).await?;
+        let found = greeting.and_then(|greeting| Ok((self.identify(&greeting)?, greeting)));
         if let Ok((peer, _)) = &found
-            && self.keeps_own_call(*peer)
+            && self.keeps_outgoing_connection(*peer)
         {
             // Send no status: HAProxy never retries after "try again later", and our connection may be to its previous
             // process.
-            lock(&self.board.members[*peer].state).collisions += 1;
+            lock(&self.stats.members[*peer].state).collisions += 1;
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let status = found.as_ref().err().copied().unwrap_or(Status::Welcome);
@@ -258,55 +260,60 @@ impl Section {
     }
 
     /// The index of the connecting peer.
-    fn know(&self, greeting: &Greeting) -> Result<usize, Status> {
-        if *greeting.to != *self.plan.own {
+    fn identify(&self, greeting: &Greeting) -> Result<usize, Status> {
+        if *greeting.to != *self.plan.local_name {
             return Err(Status::NotMe);
         }
-        let place = self.plan.peers.iter().position(|peer| *peer.name == *greeting.from);
-        let place = place.ok_or(Status::Unknown)?;
-        let own = *greeting.from == *self.plan.own;
+        let index = self.plan.peers.iter().position(|peer| *peer.name == *greeting.from);
+        let index = index.ok_or(Status::Unknown)?;
+        let own = *greeting.from == *self.plan.local_name;
         // After reloads in quick succession several processes hand over their tables, one at a time. The PID proves
         // nothing: in another container it may equal ours.
-        if own && self.members[place].session.get().is_some() {
+        if own && self.members[index].session.get().is_some() {
             return Err(Status::Later);
         }
-        Ok(place)
+        Ok(index)
     }
 
     /// Whether both sides connected at once and our connection wins. That of the peer whose name sorts first does.
-    fn keeps_own_call(&self, place: usize) -> bool {
-        let session = self.members[place].session.get();
-        self.precedes(place) && matches!(session, Some((_, began, None)) if began.elapsed() < FRESH)
+    fn keeps_outgoing_connection(&self, index: usize) -> bool {
+        let session = self.members[index].session.get();
+        self.precedes(index)
+            && matches!(session, Some((_, began, None)) if began.elapsed() < COLLISION_WINDOW)
     }
 
     /// Whether our name sorts before this peer's.
-    fn precedes(&self, place: usize) -> bool {
-        *self.plan.own < *self.plan.peers[place].name
+    fn precedes(&self, index: usize) -> bool {
+        *self.plan.local_name < *self.plan.peers[index].name
     }
 
     /// Connects to a peer whenever there is no session with it.
-    async fn call(self: Rc<Self>, place: usize, address: To) {
-        let member = &self.members[place];
-        let mut pause = PAUSES.0;
+    async fn connect_loop(self: Rc<Self>, index: usize, address: ConnectAddress) {
+        let member = &self.members[index];
+        let mut pause = RECONNECT_DELAYS.0;
         loop {
             member.idle().await;
-            let called =
-                timeout(PATIENCE, self.reach(place, &address, &self.plan.peers[place].name));
-            lock(&self.board.members[place].state).calls += 1;
-            match called.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+            let connecting = timeout(
+                CONNECT_TIMEOUT,
+                self.connect(index, &address, &self.plan.peers[index].name),
+            );
+            lock(&self.stats.members[index].state).connection_attempts += 1;
+            match connecting.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                 Ok((stream, early)) => {
                     // If each side accepted the other's connection, the first by name keeps its own. The second uses
                     // whichever stays open: HAProxy closes its own, whatever its name.
-                    if !self.precedes(place) && timeout(FRESH, member.idle()).await.is_err() {
+                    if !self.precedes(index)
+                        && timeout(COLLISION_WINDOW, member.idle()).await.is_err()
+                    {
                         continue;
                     }
                     let began = Instant::now();
-                    self.serve(place, None, stream, early, Role::Peer(place)).await;
-                    if began.elapsed() > PAUSES.1 {
-                        pause = PAUSES.0;
+                    self.serve(index, None, stream, early, Role::Peer(index)).await;
+                    if began.elapsed() > RECONNECT_DELAYS.1 {
+                        pause = RECONNECT_DELAYS.0;
                     }
                 }
-                Err(error) => self.note_failure(place, &address, &error),
+                Err(error) => self.record_failure(index, &address, &error),
             }
             // Add jitter, so that peers do not all reconnect at once.
             let change = member.change.notified();
@@ -314,20 +321,20 @@ impl Section {
                 () = sleep(pause.mul_f64(0.5 + fastrand::f64())) => {}
                 () = change => {}
             }
-            pause = (pause * 2).min(PAUSES.1);
+            pause = (pause * 2).min(RECONNECT_DELAYS.1);
         }
     }
 
     /// Records a failed connection attempt.
-    fn note_failure(&self, place: usize, address: &To, error: &io::Error) {
-        let (member, name) = (&self.members[place], &self.plan.peers[place].name);
+    fn record_failure(&self, index: usize, address: &ConnectAddress, error: &io::Error) {
+        let (member, name) = (&self.members[index], &self.plan.peers[index].name);
         log::debug!("peers '{}': {address}: {error}", self.plan.name);
         // The peer may have connected to us meanwhile.
         if member.session.get().is_some() {
             return;
         }
         member.failures.update(|it| it.saturating_add(1));
-        if member.failures.get() == MISSED {
+        if member.failures.get() == FAILURES_BEFORE_WARNING {
             let section = &self.plan.name;
             log::warn!(
                 "peers '{section}': cannot synchronize tables with {name} ({address}): {error}"
@@ -336,29 +343,34 @@ impl Section {
     }
 
     /// Connects and sends our greeting.
-    async fn reach(&self, place: usize, address: &To, name: &str) -> io::Result<(Stream, Vec<u8>)> {
-        let peer = &self.plan.peers[place];
-        let mut socket = link::connect(address, peer.way.source.as_ref()).await?;
-        socket.write_all(&peer.way.header).await?;
+    async fn connect(
+        &self,
+        index: usize,
+        address: &ConnectAddress,
+        name: &str,
+    ) -> io::Result<(Transport, Vec<u8>)> {
+        let peer = &self.plan.peers[index];
+        let mut socket = link::connect(address, peer.options.source.as_ref()).await?;
+        socket.write_all(&peer.options.header).await?;
         let mut stream = match &peer.tls {
             Some(config) => {
-                let name = peer.way.tls.as_ref().and_then(|tls| tls.sni.as_ref()?.constant());
-                Stream::connect_tls(config, name, socket).await?.0
+                let name = peer.options.tls.as_ref().and_then(|tls| tls.sni.as_ref()?.constant());
+                Transport::connect_tls(config, name, socket).await?.0
             }
-            None => Stream::Plain(socket),
+            None => Transport::Plain(socket),
         };
         let greeting = Greeting {
             minor: 1,
             to: name.to_owned(),
-            from: self.plan.own.to_string(),
+            from: self.plan.local_name.to_string(),
             process: std::process::id(),
         };
         stream.send(greeting.to_string().as_bytes()).await?;
-        let (status, early) = link::hear(&mut stream, Status::read).await?;
+        let (status, early) = link::read_message(&mut stream, Status::read).await?;
         let status = status.map_err(io::Error::other)?;
         {
-            let mut state = lock(&self.board.members[place].state);
-            (state.status, state.greeted) = (Some(status), Some(Instant::now()));
+            let mut state = lock(&self.stats.members[index].state);
+            (state.status, state.last_handshake) = (Some(status), Some(Instant::now()));
         }
         match status {
             Status::Welcome => Ok((stream, early)),
@@ -369,17 +381,17 @@ impl Section {
     /// Runs a session with a peer, replacing any older one. `greeting` is set for an incoming connection.
     async fn serve(
         &self,
-        place: usize,
+        index: usize,
         greeting: Option<Greeting>,
-        stream: Stream,
+        stream: Transport,
         early: Vec<u8>,
         role: Role,
     ) {
-        let member = &self.members[place];
+        let member = &self.members[index];
         let number = member.sessions.get() + 1;
         member.sessions.set(number);
-        if member.failures.take() >= MISSED {
-            let name = &self.plan.peers[place].name;
+        if member.failures.take() >= FAILURES_BEFORE_WARNING {
+            let name = &self.plan.peers[index].name;
             log::warn!("peers '{}': now synchronizing tables with {name}", self.plan.name);
         }
         let timed = greeting.as_ref().is_none_or(|it| it.minor > 0);
@@ -387,18 +399,19 @@ impl Section {
         // Both sides connected at once, or the same process reconnected. Another process, as after a reload, has its
         // own update numbers.
         let renews = member.session.get().is_some_and(|(_, began, before)| {
-            began.elapsed() < FRESH && (before.is_none() || caller.is_none() || before == caller)
+            began.elapsed() < COLLISION_WINDOW
+                && (before.is_none() || caller.is_none() || before == caller)
         });
         member.session.set(Some((number, Instant::now(), caller)));
         member.change.notify_waiters();
         {
-            let mut state = lock(&self.board.members[place].state);
+            let mut state = lock(&self.stats.members[index].state);
             let options = stream.options();
             let ends = options.and_then(|it| {
                 Some((it.local_addr().ok()?.as_socket()?, it.peer_addr().ok()?.as_socket()?))
             });
-            (state.active, state.ends) = (true, ends);
-            (state.status, state.greeted) = (Some(Status::Welcome), Some(Instant::now()));
+            (state.active, state.addresses) = (true, ends);
+            (state.status, state.last_handshake) = (Some(Status::Welcome), Some(Instant::now()));
         }
         let replaced = async {
             loop {
@@ -416,9 +429,10 @@ impl Section {
         let positions = member.positions.borrow().iter().map(renewed).collect();
         let before = member.digests.take();
         let digests = if renews { before } else { Vec::new() };
-        let talk = link::Talk { section: self, place, role, timed, positions, digests };
+        let connection =
+            link::PeerConnection { section: self, index, role, timed, positions, digests };
         let ended = tokio::select! {
-            ended = talk.go_on(stream, early, |session| {
+            ended = connection.run(stream, early, |session| {
                 session.positions().clone_into(&mut member.positions.borrow_mut());
                 if member.digests.borrow().len() != session.digests().len() {
                     session.digests().clone_into(&mut member.digests.borrow_mut());
@@ -426,13 +440,13 @@ impl Section {
             }) => ended,
             () = replaced => Ended::Replaced,
         };
-        let mut state = lock(&self.board.members[place].state);
+        let mut state = lock(&self.stats.members[index].state);
         match ended {
             Ended::Replaced => state.collisions += 1,
             Ended::Fault(::peers::Fault::Silent) => state.faults.1 += 1,
             Ended::Fault(fault) => {
                 state.faults.0 += 1;
-                let name = &self.plan.peers[place].name;
+                let name = &self.plan.peers[index].name;
                 log::warn!("peers '{}': {name}: {fault}", self.plan.name);
             }
             Ended::Closed | Ended::Done => {}
@@ -447,18 +461,18 @@ impl Section {
         // A resync request in this session gets no response now, even if there is a newer session with the peer.
         if let Role::Peer(peer) = role {
             self.learning.borrow_mut().lost(peer, time());
-            self.note_learning();
+            self.publish_learning();
         }
     }
 
-    fn own_place(&self) -> Option<usize> {
-        self.plan.peers.iter().position(|it| it.name == self.plan.own)
+    fn own_index(&self) -> Option<usize> {
+        self.plan.peers.iter().position(|it| it.name == self.plan.local_name)
     }
 
     /// Waits while the previous process hands over its tables.
-    pub(super) async fn hear_predecessor_out(&self) {
-        if let Some(place) = self.own_place() {
-            self.members[place].idle().await;
+    pub(super) async fn wait_for_predecessor(&self) {
+        if let Some(index) = self.own_index() {
+            self.members[index].idle().await;
         }
     }
 
@@ -466,23 +480,26 @@ impl Section {
     ///
     /// # Errors
     /// A successor exists but did not accept the handover in time.
-    pub(super) async fn find_successor(&self) -> Result<(), Elapsed> {
-        let Some((affinity, place)) = self.plan.affinity.as_ref().zip(self.own_place()) else {
+    pub(super) async fn teach_successor(&self) -> Result<(), Elapsed> {
+        let Some((local_address, index)) = self.plan.local_address.as_ref().zip(self.own_index())
+        else {
             return Ok(());
         };
-        let until = tokio::time::Instant::now() + PATIENCE;
+        let until = tokio::time::Instant::now() + CONNECT_TIMEOUT;
         loop {
-            match timeout_at(until, self.reach(place, affinity, &self.plan.own)).await? {
+            match timeout_at(until, self.connect(index, local_address, &self.plan.local_name))
+                .await?
+            {
                 Ok((stream, early)) => {
-                    let talk = link::Talk {
+                    let connection = link::PeerConnection {
                         section: self,
-                        place,
+                        index,
                         role: Role::Successor,
                         timed: true,
                         positions: Vec::new(),
                         digests: Vec::new(),
                     };
-                    if matches!(talk.go_on(stream, early, |_| {}).await, Ended::Done) {
+                    if matches!(connection.run(stream, early, |_| {}).await, Ended::Done) {
                         return Ok(());
                     }
                 }

@@ -12,8 +12,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use haproxy_cfg::model::Config;
 use proxy_core::body::compress::CompressionLimits;
 use proxy_core::build::reload::keeps_table;
-use proxy_core::build::{first_address, first_port};
-use proxy_core::state::{ProxyState, Resolution, ServerState, World, time};
+use proxy_core::build::{configured_port, initial_address};
+use proxy_core::state::{Generation, ProxyState, Resolution, ServerState, time};
 use proxy_io::lock::lock;
 use sample::pattern::Reference;
 use status::proxy::RuntimeChange;
@@ -21,9 +21,10 @@ use status::proxy::RuntimeChange;
 use crate::certificates::{KINDS, used};
 
 /// The changes that were made to the running proxy since its files were loaded.
-pub(crate) fn since_load(world: &World) -> Vec<RuntimeChange> {
-    let now = Snapshot::of(world, Reference::present_digest);
-    let loaded = Snapshot::of(&started(Arc::clone(&world.files)), |list| list.digest);
+pub(crate) fn since_load(generation: &Generation) -> Vec<RuntimeChange> {
+    let now = Snapshot::of(generation, Reference::present_digest);
+    let loaded =
+        Snapshot::of(&fresh_generation(Arc::clone(&generation.loaded_config)), |list| list.digest);
     let change = |subject: &String, setting: &str, digest| RuntimeChange {
         subject: subject.clone(),
         setting: setting.to_owned(),
@@ -48,9 +49,9 @@ pub fn dropped_by(config: Config, mut changes: Vec<RuntimeChange>) -> Vec<Runtim
     if changes.is_empty() {
         return changes;
     }
-    let world = started(Arc::new(config));
-    proxy_core::build::restore::restore(&world, None);
-    let next = Snapshot::of(&world, Reference::present_digest);
+    let generation = fresh_generation(Arc::new(config));
+    proxy_core::build::restore::restore(&generation, None);
+    let next = Snapshot::of(&generation, Reference::present_digest);
     changes.retain(|change| match (next.0.get(&change.subject), change.setting.as_str()) {
         (next, RuntimeChange::ADDED) => next.is_none(),
         (next, RuntimeChange::DELETED) => next.is_some(),
@@ -60,11 +61,11 @@ pub fn dropped_by(config: Config, mut changes: Vec<RuntimeChange>) -> Vec<Runtim
 }
 
 /// A newly built generation, with its own `Process` that serves no clients.
-fn started(config: Arc<Config>) -> World {
-    let world = World::new(config, Arc::new(crate::new_process()), None, 1);
-    world.set_limits();
-    world.set_variables(&world.config.global.variables);
-    world
+fn fresh_generation(config: Arc<Config>) -> Generation {
+    let generation = Generation::new(config, Arc::new(crate::new_process()), None, 1);
+    generation.set_limits();
+    generation.set_variables(&generation.config.global.variables);
+    generation
 }
 
 /// For each subject, such as `server app/a`, its settings with the digests of their values.
@@ -73,96 +74,97 @@ struct Snapshot(BTreeMap<String, Vec<(&'static str, u64)>>);
 
 impl Snapshot {
     /// `entries`: the digest of a map or an ACL. These change in place, so that all generations of a file share them.
-    fn of(world: &World, entries: fn(&Reference) -> u64) -> Self {
-        let (mut all, process, config) = (Self::default(), &world.process, &world.config);
+    fn of(generation: &Generation, entries: fn(&Reference) -> u64) -> Self {
+        let (mut all, process, config) = (Self::default(), &generation.process, &generation.config);
         let is_lowered = process.maxconn.load(Relaxed) < process.hard_maxconn.load(Relaxed);
-        all.note("the process", "maxconn", is_lowered);
+        all.record("the process", "maxconn", is_lowered);
         let rates = process.rate_limits.each_ref().map(|it| it.load(Relaxed));
-        all.note(
+        all.record(
             "the process",
             "rate-limit",
-            (rates, process.extension::<CompressionLimits>().most.load(Relaxed)),
+            (rates, process.extension::<CompressionLimits>().max_rate.load(Relaxed)),
         );
-        for proxy in &world.proxies {
-            all.note_proxy(proxy);
+        for proxy in &generation.proxies {
+            all.record_proxy(proxy);
         }
         for list in &config.lists {
             let kind = if list.is_map { "map" } else { "ACL" };
             let name = list.file.clone().or_else(|| list.id().map(|id| format!("#{id}")));
-            all.note(&format!("{kind} {}", name.unwrap_or_default()), "entries", entries(list));
+            all.record(&format!("{kind} {}", name.unwrap_or_default()), "entries", entries(list));
         }
-        for (name, table) in world.tables.iter().filter(|(name, _)| !keeps_table(config, name)) {
-            all.note(&format!("stick table {name}"), "entries", table.is_empty(time()));
+        for (name, table) in generation.tables.iter().filter(|(name, _)| !keeps_table(config, name))
+        {
+            all.record(&format!("stick table {name}"), "entries", table.is_empty(time()));
         }
-        for (name, value) in lock(&world.variables).iter() {
-            all.note(&format!("variable {name}"), "value", format!("{value:?}"));
+        for (name, value) in lock(&generation.variables).iter() {
+            all.record(&format!("variable {name}"), "value", format!("{value:?}"));
         }
         for kind in KINDS {
             for (path, pem) in used(config, kind) {
-                all.note(&format!("{} {path}", kind.name()), "content", pem);
+                all.record(&format!("{} {path}", kind.name()), "content", pem);
             }
         }
         all
     }
 
-    fn note_proxy(&mut self, proxy: &ProxyState) {
+    fn record_proxy(&mut self, proxy: &ProxyState) {
         let config = &proxy.config;
         if config.kind.is_frontend() {
             let subject = format!("frontend {}", config.name);
-            self.note(&subject, "state", (proxy.paused.load(Relaxed), config.is_shut_down));
-            self.note(&subject, "maxconn", proxy.maxconn.load(Relaxed));
+            self.record(&subject, "state", (proxy.paused.load(Relaxed), config.is_shut_down));
+            self.record(&subject, "maxconn", proxy.maxconn.load(Relaxed));
             let tls = || config.binds.iter().filter_map(|bind| bind.tls.as_deref());
             let lines = tls().flat_map(|it| &it.certificates).map(|it| (&it.path, &it.names));
-            self.note(&subject, "crt-list", lines.collect::<Vec<_>>());
+            self.record(&subject, "crt-list", lines.collect::<Vec<_>>());
             let keys = tls().filter_map(|it| Some(&it.ticket_keys.as_ref()?.keys));
-            self.note(&subject, "TLS ticket keys", keys.collect::<Vec<_>>());
+            self.record(&subject, "TLS ticket keys", keys.collect::<Vec<_>>());
         }
         if config.kind.is_backend() {
             let subject = format!("backend {}", config.name);
-            self.note(&subject, "publication", config.is_unpublished);
-            self.note(&subject, "dynamic cookie", config.cookie.as_ref().map(|it| &it.dynamic));
+            self.record(&subject, "publication", config.is_unpublished);
+            self.record(&subject, "dynamic cookie", config.cookie.as_ref().map(|it| &it.dynamic));
         }
         for server in &proxy.servers {
-            self.note_server(proxy, server);
+            self.record_server(proxy, server);
         }
     }
 
-    fn note_server(&mut self, proxy: &ProxyState, server: &ServerState) {
+    fn record_server(&mut self, proxy: &ProxyState, server: &ServerState) {
         let config = &server.config;
         let subject = format!("server {}/{}", proxy.config.name, config.name);
         // DNS results survive a reload, so they count as the configured value.
         let (resolved, resolved_weight) = match *lock(&server.resolution) {
-            Some(Resolution::At(at, weight)) => (Some(at), weight),
+            Some(Resolution::Address(at, weight)) => (Some(at), weight),
             _ => (None, None),
         };
         let is_resolved = |at: &std::net::SocketAddr| {
             let port = resolved.filter(|_| resolved_weight.is_some()).map(|it| it.port());
             resolved.is_none_or(|it| it.ip() == at.ip())
                 && config.resolvers.is_some()
-                && at.port() == port.unwrap_or_else(|| first_port(config))
+                && at.port() == port.unwrap_or_else(|| configured_port(config))
         };
         let address = server.address().filter(|at| !is_resolved(at));
-        let of_line = || first_address(config).filter(|_| config.resolvers.is_none());
-        self.note(&subject, "address", address.or_else(of_line));
-        self.note(&subject, "fqdn", config.renamed_from.is_some());
+        let configured = || initial_address(config).filter(|_| config.resolvers.is_none());
+        self.record(&subject, "address", address.or_else(configured));
+        self.record(&subject, "fqdn", config.renamed_from.is_some());
         let pool = lock(&proxy.pool);
-        let member = proxy.place(&pool, server).and_then(|place| pool.member(place)).copied();
+        let member = proxy.pool_index(&pool, server).and_then(|index| pool.member(index)).copied();
         drop(pool);
         let weight = member.map(|it| it.weight).filter(|it| Some(*it) != resolved_weight);
-        self.note(&subject, "weight", weight.unwrap_or(config.weight));
-        self.note(&subject, "maxconn", member.map(|it| it.maxconn));
+        self.record(&subject, "weight", weight.unwrap_or(config.weight));
+        self.record(&subject, "maxconn", member.map(|it| it.maxconn));
         let overrides = lock(&server.health).overrides();
         for (setting, value) in overrides {
-            self.note(&subject, setting, value);
+            self.record(&subject, setting, value);
         }
         let check = &config.check;
-        self.note(&subject, "check address", (check.address, check.port));
+        self.record(&subject, "check address", (check.address, check.port));
         let agent = check.agent.as_ref().map(|it| (it.address, it.port, &it.send));
-        self.note(&subject, "agent address", agent);
-        self.note(&subject, "ssl", config.tls.as_ref().map(|it| it.traffic));
+        self.record(&subject, "agent address", agent);
+        self.record(&subject, "ssl", config.tls.as_ref().map(|it| it.traffic));
     }
 
-    fn note(&mut self, subject: &str, setting: &'static str, value: impl Hash) {
+    fn record(&mut self, subject: &str, setting: &'static str, value: impl Hash) {
         // Without random keys: the client compares its digests with those of the proxy.
         let mut digest = DefaultHasher::new();
         value.hash(&mut digest);
@@ -175,7 +177,7 @@ mod tests {
     use balance::health::{Event, Order};
     use balance::stick::Key;
     use haproxy_cfg::{Memory, Options};
-    use proxy_core::state::health::tell;
+    use proxy_core::state::health::report_event;
 
     use super::*;
 
@@ -196,20 +198,21 @@ mod tests {
         let text = " stick-table type integer size 9\n server s 192.0.2.1:80\n\
                  server t a.example:80 resolvers r init-addr 192.0.2.1\n\
                  http-request set-header a %[path,map(m)]\n mode http";
-        let world = World::new(Arc::new(config(text, "")), Arc::new(crate::new_process()), None, 1);
-        let backend = world.backend("x").unwrap();
+        let generation =
+            Generation::new(Arc::new(config(text, "")), Arc::new(crate::new_process()), None, 1);
+        let backend = generation.backend("x").unwrap();
         let at = "192.0.2.5:80".parse().unwrap();
         let named = &backend.servers[1];
         (*lock(&named.resolution), *named.address.write().unwrap()) =
-            (Some(Resolution::At(at, None)), Some(at));
-        assert_eq!(since_load(&world), []);
+            (Some(Resolution::Address(at, None)), Some(at));
+        assert_eq!(since_load(&generation), []);
 
-        tell(&world, backend, &backend.servers[0], Event::Order(Order::Drain), None);
+        report_event(&generation, backend, &backend.servers[0], Event::Order(Order::Drain), None);
         lock(&backend.pool).set_weight(0, 7);
-        world.tables["x"].touch(&Key::Integer(1), time());
-        world.config.lists[0].ensure("k", Some("w")).unwrap();
+        generation.tables["x"].touch(&Key::Integer(1), time());
+        generation.config.lists[0].ensure("k", Some("w")).unwrap();
         let dropped = |text: &str, state: &str| {
-            let all = dropped_by(config(text, state), since_load(&world));
+            let all = dropped_by(config(text, state), since_load(&generation));
             all.iter().map(|it| format!("{}: {}", it.subject, it.setting)).collect::<Vec<_>>()
         };
         let [map, weight, drain, table] =

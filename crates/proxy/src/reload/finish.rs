@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use balance::health::{Cause, Change};
 use balance::select::Usable;
-use proxy_core::state::{ServerState, World};
+use proxy_core::state::{Generation, ServerState};
 use proxy_io::lock::lock;
 use proxy_transport::listen::Listeners;
 
@@ -12,20 +12,20 @@ use crate::pause;
 
 /// Resets what generations have to share, such as the state of listening sockets, and journals the servers that the
 /// reload has brought back.
-pub(crate) fn finish(world: &World, before: &World, listeners: &Listeners) {
-    let process = &world.process;
+pub(crate) fn finish(generation: &Generation, before: &Generation, listeners: &Listeners) {
+    let process = &generation.process;
     process.maxconn.store(process.hard_maxconn.load(Ordering::Relaxed), Ordering::Relaxed);
-    for proxy in &world.proxies {
-        if pause::pause(proxy, world, listeners, false) {
-            world.log_pause(proxy, false);
-            process.events.tell_pause(proxy, false);
+    for proxy in &generation.proxies {
+        if pause::pause(proxy, generation, listeners, false) {
+            generation.log_pause(proxy, false);
+            process.events.report_pause(proxy, false);
         }
         let Some(old) = before.backend(&proxy.config.name) else { continue };
         let serves = |server: &ServerState| lock(&server.health).usable() == Usable::Yes;
         for server in proxy.servers.iter().filter(|it| serves(it)) {
             if old.server(&server.config.name).is_some_and(|old| !serves(old)) {
                 let reason = Some("reset by a reload");
-                process.events.tell_server(proxy, server, &Change::Up(Cause::Check), reason);
+                process.events.report_server(proxy, server, &Change::Up(Cause::Check), reason);
             }
         }
     }

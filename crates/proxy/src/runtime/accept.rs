@@ -13,43 +13,45 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use haproxy_cfg::model::action::Admission;
+use haproxy_cfg::model::action::QuicInitialAction;
 use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::proxy::TcpProbes;
 use haproxy_cfg::model::{Config, Proxy};
-use proxy_core::session::{self, Admitted, Arrival, Origin, is_session_at_once};
-use proxy_core::state::{Awaited, Counted, NOBODY, World, count};
+use proxy_core::session::{
+    self, Accepted, AcceptedSocket, ConnectionGuard, counts_as_session_on_accept,
+};
+use proxy_core::state::{CountedSession, Generation, NO_CLIENTS, StopBlocker, count};
 use proxy_core::txn::Transaction;
 use proxy_io::lock::lock;
 use proxy_io::reserve::is_exhausted;
-use proxy_io::thread::here;
+use proxy_io::thread::current_number;
 use proxy_io::{clock, memory};
-use proxy_transport::accept::{BindState, Current, Ends, Frontend, is_privileged};
-use proxy_transport::listen::persist;
-use proxy_transport::transport::Stream;
+use proxy_transport::accept::{Addresses, BindState, CurrentFrontend, Frontend, is_privileged};
+use proxy_transport::listen::retry_until_listening;
+use proxy_transport::transport::Transport;
 use proxy_transport::{sockopt, tls};
-use sample::inputs::{Connection, Transport};
+use sample::inputs::{Connection, TransportInfo};
 use socket2::SockRef;
 use sys::accept::Choice;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
-use super::worker::{BoundSocket, Order, Worker};
+use super::worker::{BoundSocket, Command, Worker};
 use crate::pause::{SWITCHING, listen, stop_listening};
 use crate::running::Notices;
 
 pub(crate) use self::counters::SocketCounters;
 
 /// The TCP Fast Open queue length: clients that sent data with their SYN and are not accepted yet.
-const FAST: i32 = 1024;
+const FAST_OPEN_BACKLOG: i32 = 1024;
 
 /// An active listener, with the generation and workers that it dispatches to. A reload replaces it while the listener
 /// waits.
 #[derive(Debug)]
 pub(crate) struct ListenerContext {
     pub(crate) bound: BoundSocket,
-    pub(crate) world: Arc<World>,
+    pub(crate) generation: Arc<Generation>,
     pub(crate) workers: Arc<[Worker]>,
 }
 
@@ -57,7 +59,7 @@ pub(crate) type SharedContext = Rc<RefCell<Rc<ListenerContext>>>;
 
 /// Options of a listening socket, which its connections inherit.
 #[derive(Debug, PartialEq)]
-struct Wanted<'a> {
+struct SocketOptions<'a> {
     probes: Option<&'a TcpProbes>,
     receive: Option<u32>,
     send: Option<u32>,
@@ -66,10 +68,10 @@ struct Wanted<'a> {
 }
 
 impl ListenerContext {
-    fn wanted(&self) -> Wanted<'_> {
+    fn socket_options(&self) -> SocketOptions<'_> {
         let (options, bind) = (&self.bound.front.config.options, &self.bound.bind_state.bind);
-        let tune = &self.world.config.global.tune;
-        Wanted {
+        let tune = &self.generation.config.global.tune;
+        SocketOptions {
             probes: options.keep_alive_client.then_some(&options.probes_client),
             receive: match self.bound.listening.endpoint {
                 Endpoint::Datagram(_) => tune.datagrams_receive.or(tune.client_receive),
@@ -84,23 +86,23 @@ impl ListenerContext {
     /// Sets the options of the socket that `before` did not set, and listens.
     pub(crate) fn prepare(&self, before: Option<&Self>) {
         let socket = SockRef::from(&self.bound.socket);
-        let alone = lock(&SWITCHING);
+        let guard = lock(&SWITCHING);
         // A socket that another process bound, or `shutdown frontend` closed, may not listen yet.
         if !self.bound.front.paused.load(Ordering::Relaxed) {
-            listen(&socket, &self.bound.bind_state.bind, &self.bound.front, &self.world);
+            listen(&socket, &self.bound.bind_state.bind, &self.bound.front, &self.generation);
         } else if let Endpoint::Ip(_) = self.bound.listening.endpoint {
             // The master may have bound it for the reload: clients would wait there, and not try elsewhere.
             stop_listening(&socket);
         }
-        drop(alone);
-        let wanted = self.wanted();
-        if before.is_some_and(|before| before.wanted() == wanted) {
+        drop(guard);
+        let socket_options = self.socket_options();
+        if before.is_some_and(|before| before.socket_options() == socket_options) {
             return;
         }
         // These options fail on a Unix socket.
         let _ = socket.set_tcp_nodelay(true);
-        let _ = match wanted.probes {
-            Some(probes) => sockopt::probe(&socket, probes),
+        let _ = match socket_options.probes {
+            Some(probes) => sockopt::set_keepalive(&socket, probes),
             None => socket.set_keepalive(false),
         };
         // A size that is meant for one client must not shrink a buffer that all share. The system doubles each size.
@@ -108,14 +110,19 @@ impl ListenerContext {
         let suits = |size: u32, now: io::Result<usize>| {
             !is_shared || now.is_ok_and(|now| now / 2 < size as usize)
         };
-        if let Some(size) = wanted.receive.filter(|&size| suits(size, socket.recv_buffer_size())) {
+        if let Some(size) =
+            socket_options.receive.filter(|&size| suits(size, socket.recv_buffer_size()))
+        {
             let _ = socket.set_recv_buffer_size(size as usize);
         }
-        if let Some(size) = wanted.send.filter(|&size| suits(size, socket.send_buffer_size())) {
+        if let Some(size) =
+            socket_options.send.filter(|&size| suits(size, socket.send_buffer_size()))
+        {
             let _ = socket.set_send_buffer_size(size as usize);
         }
-        let _ = sys::accept::set(&*self.bound.socket, Choice::DeferAccept(wanted.defer.into()));
-        let pending = if wanted.fast_open { FAST } else { 0 };
+        let _ =
+            sys::accept::set(&*self.bound.socket, Choice::DeferAccept(socket_options.defer.into()));
+        let pending = if socket_options.fast_open { FAST_OPEN_BACKLOG } else { 0 };
         let _ = sys::accept::set(&*self.bound.socket, Choice::FastOpen(pending));
     }
 }
@@ -124,16 +131,16 @@ impl ListenerContext {
 pub(crate) fn current(shared: &SharedContext) -> Rc<ListenerContext> {
     let mut context = shared.borrow_mut();
     // The runtime API may have changed servers.
-    if let Some(world) = context.world.process.newer(&context.world)
-        && let Some(place) = world.frontends.get(&context.bound.front.config.name)
+    if let Some(generation) = context.generation.process.newer(&context.generation)
+        && let Some(index) = generation.frontends.get(&context.bound.front.config.name)
         // A client checked against the old `bind` line must not pass for a client of the new one and stay.
-        && Arc::ptr_eq(&world.proxies[*place].demands, &context.bound.front.demands)
-        && world.proxies[*place].listening.iter().any(|it| it.is_like(&context.bound.listening))
+        && Arc::ptr_eq(&generation.proxies[*index].tls_policy, &context.bound.front.tls_policy)
+        && generation.proxies[*index].listeners.iter().any(|it| it.is_equivalent(&context.bound.listening))
     {
-        let front = Arc::clone(&world.proxies[*place]);
+        let front = Arc::clone(&generation.proxies[*index]);
         let bound = BoundSocket { front, ..context.bound.clone() };
         let workers = Arc::clone(&context.workers);
-        *context = Rc::new(ListenerContext { bound, world, workers });
+        *context = Rc::new(ListenerContext { bound, generation, workers });
     }
     Rc::clone(&context)
 }
@@ -141,7 +148,7 @@ pub(crate) fn current(shared: &SharedContext) -> Rc<ListenerContext> {
 /// Accepts on one socket until `closing` is notified. Then drains the backlog, which the kernel would reset when the
 /// socket closes.
 pub(crate) async fn accept(shared: SharedContext, closing: Rc<Notify>) {
-    let _awaited = Awaited::begin(&current(&shared).world.process);
+    let _awaited = StopBlocker::new(&current(&shared).generation.process);
     tokio::select! {
         biased;
         () = closing.notified() => {}
@@ -153,9 +160,9 @@ pub(crate) async fn accept(shared: SharedContext, closing: Rc<Notify>) {
     while !is_full(&context) {
         match sys::accept::accept(&*context.bound.socket) {
             Ok((client, address)) => {
-                let _ = deal(&context, client, address.as_socket());
+                let _ = dispatch_to_worker(&context, client, address.as_socket());
             }
-            Err(error) if is_of_client(&error) => {}
+            Err(error) if is_client_error(&error) => {}
             Err(_) => return,
         }
     }
@@ -165,24 +172,29 @@ pub(crate) async fn accept(shared: SharedContext, closing: Rc<Notify>) {
 /// any socket.
 async fn register(shared: &SharedContext) -> TcpStream {
     let endpoint = current(shared).bound.listening.endpoint.clone();
-    persist(&endpoint, || TcpStream::from_std(current(shared).bound.socket.try_clone()?.into()))
-        .await
+    retry_until_listening(&endpoint, || {
+        TcpStream::from_std(current(shared).bound.socket.try_clone()?.into())
+    })
+    .await
 }
 
 /// Returns only if the event loop ends.
 async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
     let mut socket = register(shared).await;
-    let mut is_short = false;
+    let mut lacks_descriptors = false;
     loop {
         for _ in 0..64 {
             let ready = socket.ready(Interest::READABLE).await?;
-            let has_waited = room(shared).await;
+            let has_waited = wait_for_capacity(shared).await;
             let take = || socket.try_io(Interest::READABLE, || sys::accept::accept(&socket));
-            let taken = if is_short { proxy_io::reserve::sparing(take) } else { take() };
-            is_short = taken.as_ref().is_err_and(is_exhausted);
+            let taken =
+                if lacks_descriptors { proxy_io::reserve::outside_reserve(take) } else { take() };
+            lacks_descriptors = taken.as_ref().is_err_and(is_exhausted);
             match taken {
                 Ok((client, address)) => {
-                    if let Err(error) = deal(&current(shared), client, address.as_socket()) {
+                    if let Err(error) =
+                        dispatch_to_worker(&current(shared), client, address.as_socket())
+                    {
                         log::debug!("a connection was dropped: {error}");
                     }
                 }
@@ -197,14 +209,15 @@ async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
                     }
                 }
                 Err(error) if is_exhausted(&error) => {
-                    let last =
-                        lock(&current(shared).world.process.extension::<Notices>().exhausted)
-                            .replace(clock::now());
+                    let last = lock(
+                        &current(shared).generation.process.extension::<Notices>().exhausted_at,
+                    )
+                    .replace(clock::now());
                     // The shortage lasts until connections end, so log it only once.
                     if last.is_none_or(|last| clock::now().saturating_sub(last) > 10_000) {
                         log::error!("cannot accept connections: {error}");
                     }
-                    current(shared).world.process.events.tell_limit(
+                    current(shared).generation.process.events.report_limit(
                         "descriptors-reached",
                         "",
                         || format!("no connection can be accepted: {error}"),
@@ -212,7 +225,7 @@ async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
                 // The client, or its network, has gone already.
-                Err(error) if is_of_client(&error) => {}
+                Err(error) if is_client_error(&error) => {}
                 Err(error) => {
                     log::error!("cannot accept connections: {error}");
                     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -227,7 +240,7 @@ async fn accept_all(shared: &SharedContext) -> io::Result<Infallible> {
     }
 }
 
-fn is_of_client(error: &io::Error) -> bool {
+fn is_client_error(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
     use nix::libc::{ENETDOWN, ENOPROTOOPT, EPERM, EPROTO};
     matches!(
@@ -240,97 +253,103 @@ fn is_of_client(error: &io::Error) -> bool {
 }
 
 /// Waits until process, frontend and socket allow another connection. Returns whether it had to wait.
-async fn room(shared: &SharedContext) -> bool {
+async fn wait_for_capacity(shared: &SharedContext) -> bool {
     let mut has_waited = false;
     loop {
         let context = current(shared);
-        let freed = context.world.process.room.notified();
+        let freed = context.generation.process.connection_closed.notified();
         if !is_full(&context) {
             return has_waited;
         }
         has_waited = true;
-        tell_limit(&context, "wait");
+        report_limit(&context, "wait");
         // Limits may also be changed by an operator, and rates fall with time.
         let _ = tokio::time::timeout(Duration::from_millis(50), freed).await;
     }
 }
 
 /// Reports that a `maxconn` or the memory limit keeps clients out. `consequence`: what happens to them.
-pub(crate) fn tell_limit(context: &ListenerContext, fate: &str) {
-    let (process, front) = (&context.world.process, &context.bound.front);
+pub(crate) fn report_limit(context: &ListenerContext, consequence: &str) {
+    let (process, front) = (&context.generation.process, &context.bound.front);
     memory::report_if_full(&**process);
-    let of_process = (process.connections.load(Ordering::Relaxed), process.places());
-    let of_front = (front.front.places_taken(), front.maxconn.load(Ordering::Relaxed));
+    let of_process = (process.connections.load(Ordering::Relaxed), process.effective_maxconn());
+    let of_front = (front.front.maxconn_usage(), front.maxconn.load(Ordering::Relaxed));
     let limits =
         [(of_process, &process.maxconn, ""), (of_front, &*front.maxconn, &*front.config.name)];
-    for ((now, places), most, name) in limits {
-        if places > 0 && now >= places {
-            let most = most.load(Ordering::Relaxed);
-            let text = || format!("maxconn {most} reached: new clients {fate}");
-            return process.events.tell_limit("maxconn-reached", name, text);
+    for ((now, slots), max, name) in limits {
+        if slots > 0 && now >= slots {
+            let max = max.load(Ordering::Relaxed);
+            let text = || format!("maxconn {max} reached: new clients {consequence}");
+            return process.events.report_limit("maxconn-reached", name, text);
         }
     }
 }
 
 /// Whether process, frontend or socket is at its limit.
 pub(crate) fn is_full(context: &ListenerContext) -> bool {
-    free_places(context) == 0
+    free_slots(context) == 0
 }
 
 /// How many more clients process, frontend and socket may have now.
-pub(crate) fn free_places(context: &ListenerContext) -> u32 {
-    let ListenerContext { bound, world, .. } = context;
-    let (process, front) = (&world.process, &bound.front);
-    let is_secured = bound.bind_state.tls.is_some();
+pub(crate) fn free_slots(context: &ListenerContext) -> u32 {
+    let ListenerContext { bound, generation, .. } = context;
+    let (process, front) = (&generation.process, &bound.front);
+    let is_tls = bound.bind_state.tls.is_some();
     // A datagram that finds no slot is lost.
     let can_wait = !matches!(bound.listening.endpoint, Endpoint::Datagram(_));
     if front.paused.load(Ordering::Relaxed)
-        || front.maxconn.load(Ordering::Relaxed) == NOBODY
-        || process.is_hurried(is_secured, can_wait)
-        || front.config.session_rate.is_some_and(|most| {
+        || front.maxconn.load(Ordering::Relaxed) == NO_CLIENTS
+        || process.is_rate_limited(is_tls, can_wait)
+        || front.config.session_rate.is_some_and(|max| {
             // Rules may still reject all arriving clients.
-            let are_counted = can_wait || is_session_at_once(front, &bound.bind_state);
+            let are_counted = can_wait || counts_as_session_on_accept(front, &bound.bind_state);
             let arriving =
                 if are_counted { Arc::strong_count(&front.arriving) as u32 - 1 } else { 0 };
-            front.front.session_rate.reaches(most.saturating_sub(arriving))
+            front.front.session_rate.reaches(max.saturating_sub(arriving))
         })
     {
         return 0;
     }
-    let secured = world.config.global.max_tls_connections.filter(|_| is_secured);
+    let max_tls = generation.config.global.max_tls_connections.filter(|_| is_tls);
     let open = process.connections.load(Ordering::Relaxed);
     [
-        (open, process.places()),
-        (tls::SECURED.load(Ordering::Relaxed), secured.unwrap_or(0)),
-        (front.front.places_taken(), front.maxconn.load(Ordering::Relaxed)),
+        (open, process.effective_maxconn()),
+        (tls::TLS_CONNECTIONS.load(Ordering::Relaxed), max_tls.unwrap_or(0)),
+        (front.front.maxconn_usage(), front.maxconn.load(Ordering::Relaxed)),
         (bound.connections.load(Ordering::Relaxed), bound.bind_state.bind.maxconn.unwrap_or(0)),
     ]
     .into_iter()
-    .filter(|(_, most)| *most > 0)
-    .map(|(now, most)| most.saturating_sub(now))
+    .filter(|(_, max)| *max > 0)
+    .map(|(now, max)| max.saturating_sub(now))
     .fold(memory::free_connections(open), u32::min)
 }
 
-fn deal(
+fn dispatch_to_worker(
     context: &ListenerContext,
     client: socket2::Socket,
     source: Option<SocketAddr>,
 ) -> io::Result<()> {
-    if context.world.config.global.rejects_privileged_ports && source.is_some_and(is_privileged) {
+    if context.generation.config.global.rejects_privileged_ports
+        && source.is_some_and(is_privileged)
+    {
         return Ok(());
     }
     let destination = match source {
-        Some(source) => asked(&context.bound, &client, source)?,
+        Some(source) => original_destination(&context.bound, &client, source)?,
         None => None,
     };
-    let id = context.world.socket_id(&client);
-    context.world.process.reserve.taken(client.as_raw_fd(), &context.world);
-    admit(context, Origin::Connection(client), (source, destination), id);
+    let id = context.generation.socket_id(&client);
+    context
+        .generation
+        .process
+        .descriptor_reserve
+        .note_allocated(client.as_raw_fd(), &context.generation);
+    admit(context, AcceptedSocket::Socket(client), (source, destination), id);
     Ok(())
 }
 
 /// The address that a client connected to, even if the local firewall redirected the connection.
-fn asked(
+fn original_destination(
     bound: &BoundSocket,
     client: &socket2::Socket,
     source: SocketAddr,
@@ -352,16 +371,16 @@ fn asked(
 /// Counts a client, and sends it to the worker that has the fewest.
 pub(crate) fn admit(
     context: &ListenerContext,
-    socket: Origin,
-    (source, destination): Ends,
-    id: Option<Box<Transport>>,
+    socket: AcceptedSocket,
+    (source, destination): Addresses,
+    id: Option<Box<TransportInfo>>,
 ) {
-    let ListenerContext { bound, world, workers } = context;
+    let ListenerContext { bound, generation: world, workers } = context;
     let process = &world.process;
     process.connections.fetch_add(1, Ordering::Relaxed);
     count(&process.connections_total);
     process.connection_rate.count();
-    let expected = if is_session_at_once(&bound.front, &bound.bind_state) {
+    let expected = if counts_as_session_on_accept(&bound.front, &bound.bind_state) {
         process.count_session(bound.bind_state.tls.is_some());
         [None, None]
     } else {
@@ -371,47 +390,48 @@ pub(crate) fn admit(
     count(&bound.front.front.connections_total);
     bound.connections.fetch_add(1, Ordering::Relaxed);
     // In a tie prefer this thread, which saves a wakeup.
-    let load =
-        |worker: &Worker| (worker.connections.load(Ordering::Relaxed), worker.number != here());
+    let load = |worker: &Worker| {
+        (worker.connections.load(Ordering::Relaxed), worker.number != current_number())
+    };
     let Some(worker) = workers.iter().min_by_key(|worker| load(worker)) else { return };
     worker.connections.fetch_add(1, Ordering::Relaxed);
     let counters = &bound.listening.counters;
     let own = bound.front.config.options.socket_stats.then(|| Arc::clone(counters));
     if let Some(own) = &own {
-        own.begin();
+        own.start_session();
     }
-    let served = process.clients.enter(world.generation, &bound.front, own, source, worker.number);
+    let handle = process.clients.register(world.id, &bound.front, own, source, worker.number);
     let connection = self::connection(context, (source, destination), id);
-    let admitted = Admitted::new(
+    let admitted = ConnectionGuard::new(
         Arc::clone(process),
         Arc::clone(&bound.connections),
         Arc::clone(&worker.connections),
-        Arc::clone(&served),
+        Arc::clone(&handle),
     );
-    let arrival = Arrival {
+    let arrival = Accepted {
         socket,
         connection,
         bind_state: Arc::clone(&bound.bind_state),
         front: Arc::clone(&bound.front),
-        world: Arc::clone(world),
-        counted: Counted::arrive(&bound.front.front),
-        served,
+        generation: Arc::clone(world),
+        counted: CountedSession::accept(&bound.front.front),
+        handle,
         arriving: bound.front.config.session_rate.map(|_| Arc::clone(&bound.front.arriving)),
         expected,
     };
     let arrived = Box::new((arrival, admitted));
-    if worker.number == here() {
+    if worker.number == current_number() {
         session::spawn(arrived);
     } else {
-        let _ = worker.orders.send(Order::Serve(arrived));
+        let _ = worker.commands.send(Command::Serve(arrived));
     }
 }
 
 /// The sample inputs of a new connection.
 fn connection(
     context: &ListenerContext,
-    (source, destination): Ends,
-    id: Option<Box<Transport>>,
+    (source, destination): Addresses,
+    id: Option<Box<TransportInfo>>,
 ) -> Connection {
     // A link-local address keeps its interface: without that the system cannot tell whose it is.
     let plain = |mut address: SocketAddr| {
@@ -433,9 +453,9 @@ fn connection(
 }
 
 /// The transaction in which expressions see a QUIC client that has no session yet.
-fn stranger(context: &ListenerContext, ends: Ends) -> Transaction {
-    let (world, front) = (Arc::clone(&context.world), Arc::clone(&context.bound.front));
-    Transaction::new(world, front, connection(context, ends, None), true)
+fn pre_session_transaction(context: &ListenerContext, ends: Addresses) -> Transaction {
+    let (generation, front) = (Arc::clone(&context.generation), Arc::clone(&context.bound.front));
+    Transaction::new(generation, front, connection(context, ends, None), true)
 }
 
 impl Frontend for ListenerContext {
@@ -456,32 +476,32 @@ impl Frontend for ListenerContext {
     }
 
     fn config(&self) -> &Config {
-        &self.world.config
+        &self.generation.config
     }
 
-    fn free_places(&self) -> u32 {
-        free_places(self)
+    fn free_slots(&self) -> u32 {
+        free_slots(self)
     }
 
-    fn tell_limit(&self, fate: &str) {
-        tell_limit(self, fate);
+    fn report_limit(&self, consequence: &str) {
+        report_limit(self, consequence);
     }
 
-    fn initial_rules(&self, ends: Ends) -> Option<Admission> {
+    fn initial_rules(&self, ends: Addresses) -> Option<QuicInitialAction> {
         let has_rules = !self.bound.front.config.initial_rules.is_empty();
-        has_rules.then(|| session::quic_initial_rules(&stranger(self, ends)))?
+        has_rules.then(|| session::quic_initial_rules(&pre_session_transaction(self, ends)))?
     }
 
-    fn handshake_failed(&self, ends: Ends, error: &io::Error) {
-        session::log_failed_quic_handshake(stranger(self, ends), error);
+    fn handshake_failed(&self, ends: Addresses, error: &io::Error) {
+        session::log_failed_quic_handshake(pre_session_transaction(self, ends), error);
     }
 
-    fn admit(&self, stream: Stream, ends: Ends) {
-        admit(self, Origin::Ready(stream), ends, None);
+    fn admit(&self, stream: Transport, ends: Addresses) {
+        admit(self, AcceptedSocket::Ready(stream), ends, None);
     }
 }
 
 /// How a UDP or QUIC listener finds its frontend.
-pub(crate) fn frontend_of(shared: SharedContext) -> Current {
+pub(crate) fn frontend_of(shared: SharedContext) -> CurrentFrontend {
     Box::new(move || current(&shared))
 }

@@ -14,10 +14,10 @@ use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
 use proxy_core::filters::{script, spoe};
 use proxy_core::pool::idle;
-use proxy_core::session::{self, Admitted, Arrival};
-use proxy_core::state::{Listening, ProxyState, World, slot};
+use proxy_core::session::{self, Accepted, ConnectionGuard};
+use proxy_core::state::{Generation, ListenerState, ProxyState, slot};
 use proxy_core::upstream::private;
-use proxy_io::thread::{self, here};
+use proxy_io::thread::{self, current_number};
 use proxy_io::{background, buffer, clock, memory, outbox};
 use proxy_transport::accept::{BindState, udp};
 use tokio::sync::{Notify, mpsc};
@@ -30,29 +30,29 @@ use crate::admin::watchers::Watchers;
 #[derive(Debug)]
 pub(crate) struct Worker {
     pub(crate) number: u32,
-    pub(crate) orders: mpsc::UnboundedSender<Order>,
+    pub(crate) commands: mpsc::UnboundedSender<Command>,
     pub(crate) connections: Arc<AtomicU32>,
 }
 
 /// A command to a worker.
-pub(crate) enum Order {
+pub(crate) enum Command {
     /// Serve this connection.
-    Serve(Box<(Arrival, Admitted)>),
+    Serve(Box<(Accepted, ConnectionGuard)>),
     /// Listen on exactly these sockets from now on, and dispatch connections to these workers.
-    Listen(Arc<World>, Vec<BoundSocket>, Arc<[Worker]>),
+    Listen(Arc<Generation>, Vec<BoundSocket>, Arc<[Worker]>),
     /// End connections that wait for a request.
-    Part,
+    CloseIdle,
     /// Drop this token once all events so far are handled.
     CatchUp(crate::running::Token),
     /// Drop this, as a sign of life.
-    Respond(Sender<()>),
+    Ping(Sender<()>),
 }
 
 /// A listening socket and the state of its `bind` line.
 #[derive(Clone, Debug)]
 pub(crate) struct BoundSocket {
     pub(crate) socket: Arc<OwnedFd>,
-    pub(crate) listening: Arc<Listening>,
+    pub(crate) listening: Arc<ListenerState>,
     pub(crate) bind_state: Arc<BindState>,
     /// The current number of connections.
     pub(crate) connections: Arc<AtomicU32>,
@@ -64,10 +64,10 @@ pub(crate) struct BoundSocket {
 /// # Errors
 /// Out of threads or descriptors.
 pub(crate) fn start(number: u32, config: &Config) -> io::Result<Worker> {
-    let (orders, received) = mpsc::unbounded_channel();
+    let (commands, received) = mpsc::unbounded_channel();
     let connections = Arc::new(AtomicU32::new(0));
-    let worker = Worker { number, orders, connections };
-    let processors = config.global.processors.of(number + 1);
+    let worker = Worker { number, commands, connections };
+    let processors = config.global.cpu_map.of(number + 1);
     background::spawn(format!("proxy {number}"), move || {
         thread::set_number(number);
         sys::heap::count_in_batches();
@@ -81,15 +81,15 @@ pub(crate) fn start(number: u32, config: &Config) -> io::Result<Worker> {
 }
 
 /// Whether any of these workers fails to handle a command within `timeout`.
-pub(crate) fn any_hangs(workers: &[Worker], patience: Duration) -> bool {
+pub(crate) fn any_hangs(workers: &[Worker], timeout: Duration) -> bool {
     /// The timeout is split into steps, so that a pause of the whole machine uses up only one.
     const STEPS: u32 = 10;
     let (token, dropped) = channel();
     for worker in workers {
-        let _ = worker.orders.send(Order::Respond(token.clone()));
+        let _ = worker.commands.send(Command::Ping(token.clone()));
     }
     drop(token);
-    (0..STEPS).all(|_| dropped.recv_timeout(patience / STEPS) == Err(RecvTimeoutError::Timeout))
+    (0..STEPS).all(|_| dropped.recv_timeout(timeout / STEPS) == Err(RecvTimeoutError::Timeout))
 }
 
 /// The task that accepts the clients of a socket.
@@ -103,7 +103,7 @@ enum Task {
 }
 
 impl Task {
-    fn begin(shared: SharedContext) -> Self {
+    fn start(shared: SharedContext) -> Self {
         let bound = shared.borrow().bound.clone();
         #[cfg(feature = "http3")]
         if bound.bind_state.bind.quic.is_some() {
@@ -125,7 +125,7 @@ impl Task {
     }
 
     /// Stops accepting new clients.
-    fn end(&self) {
+    fn stop(&self) {
         match self {
             Self::Plain(task) => task.abort(),
             Self::Accepting(closing) => closing.notify_one(),
@@ -137,36 +137,36 @@ impl Task {
 
 /// The state of a worker thread.
 #[derive(Default)]
-struct Work {
+struct WorkerState {
     /// The listeners, by descriptor.
     listening: HashMap<RawFd, (Task, SharedContext)>,
-    world: Option<Arc<World>>,
+    generation: Option<Arc<Generation>>,
     /// When the present period of failures began.
     period: clock::Millis,
 }
 
 /// Accepts connections, and serves those that it is given.
-async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
+async fn work(mut commands: mpsc::UnboundedReceiver<Command>) {
     tokio::task::spawn_local(outbox::deliver());
-    let mut work = Work::default();
+    let mut work = WorkerState::default();
     let mut second = tokio::time::interval(Duration::from_secs(1));
     second.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     loop {
         tokio::select! {
-            order = orders.recv() => match order {
+            command = commands.recv() => match command {
                 None => return,
-                Some(Order::Serve(arrived)) => session::spawn(arrived),
-                Some(Order::Listen(world, sockets, workers)) => {
+                Some(Command::Serve(arrived)) => session::spawn(arrived),
+                Some(Command::Listen(generation, sockets, workers)) => {
                     // Stalls are detected only after a thread's first heartbeat, and its first client may block it.
-                    world.process.extension::<Watchers>().turn();
-                    work.listen(&world, sockets, &workers);
-                    spoe::end_former(&world);
-                    script::forget_former(&world);
-                    work.world = Some(world);
+                    generation.process.extension::<Watchers>().tick();
+                    work.listen(&generation, sockets, &workers);
+                    spoe::close_old_pipelines(&generation);
+                    script::purge_old_expressions(&generation);
+                    work.generation = Some(generation);
                 }
-                Some(Order::Part) => work.part(),
-                Some(Order::Respond(token)) => drop(token),
-                Some(Order::CatchUp(token)) => {
+                Some(Command::CloseIdle) => work.close_idle(),
+                Some(Command::Ping(token)) => drop(token),
+                Some(Command::CatchUp(token)) => {
                     tokio::task::spawn_local(async move {
                         // Yielding makes the thread poll its sockets first.
                         tokio::task::yield_now().await;
@@ -174,46 +174,51 @@ async fn work(mut orders: mpsc::UnboundedReceiver<Order>) {
                     });
                 }
             },
-            _ = second.tick() => work.look_round(),
+            _ = second.tick() => work.tick(),
         }
     }
 }
 
-impl Work {
+impl WorkerState {
     /// The housekeeping that runs every second.
-    fn look_round(&mut self) {
+    fn tick(&mut self) {
         // A thread that never sleeps does not read the clock otherwise.
         clock::tick();
-        let Some(world) = &mut self.world else { return };
-        if let Some(now) = world.process.newer(world) {
-            *world = now;
+        let Some(generation) = &mut self.generation else { return };
+        if let Some(now) = generation.process.newer(generation) {
+            *generation = now;
         }
-        world.process.extension::<Watchers>().turn();
-        spoe::end_former(world);
-        if here() == 0 {
-            world.process.activity.beat(world);
+        generation.process.extension::<Watchers>().tick();
+        spoe::close_old_pipelines(generation);
+        if current_number() == 0 {
+            generation.process.activity.sample(generation);
             if clock::now() >= self.period + proxy_core::state::failures::PERIOD {
                 self.period = clock::now();
-                proxy_core::state::failures::next_period(world);
+                proxy_core::state::failures::next_period(generation);
             }
         }
-        if memory::free_connections(world.process.connections.load(Ordering::Relaxed)) == 0
+        if memory::free_connections(generation.process.connections.load(Ordering::Relaxed)) == 0
             || memory::is_short()
         {
             buffer::free_spares();
         }
-        slot::warm_up_awaited();
+        slot::advance_queued_slow_starts();
         idle::purge();
         private::purge();
     }
 
     /// Listens on exactly these sockets. Existing accept tasks for them continue.
-    fn listen(&mut self, now: &Arc<World>, sockets: Vec<BoundSocket>, workers: &Arc<[Worker]>) {
+    fn listen(
+        &mut self,
+        now: &Arc<Generation>,
+        sockets: Vec<BoundSocket>,
+        workers: &Arc<[Worker]>,
+    ) {
         let mut before = std::mem::take(&mut self.listening);
         for bound in sockets {
             let number = bound.socket.as_raw_fd();
-            let (world, workers) = (Arc::clone(now), Arc::clone(workers));
-            let context = Rc::new(ListenerContext { bound, world, workers });
+            let (generation, workers) = (Arc::clone(now), Arc::clone(workers));
+            let context = Rc::new(ListenerContext { bound, generation, workers });
             let before = before.remove(&number).filter(|(task, shared)| {
                 let old = shared.borrow();
                 let is_quic = |it: &ListenerContext| it.bound.bind_state.bind.quic.is_some();
@@ -222,11 +227,11 @@ impl Work {
                 let same = Arc::ptr_eq(&old.bound.socket, &context.bound.socket)
                     && is_quic(&old) == is_quic(&context);
                 if !same {
-                    task.end();
+                    task.stop();
                 }
                 same
             });
-            let at_work = match before {
+            let entry = match before {
                 Some((task, shared)) => {
                     context.prepare(Some(&*shared.borrow()));
                     shared.replace(context);
@@ -235,28 +240,28 @@ impl Work {
                 None => {
                     context.prepare(None);
                     let shared = Rc::new(RefCell::new(context));
-                    (Task::begin(Rc::clone(&shared)), shared)
+                    (Task::start(Rc::clone(&shared)), shared)
                 }
             };
-            self.listening.insert(number, at_work);
+            self.listening.insert(number, entry);
         }
-        before.into_values().for_each(|(task, _)| task.end());
+        before.into_values().for_each(|(task, _)| task.stop());
     }
 
     /// Ends connections that wait for a request: those of this thread, since others may get one at this moment.
-    fn part(&self) {
-        let Some(world) = &self.world else { return };
-        let spread = world.config.global.close_spread;
-        let all = world.process.clients.all().into_iter();
-        for served in all.filter(|served| u32::from(served.thread) == here()) {
+    fn close_idle(&self) {
+        let Some(generation) = &self.generation else { return };
+        let spread = generation.config.global.close_spread;
+        let all = generation.process.clients.all().into_iter();
+        for handle in all.filter(|handle| u32::from(handle.thread) == current_number()) {
             match spread.map(|spread| spread.as_millis() as u64) {
-                None | Some(0) => served.part(),
+                None | Some(0) => handle.close_when_idle(),
                 Some(_) if spread == Some(Duration::MAX) => {}
                 Some(window) => {
                     let delay = Duration::from_millis(fastrand::u64(0..window));
                     tokio::task::spawn_local(async move {
                         tokio::time::sleep(delay).await;
-                        served.part();
+                        handle.close_when_idle();
                     });
                 }
             }

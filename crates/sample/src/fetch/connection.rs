@@ -9,7 +9,7 @@ use super::{Row, number, owned};
 use crate::args::{Arg, Args, Kind};
 use crate::condition::Holds;
 use crate::expression::Needs;
-use crate::inputs::{Connection, Inputs, Origin, TcpState, Transport};
+use crate::inputs::{Connection, Inputs, Origin, TcpState, TransportInfo};
 use crate::value::Type::{Address, Bool, Int, Text};
 use crate::value::{Found, Value};
 
@@ -211,15 +211,15 @@ fn asked(inputs: &Inputs<'_>) -> Option<SocketAddr> {
 /// What the system knows of a connection.
 fn tcp(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<TcpState> {
     match **connection?.transport.as_ref()? {
-        Transport::Socket(socket) => inputs.world.tcp(socket),
-        Transport::Quic(_) => None,
+        TransportInfo::Socket(socket) => inputs.world.tcp(socket),
+        TransportInfo::Quic(_) => None,
     }
 }
 
 fn round_trip(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<u32> {
     match **connection?.transport.as_ref()? {
-        Transport::Socket(socket) => inputs.world.tcp(socket).map(|it| it.round_trip.0),
-        Transport::Quic(time) => Some(time),
+        TransportInfo::Socket(socket) => inputs.world.tcp(socket).map(|it| it.round_trip.0),
+        TransportInfo::Quic(time) => Some(time),
     }
 }
 

@@ -32,23 +32,23 @@ pub(super) const INVALID_CA: u32 = 79;
 
 /// A validation error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Flaw {
+pub struct VerifyError {
     /// 0 for the peer's own certificate, 1 for its issuer, and so on.
     pub depth: usize,
     /// OpenSSL's code.
-    pub number: u32,
+    pub code: u32,
 }
 
-impl Flaw {
+impl VerifyError {
     /// Whether the certificate was not signed by the issuer that it names.
     pub fn is_forgery(&self) -> bool {
-        self.number == CERT_SIGNATURE_FAILURE
+        self.code == CERT_SIGNATURE_FAILURE
     }
 
     /// A sort key for OpenSSL's order: it walks the chain once per group of checks, up or down.
-    pub fn turn(&self) -> (u8, usize) {
+    pub fn order(&self) -> (u8, usize) {
         let (upwards, downwards) = (self.depth, usize::MAX - self.depth);
-        match self.number {
+        match self.code {
             UNHANDLED_CRITICAL_EXTENSION | INVALID_CA | INVALID_PURPOSE | PATH_LENGTH_EXCEEDED => {
                 (1, upwards)
             }

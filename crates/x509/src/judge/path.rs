@@ -1,6 +1,6 @@
 //! Builds a certification path, and checks the certificates on it.
 
-use super::code::{self, Flaw};
+use super::code::{self, VerifyError};
 use super::revocation::CrlStore;
 use super::signature::is_signed;
 use super::trust::TrustStore;
@@ -28,7 +28,7 @@ pub(super) struct Policy<'a> {
 /// A path that ends at a trust anchor.
 pub(super) struct Anchored<'a> {
     pub anchor: Certificate<'a>,
-    pub errors: Vec<Flaw>,
+    pub errors: Vec<VerifyError>,
 }
 
 struct Link<'a> {
@@ -82,7 +82,7 @@ impl<'a> PathBuilder<'a> {
 
     /// The errors of the path that OpenSSL would build, after [`Self::search`] has failed. It follows
     /// names and key identifiers, even to a certificate that is not a CA or did not sign. Never empty.
-    pub(super) fn diagnose(mut self) -> Vec<Flaw> {
+    pub(super) fn diagnose(mut self) -> Vec<VerifyError> {
         let mut errors = Vec::new();
         while self.path.len() <= MAX_DEPTH && !self.is_anchored() {
             let (depth, signed) = (self.path.len() - 1, self.top().signed);
@@ -100,7 +100,7 @@ impl<'a> PathBuilder<'a> {
                 if issuers.is_empty() || is_self_signed {
                     break;
                 }
-                errors.push(Flaw { depth, number: code::CERT_SIGNATURE_FAILURE });
+                errors.push(VerifyError { depth, code: code::CERT_SIGNATURE_FAILURE });
             }
             self.path.push(issuers.swap_remove(signer.unwrap_or(0)));
         }
@@ -122,7 +122,7 @@ impl<'a> PathBuilder<'a> {
                 ],
                 (false, _) => &[code::UNABLE_TO_GET_ISSUER_CERT_LOCALLY],
             };
-            errors.splice(..0, codes.iter().map(|&number| Flaw { depth, number }));
+            errors.splice(..0, codes.iter().map(|&number| VerifyError { depth, code: number }));
         }
         errors
     }
@@ -191,14 +191,14 @@ impl<'a> PathBuilder<'a> {
     ///
     /// Certificates below the depth `authentic_from` may be the peer's own work. Their name constraints
     /// are skipped, because comparing them takes quadratic time.
-    fn path_errors(&self, authentic_from: usize) -> Vec<Flaw> {
+    fn path_errors(&self, authentic_from: usize) -> Vec<VerifyError> {
         let Policy { store, crls, allows_partial_chain, now, .. } = self.policy;
         let chain: Vec<_> = self.path.iter().map(|link| &link.certificate).collect();
         let top = chain.len() - 1;
         let mut errors = Vec::new();
         let is_intermediate = self.is_anchored() && !self.top().is_self_issued();
         if is_intermediate && !allows_partial_chain && store.lacks_root(&chain) {
-            errors.push(Flaw { depth: top, number: code::UNABLE_TO_GET_ISSUER_CERT });
+            errors.push(VerifyError { depth: top, code: code::UNABLE_TO_GET_ISSUER_CERT });
         }
         for (depth, certificate) in chain.iter().enumerate() {
             let own = self.certificate_errors(depth).into_iter().flatten();
@@ -216,7 +216,9 @@ impl<'a> PathBuilder<'a> {
                 })
             });
             errors.extend(
-                own.chain(revocation).chain(violations).map(|number| Flaw { depth, number }),
+                own.chain(revocation)
+                    .chain(violations)
+                    .map(|number| VerifyError { depth, code: number }),
             );
         }
         errors

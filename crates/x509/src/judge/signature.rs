@@ -39,7 +39,7 @@ pub fn has_signed(signer: &Certificate<'_>, der: &[u8]) -> bool {
 }
 
 /// Whether an OCSP response was signed by this CA, or by a responder that it has authorized.
-pub fn has_answered(
+pub fn has_signed_response(
     issuer: &Certificate<'_>,
     response: &ocsp::Response<'_>,
     now: UnixTime,

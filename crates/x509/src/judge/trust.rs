@@ -48,7 +48,7 @@ impl TrustStore {
                 trusted.push(certificate);
             }
         }
-        listed(pem)?;
+        root_store(pem)?;
         let by_subject = index(&trusted, &rejected);
         Ok(Self { trusted, rejected, explicitly_trusted, by_subject })
     }
@@ -103,7 +103,7 @@ pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> 
 ///
 /// # Errors
 /// None of them is usable.
-pub fn listed(pem: &[u8]) -> Result<RootCertStore, String> {
+pub fn root_store(pem: &[u8]) -> Result<RootCertStore, String> {
     let mut store = RootCertStore::empty();
     match store.add_parsable_certificates(certificates(pem)?).0 {
         0 => Err("no usable certificate in ca-file".to_owned()),

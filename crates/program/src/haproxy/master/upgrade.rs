@@ -224,7 +224,7 @@ mod tests {
         let config =
             haproxy_cfg::load(&files, &haproxy_cfg::Options::default(), &record).config.unwrap();
         let key = fixture("acme/test.account.key");
-        assert_eq!(config.authorities[0].account.as_deref(), Some(key.as_bytes()));
+        assert_eq!(config.acme_cas[0].account.as_deref(), Some(key.as_bytes()));
         let app = config.proxies.iter().find(|it| &*it.name == "app").unwrap();
         assert!(app.servers.iter().map(|it| &*it.name).eq(["a", "b", "c"]));
     }

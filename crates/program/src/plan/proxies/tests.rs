@@ -41,7 +41,7 @@ fn told_while(state_of_a: &str, after: &str) -> Vec<String> {
     let now = ProxyStatus { backends: vec![api], ..www() };
     let world = Memory::new().with("h", format!("{after}\n")).with_user("haproxy", 99);
     let mut config = load(&world);
-    config.global.renews_worker = after.contains("new-worker");
+    config.global.new_worker_on_reload = after.contains("new-worker");
     let old = Reading::old(&file(BEFORE), &now, &world);
     let changes = compare(&old, &Reading::new(&file(after), &config, &world), &config, &now);
     changes.iter().map(|it| it.line(false).trim_end().to_owned()).collect()

@@ -41,7 +41,7 @@ impl Frame {
     pub(super) const MEMORY: u64 = 330 * 1024;
 
     /// Starts a frame with the same window size as gzip.
-    fn begin(mut engine: CCtx<'static>, level: u32) -> Option<Self> {
+    fn new(mut engine: CCtx<'static>, level: u32) -> Option<Self> {
         engine.reset(ResetDirective::SessionAndParameters).ok()?;
         for parameter in [
             CParameter::CompressionLevel(level as i32),
@@ -106,7 +106,7 @@ fn brotli(level: u32) -> Option<Brotli> {
 fn write_brotli(engine: &mut Brotli, input: &[u8], out: &mut Vec<u8>) -> Option<()> {
     let (mut left, mut at) = (input.len(), 0);
     loop {
-        let goes_on = engine.compress_stream(
+        let is_ok = engine.compress_stream(
             BrotliEncoderOperation::BROTLI_OPERATION_FLUSH,
             &mut left,
             input,
@@ -120,7 +120,7 @@ fn write_brotli(engine: &mut Brotli, input: &[u8], out: &mut Vec<u8>) -> Option<
         let mut size = 0;
         let part = engine.take_output(&mut size);
         out.extend_from_slice(part.get(..size)?);
-        if !goes_on {
+        if !is_ok {
             return None;
         }
         // While there is output, the flush may be incomplete.
@@ -132,7 +132,7 @@ fn write_brotli(engine: &mut Brotli, input: &[u8], out: &mut Vec<u8>) -> Option<
 
 /// A thread's compression engines, and the output for the current piece.
 #[derive(Default)]
-pub(super) struct Machine {
+pub(super) struct Engines {
     level: u32,
     /// The deflate engine, and the level that it was created for.
     deflate: Option<(u32, Compress)>,
@@ -141,27 +141,27 @@ pub(super) struct Machine {
     is_unflushed: bool,
     brotli: Option<Brotli>,
     /// Input collected for brotli, which writes a block for each call.
-    gathered: Vec<u8>,
+    brotli_input: Vec<u8>,
     frames: Vec<CCtx<'static>>,
     /// The ID of the response that is being compressed. `last_id` is the last one assigned.
-    works_for: u64,
-    numbers: u64,
+    current_id: u64,
+    last_id: u64,
     pub(super) out: Vec<u8>,
 }
 
-impl Machine {
-    pub(super) fn next_number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
+impl Engines {
+    pub(super) fn next_id(&mut self) -> u64 {
+        self.last_id += 1;
+        self.last_id
     }
 
     /// Starts a piece of the response with this ID. If the last piece belonged to another response, the history is
     /// reset, so that no response refers to another's data.
-    pub(super) fn turn_to(&mut self, number: u64, level: u32) {
+    pub(super) fn switch_to(&mut self, id: u64, level: u32) {
         self.out.clear();
-        self.gathered.clear();
+        self.brotli_input.clear();
         self.level = level;
-        if std::mem::replace(&mut self.works_for, number) == number {
+        if std::mem::replace(&mut self.current_id, id) == id {
             return;
         }
         self.brotli = None;
@@ -172,7 +172,7 @@ impl Machine {
     }
 
     /// Compresses `input` into `out`. `None`: the engine has failed, which is not expected.
-    pub(super) fn press(
+    pub(super) fn compress(
         &mut self,
         algorithm: Algorithm,
         frame: &mut Option<Frame>,
@@ -215,16 +215,16 @@ impl Machine {
     }
 
     fn brotli(&mut self, input: &[u8], flush: Flush) -> Option<()> {
-        self.gathered.extend_from_slice(input);
+        self.brotli_input.extend_from_slice(input);
         if flush == Flush::Later {
             return Some(());
         }
-        if !self.gathered.is_empty() {
+        if !self.brotli_input.is_empty() {
             if self.brotli.is_none() {
                 self.brotli = brotli(self.level);
             }
-            write_brotli(self.brotli.as_mut()?, &self.gathered, &mut self.out)?;
-            self.gathered.clear();
+            write_brotli(self.brotli.as_mut()?, &self.brotli_input, &mut self.out)?;
+            self.brotli_input.clear();
         }
         if flush == Flush::End {
             self.out.push(BROTLI_END);
@@ -235,7 +235,7 @@ impl Machine {
     fn zstd(&mut self, frame: &mut Option<Frame>, input: &[u8], flush: Flush) -> Option<()> {
         if frame.is_none() {
             let engine = self.frames.pop().or_else(CCtx::try_create)?;
-            *frame = Frame::begin(engine, self.level);
+            *frame = Frame::new(engine, self.level);
         }
         frame.as_mut()?.write(input, &mut self.out, flush)?;
         if flush == Flush::End
@@ -299,7 +299,7 @@ impl Checksum {
     }
 
     /// Writes the bytes that follow the compressed data.
-    pub(super) fn end(&self, out: &mut Vec<u8>) {
+    pub(super) fn write_trailer(&self, out: &mut Vec<u8>) {
         match self {
             Self::None => {}
             Self::Gzip(crc, length) => {
@@ -339,34 +339,34 @@ mod tests {
     /// Of two interleaved responses, each is a complete stream that is independent of the other, and each piece is
     /// flushed.
     #[test]
-    fn pieces_are_one_stream_whoever_was_served_in_between() {
+    fn interleaved_responses_each_form_a_valid_stream() {
         let texts = ["one line of text, and another", "other words for somebody else"];
         let texts = texts.map(|text| {
-            let lines = (0..3000).map(|number| format!("{text} {}\n", number * 7919 % 3001));
+            let lines = (0..3000).map(|id| format!("{text} {}\n", id * 7919 % 3001));
             lines.collect::<String>().into_bytes()
         });
         for algorithm in [Algorithm::RawDeflate, Algorithm::Brotli, Algorithm::Zstd] {
             for level in [1, 2, 4, 5, 6, 9] {
-                let mut machine = Machine::default();
+                let mut engines = Engines::default();
                 let mut packed = [(); 2].map(|()| header(algorithm).to_vec());
                 let mut frames = [None, None];
-                let numbers = [machine.next_number(), machine.next_number()];
+                let ids = [engines.next_id(), engines.next_id()];
                 let mut left = texts.each_ref().map(|text| text.chunks(text.len().div_ceil(5)));
                 for which in [0, 0, 1, 0, 1, 1, 1, 0, 0, 1, 0, 1] {
-                    machine.turn_to(numbers[which], level);
+                    engines.switch_to(ids[which], level);
                     let frame = &mut frames[which];
-                    let mut press = |input, flush| machine.press(algorithm, frame, input, flush);
+                    let mut feed = |input, flush| engines.compress(algorithm, frame, input, flush);
                     match left[which].next() {
                         Some(part) => {
                             let (first, second) = part.split_at(part.len() / 3);
-                            press(first, Flush::Later).unwrap();
-                            press(second, Flush::Later).unwrap();
-                            press(b"", Flush::Now).unwrap();
-                            assert!(machine.out.len() < part.len() / 2);
+                            feed(first, Flush::Later).unwrap();
+                            feed(second, Flush::Later).unwrap();
+                            feed(b"", Flush::Now).unwrap();
+                            assert!(engines.out.len() < part.len() / 2);
                         }
-                        None => press(b"", Flush::End).unwrap(),
+                        None => feed(b"", Flush::End).unwrap(),
                     }
-                    packed[which].extend_from_slice(&machine.out);
+                    packed[which].extend_from_slice(&engines.out);
                 }
                 for (text, packed) in texts.iter().zip(packed) {
                     assert!(unpack(algorithm, &packed) == *text, "{algorithm:?} {level}");
@@ -377,20 +377,20 @@ mod tests {
 
     /// Each piece is flushed: a client can decode all of it without further data.
     #[test]
-    fn what_came_can_be_read_before_the_end() {
+    fn flushed_data_can_be_decoded_before_the_end() {
         for level in [1, 2, 9] {
-            let (mut machine, mut frame) = (Machine::default(), None);
-            machine.turn_to(1, level);
-            machine.press(Algorithm::Zstd, &mut frame, b"hello", Flush::Now).unwrap();
+            let (mut engines, mut frame) = (Engines::default(), None);
+            engines.switch_to(1, level);
+            engines.compress(Algorithm::Zstd, &mut frame, b"hello", Flush::Now).unwrap();
             let mut plain = Vec::with_capacity(64);
             let (mut from, mut to) =
-                (InBuffer::around(&machine.out), OutBuffer::around(&mut plain));
+                (InBuffer::around(&engines.out), OutBuffer::around(&mut plain));
             zstd_safe::DCtx::create().decompress_stream(&mut to, &mut from).unwrap();
             assert_eq!(plain, b"hello");
 
-            machine.turn_to(2, level);
-            machine.press(Algorithm::Brotli, &mut None, b"hello", Flush::Now).unwrap();
-            let packed = [BROTLI_HEADER, &machine.out].concat();
+            engines.switch_to(2, level);
+            engines.compress(Algorithm::Brotli, &mut None, b"hello", Flush::Now).unwrap();
+            let packed = [BROTLI_HEADER, &engines.out].concat();
             let mut plain = [0; 5];
             brotli::Decompressor::new(&packed[..], 4096).read_exact(&mut plain).unwrap();
             assert_eq!(&plain, b"hello");
@@ -399,46 +399,46 @@ mod tests {
 
     /// Data of low and high entropy, in pieces of all sizes.
     #[test]
-    fn any_data_comes_back() {
+    fn random_data_round_trips() {
         let mut random = fastrand::Rng::with_seed(7);
         for round in 0..60 {
             for algorithm in [Algorithm::RawDeflate, Algorithm::Brotli, Algorithm::Zstd] {
-                let (mut machine, mut frame) = (Machine::default(), None);
+                let (mut engines, mut frame) = (Engines::default(), None);
                 let (mut packed, mut text) = (header(algorithm).to_vec(), Vec::new());
                 for _ in 0..random.usize(0..6) {
                     let variety = random.u8(1..=255);
-                    let most = 1 << random.u32(1..=18);
-                    let size = random.usize(1..most);
+                    let max_size = 1 << random.u32(1..=18);
+                    let size = random.usize(1..max_size);
                     let piece: Vec<u8> = (0..size).map(|_| random.u8(0..variety)).collect();
-                    machine.turn_to(random.u64(1..3), round % 9 + 1);
-                    machine.press(algorithm, &mut frame, &piece, Flush::Now).unwrap();
-                    packed.extend_from_slice(&machine.out);
+                    engines.switch_to(random.u64(1..3), round % 9 + 1);
+                    engines.compress(algorithm, &mut frame, &piece, Flush::Now).unwrap();
+                    packed.extend_from_slice(&engines.out);
                     text.extend(piece);
                 }
-                machine.turn_to(1, 1);
-                machine.press(algorithm, &mut frame, b"", Flush::End).unwrap();
-                packed.extend_from_slice(&machine.out);
+                engines.switch_to(1, 1);
+                engines.compress(algorithm, &mut frame, b"", Flush::End).unwrap();
+                packed.extend_from_slice(&engines.out);
                 assert!(unpack(algorithm, &packed) == text, "{algorithm:?} {round}");
             }
         }
     }
 
     #[test]
-    fn nothing_at_all_is_a_stream_too() {
+    fn empty_input_forms_a_valid_stream() {
         for algorithm in [Algorithm::RawDeflate, Algorithm::Brotli, Algorithm::Zstd] {
-            let mut machine = Machine::default();
-            machine.turn_to(1, 1);
-            machine.press(algorithm, &mut None, b"", Flush::End).unwrap();
-            assert_eq!(unpack(algorithm, &[header(algorithm), &machine.out].concat()), b"");
+            let mut engines = Engines::default();
+            engines.switch_to(1, 1);
+            engines.compress(algorithm, &mut None, b"", Flush::End).unwrap();
+            assert_eq!(unpack(algorithm, &[header(algorithm), &engines.out].concat()), b"");
         }
     }
 
     #[test]
-    fn a_frame_takes_no_more_than_it_is_said_to() {
+    fn a_zstd_frame_stays_within_its_memory_estimate() {
         for level in 1..=9 {
-            let (mut machine, mut frame) = (Machine::default(), None);
-            machine.turn_to(1, level);
-            machine.press(Algorithm::Zstd, &mut frame, &[7; 200_000], Flush::Now).unwrap();
+            let (mut engines, mut frame) = (Engines::default(), None);
+            engines.switch_to(1, level);
+            engines.compress(Algorithm::Zstd, &mut frame, &[7; 200_000], Flush::Now).unwrap();
             let size = frame.unwrap().0.sizeof() as u64;
             assert!(size <= Frame::MEMORY, "{level}: {size}");
         }

@@ -7,7 +7,7 @@ use std::net::{TcpListener, TcpStream};
 use proxy_io::clock::NEVER;
 use proxy_io::socket::Socket;
 use proxy_transport::side::{Gone, unless_gone};
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 
 use super::*;
 use crate::txn::termination::Halt;
@@ -21,35 +21,35 @@ fn pair() -> (TcpStream, TcpStream) {
 
 fn side(stream: TcpStream) -> Side {
     stream.set_nonblocking(true).unwrap();
-    Side::new(Stream::Plain(stream.into()))
+    Side::new(Transport::Plain(stream.into()))
 }
 
 #[tokio::test]
 async fn a_connection_with_one_request_stays_out_of_the_event_loop() {
     let (mut user, client) = pair();
     let mut client = side(client);
-    assert!(client.stream.cork());
-    client.stream.send(b"answer").await.unwrap();
-    client.stream.uncork();
-    assert!(!client.has_said_more());
-    assert!(client.stream.is_fresh());
+    assert!(client.transport.cork());
+    client.transport.send(b"answer").await.unwrap();
+    client.transport.uncork();
+    assert!(!client.has_more_input());
+    assert!(client.transport.is_fresh());
     assert_eq!(std::io::read_to_string(&mut user).unwrap(), "answer");
 }
 
 #[tokio::test]
-async fn a_flow_that_has_failed_does_not_become_whole() {
+async fn a_failed_flow_never_completes() {
     let ((user, client), (server, _peer)) = (pair(), pair());
     socket2::SockRef::from(&user).set_linger(Some(std::time::Duration::ZERO)).unwrap();
     drop(user);
     let (mut client, mut server, mut up) = (side(client), side(server), Flow::tunnel());
     for _ in 0..2 {
         let moved = poll_fn(|context| up.poll(context, &mut client, &mut server)).await;
-        assert_eq!((moved, up.is_whole()), (Err(Fault::Source), false));
+        assert_eq!((moved, up.is_complete()), (Err(Fault::Source), false));
     }
 }
 
 #[tokio::test]
-async fn the_last_words_of_a_server_reach_a_client_that_still_sends() {
+async fn data_before_a_server_reset_reaches_a_client_that_still_sends() {
     let ((mut user, client), (mut server, mut peer)) = (pair(), pair());
     server.write_all(b"unread").unwrap();
     peer.write_all(b"too large").unwrap();
@@ -58,45 +58,45 @@ async fn the_last_words_of_a_server_reach_a_client_that_still_sends() {
     user.write_all(b"more").unwrap();
     let (mut client, mut server) = (side(client), side(server));
     let (mut up, mut down) = (Flow::tunnel(), Flow::tunnel());
-    let limits = SilenceLimits {
+    let limits = InactivityTimeouts {
         client: 5000,
         server: 5000,
         client_fin: 5000,
         server_fin: 5000,
-        may_leave: false,
-        may_listen: true,
+        abort_on_close: false,
+        half_close_on_timeout: true,
         request_first: false,
     };
     let mut exchange = Exchange { client: &mut client, server: &mut server, up: &mut up, limits };
     let ended = exchange.finish(&mut down, &mut Timer::default()).await;
-    assert_eq!((ended, up.is_cut()), (Err(Halt::Server), true));
+    assert_eq!((ended, up.is_abandoned()), (Err(Halt::ServerAbort), true));
     drop(client);
-    let mut heard = [0; 9];
-    user.read_exact(&mut heard).unwrap();
-    assert_eq!(&heard, b"too large");
+    let mut received = [0; 9];
+    user.read_exact(&mut received).unwrap();
+    assert_eq!(&received, b"too large");
 }
 
 #[test]
-fn a_client_that_is_silent_for_too_long_still_gets_its_answer() {
+fn a_client_that_times_out_still_gets_its_response() {
     let ((mut user, client), (server, mut peer)) = (pair(), pair());
     user.write_all(b"question").unwrap();
     let peer = std::thread::spawn(move || {
-        let mut question = Vec::new();
-        peer.read_to_end(&mut question).unwrap();
+        let mut request = Vec::new();
+        peer.read_to_end(&mut request).unwrap();
         peer.write_all(b"answer").unwrap();
-        question
+        request
     });
     let ended = proxy_io::runtime::runtime().unwrap().block_on(async {
         clock::tick();
         let (mut client, mut server) = (side(client), side(server));
         let (mut up, mut down) = (Flow::tunnel(), Flow::tunnel());
-        let limits = SilenceLimits {
+        let limits = InactivityTimeouts {
             client: 20,
             server: 5000,
             client_fin: 20,
             server_fin: 5000,
-            may_leave: false,
-            may_listen: true,
+            abort_on_close: false,
+            half_close_on_timeout: true,
             request_first: false,
         };
         let mut exchange =
@@ -105,13 +105,13 @@ fn a_client_that_is_silent_for_too_long_still_gets_its_answer() {
     });
     assert_eq!(ended, Err(Halt::ClientTimeout));
     assert_eq!(peer.join().unwrap(), b"question");
-    let mut heard = Vec::new();
-    user.read_to_end(&mut heard).unwrap();
-    assert_eq!(heard, b"answer");
+    let mut received = Vec::new();
+    user.read_to_end(&mut received).unwrap();
+    assert_eq!(received, b"answer");
 }
 
 #[test]
-fn a_client_that_pauses_has_as_long_as_the_server() {
+fn the_server_timeout_applies_to_a_paused_upload() {
     let ((mut user, client), (server, _peer)) = (pair(), pair());
     user.write_all(b"part").unwrap();
     let ended = proxy_io::runtime::runtime().unwrap().block_on(async {
@@ -119,33 +119,33 @@ fn a_client_that_pauses_has_as_long_as_the_server() {
         let (mut client, mut server) = (side(client), side(server));
         let mut up = Flow::message(Framing::Length(9));
         let mut down = Flow::message(Framing::Length(9));
-        let limits = SilenceLimits {
+        let limits = InactivityTimeouts {
             client: 20,
             server: 60,
             client_fin: 20,
             server_fin: 60,
-            may_leave: false,
-            may_listen: true,
+            abort_on_close: false,
+            half_close_on_timeout: true,
             request_first: false,
         };
         let mut exchange =
             Exchange { client: &mut client, server: &mut server, up: &mut up, limits };
-        let answer = exchange.answer(&mut Timer::default()).await;
-        exchange.server.last = clock::tick();
-        (answer, exchange.finish(&mut down, &mut Timer::default()).await)
+        let response = exchange.read_response(&mut Timer::default()).await;
+        exchange.server.last_activity = clock::tick();
+        (response, exchange.finish(&mut down, &mut Timer::default()).await)
     });
     assert_eq!(ended, (Err(Halt::ServerTimeout), Err(Halt::ServerTimeout)));
 }
 
 #[tokio::test]
-async fn what_a_client_said_before_it_left_counts_where_it_wants_no_answer() {
+async fn data_sent_before_a_client_closes_is_kept_if_it_expects_no_response() {
     let leaves = || {
         let (mut user, client) = pair();
         user.write_all(b"load 1").unwrap();
         side(client)
     };
     let never = std::future::pending::<()>();
-    assert_eq!(unless_gone(Some((&mut leaves(), Gone::Anyhow)), never).await, None);
+    assert_eq!(unless_gone(Some((&mut leaves(), Gone::Always)), never).await, None);
     // The connection to the server completes long after the client has closed.
     let mut polls = 0;
     let connecting = poll_fn(|context| {
@@ -154,17 +154,17 @@ async fn what_a_client_said_before_it_left_counts_where_it_wants_no_answer() {
         if polls < 100 { std::task::Poll::Pending } else { std::task::Poll::Ready(()) }
     });
     let mut client = leaves();
-    assert_eq!(unless_gone(Some((&mut client, Gone::Wordless)), connecting).await, Some(()));
+    assert_eq!(unless_gone(Some((&mut client, Gone::IfResetOrEmpty)), connecting).await, Some(()));
     assert_eq!(client.input.bytes(), b"load 1");
 }
 
 #[tokio::test]
-async fn a_body_that_never_has_to_wait_leaves_turns_for_others() {
-    let body = vec![0; 4 * TURN];
+async fn a_body_that_never_blocks_yields_to_other_tasks() {
+    let body = vec![0; 4 * YIELD_AFTER_BYTES];
     let (mut sender, source) = Socket::pair(body.len());
     tokio::io::AsyncWriteExt::write_all(&mut sender, &body).await.unwrap();
     let (sink, _receiver) = Socket::pair(body.len());
-    let [mut from, mut to] = [source, sink].map(|end| Side::new(Stream::Plain(end.into())));
+    let [mut from, mut to] = [source, sink].map(|end| Side::new(Transport::Plain(end.into())));
     let (mut flow, mut turns) = (Flow::message(Framing::Length(body.len() as u64)), 0);
     let moved = poll_fn(|context| {
         turns += 1;
@@ -175,15 +175,15 @@ async fn a_body_that_never_has_to_wait_leaves_turns_for_others() {
 }
 
 #[test]
-fn a_body_that_is_thrown_away_leaves_turns_for_others() {
+fn a_discarded_body_yields_to_other_tasks() {
     proxy_io::runtime::runtime().unwrap().block_on(async {
         clock::tick();
-        let body = vec![0; 4 * TURN];
+        let body = vec![0; 4 * YIELD_AFTER_BYTES];
         let (mut sender, source) = Socket::pair(body.len());
         tokio::io::AsyncWriteExt::write_all(&mut sender, &body).await.unwrap();
-        let (mut from, mut timer) = (Side::new(Stream::Plain(source.into())), Timer::default());
+        let (mut from, mut timer) = (Side::new(Transport::Plain(source.into())), Timer::default());
         let (mut flow, mut turns) = (Flow::message(Framing::Length(body.len() as u64)), 0);
-        let mut skipping = pin!(flow.skip(&mut from, &mut timer, 5000));
+        let mut skipping = pin!(flow.discard_body(&mut from, &mut timer, 5000));
         let skipped = poll_fn(|context| {
             turns += 1;
             skipping.as_mut().poll(context)
@@ -194,23 +194,23 @@ fn a_body_that_is_thrown_away_leaves_turns_for_others() {
 }
 
 #[tokio::test]
-async fn a_source_is_not_silent_while_its_bytes_wait_for_room() {
+async fn backpressure_does_not_count_as_source_inactivity() {
     let ((mut sender, source), (sink, mut receiver)) = (Socket::pair(2), Socket::pair(1));
     tokio::io::AsyncWriteExt::write_all(&mut sender, b"ab").await.unwrap();
-    let [mut from, mut to] = [source, sink].map(|end| Side::new(Stream::Plain(end.into())));
+    let [mut from, mut to] = [source, sink].map(|end| Side::new(Transport::Plain(end.into())));
     let (mut flow, mut context) = (Flow::tunnel(), Context::from_waker(std::task::Waker::noop()));
     assert!(flow.poll(&mut context, &mut from, &mut to).is_pending() && flow.is_writing());
-    let came = from.last;
-    while clock::tick() <= came {
+    let last_read = from.last_activity;
+    while clock::tick() <= last_read {
         std::thread::yield_now();
     }
     tokio::io::AsyncReadExt::read_u8(&mut receiver).await.unwrap();
     assert!(flow.poll(&mut context, &mut from, &mut to).is_pending() && flow.is_reading());
-    assert!(from.awaited_since(flow.is_reading()) > came);
+    assert!(from.awaited_since(flow.is_reading()) > last_read);
 }
 
 #[test]
-fn who_has_closed_first_keeps_its_usual_time_to_take_the_rest() {
+fn the_side_that_closes_first_keeps_its_normal_timeout() {
     use tokio::io::AsyncWriteExt as _;
     for is_client in [true, false] {
         proxy_io::runtime::runtime().unwrap().block_on(async {
@@ -219,15 +219,15 @@ fn who_has_closed_first_keeps_its_usual_time_to_take_the_rest() {
             first.shutdown().await.unwrap();
             other.write_all(b"ab").await.unwrap();
             let ends = if is_client { [closed, open] } else { [open, closed] };
-            let [mut client, mut server] = ends.map(|end| Side::new(Stream::Plain(end.into())));
+            let [mut client, mut server] = ends.map(|end| Side::new(Transport::Plain(end.into())));
             let (mut up, mut down, mut timer) = (Flow::tunnel(), Flow::tunnel(), Timer::default());
-            let limits = SilenceLimits {
+            let limits = InactivityTimeouts {
                 client: NEVER,
                 server: NEVER,
                 client_fin: 0,
                 server_fin: 0,
-                may_leave: false,
-                may_listen: true,
+                abort_on_close: false,
+                half_close_on_timeout: true,
                 request_first: false,
             };
             let mut exchange =
@@ -239,7 +239,7 @@ fn who_has_closed_first_keeps_its_usual_time_to_take_the_rest() {
 }
 
 #[test]
-fn who_takes_what_the_system_holds_is_not_silent() {
+fn draining_the_socket_buffer_counts_as_activity() {
     const LIMIT: Millis = 600;
     let ((_first, client), (mut server, mut last)) = (pair(), pair());
     socket2::SockRef::from(&last).set_recv_buffer_size(1 << 16).unwrap();
@@ -250,13 +250,13 @@ fn who_takes_what_the_system_holds_is_not_silent() {
         clock::tick();
         let (mut client, mut server) = (side(client), side(server));
         let (mut up, mut down, mut timer) = (Flow::tunnel(), Flow::tunnel(), Timer::default());
-        let limits = SilenceLimits {
+        let limits = InactivityTimeouts {
             client: NEVER,
             server: LIMIT,
             client_fin: NEVER,
             server_fin: LIMIT,
-            may_leave: false,
-            may_listen: false,
+            abort_on_close: false,
+            half_close_on_timeout: false,
             request_first: false,
         };
         let mut exchange =

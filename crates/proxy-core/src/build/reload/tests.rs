@@ -8,7 +8,7 @@ use haproxy_cfg::{Memory, Options};
 use super::*;
 use crate::build::Cause::Reload;
 use crate::state::Process;
-use crate::state::health::tell;
+use crate::state::health::report_event;
 
 const FAILED: Event = Event::Check(Outcome::Failed);
 const PASSED: Event = Event::Check(Outcome::Passed);
@@ -27,41 +27,42 @@ fn config(text: &str, state: &str) -> Config {
     loaded.config.expect(&findings)
 }
 
-fn start(text: &str) -> World {
-    let world = World::new(Arc::new(config(text, "")), Arc::new(Process::new(None)), None, 1);
-    world.set_variables(&world.config.global.variables);
-    world
+fn start(text: &str) -> Generation {
+    let generation =
+        Generation::new(Arc::new(config(text, "")), Arc::new(Process::new(None)), None, 1);
+    generation.set_variables(&generation.config.global.variables);
+    generation
 }
 
-fn reload(world: &World, text: &str) -> World {
-    world.next(config(text, ""), Reload, None)
+fn reload(generation: &Generation, text: &str) -> Generation {
+    generation.next(config(text, ""), Reload, None)
 }
 
-fn first(world: &World) -> (&ProxyState, &ServerState) {
-    let proxy = world.backend("x").unwrap();
+fn first(generation: &Generation) -> (&ProxyState, &ServerState) {
+    let proxy = generation.backend("x").unwrap();
     (proxy, &proxy.servers[0])
 }
 
-fn happen(world: &World, event: Event) {
-    let (proxy, server) = first(world);
-    tell(world, proxy, server, event, None);
+fn apply_event(generation: &Generation, event: Event) {
+    let (proxy, server) = first(generation);
+    report_event(generation, proxy, server, event, None);
 }
 
 /// Status, weight and `maxconn` of the first server.
-fn summary(world: &World) -> (String, u32, u32) {
-    let (proxy, server) = first(world);
+fn summary(generation: &Generation) -> (String, u32, u32) {
+    let (proxy, server) = first(generation);
     let member = *lock(&proxy.pool).member(0).unwrap();
     let health = lock(&server.health);
     assert_eq!(member.usable, health.usable());
     (health.status(), member.weight, member.maxconn)
 }
 
-fn resolve(world: &World, resolution: Resolution) {
-    let server = first(world).1;
+fn resolve(generation: &Generation, resolution: Resolution) {
+    let server = first(generation).1;
     *lock(&server.resolution) = Some(resolution);
-    let at = if let Resolution::At(at, _) = resolution { Some(at) } else { None };
+    let at = if let Resolution::Address(at, _) = resolution { Some(at) } else { None };
     *server.address.write().unwrap() = at;
-    happen(world, Event::Resolved(at.is_some()));
+    apply_event(generation, Event::Resolved(at.is_some()));
 }
 
 #[test]
@@ -83,7 +84,7 @@ fn idle_connections_are_kept_if_their_settings_are_equal() {
 #[test]
 fn counters_are_kept_by_name() {
     let old = start(" server s 192.0.2.1:80 check");
-    first(&old).1.counters.begin();
+    first(&old).1.counters.start_session();
     first(&old).1.checks.failures.store(3, Ordering::Relaxed);
     for (line, expected) in [("s 192.0.2.2:81", (1, 3)), ("t 192.0.2.1:80 check", (0, 0))] {
         let new = reload(&old, &format!(" server {line}"));
@@ -109,7 +110,7 @@ fn health_is_kept_by_name_address_and_check() {
         ("80 check", "80 check disabled", "MAINT"),
     ] {
         let old = start(text);
-        happen(&old, FAILED);
+        apply_event(&old, FAILED);
         assert_eq!(summary(&reload(&old, &text.replace(from, to))).0, expected, "{to}");
     }
 }
@@ -119,7 +120,7 @@ fn servers_that_track_a_kept_result_never_serve() {
     let text = " server s 192.0.2.1:80 check\nbackend far\n server s 192.0.2.1:80 track near/s\n\
                 backend near\n server s 192.0.2.1:80 track x/s";
     let old = start(text);
-    happen(&old, FAILED);
+    apply_event(&old, FAILED);
     let new = reload(&old, text);
     assert!(new.proxies.iter().all(|proxy| lock(&proxy.pool).usable() == (0, 0)));
 }
@@ -128,13 +129,13 @@ fn servers_that_track_a_kept_result_never_serve() {
 fn dns_results_are_kept_by_name_and_address() {
     let at = |text: &str| text.parse::<SocketAddr>().ok();
     let line = " server s a.example:80 resolvers r init-addr 192.0.2.1";
-    let answer = Resolution::At(at("192.0.2.5:80").unwrap(), None);
+    let resolved = Resolution::Address(at("192.0.2.5:80").unwrap(), None);
     for (resolution, from, to, expected) in [
-        (answer, ":80", ":80", "192.0.2.5:80"),
-        (Resolution::Nowhere, ":80", ":80", "none"),
-        (answer, "a.example", "b.example", "192.0.2.1:80"),
-        (answer, ":80", ":81", "192.0.2.1:81"),
-        (Resolution::Nowhere, " resolvers r", "", "192.0.2.1:80"),
+        (resolved, ":80", ":80", "192.0.2.5:80"),
+        (Resolution::NoAddress, ":80", ":80", "none"),
+        (resolved, "a.example", "b.example", "192.0.2.1:80"),
+        (resolved, ":80", ":81", "192.0.2.1:81"),
+        (Resolution::NoAddress, " resolvers r", "", "192.0.2.1:80"),
     ] {
         let old = start(line);
         resolve(&old, resolution);
@@ -151,7 +152,7 @@ fn an_srv_record_keeps_its_port_and_weight() {
     let line = " server s _http._tcp.example resolvers r init-addr none slowstart 1m";
     let old = start(line);
     let at = "192.0.2.5:8080".parse().unwrap();
-    resolve(&old, Resolution::At(at, Some(7)));
+    resolve(&old, Resolution::Address(at, Some(7)));
     for (more, weight) in [("", 7), (" resolve-opts ignore-weight", 1)] {
         let new = reload(&old, &format!("{line}{more}"));
         assert_eq!((first(&new).1.address(), summary(&new).1), (Some(at), weight));
@@ -165,7 +166,7 @@ fn commands_and_agent_verdicts_are_reset() {
     let report = Report::parse(b"down drain 50% maxconn:2\n", 10).unwrap();
     for event in [Event::Order(Order::Maintain), Event::Order(Order::Down), Event::Agent(report)] {
         let old = start(text);
-        happen(&old, event);
+        apply_event(&old, event);
         assert_eq!(summary(&reload(&old, text)), ("no check".to_owned(), 10, 9));
         assert_ne!(summary(&old).0, "no check", "the old generation stays as it was");
     }
@@ -178,7 +179,7 @@ fn a_state_file_supplies_commands_but_no_older_check_result() {
         [(0, 1, 1, 3, "MAINT"), (2, 8, 7, 3, "DRAIN"), (0, 0, 1, 3, "DOWN"), (0, 0, 1, 2, "UP")]
     {
         let old = start(text);
-        happen(&old, PASSED);
+        apply_event(&old, PASSED);
         let line = format!(
             "1 x 1 s 192.0.2.1 {state} {admin} {weight} 1 9 6 {result} 0 6 0 0 0 - 80 - 0 0 - - 0"
         );
@@ -210,14 +211,16 @@ fn stick_tables_are_kept_only_with_peers() {
 #[test]
 fn slots_and_queues_stay_with_the_old_generation() {
     let text = " server s 192.0.2.1:80 maxconn 1";
-    let ask = |world: &World| lock(&first(world).0.pool).ask(&SelectionCriteria::default(), time());
+    let ask = |generation: &Generation| {
+        lock(&first(generation).0.pool).ask(&SelectionCriteria::default(), time())
+    };
     let old = start(text);
     assert_eq!(ask(&old), Answer::Server(0));
     let Answer::Wait(ticket) = ask(&old) else { panic!("it does not wait") };
     let new = Arc::new(reload(&old, text));
-    old.process.put_in_force(&new);
+    old.process.activate(&new);
     assert_eq!(ask(&new), Answer::Server(0));
-    happen(&new, Event::Order(Order::Maintain));
-    happen(&old, Event::Order(Order::Maintain));
+    apply_event(&new, Event::Order(Order::Maintain));
+    apply_event(&old, Event::Order(Order::Maintain));
     assert_eq!(lock(&first(&old).0.pool).give_back(0, time()), Some((ticket, 0)));
 }

@@ -10,27 +10,27 @@ use http::Version;
 use lua::{Datum, Driven, Kind, Step};
 use proxy_io::buffer::Buffer;
 use proxy_io::clock;
-use proxy_io::thread::here;
-use proxy_transport::transport::Stream;
+use proxy_io::thread::current_number;
+use proxy_transport::transport::Transport;
 use sample::record::RuleError;
 
-use super::host::{About, Stage};
+use super::host::{ScriptContext, Subject};
 use super::wait::Waits;
-use super::{complain, keep, kept, refusal};
+use super::{check_rule_error, log_error, store_priv, take_priv};
 use crate::state::sessions::Timer;
 use crate::txn::conditions::Received;
 use crate::txn::local_response::{self, Body};
 use crate::txn::verdict::Verdict;
-use crate::txn::{Opening, Transaction};
+use crate::txn::{InspectState, Transaction};
 
 /// The delay before a yielding action runs again, unless it sets a wake time.
-const AGAIN: clock::Millis = 1000;
+const DEFAULT_WAKE_TIME: clock::Millis = 1000;
 /// The error for an action that is aborted at [`Inspection::deadline`].
-const TOO_LATE: &str = "still waiting when 'inspect-delay' expired";
+const INSPECT_DELAY_EXPIRED: &str = "still waiting when 'inspect-delay' expired";
 
 /// The changes that an action has made to the channels of its connection.
 #[derive(Debug, Default)]
-pub(crate) struct Said {
+pub(crate) struct ChannelChanges {
     /// The bytes under inspection, if the action has changed them.
     pub edited: Option<Vec<u8>>,
     /// Bytes to send ahead of those: to the server, and to the client.
@@ -43,7 +43,7 @@ pub(crate) struct Said {
 #[derive(Default)]
 pub(crate) struct Inspection<'s> {
     /// The connection from which more bytes can be read.
-    pub stream: Option<&'s mut Stream>,
+    pub stream: Option<&'s mut Transport>,
     /// The end of `inspect-delay`: the action waits for nothing beyond it.
     pub deadline: Option<clock::Millis>,
 }
@@ -60,38 +60,44 @@ impl Inspection<'_> {
     }
 
     /// Appends the next input to the bytes under inspection. `false`: there is no more.
-    async fn more(&mut self, txn: &Transaction, received: Received<'_>, said: &mut Said) -> bool {
+    async fn read_more(
+        &mut self,
+        txn: &Transaction,
+        received: Received<'_>,
+        changes: &mut ChannelChanges,
+    ) -> bool {
         // The client may send nothing more until it has a response.
-        if txn.trace.is_none() && self.send(&mut said.sent[1]).await.is_err() {
+        if txn.trace.is_none() && self.send(&mut changes.sent[1]).await.is_err() {
             return false;
         }
-        let known = said.edited.as_deref().unwrap_or(received.payload.unwrap_or_default().data);
-        let may_read = txn.trace.is_none() && known.len() < txn.world.config.global.tune.buffer;
+        let known = changes.edited.as_deref().unwrap_or(received.payload.unwrap_or_default().data);
+        let may_read =
+            txn.trace.is_none() && known.len() < txn.generation.config.global.tune.buffer;
         let Some(stream) = self.stream.as_mut().filter(|_| may_read) else { return false };
         // The total must fit into the buffer that it goes back to.
         let mut all = Buffer::default();
         all.replace(known);
         let read = all.fill(*stream).await;
-        said.is_broken |= read.is_err();
+        changes.is_broken |= read.is_err();
         if !matches!(read, Ok(1..)) {
             return false;
         }
-        said.edited = Some(all.bytes().to_vec());
+        changes.edited = Some(all.bytes().to_vec());
         true
     }
 
     /// Keeps reading input while the action waits for something else.
-    async fn during<T>(
+    async fn read_during<T>(
         &mut self,
         mut waiting: impl Future<Output = T> + Unpin,
         (txn, received): (&Transaction, Received<'_>),
-        said: &mut Said,
+        changes: &mut ChannelChanges,
     ) -> T {
         loop {
             tokio::select! {
                 biased;
                 done = &mut waiting => return done,
-                true = self.more(txn, received, said) => {}
+                true = self.read_more(txn, received, changes) => {}
             }
         }
     }
@@ -103,41 +109,50 @@ pub(crate) async fn run(
     txn: &mut Transaction,
     received: Received<'_>,
     timer: &mut Timer,
-    said: &mut Said,
+    changes: &mut ChannelChanges,
     inspection: Inspection<'_>,
 ) -> Verdict<'static> {
     let of_response = txn.response.status() != 0;
-    let verdict = verdict(action, txn, received, timer, said, inspection).await;
-    refusal(txn, of_response, None).unwrap_or(verdict)
+    let verdict = run_to_verdict(action, txn, received, timer, changes, inspection).await;
+    check_rule_error(txn, of_response, None).unwrap_or(verdict)
 }
 
-async fn verdict(
+async fn run_to_verdict(
     action: &Action,
     txn: &mut Transaction,
     received: Received<'_>,
     timer: &mut Timer,
-    said: &mut Said,
+    changes: &mut ChannelChanges,
     mut inspection: Inspection<'_>,
 ) -> Verdict<'static> {
-    let Action::Script { name, arguments, proxy } = action else { return Verdict::Go };
+    let Action::Script { name, arguments, proxy } = action else { return Verdict::Continue };
     loop {
-        let Some(scripts) = txn.world.config.global.scripts.clone() else { return Verdict::Go };
-        let Some(run) = scripts.begin(Kind::Action, name, here()) else {
-            failed(txn, name, "it cannot be started");
-            return Verdict::Go;
+        let Some(scripts) = txn.generation.config.global.scripts.clone() else {
+            return Verdict::Continue;
         };
-        let mut wakes = None;
+        let Some(run) = scripts.begin(Kind::Action, name, current_number()) else {
+            report_failure(txn, name, "it cannot be started");
+            return Verdict::Continue;
+        };
+        let mut wake_time = None;
         let about = (&mut *txn, received);
-        let results = (&mut wakes, &mut *said);
-        let going = run.drive(async |run| {
-            go(run, (name, arguments, proxy.as_deref()), about, timer, results, &mut inspection)
-                .await
+        let results = (&mut wake_time, &mut *changes);
+        let running = run.drive(async |run| {
+            drive_action(
+                run,
+                (name, arguments, proxy.as_deref()),
+                about,
+                timer,
+                results,
+                &mut inspection,
+            )
+            .await
         });
-        let code = match going.await {
-            Ended::Code(code) => code,
-            Ended::Reply(reply) => {
+        let code = match running.await {
+            Outcome::Code(code) => code,
+            Outcome::Reply(reply) => {
                 let body = reply.and_then(|reply| self::reply(txn, &reply));
-                return Verdict::Answer { body, denied: false };
+                return Verdict::Respond { body, denied: false };
             }
         };
         let response = txn.response.status() != 0;
@@ -148,81 +163,85 @@ async fn verdict(
             2 => {
                 let deadline = inspection.deadline.unwrap_or(clock::NEVER);
                 if clock::now() >= deadline {
-                    failed(txn, name, TOO_LATE);
-                    return Verdict::Go;
+                    report_failure(txn, name, INSPECT_DELAY_EXPIRED);
+                    return Verdict::Continue;
                 }
                 // Let other tasks run: the script may be waiting for one of them.
                 tokio::task::yield_now().await;
-                let again = deadline.min(clock::now() + wakes.unwrap_or(AGAIN));
-                if timer.within(again, inspection.more(txn, received, said)).await == Ok(false) {
-                    timer.until(again).await;
+                let wake_at = deadline.min(clock::now() + wake_time.unwrap_or(DEFAULT_WAKE_TIME));
+                if timer.within(wake_at, inspection.read_more(txn, received, changes)).await
+                    == Ok(false)
+                {
+                    timer.until(wake_at).await;
                 }
-                if timer.cut().is_some() {
-                    return Verdict::Answer { body: None, denied: false };
+                if timer.cancellation().is_some() {
+                    return Verdict::Respond { body: None, denied: false };
                 }
                 continue;
             }
             3 => (if response { 502 } else { 500 }, false),
-            6 => return Verdict::Answer { body: None, denied: false },
+            6 => return Verdict::Respond { body: None, denied: false },
             5 => (if response { 502 } else { 403 }, true),
             7 => (if response { 502 } else { 400 }, false),
-            _ => return Verdict::Go,
+            _ => return Verdict::Continue,
         };
-        return Verdict::Answer { body: local_response::error(txn, status), denied };
+        return Verdict::Respond { body: local_response::error(txn, status), denied };
     }
 }
 
 /// Runs an action of `http-after-response`, which cannot wait.
-pub(crate) fn run_at_once(
+pub(crate) fn run_without_waiting(
     action: &Action,
     txn: &mut Transaction,
     received: Received<'_>,
 ) -> Verdict<'static> {
-    let Action::Script { name, arguments, proxy } = action else { return Verdict::Go };
-    let world = std::sync::Arc::clone(&txn.world);
-    let Some(scripts) = &world.config.global.scripts else { return Verdict::Go };
-    let Some(mut run) = scripts.begin(Kind::Action, name, here()) else { return Verdict::Go };
+    let Action::Script { name, arguments, proxy } = action else { return Verdict::Continue };
+    let generation = std::sync::Arc::clone(&txn.generation);
+    let Some(scripts) = &generation.config.global.scripts else { return Verdict::Continue };
+    let Some(mut run) = scripts.begin(Kind::Action, name, current_number()) else {
+        return Verdict::Continue;
+    };
     run.hurry();
-    let given = given(name, arguments, txn);
-    let mut own = kept(&txn.plain());
-    let mut stage = Stage::new(&world, About::Rule(txn, received));
-    stage.of_response = true;
-    stage.proxy = proxy.as_deref();
-    let step = run.go(&mut stage, &mut own, given);
-    keep(&txn.plain(), own);
-    let ended = Ended::of(step, txn, name).break_value().unwrap_or_else(|| {
-        failed(txn, name, "yield not allowed");
-        Ended::Code(0)
+    let args = initial_args(name, arguments, txn);
+    let mut priv_value = take_priv(&txn.plain_inputs());
+    let mut context = ScriptContext::new(&generation, Subject::Rule(txn, received));
+    context.of_response = true;
+    context.proxy = proxy.as_deref();
+    let step = run.go(&mut context, &mut priv_value, args);
+    store_priv(&txn.plain_inputs(), priv_value);
+    let outcome = Outcome::of(step, txn, name).break_value().unwrap_or_else(|| {
+        report_failure(txn, name, "yield not allowed");
+        Outcome::Code(0)
     });
-    if let Some(refused) = refusal(txn, false, None) {
+    if let Some(refused) = check_rule_error(txn, false, None) {
         return refused;
     }
-    let body = match ended {
-        Ended::Code(1 | 4) => return Verdict::Pass,
-        Ended::Code(3 | 5 | 7) => local_response::error(txn, 500),
-        Ended::Code(6) => None,
-        Ended::Code(_) => return Verdict::Go,
-        Ended::Reply(it) => it.and_then(|it| reply(txn, &it)),
+    let body = match outcome {
+        Outcome::Code(1 | 4) => return Verdict::Pass,
+        Outcome::Code(3 | 5 | 7) => local_response::error(txn, 500),
+        Outcome::Code(6) => None,
+        Outcome::Code(_) => return Verdict::Continue,
+        Outcome::Reply(it) => it.and_then(|it| reply(txn, &it)),
     };
-    Verdict::Answer { body, denied: false }
+    Verdict::Respond { body, denied: false }
 }
 
 /// The arguments with which a run starts.
-fn given(name: &str, arguments: &[String], txn: &Transaction) -> Vec<Datum> {
-    let mut given: Vec<Datum> = vec!["action".into(), name.into(), txn.record.http.into()];
-    given.extend(arguments.iter().map(|text| Datum::from(&*sample::raw::show(text.as_bytes()))));
-    given
+fn initial_args(name: &str, arguments: &[String], txn: &Transaction) -> Vec<Datum> {
+    let mut args: Vec<Datum> = vec!["action".into(), name.into(), txn.record.http.into()];
+    args.extend(arguments.iter().map(|text| Datum::from(&*sample::raw::show(text.as_bytes()))));
+    args
 }
 
 /// How a run ended.
-enum Ended {
+enum Outcome {
     /// With a code of the `act` class.
     Code(i64),
     /// The request ends, with this response or without one.
     Reply(Option<Datum>),
 }
 
-impl Ended {
+impl Outcome {
     /// Breaks if the run ends with this step; a failure is logged.
     fn of(step: Step, txn: &Transaction, name: &str) -> ControlFlow<Self, Step> {
         let code = |value: Option<&Datum>| Self::Code(value.and_then(Datum::int).unwrap_or(0));
@@ -232,7 +251,7 @@ impl Ended {
             Step::Wait(what, _) if what == "close" => Self::Reply(None),
             Step::Wait(what, mut values) if what == "reply" => Self::Reply(values.pop()),
             Step::Failed(why) => {
-                failed(txn, name, &why);
+                report_failure(txn, name, &why);
                 Self::Code(0)
             }
             Step::Wait(..) | Step::Yield => return ControlFlow::Continue(step),
@@ -240,54 +259,55 @@ impl Ended {
     }
 }
 
-async fn go(
+async fn drive_action(
     mut run: Driven<'_>,
     (name, arguments, proxy): (&str, &[String], Option<&str>),
     (txn, received): (&mut Transaction, Received<'_>),
     timer: &mut Timer,
-    (wakes, said): (&mut Option<clock::Millis>, &mut Said),
+    (wake_time, changes): (&mut Option<clock::Millis>, &mut ChannelChanges),
     inspection: &mut Inspection<'_>,
-) -> Ended {
+) -> Outcome {
     let mut waits = Waits::default();
-    let mut answers = given(name, arguments, txn);
+    let mut resume_args = initial_args(name, arguments, txn);
     loop {
         // The head of a request may have arrived while the script waited.
-        if txn.opening == Opening::Unread
-            && let Some(bytes) = &said.edited
+        if txn.inspect_state == InspectState::Unparsed
+            && let Some(bytes) = &changes.edited
         {
-            txn.read_opening(bytes);
+            txn.parse_leading_request(bytes);
         }
-        let world = std::sync::Arc::clone(&txn.world);
-        let mut own = kept(&txn.plain());
-        let about = About::Rule(txn, received);
-        let mut stage = Stage::new(&world, about);
-        stage.of_response = name.starts_with("tcp-res") || name.starts_with("http-res");
-        stage.proxy = proxy;
-        stage.said = std::mem::take(said);
-        let step = run.go(&mut stage, &mut own, answers);
-        *wakes = stage.wakes.or(*wakes);
-        *said = stage.said;
-        keep(&txn.plain(), own);
-        answers = match Ended::of(waits.follow(step), txn, name) {
-            ControlFlow::Break(ended) => return ended,
+        let generation = std::sync::Arc::clone(&txn.generation);
+        let mut priv_value = take_priv(&txn.plain_inputs());
+        let about = Subject::Rule(txn, received);
+        let mut context = ScriptContext::new(&generation, about);
+        context.of_response = name.starts_with("tcp-res") || name.starts_with("http-res");
+        context.proxy = proxy;
+        context.changes = std::mem::take(changes);
+        let step = run.go(&mut context, &mut priv_value, resume_args);
+        *wake_time = context.wake_time.or(*wake_time);
+        *changes = context.changes;
+        store_priv(&txn.plain_inputs(), priv_value);
+        resume_args = match Outcome::of(waits.observe(step), txn, name) {
+            ControlFlow::Break(outcome) => return outcome,
             ControlFlow::Continue(Step::Wait(what, values)) => match &*what {
                 "more" => {
                     let deadline = inspection.deadline.unwrap_or_default();
-                    let more = timer.within(deadline, inspection.more(txn, received, said)).await;
+                    let more =
+                        timer.within(deadline, inspection.read_more(txn, received, changes)).await;
                     vec![(more == Ok(true)).into()]
                 }
                 // A dry run neither waits nor contacts other hosts.
-                _ if txn.leaves_out() => return Ended::Code(0),
+                _ if txn.skip_in_dry_run() => return Outcome::Code(0),
                 _ => {
                     let deadline = inspection.deadline.unwrap_or(clock::NEVER);
-                    let waiting = pin!(waits.answer(&what, &values));
-                    let waiting = inspection.during(waiting, (txn, received), said);
+                    let waiting = pin!(waits.perform(&what, &values));
+                    let waiting = inspection.read_during(waiting, (txn, received), changes);
                     match timer.within(deadline, waiting).await {
-                        Ok(answer) => answer,
-                        Err(_) if timer.cut().is_some() => return Ended::Reply(None),
+                        Ok(result) => result,
+                        Err(_) if timer.cancellation().is_some() => return Outcome::Reply(None),
                         Err(_) => {
-                            failed(txn, name, TOO_LATE);
-                            return Ended::Code(0);
+                            report_failure(txn, name, INSPECT_DELAY_EXPIRED);
+                            return Outcome::Code(0);
                         }
                     }
                 }
@@ -301,18 +321,22 @@ async fn go(
 }
 
 /// Logs why an action has failed. A request action may enforce access control, so the request is refused.
-fn failed(txn: &Transaction, name: &str, why: &str) {
+fn report_failure(txn: &Transaction, name: &str, why: &str) {
     if name.starts_with("http-req") || name.starts_with("tcp-req") {
         txn.record.rule_error.set(Some(RuleError::Script));
     }
     // The name is prefixed with the kind of rule.
     let name = name.rsplit(' ').next().unwrap_or_default();
-    complain(&txn.world, &format!("Lua function '{name}': {why}."));
+    log_error(&txn.generation, &format!("Lua function '{name}': {why}."));
 }
 
 /// Starts the head of a script's response. A status that cannot be final, such as a `100` that the script has copied,
 /// must not become a success.
-pub(super) fn begin_answer(head: &mut http::Head, status: Option<&Datum>, reason: Option<&Datum>) {
+pub(super) fn start_response(
+    head: &mut http::Head,
+    status: Option<&Datum>,
+    reason: Option<&Datum>,
+) {
     let (status, reason) = match u16::try_from(status.and_then(Datum::int).unwrap_or(200)) {
         Ok(status @ 200..=599) => (status, reason.and_then(Datum::text)),
         _ => (500, None),
@@ -328,7 +352,7 @@ pub(super) fn reply(txn: &mut Transaction, reply: &Datum) -> Option<Body> {
     }
     let body = reply.get("body").and_then(Datum::text).unwrap_or_default();
     let head = &mut txn.response;
-    begin_answer(head, reply.get("status"), reply.get("reason"));
+    start_response(head, reply.get("status"), reply.get("reason"));
     for (name, values) in reply.get("headers").into_iter().flat_map(Datum::entries) {
         let Some(name) = name.text() else { continue };
         for value in values.entries().iter().filter_map(|(_, value)| value.text()) {

@@ -12,12 +12,12 @@ use http::{Head, Version, h1};
 use lua::Datum;
 use proxy_transport::side::Side;
 use proxy_transport::tls;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::host::headers;
-use super::wait::{CONNECT, FOREVER, LARGEST, PAUSE, connect, plain_host};
-use crate::state::World;
+use super::wait::{CONNECT_TIMEOUT, FOREVER, MAX_READ, MAX_RETRY_PAUSE, connect, plain_host};
+use crate::state::Generation;
 use crate::state::control::ControlPlane;
 use crate::upstream::fetch;
 
@@ -35,26 +35,26 @@ enum Failure {
     /// The request was not sent.
     Unsent,
     /// The server has closed, or its response is invalid.
-    Broken,
+    BadResponse,
     /// The server was inactive for the script's `timeout`.
-    Silent,
+    Timeout,
 }
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        if error.kind() == io::ErrorKind::TimedOut { Self::Silent } else { Self::Broken }
+        if error.kind() == io::ErrorKind::TimedOut { Self::Timeout } else { Self::BadResponse }
     }
 }
 
 /// Sends a request; the arguments are its method and a table of parameters. Without a response, returns an error page,
 /// as HAProxy does.
-pub(super) async fn ask(args: &[Datum]) -> Vec<Datum> {
-    let [method, about, ..] = args else { return vec![Datum::Nil] };
-    let (head, body) = exchange(method, about).await.unwrap_or_else(|failure| {
+pub(super) async fn perform_request(args: &[Datum]) -> Vec<Datum> {
+    let [method, params, ..] = args else { return vec![Datum::Nil] };
+    let (head, body) = exchange(method, params).await.unwrap_or_else(|failure| {
         let status = match failure {
             Failure::Unsent => 503,
-            Failure::Broken => 502,
-            Failure::Silent => 504,
+            Failure::BadResponse => 502,
+            Failure::Timeout => 504,
         };
         let mut head = Head::default();
         let page = crate::txn::local_response::page(&mut head, status);
@@ -77,28 +77,31 @@ static CONTROL: RwLock<Option<&'static dyn ControlPlane>> = RwLock::new(None);
 /// `httpclient.resolvers.prefer`
 static IPV4_FIRST: RwLock<Option<bool>> = RwLock::new(None);
 /// `httpclient.retries` and `httpclient.timeout.connect`
-static TRIES: RwLock<(u32, Duration)> = RwLock::new((RETRIES, CONNECT));
+static RETRY_SETTINGS: RwLock<(u32, Duration)> = RwLock::new((RETRIES, CONNECT_TIMEOUT));
 
 /// Applies the `httpclient.*` settings of a generation.
-pub(crate) fn configure(world: &World) {
-    let config = &world.config;
-    *CONTROL.write().unwrap_or_else(PoisonError::into_inner) = world.process.control;
+pub(crate) fn configure(generation: &Generation) {
+    let config = &generation.config;
+    *CONTROL.write().unwrap_or_else(PoisonError::into_inner) = generation.process.control;
     let global = &config.global;
-    let section = config.resolvers_of_own_requests();
+    let section = config.http_client_resolvers();
     *RESOLVERS.write().unwrap_or_else(PoisonError::into_inner) =
         section.filter(|_| global.scripts.is_some()).cloned().map(Arc::new);
-    *IPV4_FIRST.write().unwrap_or_else(PoisonError::into_inner) = global.own_ipv4_first;
-    let limit = global.own_connect_timeout.unwrap_or(CONNECT);
-    *TRIES.write().unwrap_or_else(PoisonError::into_inner) =
-        (global.own_retries.unwrap_or(RETRIES), if limit.is_zero() { FOREVER } else { limit });
-    let (trusting, authorities) = (global.tls.trusting_scripts, &global.tls.authorities_of_scripts);
+    *IPV4_FIRST.write().unwrap_or_else(PoisonError::into_inner) = global.http_client_prefer_ipv4;
+    let limit = global.http_client_connect_timeout.unwrap_or(CONNECT_TIMEOUT);
+    *RETRY_SETTINGS.write().unwrap_or_else(PoisonError::into_inner) = (
+        global.http_client_retries.unwrap_or(RETRIES),
+        if limit.is_zero() { FOREVER } else { limit },
+    );
+    let (skips_verify, ca_files) =
+        (global.tls.http_client_no_verify, &global.tls.http_client_ca_file);
     let settings = ClientTls {
         traffic: true,
-        verify: if trusting { Verify::None } else { Verify::Required },
-        authorities: authorities.clone(),
+        verify: if skips_verify { Verify::None } else { Verify::Required },
+        ca_file: ca_files.clone(),
         ..ClientTls::default()
     };
-    let wanted = global.scripts.is_some().then(|| tls::connecting(&settings).ok()).flatten();
+    let wanted = global.scripts.is_some().then(|| tls::new_connector(&settings).ok()).flatten();
     *TLS.write().unwrap_or_else(PoisonError::into_inner) = wanted;
 }
 
@@ -107,9 +110,9 @@ fn client_tls() -> Option<Arc<tls::Connector>> {
     TLS.read().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
-async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Failure> {
+async fn exchange(method: &Datum, params: &Datum) -> Result<(Head, Vec<u8>), Failure> {
     let text = |name: &str| {
-        let text = about.get(name).and_then(Datum::text);
+        let text = params.get(name).and_then(Datum::text);
         text.map(|text| String::from_utf8_lossy(&text).into_owned())
     };
     let url = text("url").ok_or(Failure::Unsent)?;
@@ -122,7 +125,7 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
     // As in HAProxy, user and password are not used.
     let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
     let method = method.text().unwrap_or_default();
-    let mut request = request(&method, host, path, about);
+    let mut request = request(&method, host, path, params);
     let secured = scheme.eq_ignore_ascii_case("https");
     let tls = if secured { Some(client_tls().ok_or(Failure::Unsent)?) } else { None };
     // The URL gives the server's address, and `Host` the name to verify.
@@ -130,26 +133,26 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
     let name = Some(probe::tls::without_port(&name));
     let tls = tls.as_ref().map(|tls| (tls, name));
     let port = host.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-    let usual = if secured { 443 } else { 80 };
+    let default_port = if secured { 443 } else { 80 };
     let addresses = match text("dst") {
         Some(address) => {
             // `Server:get_addr` writes IPv6 without brackets.
             let has_port = address.contains(['/', '@'])
                 || address.parse::<SocketAddr>().is_ok()
                 || address.rsplit_once(':').is_some_and(|(ip, _)| ip.parse::<IpAddr>().is_ok());
-            vec![(address, if has_port { None } else { port.or(Some(usual)) })]
+            vec![(address, if has_port { None } else { port.or(Some(default_port)) })]
         }
         None => {
             let name = host.strip_suffix(&format!(":{}", port.unwrap_or_default())).unwrap_or(host);
             let name = plain_host(name).ok_or(Failure::Unsent)?;
-            let found = look_up(name, port.unwrap_or(usual)).await;
+            let found = look_up(name, port.unwrap_or(default_port)).await;
             found.iter().map(|address| (address.to_string(), None)).collect()
         }
     };
     if addresses.is_empty() {
         return Err(Failure::Unsent);
     }
-    let body = about.get("body").and_then(Datum::text);
+    let body = params.get("body").and_then(Datum::text);
     // A script that forwards a request may copy its framing headers too.
     request.remove(b"content-length");
     request.remove(b"transfer-encoding");
@@ -160,33 +163,33 @@ async fn exchange(method: &Datum, about: &Datum) -> Result<(Head, Vec<u8>), Fail
     let mut out = Vec::new();
     h1::write_head(&request, &mut out);
     out.extend_from_slice(&body.unwrap_or_default());
-    let time = about.get("timeout").and_then(Datum::int).filter(|it| *it > 0);
-    let silence = time.map_or(FOREVER, |time| Duration::from_millis(time as u64));
-    let mut side = deliver(&addresses, tls, &method, &out, silence).await?;
-    let answer = fetch::answer(&mut side, &method, LARGEST, Some(silence)).await?;
+    let time = params.get("timeout").and_then(Datum::int).filter(|it| *it > 0);
+    let idle_timeout = time.map_or(FOREVER, |time| Duration::from_millis(time as u64));
+    let mut side = send_with_retries(&addresses, tls, &method, &out, idle_timeout).await?;
+    let response = fetch::read_response(&mut side, &method, MAX_READ, Some(idle_timeout)).await?;
     // A graceful close would hold our port for a minute: use it only if the request is still being sent.
     if side.backlog().is_some()
-        && let Some(options) = side.stream.options()
+        && let Some(options) = side.transport.options()
     {
         sys::closing::in_order(&*options);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Sends a request until a response starts to arrive, or no retry is left.
-async fn deliver(
+async fn send_with_retries(
     addresses: &[Address],
     tls: Tls<'_>,
     method: &[u8],
     request: &[u8],
-    silence: Duration,
+    idle_timeout: Duration,
 ) -> Result<Side, Failure> {
-    let (mut retries, limit) = *TRIES.read().unwrap_or_else(PoisonError::into_inner);
+    let (mut retries, limit) = *RETRY_SETTINGS.read().unwrap_or_else(PoisonError::into_inner);
     loop {
-        let next = Instant::now() + limit.min(PAUSE);
-        let failure = match reach(addresses, tls, limit).await {
+        let next = Instant::now() + limit.min(MAX_RETRY_PAUSE);
+        let failure = match connect_any(addresses, tls, limit).await {
             None => Failure::Unsent,
-            Some(stream) => match send(stream, request, silence).await {
+            Some(stream) => match send(stream, request, idle_timeout).await {
                 Ok(side) => return Ok(side),
                 // The server may have executed the request.
                 Err(error) if method == b"POST" => return Err(error.into()),
@@ -201,7 +204,7 @@ async fn deliver(
 }
 
 /// Connects to the first address that accepts. `limit` is the timeout for each.
-async fn reach(addresses: &[Address], tls: Tls<'_>, limit: Duration) -> Option<Stream> {
+async fn connect_any(addresses: &[Address], tls: Tls<'_>, limit: Duration) -> Option<Transport> {
     for (address, port) in addresses {
         if let Ok(Ok(stream)) = timeout(limit, connect(address, *port, tls)).await {
             return Some(stream);
@@ -211,22 +214,22 @@ async fn reach(addresses: &[Address], tls: Tls<'_>, limit: Duration) -> Option<S
 }
 
 /// Sends a request, and waits for the first bytes of the response.
-async fn send(stream: Stream, request: &[u8], silence: Duration) -> io::Result<Side> {
+async fn send(stream: Transport, request: &[u8], idle_timeout: Duration) -> io::Result<Side> {
     let mut side = Side::new(stream);
     // If the request is cancelled, the kernel must not deliver it later.
-    side.stream.reset_on_drop();
-    timeout(silence, side.stream.send(request)).await??;
-    match timeout(silence, side.input.fill(&mut side.stream)).await?? {
+    side.transport.reset_on_drop();
+    timeout(idle_timeout, side.transport.send(request)).await??;
+    match timeout(idle_timeout, side.input.fill(&mut side.transport)).await?? {
         0 => Err(io::ErrorKind::UnexpectedEof.into()),
         _ => Ok(side),
     }
 }
 
 /// Builds a head with the script's headers, and defaults for those that it has left out.
-fn request(method: &[u8], host: &str, path: &str, about: &Datum) -> Head {
+fn request(method: &[u8], host: &str, path: &str, params: &Datum) -> Head {
     let target = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     let mut request = Head::request(method, target.as_bytes(), Version::Http11);
-    for (name, values) in about.get("headers").into_iter().flat_map(Datum::entries) {
+    for (name, values) in params.get("headers").into_iter().flat_map(Datum::entries) {
         let Some(name) = name.text() else { continue };
         for value in values.entries().iter().filter_map(|(_, value)| value.text()) {
             request.add(&name, &value);

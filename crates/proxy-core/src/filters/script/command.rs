@@ -4,49 +4,55 @@ use std::cell::RefCell;
 use std::sync::Arc;
 
 use lua::{Datum, Kind, Step};
-use proxy_io::thread::here;
+use proxy_io::thread::current_number;
 
-use super::complain;
-use super::host::{About, Stage};
-use super::wait::{LARGEST, Waits};
-use crate::state::World;
+use super::host::{ScriptContext, Subject};
+use super::log_error;
+use super::wait::{MAX_READ, Waits};
+use crate::state::Generation;
 
 /// The command that these words begin with, if a script has registered one.
-pub fn find(world: &World, words: &[String]) -> Option<Arc<str>> {
-    let scripts = world.config.global.scripts.as_ref()?;
-    let begins = |name: &str| {
-        let mut said = words.iter();
-        name.split(' ').all(|word| said.next().is_some_and(|it| it == word))
+pub fn find(generation: &Generation, words: &[String]) -> Option<Arc<str>> {
+    let scripts = generation.config.global.scripts.as_ref()?;
+    let is_prefix = |name: &str| {
+        let mut typed = words.iter();
+        name.split(' ').all(|word| typed.next().is_some_and(|it| it == word))
     };
     let commands = scripts.functions().iter().filter(|function| function.kind == Kind::Command);
-    commands.map(|function| &function.name).find(|name| begins(name)).map(Arc::clone)
+    commands.map(|function| &function.name).find(|name| is_prefix(name)).map(Arc::clone)
 }
 
 /// The help entries of the scripts' commands: keywords and usage.
-pub fn help(world: &World) -> Vec<(String, String)> {
-    let functions = world.config.global.scripts.iter().flat_map(|scripts| scripts.functions());
+pub fn help(generation: &Generation) -> Vec<(String, String)> {
+    let functions = generation.config.global.scripts.iter().flat_map(|scripts| scripts.functions());
     let commands = functions.filter(|function| function.kind == Kind::Command);
     commands.map(|function| (function.name.to_string(), function.usage.clone())).collect()
 }
 
 /// Runs a command, and returns its output. The script gets no further input from the client.
-pub async fn run(world: &Arc<World>, name: &str, words: &[String]) -> String {
-    let scripts = world.config.global.scripts.as_ref();
-    let Some(mut run) = scripts.and_then(|all| all.begin(Kind::Command, name, here())) else {
+pub async fn run(generation: &Arc<Generation>, name: &str, words: &[String]) -> String {
+    let scripts = generation.config.global.scripts.as_ref();
+    let Some(mut run) = scripts.and_then(|all| all.begin(Kind::Command, name, current_number()))
+    else {
         return String::new();
     };
-    let (mut waits, mut own, mut out) = (Waits::default(), None, Vec::new());
-    let said = words.iter().map(|word| word.as_str().into());
-    let mut answers: Vec<Datum> = ["command".into(), name.into()].into_iter().chain(said).collect();
+    let (mut waits, mut priv_value, mut out) = (Waits::default(), None, Vec::new());
+    let typed = words.iter().map(|word| word.as_str().into());
+    let mut resume_args: Vec<Datum> =
+        ["command".into(), name.into()].into_iter().chain(typed).collect();
     let variables = RefCell::default();
-    while out.len() < LARGEST {
-        let step = world.without_connection(&variables, |inputs| {
-            run.go(&mut Stage::new(world, About::Look(inputs)), &mut own, answers)
+    while out.len() < MAX_READ {
+        let step = generation.without_connection(&variables, |inputs| {
+            run.go(
+                &mut ScriptContext::new(generation, Subject::Expression(inputs)),
+                &mut priv_value,
+                resume_args,
+            )
         });
-        answers = match waits.follow(step) {
+        resume_args = match waits.observe(step) {
             Step::Done(_) => break,
             Step::Failed(why) => {
-                complain(world, &format!("Lua cli '{name}': {why}."));
+                log_error(generation, &format!("Lua cli '{name}': {why}."));
                 break;
             }
             Step::Yield => {
@@ -61,7 +67,7 @@ pub async fn run(world: &Arc<World>, name: &str, words: &[String]) -> String {
                     vec![Datum::Int(text.len() as i64)]
                 }
                 "receive" | "line" => vec!["".into()],
-                _ => waits.answer(&what, &values).await,
+                _ => waits.perform(&what, &values).await,
             },
         };
     }

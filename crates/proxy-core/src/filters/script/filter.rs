@@ -10,27 +10,27 @@ use std::sync::Arc;
 use http::h1::{Body, Framing, write_chunk_size};
 use lua::{Datum, Kept, Run, Step};
 use proxy_io::clock::{self, Millis};
-use proxy_io::thread::here;
+use proxy_io::thread::current_number;
 use sample::variables::Variables;
 
-use super::host::{About, Stage};
-use super::{action, complain};
+use super::host::{ScriptContext, Subject};
+use super::{action, log_error};
 use crate::body::compress::{BodyCompressor, after_last_chunk};
 use crate::body::flow::BodyFilter;
-use crate::cache::Copying;
+use crate::cache::CacheWriter;
 use crate::state::ProxyState;
 use crate::state::sessions::Timer;
 use crate::txn::Transaction;
 use crate::txn::conditions::Received;
-use crate::txn::termination::{End, Halt};
+use crate::txn::termination::{Abort, Halt};
 
 /// The delay before a waiting filter is called again, unless it sets a wake time.
-const AGAIN: Millis = 1000;
+const DEFAULT_WAKE_TIME: Millis = 1000;
 /// A filter may hold back this many times `tune.bufsize`. In HAProxy a stream stalls at one.
-const MOST_HELD: usize = 16;
+const MAX_HELD_BUFFERS: usize = 16;
 /// How often a filter is called again immediately although its held data has not shrunk. Its thread is blocked
 /// meanwhile.
-const MOST_REPEATS: usize = 1000;
+const MAX_REPEATS: usize = 1000;
 
 /// The filters of a stream. An extension of the transaction.
 type Shared = Rc<RefCell<Filters>>;
@@ -41,9 +41,9 @@ struct Filters {
     /// The copy of the transaction that filters see while data is forwarded.
     txn: Option<Box<Transaction>>,
     /// The variables of that copy when they were last merged into the stream.
-    known: Variables,
+    synced_variables: Variables,
     /// Whether the response has started.
-    responds: bool,
+    response_started: bool,
 }
 
 #[derive(Debug)]
@@ -51,15 +51,15 @@ struct Filter {
     name: Arc<str>,
     run: Run,
     /// The value of `set_priv`. As in HAProxy, it is separate from that of actions and fetches.
-    kept: Option<Kept>,
+    priv_value: Option<Kept>,
     /// Whether it wants the data of the request and of the response.
-    wants: [bool; 2],
-    over: bool,
+    wants_data: [bool; 2],
+    finished: bool,
 }
 
 /// The result of a filter's callback.
 #[derive(Debug, Default)]
-struct Told {
+struct CallbackResult {
     /// The return value.
     value: Option<i64>,
     /// The message must not be forwarded.
@@ -69,76 +69,79 @@ struct Told {
     /// The response that `txn:done` sends instead.
     reply: Option<Datum>,
     /// The delay after which the filter wants to be called again.
-    wakes: Option<Millis>,
+    wake_time: Option<Millis>,
     /// The data to forward now, and the data that is held back. `None`: everything is forwarded unchanged.
     data: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl Filter {
     /// Calls a callback of the filter. `text` is the data that is available to it.
-    fn tell(
+    fn call(
         &mut self,
         txn: &mut Transaction,
         event: &str,
         response: bool,
         text: Option<&[u8]>,
         ended: bool,
-    ) -> Told {
+    ) -> CallbackResult {
         let args = vec![event.into(), response.into(), text.into(), ended.into()];
-        self.go(txn, args)
+        self.resume(txn, args)
     }
 
-    fn go(&mut self, txn: &mut Transaction, args: Vec<Datum>) -> Told {
-        let mut told = Told::default();
-        if self.over {
-            return told;
+    fn resume(&mut self, txn: &mut Transaction, args: Vec<Datum>) -> CallbackResult {
+        let mut result = CallbackResult::default();
+        if self.finished {
+            return result;
         }
-        let world = Arc::clone(&txn.world);
-        let mut stage = Stage::new(&world, About::Rule(txn, Received::default()));
+        let generation = Arc::clone(&txn.generation);
+        let mut context = ScriptContext::new(&generation, Subject::Rule(txn, Received::default()));
         self.run.renew();
-        let step = self.run.go(&mut stage, &mut self.kept, args);
-        told.wakes = stage.wakes;
+        let step = self.run.go(&mut context, &mut self.priv_value, args);
+        result.wake_time = context.wake_time;
         let why = match step {
             Step::Wait(what, values) if what == "event" => {
                 let mut values = values.into_iter();
                 let mut next = || values.next().unwrap_or_default();
                 let (how, value) = (next(), next());
-                self.wants = [next().is_true(), next().is_true()];
+                self.wants_data = [next().is_true(), next().is_true()];
                 if let (Datum::Text(sent), Datum::Text(left)) = (next(), next()) {
-                    told.data = Some((sent, left));
+                    result.data = Some((sent, left));
                 }
-                told.value = value.int();
+                result.value = value.int();
                 match how.text().as_deref() {
                     Some(b"fails") => value.text(),
                     Some(b"refuses") => {
                         let reply = Some(value).filter(|it| *it != Datum::Nil);
-                        return Told { failed: true, refused: true, reply, ..told };
+                        return CallbackResult { failed: true, refused: true, reply, ..result };
                     }
                     Some(b"waits") => {
                         let name = &self.name;
-                        complain(&world, &format!("Lua filter '{name}': a filter cannot wait."));
-                        return told;
+                        log_error(
+                            &generation,
+                            &format!("Lua filter '{name}': a filter cannot wait."),
+                        );
+                        return result;
                     }
-                    _ => return told,
+                    _ => return result,
                 }
             }
             // The filter's class has declined this stream.
             Step::Done(values) if values.is_empty() => None,
             Step::Done(values) => values.get(1).and_then(Datum::text),
             Step::Failed(why) => {
-                self.over = true;
+                self.finished = true;
                 Some(why.into_bytes())
             }
             Step::Wait(..) | Step::Yield => Some(b"it has stopped".to_vec()),
         };
         if let Some(why) = why {
             let why = String::from_utf8_lossy(&why);
-            complain(&world, &format!("Lua filter '{}': {why}.", self.name));
-            told.failed = true;
+            log_error(&generation, &format!("Lua filter '{}': {why}.", self.name));
+            result.failed = true;
         } else {
-            self.over = true;
+            self.finished = true;
         }
-        told
+        result
     }
 }
 
@@ -146,45 +149,46 @@ impl Filter {
 ///
 /// # Errors
 /// A filter refuses the request.
-pub(crate) fn begin_filters(txn: &mut Transaction, proxy: &ProxyState) -> Result<(), End> {
+pub(crate) fn start_filters(txn: &mut Transaction, proxy: &ProxyState) -> Result<(), Abort> {
     // A dry run has no stream.
-    if proxy.config.script_filters.is_empty() || txn.leaves_out() {
+    if proxy.config.script_filters.is_empty() || txn.skip_in_dry_run() {
         return Ok(());
     }
-    let Some(scripts) = txn.world.config.global.scripts.clone() else { return Ok(()) };
-    let shared = of(txn).cloned().unwrap_or_else(|| {
+    let Some(scripts) = txn.generation.config.global.scripts.clone() else { return Ok(()) };
+    let shared = filters_of(txn).cloned().unwrap_or_else(|| {
         Rc::new(RefCell::new(Filters {
             all: Vec::new(),
             txn: None,
-            known: Variables::default(),
-            responds: false,
+            synced_variables: Variables::default(),
+            response_started: false,
         }))
     });
     txn.extensions.insert(Box::new(Rc::clone(&shared)));
     for line in &proxy.config.script_filters {
-        let Some(run) = scripts.filter(line, here()) else { continue };
+        let Some(run) = scripts.filter(line, current_number()) else { continue };
         let name = Arc::clone(&line.name);
-        let mut filter = Filter { name, run, kept: None, wants: [false; 2], over: false };
+        let mut filter =
+            Filter { name, run, priv_value: None, wants_data: [false; 2], finished: false };
         let http = txn.record.http;
-        if filter.go(txn, vec![line.number.into(), http.into()]).failed {
-            return Err(answer_refusal(txn, None, false));
+        if filter.resume(txn, vec![line.number.into(), http.into()]).failed {
+            return Err(refuse(txn, None, false));
         }
-        let told = filter.tell(txn, "start_analyze", false, None, false);
-        if !filter.over {
+        let result = filter.call(txn, "start_analyze", false, None, false);
+        if !filter.finished {
             shared.borrow_mut().all.push(filter);
         }
-        if told.failed {
-            return Err(answer_refusal(txn, told.reply, false));
+        if result.failed {
+            return Err(refuse(txn, result.reply, false));
         }
     }
     Ok(())
 }
 
 /// What the client gets when a filter refuses a message.
-fn answer_refusal(txn: &mut Transaction, reply: Option<Datum>, response: bool) -> End {
-    txn.letters(if response { b"PH" } else { b"PR" });
+fn refuse(txn: &mut Transaction, reply: Option<Datum>, response: bool) -> Abort {
+    txn.set_termination(if response { b"PH" } else { b"PR" });
     match reply {
-        Some(reply) => End::Answer(action::reply(txn, &reply)),
+        Some(reply) => Abort::Respond(action::reply(txn, &reply)),
         None => txn.error(if response { 502 } else { 400 }),
     }
 }
@@ -193,15 +197,15 @@ fn answer_refusal(txn: &mut Transaction, reply: Option<Datum>, response: bool) -
 ///
 /// # Errors
 /// A filter refuses the response.
-pub(crate) fn begin_filtered_response(txn: &mut Transaction) -> Result<(), End> {
-    let Some(filters) = of(txn).cloned() else { return Ok(()) };
+pub(crate) fn start_response(txn: &mut Transaction) -> Result<(), Abort> {
+    let Some(filters) = filters_of(txn).cloned() else { return Ok(()) };
     let filters = &mut *filters.borrow_mut();
-    filters.give_back(txn);
-    filters.responds = true;
+    filters.merge_variables(txn);
+    filters.response_started = true;
     for filter in &mut filters.all {
-        let told = filter.tell(txn, "start_analyze", true, None, false);
-        if told.failed {
-            return Err(answer_refusal(txn, told.reply, true));
+        let result = filter.call(txn, "start_analyze", true, None, false);
+        if result.failed {
+            return Err(refuse(txn, result.reply, true));
         }
     }
     Ok(())
@@ -216,25 +220,26 @@ pub(crate) async fn filter_head(
     timer: &mut Timer,
     response: bool,
     bodiless: bool,
-) -> Result<(), End> {
-    let Some(filters) = of(txn).cloned() else { return Ok(()) };
+) -> Result<(), Abort> {
+    let Some(filters) = filters_of(txn).cloned() else { return Ok(()) };
     let count = filters.borrow().all.len();
     for at in 0..count {
         loop {
-            let told = {
+            let result = {
                 let filter = &mut filters.borrow_mut().all[at];
-                filter.tell(txn, "http_headers", response, None, bodiless)
+                filter.call(txn, "http_headers", response, None, bodiless)
             };
-            if told.failed {
-                return Err(answer_refusal(txn, told.reply, response));
+            if result.failed {
+                return Err(refuse(txn, result.reply, response));
             }
-            if told.value != Some(0) {
+            if result.value != Some(0) {
                 break;
             }
-            let wakes = clock::now().saturating_add(told.wakes.unwrap_or(AGAIN));
-            timer.until(wakes).await;
-            if txn.cut().is_some() {
-                return Err(End::Close);
+            let wake_at =
+                clock::now().saturating_add(result.wake_time.unwrap_or(DEFAULT_WAKE_TIME));
+            timer.until(wake_at).await;
+            if txn.cancellation().is_some() {
+                return Err(Abort::Close);
             }
         }
     }
@@ -245,12 +250,12 @@ pub(crate) async fn filter_head(
 ///
 /// # Errors
 /// A filter refuses the message.
-pub(crate) fn filter_end(txn: &mut Transaction, response: bool, body: &[u8]) -> Result<(), End> {
-    if let Some(mut sieve) = Sieve::new(txn, response, Framing::None)
-        && sieve.pass(body.to_vec(), true).is_none()
+pub(crate) fn filter_end(txn: &mut Transaction, response: bool, body: &[u8]) -> Result<(), Abort> {
+    if let Some(mut filter) = LuaBodyFilter::new(txn, response, Framing::None)
+        && filter.run_filters(body.to_vec(), true).is_none()
     {
-        let end = answer_refusal(txn, sieve.reply.take(), response);
-        txn.halted(if response { Halt::BadServer } else { Halt::BadClient }, b'H');
+        let end = refuse(txn, filter.reply.take(), response);
+        txn.record_halt(if response { Halt::BadServer } else { Halt::BadClient }, b'H');
         return Err(end);
     }
     Ok(())
@@ -258,50 +263,50 @@ pub(crate) fn filter_end(txn: &mut Transaction, response: bool, body: &[u8]) -> 
 
 impl Filters {
     /// Updates the copy of the transaction that filters use while data is forwarded.
-    fn lend(&mut self, txn: &Transaction) {
-        self.give_back(txn);
-        let own = self.txn.get_or_insert_with(|| {
-            let (world, front) = (Arc::clone(&txn.world), Arc::clone(&txn.front));
-            Box::new(Transaction::new(world, front, txn.client.clone(), txn.record.http))
+    fn copy_transaction(&mut self, txn: &Transaction) {
+        self.merge_variables(txn);
+        let snapshot = self.txn.get_or_insert_with(|| {
+            let (generation, front) = (Arc::clone(&txn.generation), Arc::clone(&txn.front));
+            Box::new(Transaction::new(generation, front, txn.client.clone(), txn.record.http))
         });
-        own.back.clone_from(&txn.back);
-        own.server.clone_from(&txn.server);
-        own.record.clone_from(&txn.record);
-        own.captured_request.clone_from(&txn.captured_request);
-        own.captured_response.clone_from(&txn.captured_response);
-        own.request.clone_from(&txn.request);
-        own.response.clone_from(&txn.response);
-        own.tracked = txn.tracked.lend();
-        self.known.clone_from(&txn.variables.borrow());
-        own.variables.replace(self.known.clone());
+        snapshot.back.clone_from(&txn.back);
+        snapshot.server.clone_from(&txn.server);
+        snapshot.record.clone_from(&txn.record);
+        snapshot.captured_request.clone_from(&txn.captured_request);
+        snapshot.captured_response.clone_from(&txn.captured_response);
+        snapshot.request.clone_from(&txn.request);
+        snapshot.response.clone_from(&txn.response);
+        snapshot.tracked = txn.tracked.borrowed_copy();
+        self.synced_variables.clone_from(&txn.variables.borrow());
+        snapshot.variables.replace(self.synced_variables.clone());
     }
 
     /// Merges the variables that filters have set into the stream's, keeping those that rules have set.
-    fn give_back(&mut self, txn: &Transaction) {
-        let Some(own) = &self.txn else { return };
-        let now = own.variables.borrow();
-        txn.variables.borrow_mut().take_changes(&self.known, &now);
-        self.known.clone_from(&now);
+    fn merge_variables(&mut self, txn: &Transaction) {
+        let Some(snapshot) = &self.txn else { return };
+        let now = snapshot.variables.borrow();
+        txn.variables.borrow_mut().take_changes(&self.synced_variables, &now);
+        self.synced_variables.clone_from(&now);
     }
 
-    fn want(&self, response: bool) -> bool {
-        self.all.iter().any(|filter| filter.wants[usize::from(response)])
+    fn want_data(&self, response: bool) -> bool {
+        self.all.iter().any(|filter| filter.wants_data[usize::from(response)])
     }
 }
 
 /// The framing with which a body is forwarded. It differs from `received` if a filter has changed or removed
 /// `Content-Length`.
-pub(crate) fn framing(txn: &Transaction, response: bool, came: Framing) -> Framing {
-    let Some(filters) = of(txn) else { return came };
+pub(crate) fn framing(txn: &Transaction, response: bool, received: Framing) -> Framing {
+    let Some(filters) = filters_of(txn) else { return received };
     // Only then does a body filter write the body, and enforce the framing of the head.
-    if !matches!(came, Framing::Length(1..)) || !filters.borrow().want(response) {
-        return came;
+    if !matches!(received, Framing::Length(1..)) || !filters.borrow().want_data(response) {
+        return received;
     }
     let head = if response { &txn.response } else { &txn.request };
     match head.get(b"content-length") {
         Some(length) => {
             let length = str::from_utf8(length).ok().and_then(|it| it.parse().ok());
-            length.map_or(came, Framing::Length)
+            length.map_or(received, Framing::Length)
         }
         // There are no chunks in HTTP/1.0.
         None if response && txn.request.version() == http::Version::Http10 => Framing::UntilClose,
@@ -314,22 +319,22 @@ pub(crate) fn end(txn: &mut Transaction) {
     let Some(filters) = txn.extensions.take::<Shared>() else { return };
     let Ok(mut filters) = filters.try_borrow_mut() else { return };
     let filters = &mut *filters;
-    filters.give_back(txn);
-    for response in [false, true].into_iter().take(1 + usize::from(filters.responds)) {
+    filters.merge_variables(txn);
+    for response in [false, true].into_iter().take(1 + usize::from(filters.response_started)) {
         for filter in &mut filters.all {
-            filter.tell(txn, "end_analyze", response, None, true);
+            filter.call(txn, "end_analyze", response, None, true);
         }
     }
 }
 
 /// Splits the cache copies into those of unfiltered data, which `cache::copies` puts first, and the others.
-fn split(copies: &mut [Copying]) -> (&mut [Copying], &mut [Copying]) {
+fn split(copies: &mut [CacheWriter]) -> (&mut [CacheWriter], &mut [CacheWriter]) {
     copies.split_at_mut(copies.partition_point(|copy| copy.is_unfiltered))
 }
 
 /// Passes the data of one direction through the Lua filters.
 #[derive(Debug)]
-struct Sieve {
+struct LuaBodyFilter {
     filters: Shared,
     response: bool,
     event: &'static str,
@@ -344,11 +349,11 @@ struct Sieve {
     reply: Option<Datum>,
 }
 
-impl Sieve {
+impl LuaBodyFilter {
     /// For a body that is forwarded with this framing. `None`: no filter wants its data.
     fn new(txn: &Transaction, response: bool, framing: Framing) -> Option<Box<Self>> {
-        let filters = of(txn).filter(|it| it.borrow().want(response))?;
-        filters.borrow_mut().lend(txn);
+        let filters = filters_of(txn).filter(|it| it.borrow().want_data(response))?;
+        filters.borrow_mut().copy_transaction(txn);
         let event = if txn.record.http { "http_payload" } else { "tcp_payload" };
         let held = vec![Vec::new(); filters.borrow().all.len()];
         let plain = (Body::new(Framing::Chunked), Vec::new());
@@ -366,12 +371,12 @@ impl Sieve {
     }
 
     /// Passes the data through each filter in turn, and returns the result.
-    fn pass(&mut self, mut data: Vec<u8>, ended: bool) -> Option<Vec<u8>> {
+    fn run_filters(&mut self, mut data: Vec<u8>, ended: bool) -> Option<Vec<u8>> {
         self.ended = ended;
         let filters = &mut *self.filters.borrow_mut();
         let txn = filters.txn.as_mut()?;
         for (filter, held) in filters.all.iter_mut().zip(&mut self.held) {
-            if !filter.wants[usize::from(self.response)] && held.is_empty() {
+            if !filter.wants_data[usize::from(self.response)] && held.is_empty() {
                 continue;
             }
             let mut text = std::mem::take(held);
@@ -381,29 +386,31 @@ impl Sieve {
             }
             let mut repeats = 0;
             loop {
-                let told = filter.tell(txn, self.event, self.response, Some(&text), ended);
-                if told.failed {
-                    self.reply = told.reply;
+                let result = filter.call(txn, self.event, self.response, Some(&text), ended);
+                if result.failed {
+                    self.reply = result.reply;
                     return None;
                 }
-                let Some((sent, left)) = told.data else {
+                let Some((sent, left)) = result.data else {
                     data.append(&mut text);
                     break;
                 };
                 let is_no_less = left.len() >= text.len();
                 repeats += usize::from(is_no_less);
-                if repeats > MOST_REPEATS {
+                if repeats > MAX_REPEATS {
                     return None;
                 }
-                let stays = sent.is_empty() && is_no_less;
+                let is_stalled = sent.is_empty() && is_no_less;
                 data.extend_from_slice(&sent);
                 text = left;
                 if text.is_empty() {
                     break;
                 }
-                if stays {
+                if is_stalled {
                     // Data that is held back at the end would never be delivered.
-                    if ended || text.len() / MOST_HELD > txn.world.config.global.tune.buffer {
+                    if ended
+                        || text.len() / MAX_HELD_BUFFERS > txn.generation.config.global.tune.buffer
+                    {
                         return None;
                     }
                     *held = text;
@@ -411,10 +418,10 @@ impl Sieve {
                 }
             }
             if ended && self.event == "http_payload" {
-                let told = filter.tell(txn, "http_end", self.response, None, true);
+                let result = filter.call(txn, "http_end", self.response, None, true);
                 // As in HAProxy, a script error in `http_end` does not truncate a response.
-                if told.refused || told.failed && !self.response {
-                    self.reply = told.reply;
+                if result.refused || result.failed && !self.response {
+                    self.reply = result.reply;
                     return None;
                 }
             }
@@ -450,12 +457,12 @@ impl Sieve {
     }
 }
 
-impl BodyFilter for Sieve {
-    fn take(
+impl BodyFilter for LuaBodyFilter {
+    fn process(
         &mut self,
         (body, input): (&mut Body, &[u8]),
         compressor: Option<&mut BodyCompressor>,
-        copies: &mut [Copying],
+        copies: &mut [CacheWriter],
         out: &mut Vec<u8>,
     ) -> Option<(usize, u64)> {
         if input.is_empty() || body.is_done() {
@@ -475,7 +482,7 @@ impl BodyFilter for Sieve {
         let (length, ended) = (data.len() as u64, body.is_done());
         let (unfiltered, copies) = split(copies);
         unfiltered.iter_mut().for_each(|copy| copy.add(&data));
-        let data = if length > 0 || ended { self.pass(data, ended)? } else { data };
+        let data = if length > 0 || ended { self.run_filters(data, ended)? } else { data };
         match compressor {
             None => {
                 copies.iter_mut().for_each(|copy| copy.add(&data));
@@ -485,7 +492,7 @@ impl BodyFilter for Sieve {
                 let mut plain = std::mem::take(&mut self.plain.1);
                 self.write(&data, ended.then_some(&trailers), &mut plain)?;
                 while !plain.is_empty() && !self.plain.0.is_done() {
-                    let (taken, _) = compressor.take(&mut self.plain.0, &plain, copies, out)?;
+                    let (taken, _) = compressor.compress(&mut self.plain.0, &plain, copies, out)?;
                     plain.drain(..taken);
                 }
                 self.plain.1 = plain;
@@ -494,32 +501,32 @@ impl BodyFilter for Sieve {
         Some((taken, length))
     }
 
-    fn finish(&mut self, copies: &mut [Copying], out: &mut Vec<u8>) -> Option<()> {
+    fn finish(&mut self, copies: &mut [CacheWriter], out: &mut Vec<u8>) -> Option<()> {
         if self.ended {
             return Some(());
         }
-        let data = self.pass(Vec::new(), true)?;
+        let data = self.run_filters(Vec::new(), true)?;
         split(copies).1.iter_mut().for_each(|copy| copy.add(&data));
         self.write(&data, Some(b"\r\n"), out)
     }
 
     fn refresh(&self, txn: &Transaction) {
-        self.filters.borrow_mut().lend(txn);
+        self.filters.borrow_mut().copy_transaction(txn);
     }
 
-    fn answer(&self, txn: &mut Transaction) -> Option<End> {
-        self.reply.as_ref().map(|reply| End::Answer(action::reply(txn, reply)))
+    fn response(&self, txn: &mut Transaction) -> Option<Abort> {
+        self.reply.as_ref().map(|reply| Abort::Respond(action::reply(txn, reply)))
     }
 }
 
 #[inline]
-fn of(txn: &Transaction) -> Option<&Shared> {
+fn filters_of(txn: &Transaction) -> Option<&Shared> {
     txn.extensions.get()
 }
 
 /// Whether filters have started for this request.
 pub(crate) fn are_active(txn: &Transaction) -> bool {
-    of(txn).is_some()
+    filters_of(txn).is_some()
 }
 
 /// The filter for a body that is forwarded with this framing. `None`: no script wants to see it.
@@ -529,5 +536,5 @@ pub(crate) fn for_body(
     response: bool,
     framing: Framing,
 ) -> Option<Box<dyn BodyFilter>> {
-    Sieve::new(txn, response, framing).map(|it| it as _)
+    LuaBodyFilter::new(txn, response, framing).map(|it| it as _)
 }

@@ -12,25 +12,25 @@ use sample::pattern::Regex;
 use sample::variables::{Name, Scope};
 use sample::{Compiler, Expression, Files, NoFiles, Value};
 
-use super::action::Said;
+use super::action::ChannelChanges;
 use super::task::Tasks;
-use super::{Private, datum, table, value};
-use crate::state::World;
+use super::{ScriptState, table, to_datum, to_value};
+use crate::state::Generation;
 use crate::state::control::ControlPlane;
 use crate::txn::Transaction;
 use crate::txn::conditions::Received;
 
 /// How many compiled expressions each thread caches.
-const KEPT: usize = 1024;
+const MAX_CACHED_EXPRESSIONS: usize = 1024;
 /// The maximum size of a public key file, in bytes.
-const LARGEST_KEY: u64 = 65536;
+const MAX_KEY_FILE_SIZE: u64 = 65536;
 /// Scripts load no more keys than this: a token that chooses the path can spell it in many ways.
-const MOST_KEYS: usize = 4096;
+const MAX_KEYS: usize = 4096;
 /// The error for a task that uses the `txn` of an action.
 const NO_REQUEST: &str =
     "a task cannot access a request: read the values that it needs before 'register_task'";
 
-type Answer = Result<Vec<Datum>, String>;
+type CallResult = Result<Vec<Datum>, String>;
 
 thread_local! {
     /// The expressions that scripts have used, by generation, proxy and text.
@@ -38,31 +38,38 @@ thread_local! {
 }
 
 /// The context in which a script runs.
-pub(super) struct Stage<'s> {
-    pub(super) world: &'s World,
-    pub(super) about: About<'s>,
+pub(super) struct ScriptContext<'s> {
+    pub(super) generation: &'s Generation,
+    pub(super) subject: Subject<'s>,
     /// The proxy whose table and servers fetches use by default. `None`: the proxy that has the stream now.
     pub(super) proxy: Option<&'s str>,
     /// `act:wake_time`: when an action wants to be run again, in milliseconds.
-    pub(super) wakes: Option<u64>,
+    pub(super) wake_time: Option<u64>,
     /// The script inspects the response, not the request.
     pub(super) of_response: bool,
     /// The script's changes to the channels.
-    pub(super) said: Said,
+    pub(super) changes: ChannelChanges,
 }
 
-impl<'s> Stage<'s> {
-    pub(super) fn new(world: &'s World, about: About<'s>) -> Self {
-        Self { world, about, proxy: None, wakes: None, of_response: false, said: Said::default() }
+impl<'s> ScriptContext<'s> {
+    pub(super) fn new(generation: &'s Generation, subject: Subject<'s>) -> Self {
+        Self {
+            generation,
+            subject,
+            proxy: None,
+            wake_time: None,
+            of_response: false,
+            changes: ChannelChanges::default(),
+        }
     }
 }
 
 /// What a script may inspect and change.
-pub(super) enum About<'s> {
+pub(super) enum Subject<'s> {
     /// No connection.
-    Nothing,
+    Detached,
     /// An expression is being evaluated: variables change at once, messages only afterwards.
-    Look(&'s Inputs<'s>),
+    Expression(&'s Inputs<'s>),
     /// A rule is running.
     Rule(&'s mut Transaction, Received<'s>),
 }
@@ -110,203 +117,211 @@ impl Args {
     }
 }
 
-impl Host for Stage<'_> {
-    fn call(&mut self, name: &str, args: Vec<Datum>) -> Answer {
+impl Host for ScriptContext<'_> {
+    fn call(&mut self, name: &str, args: Vec<Datum>) -> CallResult {
         let args = Args(args);
         match name {
             "log" => self.log(&args),
             "task" => {
-                self.world.process.extension::<Tasks>().registered.notify_waiters();
+                self.generation.process.extension::<Tasks>().registered.notify_waiters();
                 // Tasks that register each other would never end.
-                if !matches!(self.about, About::Nothing) {
-                    super::task::resume(self.world);
+                if !matches!(self.subject, Subject::Detached) {
+                    super::task::resume(self.generation);
                 }
                 Ok(Vec::new())
             }
             "wake time" => {
-                self.wakes = u64::try_from(args.int(0)?).ok();
+                self.wake_time = u64::try_from(args.int(0)?).ok();
                 Ok(Vec::new())
             }
-            "environment" => Ok(vec![self.world.variable(&args.text(0)?).into()]),
+            "environment" => Ok(vec![self.generation.environment_variable(&args.text(0)?).into()]),
             "written for" => Ok(vec![
-                self.world.config.global.written_for.is_at_least_named(&args.text(0)?).into(),
+                self.generation.config.global.written_for.is_at_least_named(&args.text(0)?).into(),
             ]),
             "process variable" => {
                 let name = Name::parse(&args.text(0)?).filter(|it| it.scope == Scope::Process);
-                let value = name.and_then(|it| lock(&self.world.variables).get(&it).cloned());
-                Ok(vec![value.map_or(Datum::Nil, |value| as_configured(self.world, value))])
+                let value = name.and_then(|it| lock(&self.generation.variables).get(&it).cloned());
+                Ok(vec![value.map_or(Datum::Nil, |value| as_configured(self.generation, value))])
             }
             // Files are read only while the configuration loads: at run time they may be unavailable.
             "file" => Ok(vec![Datum::Nil]),
-            "info" => Ok(vec![words(self.control()?.process_statistics(self.world))]),
+            "info" => Ok(vec![string_table(self.control()?.process_statistics(self.generation))]),
             "proxies" => Ok(self.proxies(args.0.first().and_then(Datum::int))),
             "statistics" => self.statistics(&args),
-            "patterns" => haproxy_cfg::change_list_for_scripts(&self.world.config.lists, &args.0)
-                .map(|()| Vec::new()),
-            "table" => table::answer(self.world, &args.0),
-            "order" => self.order(&args, None),
+            "patterns" => {
+                haproxy_cfg::change_list_for_scripts(&self.generation.config.lists, &args.0)
+                    .map(|()| Vec::new())
+            }
+            "table" => table::call(self.generation, &args.0),
+            "order" => self.run_command(&args, None),
             "order with payload" => {
                 let payload = args.text(0)?;
-                self.order(&Args(args.0[1..].to_vec()), Some(&payload))
+                self.run_command(&Args(args.0[1..].to_vec()), Some(&payload))
             }
             "load map" => self.map(&args).map(|_| Vec::new()),
             "look up" => {
                 let (map, key) = (self.map(&args)?, args.bytes(2)?);
                 let found = map.look_up(&key).map_err(|error| error.to_string())?;
-                Ok(vec![found.map_or(Datum::Nil, datum)])
+                Ok(vec![found.map_or(Datum::Nil, to_datum)])
             }
             "name of fetch" => Ok(vec![sample::fetch_called(&args.text(0)?).into()]),
             "name of converter" => Ok(vec![sample::converter_called(&args.text(0)?).into()]),
             "input" => Ok(vec![self.input(args.flag(0)).into()]),
             "may wait" => {
-                let acts = matches!(&self.about, About::Rule(txn, _) if !txn.record.http);
+                let acts = matches!(&self.subject, Subject::Rule(txn, _) if !txn.record.http);
                 Ok(vec![(acts && !self.of_response).into()])
             }
             "edit" => self.edit(&args),
             "send" => self.send(&args),
             "is full" => {
-                let most = self.world.config.global.tune.buffer as i64;
-                Ok(vec![(args.int(0)? >= most).into()])
+                let limit = self.generation.config.global.tune.buffer as i64;
+                Ok(vec![(args.int(0)? >= limit).into()])
             }
             "fetch" | "converter" | "variable" | "set variable" | "unset variable" | "headers"
-            | "start line" => match &mut self.about {
-                About::Nothing if name == "converter" => {
-                    self.world.without_connection(&RefCell::default(), |inputs| {
-                        look(self.world, self.proxy, inputs, name, &args)
+            | "start line" => match &mut self.subject {
+                Subject::Detached if name == "converter" => {
+                    self.generation.without_connection(&RefCell::default(), |inputs| {
+                        inspect(self.generation, self.proxy, inputs, name, &args)
                     })
                 }
-                About::Nothing => Err(NO_REQUEST.to_owned()),
-                About::Look(inputs) => look(self.world, self.proxy, inputs, name, &args),
-                About::Rule(txn, received) => {
+                Subject::Detached => Err(NO_REQUEST.to_owned()),
+                Subject::Expression(inputs) => {
+                    inspect(self.generation, self.proxy, inputs, name, &args)
+                }
+                Subject::Rule(txn, received) => {
                     let mut inputs = received.inputs(txn);
                     inputs.payload.data =
-                        self.said.edited.as_deref().unwrap_or(inputs.payload.data);
-                    look(self.world, self.proxy, &inputs, name, &args)
+                        self.changes.edited.as_deref().unwrap_or(inputs.payload.data);
+                    inspect(self.generation, self.proxy, &inputs, name, &args)
                 }
             },
-            _ => match &mut self.about {
-                About::Rule(txn, _) => change(txn, name, &args).map(|()| Vec::new()),
-                About::Look(inputs) => {
-                    Private::edit(inputs, |it| it.changes.push((name.to_owned(), args.0)));
+            _ => match &mut self.subject {
+                Subject::Rule(txn, _) => apply_change(txn, name, &args).map(|()| Vec::new()),
+                Subject::Expression(inputs) => {
+                    ScriptState::edit(inputs, |it| it.changes.push((name.to_owned(), args.0)));
                     Ok(Vec::new())
                 }
-                About::Nothing => Err(NO_REQUEST.to_owned()),
+                Subject::Detached => Err(NO_REQUEST.to_owned()),
             },
         }
     }
 }
 
-impl Stage<'_> {
+impl ScriptContext<'_> {
     /// The bytes under inspection. `None`: there are none on this side.
     fn input(&self, response: bool) -> Option<&[u8]> {
-        let received = match &self.about {
+        let received = match &self.subject {
             _ if response != self.of_response => return None,
-            About::Nothing => return None,
-            About::Look(inputs) => inputs.payload.data,
-            About::Rule(_, received) => received.payload.unwrap_or_default().data,
+            Subject::Detached => return None,
+            Subject::Expression(inputs) => inputs.payload.data,
+            Subject::Rule(_, received) => received.payload.unwrap_or_default().data,
         };
-        Some(self.said.edited.as_deref().unwrap_or(received))
+        Some(self.changes.edited.as_deref().unwrap_or(received))
     }
 
     /// Replaces a range of the input with a text. Returns the text's length, or -1 if there is no room.
-    fn edit(&mut self, args: &Args) -> Answer {
-        match &self.about {
-            About::Rule(txn, _) if !txn.record.http => {}
+    fn edit(&mut self, args: &Args) -> CallResult {
+        match &self.subject {
+            Subject::Rule(txn, _) if !txn.record.http => {}
             _ => return Err("a channel can be modified only by rules in mode tcp".to_owned()),
         }
-        let most = self.world.config.global.tune.buffer;
+        let limit = self.generation.config.global.tune.buffer;
         let Some(input) = self.input(args.flag(0)) else { return Ok(vec![Datum::Int(-1)]) };
         let (text, size) = (args.bytes(3)?, input.len());
         let at = usize::try_from(args.int(1)?).map_or(size, |at| at.min(size));
         let end = usize::try_from(args.int(2)?).map_or(size, |length| at.saturating_add(length));
         let new = [&input[..at], &text, &input[end.min(size)..]].concat();
-        if new.len() > most {
+        if new.len() > limit {
             return Ok(vec![Datum::Int(-1)]);
         }
-        self.said.edited = Some(new);
+        self.changes.edited = Some(new);
         Ok(vec![Datum::Int(text.len() as i64)])
     }
 
     /// Sends a text to the server or to the client, ahead of the buffered data.
-    fn send(&mut self, args: &Args) -> Answer {
+    fn send(&mut self, args: &Args) -> CallResult {
         let to_client = args.flag(0);
-        match &mut self.about {
-            About::Rule(txn, _) if !txn.record.http => {
+        match &mut self.subject {
+            Subject::Rule(txn, _) if !txn.record.http => {
                 txn.extensions.get_or_default::<super::Sent>().has_responded |= to_client;
             }
             _ => return Err("a channel can be modified only by rules in mode tcp".to_owned()),
         }
         let text = args.bytes(1)?;
-        self.said.sent[usize::from(to_client)].extend_from_slice(&text);
+        self.changes.sent[usize::from(to_client)].extend_from_slice(&text);
         Ok(vec![Datum::Int(text.len() as i64)])
     }
 
     /// Writes to the log of the proxy or of the process, and to standard error.
-    fn log(&self, args: &Args) -> Answer {
+    fn log(&self, args: &Args) -> CallResult {
         let (level, text) = (args.int(0)?.clamp(0, 7), args.text(1)?);
         // Scripts log what clients have sent: prevent injected log lines.
         let text = text.replace(char::is_control, ".");
         lua::say(level, &text);
-        let own = match &self.about {
-            About::Rule(txn, _) if args.flag(2) => Some(&txn.front),
-            About::Look(inputs) if args.flag(2) => self.world.proxy(inputs.frontend),
+        let own = match &self.subject {
+            Subject::Rule(txn, _) if args.flag(2) => Some(&txn.front),
+            Subject::Expression(inputs) if args.flag(2) => self.generation.proxy(inputs.frontend),
             _ => None,
         };
-        let logger = self.world.logger();
+        let logger = self.generation.logger();
         match own {
             Some(proxy) => logger.event(&proxy.config.logs, level as u8, &text),
-            None => logger.process_event(&self.world.config.global, level as u8, &text),
+            None => logger.process_event(&self.generation.config.global, level as u8, &text),
         }
         Ok(Vec::new())
     }
 
     /// All proxies with their servers and listeners, unless the script already has them for this generation.
     fn proxies(&self, known: Option<i64>) -> Vec<Datum> {
-        let generation = self.world.generation as i64;
-        if known == Some(generation) {
+        let generation_id = self.generation.id as i64;
+        if known == Some(generation_id) {
             return vec![Datum::Nil];
         }
-        let listeners = |place: usize| {
-            let sockets = self.world.proxies[place].listening.iter();
-            sockets.map(|it| it.title().into_owned()).collect()
+        let listeners = |index: usize| {
+            let sockets = self.generation.proxies[index].listeners.iter();
+            sockets.map(|it| it.display_name().into_owned()).collect()
         };
-        let list = haproxy_cfg::proxies_for_scripts(&self.world.config, listeners);
-        vec![list, generation.into()]
+        let list = haproxy_cfg::proxies_for_scripts(&self.generation.config, listeners);
+        vec![list, generation_id.into()]
     }
 
     /// The statistics of a proxy's frontend (0), its backend (1), a server (2) or a listener (3).
-    fn statistics(&self, args: &Args) -> Answer {
+    fn statistics(&self, args: &Args) -> CallResult {
         let name = args.text(2).unwrap_or_default();
         let (proxy, kind) = (args.text(0)?, args.int(1)?);
-        let backend = self.world.backend(&proxy).filter(|_| kind == 2);
+        let backend = self.generation.backend(&proxy).filter(|_| kind == 2);
         if let Some(server) = backend.and_then(|it| it.server(&name)) {
-            server.checks.read_by_scripts.fetch_max(self.world.loaded + 1, Ordering::Relaxed);
+            server
+                .checks
+                .read_by_scripts
+                .fetch_max(self.generation.loaded_id + 1, Ordering::Relaxed);
         }
-        let found = self.control()?.statistics(self.world, &proxy, kind, &name);
-        Ok(vec![found.map_or(Datum::Nil, words)])
+        let found = self.control()?.statistics(self.generation, &proxy, kind, &name);
+        Ok(vec![found.map_or(Datum::Nil, string_table)])
     }
 
     /// Runs a runtime API command. Returns its error message, if any.
-    fn order(&self, args: &Args, payload: Option<&str>) -> Answer {
+    fn run_command(&self, args: &Args, payload: Option<&str>) -> CallResult {
         let words = (0..args.0.len()).map(|at| args.text(at)).collect::<Result<Vec<_>, _>>()?;
-        let answer = self.control()?.run_command(self.world, &words, payload).ok_or(NOT_RUNNING)?;
-        let answer = answer.trim();
-        Ok(vec![(!answer.is_empty()).then(|| answer.to_owned()).into()])
+        let output =
+            self.control()?.run_command(self.generation, &words, payload).ok_or(NOT_RUNNING)?;
+        let output = output.trim();
+        Ok(vec![(!output.is_empty()).then(|| output.to_owned()).into()])
     }
 
     fn control(&self) -> Result<&dyn ControlPlane, &'static str> {
-        self.world.process.control.ok_or(NOT_RUNNING)
+        self.generation.process.control.ok_or(NOT_RUNNING)
     }
 
     /// Loads a map file for a matching method.
     fn map(&self, args: &Args) -> Result<Expression, String> {
         let text = format!("str(),map_{}({})", args.text(1)?, quoted(&args.text(0)?));
-        compiled(self.world, "", text)
+        compiled(self.generation, "", text)
     }
 }
 
 /// A Lua table with string keys.
-fn words<K: AsRef<str>>(all: impl IntoIterator<Item = (K, Datum)>) -> Datum {
+fn string_table<K: AsRef<str>>(all: impl IntoIterator<Item = (K, Datum)>) -> Datum {
     Datum::Table(all.into_iter().map(|(key, value)| (key.as_ref().into(), value)).collect())
 }
 
@@ -315,15 +330,15 @@ fn quoted(text: &str) -> String {
 }
 
 /// What scripts' expressions can read: the environment, and no files except the keys of `jwt_verify`.
-struct Outside<'a> {
-    world: &'a World,
+struct ScriptFiles<'a> {
+    generation: &'a Generation,
     reads_key: bool,
 }
 
-impl Files for Outside<'_> {
+impl Files for ScriptFiles<'_> {
     fn read(&self, path: &str) -> Result<String, String> {
         // A token may have chosen the path.
-        let is_small = |file: std::fs::Metadata| (1..=LARGEST_KEY).contains(&file.len());
+        let is_small = |file: std::fs::Metadata| (1..=MAX_KEY_FILE_SIZE).contains(&file.len());
         if self.reads_key && std::fs::metadata(path).is_ok_and(is_small) {
             let text = sys::fsafe::read_text(path.as_ref()).map_err(|error| error.to_string())?;
             return Ok(String::from_utf8_lossy(&text).into_owned());
@@ -332,28 +347,27 @@ impl Files for Outside<'_> {
     }
 
     fn environment(&self, name: &str) -> Option<String> {
-        self.world.variable(name)
+        self.generation.environment_variable(name)
     }
 }
 
 /// An expression that a script uses, compiled at its first use.
-fn compiled(world: &World, proxy: &str, text: String) -> Result<Expression, String> {
-    let key = (world.generation, proxy.to_owned(), text);
+fn compiled(generation: &Generation, proxy: &str, text: String) -> Result<Expression, String> {
+    let key = (generation.id, proxy.to_owned(), text);
     if let Some(known) = COMPILED.with_borrow(|all| all.get(&key).cloned()) {
         return Ok(known);
     }
-    let config = &world.config;
-    let reads_key =
-        key.2.starts_with("str(),jwt_verify(") && config.public_keys.count() < MOST_KEYS;
-    let outside = Outside { world, reads_key };
+    let config = &generation.config;
+    let reads_key = key.2.starts_with("str(),jwt_verify(") && config.public_keys.count() < MAX_KEYS;
+    let outside = ScriptFiles { generation, reads_key };
     let mut compiler = Compiler::new(&outside, config.users.clone())
         .with_lists(config.lists.clone())
         .with_keys(config.public_keys.clone());
     compiler.begin(proxy);
     let made = compiler.expression(&key.2).map_err(|error| error.message)?;
-    forget_former(world);
+    purge_old_expressions(generation);
     COMPILED.with_borrow_mut(|all| {
-        if all.len() >= KEPT {
+        if all.len() >= MAX_CACHED_EXPRESSIONS {
             all.clear();
         }
         all.insert(key, made.clone());
@@ -362,56 +376,57 @@ fn compiled(world: &World, proxy: &str, text: String) -> Result<Expression, Stri
 }
 
 /// Drops this thread's cached expressions of earlier generations, which keep their maps and lists alive.
-pub fn forget_former(world: &World) {
-    COMPILED
-        .with_borrow_mut(|all| all.retain(|(generation, ..), _| *generation >= world.generation));
+pub fn purge_old_expressions(generation: &Generation) {
+    COMPILED.with_borrow_mut(|all| {
+        all.retain(|(generation_id, ..), _| *generation_id >= generation.id)
+    });
 }
 
 /// A value for scripts, by `tune.lua.bool-sample-conversion`.
-fn as_configured(world: &World, value: Value<'_>) -> Datum {
+fn as_configured(generation: &Generation, value: Value<'_>) -> Datum {
     match value {
-        Value::Bool(yes) if world.config.global.lua_booleans => Datum::Bool(yes),
-        value => datum(value),
+        Value::Bool(yes) if generation.config.global.lua_booleans => Datum::Bool(yes),
+        value => to_datum(value),
     }
 }
 
 /// Handles the calls that need only an expression's inputs: fetches, converters, variables, start lines and headers.
-fn look(
-    world: &World,
+fn inspect(
+    generation: &Generation,
     proxy: Option<&str>,
     inputs: &Inputs<'_>,
     name: &str,
     args: &Args,
-) -> Answer {
+) -> CallResult {
     let proxy = proxy.or(inputs.backend).unwrap_or(inputs.frontend);
     let found = |found: Option<Value<'_>>, as_text: bool| match found {
         Some(value) if as_text => Datum::Text(value.into_bytes().into_owned()),
-        Some(value) => as_configured(world, value),
+        Some(value) => as_configured(generation, value),
         None if as_text => "".into(),
         None => Datum::Nil,
     };
     Ok(vec![match name {
         "fetch" => {
-            let expression = compiled(world, proxy, args.call(1)?)?;
+            let expression = compiled(generation, proxy, args.call(1)?)?;
             found(expression.eval(inputs).value(), args.flag(0))
         }
         "converter" => {
             // The input value is between the converter's name and its arguments.
             let mut call = Args(args.0.clone());
             let input = if call.0.len() > 2 { call.0.remove(2) } else { Datum::Nil };
-            let expression = compiled(world, proxy, format!("str(),{}", call.call(1)?))?;
-            found(expression.convert(value(input), inputs), args.flag(0))
+            let expression = compiled(generation, proxy, format!("str(),{}", call.call(1)?))?;
+            found(expression.convert(to_value(input), inputs), args.flag(0))
         }
         "variable" => {
             let Some(name) = Name::parse(&args.text(0)?) else { return Ok(vec![Datum::Nil]) };
             let value = match name.scope {
-                Scope::Process => lock(&world.variables).get(&name).cloned(),
+                Scope::Process => lock(&generation.variables).get(&name).cloned(),
                 _ => inputs.variables.borrow().get(&name).cloned(),
             };
             found(value, false)
         }
         "set variable" | "unset variable" => {
-            let given = || value(args.0.get(1).cloned().unwrap_or(Datum::Nil));
+            let given = || to_value(args.0.get(1).cloned().unwrap_or(Datum::Nil));
             let new = (name == "set variable").then(given);
             let Some(name) = Name::parse(&args.text(0)?) else {
                 return Ok(vec![Datum::Bool(false)]);
@@ -419,9 +434,9 @@ fn look(
             let mut process;
             let mut own;
             let variables = if name.scope == Scope::Process {
-                process = lock(&world.variables);
-                let known =
-                    process.get(&name).is_some() || world.config.named_variables.contains(&name);
+                process = lock(&generation.variables);
+                let known = process.get(&name).is_some()
+                    || generation.config.named_variables.contains(&name);
                 if args.flag(2) && !known {
                     return Ok(vec![Datum::Bool(false)]);
                 }
@@ -430,7 +445,7 @@ fn look(
                 own = inputs.variables.borrow_mut();
                 &mut *own
             };
-            let room = &world.config.global.tune.variables;
+            let room = &generation.config.global.tune.variables;
             match new {
                 Some(value) if !variables.has_room(&name, &value, room) => {
                     return Ok(vec![Datum::Bool(false)]);
@@ -454,10 +469,14 @@ fn look(
 fn start_line(head: &Head) -> Datum {
     let (status, version) = (head.status(), ("version", head.version().name().into()));
     match status {
-        0 => words([("method", head.method().into()), ("uri", head.target().into()), version]),
-        _ => {
-            words([("code", status.to_string().into()), ("reason", head.reason().into()), version])
+        0 => {
+            string_table([("method", head.method().into()), ("uri", head.target().into()), version])
         }
+        _ => string_table([
+            ("code", status.to_string().into()),
+            ("reason", head.reason().into()),
+            version,
+        ]),
     }
 }
 
@@ -477,7 +496,7 @@ pub(super) fn headers(head: &Head) -> Datum {
 }
 
 /// Applies a script's change to the transaction.
-pub(super) fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(), String> {
+pub(super) fn apply_change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(), String> {
     let request = &mut txn.request;
     match name {
         "set method" => request.set_method(&args.bytes(0)?),
@@ -514,31 +533,31 @@ pub(super) fn change(txn: &mut Transaction, name: &str, args: &Args) -> Result<(
             }
             if name == "replace header" {
                 let regex = Regex::new(&args.word(2)?, false)?;
-                let (field, with) = (args.bytes(1)?, args.bytes(3)?);
-                return haproxy_cfg::model::action::replace_fields(
+                let (header, with) = (args.bytes(1)?, args.bytes(3)?);
+                return haproxy_cfg::model::action::replace_headers(
                     head,
-                    &field,
+                    &header,
                     &regex,
                     &with,
                     args.flag(4),
                 )
                 .map_err(|error| error.to_string());
             }
-            let field = args.bytes(2)?;
+            let header = args.bytes(2)?;
             match &*args.text(1)? {
-                "add" => head.add(&field, &args.bytes(3)?),
+                "add" => head.add(&header, &args.bytes(3)?),
                 // Without a value the script fails, but a response is still forwarded: it must not keep the sender's
                 // value.
                 "set" => match args.bytes(3) {
-                    Ok(value) => head.set(&field, &value),
+                    Ok(value) => head.set(&header, &value),
                     Err(why) => {
-                        head.remove(&field);
+                        head.remove(&header);
                         return Err(why);
                     }
                 },
-                _ => drop(head.remove(&field)),
+                _ => drop(head.remove(&header)),
             }
-            http::url::follow_host(head, &field);
+            http::url::follow_host(head, &header);
         }
         _ => return Err(format!("'{name}' is not available here")),
     }

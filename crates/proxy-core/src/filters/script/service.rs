@@ -11,24 +11,24 @@ use http::{Head, Version};
 use lua::{Datum, Driven, Kept, Kind, Run, Step};
 use proxy_io::clock;
 use proxy_io::socket::Socket;
-use proxy_io::thread::here;
+use proxy_io::thread::current_number;
 use proxy_transport::framing;
 use proxy_transport::side::Side;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use sample::variables::Variables;
 use tokio::task::JoinHandle;
 
-use super::action::begin_answer;
-use super::host::{About, Stage, headers};
-use super::wait::{LARGEST, Waits};
-use super::{Private, complain};
-use crate::pool::connection::{Held, Link};
+use super::action::start_response;
+use super::host::{ScriptContext, Subject, headers};
+use super::wait::{MAX_READ, Waits};
+use super::{ScriptState, log_error};
+use crate::pool::connection::ServerConnection;
 use crate::state::sessions::Timer;
 use crate::txn::conditions::Received;
 use crate::txn::{Transaction, local_response};
 
 /// The bytes that can be buffered to or from a script.
-const ON_THE_WAY: usize = 64 << 10;
+const PIPE_CAPACITY: usize = 64 << 10;
 
 /// The service of a request. An extension of the transaction.
 #[derive(Debug)]
@@ -36,16 +36,16 @@ pub(crate) struct Service {
     /// The name of the service.
     name: Arc<str>,
     /// The script's task, once it runs, and its latest variables.
-    runs: Option<(JoinHandle<()>, Told)>,
+    running: Option<(JoinHandle<()>, SharedVariables)>,
     /// The script's variables when they were last merged into the request.
-    known: Variables,
+    synced_variables: Variables,
 }
 
-type Told = Rc<RefCell<Option<Variables>>>;
+type SharedVariables = Rc<RefCell<Option<Variables>>>;
 
 impl Drop for Service {
     fn drop(&mut self) {
-        if let Some((task, _)) = &self.runs {
+        if let Some((task, _)) = &self.running {
             task.abort();
         }
     }
@@ -53,7 +53,8 @@ impl Drop for Service {
 
 /// `use-service`: this service responds to the request.
 pub(crate) fn request(txn: &mut Transaction, name: &Arc<str>) {
-    let service = Service { name: Arc::clone(name), runs: None, known: Variables::default() };
+    let service =
+        Service { name: Arc::clone(name), running: None, synced_variables: Variables::default() };
     txn.extensions.insert(Box::new(service));
 }
 
@@ -66,64 +67,69 @@ pub(crate) fn requested(txn: &Transaction) -> Option<&Arc<str>> {
 /// Waits for a script that continues after its response is complete, so that `maxconn` and a soft stop count it.
 /// `shutdown session` ends both.
 pub(crate) async fn finish(txn: &mut Transaction, timer: &mut Timer) {
-    if let Some(Service { runs: Some((task, _)), .. }) = txn.extensions.get_mut() {
+    if let Some(Service { running: Some((task, _)), .. }) = txn.extensions.get_mut() {
         let _ = timer.within(clock::NEVER, task).await;
     }
 }
 
 /// Starts the service that a rule has requested, and returns the connection to it.
-pub(crate) fn begin(txn: &mut Transaction) -> Option<Held> {
-    let name =
-        Arc::clone(&txn.extensions.get::<Service>().filter(|service| service.runs.is_none())?.name);
-    let scripts = txn.world.config.global.scripts.clone()?;
-    let run = scripts.begin(Kind::Service, &name, here())?;
+pub(crate) fn start(txn: &mut Transaction) -> Option<Box<ServerConnection>> {
+    let name = Arc::clone(
+        &txn.extensions.get::<Service>().filter(|service| service.running.is_none())?.name,
+    );
+    let scripts = txn.generation.config.global.scripts.clone()?;
+    let run = scripts.begin(Kind::Service, &name, current_number())?;
     let http = scripts.find(Kind::Service, &name)?.places.iter().any(|mode| mode == "http");
-    let (ours, theirs) = Socket::pair(ON_THE_WAY);
-    let (world, front) = (Arc::clone(&txn.world), Arc::clone(&txn.front));
-    let mut own = Transaction::new(world, front, txn.client.clone(), txn.record.http);
+    let (ours, theirs) = Socket::pair(PIPE_CAPACITY);
+    let (generation, front) = (Arc::clone(&txn.generation), Arc::clone(&txn.front));
+    let mut own = Transaction::new(generation, front, txn.client.clone(), txn.record.http);
     own.back.clone_from(&txn.back);
     own.request = txn.request.clone();
     // Generate the unique ID now, or the script and the log would each generate their own.
-    let _ = txn.plain().unique_id();
+    let _ = txn.plain_inputs().unique_id();
     own.record.unique_id.clone_from(&txn.record.unique_id);
     own.variables = txn.variables.clone();
-    own.tracked = txn.tracked.lend();
-    let mut kept = Rc::default();
-    Private::edit(&txn.plain(), |private| kept = Rc::clone(&private.kept));
-    let told = Told::default();
+    own.tracked = txn.tracked.borrowed_copy();
+    let mut priv_value = Rc::default();
+    ScriptState::edit(&txn.plain_inputs(), |private| priv_value = Rc::clone(&private.priv_value));
+    let shared_variables = SharedVariables::default();
     let applet = Applet {
         name: Arc::clone(&name),
-        side: Side::new(Stream::Plain(theirs)),
+        side: Side::new(Transport::Plain(theirs)),
         body: Body::new(Framing::UntilClose),
         ready: Vec::new(),
         txn: own,
         http,
-        answer: Answer::None,
-        told: Rc::clone(&told),
-        kept,
+        response: ResponseState::NotStarted,
+        variables: Rc::clone(&shared_variables),
+        priv_value,
     };
     let task = tokio::task::spawn_local(applet.serve(run));
     txn.record.server = Some(format!("<lua.{name}>").into());
     if let Some(service) = txn.extensions.get_mut::<Service>() {
-        service.runs = Some((task, told));
-        service.known.clone_from(txn.variables.get_mut());
+        service.running = Some((task, shared_variables));
+        service.synced_variables.clone_from(txn.variables.get_mut());
     }
-    Some(Link::inside(Side::new(Stream::Plain(ours))))
+    Some(ServerConnection::internal(Side::new(Transport::Plain(ours))))
 }
 
 /// Merges the variables that the script has set so far into the request.
-pub(crate) fn learn(txn: &mut Transaction) {
+pub(crate) fn merge_variables(txn: &mut Transaction) {
     let Some(service) = txn.extensions.get_mut::<Service>() else { return };
-    if let Some(now) = service.runs.as_ref().and_then(|(_, told)| told.borrow_mut().take()) {
-        txn.variables.get_mut().take_changes(&service.known, &now);
-        service.known = now;
+    if let Some(now) = service
+        .running
+        .as_ref()
+        .and_then(|(_, shared_variables)| shared_variables.borrow_mut().take())
+    {
+        txn.variables.get_mut().take_changes(&service.synced_variables, &now);
+        service.synced_variables = now;
     }
 }
 
 /// How far the response has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
-    None,
+enum ResponseState {
+    NotStarted,
     /// The head is sent, and the body is not chunked.
     Plain,
     Chunked,
@@ -138,45 +144,48 @@ struct Applet {
     ready: Vec<u8>,
     txn: Transaction,
     http: bool,
-    answer: Answer,
-    told: Told,
+    response: ResponseState,
+    variables: SharedVariables,
     /// The request's `set_priv` value.
-    kept: Rc<Cell<Option<Kept>>>,
+    priv_value: Rc<Cell<Option<Kept>>>,
 }
 
 impl Applet {
     async fn serve(mut self, run: Run) {
         // Ignore errors: the client has gone, and needs no response.
-        let _ = run.drive(async |run| self.answer(run).await).await;
-        let Side { stream, input, .. } = &mut self.side;
+        let _ = run.drive(async |run| self.run_script(run).await).await;
+        let Side { transport, input, .. } = &mut self.side;
         // Discard what the script has not read: a client that is disconnected while it sends may miss the response.
-        if stream.close().await.is_ok() && self.http {
+        if transport.close().await.is_ok() && self.http {
             input.clear();
-            while let Ok(1..) = input.fill(stream).await {
+            while let Ok(1..) = input.fill(transport).await {
                 input.clear();
             }
         }
     }
 
-    async fn answer(&mut self, mut run: Driven<'_>) -> io::Result<()> {
+    async fn run_script(&mut self, mut run: Driven<'_>) -> io::Result<()> {
         let mode = if self.http { "http" } else { "tcp" };
-        let mut answers: Vec<Datum> = vec!["service".into(), (&*self.name).into(), mode.into()];
+        let mut resume_args: Vec<Datum> = vec!["service".into(), (&*self.name).into(), mode.into()];
         if self.http {
-            answers.push(self.begin().await?);
+            resume_args.push(self.read_request_head().await?);
         }
         let mut waits = Waits::default();
         loop {
-            let world = Arc::clone(&self.txn.world);
-            let about = About::Rule(&mut self.txn, Received::default());
-            let mut own = self.kept.take();
-            let step = run.go(&mut Stage::new(&world, about), &mut own, answers);
-            self.kept.set(own);
-            self.told.replace(Some(self.txn.variables.borrow().clone()));
-            answers = match waits.follow(step) {
+            let generation = Arc::clone(&self.txn.generation);
+            let subject = Subject::Rule(&mut self.txn, Received::default());
+            let mut own = self.priv_value.take();
+            let step = run.go(&mut ScriptContext::new(&generation, subject), &mut own, resume_args);
+            self.priv_value.set(own);
+            self.variables.replace(Some(self.txn.variables.borrow().clone()));
+            resume_args = match waits.observe(step) {
                 Step::Done(_) => break,
                 Step::Failed(why) => {
-                    complain(&world, &format!("Lua applet {mode} '<lua.{}>': {why}.", self.name));
-                    if self.answer != Answer::None {
+                    log_error(
+                        &generation,
+                        &format!("Lua applet {mode} '<lua.{}>': {why}.", self.name),
+                    );
+                    if self.response != ResponseState::NotStarted {
                         // The client must see that the response is truncated.
                         return Ok(());
                     }
@@ -188,34 +197,34 @@ impl Applet {
                 }
                 Step::Wait(what, values) => match &*what {
                     "done" | "close" | "reply" => break,
-                    "head" => self.head(&values).await?,
+                    "head" => self.start_response(&values).await?,
                     "send" => self.send(&values).await?,
                     "receive" => {
                         let size = values.first().and_then(Datum::int);
                         // -1 also means everything.
                         self.receive(size.and_then(|size| usize::try_from(size).ok())).await?
                     }
-                    "line" => self.line().await?,
-                    _ => waits.answer(&what, &values).await,
+                    "line" => self.read_line().await?,
+                    _ => waits.perform(&what, &values).await,
                 },
             };
         }
-        match self.answer {
-            Answer::None if self.http => {
+        match self.response {
+            ResponseState::NotStarted if self.http => {
                 let body = local_response::page(&mut self.txn.response, 500);
                 let mut out = Vec::new();
                 h1::write_head(&self.txn.response, &mut out);
                 out.extend_from_slice(&body);
-                self.side.stream.send(&out).await?;
+                self.side.transport.send(&out).await?;
             }
-            Answer::Chunked => self.side.stream.send(b"0\r\n\r\n").await?,
+            ResponseState::Chunked => self.side.transport.send(b"0\r\n\r\n").await?,
             _ => {}
         }
         Ok(())
     }
 
     /// Consumes the head of the request, and returns the fields of the `AppletHTTP` object.
-    async fn begin(&mut self) -> io::Result<Datum> {
+    async fn read_request_head(&mut self) -> io::Result<Datum> {
         let mut head = Head::default();
         let limits = h1::Limits { head: usize::MAX, fields: usize::MAX };
         let framing = loop {
@@ -223,11 +232,11 @@ impl Applet {
                 Ok(Some(parsed)) => {
                     self.side.input.consume(parsed.length);
                     if parsed.expects_continue {
-                        self.side.stream.send(b"HTTP/1.1 100 Continue\r\n\r\n").await?;
+                        self.side.transport.send(b"HTTP/1.1 100 Continue\r\n\r\n").await?;
                     }
                     break parsed.framing;
                 }
-                Ok(None) if self.side.input.fill(&mut self.side.stream).await? > 0 => {}
+                Ok(None) if self.side.input.fill(&mut self.side.transport).await? > 0 => {}
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             }
         };
@@ -250,41 +259,41 @@ impl Applet {
     }
 
     /// `start_response`
-    async fn head(&mut self, values: &[Datum]) -> io::Result<Vec<Datum>> {
+    async fn start_response(&mut self, values: &[Datum]) -> io::Result<Vec<Datum>> {
         let head = &mut self.txn.response;
-        begin_answer(head, values.first(), values.get(1));
-        for (_, field) in values.get(2).map(Datum::entries).unwrap_or_default() {
-            if let [(_, name), (_, value)] = field.entries() {
+        start_response(head, values.first(), values.get(1));
+        for (_, header) in values.get(2).map(Datum::entries).unwrap_or_default() {
+            if let [(_, name), (_, value)] = header.entries() {
                 head.add(&name.text().unwrap_or_default(), &value.text().unwrap_or_default());
             }
         }
         let bodiless = crate::txn::headers::is_bodiless(head.status());
-        let old = self.txn.request.version() == Version::Http10;
+        let is_http10 = self.txn.request.version() == Version::Http10;
         // The proxy decides on chunking: a script that copies another response's headers may include this one.
         head.remove(b"transfer-encoding");
-        self.answer = match head.has(b"content-length") || bodiless || old {
-            true => Answer::Plain,
+        self.response = match head.has(b"content-length") || bodiless || is_http10 {
+            true => ResponseState::Plain,
             false => {
                 head.set(b"transfer-encoding", b"chunked");
-                Answer::Chunked
+                ResponseState::Chunked
             }
         };
         let mut out = Vec::new();
         h1::write_head(head, &mut out);
-        self.side.stream.send(&out).await?;
+        self.side.transport.send(&out).await?;
         Ok(Vec::new())
     }
 
     async fn send(&mut self, values: &[Datum]) -> io::Result<Vec<Datum>> {
         let text = values.first().and_then(Datum::text).unwrap_or_default();
-        if self.answer == Answer::Chunked && !text.is_empty() {
+        if self.response == ResponseState::Chunked && !text.is_empty() {
             let mut out = Vec::with_capacity(text.len() + 16);
             write_chunk_size(text.len() as u64, &mut out);
             out.extend_from_slice(&text);
             out.extend_from_slice(b"\r\n");
-            self.side.stream.send(&out).await?;
+            self.side.transport.send(&out).await?;
         } else {
-            self.side.stream.send(&text).await?;
+            self.side.transport.send(&text).await?;
         }
         Ok(vec![Datum::Int(text.len() as i64)])
     }
@@ -293,20 +302,20 @@ impl Applet {
     ///
     /// # Errors
     /// The body is truncated or too large. The script is stopped, or it would mistake a part for the whole.
-    async fn more(&mut self) -> io::Result<bool> {
+    async fn read_more(&mut self) -> io::Result<bool> {
         if self.body.is_done() {
             return Ok(false);
         }
-        let is_full = self.ready.len() >= LARGEST;
-        let Side { stream, input, .. } = &mut self.side;
-        if is_full || input.is_empty() && input.fill(stream).await? == 0 {
+        let is_full = self.ready.len() >= MAX_READ;
+        let Side { transport, input, .. } = &mut self.side;
+        if is_full || input.is_empty() && input.fill(transport).await? == 0 {
             if self.body.may_close() {
                 return Ok(false);
             }
             if is_full {
-                let (name, most) = (&self.name, LARGEST >> 20);
-                let why = format!("cannot receive more than {most} MiB at once");
-                complain(&self.txn.world, &format!("Lua applet http '<lua.{name}>': {why}."));
+                let (name, limit) = (&self.name, MAX_READ >> 20);
+                let why = format!("cannot receive more than {limit} MiB at once");
+                log_error(&self.txn.generation, &format!("Lua applet http '<lua.{name}>': {why}."));
             }
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
@@ -320,20 +329,20 @@ impl Applet {
     /// Reads `size` bytes, or all the rest.
     async fn receive(&mut self, size: Option<usize>) -> io::Result<Vec<Datum>> {
         let size = size.unwrap_or(usize::MAX);
-        while self.ready.len() < size && self.more().await? {}
+        while self.ready.len() < size && self.read_more().await? {}
         let taken = self.ready.len().min(size);
         Ok(vec![self.ready.drain(..taken).collect::<Vec<_>>().into()])
     }
 
     /// Reads a line with its terminator, or what is left.
-    async fn line(&mut self) -> io::Result<Vec<Datum>> {
+    async fn read_line(&mut self) -> io::Result<Vec<Datum>> {
         let mut seen = 0;
         loop {
             if let Some(end) = self.ready[seen..].iter().position(|&byte| byte == b'\n') {
                 return Ok(vec![self.ready.drain(..=seen + end).collect::<Vec<_>>().into()]);
             }
             seen = self.ready.len();
-            if !self.more().await? {
+            if !self.read_more().await? {
                 return Ok(vec![std::mem::take(&mut self.ready).into()]);
             }
         }

@@ -14,26 +14,26 @@ use proxy_io::clock::Millis;
 use proxy_io::lock::lock;
 use proxy_transport::linger::Lingering;
 use proxy_transport::side::Side;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use tokio::sync::{Mutex as Turns, Notify, watch};
 
-use super::wait::{FOREVER, LARGEST, within};
+use super::wait::{FOREVER, MAX_READ, within};
 
 /// The bounds of the pause before a garbage collection. The pause is ten times as long as the last collection, during
 /// which no script runs. The upper bound applies only once [`MANY_LEFT_OPEN`] descriptors may be waiting to be
 /// collected.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
-const MANY: u64 = 64;
+const GC_PAUSE: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
+const MANY_LEFT_OPEN: u64 = 64;
 /// [`lingering_close`] gives up on a server that accepts no data for this long.
-const LAST_PAUSE: Millis = 5000;
+const LINGER_TIMEOUT: Millis = 5000;
 /// The kernel does not signal when all data is acknowledged, so it is polled at this interval.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const LINGER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How many connections scripts have left open at their end.
 static LEFT_OPEN: LazyLock<watch::Sender<u64>> = LazyLock::new(|| watch::Sender::new(0));
 
 /// Performs an operation on the connection in the first argument. `None`: the connection has ended.
-pub(super) async fn answer(what: &str, args: &[Datum], used: &mut Used) -> Option<Datum> {
+pub(super) async fn perform(what: &str, args: &[Datum], used: &mut Used) -> Option<Datum> {
     let Datum::Handle(Handle(handle)) = args.first()? else { return None };
     let connection: Arc<Connection> = Arc::clone(handle).downcast().ok()?;
     let time = args.get(2).and_then(Datum::int).filter(|it| *it > 0);
@@ -41,27 +41,27 @@ pub(super) async fn answer(what: &str, args: &[Datum], used: &mut Used) -> Optio
         "ends" => connection.address(args.get(1)?.is_true()).map(Datum::from),
         "write" => {
             let text = args.get(1)?.text()?;
-            connection.or_end(within(time, FOREVER, connection.write(&text))).await.ok()?;
+            connection.or_close(within(time, FOREVER, connection.write(&text))).await.ok()?;
             used.add(&connection, true);
-            connection.is_answered.store(false, Relaxed);
+            connection.last_was_read.store(false, Relaxed);
             Some(Datum::Int(text.len() as i64))
         }
         "read" => {
             let mut text = Vec::new();
-            let read = connection.or_end(connection.read(args.get(1)?, time, &mut text)).await;
+            let read = connection.or_close(connection.read(args.get(1)?, time, &mut text)).await;
             used.add(&connection, false);
-            connection.is_answered.store(true, Relaxed);
+            connection.last_was_read.store(true, Relaxed);
             // Data received before EOF or the timeout is a result too.
             (read.is_ok() || !text.is_empty()).then(|| text.into())
         }
         _ => {
             let mut side = connection.end()?;
             // The server sees the FIN first. Without a reset after it, our port would be held for a minute.
-            if connection.is_answered.load(Relaxed) && side.backlog().is_none() {
-                side.stream.reset_on_drop();
+            if connection.last_was_read.load(Relaxed) && side.backlog().is_none() {
+                side.transport.reset_on_drop();
             }
-            let _ = side.stream.close().await;
-            see_off(side);
+            let _ = side.transport.close().await;
+            lingering_close(side);
             None
         }
     }
@@ -69,21 +69,23 @@ pub(super) async fn answer(what: &str, args: &[Datum], used: &mut Used) -> Optio
 
 /// Keeps a connection open while the server receives what was sent. Closing with unread input would make the kernel
 /// reset it, and drop the rest.
-fn see_off(mut side: Side) {
+fn lingering_close(mut side: Side) {
     fn is_sending(side: &Side) -> bool {
-        side.backlog().is_some_and(|it| it.has_data && it.pause < LAST_PAUSE)
+        side.backlog().is_some_and(|it| it.has_data && it.pause < LINGER_TIMEOUT)
     }
     if !is_sending(&side) {
         return;
     }
     let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-    let Some(place) = Lingering::begin() else { return };
+    let Some(permit) = Lingering::acquire() else { return };
     runtime.spawn(async move {
-        let _place = place;
+        let _permit = permit;
         while is_sending(&side) {
             side.input.clear();
-            let heard = tokio::time::timeout(LOOK_AGAIN, side.input.fill(&mut side.stream)).await;
-            if matches!(heard, Ok(Ok(0) | Err(_))) {
+            let received =
+                tokio::time::timeout(LINGER_POLL_INTERVAL, side.input.fill(&mut side.transport))
+                    .await;
+            if matches!(received, Ok(Ok(0) | Err(_))) {
                 return;
             }
             tokio::task::yield_now().await;
@@ -92,18 +94,18 @@ fn see_off(mut side: Side) {
 }
 
 /// Collects garbage whenever scripts may have leaked connections. Runs forever.
-pub(super) async fn end_forgotten(scripts: &Scripts) {
+pub(super) async fn collect_leaked(scripts: &Scripts) {
     let mut left_open = LEFT_OPEN.subscribe();
     let (mut seen, mut pause) = (0, Duration::ZERO);
     while left_open.wait_for(|&all| all > seen).await.is_ok() {
-        let many = left_open.wait_for(|&all| all >= seen + MANY);
-        let _ = tokio::time::timeout(pause.saturating_sub(PAUSE.1), many).await;
+        let many = left_open.wait_for(|&all| all >= seen + MANY_LEFT_OPEN);
+        let _ = tokio::time::timeout(pause.saturating_sub(GC_PAUSE.1), many).await;
         // Connections counted later may belong to a run that has not released its values yet.
         seen = *left_open.borrow();
-        tokio::time::sleep(pause.clamp(PAUSE.0, PAUSE.1)).await;
-        let began = Instant::now();
+        tokio::time::sleep(pause.clamp(GC_PAUSE.0, GC_PAUSE.1)).await;
+        let started = Instant::now();
         scripts.collect();
-        pause = began.elapsed() * 10;
+        pause = started.elapsed() * 10;
     }
 }
 
@@ -113,7 +115,7 @@ pub(super) struct Opened(Vec<Weak<Connection>>);
 
 impl Opened {
     /// Adds a connection, and returns the script's handle to it.
-    pub(super) fn add(&mut self, stream: Stream) -> Datum {
+    pub(super) fn add(&mut self, stream: Transport) -> Datum {
         let connection = Arc::new(Connection::default());
         *lock(&connection.side) = Some(Side::new(stream));
         self.0.push(Arc::downgrade(&connection));
@@ -146,7 +148,7 @@ struct Use {
     connection: Weak<Connection>,
     /// See [`Connection::uses`].
     number: u64,
-    has_asked: bool,
+    was_write: bool,
 }
 
 impl Used {
@@ -155,10 +157,10 @@ impl Used {
         self.0.clear();
     }
 
-    fn add(&mut self, connection: &Arc<Connection>, has_asked: bool) {
+    fn add(&mut self, connection: &Arc<Connection>, was_write: bool) {
         let number = connection.uses.fetch_add(1, Relaxed) + 1;
         self.0.retain(|it| it.if_last().is_some());
-        self.0.push(Use { connection: Arc::downgrade(connection), number, has_asked });
+        self.0.push(Use { connection: Arc::downgrade(connection), number, was_write });
     }
 }
 
@@ -168,8 +170,8 @@ impl Drop for Used {
             let Some(connection) = used.if_last() else { continue };
             let has_rest = lock(&connection.side).as_ref().is_some_and(|it| !it.input.is_empty());
             // A script that is already reading handles the responses to other scripts' requests.
-            if (used.has_asked || has_rest) && connection.reading.try_lock().is_ok() {
-                connection.is_out_of_step.store(true, Relaxed);
+            if (used.was_write || has_rest) && connection.reading.try_lock().is_ok() {
+                connection.is_out_of_sync.store(true, Relaxed);
             }
         }
     }
@@ -195,15 +197,15 @@ struct Connection {
     /// How often scripts have read or written.
     uses: AtomicU64,
     /// The last use was a read.
-    is_answered: AtomicBool,
+    last_was_read: AtomicBool,
     /// The next input was meant for a script that is gone. Harmless to scripts that only write.
-    is_out_of_step: AtomicBool,
+    is_out_of_sync: AtomicBool,
 }
 
 impl Connection {
     fn address(&self, remote: bool) -> Option<String> {
         let side = lock(&self.side);
-        let socket = side.as_ref()?.stream.options()?;
+        let socket = side.as_ref()?.transport.options()?;
         let address = if remote { socket.peer_addr() } else { socket.local_addr() };
         Some(address.ok()?.as_socket()?.to_string())
     }
@@ -211,27 +213,28 @@ impl Connection {
     /// Whether the connection is out of sync, or was closed since the last response. The kernel would accept one more
     /// request, but scripts reconnect only when `send` fails. A server that is never read from may have only
     /// half-closed.
-    fn answers_no_more(&self) -> bool {
+    fn is_stale(&self) -> bool {
         let Ok(has_read) = self.reading.try_lock() else { return false };
-        if *has_read && self.is_out_of_step.load(Relaxed) {
+        if *has_read && self.is_out_of_sync.load(Relaxed) {
             return true;
         }
         let mut side = lock(&self.side);
         side.as_mut().filter(|side| *has_read && side.input.is_empty()).is_some_and(|side| {
-            matches!(side.input.fill_now(&mut side.stream), Poll::Ready(Ok(0) | Err(_)))
+            matches!(side.input.fill_now(&mut side.transport), Poll::Ready(Ok(0) | Err(_)))
         })
     }
 
     async fn write(&self, mut text: &[u8]) -> io::Result<()> {
-        let _turn = self.writing.lock().await;
-        if self.answers_no_more() {
+        let _guard = self.writing.lock().await;
+        if self.is_stale() {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         while !text.is_empty() {
-            let sent = self.wait(|side, context| side.stream.poll_send(context, text, b"")).await?;
+            let sent =
+                self.wait(|side, context| side.transport.poll_send(context, text, b"")).await?;
             text = &text[sent..];
         }
-        self.wait(|side, context| side.stream.poll_flush(context)).await
+        self.wait(|side, context| side.transport.poll_flush(context)).await
     }
 
     /// Reads a line (`*l`), everything (`*a`) or a number of bytes into `text`, which keeps partial data. Fails when
@@ -239,14 +242,15 @@ impl Connection {
     async fn read(&self, pattern: &Datum, time: Option<i64>, text: &mut Vec<u8>) -> Result<(), ()> {
         let mut has_read = self.reading.lock().await;
         *has_read = true;
-        if self.is_out_of_step.load(Relaxed) {
+        if self.is_out_of_sync.load(Relaxed) {
             return Err(());
         }
-        while text.len() < LARGEST {
-            if take(lock(&self.side).as_mut().ok_or(())?, pattern, text) {
+        while text.len() < MAX_READ {
+            if take_matching(lock(&self.side).as_mut().ok_or(())?, pattern, text) {
                 return Ok(());
             }
-            let more = self.wait(|side, context| side.input.poll_fill(context, &mut side.stream));
+            let more =
+                self.wait(|side, context| side.input.poll_fill(context, &mut side.transport));
             if within(time, FOREVER, more).await.map_err(drop)? == 0 {
                 text.extend_from_slice(self.end().ok_or(())?.input.bytes());
                 break;
@@ -274,13 +278,13 @@ impl Connection {
     }
 
     /// Closes the connection if `work` fails or is cancelled: a late response must not be mistaken for the next one.
-    async fn or_end<E>(&self, work: impl Future<Output = Result<(), E>>) -> Result<(), E> {
+    async fn or_close<E>(&self, work: impl Future<Output = Result<(), E>>) -> Result<(), E> {
         struct Ending<'c>(&'c Connection);
         impl Drop for Ending<'_> {
             fn drop(&mut self) {
                 // Nor may the kernel deliver the request later.
                 if let Some(side) = self.0.end() {
-                    side.stream.reset_on_drop();
+                    side.transport.reset_on_drop();
                 }
             }
         }
@@ -300,13 +304,13 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         if let Some(side) = self.end() {
-            see_off(side);
+            lingering_close(side);
         }
     }
 }
 
 /// Moves the input that matches `pattern` to `text`; a partial line stays in the buffer. `true`: the match is complete.
-fn take(side: &mut Side, pattern: &Datum, text: &mut Vec<u8>) -> bool {
+fn take_matching(side: &mut Side, pattern: &Datum, text: &mut Vec<u8>) -> bool {
     let size = pattern.int().map(|size| size.max(0) as usize);
     let all = matches!(pattern, Datum::Text(text) if text.starts_with(b"*a"));
     let bytes = side.input.bytes();

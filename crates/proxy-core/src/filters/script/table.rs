@@ -4,18 +4,18 @@ use balance::stick::{Key, KeyType, Row, Shown, Table};
 use lua::Datum;
 use sample::Value;
 
-use crate::state::{World, time};
+use crate::state::{Generation, time};
 
 /// The most conditions that `dump` accepts.
-const CONDITIONS: usize = 4;
+const MAX_CONDITIONS: usize = 4;
 
 /// `info`, `lookup` and `dump` of a proxy's table.
-pub(super) fn answer(world: &World, args: &[Datum]) -> Result<Vec<Datum>, String> {
+pub(super) fn call(generation: &Generation, args: &[Datum]) -> Result<Vec<Datum>, String> {
     let text = |at: usize| {
         let text = args.get(at).and_then(Datum::text).unwrap_or_default();
         String::from_utf8_lossy(&text).into_owned()
     };
-    let table = world.tables.get(&*text(1)).ok_or("the table no longer exists")?;
+    let table = generation.tables.get(&*text(1)).ok_or("the table no longer exists")?;
     Ok(vec![match &*text(0) {
         "info" => info(table),
         "lookup" => {
@@ -31,8 +31,8 @@ pub(super) fn answer(world: &World, args: &[Datum]) -> Result<Vec<Datum>, String
         }
         _ => {
             let conditions = args.get(2).map(Datum::entries).unwrap_or_default();
-            if conditions.len() > CONDITIONS {
-                return Err(format!("at most {CONDITIONS} conditions are allowed"));
+            if conditions.len() > MAX_CONDITIONS {
+                return Err(format!("at most {MAX_CONDITIONS} conditions are allowed"));
             }
             let conditions: Vec<_> = conditions.iter().map(|(_, it)| it.entries()).collect();
             let rows = table.rows(time(), |row| conditions.iter().all(|it| holds(row, it)));

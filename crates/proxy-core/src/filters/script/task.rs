@@ -12,11 +12,11 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::host::{About, Stage};
+use super::host::{ScriptContext, Subject};
 use super::wait::Waits;
-use super::{complain, have_same_scripts, socket};
-use crate::state::draining::{REMINDER, RESPITE};
-use crate::state::{ProxyState, World};
+use super::{have_same_scripts, log_error, socket};
+use crate::state::draining::{CLOSE_GRACE, RELOAD_NOTICE_DELAY};
+use crate::state::{Generation, ProxyState};
 use crate::txn::Transaction;
 
 /// How long tasks that were registered while the proxy ran may outlive their configuration. Most of them finish the
@@ -24,30 +24,34 @@ use crate::txn::Transaction;
 const GRACE: Duration = Duration::from_secs(10);
 /// How long a new configuration waits for its tasks to start. A task may run a program, or send a runtime API command
 /// that waits for its turn to change the configuration.
-pub const HEAD_START: Duration = Duration::from_millis(250);
+pub const START_TIMEOUT: Duration = Duration::from_millis(250);
 /// For this long after a reload, a draining keep-alive connection may still send its last request.
-const LAST_REQUESTS: Duration = Duration::from_millis(REMINDER + RESPITE);
+const LAST_REQUESTS: Duration = Duration::from_millis(RELOAD_NOTICE_DELAY + CLOSE_GRACE);
 
 /// Keeps the tasks of a request's configuration running: the request may still reach a script that waits for one of
 /// them.
 #[derive(Debug)]
-pub(crate) struct Claim {
+pub(crate) struct TaskGuard {
     _call: Arc<()>,
 }
 
-impl Claim {
+impl TaskGuard {
     /// The guard for a request or a stream whose rules are about to run.
     #[inline]
     pub(crate) fn of(txn: &Transaction) -> Option<Self> {
-        let scripts = txn.world.config.global.scripts.as_ref()?;
+        let scripts = txn.generation.config.global.scripts.as_ref()?;
         may_wait(scripts).then(|| Self { _call: scripts.expect_call() })
     }
 
     /// Whether the guard is still needed after the request rules have run. A response may take hours.
     pub(crate) fn is_needed(txn: &Transaction, back: &ProxyState) -> bool {
         let (front, back) = (&txn.front.config, &back.config);
-        let mut rules =
-            back.answer_rules.0.iter().chain(&back.response_rules).chain(&front.response_rules);
+        let mut rules = back
+            .tcp_response_rules
+            .0
+            .iter()
+            .chain(&back.response_rules)
+            .chain(&front.response_rules);
         super::service::requested(txn).is_some()
             || rules.any(|rule| matches!(rule.action, Action::Script { .. }))
     }
@@ -59,7 +63,7 @@ fn may_wait(scripts: &Scripts) -> bool {
 }
 
 /// A channel that is closed when the tasks' configuration becomes active.
-type Held = watch::Receiver<()>;
+type ActivationGate = watch::Receiver<()>;
 
 /// What the threads of tasks share. An extension of the process.
 #[derive(Debug, Default)]
@@ -80,8 +84,8 @@ impl Tasks {
     /// Unmarks the scripts, and returns whether they were marked as ended.
     fn take_ended(&self, scripts: &Arc<Scripts>) -> bool {
         let mut all = lock(&self.ended);
-        let place = all.iter().position(|it| it.as_ptr() == Arc::as_ptr(scripts));
-        place.map(|place| all.swap_remove(place)).is_some()
+        let index = all.iter().position(|it| it.as_ptr() == Arc::as_ptr(scripts));
+        index.map(|index| all.swap_remove(index)).is_some()
     }
 }
 
@@ -90,37 +94,37 @@ impl Tasks {
 ///
 /// The tasks open no connection until the result is dropped: a task that calls one of our frontends must not reach the
 /// previous configuration.
-pub fn begin(world: &Arc<World>) -> watch::Sender<()> {
-    let (hold, held) = watch::channel(());
-    let (waiter, begun) = channel();
-    start(world, Some(waiter), held);
-    let _ = begun.recv_timeout(HEAD_START);
-    hold
+pub fn start_tasks(generation: &Arc<Generation>) -> watch::Sender<()> {
+    let (gate_sender, gate) = watch::channel(());
+    let (waiter, started) = channel();
+    start_thread(generation, Some(waiter), gate);
+    let _ = started.recv_timeout(START_TIMEOUT);
+    gate_sender
 }
 
 /// Called when a request has registered a task. If the request predates a reload, the task thread may need a restart.
-pub(super) fn resume(world: &World) {
-    let scripts = world.config.global.scripts.as_ref();
-    if scripts.is_some_and(|scripts| world.process.extension::<Tasks>().take_ended(scripts)) {
+pub(super) fn resume(generation: &Generation) {
+    let scripts = generation.config.global.scripts.as_ref();
+    if scripts.is_some_and(|scripts| generation.process.extension::<Tasks>().take_ended(scripts)) {
         // Use the request's generation: a later one with these scripts, created by a command, may be gone.
-        let (hold, held) = watch::channel(());
-        drop(hold);
-        start(&Arc::new(world.clone()), None, held);
+        let (gate_sender, gate) = watch::channel(());
+        drop(gate_sender);
+        start_thread(&Arc::new(generation.clone()), None, gate);
     }
 }
 
 /// Starts the task thread. With a `waiter`, the pending tasks are those registered at load time, and it is dropped when
 /// they have started.
-fn start(world: &Arc<World>, waiter: Option<Sender<()>>, held: Held) {
-    let Some(scripts) = world.config.global.scripts.clone() else { return };
-    let world = Arc::clone(world);
+fn start_thread(generation: &Arc<Generation>, waiter: Option<Sender<()>>, gate: ActivationGate) {
+    let Some(scripts) = generation.config.global.scripts.clone() else { return };
+    let generation = Arc::clone(generation);
     let thread = std::thread::Builder::new().name("lua".to_owned());
-    let begun = thread.spawn(move || match proxy_io::runtime::runtime() {
+    let started = thread.spawn(move || match proxy_io::runtime::runtime() {
         Ok(runtime) => {
             runtime.block_on(async {
                 tokio::select! {
-                    () = tasks(world, &scripts, waiter, held) => {}
-                    () = socket::end_forgotten(&scripts) => {}
+                    () = run_tasks(generation, &scripts, waiter, gate) => {}
+                    () = socket::collect_leaked(&scripts) => {}
                 }
             });
             // Dropping the runtime ends the tasks; the collection then closes their sockets.
@@ -129,36 +133,36 @@ fn start(world: &Arc<World>, waiter: Option<Sender<()>>, held: Held) {
         }
         Err(error) => log::error!("cannot start Lua tasks: {error}"),
     });
-    if let Err(error) = begun {
+    if let Err(error) = started {
         log::error!("cannot start Lua tasks: {error}");
     }
 }
 
 /// Runs tasks until other scripts are active, and no request can be waiting for these.
-async fn tasks(
-    mut world: Arc<World>,
+async fn run_tasks(
+    mut generation: Arc<Generation>,
     scripts: &Arc<Scripts>,
     waiter: Option<Sender<()>>,
-    held: Held,
+    gate: ActivationGate,
 ) {
-    let process = Arc::clone(&world.process);
+    let process = Arc::clone(&generation.process);
     let (mut of_files, mut later) = (JoinSet::new(), JoinSet::new());
     if let Some(waiter) = waiter {
-        spawn(&world, scripts, &held, &mut of_files);
+        spawn(&generation, scripts, &gate, &mut of_files);
         // Tasks run in the order in which they were spawned, so this one runs last.
         of_files.spawn_local(async move { drop(waiter) });
     }
     let mut replaced: Option<Instant> = None;
     loop {
         let registered = process.extension::<Tasks>().registered.notified();
-        spawn(&world, scripts, &held, &mut later);
+        spawn(&generation, scripts, &gate, &mut later);
         let _ = timeout(Duration::from_secs(1), registered).await;
-        match process.newer(&world) {
-            Some(now) if have_same_scripts(&world, &now) => world = now,
+        match process.newer(&generation) {
+            Some(now) if have_same_scripts(&generation, &now) => generation = now,
             Some(now) => {
                 let may_be_called = may_wait(scripts)
                     && replaced.get_or_insert_with(Instant::now).elapsed() < LAST_REQUESTS
-                    && process.clients.all().iter().any(|it| it.is_older(now.loaded));
+                    && process.clients.all().iter().any(|it| it.is_older(now.loaded_id));
                 if !may_be_called && !scripts.are_called() {
                     break;
                 }
@@ -169,30 +173,36 @@ async fn tasks(
     drop(of_files);
     // In this order no task of a request is left without a thread.
     process.extension::<Tasks>().mark_ended(scripts);
-    spawn(&world, scripts, &held, &mut later);
+    spawn(&generation, scripts, &gate, &mut later);
     let _ = timeout(GRACE, later.join_all()).await;
 }
 
 /// Spawns the pending tasks.
-fn spawn(world: &Arc<World>, scripts: &Scripts, held: &Held, running: &mut JoinSet<()>) {
+fn spawn(
+    generation: &Arc<Generation>,
+    scripts: &Scripts,
+    gate: &ActivationGate,
+    running: &mut JoinSet<()>,
+) {
     while running.try_join_next().is_some() {}
     for run in scripts.tasks() {
-        let (world, held) = (Arc::clone(world), held.clone());
-        running.spawn_local(run.drive(async |run| task(run, world, held).await));
+        let (generation, gate) = (Arc::clone(generation), gate.clone());
+        running.spawn_local(run.drive(async |run| run_task(run, generation, gate).await));
     }
 }
 
-async fn task(mut run: Driven<'_>, mut world: Arc<World>, mut held: Held) {
-    let (mut waits, mut own, mut answers) = (Waits::default(), None, Vec::new());
+async fn run_task(mut run: Driven<'_>, mut generation: Arc<Generation>, mut gate: ActivationGate) {
+    let (mut waits, mut priv_value, mut resume_args) = (Waits::default(), None, Vec::new());
     loop {
-        if let Some(now) = world.process.newer(&world).filter(|now| have_same_scripts(&world, now))
+        if let Some(now) =
+            generation.process.newer(&generation).filter(|now| have_same_scripts(&generation, now))
         {
-            world = now;
+            generation = now;
         }
-        let mut stage = Stage::new(&world, About::Nothing);
-        answers = match waits.follow(run.go(&mut stage, &mut own, answers)) {
+        let mut context = ScriptContext::new(&generation, Subject::Detached);
+        resume_args = match waits.observe(run.go(&mut context, &mut priv_value, resume_args)) {
             Step::Done(_) => return,
-            Step::Failed(why) => return complain(&world, &format!("Lua task: {why}.")),
+            Step::Failed(why) => return log_error(&generation, &format!("Lua task: {why}.")),
             Step::Yield => {
                 tokio::task::yield_now().await;
                 Vec::<Datum>::new()
@@ -200,9 +210,9 @@ async fn task(mut run: Driven<'_>, mut world: Arc<World>, mut held: Held) {
             Step::Wait(what, _) if what == "done" => return,
             Step::Wait(what, values) => {
                 if what != "sleep" {
-                    let _ = held.changed().await;
+                    let _ = gate.changed().await;
                 }
-                waits.answer(&what, &values).await
+                waits.perform(&what, &values).await
             }
         };
     }

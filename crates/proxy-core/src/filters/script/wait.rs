@@ -8,21 +8,21 @@ use std::time::Duration;
 use haproxy_cfg::model::bind::Verify;
 use haproxy_cfg::model::server::ClientTls;
 use lua::{Datum, Step};
-use proxy_io::hosts::{self, Asker};
+use proxy_io::hosts::{self, Requester};
 use proxy_io::socket::Socket;
 use proxy_transport::tls;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use tokio::time::{Instant, sleep_until};
 
 use super::client;
 use super::socket::{self, Opened, Used};
 
 /// The connect timeout, unless the script sets one.
-pub(super) const CONNECT: Duration = Duration::from_secs(5);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest pause before a connection is retried.
-pub(super) const PAUSE: Duration = Duration::from_secs(1);
+pub(super) const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The most bytes that a script reads at once.
-pub(super) const LARGEST: usize = 64 << 20;
+pub(super) const MAX_READ: usize = 64 << 20;
 
 /// What one run of a script waits for.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub(super) struct Waits {
 
 impl Waits {
     /// Observes each step of the run, to distinguish a normal end from an abort or a failure.
-    pub(super) fn follow(&mut self, step: Step) -> Step {
+    pub(super) fn observe(&mut self, step: Step) -> Step {
         let is_end = match &step {
             Step::Done(_) => true,
             Step::Wait(what, _) => matches!(&**what, "done" | "close" | "reply"),
@@ -46,7 +46,7 @@ impl Waits {
     }
 
     /// Performs the operation that the script waits for, and returns its results.
-    pub(super) async fn answer(&mut self, what: &str, args: &[Datum]) -> Vec<Datum> {
+    pub(super) async fn perform(&mut self, what: &str, args: &[Datum]) -> Vec<Datum> {
         let int = |at: usize| args.get(at).and_then(Datum::int);
         match what {
             "sleep" => {
@@ -72,9 +72,10 @@ impl Waits {
                 let tls =
                     if secured { client_tls().map(|tls| Some((tls, name))) } else { Ok(None) };
                 let time = int(3).filter(|it| *it > 0);
-                let limit = time.map_or(CONNECT, |time| Duration::from_millis(time as u64));
+                let limit = time.map_or(CONNECT_TIMEOUT, |time| Duration::from_millis(time as u64));
                 let retries = int(4).unwrap_or(0);
-                let connecting = async { reach(&address, port, tls?, limit, retries).await };
+                let connecting =
+                    async { connect_with_retries(&address, port, tls?, limit, retries).await };
                 match connecting.await {
                     Ok(stream) => {
                         vec![self.sockets.add(stream), Datum::Int(self.sockets.count() as i64)]
@@ -83,9 +84,9 @@ impl Waits {
                 }
             }
             "disconnect" | "ends" | "write" | "read" => {
-                vec![socket::answer(what, args, &mut self.used).await.into()]
+                vec![socket::perform(what, args, &mut self.used).await.into()]
             }
-            "http" => client::ask(args).await,
+            "http" => client::perform_request(args).await,
             _ => vec![Datum::Nil],
         }
     }
@@ -97,10 +98,10 @@ pub(super) const FOREVER: Duration = Duration::from_secs(86_400);
 /// Awaits `what` for `time` milliseconds at most. Errors have HAProxy's texts.
 pub(super) async fn within<T>(
     time: Option<i64>,
-    usual: Duration,
+    default_timeout: Duration,
     what: impl Future<Output = io::Result<T>>,
 ) -> Result<T, &'static str> {
-    let time = time.map_or(usual, |time| Duration::from_millis(time as u64));
+    let time = time.map_or(default_timeout, |time| Duration::from_millis(time as u64));
     match tokio::time::timeout(time, what).await {
         Ok(Ok(done)) => Ok(done),
         Ok(Err(_)) => Err("connection closed."),
@@ -110,16 +111,16 @@ pub(super) async fn within<T>(
 
 /// Connects a script's socket; `limit` is the timeout per attempt. As in HAProxy, there is no retry for a unix socket
 /// or an unreachable network.
-async fn reach(
+async fn connect_with_retries(
     address: &str,
     port: Option<u16>,
     tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
     limit: Duration,
     mut retries: i64,
-) -> io::Result<Stream> {
+) -> io::Result<Transport> {
     use io::ErrorKind::{InvalidInput, NetworkUnreachable};
     loop {
-        let next = Instant::now() + limit.min(PAUSE);
+        let next = Instant::now() + limit.min(MAX_RETRY_PAUSE);
         let error = match tokio::time::timeout(limit, connect(address, port, tls)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => error,
@@ -142,7 +143,7 @@ pub(super) async fn connect(
     address: &str,
     port: Option<u16>,
     tls: Option<(&Arc<tls::Connector>, Option<&str>)>,
-) -> io::Result<Stream> {
+) -> io::Result<Transport> {
     let socket = match unix_path(address) {
         // With a port the script expects a host name, which the client may have chosen.
         Some(_) if port.is_some() => return Err(io::ErrorKind::InvalidInput.into()),
@@ -157,7 +158,7 @@ pub(super) async fn connect(
                 _ => {
                     let (host, port) =
                         host_and_port(host, port).ok_or(io::ErrorKind::InvalidInput)?;
-                    let found = hosts::look_up(Asker::Script, host, port).await;
+                    let found = hosts::look_up(Requester::Script, host, port).await;
                     if found.is_empty() {
                         return Err(io::ErrorKind::NotFound.into());
                     }
@@ -168,8 +169,8 @@ pub(super) async fn connect(
             stream.into()
         }
     };
-    let Some((config, name)) = tls else { return Ok(Stream::Plain(socket)) };
-    Stream::connect_tls(config, name, socket).await.map(|(stream, _)| stream)
+    let Some((config, name)) = tls else { return Ok(Transport::Plain(socket)) };
+    Transport::connect_tls(config, name, socket).await.map(|(stream, _)| stream)
 }
 
 /// The unix socket that an address names, if it does.
@@ -178,7 +179,7 @@ fn unix_path(address: &str) -> Option<String> {
         Some(path) => Some(path.to_owned()),
         None => address
             .strip_prefix("abns@")
-            .map(|name| format!("\0{}", haproxy_cfg::model::bind::padded(name))),
+            .map(|name| format!("\0{}", haproxy_cfg::model::bind::padded_abstract_name(name))),
     };
     path.or_else(|| address.starts_with('/').then(|| address.to_owned()))
 }
@@ -211,7 +212,7 @@ fn client_tls() -> io::Result<&'static Arc<tls::Connector>> {
     static TLS: OnceLock<Result<Arc<tls::Connector>, String>> = OnceLock::new();
     let made = TLS.get_or_init(|| {
         let settings = ClientTls { traffic: true, verify: Verify::None, ..ClientTls::default() };
-        tls::connecting(&settings)
+        tls::new_connector(&settings)
     });
     made.as_ref().map_err(|error| io::Error::other(error.clone()))
 }

@@ -15,14 +15,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use sample::variables::Scope;
 use sample::{Value, put_number};
 
-use crate::pool::connection::Agreed;
+use crate::pool::connection::AgentCapabilities;
 
 /// The flag of a payload's last fragment.
 const FINAL: u32 = 1;
 /// The most bytes before a payload, not counting the length.
-pub(super) const HEAD: usize = 1 + 4 + 10 + 10;
+pub(super) const MAX_HEADER_SIZE: usize = 1 + 4 + 10 + 10;
 /// The smallest `max-frame-size` that an agent may announce.
-pub(super) const SMALLEST: usize = 256;
+pub(super) const MIN_FRAME_SIZE: usize = 256;
 
 /// A status code of a DISCONNECT frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,13 +61,13 @@ pub(crate) struct Action {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
     /// The response to our HELLO.
-    Hello(Agreed),
+    Hello(AgentCapabilities),
     /// The agent closes the connection.
     Disconnect(Status),
     /// The response to a NOTIFY.
     Ack {
         /// The stream and frame IDs of the NOTIFY.
-        of: (u64, u64),
+        ids: (u64, u64),
         /// The actions to apply.
         actions: Vec<Action>,
     },
@@ -108,13 +108,13 @@ fn put_value(value: Option<&Value<'_>>, out: &mut Vec<u8>) {
 }
 
 /// Writes a complete frame or a fragment.
-fn put_frame(kind: u8, flags: u32, of: (u64, u64), payload: &[u8], out: &mut Vec<u8>) {
+fn put_frame(kind: u8, flags: u32, frame_ids: (u64, u64), payload: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
     out.push(kind);
     out.extend_from_slice(&flags.to_be_bytes());
-    put_number(of.0, out);
-    put_number(of.1, out);
+    put_number(frame_ids.0, out);
+    put_number(frame_ids.1, out);
     out.extend_from_slice(payload);
     let length = (out.len() - start - 4) as u32;
     out[start..start + 4].copy_from_slice(&length.to_be_bytes());
@@ -174,26 +174,30 @@ pub(super) fn message<'v>(
 /// The stream and frame IDs, from the number of a request and the sequence number of a query on its connection. They
 /// wrap around: agents store them in 32 bits, perhaps signed, and would acknowledge larger ones under other IDs. Stream
 /// 0 is for HELLO.
-pub(super) fn ids(request: u64, question: u64) -> (u64, u64) {
+pub(super) fn ids(request: u64, sequence: u64) -> (u64, u64) {
     const LARGEST: u64 = 0x7fff_ffff;
-    (request % LARGEST + 1, question % LARGEST)
+    (request % LARGEST + 1, sequence % LARGEST)
 }
 
 /// Builds a NOTIFY, in fragments if necessary and if the agent supports them.
 ///
 /// # Errors
 /// The payload is too large for this agent.
-pub(super) fn notify(of: (u64, u64), payload: &[u8], agreed: Agreed) -> Result<Vec<u8>, Status> {
-    let room = agreed.largest.saturating_sub(HEAD).max(1);
+pub(super) fn notify(
+    frame_ids: (u64, u64),
+    payload: &[u8],
+    agreed: AgentCapabilities,
+) -> Result<Vec<u8>, Status> {
+    let room = agreed.max_frame_size.saturating_sub(MAX_HEADER_SIZE).max(1);
     if payload.len() > room && !agreed.fragments {
         return Err(Status::TOO_BIG);
     }
-    let mut out = Vec::with_capacity(payload.len() + HEAD + 4);
+    let mut out = Vec::with_capacity(payload.len() + MAX_HEADER_SIZE + 4);
     let parts = payload.len().div_ceil(room).max(1);
     for part in 0..parts {
-        let here = &payload[part * room..payload.len().min((part + 1) * room)];
+        let fragment = &payload[part * room..payload.len().min((part + 1) * room)];
         let flags = if part + 1 == parts { FINAL } else { 0 };
-        put_frame(if part == 0 { 3 } else { 0 }, flags, of, here, &mut out);
+        put_frame(if part == 0 { 3 } else { 0 }, flags, frame_ids, fragment, &mut out);
     }
     Ok(out)
 }
@@ -288,28 +292,28 @@ impl<'a> Reader<'a> {
             return Some(Ok(Frame::Other));
         }
         let flags = u32::from_be_bytes(*self.take(4)?.first_chunk()?);
-        let of = (self.number()?, self.number()?);
+        let frame_ids = (self.number()?, self.number()?);
         if flags & FINAL == 0 {
             return Some(Err(Status::FRAGMENTED));
         }
         Some(match kind {
             101 => self.hello()?.map(Frame::Hello),
             102 => Ok(Frame::Disconnect(self.status()?)),
-            _ => Ok(Frame::Ack { of, actions: self.actions() }),
+            _ => Ok(Frame::Ack { ids: frame_ids, actions: self.actions() }),
         })
     }
 
-    fn hello(&mut self) -> Option<Result<Agreed, Status>> {
-        let (mut version, mut largest, mut able) = (None, None, None);
+    fn hello(&mut self) -> Option<Result<AgentCapabilities, Status>> {
+        let (mut version, mut max_frame_size, mut capabilities) = (None, None, None);
         while !self.0.is_empty() {
             match (self.text()?, self.value()?) {
                 (b"version", Some(Value::Text(it))) => {
                     version = Some(it.trim_ascii().starts_with(b"2."));
                 }
-                (b"max-frame-size", Some(Value::Int(it))) => largest = Some(it),
+                (b"max-frame-size", Some(Value::Int(it))) => max_frame_size = Some(it),
                 (b"capabilities", Some(Value::Text(it))) => {
                     let has = |what: &[u8]| http::list::has(&it, what);
-                    able = Some((has(b"fragmentation"), has(b"pipelining")));
+                    capabilities = Some((has(b"fragmentation"), has(b"pipelining")));
                 }
                 _ => {}
             }
@@ -318,11 +322,12 @@ impl<'a> Reader<'a> {
             if !version.ok_or(Status::NO_VERSION)? {
                 return Err(Status::BAD_VERSION);
             }
-            let largest = usize::try_from(largest.ok_or(Status::NO_SIZE)?).unwrap_or(0);
-            let (fragments, pipelines) = able.unwrap_or_default();
-            match largest {
-                ..SMALLEST => Err(Status::BAD_SIZE),
-                _ => Ok(Agreed { largest, fragments, pipelines }),
+            let max_frame_size =
+                usize::try_from(max_frame_size.ok_or(Status::NO_SIZE)?).unwrap_or(0);
+            let (fragments, pipelines) = capabilities.unwrap_or_default();
+            match max_frame_size {
+                ..MIN_FRAME_SIZE => Err(Status::BAD_SIZE),
+                _ => Ok(AgentCapabilities { max_frame_size, fragments, pipelines }),
             }
         };
         Some(agreed())
@@ -400,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn values_come_back_as_they_went() {
+    fn values_round_trip() {
         for value in [
             Some(Value::Bool(true)),
             Some(Value::Bool(false)),
@@ -424,7 +429,7 @@ mod tests {
     }
 
     /// Encodes a frame as an agent would, and parses it.
-    fn told(kind: u8, payload: &[u8]) -> Result<Option<(Frame, usize)>, Status> {
+    fn read_agent_frame(kind: u8, payload: &[u8]) -> Result<Option<(Frame, usize)>, Status> {
         let mut out = Vec::new();
         put_frame(kind, FINAL, (300, 2), payload, &mut out);
         for end in 0..out.len() {
@@ -439,25 +444,33 @@ mod tests {
             let text = b"\x07version\x08\x032.0\x0emax-frame-size\x03";
             [&text[..], &[size, 1], b"\x0ccapabilities\x08\x14async, fragmentation"].concat()
         };
-        let agreed = Agreed { largest: 256, fragments: true, pipelines: false };
-        assert_eq!(told(101, &hello(0xf0)).unwrap().unwrap().0, Frame::Hello(agreed));
-        let bare =
-            told(101, b"\x07version\x08\x032.0\x0emax-frame-size\x03\xf0\x01").unwrap().unwrap();
-        assert_eq!(bare.0, Frame::Hello(Agreed { largest: 256, ..Agreed::default() }));
-        assert_eq!(told(101, b"\x07version\x08\x031.0"), Err(Status::BAD_VERSION));
-        assert_eq!(told(101, b"\x07version\x08\x032.0"), Err(Status::NO_SIZE));
-        assert_eq!(told(101, b"\x07version\x08\x092.0"), Err(Status::INVALID));
-        let gone = told(102, b"\x0bstatus-code\x03\x2a\x07message\x08\x02no").unwrap().unwrap().0;
+        let agreed = AgentCapabilities { max_frame_size: 256, fragments: true, pipelines: false };
+        assert_eq!(read_agent_frame(101, &hello(0xf0)).unwrap().unwrap().0, Frame::Hello(agreed));
+        let bare = read_agent_frame(101, b"\x07version\x08\x032.0\x0emax-frame-size\x03\xf0\x01")
+            .unwrap()
+            .unwrap();
+        assert_eq!(
+            bare.0,
+            Frame::Hello(AgentCapabilities { max_frame_size: 256, ..AgentCapabilities::default() })
+        );
+        assert_eq!(read_agent_frame(101, b"\x07version\x08\x031.0"), Err(Status::BAD_VERSION));
+        assert_eq!(read_agent_frame(101, b"\x07version\x08\x032.0"), Err(Status::NO_SIZE));
+        assert_eq!(read_agent_frame(101, b"\x07version\x08\x092.0"), Err(Status::INVALID));
+        let gone = read_agent_frame(102, b"\x0bstatus-code\x03\x2a\x07message\x08\x02no")
+            .unwrap()
+            .unwrap()
+            .0;
         assert_eq!(gone, Frame::Disconnect(Status(42)));
         let actions = vec![
             Action { scope: Scope::Transaction, name: "a".into(), value: Some(Value::Int(7)) },
             Action { scope: Scope::Session, name: "b".into(), value: None },
         ];
-        let ack = told(103, b"\x01\x03\x02\x01a\x02\x07\x02\x02\x01\x01b").unwrap().unwrap();
-        assert_eq!(ack.0, Frame::Ack { of: (300, 2), actions });
-        let unreadable = told(103, b"\x01\x02\x02\x01a").unwrap().unwrap();
-        assert_eq!(unreadable.0, Frame::Ack { of: (300, 2), actions: Vec::new() });
-        assert_eq!(told(200, b"any").unwrap().unwrap().0, Frame::Other);
+        let ack =
+            read_agent_frame(103, b"\x01\x03\x02\x01a\x02\x07\x02\x02\x01\x01b").unwrap().unwrap();
+        assert_eq!(ack.0, Frame::Ack { ids: (300, 2), actions });
+        let unreadable = read_agent_frame(103, b"\x01\x02\x02\x01a").unwrap().unwrap();
+        assert_eq!(unreadable.0, Frame::Ack { ids: (300, 2), actions: Vec::new() });
+        assert_eq!(read_agent_frame(200, b"any").unwrap().unwrap().0, Frame::Other);
         assert_eq!(read(&[0, 0, 4, 0], 1000), Err(Status::TOO_BIG));
     }
 
@@ -481,8 +494,9 @@ mod tests {
     }
 
     #[test]
-    fn large_notifications_go_in_parts() {
-        let agreed = |fragments| Agreed { largest: 256, fragments, pipelines: false };
+    fn large_notifications_are_fragmented() {
+        let agreed =
+            |fragments| AgentCapabilities { max_frame_size: 256, fragments, pipelines: false };
         assert_eq!(notify((1, 1), &[0; 300], agreed(false)), Err(Status::TOO_BIG));
         let mut rest = &notify((1, 1), &[7; 600], agreed(true)).unwrap()[..];
         let (mut kinds, mut data) = (Vec::new(), 0);

@@ -16,30 +16,30 @@ use proxy_transport::side::Side;
 use tokio::sync::oneshot;
 
 use super::frame::{self, Action, Frame, Status};
-use super::way::{Claim, Stage};
-use super::{Code, EngineState};
-use crate::pool::connection::{Agreed, Held};
-use crate::state::World;
+use super::way::{Claim, ClaimState};
+use super::{EngineState, ErrorCode};
+use crate::pool::connection::{AgentCapabilities, ServerConnection};
+use crate::state::Generation;
 use crate::state::sessions::Timer;
 use crate::state::slot::Slot;
 
 thread_local! {
     /// This thread's pipelined connections.
-    static LINES: RefCell<Vec<Rc<Line>>> = const { RefCell::new(Vec::new()) };
+    static PIPELINES: RefCell<Vec<Rc<Pipeline>>> = const { RefCell::new(Vec::new()) };
 }
 
-type Answer = Result<Vec<Action>, Status>;
+type AckResult = Result<Vec<Action>, Status>;
 
 /// A pipelined connection to an agent.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct Pipeline {
     engine: Arc<EngineState>,
-    agreed: Agreed,
+    agreed: AgentCapabilities,
     /// The connection's slot at the agent's server. `emptied` is how often that server's idle pool had been emptied at
     /// the start.
     slot: Slot,
     emptied: u32,
-    began: Millis,
+    started: Millis,
     claim: Arc<Claim>,
     state: RefCell<State>,
 }
@@ -52,102 +52,115 @@ struct State {
     next: u64,
     /// The waiter for each ACK. A cancelled query stays here until its ACK arrives, or a stalled agent would get ever
     /// more queries.
-    waiting: HashMap<(u64, u64), oneshot::Sender<Answer>>,
+    waiting: HashMap<(u64, u64), oneshot::Sender<AckResult>>,
     /// When data was last received from the agent.
-    heard: Millis,
+    last_received: Millis,
     /// The connection accepts no more queries.
-    over: bool,
+    closing: bool,
     /// See [`Pipeline::yield_slot`].
-    makes_way: bool,
+    yields_slot: bool,
     /// Wakes the connection's task when there is something to send.
     waker: Option<Waker>,
 }
 
 /// A query in progress. Dropping it cancels the wait for its ACK.
-struct Asking<'a> {
-    line: &'a Line,
+struct PendingQuery<'a> {
+    pipeline: &'a Pipeline,
     since: Millis,
-    answered: bool,
+    acked: bool,
 }
 
-impl Drop for Asking<'_> {
+impl Drop for PendingQuery<'_> {
     fn drop(&mut self) {
-        if self.answered {
+        if self.acked {
             return;
         }
         // An agent that has sent nothing since the query may be hung.
-        if self.line.state.borrow().heard <= self.since {
-            self.line.end();
+        if self.pipeline.state.borrow().last_received <= self.since {
+            self.pipeline.close();
         } else {
-            self.line.make_way();
+            self.pipeline.yield_slot();
         }
     }
 }
 
 /// Closes this thread's connections whose engines are not in the active generation. They hold server slots for which
 /// the active engines would wait.
-pub fn end_former(world: &World) {
-    LINES.with_borrow(|lines| {
-        let engines = || world.proxies.iter().flat_map(|proxy| super::engines(proxy));
-        let is_former = |line: &&Rc<Line>| !engines().any(|it| Arc::ptr_eq(it, &line.engine));
-        lines.iter().filter(is_former).for_each(|line| line.end());
+pub fn close_old_pipelines(generation: &Generation) {
+    PIPELINES.with_borrow(|pipelines| {
+        let engines = || generation.proxies.iter().flat_map(|proxy| super::engines(proxy));
+        let is_old =
+            |pipeline: &&Rc<Pipeline>| !engines().any(|it| Arc::ptr_eq(it, &pipeline.engine));
+        pipelines.iter().filter(is_old).for_each(|pipeline| pipeline.close());
     });
 }
 
-impl Line {
+impl Pipeline {
     /// Takes over a connection, and spawns its task.
-    pub(super) fn begin(engine: &Arc<EngineState>, link: Held, slot: Slot) -> Rc<Self> {
-        let emptied = slot.server().idle.emptied();
-        let (engine, agreed) = (Arc::clone(engine), link.agreed);
-        let state = RefCell::new(State { heard: clock::now(), ..State::default() });
-        let (began, claim) = (clock::now(), Claim::of(&engine, Stage::Holds));
-        let line = Rc::new(Self { engine, agreed, slot, emptied, began, claim, state });
-        LINES.with_borrow_mut(|lines| lines.push(Rc::clone(&line)));
-        tokio::task::spawn_local(Rc::clone(&line).carry(link));
-        line.engine.freed.notify_waiters();
-        line
+    pub(super) fn start(
+        engine: &Arc<EngineState>,
+        connection: Box<ServerConnection>,
+        slot: Slot,
+    ) -> Rc<Self> {
+        let emptied = slot.server().idle.epoch();
+        let (engine, agreed) = (Arc::clone(engine), connection.agent_capabilities);
+        let state = RefCell::new(State { last_received: clock::now(), ..State::default() });
+        let (started, claim) = (clock::now(), Claim::of(&engine, ClaimState::Holding));
+        let pipeline = Rc::new(Self { engine, agreed, slot, emptied, started, claim, state });
+        PIPELINES.with_borrow_mut(|pipelines| pipelines.push(Rc::clone(&pipeline)));
+        tokio::task::spawn_local(Rc::clone(&pipeline).run(connection));
+        pipeline.engine.freed.notify_waiters();
+        pipeline
     }
 
     /// This thread's connection with the fewest queries, if it has room for another. Ignores those that started before
     /// `since`.
     pub(super) fn find(engine: &Arc<EngineState>, since: Option<Millis>) -> Option<Rc<Self>> {
-        LINES.with_borrow(|lines| {
-            let own =
-                lines.iter().filter(|line| Arc::ptr_eq(&line.engine, engine) && line.has_room());
-            let own = own.filter(|line| since.is_none_or(|since| line.began >= since));
-            own.min_by_key(|line| line.state.borrow().waiting.len()).cloned()
+        PIPELINES.with_borrow(|pipelines| {
+            let own = pipelines
+                .iter()
+                .filter(|pipeline| Arc::ptr_eq(&pipeline.engine, engine) && pipeline.has_room());
+            let own = own.filter(|pipeline| since.is_none_or(|since| pipeline.started >= since));
+            own.min_by_key(|pipeline| pipeline.state.borrow().waiting.len()).cloned()
         })
     }
 
     fn has_room(&self) -> bool {
         let state = self.state.borrow();
-        self.may_stay() && !state.over && state.waiting.len() < self.engine.config.most_waiting
+        self.may_stay()
+            && !state.closing
+            && state.waiting.len() < self.engine.config.max_waiting_frames
     }
 
     /// Whether the server's idle pool has not been emptied since the connection started.
     fn may_stay(&self) -> bool {
-        self.slot.server().idle.emptied() == self.emptied
+        self.slot.server().idle.epoch() == self.emptied
     }
 
     /// Sends a query for the request with this number, and waits for the ACK.
     ///
     /// # Errors
     /// The payload is too large, or the connection has ended.
-    pub(super) async fn ask(&self, request: u64, payload: &[u8]) -> Result<Vec<Action>, Code> {
-        let (sender, answer) = oneshot::channel();
+    pub(super) async fn query(
+        &self,
+        request: u64,
+        payload: &[u8],
+    ) -> Result<Vec<Action>, ErrorCode> {
+        let (sender, response) = oneshot::channel();
         {
             let mut state = self.state.borrow_mut();
             let of = frame::ids(request, state.next);
-            let question = frame::notify(of, payload, self.agreed).map_err(|_| Code::TOO_BIG)?;
+            let notification =
+                frame::notify(of, payload, self.agreed).map_err(|_| ErrorCode::TOO_BIG)?;
             state.next += 1;
-            state.out.extend_from_slice(&question);
+            state.out.extend_from_slice(&notification);
             state.waiting.insert(of, sender);
             state.waker.take().inspect(Waker::wake_by_ref);
         }
-        let mut asking = Asking { line: self, since: clock::now(), answered: false };
-        let answer = answer.await.unwrap_or(Err(Status::IO));
-        asking.answered = true;
-        answer.map_err(Code::from)
+        let mut pending = PendingQuery { pipeline: self, since: clock::now(), acked: false };
+        let response = response.await.unwrap_or(Err(Status::IO));
+        pending.acked = true;
+        response.map_err(ErrorCode::from)
     }
 
     /// Gives up the slot if no other is free: another thread or engine, such as one on the other side of a reload, may
@@ -155,76 +168,76 @@ impl Line {
     /// slot.
     ///
     /// New queries have to wait for that ACK, so a busy connection continues until its slot is needed.
-    pub(super) fn make_way(&self) {
+    pub(super) fn yield_slot(&self) {
         let is_idle = || self.state.borrow().waiting.values().all(oneshot::Sender::is_closed);
-        if self.slot.is_last() && (is_idle() || self.claim.has_rival()) {
-            self.state.borrow_mut().makes_way = true;
-            self.end();
+        if self.slot.is_last() && (is_idle() || self.claim.is_contended()) {
+            self.state.borrow_mut().yields_slot = true;
+            self.close();
         }
     }
 
     /// Stops accepting queries, and closes the connection when no query is waiting.
-    fn end(&self) {
+    fn close(&self) {
         let mut state = self.state.borrow_mut();
-        state.over = true;
+        state.closing = true;
         state.waker.take().inspect(Waker::wake_by_ref);
     }
 
     /// Sends queries and receives ACKs until the connection ends.
-    async fn carry(self: Rc<Self>, mut link: Held) {
+    async fn run(self: Rc<Self>, mut connection: Box<ServerConnection>) {
         let (mut timer, mut sent) = (Timer::default(), 0);
         let usual = self.slot.server().config.pool_purge.as_millis() as Millis;
-        let patience = link.patience.unwrap_or(usual);
+        let idle_timeout = connection.idle_timeout.unwrap_or(usual);
         let mut used = clock::now();
         let status = loop {
             // Check every second whether the connection is still needed.
-            let look = clock::now() + 1000;
+            let next_check = clock::now() + 1000;
             let moved = poll_fn(|context| {
-                if let Poll::Ready(status) = self.poll(context, &mut link.side, &mut sent) {
+                if let Poll::Ready(status) = self.poll(context, &mut connection.side, &mut sent) {
                     return Poll::Ready(Some(status));
                 }
-                timer.poll(context, look).map(|_| None)
+                timer.poll(context, next_check).map(|_| None)
             });
             if let Some(status) = moved.await {
                 break status;
             }
-            if self.slot.is_passed_over() {
-                self.end();
+            if self.slot.is_out_of_rotation() {
+                self.close();
             }
             let state = self.state.borrow();
-            used = used.max(state.heard);
+            used = used.max(state.last_received);
             if state.waiting.values().any(|waiter| !waiter.is_closed()) {
                 used = clock::now();
             }
-            let idle = used + patience <= clock::now() || !self.may_stay();
+            let idle = used + idle_timeout <= clock::now() || !self.may_stay();
             if idle && state.waiting.values().all(oneshot::Sender::is_closed) {
                 break Status::TIMEOUT;
             }
         };
-        LINES.with_borrow_mut(|lines| lines.retain(|other| !Rc::ptr_eq(other, &self)));
+        PIPELINES.with_borrow_mut(|pipelines| pipelines.retain(|other| !Rc::ptr_eq(other, &self)));
         let waiting = {
             let mut state = self.state.borrow_mut();
-            state.over = true;
+            state.closing = true;
             std::mem::take(&mut state.waiting)
         };
-        let is_sound = status == Status::TIMEOUT && waiting.is_empty() && self.may_stay();
-        if is_sound && self.state.borrow().makes_way {
-            return self.engine.keep(link, self.slot.server());
+        let is_reusable = status == Status::TIMEOUT && waiting.is_empty() && self.may_stay();
+        if is_reusable && self.state.borrow().yields_slot {
+            return self.engine.keep_idle(connection, self.slot.server());
         }
         for waiter in waiting.into_values() {
             let _ = waiter.send(Err(status));
         }
         // The agent may have closed already.
-        let farewell = frame::disconnect(status);
-        let parting = link.side.stream.send(&farewell);
-        let _ = timer.within(clock::now() + 1000, parting).await;
+        let goodbye_frame = frame::disconnect(status);
+        let sending = connection.side.transport.send(&goodbye_frame);
+        let _ = timer.within(clock::now() + 1000, sending).await;
     }
 
     /// Ready when the connection is over, with the reason.
     fn poll(&self, context: &mut Context<'_>, side: &mut Side, sent: &mut usize) -> Poll<Status> {
         let mut state = self.state.borrow_mut();
         while *sent < state.out.len() {
-            match side.stream.poll_send(context, &state.out[*sent..], b"") {
+            match side.transport.poll_send(context, &state.out[*sent..], b"") {
                 Poll::Ready(Ok(length)) => *sent += length,
                 Poll::Ready(Err(_)) => return Poll::Ready(Status::IO),
                 Poll::Pending => break,
@@ -233,18 +246,18 @@ impl Line {
         if *sent == state.out.len() {
             state.out.clear();
             *sent = 0;
-            if let Poll::Ready(Err(_)) = side.stream.poll_flush(context) {
+            if let Poll::Ready(Err(_)) = side.transport.poll_flush(context) {
                 return Poll::Ready(Status::IO);
             }
         }
         loop {
-            match frame::read(side.input.bytes(), self.agreed.largest) {
+            match frame::read(side.input.bytes(), self.agreed.max_frame_size) {
                 Err(status) => return Poll::Ready(status),
                 Ok(Some((frame, length))) => {
                     side.input.consume(length);
                     match frame {
-                        Frame::Ack { of, actions } => {
-                            if let Some(waiter) = state.waiting.remove(&of) {
+                        Frame::Ack { ids, actions } => {
+                            if let Some(waiter) = state.waiting.remove(&ids) {
                                 // The query may have been cancelled.
                                 let _ = waiter.send(Ok(actions));
                             }
@@ -253,14 +266,14 @@ impl Line {
                         Frame::Hello(_) | Frame::Other => {}
                     }
                 }
-                Ok(None) => match side.input.poll_fill(context, &mut side.stream) {
-                    Poll::Ready(Ok(1..)) => state.heard = clock::now(),
+                Ok(None) => match side.input.poll_fill(context, &mut side.transport) {
+                    Poll::Ready(Ok(1..)) => state.last_received = clock::now(),
                     Poll::Ready(_) => return Poll::Ready(Status::IO),
                     Poll::Pending => break,
                 },
             }
         }
-        if state.over && state.waiting.values().all(oneshot::Sender::is_closed) {
+        if state.closing && state.waiting.values().all(oneshot::Sender::is_closed) {
             return Poll::Ready(Status::TIMEOUT);
         }
         state.waker = Some(context.waker().clone());

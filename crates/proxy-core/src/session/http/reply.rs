@@ -5,85 +5,85 @@ use std::sync::Arc;
 use haproxy_cfg::model::proxy::ConnectionMode;
 use http::h1::Framing;
 use proxy_transport::framing;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 
-use super::request::Rest;
+use super::request::RequestState;
 use crate::session::Session;
-use crate::txn::termination::End;
+use crate::txn::termination::Abort;
 use crate::txn::{headers, size};
 
 impl Session {
     /// Sends the local response of an aborted request, if it has one, and logs the request.
-    pub(crate) async fn answer(&mut self, end: End, rest: &mut Rest) {
-        self.txn.count_unsent(&self.client.input, rest.body);
-        let before = self.txn.response.status();
-        let End::Answer(Some(body)) = self.own_rules(end) else {
+    pub(crate) async fn send_local_response(&mut self, abort: Abort, state: &mut RequestState) {
+        self.txn.count_unsent(&self.client.input, state.body);
+        let original_status = self.txn.response.status();
+        let Abort::Respond(Some(body)) = self.finalize_local_response(abort) else {
             // A stream that just closes counts as refused, and its client would resend a request that a server has
             // executed.
-            if let Stream::Http2(stream) = &self.client.stream
-                && rest.is_delivered
+            if let Transport::Multiplexed(stream) = &self.client.transport
+                && state.may_be_processed
             {
                 stream.fail();
             }
-            rest.keep_alive = false;
-            self.txn.responded();
-            self.txn.record.active = self.since_request();
-            self.conclude(0, 0);
+            state.keep_alive = false;
+            self.txn.count_response();
+            self.txn.record.active = self.request_elapsed();
+            self.finish_and_log(0, 0);
             return;
         };
         let front = Arc::clone(&self.txn.front);
         // Keep-alive is possible only if the whole request body has already arrived.
-        let read = framing::consume(&mut self.client.input, rest.body);
-        rest.unread |= !read;
+        let is_body_consumed = framing::consume(&mut self.client.input, state.body);
+        state.has_unread |= !is_body_consumed;
         let status = self.txn.response.status();
         let bodiless = headers::is_bodiless(status);
         match status {
-            204 => headers::frame(&mut self.txn.response, Framing::None),
+            204 => headers::set_framing(&mut self.txn.response, Framing::None),
             _ if bodiless => {}
-            _ => headers::frame(&mut self.txn.response, Framing::Length(body.len() as u64)),
+            _ => headers::set_framing(&mut self.txn.response, Framing::Length(body.len() as u64)),
         }
-        rest.keep_alive &= read
+        state.keep_alive &= is_body_consumed
             // A session that was shut down frees its slot.
-            && self.txn.cut() != Some(b'K')
+            && self.txn.cancellation() != Some(b'K')
             && !headers::closes(&self.txn.response)
             && (front.config.options.connection < ConnectionMode::Close || headers::keeps_alive(&self.txn.response));
-        rest.keep_alive = rest.keep_alive && self.may_stay();
-        let body = if rest.head_only || bodiless { Vec::new() } else { body };
+        state.keep_alive = state.keep_alive && self.may_keep_alive();
+        let body = if state.head_only || bodiless { Vec::new() } else { body };
         let framing = Framing::Length(body.len() as u64);
-        let counted = size(&self.txn.response) + body.len() as u64;
+        let logged_size = size(&self.txn.response) + body.len() as u64;
         headers::to_client(
             &mut self.txn.response,
-            rest.keep_alive,
+            state.keep_alive,
             self.txn.request.version(),
             false,
         );
-        if self.txn.record.status == 0 || status != before {
+        if self.txn.record.status == 0 || status != original_status {
             self.txn.record.status = status;
         }
         let mut out = Vec::with_capacity(512 + body.len());
-        self.begin_answer(framing, &mut out);
+        self.write_response_head(framing, &mut out);
         out.extend(body);
-        self.txn.responded();
-        self.txn.record.active = self.since_request();
-        self.mark();
+        self.txn.count_response();
+        self.txn.record.active = self.request_elapsed();
+        self.apply_marks();
         // A last response closes like a server's: unread client bytes must not cause a reset that destroys its end.
-        let is_corked = !rest.keep_alive && self.client.stream.cork();
-        if !self.give(&out).await {
-            rest.keep_alive = false;
+        let is_corked = !state.keep_alive && self.client.transport.cork();
+        if !self.write_to_client(&out).await {
+            state.keep_alive = false;
         } else if is_corked {
-            self.client.stream.uncork();
-            rest.unread |= self.client.has_said_more();
+            self.client.transport.uncork();
+            state.has_unread |= self.client.has_more_input();
         }
-        self.conclude(0, counted);
+        self.finish_and_log(0, logged_size);
     }
 
     /// Runs `http-after-response` on a local response. Returns that response or its replacement.
-    pub(crate) fn own_rules(&mut self, end: End) -> End {
-        let End::Answer(Some(body)) = &end else { return end };
-        self.txn.turn_to_response();
+    pub(crate) fn finalize_local_response(&mut self, abort: Abort) -> Abort {
+        let Abort::Respond(Some(body)) = &abort else { return abort };
+        self.txn.enter_response_phase();
         let front = Arc::clone(&self.txn.front);
         let back = self.txn.back.clone().filter(|back| !Arc::ptr_eq(back, &front));
-        let both: Vec<_> = back.iter().chain([&front]).collect();
-        self.after_rules(&both, body).err().unwrap_or(end)
+        let proxies: Vec<_> = back.iter().chain([&front]).collect();
+        self.run_after_response_rules(&proxies, body).err().unwrap_or(abort)
     }
 }

@@ -10,12 +10,12 @@ use sample::inputs::Bytes;
 use crate::filters::{auth, reports};
 use crate::rules;
 use crate::session::Session;
-use crate::session::response_rules::Coming;
+use crate::session::response_rules::IncomingResponse;
 use crate::state::ProxyState;
 use crate::state::log::level;
 use crate::state::phases::ResponsePhase;
 use crate::txn::conditions::Received;
-use crate::txn::termination::End;
+use crate::txn::termination::Abort;
 use crate::txn::verdict::Verdict;
 use crate::txn::{Transaction, checkcache, headers};
 use crate::upstream::cookie;
@@ -29,76 +29,77 @@ impl Session {
         &mut self,
         back: &Arc<ProxyState>,
         has_slot: bool,
-        coming: &mut Coming<'_>,
-    ) -> Result<(), End> {
+        incoming: &mut IncomingResponse<'_>,
+    ) -> Result<(), Abort> {
         let front = Arc::clone(&self.txn.front);
         let is_listen = Arc::ptr_eq(&front, back);
         let txn = &mut self.txn;
-        txn.turn_to_response();
+        txn.enter_response_phase();
         // Headers are captured as the server sent them.
         headers::capture(
             &front.config.captured_response,
             &txn.response,
             &mut txn.captured_response,
         );
-        let reads_body = txn.world.config.needs.contains(Needs::BODY);
-        if reads_body && coming.framing != Framing::None {
-            coming.server.take_what_came();
+        let reads_body = txn.generation.config.needs.contains(Needs::BODY);
+        if reads_body && incoming.framing != Framing::None {
+            incoming.server.take_from_stream_now();
         }
 
         for phase in &back.phases.response {
             match *phase {
                 ResponsePhase::Spoe(event) => {
-                    self.response_agents(coming.server, coming.framing)
-                        .announce(Some(back), event)
+                    self.response_agents(incoming.server, incoming.framing)
+                        .notify_event(Some(back), event)
                         .await?
                 }
                 ResponsePhase::TcpResponseContent => {
-                    let (rules, delay) = &back.config.answer_rules;
-                    self.response_rules(back, rules, *delay, coming).await?;
+                    let (rules, delay) = &back.config.tcp_response_rules;
+                    self.run_response_rules(back, rules, *delay, incoming).await?;
                 }
-                ResponsePhase::StoreResponse => self.store_response(back, coming),
-                ResponsePhase::HttpResponse => self.http_response_rules(back, coming).await?,
+                ResponsePhase::StoreResponse => self.store_response(back, incoming),
+                ResponsePhase::HttpResponse => self.run_http_response_rules(back, incoming).await?,
             }
         }
         if !is_listen && front.phases.response.contains(&ResponsePhase::HttpResponse) {
-            self.http_response_rules(&front, coming).await?;
+            self.run_http_response_rules(&front, incoming).await?;
         }
-        self.mark();
+        self.apply_marks();
         self.handle_cookies(back, has_slot)?;
 
         let proxies = [back, &front];
         let proxies = if is_listen { &proxies[..1] } else { &proxies };
         let is_read =
             reads_body && proxies.iter().any(|proxy| !proxy.config.after_rules.is_empty());
-        let data = if is_read { coming.data() } else { Cow::default() };
-        self.after_rules(proxies, &data).inspect_err(|_| self.txn.letters(b"PH"))
+        let data = if is_read { incoming.data() } else { Cow::default() };
+        self.run_after_response_rules(proxies, &data)
+            .inspect_err(|_| self.txn.set_termination(b"PH"))
     }
 
-    async fn http_response_rules(
+    async fn run_http_response_rules(
         &mut self,
         proxy: &ProxyState,
-        coming: &mut Coming<'_>,
-    ) -> Result<(), End> {
-        if !reports::is_ruled(&self.txn) {
+        incoming: &mut IncomingResponse<'_>,
+    ) -> Result<(), Abort> {
+        if !reports::uses_response_rules(&self.txn) {
             return Ok(());
         }
-        self.response_rules(proxy, &proxy.config.response_rules, None, coming).await
+        self.run_response_rules(proxy, &proxy.config.response_rules, None, incoming).await
     }
 
     /// `capture cookie`, the persistence `cookie`, and `option checkcache`.
     ///
     /// # Errors
     /// `option checkcache` blocks the response.
-    fn handle_cookies(&mut self, back: &ProxyState, has_slot: bool) -> Result<(), End> {
+    fn handle_cookies(&mut self, back: &ProxyState, has_slot: bool) -> Result<(), Abort> {
         let Transaction { front, server, request, response, record, .. } = &mut self.txn;
         // Our own cookie is no reason to block a response.
         let is_suspect =
             back.config.options.check_cache && checkcache::leaks_cookie(request, response);
         // The log has the cookie as the server set it.
-        if let Some((name, begins, length)) = &front.config.captured_cookie {
+        if let Some((name, is_prefix, length)) = &front.config.captured_cookie {
             record.response_cookie =
-                headers::cookie(response, b"set-cookie", name, *begins, *length);
+                headers::capture_cookie(response, b"set-cookie", name, *is_prefix, *length);
         }
         if let (Some(cookie), Some(server)) = (&back.config.cookie, &*server)
             && has_slot
@@ -116,9 +117,9 @@ impl Session {
         let text =
             format!("Blocking cacheable cookie in response from instance {name}, server {server}.");
         log::error!("{text}");
-        self.txn.world.logger().event(&back.config.logs, level::ALERT, &text);
-        self.txn.denied_response();
-        self.txn.letters(b"PH");
+        self.txn.generation.logger().event(&back.config.logs, level::ALERT, &text);
+        self.txn.count_denied_response();
+        self.txn.set_termination(b"PH");
         Err(self.txn.error(502))
     }
 
@@ -126,19 +127,22 @@ impl Session {
     ///
     /// # Errors
     /// Another response replaces this one, for example because a header does not fit.
-    pub(super) fn after_rules(
+    pub(super) fn run_after_response_rules(
         &mut self,
         proxies: &[&Arc<ProxyState>],
         data: &[u8],
-    ) -> Result<(), End> {
+    ) -> Result<(), Abort> {
         let received = Received { body: Bytes { data, complete: true }, ..Received::default() };
         // Not earlier: a cache has its copy by now, and must not store one client's cookies.
         auth::add_given_headers(&mut self.txn);
         for proxy in proxies {
-            if let Verdict::Answer { body, .. } =
-                rules::run_at_once(&proxy.config.after_rules, &mut 0, &mut self.txn, received)
-            {
-                return Err(End::Answer(body));
+            if let Verdict::Respond { body, .. } = rules::run_without_waiting(
+                &proxy.config.after_rules,
+                &mut 0,
+                &mut self.txn,
+                received,
+            ) {
+                return Err(Abort::Respond(body));
             }
         }
         Ok(())

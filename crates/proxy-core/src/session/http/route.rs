@@ -14,15 +14,15 @@ use proxy_transport::framing;
 use proxy_transport::sockopt::Disconnect;
 use sample::inputs::Bytes;
 
-use super::request::Rest;
+use super::request::RequestState;
 use crate::filters::spoe::{self, Agents};
 use crate::filters::{cache, reports, unless_rule_failed};
 use crate::session::Session;
-use crate::session::rule_lists::{Outcome, RuleList, Visible};
+use crate::session::rule_lists::{Outcome, RuleList, VisibleData};
 use crate::state::control::ACME_PATH;
-use crate::state::{Counted, ProxyState};
+use crate::state::{CountedSession, ProxyState};
 use crate::txn::conditions::{self, Received};
-use crate::txn::termination::End;
+use crate::txn::termination::Abort;
 use crate::txn::{Transaction, headers, local_response};
 use crate::upstream::affinity::{Affinity, PersistRule};
 use crate::upstream::cookie;
@@ -34,25 +34,25 @@ impl Session {
     /// The request gets a response, or ends, without a server.
     pub(crate) async fn route_request(
         &mut self,
-        rest: &mut Rest,
-    ) -> Result<(Arc<ProxyState>, Option<Counted>), End> {
+        state: &mut RequestState,
+    ) -> Result<(Arc<ProxyState>, Option<CountedSession>), Abort> {
         if spoe::is_too_large(&self.txn) {
             self.txn.count_request();
             self.txn.count_front(|counters| &counters.request_errors);
-            self.txn.letters(b"PR");
+            self.txn.set_termination(b"PR");
             return Err(self.txn.error(400));
         }
-        if self.txn.world.features.has_acme {
+        if self.txn.generation.features.has_acme {
             self.acme_challenge().await?;
         }
 
         let front = Arc::clone(&self.txn.front);
         let is_inspected = std::mem::take(&mut self.txn.inspected);
         if !is_inspected {
-            self.run_phases(&front, &front.phases.frontend_content, rest).await?;
+            self.run_phases(&front, &front.phases.frontend_content, state).await?;
         }
         self.txn.count_request();
-        let outcome = self.run_phases(&front, &front.phases.frontend_http, rest).await?;
+        let outcome = self.run_phases(&front, &front.phases.frontend_http, state).await?;
         self.end_rules(outcome)?;
 
         let back = match self.txn.back.clone().filter(|_| is_inspected) {
@@ -61,61 +61,62 @@ impl Session {
             None if cache::is_cached(&self.txn) => Arc::clone(&front),
             None => self.choose_backend()?,
         };
-        let session = self.txn.back.as_ref().map(|back| Counted::begin(&back.back));
+        let session = self.txn.back.as_ref().map(|back| CountedSession::start(&back.back));
         // As in HAProxy, before the backend's rules rewrite the path or remove a header.
         let persist = PersistRule::of(&self.txn, &back);
         if !Arc::ptr_eq(&front, &back) {
-            let outcome = self.run_phases(&back, &back.phases.backend_http, rest).await?;
+            let outcome = self.run_phases(&back, &back.phases.backend_http, state).await?;
             self.end_rules(outcome)?;
         }
         cache::admit_to_cache(&mut self.txn, &back.config);
-        self.prepare(&front, &back, persist);
+        self.prepare_request(&front, &back, persist);
         Ok((back, session))
     }
 
     /// Aborts a request that passed a proxy's phases although it was cancelled or an expression failed.
-    fn end_rules(&mut self, outcome: Outcome) -> Result<(), End> {
+    fn end_rules(&mut self, outcome: Outcome) -> Result<(), Abort> {
         if outcome == Outcome::Service {
             return Ok(());
         }
-        self.unless_rules_are_cut()?;
+        self.check_rules_cancelled()?;
         unless_rule_failed(&mut self.txn)
     }
 
     /// A rule whose wait was cancelled has not decided whether the request may pass. A stream that its client has reset gets no
     /// response, and later rules still count it.
-    fn unless_rules_are_cut(&mut self) -> Result<(), End> {
-        if self.txn.is_given_up() { Ok(()) } else { self.txn.unless_cut(b'R') }
+    fn check_rules_cancelled(&mut self) -> Result<(), Abort> {
+        if self.txn.is_stream_reset() { Ok(()) } else { self.txn.check_cancelled(b'R') }
     }
 
     /// Responds to a CA's request for an `http-01` token, before any rule sees it.
-    async fn acme_challenge(&mut self) -> Result<(), End> {
-        let Transaction { world, request, response, trace, .. } = &mut self.txn;
+    async fn acme_challenge(&mut self) -> Result<(), Abort> {
+        let Transaction { generation, request, response, trace, .. } = &mut self.txn;
         if request.path().starts_with(ACME_PATH)
-            && let Some(control) = world.process.control
+            && let Some(control) = generation.process.control
             // A dry run queries no other node.
-            && let Some(body) = control.acme_challenge(&world.config, request, response, trace.is_none()).await
+            && let Some(body) = control.acme_challenge(&generation.config, request, response, trace.is_none()).await
         {
-            self.txn.answer_here();
-            return Err(End::Answer(Some(body)));
+            self.txn.mark_local_response();
+            return Err(Abort::Respond(Some(body)));
         }
         Ok(())
     }
 
     /// `monitor-uri`: responds at once, and never logs.
-    pub(in crate::session) fn monitor(&mut self, front: &ProxyState) -> Result<(), End> {
+    pub(in crate::session) fn monitor(&mut self, front: &ProxyState) -> Result<(), Abort> {
         let Some((uri, fails)) = &front.config.monitor else { return Ok(()) };
         // A path matches both origin-form and absolute-form targets; a full URI matches only the absolute form.
         let request = &self.txn.request;
-        let asked = if uri.starts_with('/') { request.path_and_query() } else { request.target() };
-        if asked != uri.as_bytes() {
+        let requested =
+            if uri.starts_with('/') { request.path_and_query() } else { request.target() };
+        if requested != uri.as_bytes() {
             return Ok(());
         }
         let failed =
             fails.iter().any(|fail| conditions::holds(Some(fail), &self.txn, Received::default()));
         self.txn.overrides.log_level = Some(None);
         unless_rule_failed(&mut self.txn)?;
-        self.txn.answer_here();
+        self.txn.mark_local_response();
         Err(self.txn.error(if failed { 503 } else { 200 }))
     }
 
@@ -123,65 +124,65 @@ impl Session {
     pub(in crate::session) async fn buffer_request(
         &mut self,
         proxy: &ProxyState,
-        rest: &mut Rest,
-    ) -> Result<(), End> {
-        self.body(clock::span(proxy.config.timeouts.request), None, rest).await?;
+        state: &mut RequestState,
+    ) -> Result<(), Abort> {
+        self.wait_for_body(clock::span(proxy.config.timeouts.request), None, state).await?;
         // The request has arrived when its body has.
-        self.txn.record.request = self.since_request();
+        self.txn.record.request = self.request_elapsed();
         Ok(())
     }
 
     /// `http-request`, or `stats http-request`
-    pub(in crate::session) async fn request_rules(
+    pub(in crate::session) async fn run_request_rules(
         &mut self,
         proxy: &ProxyState,
         rules: &[Rule],
-        rest: &mut Rest,
-    ) -> Result<Outcome, End> {
-        self.run_rules(proxy, rules, &mut RequestRules { proxy, rest }).await
+        state: &mut RequestState,
+    ) -> Result<Outcome, Abort> {
+        self.run_rules(proxy, rules, &mut RequestRules { proxy, state }).await
     }
 
     /// `option http-restrict-req-hdr-names`
     pub(in crate::session) fn restrict_header_names(
         &mut self,
         proxy: &ProxyState,
-    ) -> Result<(), End> {
+    ) -> Result<(), Abort> {
         let is_plain = |name: &[u8]| name.iter().all(|b| b.is_ascii_alphanumeric() || *b == b'-');
         let txn = &mut self.txn;
         if proxy.config.options.restrict_names == Some(false) {
             txn.request.retain(|name, _| is_plain(name));
         } else if !txn.request.fields().all(|(name, _)| is_plain(name)) {
-            txn.denied(proxy);
+            txn.count_denied_request(proxy);
             txn.count(Data::ErrorCount, 1);
-            txn.letters(b"PR");
+            txn.set_termination(b"PR");
             return Err(txn.error(403));
         }
         Ok(())
     }
 
     /// `stats uri`: the page's own rules, then the page.
-    pub(in crate::session) async fn statistics(
+    pub(in crate::session) async fn serve_stats(
         &mut self,
         proxy: &ProxyState,
         page: &Stats,
-        rest: &mut Rest,
-    ) -> Result<(), End> {
+        state: &mut RequestState,
+    ) -> Result<(), Abort> {
         self.txn.record.server = Some("<STATS>".into());
-        if self.request_rules(proxy, &page.rules, rest).await? == Outcome::Service {
+        if self.run_request_rules(proxy, &page.rules, state).await? == Outcome::Service {
             return Ok(());
         }
         if reports::reads_body(page, &self.txn) {
-            self.body(clock::span(proxy.config.timeouts.request), None, rest).await?;
+            self.wait_for_body(clock::span(proxy.config.timeouts.request), None, state).await?;
         }
-        self.txn.answer_here();
+        self.txn.mark_local_response();
         let input = self.client.input.bytes();
         let body =
-            framing::is_complete(input, rest.body).then(|| framing::payload(input, rest.body));
+            framing::is_complete(input, state.body).then(|| framing::payload(input, state.body));
         reports::statistics(&mut self.txn, &mut self.timer, proxy, page, body.as_deref()).await
     }
 
     /// `redirect`
-    pub(in crate::session) fn redirect(&mut self, proxy: &ProxyState) -> Result<(), End> {
+    pub(in crate::session) fn redirect(&mut self, proxy: &ProxyState) -> Result<(), Abort> {
         let txn = &mut self.txn;
         for (redirect, when) in &proxy.config.redirects {
             if conditions::applies(when, txn, Received::default())
@@ -192,42 +193,47 @@ impl Session {
                     txn.response.clear();
                     break;
                 }
-                txn.answer_here();
-                return Err(End::Answer(Some(body)));
+                txn.mark_local_response();
+                return Err(Abort::Respond(Some(body)));
             }
         }
         Ok(())
     }
 
     /// Handles the persistence cookie, and adds the unique id and forwarding headers for the server.
-    fn prepare(&mut self, front: &ProxyState, back: &ProxyState, persist: Option<PersistRule>) {
+    fn prepare_request(
+        &mut self,
+        front: &ProxyState,
+        back: &ProxyState,
+        persist: Option<PersistRule>,
+    ) {
         self.txn.capture_cookie();
         let mut affinity = Affinity::by_rule(&self.txn, back, persist);
         if let Some(cookie) = &back.config.cookie {
-            let letter;
-            (self.cookie_dates, letter) =
+            let cookie_state;
+            (self.cookie_dates, cookie_state) =
                 cookie::read(cookie, back, &mut affinity, &mut self.txn.request);
             if cookie::is_managed(cookie) {
-                self.txn.record.termination[2..].copy_from_slice(&[letter, b'N']);
+                self.txn.record.termination[2..].copy_from_slice(&[cookie_state, b'N']);
             }
         }
         self.affinity = Some(affinity);
         if let Some((_, header)) = &front.config.unique_id {
             // It is made now at the latest, whether it is sent or not.
-            let id = self.txn.plain().unique_id();
+            let id = self.txn.plain_inputs().unique_id();
             if let Some(header) = header {
                 self.txn.request.add(header.as_bytes(), &id.unwrap_or_default());
             }
         }
-        headers::forwarded(&front.config, &back.config, &mut self.txn);
+        headers::add_forwarding_headers(&front.config, &back.config, &mut self.txn);
     }
 
     /// `balance url_param`: reads the body of a POST whose URL lacks the parameter.
-    pub(super) async fn look_for_parameter(
+    pub(super) async fn buffer_body_for_url_param(
         &mut self,
         back: &ProxyState,
-        rest: &mut Rest,
-    ) -> Result<(), End> {
+        state: &mut RequestState,
+    ) -> Result<(), Abort> {
         let Some(name) = &back.config.balance.body_parameter else { return Ok(()) };
         let query = self.txn.request.query().unwrap_or_default();
         if self.txn.request.asked_method() != b"POST"
@@ -236,8 +242,8 @@ impl Session {
         {
             return Ok(());
         }
-        self.body(clock::span(back.config.timeouts.request), None, rest).await?;
-        let body = framing::payload(self.client.input.bytes(), rest.body);
+        self.wait_for_body(clock::span(back.config.timeouts.request), None, state).await?;
+        let body = framing::payload(self.client.input.bytes(), state.body);
         self.txn.payload = body.into_owned();
         Ok(())
     }
@@ -246,18 +252,22 @@ impl Session {
 /// One run of `http-request` rules.
 struct RequestRules<'a> {
     proxy: &'a ProxyState,
-    rest: &'a mut Rest,
+    state: &'a mut RequestState,
 }
 
 impl RuleList for RequestRules<'_> {
-    fn resume(&mut self, session: &mut Session, remaining: &[Rule]) -> Result<bool, End> {
-        session.unless_rules_are_cut()?;
+    fn resume(&mut self, session: &mut Session, remaining: &[Rule]) -> Result<bool, Abort> {
+        session.check_rules_cancelled()?;
         Ok(!remaining.is_empty())
     }
 
-    fn visible<'a>(&'a self, client: &'a Buffer) -> Visible<'a> {
-        let data = framing::payload(client.bytes(), self.rest.body);
-        Visible { data, is_complete: self.rest.body == Framing::None, awaits_response_body: false }
+    fn visible<'a>(&'a self, client: &'a Buffer) -> VisibleData<'a> {
+        let data = framing::payload(client.bytes(), self.state.body);
+        VisibleData {
+            data,
+            is_complete: self.state.body == Framing::None,
+            awaits_response_body: false,
+        }
     }
 
     fn received(body: Bytes<'_>) -> Received<'_> {
@@ -269,10 +279,10 @@ impl RuleList for RequestRules<'_> {
         &mut self,
         _: &mut Session,
         _: &[Rule],
-        at: usize,
+        index: usize,
         _: bool,
-    ) -> Result<usize, End> {
-        Ok(at + 1)
+    ) -> Result<usize, Abort> {
+        Ok(index + 1)
     }
 
     fn respond(&self, session: &mut Session, action: &Action, is_denied: bool) {
@@ -282,22 +292,22 @@ impl RuleList for RequestRules<'_> {
             txn.count(Data::ErrorCount, 1);
         }
         if is_denied {
-            txn.denied(self.proxy);
-            txn.letters(b"PR");
+            txn.count_denied_request(self.proxy);
+            txn.set_termination(b"PR");
         } else {
-            txn.answer_here();
+            txn.mark_local_response();
         }
     }
 
     fn reject(&self, session: &mut Session, disconnect: Disconnect) {
-        session.txn.denied(self.proxy);
-        session.txn.letters(b"PR");
+        session.txn.count_denied_request(self.proxy);
+        session.txn.set_termination(b"PR");
         session.txn.record.request = -1;
         session.reject(disconnect);
     }
 
     fn agents<'a>(&'a mut self, session: &'a mut Session) -> Agents<'a> {
-        session.request_agents(self.rest.body)
+        session.request_agents(self.state.body)
     }
 
     async fn wait_for_body(
@@ -305,9 +315,9 @@ impl RuleList for RequestRules<'_> {
         session: &mut Session,
         time: Option<Duration>,
         at_least: Option<u64>,
-    ) -> Result<(), End> {
-        session.body(clock::span(time), at_least, self.rest).await?;
-        session.txn.record.request = session.since_request();
+    ) -> Result<(), Abort> {
+        session.wait_for_body(clock::span(time), at_least, self.state).await?;
+        session.txn.record.request = session.request_elapsed();
         Ok(())
     }
 }

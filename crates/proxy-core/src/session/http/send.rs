@@ -9,33 +9,33 @@ use http::h1::{self, Framing, Parsed};
 use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
 use proxy_transport::side::Side;
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 use proxy_transport::{framing, mux};
 
-use super::request::Rest;
-use crate::body::bandwidth::Brake;
+use super::request::RequestState;
+use crate::body::bandwidth::BandwidthLimiter;
 use crate::body::flow::{Exchange, Flow};
 use crate::filters::script::filter;
 use crate::filters::{auth, unless_rule_failed};
-use crate::pool::connection::{Held, Link};
+use crate::pool::connection::ServerConnection;
 use crate::pool::spec::{ConnectSpec, Protocol};
 use crate::session::Session;
 use crate::state::slot::Slot;
 use crate::state::{ProxyState, health};
-use crate::txn::termination::{End, Halt};
+use crate::txn::termination::{Abort, Halt};
 use crate::txn::{Transaction, headers, size};
-use crate::upstream::connect::{self, visitor};
+use crate::upstream::connect::{self, requester};
 use crate::upstream::select::Attempts;
 use crate::upstream::{fcgi, private, stick};
 
 /// The initial window of an HTTP/2 stream: how much of a body most servers accept before they examine the request.
-const UNASKED: usize = 65536;
+const INITIAL_STREAM_WINDOW: usize = 65536;
 
 /// A response whose head has arrived. The head is in [`Transaction::response`].
 #[derive(Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ServerResponse {
     /// The connection to the server.
-    pub link: Held,
+    pub connection: Box<ServerConnection>,
     /// The request's slot on the server.
     pub slot: Option<Slot>,
     /// The request's flow, which may still be sending.
@@ -43,12 +43,12 @@ pub(crate) struct Asked {
     /// The framing and connection properties from the response head.
     pub parsed: Parsed,
     /// The size of the interim (1xx) responses.
-    pub interim: u64,
+    pub interim_bytes: u64,
 }
 
 /// How a request is sent to a server, apart from its headers.
 #[derive(Clone, Copy, Debug)]
-struct Form {
+struct RequestOptions {
     /// The server connection may stay open.
     keep_server: bool,
     /// The request asks for a protocol upgrade.
@@ -60,21 +60,21 @@ struct Form {
 }
 
 /// What decides whether a request that has failed is sent again.
-struct Replay {
-    form: Form,
+struct RetryState {
+    options: RequestOptions,
     /// The method allows sending the request twice, and the configuration does not forbid that.
     is_idempotent: bool,
     is_bodiless: bool,
     /// `retry-on` names a failure after the request was sent, and `retries` allows another attempt.
     may_retry: bool,
     /// All of the request had arrived before any of it was sent.
-    came_whole: bool,
+    was_fully_buffered: bool,
     /// The request was already resent once because its connection had closed.
     was_resent: bool,
 }
 
 /// Why an attempt produced no response for the client.
-struct Failed {
+struct AttemptFailure {
     halt: Halt,
     /// `retry-on` asks for another attempt, and one is possible.
     is_retried: bool,
@@ -89,25 +89,25 @@ struct Failed {
     /// An HTTP/2 server has refused the stream without processing it.
     is_refused: bool,
     /// The connection had no room for another stream.
-    is_crowded: bool,
+    is_over_stream_limit: bool,
     /// Nothing of the request has gone out.
     is_unsent: bool,
 }
 
-impl Failed {
+impl AttemptFailure {
     /// Whether the request goes to the same server once more, whatever `retry-on` says: the connection was stale, and the
     /// server cannot have executed the request, or may execute it twice.
-    fn allows_resending(&self, replay: &Replay, up: &Flow) -> bool {
+    fn allows_resending(&self, retry_state: &RetryState, up: &Flow) -> bool {
         let is_safe = self.is_unsent
-            || replay.is_bodiless && replay.is_idempotent
-            || self.is_refused && (replay.is_bodiless || up.can_repeat());
+            || retry_state.is_bodiless && retry_state.is_idempotent
+            || self.is_refused && (retry_state.is_bodiless || up.can_replay());
         self.is_stale && !self.is_shut_down && is_safe
     }
 }
 
 /// Whether the connection is an HTTP/2 stream, as opposed to FastCGI or HTTP/1.
-fn is_http2(link: &Link) -> bool {
-    matches!(&link.side.stream, Stream::Http2(it) if !it.is_script())
+fn is_http2(connection: &ServerConnection) -> bool {
+    matches!(&connection.side.transport, Transport::Multiplexed(it) if !it.is_fastcgi())
 }
 
 impl Session {
@@ -120,82 +120,103 @@ impl Session {
         &mut self,
         back: &Arc<ProxyState>,
         keep_server: bool,
-        rest: &mut Rest,
-    ) -> Result<Asked, End> {
+        state: &mut RequestState,
+    ) -> Result<ServerResponse, Abort> {
         let mut attempts = Attempts::new(&self.txn, back);
-        let (mut link, mut slot) = self.acquire_connection(back, &mut attempts, rest.body).await?;
+        let (mut connection, mut slot) =
+            self.acquire_connection(back, &mut attempts, state.body).await?;
         // Check now: by the time of the response rules, the server has executed the request.
         unless_rule_failed(&mut self.txn)?;
-        let (mut up, mut replay) =
-            self.start_request(back, &mut link, keep_server, &attempts, rest)?;
-        let mut interim = 0;
-        let end = loop {
-            let began = clock::now();
-            (self.client.last, link.side.last) = (began, began);
-            let head =
-                self.read_response_head(back, &mut link, &mut up, rest.upgrade, &mut interim).await;
+        let (mut up, mut retry_state) =
+            self.start_request(back, &mut connection, keep_server, &attempts, state)?;
+        let mut interim_bytes = 0;
+        let abort = loop {
+            let started = clock::now();
+            (self.client.last_activity, connection.side.last_activity) = (started, started);
+            let head = self
+                .read_response_head(
+                    back,
+                    &mut connection,
+                    &mut up,
+                    state.upgrade,
+                    &mut interim_bytes,
+                )
+                .await;
             if head.is_ok() {
-                self.record_response(back, slot.as_ref(), began);
+                self.record_response(back, slot.as_ref(), started);
             }
-            let failed = match self.classify(back, head, &link, &up, &replay, &attempts) {
+            let failure = match self.classify(back, head, &connection, &up, &retry_state, &attempts)
+            {
                 Ok(parsed) => {
                     // Not earlier: clients would stick to a server that accepts them and never responds.
-                    stick::remember(&self.txn, attempts.keys);
-                    up.forget();
-                    if private::is_login(&link, &self.txn.request, &self.txn.response) {
-                        link.keep_private();
+                    stick::store_server(&self.txn, attempts.keys);
+                    up.disable_replay();
+                    if private::is_connection_auth(
+                        &connection,
+                        &self.txn.request,
+                        &self.txn.response,
+                    ) {
+                        connection.keep_private();
                     }
-                    return Ok(Asked { link, slot, up, parsed, interim });
+                    return Ok(ServerResponse { connection, slot, up, parsed, interim_bytes });
                 }
-                Err(failed) => failed,
+                Err(failure) => failure,
             };
 
-            if failed.allows_resending(&replay, &up)
-                && let Some(fresh) =
-                    self.fresh_link(back, replay.was_resent || failed.is_crowded).await
+            if failure.allows_resending(&retry_state, &up)
+                && let Some(fresh) = self
+                    .reconnect(back, retry_state.was_resent || failure.is_over_stream_limit)
+                    .await
             {
-                (link, replay.was_resent) = (fresh, true);
-                self.resend(back, &mut link, &mut up, replay.form, failed.is_unsent)?;
+                (connection, retry_state.was_resent) = (fresh, true);
+                self.resend(
+                    back,
+                    &mut connection,
+                    &mut up,
+                    retry_state.options,
+                    failure.is_unsent,
+                )?;
                 continue;
             }
-            self.blame_server(back, slot.as_ref(), &failed, rest.upgrade);
+            self.report_server_failure(back, slot.as_ref(), &failure, state.upgrade);
             self.txn.response.clear();
-            if !failed.is_retried {
-                let was_received = interim > 0
-                    || matches!(&link.side.stream, Stream::Http2(it) if it.has_failed());
-                drop((link, slot));
-                break self.give_up(&failed, &replay, was_received, &up, rest);
+            if !failure.is_retried {
+                let was_received = interim_bytes > 0
+                    || matches!(&connection.side.transport, Transport::Multiplexed(it) if it.has_failed());
+                drop((connection, slot));
+                break self.give_up(&failure, &retry_state, was_received, &up, state);
             }
 
-            self.dispatch(back, &mut attempts).repeat(slot.as_ref());
-            drop((link, slot));
-            if let Some(served) = &self.txn.served {
-                served.outlive_server();
+            self.dispatch(back, &mut attempts).retry_request(slot.as_ref());
+            drop((connection, slot));
+            if let Some(handle) = &self.txn.handle {
+                handle.clear_server_cancellation();
             }
-            (link, slot) = match self.acquire_connection(back, &mut attempts, Framing::None).await {
-                Ok(acquired) => acquired,
-                Err(end) => break end,
-            };
-            match self.head_for(&mut link, back, replay.form) {
-                Ok(head) => up.repeat(head),
-                Err(end) => break end,
+            (connection, slot) =
+                match self.acquire_connection(back, &mut attempts, Framing::None).await {
+                    Ok(acquired) => acquired,
+                    Err(abort) => break abort,
+                };
+            match self.build_request_head(&mut connection, back, retry_state.options) {
+                Ok(head) => up.replay(head),
+                Err(abort) => break abort,
             }
         };
-        rest.keep_alive &= up.is_whole();
-        rest.unread = !up.is_whole();
+        state.keep_alive &= up.is_complete();
+        state.has_unread = !up.is_complete();
         self.txn.record.bytes_uploaded += up.data;
-        Err(end)
+        Err(abort)
     }
 
     /// Frames the request for this connection, and returns the flow that sends it. From now on that flow reads the body.
     fn start_request(
         &mut self,
         back: &ProxyState,
-        link: &mut Held,
+        connection: &mut ServerConnection,
         keep_server: bool,
         attempts: &Attempts,
-        rest: &mut Rest,
-    ) -> Result<(Flow, Replay), End> {
+        state: &mut RequestState,
+    ) -> Result<(Flow, RetryState), Abort> {
         let retry = &back.config.retry_on;
         let retries_responses =
             retry.empty || retry.junk || retry.timeout || !retry.statuses.is_empty();
@@ -204,18 +225,18 @@ impl Session {
             && !self.txn.overrides.no_retry
             && (retries_responses || retry.connect);
 
-        let unchunked = framing::unchunk(&self.txn.request, &mut self.client.input, rest.body);
-        rest.body = unchunked.map_or(rest.body, Framing::Length);
-        let sent = filter::framing(&self.txn, false, rest.body);
-        headers::frame(&mut self.txn.request, sent);
-        let is_bodiless = matches!(rest.body, Framing::None | Framing::Length(0));
-        let framing = std::mem::take(&mut rest.body);
+        let unchunked = framing::unchunk(&self.txn.request, &mut self.client.input, state.body);
+        state.body = unchunked.map_or(state.body, Framing::Length);
+        let sent = filter::framing(&self.txn, false, state.body);
+        headers::set_framing(&mut self.txn.request, sent);
+        let is_bodiless = matches!(state.body, Framing::None | Framing::Length(0));
+        let framing = std::mem::take(&mut state.body);
         let length = back.config.application.as_ref().filter(|_| sent == framing);
-        let length = length.and_then(|_| fcgi::length(self.client.input.bytes(), framing));
+        let length = length.and_then(|_| fcgi::body_length(self.client.input.bytes(), framing));
         // The head keeps its length: between two streams, the chunks are only internal.
         let has_trailers = matches!(framing, Framing::Length(1..))
             && unchunked.is_none()
-            && is_http2(link)
+            && is_http2(connection)
             && self.client.await_trailers();
         let [framing, sent] = if has_trailers { [Framing::Chunked; 2] } else { [framing, sent] };
 
@@ -223,47 +244,56 @@ impl Session {
         up.body.drop_trailers(
             back.config.options.drop_request_trailers || auth::drops_trailers(&self.txn),
         );
-        up.brake = Brake::take(&mut self.txn, false);
+        up.limiter = BandwidthLimiter::take(&mut self.txn, false);
         if unchunked == Some(0) {
             filter::filter_end(&mut self.txn, false, &[])?;
         } else if !is_bodiless {
-            up.sieve = filter::for_body(&self.txn, false, sent);
+            up.filter = filter::for_body(&self.txn, false, sent);
         }
-        if rest.upgrade && up.sieve.is_some() {
+        if state.upgrade && up.filter.is_some() {
             // The upgrade was judged safe for the original body, which the filter may change.
             self.txn.request.remove(b"upgrade");
-            rest.upgrade = false;
+            state.upgrade = false;
         }
         // Rules may have removed the headers that ask for the upgrade.
         let request = &self.txn.request;
-        let upgrade = rest.upgrade
+        let upgrade = state.upgrade
             && (request.method() == b"CONNECT" || http::h2::protocol(request).is_some());
-        let form = Form { keep_server, upgrade, framing: sent, length };
-        up.head = self.head_for(link, back, form).inspect_err(|_| rest.body = framing)?;
-        rest.is_delivered = true;
+        let options = RequestOptions { keep_server, upgrade, framing: sent, length };
+        up.head = self
+            .build_request_head(connection, back, options)
+            .inspect_err(|_| state.body = framing)?;
+        state.may_be_processed = true;
 
-        let buffer = self.txn.world.config.global.tune.buffer;
+        let buffer = self.txn.generation.config.global.tune.buffer;
         let may_retry = retries_responses && attempts.left > 0 && !self.txn.overrides.no_retry;
         // An HTTP/2 server may refuse the stream because of the requests before it.
-        if !is_bodiless && is_http2(link) {
-            up.keep(buffer + UNASKED);
+        if !is_bodiless && is_http2(connection) {
+            up.enable_replay(buffer + INITIAL_STREAM_WINDOW);
         } else if may_retry {
-            up.keep(buffer);
+            up.enable_replay(buffer);
         }
-        let came_whole = may_retry && self.client.has_all_of(framing, buffer);
+        let was_fully_buffered = may_retry && self.client.has_all_of(framing, buffer);
         Ok((
             up,
-            Replay { form, is_idempotent, is_bodiless, may_retry, came_whole, was_resent: false },
+            RetryState {
+                options,
+                is_idempotent,
+                is_bodiless,
+                may_retry,
+                was_fully_buffered,
+                was_resent: false,
+            },
         ))
     }
 
     /// Records the response time for the log, and the status for `balance leasttime` and `observe`.
-    fn record_response(&mut self, back: &ProxyState, slot: Option<&Slot>, began: Millis) {
-        let (status, took) = (self.txn.response.status(), clock::now() - began);
-        self.txn.record.response = took as i64;
+    fn record_response(&mut self, back: &ProxyState, slot: Option<&Slot>, started: Millis) {
+        let (status, elapsed) = (self.txn.response.status(), clock::now() - started);
+        self.txn.record.response = elapsed as i64;
         if let Some(slot) = slot {
-            slot.report(Duration::from_millis(took), status >= 500);
-            health::observed_answer(&self.txn.world, back, slot.server(), Ok(status));
+            slot.report(Duration::from_millis(elapsed), status >= 500);
+            health::observe_response(&self.txn.generation, back, slot.server(), Ok(status));
         }
     }
 
@@ -272,56 +302,64 @@ impl Session {
         &self,
         back: &ProxyState,
         head: Result<Parsed, Halt>,
-        link: &Link,
+        connection: &ServerConnection,
         up: &Flow,
-        replay: &Replay,
+        retry_state: &RetryState,
         attempts: &Attempts,
-    ) -> Result<Parsed, Failed> {
-        let (retry, global) = (&back.config.retry_on, &self.txn.world.config.global);
+    ) -> Result<Parsed, AttemptFailure> {
+        let (retry, global) = (&back.config.retry_on, &self.txn.generation.config.global);
         // As in HAProxy, a server whose sessions are shut down is like one that has closed the connection.
-        let is_shut_down = self.txn.served.as_ref().is_some_and(|it| it.has_lost_server());
+        let is_shut_down = self.txn.handle.as_ref().is_some_and(|it| it.has_lost_server());
         let head = match head {
-            Err(Halt::ServerTimeout | Halt::ClientTimeout) if is_shut_down => Err(Halt::Server),
+            Err(Halt::ServerTimeout | Halt::ClientTimeout) if is_shut_down => {
+                Err(Halt::ServerAbort)
+            }
             head => head,
         };
         // As in HAProxy, no second server gets a request that went out before all of it had arrived. The exception is a
         // connection that is lost before the end of the body: then no server has the whole request.
-        let is_safe = replay.came_whole
-            || replay.may_retry && matches!(head, Err(Halt::Server)) && !up.body.is_done();
+        let is_safe = retry_state.was_fully_buffered
+            || retry_state.may_retry
+                && matches!(head, Err(Halt::ServerAbort))
+                && !up.body.is_done();
         let may_retry = is_safe
             && attempts.left > 0
-            && up.can_repeat_within(global.tune.buffer)
-            && (self.txn.cut().is_none() || is_shut_down);
-        let is_empty = link.side.input.is_empty();
-        let (halt, is_named) = match head {
+            && up.can_replay_within(global.tune.buffer)
+            && (self.txn.cancellation().is_none() || is_shut_down);
+        let is_empty = connection.side.input.is_empty();
+        let (halt, matches_retry_on) = match head {
             Ok(_) if may_retry && retry.statuses.contains(&self.txn.response.status()) => {
                 (Halt::BadServer, true)
             }
             Ok(parsed) => return Ok(parsed),
             // The server has closed in the middle of a head.
-            Err(Halt::Server)
+            Err(Halt::ServerAbort)
                 if !is_empty && !is_shut_down && global.written_for.is_at_least(3, 0) =>
             {
-                (Halt::Server, retry.junk)
+                (Halt::ServerAbort, retry.junk)
             }
-            Err(Halt::Server) => (Halt::Server, retry.empty),
+            Err(Halt::ServerAbort) => (Halt::ServerAbort, retry.empty),
             Err(Halt::BadServer) => (Halt::BadServer, retry.junk),
             Err(Halt::ServerTimeout) => (Halt::ServerTimeout, retry.timeout),
             Err(halt) => (halt, false),
         };
-        let [is_refused, is_crowded, is_unsent] = match &link.side.stream {
-            Stream::Http2(it) => [it.is_turned_away(), it.is_crowded_out(), it.is_nowhere()],
+        let [is_refused, is_over_stream_limit, is_unsent] = match &connection.side.transport {
+            Transport::Multiplexed(it) => {
+                [it.is_turned_away(), it.is_crowded_out(), it.failed_to_open()]
+            }
             _ => [false; 3],
         };
-        Err(Failed {
+        Err(AttemptFailure {
             halt,
-            is_retried: is_named && may_retry,
+            is_retried: matches_retry_on && may_retry,
             has_responded: head.is_ok(),
             is_shut_down,
             is_empty,
-            is_stale: halt == Halt::Server && is_empty && (link.reused || is_refused || is_crowded),
+            is_stale: halt == Halt::ServerAbort
+                && is_empty
+                && (connection.reused || is_refused || is_over_stream_limit),
             is_refused,
-            is_crowded,
+            is_over_stream_limit,
             is_unsent,
         })
     }
@@ -330,17 +368,17 @@ impl Session {
     fn resend(
         &mut self,
         back: &ProxyState,
-        link: &mut Held,
+        connection: &mut ServerConnection,
         up: &mut Flow,
-        form: Form,
+        options: RequestOptions,
         is_unsent: bool,
-    ) -> Result<(), End> {
-        link.show(&mut self.txn);
-        let head = self.head_for(link, back, form)?;
-        if up.can_repeat() {
-            up.repeat(head);
+    ) -> Result<(), Abort> {
+        connection.record_in(&mut self.txn);
+        let head = self.build_request_head(connection, back, options)?;
+        if up.can_replay() {
+            up.replay(head);
         } else if is_unsent {
-            up.turn(head);
+            up.reroute(head);
         } else {
             *up = Flow::message(Framing::None);
             up.head = head;
@@ -349,53 +387,53 @@ impl Session {
     }
 
     /// Counts a failure for `balance leasttime` and `observe`, if it is the server's fault.
-    fn blame_server(
+    fn report_server_failure(
         &self,
         back: &ProxyState,
         slot: Option<&Slot>,
-        failed: &Failed,
+        failure: &AttemptFailure,
         is_upgrade: bool,
     ) {
         // A server that offers no tunnels has not got the request. Any client can cause this.
-        let is_withheld = failed.is_unsent && is_upgrade;
-        let is_excused = failed.has_responded || failed.is_stale || is_withheld;
-        let Some(slot) = slot.filter(|_| !is_excused && self.blames_server(failed.halt)) else {
+        let is_withheld = failure.is_unsent && is_upgrade;
+        let is_excused = failure.has_responded || failure.is_stale || is_withheld;
+        let Some(slot) = slot.filter(|_| !is_excused && self.is_server_fault(failure.halt)) else {
             return;
         };
         slot.report(Duration::ZERO, true);
-        let error = match failed.halt {
-            Halt::Server => "Close from server (http)",
+        let error = match failure.halt {
+            Halt::ServerAbort => "Close from server (http)",
             Halt::ServerTimeout => "Read timeout (http)",
             _ => "Invalid http response (headers)",
         };
-        health::observed_answer(&self.txn.world, back, slot.server(), Err(error));
+        health::observe_response(&self.txn.generation, back, slot.server(), Err(error));
     }
 
     /// Ends a request that is not sent again. `was_received`: the server has shown that it got the request.
     fn give_up(
         &mut self,
-        failed: &Failed,
-        replay: &Replay,
+        failure: &AttemptFailure,
+        retry_state: &RetryState,
         was_received: bool,
         up: &Flow,
-        rest: &mut Rest,
-    ) -> End {
+        state: &mut RequestState,
+    ) -> Abort {
         // As in HAProxy, the client's connection closes without a response, so that the client sends the request again. But a
         // server may still execute it if it has received it, or if its sessions were shut down.
-        let may_be_executed = was_received || failed.is_shut_down;
+        let may_be_executed = was_received || failure.is_shut_down;
         // A server that is stopping may still accept a connection: our own second try must not cost the client its retry.
-        let closed_again = replay.was_resent
-            && replay.is_idempotent
-            && failed.halt == Halt::Server
-            && failed.is_empty;
-        let is_silent = (failed.is_stale || closed_again)
-            && !self.txn.first
-            && (replay.is_idempotent || !may_be_executed);
+        let closed_again = retry_state.was_resent
+            && retry_state.is_idempotent
+            && failure.halt == Halt::ServerAbort
+            && failure.is_empty;
+        let is_silent = (failure.is_stale || closed_again)
+            && !self.txn.is_first_request
+            && (retry_state.is_idempotent || !may_be_executed);
         // In HTTP/3, HAProxy does not claim that the request was not processed.
         let is_http3 = self.txn.request.version() == http::Version::Http3;
-        rest.is_delivered = !is_silent || is_http3 && !replay.is_idempotent;
-        let end = self.failed(failed.halt, is_silent, up.is_whole());
-        up.sieve.as_ref().and_then(|it| it.answer(&mut self.txn)).unwrap_or(end)
+        state.may_be_processed = !is_silent || is_http3 && !retry_state.is_idempotent;
+        let abort = self.abort_for_failure(failure.halt, is_silent, up.is_complete());
+        up.filter.as_ref().and_then(|it| it.response(&mut self.txn)).unwrap_or(abort)
     }
 
     /// The FastCGI parameters of the request, whose body has this length.
@@ -406,34 +444,34 @@ impl Session {
         &mut self,
         application: &Application,
         length: Option<u64>,
-    ) -> Result<Vec<u8>, End> {
+    ) -> Result<Vec<u8>, Abort> {
         let Some(length) = length else {
-            self.txn.letters(b"PH");
+            self.txn.set_termination(b"PH");
             return Err(self.txn.error(400));
         };
         let parameters = fcgi::parameters(&self.txn, application, length);
         unless_rule_failed(&mut self.txn)?;
         parameters.map_err(|_| {
-            self.txn.letters(b"IH");
+            self.txn.set_termination(b"IH");
             self.txn.error(500)
         })
     }
 
     /// Wraps a response that the proxy produces itself. Its head is in [`Transaction::response`], and `side` has its
     /// body.
-    pub(crate) fn answered_inside(
+    pub(crate) fn internal_response(
         &mut self,
         side: Side,
         framing: Framing,
-        rest: &mut Rest,
-    ) -> Asked {
+        state: &mut RequestState,
+    ) -> ServerResponse {
         // The request body is not read.
-        self.txn.count_unsent(&self.client.input, rest.body);
+        self.txn.count_unsent(&self.client.input, state.body);
         let mut up = Flow::message(Framing::None);
-        if !framing::consume(&mut self.client.input, std::mem::take(&mut rest.body)) {
+        if !framing::consume(&mut self.client.input, std::mem::take(&mut state.body)) {
             up.abandon();
             // The end of the body can no longer be found.
-            rest.keep_alive = false;
+            state.keep_alive = false;
         }
         let parsed = Parsed {
             length: 0,
@@ -442,29 +480,44 @@ impl Session {
             upgrade: false,
             expects_continue: false,
         };
-        Asked { link: Link::inside(side), slot: None, up, parsed, interim: 0 }
+        ServerResponse {
+            connection: ServerConnection::internal(side),
+            slot: None,
+            up,
+            parsed,
+            interim_bytes: 0,
+        }
     }
 
     /// Gets a new connection to the same server. `is_dedicated`: do not share it with other waiting requests, which
     /// could exceed the server's stream limit again. Only a request that follows others on a connection is resent once
     /// more.
-    async fn fresh_link(&mut self, back: &Arc<ProxyState>, alone: bool) -> Option<Held> {
+    async fn reconnect(
+        &mut self,
+        back: &Arc<ProxyState>,
+        is_dedicated: bool,
+    ) -> Option<Box<ServerConnection>> {
         let (txn, timer) = (&self.txn, &mut self.timer);
         let server = txn.server.as_deref();
         let spec = ConnectSpec::new(txn, back, server).ok()?;
-        let fresh = match alone {
-            true => {
-                connect::connect(spec, &txn.world, back, server, Some(visitor(txn, back)), timer)
-                    .await
-                    .ok()?
-            }
+        let fresh = match is_dedicated {
+            true => connect::connect(
+                spec,
+                &txn.generation,
+                back,
+                server,
+                Some(requester(txn, back)),
+                timer,
+            )
+            .await
+            .ok()?,
             false => {
                 Box::pin(connect::connect_or_join(spec, txn, back, txn.server.as_ref(), timer))
                     .await
                     .ok()?
             }
         };
-        connect::greeted(&fresh, back, true, timer).await.ok()?;
+        connect::wait_for_settings(&fresh, back, true, timer).await.ok()?;
         Some(fresh)
     }
 
@@ -473,14 +526,19 @@ impl Session {
     ///
     /// # Errors
     /// The request cannot be expressed in the server's protocol.
-    fn head_for(&mut self, link: &mut Held, back: &ProxyState, form: Form) -> Result<Text, End> {
+    fn build_request_head(
+        &mut self,
+        connection: &mut ServerConnection,
+        back: &ProxyState,
+        options: RequestOptions,
+    ) -> Result<Text, Abort> {
         let (Some(name), Some(server)) = (&back.config.name_header, &self.txn.server) else {
-            return self.begin_request(link, back, form);
+            return self.encode_request_head(connection, back, options);
         };
         let name = name.as_bytes();
         let before: Vec<Vec<u8>> = self.txn.request.all(name).map(<[u8]>::to_vec).collect();
         self.txn.request.set(name, server.config.name.as_bytes());
-        let head = self.begin_request(link, back, form);
+        let head = self.encode_request_head(connection, back, options);
         // Only this server sees its name: the next try takes its `sni` from the request again.
         self.txn.request.remove(name);
         for value in &before {
@@ -490,21 +548,22 @@ impl Session {
     }
 
     /// Like [`Self::build_request_head`], without `http-send-name-header`.
-    fn begin_request(
+    fn encode_request_head(
         &mut self,
-        link: &mut Held,
+        connection: &mut ServerConnection,
         back: &ProxyState,
-        Form { keep_server, mut upgrade, framing, length }: Form,
-    ) -> Result<Text, End> {
-        if upgrade && is_http2(link) && !matches!(self.txn.request.method(), b"GET" | b"POST") {
+        RequestOptions { keep_server, mut upgrade, framing, length }: RequestOptions,
+    ) -> Result<Text, Abort> {
+        if upgrade && is_http2(connection) && !matches!(self.txn.request.method(), b"GET" | b"POST")
+        {
             // The next proxy turns an extended `CONNECT` into a `GET`, so an `OPTIONS` that rules allow without a login
             // would fetch the page. `kubectl exec` needs its `POST`.
             self.txn.request.remove(b"upgrade");
             upgrade = self.txn.request.method() == b"CONNECT";
         }
-        link.side.read_for(&self.client);
+        connection.side.read_for(&self.client);
         let keep_alive = keep_server || back.config.options.pretend_keep_alive && !upgrade;
-        let parameters = match (link.spec.protocol, &back.config.application) {
+        let parameters = match (connection.spec.protocol, &back.config.application) {
             (Protocol::FastCgi(_), Some(application)) => {
                 Some(self.fastcgi_parameters(application, length)?)
             }
@@ -512,21 +571,21 @@ impl Session {
         };
         headers::to_server(&mut self.txn.request, keep_alive, upgrade);
         let mut head = Text::default();
-        if let Stream::Http2(stream) = &mut link.side.stream {
+        if let Transport::Multiplexed(stream) = &mut connection.side.transport {
             match parameters {
                 Some(parameters) => {
                     let head_only = self.txn.request.method() == b"HEAD";
-                    stream.begin_script(&parameters, head_only, framing);
+                    stream.send_fastcgi_request(&parameters, head_only, framing);
                 }
                 // A `CONNECT` cannot have a body.
                 None if upgrade && matches!(framing, Framing::None | Framing::Length(0)) => {
-                    stream.begin(&self.txn.request, Framing::UntilClose);
+                    stream.send_head(&self.txn.request, Framing::UntilClose);
                 }
                 None => {
                     // Only a client can ask for a tunnel. Headers that rules added must not turn the request into a
                     // `CONNECT`.
                     self.txn.request.remove(b"upgrade");
-                    stream.begin(&self.txn.request, framing);
+                    stream.send_head(&self.txn.request, framing);
                 }
             }
         } else {
@@ -535,9 +594,9 @@ impl Session {
             }
             if framing == Framing::Chunked {
                 // The head may still have a length if an earlier attempt went to an HTTP/2 server.
-                headers::frame(&mut self.txn.request, framing);
+                headers::set_framing(&mut self.txn.request, framing);
             }
-            self.write(back.config.options.adjust_case_server, &self.txn.request, &mut head);
+            self.encode_head(back.config.options.adjust_case_server, &self.txn.request, &mut head);
         }
         Ok(head)
     }
@@ -546,40 +605,42 @@ impl Session {
     async fn read_response_head(
         &mut self,
         back: &ProxyState,
-        link: &mut Held,
+        connection: &mut ServerConnection,
         up: &mut Flow,
         upgrade: bool,
-        interim: &mut u64,
+        interim_bytes: &mut u64,
     ) -> Result<Parsed, Halt> {
         // The final head may come together with an interim one.
-        let mut unseen = false;
+        let mut has_buffered = false;
         loop {
-            if !std::mem::take(&mut unseen) {
+            if !std::mem::take(&mut has_buffered) {
                 let limits = self.silence_limits(back, false);
-                let (client, server) = (&mut self.client, &mut link.side);
+                let (client, server) = (&mut self.client, &mut connection.side);
                 let mut exchange = Exchange { client, server, up: &mut *up, limits };
-                if exchange.answer(&mut self.timer).await? == 0 {
-                    return Err(Halt::Server);
+                if exchange.read_response(&mut self.timer).await? == 0 {
+                    return Err(Halt::ServerAbort);
                 }
             }
             let lenient = back.config.options.accept_invalid_response;
-            let limits = self.limits();
+            let limits = self.head_limits();
             let Transaction { request, response, .. } = &mut self.txn;
-            let input = link.side.input.bytes();
-            let read = match &mut link.side.stream {
-                Stream::Http2(stream) => match mux::answer(stream, request, response) {
-                    Some(parsed) => Ok(Some(parsed)),
-                    None if stream.is_broken() => return Err(Halt::BadServer),
-                    None => return Err(Halt::Server),
-                },
+            let input = connection.side.input.bytes();
+            let read = match &mut connection.side.transport {
+                Transport::Multiplexed(stream) => {
+                    match mux::take_response(stream, request, response) {
+                        Some(parsed) => Ok(Some(parsed)),
+                        None if stream.is_broken() => return Err(Halt::BadServer),
+                        None => return Err(Halt::ServerAbort),
+                    }
+                }
                 _ => h1::parse_response(input, response, request.method(), &limits, lenient),
             };
             let parsed = match read {
-                Ok(None) if !link.side.input.is_full() => continue,
+                Ok(None) if !connection.side.input.is_full() => continue,
                 Ok(Some(parsed)) => parsed,
                 Ok(None) => return Err(Halt::BadServer),
                 Err(malformed) => {
-                    self.txn.keep_invalid(back, true, malformed, input);
+                    self.txn.capture_invalid(back, true, malformed, input);
                     return Err(Halt::BadServer);
                 }
             };
@@ -588,46 +649,48 @@ impl Session {
                 return Err(Halt::BadServer);
             }
             // The upgrade was not requested, or the server does not implement the protocol.
-            if response.status() == 101 && !upgrade || headers::lacks_key(request, response) {
+            if response.status() == 101 && !upgrade
+                || headers::has_bad_websocket_accept(request, response)
+            {
                 return Err(Halt::BadServer);
             }
-            link.side.input.consume(parsed.length);
-            link.side.last = clock::now();
+            connection.side.input.consume(parsed.length);
+            connection.side.last_activity = clock::now();
             if !matches!(self.txn.response.status(), 100 | 102..=199) {
                 return Ok(parsed);
             }
-            *interim += size(&self.txn.response);
+            *interim_bytes += size(&self.txn.response);
             let head = std::mem::take(&mut self.txn.response);
-            self.tell(&head).await;
+            self.send_interim_response(&head).await;
             self.txn.response = head;
-            unseen = !link.side.input.is_empty();
+            has_buffered = !connection.side.input.is_empty();
         }
     }
 
     /// Whether a failure is the server's fault. A cancelled session times out at once, however fast its server is.
-    fn blames_server(&self, failed: Halt) -> bool {
-        matches!(failed, Halt::Server | Halt::BadServer | Halt::ServerTimeout)
-            && self.txn.cut().is_none()
+    fn is_server_fault(&self, failure: Halt) -> bool {
+        matches!(failure, Halt::ServerAbort | Halt::BadServer | Halt::ServerTimeout)
+            && self.txn.cancellation().is_none()
     }
 
     /// Records a failure that left the request without a response, and chooses the error page. `silent`: close without
     /// one.
-    fn failed(&mut self, failed: Halt, silent: bool, whole: bool) -> End {
-        if failed == Halt::Client && !whole {
-            self.txn.halted(failed, b'D');
-            return End::Close;
+    fn abort_for_failure(&mut self, failure: Halt, silent: bool, is_request_sent: bool) -> Abort {
+        if failure == Halt::ClientAbort && !is_request_sent {
+            self.txn.record_halt(failure, b'D');
+            return Abort::Close;
         }
-        let status = match failed {
-            _ if self.txn.cut().is_some() => 502,
+        let status = match failure {
+            _ if self.txn.cancellation().is_some() => 502,
             Halt::ServerTimeout => 504,
             Halt::ClientTimeout => 408,
-            Halt::Client | Halt::BadClient => 400,
-            Halt::Server | Halt::BadServer => 502,
+            Halt::ClientAbort | Halt::BadClient => 400,
+            Halt::ServerAbort | Halt::BadServer => 502,
         };
-        if self.blames_server(failed) {
+        if self.is_server_fault(failure) {
             self.txn.count(Data::FailureCount, 1);
         }
-        self.txn.halted(failed, if status == 408 { b'D' } else { b'H' });
-        if silent { End::Close } else { self.txn.error(status) }
+        self.txn.record_halt(failure, if status == 408 { b'D' } else { b'H' });
+        if silent { Abort::Close } else { self.txn.error(status) }
     }
 }

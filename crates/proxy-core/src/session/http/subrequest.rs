@@ -7,47 +7,47 @@ use haproxy_cfg::model::proxy::{ConnectionMode, Reuse};
 use http::h1::Framing;
 use proxy_io::clock;
 use proxy_transport::side::{Gone, Side, unless_gone};
-use proxy_transport::transport::Stream;
+use proxy_transport::transport::Transport;
 
-use super::request::Rest;
-use super::send::Asked;
-use crate::filters::auth::{self, Judgement};
+use super::request::RequestState;
+use super::send::ServerResponse;
+use crate::filters::auth::{self, AuthResponse};
 use crate::session::Session;
 use crate::state::sessions::Timer;
-use crate::state::{Counted, ProxyState, count};
+use crate::state::{CountedSession, ProxyState, count};
 use crate::txn::Transaction;
-use crate::txn::termination::{End, Halt};
-use crate::upstream::private::OwnLinks;
+use crate::txn::termination::{Abort, Halt};
+use crate::upstream::private::PrivateConnections;
 use crate::upstream::{connect, fetch};
 
 /// The most bytes of the service's response body that are passed on.
-const LARGEST: usize = 1 << 20;
+const MAX_BODY_SIZE: usize = 1 << 20;
 
 impl Session {
     /// Asks an authorization service whether the request may continue.
     ///
     /// # Errors
     /// The request is denied, or the client has disconnected.
-    pub(crate) async fn authorize(&mut self, service: &AuthRequest) -> Result<(), End> {
-        let Some(back) = &auth::begin(&mut self.txn, service)? else { return Ok(()) };
+    pub(crate) async fn authorize(&mut self, service: &AuthRequest) -> Result<(), Abort> {
+        let Some(back) = &auth::prepare(&mut self.txn, service)? else { return Ok(()) };
         let proxy = self.txn.back.as_ref().unwrap_or(&self.txn.front);
-        let may_leave = [back, proxy].iter().any(|it| it.config.options.abort_on_close);
-        let client = may_leave.then_some((&mut self.client, Gone::Anyhow));
+        let aborts_on_close = [back, proxy].iter().any(|it| it.config.options.abort_on_close);
+        let client = aborts_on_close.then_some((&mut self.client, Gone::Always));
 
-        let judging = judge(&self.txn, self.own.share(), service, back);
-        let judged = unless_gone(client, judging).await;
-        if let Some(served) = &self.txn.served {
+        let query = query_service(&self.txn, self.private_connections.share(), service, back);
+        let outcome = unless_gone(client, query).await;
+        if let Some(handle) = &self.txn.handle {
             match &self.txn.back {
-                Some(back) => served.goes_to(back, None),
-                None => served.goes_on(),
+                Some(back) => handle.set_target(back, None),
+                None => handle.start_request(),
             }
-            served.outlive_server();
+            handle.clear_server_cancellation();
         }
-        let Some(judged) = judged.filter(|_| !self.txn.is_given_up()) else {
-            self.txn.halted(Halt::Client, b'R');
-            return Err(End::Close);
+        let Some(outcome) = outcome.filter(|_| !self.txn.is_stream_reset()) else {
+            self.txn.record_halt(Halt::ClientAbort, b'R');
+            return Err(Abort::Close);
         };
-        auth::apply(&mut self.txn, service, back, judged)
+        auth::apply(&mut self.txn, service, back, outcome)
     }
 }
 
@@ -56,58 +56,60 @@ impl Session {
 ///
 /// # Errors
 /// There is no response. The error is the termination state.
-async fn judge(
-    asking: &Transaction,
+async fn query_service(
+    parent: &Transaction,
 
-    links: OwnLinks,
+    private_connections: PrivateConnections,
     service: &AuthRequest,
     back: &Arc<ProxyState>,
-) -> Result<Judgement, [u8; 2]> {
-    let mut txn = asking.of_question();
-    txn.request = auth::question(asking, service);
+) -> Result<AuthResponse, [u8; 2]> {
+    let mut txn = parent.for_subrequest();
+    txn.request = auth::subrequest_head(parent, service);
     txn.back = Some(Arc::clone(back));
     // Shutting down the sessions of the service's server also ends the subrequest.
-    txn.served.clone_from(&asking.served);
-    let timer = Timer::for_session(txn.served.clone());
-    let nobody = Side::new(Stream::silent());
-    let mut own = Session::new(txn, nobody, timer, (None, None));
-    own.own = links;
-    let _session = Counted::begin(&back.back);
-    let mut rest = Rest::default();
+    txn.handle.clone_from(&parent.handle);
+    let timer = Timer::for_session(txn.handle.clone());
+    let no_client = Side::new(Transport::silent());
+    let mut subsession = Session::new(txn, no_client, timer, (None, None));
+    subsession.private_connections = private_connections;
+    let _session = CountedSession::start(&back.back);
+    let mut state = RequestState::default();
     // These methods declare a length even for an empty body (RFC 9110, section 8.6).
     if matches!(&*service.method, "POST" | "PUT" | "PATCH") {
-        rest.body = Framing::Length(0);
+        state.body = Framing::Length(0);
     }
     let keep_server = back.config.options.connection == ConnectionMode::KeepAlive;
-    let asked = own.send_with_retries(back, keep_server, &mut rest).await;
-    let why = |own: &Session| {
-        let [cause, phase, ..] = own.txn.record.termination;
+    let sent = subsession.send_with_retries(back, keep_server, &mut state).await;
+    let termination_of = |subsession: &Session| {
+        let [cause, phase, ..] = subsession.txn.record.termination;
         [cause, phase]
     };
-    let Ok(Asked { mut link, slot, parsed, .. }) = asked else { return Err(why(&own)) };
-    let limits = clock::span(back.config.timeouts.server);
-    let reading = fetch::body(&mut link.side, parsed.framing, LARGEST, None);
-    let read = own.timer.within(clock::now().saturating_add(limits), reading).await;
-    let head = std::mem::take(&mut own.txn.response);
+    let Ok(ServerResponse { connection: mut link, slot, parsed, .. }) = sent else {
+        return Err(termination_of(&subsession));
+    };
+    let timeout = clock::span(back.config.timeouts.server);
+    let reading = fetch::read_body(&mut link.side, parsed.framing, MAX_BODY_SIZE, None);
+    let read = subsession.timer.within(clock::now().saturating_add(timeout), reading).await;
+    let head = std::mem::take(&mut subsession.txn.response);
     let server = slot.as_ref().map(|slot| &slot.server().counters);
     for counters in [Some(&back.back), server].into_iter().flatten() {
-        counters.response(head.status());
+        counters.count_response(head.status());
         count(&counters.requests_total);
     }
     let Ok(Ok(body)) = read else {
-        own.txn.letters(if read.is_err() { b"sD" } else { b"SD" });
-        return Err(why(&own));
+        subsession.txn.set_termination(if read.is_err() { b"sD" } else { b"SD" });
+        return Err(termination_of(&subsession));
     };
-    let may_stay = keep_server
+    let is_reusable = keep_server
         && parsed.keep_alive
         && (link.private || slot.is_some() && back.config.reuse != Reuse::Never)
         && link.side.input.is_empty()
         && parsed.framing != Framing::UntilClose
-        && !matches!(link.side.stream, Stream::Http2(_));
-    if may_stay {
-        own.put_back(link, slot.as_ref(), back);
+        && !matches!(link.side.transport, Transport::Multiplexed(_));
+    if is_reusable {
+        subsession.recycle_connection(link, slot.as_ref(), back);
     } else {
-        connect::let_end(link, slot, &own.txn, back, limits);
+        connect::linger_stream(link, slot, &subsession.txn, back, timeout);
     }
-    Ok(Judgement::new(head, body))
+    Ok(AuthResponse::new(head, body))
 }

@@ -14,7 +14,7 @@ use crate::session::Session;
 use crate::state::sessions::Timer;
 
 /// The most idle workers that a thread keeps. Further ones exit.
-const SPARE: usize = 256;
+const MAX_IDLE_WORKERS: usize = 256;
 
 thread_local! {
     static IDLE: RefCell<Vec<Rc<Worker>>> = const { RefCell::new(Vec::new()) };
@@ -22,7 +22,7 @@ thread_local! {
 
 /// The streams of a connection that are being served. Dropping this aborts them without a response.
 #[derive(Default)]
-pub(super) struct Streams(Rc<Running>);
+pub(super) struct ActiveStreams(Rc<Running>);
 
 #[derive(Default)]
 struct Running {
@@ -33,18 +33,18 @@ struct Running {
     waker: Cell<Option<Waker>>,
 }
 
-impl Streams {
+impl ActiveStreams {
     /// Serves a stream on an idle worker, or on a new one.
-    pub(super) fn begin(&self, session: Box<Session>, parsed: Parsed) {
+    pub(super) fn spawn(&self, session: Box<Session>, parsed: Parsed) {
         let idle = IDLE.with_borrow_mut(Vec::pop);
         let worker = idle.clone().unwrap_or_default();
         self.0.workers.borrow_mut().push(Rc::clone(&worker));
-        let place = Place { running: Rc::clone(&self.0), worker: Rc::clone(&worker) };
-        worker.generation.set(session.txn.world.generation);
-        worker.job.set(Some(Job { session, parsed, place }));
-        worker.waits.set(false);
+        let guard = StreamGuard { running: Rc::clone(&self.0), worker: Rc::clone(&worker) };
+        worker.generation_id.set(session.txn.generation.id);
+        worker.job.set(Some(Job { session, parsed, guard }));
+        worker.is_idle.set(false);
         if idle.is_none() {
-            let task = tokio::task::spawn_local(work(Member(Rc::clone(&worker))));
+            let task = tokio::task::spawn_local(run_worker(WorkerGuard(Rc::clone(&worker))));
             let _ = worker.task.set(task.abort_handle());
         } else if let Some(waker) = worker.waker.get() {
             waker.wake_by_ref();
@@ -57,8 +57,8 @@ impl Streams {
     }
 
     /// Whether a stream started in a generation before this one.
-    pub(super) fn has_older(&self, than: u64) -> bool {
-        self.0.workers.borrow().iter().any(|worker| worker.generation.get() < than)
+    pub(super) fn has_older(&self, generation_id: u64) -> bool {
+        self.0.workers.borrow().iter().any(|worker| worker.generation_id.get() < generation_id)
     }
 
     /// Waits until a stream ends. `false`: no stream is being served.
@@ -73,7 +73,7 @@ impl Streams {
     }
 }
 
-impl Drop for Streams {
+impl Drop for ActiveStreams {
     fn drop(&mut self) {
         for worker in self.0.workers.take() {
             if let Some(task) = worker.task.get() {
@@ -87,20 +87,20 @@ impl Drop for Streams {
 struct Job {
     session: Box<Session>,
     parsed: Parsed,
-    place: Place,
+    guard: StreamGuard,
 }
 
 /// Keeps a stream in its connection's list until it ends or fails.
-struct Place {
+struct StreamGuard {
     running: Rc<Running>,
     worker: Rc<Worker>,
 }
 
-impl Drop for Place {
+impl Drop for StreamGuard {
     fn drop(&mut self) {
         let mut workers = self.running.workers.borrow_mut();
-        if let Some(at) = workers.iter().position(|worker| Rc::ptr_eq(worker, &self.worker)) {
-            workers.swap_remove(at);
+        if let Some(index) = workers.iter().position(|worker| Rc::ptr_eq(worker, &self.worker)) {
+            workers.swap_remove(index);
         }
         if let Some(waker) = self.running.waker.take() {
             waker.wake();
@@ -113,9 +113,9 @@ impl Drop for Place {
 struct Worker {
     job: Cell<Option<Job>>,
     /// The generation in which the current stream started.
-    generation: Cell<u64>,
+    generation_id: Cell<u64>,
     /// The worker is in [`IDLE`].
-    waits: Cell<bool>,
+    is_idle: Cell<bool>,
     task: OnceCell<AbortHandle>,
     waker: OnceCell<Waker>,
 }
@@ -128,27 +128,27 @@ impl Worker {
         }
         self.waker.get_or_init(|| context.waker().clone());
         // The timer may have woken a worker that is already in the list.
-        if !self.waits.get() {
-            let waits = IDLE.with_borrow_mut(|idle| {
-                let waits = idle.len() < SPARE;
-                if waits {
+        if !self.is_idle.get() {
+            let is_idle = IDLE.with_borrow_mut(|idle| {
+                let is_idle = idle.len() < MAX_IDLE_WORKERS;
+                if is_idle {
                     idle.push(Rc::clone(self));
                 }
-                waits
+                is_idle
             });
-            self.waits.set(waits);
+            self.is_idle.set(is_idle);
         }
-        if self.waits.get() { Poll::Pending } else { Poll::Ready(None) }
+        if self.is_idle.get() { Poll::Pending } else { Poll::Ready(None) }
     }
 }
 
 /// Removes a worker from the idle list when its task ends.
-struct Member(Rc<Worker>);
+struct WorkerGuard(Rc<Worker>);
 
-impl Drop for Member {
+impl Drop for WorkerGuard {
     fn drop(&mut self) {
         drop(self.0.job.take());
-        if self.0.waits.get() {
+        if self.0.is_idle.get() {
             // An exiting thread may have destroyed the list already.
             let _ = IDLE.try_with(|idle| {
                 idle.borrow_mut().retain(|worker| !Rc::ptr_eq(worker, &self.0));
@@ -157,20 +157,20 @@ impl Drop for Member {
     }
 }
 
-async fn work(member: Member) {
+async fn run_worker(worker_guard: WorkerGuard) {
     // The timer wakes this task. A deadline that is still armed from the previous stream saves arming a new one.
     let mut timer = Timer::default();
-    while let Some(job) = poll_fn(|context| member.0.poll_job(context)).await {
-        let Job { mut session, parsed, place } = job;
+    while let Some(job) = poll_fn(|context| worker_guard.0.poll_job(context)).await {
+        let Job { mut session, parsed, guard } = job;
         timer.swap_sessions(&mut session.timer);
         session.timer = timer;
         // Only now: streams that came in the same packet have run their rules.
         session.txn.variables.get_mut().refresh();
-        guarded(session.only(parsed)).await;
+        guarded(session.serve_stream(parsed)).await;
         timer = std::mem::take(&mut session.timer);
         timer.swap_sessions(&mut session.timer);
-        session.txn.give_back();
+        session.txn.recycle_buffers();
         drop(session);
-        place.running.has_ended.set(true);
+        guard.running.has_ended.set(true);
     }
 }

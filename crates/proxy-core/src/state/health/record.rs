@@ -24,7 +24,7 @@ pub struct Record {
     /// A check is running: `check_status` starts with `* `.
     pub checking: AtomicBool,
     /// An agent check is running.
-    pub asking: AtomicBool,
+    pub querying_agent: AtomicBool,
     /// Checks that failed while the server was up (`chkfail`).
     pub failures: AtomicU32,
     /// How often traffic errors took the server down or failed a check (`hanafail`).
@@ -32,17 +32,17 @@ pub struct Record {
     /// Consecutive connection failures that `observe` has seen, regardless of check results meanwhile.
     pub(super) failed_connections: AtomicU32,
     /// A handshake for traffic may have failed since the last check started, with this server or one that tracks it.
-    pub doubts_sessions: AtomicBool,
+    pub suspects_tls_sessions: AtomicBool,
     /// The server's downtime.
     pub outages: Arc<Outages>,
     /// The server's SRV record had weight 0 in the last DNS response.
-    pub is_emptied_by_record: AtomicBool,
+    pub has_zero_srv_weight: AtomicBool,
     /// `Generation::loaded_id` of the latest scripts that have read the server's state, plus one; otherwise 0.
     pub read_by_scripts: AtomicU64,
     /// The last check could not be run, and that has been logged.
-    pub put_off: AtomicBool,
+    pub is_postponed: AtomicBool,
     /// Notified to bring the next check forward, as after traffic errors.
-    pub soon: Notify,
+    pub check_soon: Notify,
     /// Checks started since the last one completed.
     pub attempts: AtomicU32,
     /// The inner lock is held while its `external-check` runs.
@@ -50,7 +50,7 @@ pub struct Record {
     /// When the next check is due, so that frequent reloads cannot postpone it.
     pub next_check: Mutex<Option<Instant>>,
     /// When the next agent check is due, for the same reason.
-    pub next_question: Mutex<Option<Instant>>,
+    pub next_agent_check: Mutex<Option<Instant>>,
 }
 
 impl Record {
@@ -92,23 +92,23 @@ impl Outages {
     /// Sets whether the server or backend is down, and returns whether that is a change. The end of an uncounted outage
     /// is one too: the previous process may have reported its start.
     pub fn set(&self, down: bool, now: Time) -> bool {
-        let is_news = self.is_counted.swap(down, Ordering::Relaxed) != down;
+        let has_changed = self.is_counted.swap(down, Ordering::Relaxed) != down;
         if down {
-            self.begin(now);
+            self.start(now);
         } else if let Some(since) = self.since.swap(0, Ordering::Relaxed).checked_sub(1) {
             self.total.fetch_add(now.as_millis().saturating_sub(since), Ordering::Relaxed);
             self.changed.store(now.as_millis(), Ordering::Relaxed);
             return true;
         }
-        if is_news && down {
+        if has_changed && down {
             self.count.fetch_add(1, Ordering::Relaxed);
         }
-        is_news
+        has_changed
     }
 
     /// Starts the downtime without counting a failure, as for a server that is down from the start. Returns whether it
     /// was up.
-    pub(super) fn begin(&self, now: Time) -> bool {
+    pub(super) fn start(&self, now: Time) -> bool {
         let now = now.as_millis();
         let was_up =
             self.since.compare_exchange(0, now + 1, Ordering::Relaxed, Ordering::Relaxed).is_ok();
@@ -138,17 +138,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_an_inherited_outage_is_news() {
+    fn the_end_of_an_inherited_outage_is_a_change() {
         let at = Time::from_millis;
         let outages = Outages::default();
-        assert!(outages.begin(at(0)));
+        assert!(outages.start(at(0)));
         assert!(outages.set(false, at(5)));
         assert!(!outages.set(false, at(6)));
         assert_eq!(outages.count.load(Ordering::Relaxed), 0);
     }
 
     #[test]
-    fn the_time_that_something_was_down_adds_up() {
+    fn downtime_adds_up() {
         let at = Time::from_millis;
         let outages = Outages::default();
         assert!(!outages.set(false, at(0)));

@@ -11,38 +11,38 @@ use proxy_io::lock::lock;
 
 use super::Logger;
 use super::outlet::Outlet;
-use crate::state::{Entrances, ProxyState, ServerState, Servers, World, time};
+use crate::state::{Generation, ProxyState, ServerState, Servers, TcpListeners, time};
 
 /// A backend that takes log lines.
 #[derive(Debug)]
 pub(super) struct Backend {
     proxy: Arc<ProxyState>,
-    turns: Mutex<Turns>,
+    selection: Mutex<Selection>,
     /// Servers that are internal tunnels. A connection to one that was kept across a reload would use the old
     /// configuration.
     tunnels: Vec<Arc<str>>,
 }
 
 #[derive(Debug, Default)]
-struct Turns {
+struct Selection {
     /// The server that got the last line.
     last: Option<Arc<ServerState>>,
     /// Each server's address when it last got a line.
-    places: HashMap<Arc<str>, Sink>,
+    sinks: HashMap<Arc<str>, Sink>,
 }
 
 impl Logger {
     /// Registers the log backends of a generation that becomes active. Removed backends stay for earlier sessions; new
     /// sessions cannot name them.
-    pub fn use_backends(&self, world: &World) {
+    pub fn use_backends(&self, generation: &Generation) {
         let mut all = self.0.backends.write().unwrap_or_else(PoisonError::into_inner);
-        for proxy in world.proxies.iter().filter(|proxy| proxy.config.takes_logs) {
+        for proxy in generation.proxies.iter().filter(|proxy| proxy.config.is_log_backend) {
             let known = all.remove(&*proxy.config.name);
-            let turns = known.map(|it| it.turns).unwrap_or_default();
-            let entrances = Entrances::of(world);
+            let selection = known.map(|it| it.selection).unwrap_or_default();
+            let entrances = TcpListeners::of(generation);
             let tunnels = proxy.servers.iter().filter(|it| entrances.may_include(it));
             let tunnels = tunnels.map(|it| Arc::clone(&it.config.name)).collect();
-            let backend = Backend { proxy: Arc::clone(proxy), turns, tunnels };
+            let backend = Backend { proxy: Arc::clone(proxy), selection, tunnels };
             all.insert(proxy.config.name.to_string(), backend);
         }
     }
@@ -52,12 +52,12 @@ impl Logger {
     pub(super) fn outlets_of_backends(&self, config: &Config) -> Vec<Arc<Outlet>> {
         let backends = self.0.backends.read().unwrap_or_else(PoisonError::into_inner);
         let mut found = Vec::new();
-        for proxy in config.proxies.iter().filter(|proxy| proxy.takes_logs) {
+        for proxy in config.proxies.iter().filter(|proxy| proxy.is_log_backend) {
             let Some(backend) = backends.get(&*proxy.name) else { continue };
-            let turns = lock(&backend.turns);
+            let selection = lock(&backend.selection);
             let outlets = self.0.outlets.read().unwrap_or_else(PoisonError::into_inner);
             for server in proxy.servers.iter().filter(|it| !backend.tunnels.contains(&it.name)) {
-                let Some(sink) = turns.places.get(&server.name) else { continue };
+                let Some(sink) = selection.sinks.get(&server.name) else { continue };
                 let tls = server.tls.as_deref().filter(|tls| tls.traffic);
                 found.extend(outlets.iter().find(|outlet| outlet.is(sink, tls)).cloned());
             }
@@ -68,29 +68,29 @@ impl Logger {
     /// Queues a line for the next server. `None`: there is no server, or its queue is full.
     pub(super) fn send_to_backend(&self, name: &str, line: &[u8]) -> Option<()> {
         let backends = self.0.backends.read().unwrap_or_else(PoisonError::into_inner);
-        let Backend { proxy, turns, .. } = backends.get(name)?;
-        let mut turns = lock(turns);
+        let Backend { proxy, selection: turns, .. } = backends.get(name)?;
+        let mut selection = lock(turns);
         // A caller that logs an event of this same backend may hold its lock. The last selection is used then.
         if let Ok(mut pool) = proxy.pool.try_lock() {
-            let stays = turns.last.take().filter(|_| proxy.config.balance.name == "sticky");
-            turns.last = choose(&mut pool, stays.as_deref());
-        } else if turns.last.is_none() {
-            turns.last = first_usable(proxy);
+            let sticky = selection.last.take().filter(|_| proxy.config.balance.name == "sticky");
+            selection.last = choose(&mut pool, sticky.as_deref());
+        } else if selection.last.is_none() {
+            selection.last = first_usable(proxy);
         }
-        let server = turns.last.clone()?;
+        let server = selection.last.clone()?;
         let (config, address) = (&server.config, server.address()?);
         let source = config.source.as_ref().or(proxy.config.source.as_ref());
-        let sink = match config.takes_datagrams {
+        let sink = match config.is_udp {
             true => Sink::Udp(address),
             false => Sink::Tcp(address, config.counts_octets, source.cloned().map(Box::new)),
         };
         let tls = config.tls.as_deref().filter(|tls| tls.traffic);
-        let before = turns.places.insert(Arc::clone(&config.name), sink.clone());
+        let before = selection.sinks.insert(Arc::clone(&config.name), sink.clone());
         if let Some(before) = before.filter(|before| *before != sink) {
             let mut outlets = self.0.outlets.write().unwrap_or_else(PoisonError::into_inner);
             outlets
                 .extract_if(.., |outlet| outlet.is(&before, tls))
-                .for_each(|outlet| outlet.end());
+                .for_each(|outlet| outlet.close());
         }
         self.outlet(&sink, tls).push(line).then_some(())
     }
@@ -106,13 +106,13 @@ fn first_usable(proxy: &ProxyState) -> Option<Arc<ServerState>> {
 }
 
 /// The next server by `balance`, or `sticky` as long as it is usable.
-fn choose(pool: &mut Servers, stays: Option<&ServerState>) -> Option<Arc<ServerState>> {
-    let server = stays.and_then(|stays| pool.find(0, |it| it.is(stays)));
-    let server = server.filter(|place| pool.in_use().contains(place));
+fn choose(pool: &mut Servers, sticky: Option<&ServerState>) -> Option<Arc<ServerState>> {
+    let server = sticky.and_then(|sticky| pool.find(0, |it| it.is(sticky)));
+    let server = server.filter(|index| pool.in_use().contains(index));
     match pool.ask(&SelectionCriteria { server, ..SelectionCriteria::default() }, time()) {
-        Answer::Server(place) => {
-            pool.give_back(place, time());
-            pool.who(place).cloned()
+        Answer::Server(index) => {
+            pool.give_back(index, time());
+            pool.who(index).cloned()
         }
         Answer::Wait(ticket) => {
             pool.withdraw(ticket);
@@ -143,11 +143,15 @@ mod tests {
         );
         let files = Memory::new().with("h.cfg", text.as_str());
         let loaded = haproxy_cfg::load(&[PathBuf::from("h.cfg")], &Options::default(), &files);
-        let world =
-            World::new(Arc::new(loaded.config.unwrap()), Arc::new(Process::new(None)), None, 1);
-        world.logger().use_backends(&world);
-        let _pool = lock(&world.proxies[0].pool);
-        assert!(world.logger().send_to_backend("x", b"first\n").is_some());
+        let generation = Generation::new(
+            Arc::new(loaded.config.unwrap()),
+            Arc::new(Process::new(None)),
+            None,
+            1,
+        );
+        generation.logger().use_backends(&generation);
+        let _pool = lock(&generation.proxies[0].pool);
+        assert!(generation.logger().send_to_backend("x", b"first\n").is_some());
         assert!(server.recv(&mut [0; 100]).is_ok());
     }
 
@@ -159,22 +163,22 @@ mod tests {
             let loaded = haproxy_cfg::load(&[PathBuf::from("h.cfg")], &Options::default(), &files);
             Arc::new(loaded.config.unwrap())
         };
-        let world = World::new(load(before), Arc::new(Process::new(None)), None, 1);
-        let logger = world.logger();
-        logger.use_backends(&world);
+        let generation = Generation::new(load(before), Arc::new(Process::new(None)), None, 1);
+        let logger = generation.logger();
+        logger.use_backends(&generation);
         assert!(logger.send_to_backend("x", b"first\n").is_some());
         logger.configure(&load(after));
         logger.0.outlets.read().unwrap().len()
     }
 
     #[test]
-    fn a_server_keeps_its_outlet_until_it_leaves_the_file() {
+    fn a_server_keeps_its_outlet_until_it_is_removed() {
         assert_eq!(kept_outlets("a 127.0.0.1:9", "a 127.0.0.1:9"), 1);
         assert_eq!(kept_outlets("a 127.0.0.1:9", "b 127.0.0.2:9"), 0);
     }
 
     #[test]
-    fn a_tunnel_of_our_own_is_entered_anew() {
+    fn an_internal_tunnel_is_reconnected_after_a_reload() {
         let own = "a 127.0.0.1:9\nlisten tunnel\n bind 127.0.0.1:9";
         assert_eq!(kept_outlets(own, own), 0);
     }

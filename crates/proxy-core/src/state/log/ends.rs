@@ -8,20 +8,20 @@ use proxy_io::lock::lock;
 
 /// A list of connections. Clones share the same list.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ends(Arc<Mutex<Vec<SocketAddr>>>);
+pub(super) struct ConnectionList(Arc<Mutex<Vec<SocketAddr>>>);
 
 /// Keeps an address in a list until this is dropped.
-pub(super) struct Entry(Ends, SocketAddr);
+pub(super) struct Entry(ConnectionList, SocketAddr);
 
-impl Ends {
-    pub(super) fn enter(&self, client: SocketAddr) -> Entry {
+impl ConnectionList {
+    pub(super) fn register(&self, client: SocketAddr) -> Entry {
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
         lock(&self.0).push(client);
         Entry(self.clone(), client)
     }
 
     /// Whether all of these connections are in the other list too.
-    pub(super) fn are_among(&self, others: &Self) -> bool {
+    pub(super) fn is_subset_of(&self, others: &Self) -> bool {
         let (all, others) = (lock(&self.0), lock(&others.0));
         all.iter().all(|it| others.contains(it))
     }

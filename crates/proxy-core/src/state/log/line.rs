@@ -32,7 +32,7 @@ impl Identity {
     }
 
     /// Writes the header that precedes the message.
-    pub(super) fn begin(
+    pub(super) fn write_header(
         &self,
         line: &mut Vec<u8>,
         target: &Target,
@@ -44,9 +44,9 @@ impl Identity {
         let priority = u32::from(target.facility) * 8 + u32::from(level);
         let tag = tag.or(self.tag.as_deref()).unwrap_or("haproxy");
         let pid = self.process;
-        if let LineFormat::Usual | LineFormat::Local | LineFormat::Rfc3164 = target.format {
+        if let LineFormat::Default | LineFormat::Local | LineFormat::Rfc3164 = target.format {
             let host = match target.format {
-                LineFormat::Usual => self.host.as_deref(),
+                LineFormat::Default => self.host.as_deref(),
                 LineFormat::Rfc3164 => self.host.as_deref().or(Some("localhost")),
                 _ => None,
             };
@@ -68,7 +68,9 @@ impl Identity {
         let mut text = String::with_capacity(96);
         // Writing to a string cannot fail.
         let _ = match target.format {
-            LineFormat::Raw | LineFormat::Usual | LineFormat::Local | LineFormat::Rfc3164 => Ok(()),
+            LineFormat::Raw | LineFormat::Default | LineFormat::Local | LineFormat::Rfc3164 => {
+                Ok(())
+            }
             LineFormat::Short => write!(text, "<{level}>"),
             LineFormat::Priority => write!(text, "<{priority}>"),
             LineFormat::Timed => write!(text, "<{level}>{} ", iso(now)),
@@ -138,7 +140,7 @@ mod tests {
 
     use super::*;
 
-    fn begin(
+    fn header(
         format: LineFormat,
         tag: Option<&str>,
         host: Option<&str>,
@@ -151,12 +153,12 @@ mod tests {
             sample: None,
             facility: 16,
             level: 7,
-            least_level: 0,
+            min_level: 0,
         };
         let identity = Identity::new(None, host.map(str::to_owned));
         let mut line = Vec::new();
         let now = Duration::new(1_797_501_466, 985_566_000);
-        identity.begin(&mut line, &target, 6, tag, now, structured.as_bytes());
+        identity.write_header(&mut line, &target, 6, tag, now, structured.as_bytes());
         // With its delimiters: a small process id also occurs in the date.
         let (line, pid) = (String::from_utf8(line).unwrap(), std::process::id());
         line.replace(&format!("[{pid}]"), "[PID]").replace(&format!(" {pid} "), " PID ")
@@ -164,26 +166,26 @@ mod tests {
 
     /// Seen from haproxy 2.6.12 with one `log` line for each format; the hour depends on the zone.
     #[test]
-    fn each_format_begins_as_haproxy_writes_it() {
-        let local = begin(LineFormat::Local, None, None, "");
+    fn each_format_has_the_header_that_haproxy_writes() {
+        let local = header(LineFormat::Local, None, None, "");
         assert!(local.starts_with("<134>Dec 1") && local.ends_with(" haproxy[PID]: "), "{local}");
-        let iso = begin(LineFormat::Iso, None, None, "");
+        let iso = header(LineFormat::Iso, None, None, "");
         assert!(iso.starts_with("2026-12-1") && iso.contains(":46.985566"), "{iso}");
         assert_eq!(iso.len(), "2026-12-17T09:57:46.985585+00:00 ".len());
-        assert!(begin(LineFormat::Rfc3164, None, None, "").ends_with(" localhost haproxy[PID]: "));
-        assert!(begin(LineFormat::Rfc3164, Some("t"), Some("h"), "").ends_with(" h t[PID]: "));
-        assert!(begin(LineFormat::Usual, None, Some("h"), "").ends_with(" h haproxy[PID]: "));
-        assert_eq!(begin(LineFormat::Local, None, Some("h"), ""), local);
-        assert_eq!(begin(LineFormat::Priority, None, None, ""), "<134>");
-        assert_eq!(begin(LineFormat::Short, None, None, ""), "<6>");
-        assert_eq!(begin(LineFormat::Timed, None, None, ""), format!("<6>{iso}"));
-        assert_eq!(begin(LineFormat::Raw, None, None, ""), "");
+        assert!(header(LineFormat::Rfc3164, None, None, "").ends_with(" localhost haproxy[PID]: "));
+        assert!(header(LineFormat::Rfc3164, Some("t"), Some("h"), "").ends_with(" h t[PID]: "));
+        assert!(header(LineFormat::Default, None, Some("h"), "").ends_with(" h haproxy[PID]: "));
+        assert_eq!(header(LineFormat::Local, None, Some("h"), ""), local);
+        assert_eq!(header(LineFormat::Priority, None, None, ""), "<134>");
+        assert_eq!(header(LineFormat::Short, None, None, ""), "<6>");
+        assert_eq!(header(LineFormat::Timed, None, None, ""), format!("<6>{iso}"));
+        assert_eq!(header(LineFormat::Raw, None, None, ""), "");
         assert_eq!(
-            begin(LineFormat::Rfc5424, None, None, ""),
+            header(LineFormat::Rfc5424, None, None, ""),
             format!("<134>1 {iso}- haproxy PID - - ")
         );
         assert_eq!(
-            begin(LineFormat::Rfc5424, Some("tagg"), None, "[a@1 b=\"200\"]"),
+            header(LineFormat::Rfc5424, Some("tagg"), None, "[a@1 b=\"200\"]"),
             format!("<134>1 {iso}- tagg PID - [a@1 b=\"200\"] ")
         );
     }

@@ -16,18 +16,18 @@ const MONTHS: [&str; 12] =
 const LENGTH_DIGITS: usize = 7;
 
 /// Splits the first message off a stream: `LENGTH MESSAGE`, or up to a newline (RFC 6587). `None`: it is incomplete.
-pub fn first(input: &[u8]) -> Option<(&[u8], &[u8])> {
+pub fn split_message(input: &[u8]) -> Option<(&[u8], &[u8])> {
     // A line may start with digits too, such as those of a date.
     let space = input.iter().take(LENGTH_DIGITS).take_while(|byte| byte.is_ascii_digit()).count();
     if space > 0 && input.get(space) == Some(&b' ') {
         let length: usize = std::str::from_utf8(&input[..space]).ok()?.parse().ok()?;
         return input[space + 1..].split_at_checked(length);
     }
-    first_line(input)
+    split_line(input)
 }
 
 /// Splits the first line off a stream that has no length prefixes.
-pub fn first_line(input: &[u8]) -> Option<(&[u8], &[u8])> {
+pub fn split_line(input: &[u8]) -> Option<(&[u8], &[u8])> {
     let end = input.iter().position(|&byte| byte == b'\n')?;
     Some((&input[..end], &input[end + 1..]))
 }
@@ -43,7 +43,7 @@ pub struct Message<'a> {
     /// The text after the header. An unrecognized header counts as text.
     text: &'a [u8],
     /// Replaces the host in the header.
-    other_host: Option<String>,
+    host_override: Option<String>,
 }
 
 /// A syslog header. Absent fields are empty.
@@ -64,7 +64,7 @@ enum Time<'a> {
     #[default]
     Unknown,
     /// `Dec 17 09:57:46`, and the number of the month.
-    Old(&'a str, u8),
+    Rfc3164(&'a str, u8),
     /// `2026-12-17T09:57:46Z`
     Iso(&'a str),
 }
@@ -75,7 +75,13 @@ impl<'a> Message<'a> {
         while let [rest @ .., b'\n' | b'\r' | 0] = line {
             line = rest;
         }
-        Self { priority: None, rest: line, header: Header::default(), text: line, other_host: None }
+        Self {
+            priority: None,
+            rest: line,
+            header: Header::default(),
+            text: line,
+            host_override: None,
+        }
     }
 
     /// Parses a line. Any bytes are a valid message.
@@ -95,8 +101,8 @@ impl<'a> Message<'a> {
     }
 
     /// `option host`
-    pub fn name_sender(&mut self, way: SenderAsHost, sender: IpAddr) {
-        self.other_host = match (way, self.header.host) {
+    pub fn apply_host_option(&mut self, option: SenderAsHost, sender: IpAddr) {
+        self.host_override = match (option, self.header.host) {
             (SenderAsHost::Replace, _) | (SenderAsHost::Fill | SenderAsHost::Append, "") => {
                 Some(sender.to_string())
             }
@@ -108,15 +114,15 @@ impl<'a> Message<'a> {
     /// The line in this format. `now` is used if it has no timestamp.
     pub fn write(&self, format: LineFormat, priority: u8, now: Duration) -> Vec<u8> {
         let Header { time, host, tag, process, kind, data } = self.header;
-        let host = self.other_host.as_deref().unwrap_or(host);
+        let host = self.host_override.as_deref().unwrap_or(host);
         // A line whose host was replaced cannot be forwarded verbatim, but it keeps its form.
-        let is_rewritten = self.other_host.is_some() && self.priority.is_some();
+        let is_rewritten = self.host_override.is_some() && self.priority.is_some();
         let has_header = self.text.len() < self.rest.len();
         let format = match (format, time) {
-            (LineFormat::Usual, Time::Iso(_) | Time::Unknown) if is_rewritten && has_header => {
+            (LineFormat::Default, Time::Iso(_) | Time::Unknown) if is_rewritten && has_header => {
                 LineFormat::Rfc5424
             }
-            (LineFormat::Usual, _) if is_rewritten => LineFormat::Rfc3164,
+            (LineFormat::Default, _) if is_rewritten => LineFormat::Rfc3164,
             _ => format,
         };
         let old = |host: &str| {
@@ -126,12 +132,12 @@ impl<'a> Message<'a> {
                 (_, "") => format!("{tag}: "),
                 _ => format!("{tag}[{process}]: "),
             };
-            format!("<{priority}>{} {host}{space}{name}", time.old(now))
+            format!("<{priority}>{} {host}{space}{name}", time.rfc3164(now))
         };
         let header = match format {
-            LineFormat::Usual if self.priority.is_none() => String::new(),
-            LineFormat::Usual if host.is_empty() && !tag.is_empty() => old(""),
-            LineFormat::Usual => return [format!("<{priority}>").as_bytes(), self.rest].concat(),
+            LineFormat::Default if self.priority.is_none() => String::new(),
+            LineFormat::Default if host.is_empty() && !tag.is_empty() => old(""),
+            LineFormat::Default => return [format!("<{priority}>").as_bytes(), self.rest].concat(),
             LineFormat::Raw => String::new(),
             LineFormat::Short => format!("<{}>", priority % 8),
             LineFormat::Priority => format!("<{priority}>"),
@@ -152,7 +158,7 @@ impl<'a> Message<'a> {
 impl<'a> Header<'a> {
     /// `1 TIME HOST TAG PROCESS KIND DATA `, and what follows it.
     fn rfc5424(line: &'a str) -> Option<(Self, &'a str)> {
-        let told = |word: &'a str| if word == "-" { "" } else { word };
+        let nil_to_empty = |word: &'a str| if word == "-" { "" } else { word };
         let mut words = line.strip_prefix("1 ")?.splitn(6, ' ');
         let time = match words.next()? {
             "-" => Time::Unknown,
@@ -161,12 +167,12 @@ impl<'a> Header<'a> {
             }
             _ => return None,
         };
-        let mut word = || words.next().map(told);
+        let mut word = || words.next().map(nil_to_empty);
         let (host, tag, process, kind) = (word()?, word()?, word()?, word()?);
         let rest = words.next()?;
         let (data, text) = rest.split_at(end_of_data(rest)?);
         let text = if text.is_empty() { text } else { text.strip_prefix(' ')? };
-        Some((Self { time, host, tag, process, kind, data: told(data) }, text))
+        Some((Self { time, host, tag, process, kind, data: nil_to_empty(data) }, text))
     }
 
     /// `Dec 17 09:57:46 [HOST ][TAG[PROCESS]: ]`, and what follows it.
@@ -182,7 +188,10 @@ impl<'a> Header<'a> {
         let (name, text) = named.unwrap_or(("", rest));
         let (tag, process) =
             name.strip_suffix(']').and_then(|it| it.split_once('[')).unwrap_or((name, ""));
-        Some((Self { time: Time::Old(time, month), host, tag, process, ..Self::default() }, text))
+        Some((
+            Self { time: Time::Rfc3164(time, month), host, tag, process, ..Self::default() },
+            text,
+        ))
     }
 }
 
@@ -202,14 +211,14 @@ fn end_of_data(text: &str) -> Option<usize> {
 }
 
 impl Time<'_> {
-    fn old(self, now: Duration) -> String {
+    fn rfc3164(self, now: Duration) -> String {
         let of_iso = |time: &str| {
             let month = MONTHS.get(time[5..7].parse::<usize>().ok()?.checked_sub(1)?)?;
             Some(format!("{month} {:>2} {}", time[8..10].trim_start_matches('0'), &time[11..19]))
         };
         match self {
             Self::Unknown => stamp(now),
-            Self::Old(time, _) => time.to_owned(),
+            Self::Rfc3164(time, _) => time.to_owned(),
             Self::Iso(time) => of_iso(time).unwrap_or_else(|| stamp(now)),
         }
     }
@@ -218,7 +227,7 @@ impl Time<'_> {
         match self {
             Self::Unknown => iso(now),
             Self::Iso(time) => time.to_owned(),
-            Self::Old(time, month) => {
+            Self::Rfc3164(time, month) => {
                 let today = Local::of(now.as_secs());
                 let year = today.year - i32::from(month > today.month);
                 // The zone is not known.
@@ -235,7 +244,7 @@ impl Logger {
         let mut message =
             if section.unparsed { Message::unparsed(line) } else { Message::read(line) };
         if let Some(sender) = sender {
-            message.name_sender(section.host, sender.to_canonical());
+            message.apply_host_option(section.host, sender.to_canonical());
         }
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         for target in self.sampled(section.targets.iter()) {
@@ -243,7 +252,7 @@ impl Logger {
             if priority % 8 > target.level {
                 continue;
             }
-            let priority = priority / 8 * 8 + (priority % 8).max(target.least_level);
+            let priority = priority / 8 * 8 + (priority % 8).max(target.min_level);
             let mut line = message.write(target.format, priority, now);
             line.truncate(target.length);
             line.push(b'\n');
@@ -257,31 +266,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stream_has_lengths_or_ends_of_line() {
-        assert_eq!(first(b"5 a\nbcdrest"), Some((&b"a\nbcd"[..], &b"rest"[..])));
-        assert_eq!(first(b"<14>a\n"), Some((&b"<14>a"[..], &b""[..])));
-        assert_eq!(first(b"10 short"), None);
-        assert_eq!(first(b"<14>a"), None);
+    fn a_stream_is_framed_by_lengths_or_newlines() {
+        assert_eq!(split_message(b"5 a\nbcdrest"), Some((&b"a\nbcd"[..], &b"rest"[..])));
+        assert_eq!(split_message(b"<14>a\n"), Some((&b"<14>a"[..], &b""[..])));
+        assert_eq!(split_message(b"10 short"), None);
+        assert_eq!(split_message(b"<14>a"), None);
     }
 
     #[test]
-    fn digits_that_are_no_length_begin_a_line() {
+    fn digits_that_are_not_a_length_start_a_line() {
         for line in ["2026-12-17 text", "192.0.2.1 - -", "12", "1797501466 text"] {
             let input = format!("{line}\n<14>a b\n");
-            assert_eq!(first(input.as_bytes()), Some((line.as_bytes(), &b"<14>a b\n"[..])));
+            assert_eq!(split_message(input.as_bytes()), Some((line.as_bytes(), &b"<14>a b\n"[..])));
         }
-        assert_eq!(first(b"12"), None);
+        assert_eq!(split_message(b"12"), None);
     }
 
     #[test]
-    fn a_header_that_is_cut_or_damaged_anywhere_can_be_written_in_each_format() {
-        use LineFormat::{Iso, Local, Priority, Raw, Rfc3164, Rfc5424, Short, Timed, Usual};
+    fn a_truncated_or_damaged_header_can_be_written_in_each_format() {
+        use LineFormat::{Default, Iso, Local, Priority, Raw, Rfc3164, Rfc5424, Short, Timed};
         let new = r#"<14>1 2026-12-07T09:57:46Z host tag 7 id [a b="\]"][c] text"#;
         for line in [new, "<14>Dec  7 09:57:46 host tag[7]: text"].map(str::as_bytes) {
             for (before, after) in (0..line.len()).map(|at| (&line[..at], &line[at + 1..])) {
                 for odd in [&b""[..], b" ", b"0", b"\\", b"]", b"\xff", "é".as_bytes()] {
                     let line = [before, odd, after].concat();
-                    for format in [Iso, Local, Priority, Raw, Rfc3164, Rfc5424, Short, Timed, Usual]
+                    for format in
+                        [Iso, Local, Priority, Raw, Rfc3164, Rfc5424, Short, Timed, Default]
                     {
                         Message::read(before).write(format, 14, Duration::ZERO);
                         let written = Message::read(&line).write(format, 14, Duration::ZERO);

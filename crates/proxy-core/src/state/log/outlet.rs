@@ -20,23 +20,23 @@ use proxy_io::lock::lock;
 use sys::logging::Unblocked;
 use tokio::sync::Notify;
 
-use super::stream::{Renewable, Stream, To};
+use super::stream::{ServerAddress, SharedTlsSettings, Stream};
 
 /// The bytes that may be queued for a target, unless it is the server of a larger ring.
-const ROOM: usize = 4 << 20;
+const QUEUE_CAPACITY: usize = 4 << 20;
 /// How long the thread waits for more lines, to send them as one batch.
-const GATHER: Duration = Duration::from_millis(5);
+const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// How often an idle connection is checked: a server that stops may wait until we close our side too.
-const LOOK: Duration = Duration::from_secs(1);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of datagrams per system call.
-const TOGETHER: usize = 128;
+const DATAGRAMS_PER_CALL: usize = 128;
 /// A receiver that accepts nothing for this long loses the rest of the batch.
-const PATIENCE: Duration = Duration::from_millis(200);
+const SEND_TIMEOUT: Duration = Duration::from_millis(200);
 /// The largest atomic write to a pipe. In a longer write, the output of other processes may land in the middle of a
 /// line.
-const ATOMIC: usize = 4096;
+const PIPE_BUF: usize = 4096;
 /// The size of a ring for which no `ring` section sets one.
-const RING: usize = 1 << 20;
+const DEFAULT_RING_SIZE: usize = 1 << 20;
 
 /// Concatenated lines, and the end offset of each.
 #[derive(Debug, Default)]
@@ -56,10 +56,10 @@ impl Batch {
     }
 
     /// Groups whole lines into chunks of at most `limit` bytes; a longer line is a chunk of its own.
-    fn pieces(&self, most: usize) -> impl Iterator<Item = &[u8]> {
+    fn pieces(&self, limit: usize) -> impl Iterator<Item = &[u8]> {
         let (mut start, mut ends) = (0, &self.ends[..]);
         std::iter::from_fn(move || {
-            let count = ends.partition_point(|end| end - start <= most).max(1);
+            let count = ends.partition_point(|end| end - start <= limit).max(1);
             let end = *ends.get(count - 1)?;
             let piece = &self.bytes[start..end];
             (start, ends) = (end, &ends[count..]);
@@ -77,13 +77,13 @@ impl Batch {
 struct Queue {
     batch: Batch,
     /// The `size` of its ring.
-    room: usize,
+    capacity: usize,
     /// The thread is asleep and must be woken.
     idle: bool,
     /// Lines that the thread has taken are not sent yet.
     busy: bool,
     /// The outlet is no longer used: the thread exits when everything is sent.
-    over: bool,
+    closed: bool,
     /// The thread could not be started; the next line tries again.
     lacks_thread: bool,
 }
@@ -93,9 +93,9 @@ struct Queue {
 pub(super) struct Outlet {
     sink: Sink,
     /// The TLS settings, which a ring's server may have.
-    tls: Option<Renewable>,
+    tls: Option<SharedTlsSettings>,
     /// The thread holds this lock as long as it runs.
-    way: Mutex<Way>,
+    writer: Mutex<Writer>,
     dropped: Arc<AtomicU64>,
     queue: Mutex<Queue>,
     /// There is something to send.
@@ -113,11 +113,11 @@ impl Outlet {
         rings: &Arc<Rings>,
     ) -> Arc<Self> {
         let tls = tls.map(|tls| Arc::new(Mutex::new(Arc::new(tls.clone()))));
-        let way = Mutex::new(Way::open(&sink, tls.as_ref(), rings));
+        let writer = Mutex::new(Writer::open(&sink, tls.as_ref(), rings));
         let outlet = Arc::new(Self {
             sink,
             tls,
-            way,
+            writer,
             dropped: Arc::clone(dropped),
             queue: Mutex::default(),
             filled: Condvar::new(),
@@ -145,7 +145,7 @@ impl Outlet {
     }
 
     /// Replaces the TLS settings, also for queued lines, if the outlet uses TLS to this sink.
-    pub(super) fn renew(&self, sink: &Sink, tls: &ClientTls) {
+    pub(super) fn update_tls(&self, sink: &Sink, tls: &ClientTls) {
         if let Some(own) = self.tls.as_ref().filter(|_| self.sink == *sink) {
             *lock(own) = Arc::new(tls.clone());
         }
@@ -156,9 +156,9 @@ impl Outlet {
     }
 
     /// Raises the queue's capacity to at least this many bytes.
-    pub(super) fn make_room(&self, size: usize) {
+    pub(super) fn reserve(&self, size: usize) {
         let mut queue = self.lock();
-        queue.room = queue.room.max(size);
+        queue.capacity = queue.capacity.max(size);
     }
 
     /// Queues a line. `false`: it did not fit.
@@ -170,7 +170,7 @@ impl Outlet {
             let _ = self.start();
             queue = self.lock();
         }
-        if queue.batch.bytes.len() + line.len() > queue.room.max(ROOM) {
+        if queue.batch.bytes.len() + line.len() > queue.capacity.max(QUEUE_CAPACITY) {
             return false;
         }
         queue.batch.bytes.extend_from_slice(line);
@@ -185,32 +185,32 @@ impl Outlet {
     }
 
     /// Closes the outlet once its queue is empty: no configuration names it any more.
-    pub(super) fn end(&self) {
-        self.lock().over = true;
+    pub(super) fn close(&self) {
+        self.lock().closed = true;
         self.filled.notify_one();
     }
 
     /// Waits up to `timeout` until everything is sent.
-    pub(super) fn flush(&self, patience: Duration) {
+    pub(super) fn flush(&self, timeout: Duration) {
         let waiting = |queue: &mut Queue| queue.busy || !queue.batch.ends.is_empty();
         // The caller is about to exit, so a timeout makes no difference.
-        drop(self.emptied.wait_timeout_while(self.lock(), patience, waiting));
+        drop(self.emptied.wait_timeout_while(self.lock(), timeout, waiting));
     }
 
     fn run(&self) {
-        let mut way = lock(&self.way);
-        let (mut taken, mut has_told) = (Batch::default(), false);
+        let mut writer = lock(&self.writer);
+        let (mut taken, mut has_logged) = (Batch::default(), false);
         loop {
             let mut queue = self.lock();
             queue.busy = false;
             if queue.batch.ends.is_empty() {
                 self.emptied.notify_all();
                 queue.idle = true;
-                let empty = |queue: &mut Queue| queue.batch.ends.is_empty() && !queue.over;
-                if let Way::Stream(stream) = &mut *way
+                let empty = |queue: &mut Queue| queue.batch.ends.is_empty() && !queue.closed;
+                if let Writer::Stream(stream) = &mut *writer
                     && stream.is_open()
                 {
-                    let waited = self.filled.wait_timeout_while(queue, LOOK, empty);
+                    let waited = self.filled.wait_timeout_while(queue, IDLE_CHECK_INTERVAL, empty);
                     queue = waited.unwrap_or_else(PoisonError::into_inner).0;
                     if empty(&mut queue) {
                         drop(queue);
@@ -226,16 +226,16 @@ impl Outlet {
                 }
             }
             drop(queue);
-            std::thread::sleep(GATHER);
+            std::thread::sleep(BATCH_DELAY);
             queue = self.lock();
             std::mem::swap(&mut queue.batch, &mut taken);
             queue.busy = true;
             drop(queue);
-            let mut why = None;
-            let lost = way.send(&taken, &|| self.lock().over, &mut why);
-            if let Some(error) = why.filter(|_| !has_told) {
-                has_told = true;
-                self.tell_loss(&error);
+            let mut send_error = None;
+            let lost = writer.send(&taken, &|| self.lock().closed, &mut send_error);
+            if let Some(error) = send_error.filter(|_| !has_logged) {
+                has_logged = true;
+                self.log_loss(&error);
             }
             self.dropped.fetch_add(lost, Ordering::Relaxed);
             taken.clear();
@@ -243,7 +243,7 @@ impl Outlet {
     }
 
     /// Logs to standard error why datagrams cannot be sent.
-    fn tell_loss(&self, error: &io::Error) {
+    fn log_loss(&self, error: &io::Error) {
         let to = match &self.sink {
             Sink::Udp(to) => to.to_string(),
             Sink::Unix(path) => path.display().to_string(),
@@ -255,7 +255,7 @@ impl Outlet {
 }
 
 /// The socket, file or ring that an outlet writes to.
-enum Way {
+enum Writer {
     Udp(Option<UdpSocket>, SocketAddr),
     Unix(Option<UnixDatagram>, UnixAddress),
     File(Option<Box<dyn io::Write + Send>>),
@@ -263,14 +263,14 @@ enum Way {
     Ring(Arc<Rings>, String),
 }
 
-impl fmt::Debug for Way {
+impl fmt::Debug for Writer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Way").finish_non_exhaustive()
+        f.debug_struct("Writer").finish_non_exhaustive()
     }
 }
 
-impl Way {
-    fn open(sink: &Sink, tls: Option<&Renewable>, rings: &Arc<Rings>) -> Self {
+impl Writer {
+    fn open(sink: &Sink, tls: Option<&SharedTlsSettings>, rings: &Arc<Rings>) -> Self {
         match sink {
             Sink::Udp(to) => Self::Udp(udp(*to).ok(), *to),
             Sink::Unix(path) => Self::local(UnixAddress::from_pathname(path)),
@@ -289,11 +289,13 @@ impl Way {
             }
             // Unusable settings were rejected when the configuration was loaded.
             Sink::Tcp(to, counted, source) => {
-                Stream::new(To::Ip(*to, source.clone()), *counted, tls)
+                Stream::new(ServerAddress::Ip(*to, source.clone()), *counted, tls)
                     .map_or(Self::File(None), Self::Stream)
             }
-            Sink::UnixStream(path, counted) => Stream::new(To::Unix(path.clone()), *counted, tls)
-                .map_or(Self::File(None), Self::Stream),
+            Sink::UnixStream(path, counted) => {
+                Stream::new(ServerAddress::Unix(path.clone()), *counted, tls)
+                    .map_or(Self::File(None), Self::Stream)
+            }
             // Each server of the backend has its own outlet.
             Sink::Backend(_) => Self::File(None),
             Sink::Ring(name) => {
@@ -310,24 +312,29 @@ impl Way {
 
     /// Sends a batch and returns the number of lost lines. `is_closed`: the outlet is no longer used. `send_error` is
     /// set if the receiver of datagrams is unreachable.
-    fn send(&mut self, batch: &Batch, over: &dyn Fn() -> bool, why: &mut Option<io::Error>) -> u64 {
+    fn send(
+        &mut self,
+        batch: &Batch,
+        is_closed: &dyn Fn() -> bool,
+        send_error: &mut Option<io::Error>,
+    ) -> u64 {
         let all = batch.ends.len() as u64;
         match self {
             Self::Udp(socket, to) => {
                 if socket.is_none() {
-                    *socket = udp(*to).map_err(|error| *why = Some(error)).ok();
+                    *socket = udp(*to).map_err(|error| *send_error = Some(error)).ok();
                 }
                 let Some(socket) = socket else { return all };
                 let lines: Vec<_> = batch.lines().map(|line| [IoSlice::new(line)]).collect();
                 let (mut next, mut lost) = (0, 0);
                 while next < lines.len() {
-                    let some = &lines[next..lines.len().min(next + TOGETHER)];
-                    match send_together(socket, some, *to) {
+                    let some = &lines[next..lines.len().min(next + DATAGRAMS_PER_CALL)];
+                    match send_datagrams(socket, some, *to) {
                         Ok(sent) => next += sent.max(1),
                         Err(Errno::EINTR) => {}
                         Err(error) => {
                             if !matches!(error, Errno::EAGAIN | Errno::EMSGSIZE) {
-                                *why = Some(error.into());
+                                *send_error = Some(error.into());
                             }
                             (next, lost) = (next + 1, lost + 1);
                         }
@@ -347,7 +354,7 @@ impl Way {
                         Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock => break,
                         // The receiver may have restarted with a new socket.
                         _ => {
-                            *socket = unix(to).map_err(|error| *why = Some(error)).ok();
+                            *socket = unix(to).map_err(|error| *send_error = Some(error)).ok();
                             let Some(socket) = socket else { break };
                             sent += u64::from(socket.send(line).is_ok());
                         }
@@ -357,13 +364,13 @@ impl Way {
             }
             Self::File(file) => {
                 let Some(file) = file else { return all };
-                if batch.pieces(ATOMIC).all(|piece| file.write_all(piece).is_ok()) {
+                if batch.pieces(PIPE_BUF).all(|piece| file.write_all(piece).is_ok()) {
                     0
                 } else {
                     all
                 }
             }
-            Self::Stream(stream) => all - stream.send(batch.lines(), over),
+            Self::Stream(stream) => all - stream.send(batch.lines(), is_closed),
             Self::Ring(rings, name) => {
                 rings.push(name, batch.lines());
                 0
@@ -373,7 +380,7 @@ impl Way {
 }
 
 /// Sends each line as a datagram, and returns how many were sent.
-fn send_together(
+fn send_datagrams(
     socket: &UdpSocket,
     lines: &[[IoSlice<'_>; 1]],
     to: SocketAddr,
@@ -390,7 +397,7 @@ fn udp(to: SocketAddr) -> io::Result<UdpSocket> {
         SocketAddr::V4(_) => UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)),
         SocketAddr::V6(_) => UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)),
     }?;
-    socket.set_write_timeout(Some(PATIENCE))?;
+    socket.set_write_timeout(Some(SEND_TIMEOUT))?;
     // Replies are never read.
     socket2::SockRef::from(&socket).set_recv_buffer_size(0)?;
     Ok(socket)
@@ -398,7 +405,7 @@ fn udp(to: SocketAddr) -> io::Result<UdpSocket> {
 
 fn unix(to: &UnixAddress) -> io::Result<UnixDatagram> {
     let socket = UnixDatagram::unbound()?;
-    socket.set_write_timeout(Some(PATIENCE))?;
+    socket.set_write_timeout(Some(SEND_TIMEOUT))?;
     socket.connect_addr(to)?;
     Ok(socket)
 }
@@ -408,7 +415,7 @@ fn unix(to: &UnixAddress) -> io::Result<UnixDatagram> {
 pub(super) struct Rings {
     all: Mutex<BTreeMap<String, Ring>>,
     /// Notified when there are new messages.
-    pub(super) news: Notify,
+    pub(super) notify: Notify,
 }
 
 #[derive(Debug)]
@@ -417,7 +424,7 @@ struct Ring {
     used: usize,
     lines: VecDeque<Vec<u8>>,
     /// The number of older lines that were evicted.
-    gone: usize,
+    evicted: usize,
 }
 
 impl Rings {
@@ -426,13 +433,13 @@ impl Rings {
     }
 
     fn add(&self, name: &str) {
-        let ring = || Ring { size: RING, used: 0, lines: VecDeque::new(), gone: 0 };
+        let ring = || Ring { size: DEFAULT_RING_SIZE, used: 0, lines: VecDeque::new(), evicted: 0 };
         self.lock().entry(name.to_owned()).or_insert_with(ring);
     }
 
     pub(super) fn remove(&self, name: &str) {
         self.lock().remove(name);
-        self.news.notify_waiters();
+        self.notify.notify_waiters();
     }
 
     pub(super) fn resize(&self, name: &str, size: usize) {
@@ -451,10 +458,10 @@ impl Rings {
             while ring.used > ring.size {
                 let Some(oldest) = ring.lines.pop_front() else { break };
                 ring.used -= oldest.len();
-                ring.gone += 1;
+                ring.evicted += 1;
             }
         }
-        self.news.notify_waiters();
+        self.notify.notify_waiters();
     }
 
     pub(super) fn names(&self) -> Vec<String> {
@@ -464,9 +471,9 @@ impl Rings {
     /// The lines of a ring from number `from` on, and the number of the next line.
     pub(super) fn read(&self, name: &str, from: usize) -> Option<(Vec<u8>, usize)> {
         self.lock().get(name).map(|ring| {
-            let known = from.saturating_sub(ring.gone);
+            let known = from.saturating_sub(ring.evicted);
             let lines = ring.lines.iter().skip(known).flatten().copied().collect();
-            (lines, ring.gone + ring.lines.len())
+            (lines, ring.evicted + ring.lines.len())
         })
     }
 }
@@ -481,13 +488,13 @@ mod tests {
     #[test]
     fn a_descriptor_gets_whole_lines_in_writes_that_a_pipe_does_not_divide() {
         let (ours, theirs) = UnixDatagram::pair().unwrap();
-        let mut way = Way::File(Some(Box::new(File::from(std::os::fd::OwnedFd::from(ours)))));
+        let mut writer = Writer::File(Some(Box::new(File::from(std::os::fd::OwnedFd::from(ours)))));
         let mut batch = Batch::default();
         for length in [2000, 2096, 100, 5000, 10, 20] {
             batch.bytes.resize(batch.bytes.len() + length, b'x');
             batch.ends.push(batch.bytes.len());
         }
-        assert_eq!(way.send(&batch, &|| false, &mut None), 0);
+        assert_eq!(writer.send(&batch, &|| false, &mut None), 0);
         theirs.set_nonblocking(true).unwrap();
         let writes: Vec<_> = std::iter::from_fn(|| theirs.recv(&mut [0; 10_000]).ok()).collect();
         assert_eq!(writes, [4096, 100, 5000, 30]);

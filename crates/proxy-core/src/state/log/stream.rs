@@ -11,49 +11,50 @@ use std::time::{Duration, Instant};
 use haproxy_cfg::model::server::{ClientTls, Source};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use proxy_io::lock::lock;
-use proxy_transport::sockopt::leave_from;
+use proxy_transport::sockopt::bind_source;
 use proxy_transport::tls;
 use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
 use sample::Expression;
 use socket2::{SockAddr, SockRef, Socket, Type};
 
-use super::ends::{Ends, Entry};
+use super::ends::{ConnectionList, Entry};
 
 /// This many bytes are written at once, and resent if the connection breaks.
-const PIECE: usize = 16 << 10;
+const CHUNK_SIZE: usize = 16 << 10;
 /// The timeout of an attempt to connect or write.
-const PATIENCE: Duration = Duration::from_secs(5);
+const IO_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection that accepts nothing for this long is replaced: a new one may reach a server that reads.
-const STALLED: Duration = Duration::from_secs(12);
+const STALL_TIMEOUT: Duration = Duration::from_secs(12);
 /// Nothing is written while the kernel has retransmitted a packet this many times without an acknowledgement.
-const REPEATS: u8 = 2;
+const MAX_RETRANSMITS: u8 = 2;
 /// Time between two attempts.
-const AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The attempts left for a server that no configuration names any more.
 const LAST_ATTEMPTS: u32 = 30;
 /// The maximum number of reads before each write: a server may send endlessly.
-const MOST_READS: usize = 64;
+const MAX_READS: usize = 64;
 
 /// The source addresses of this process's connections to log servers.
-pub(super) static OWN: LazyLock<Ends> = LazyLock::new(Ends::default);
+pub(super) static OWN_CONNECTIONS: LazyLock<ConnectionList> =
+    LazyLock::new(ConnectionList::default);
 
 /// The TLS settings for a server. Certificates may be replaced while lines are queued.
-pub(super) type Renewable = Arc<Mutex<Arc<ClientTls>>>;
+pub(super) type SharedTlsSettings = Arc<Mutex<Arc<ClientTls>>>;
 
 /// The address of a log server.
-pub(super) enum To {
+pub(super) enum ServerAddress {
     Ip(SocketAddr, Option<Box<Source>>),
     Unix(PathBuf),
 }
 
-impl std::fmt::Display for To {
+impl std::fmt::Display for ServerAddress {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Ip(address, _) => address.fmt(formatter),
             Self::Unix(path) => {
                 let path = path.as_os_str().as_encoded_bytes().to_vec();
-                crate::pool::spec::To::Unix(path).fmt(formatter)
+                crate::pool::spec::ConnectAddress::Unix(path).fmt(formatter)
             }
         }
     }
@@ -61,17 +62,17 @@ impl std::fmt::Display for To {
 
 /// A reconnecting stream to one log server.
 pub(super) struct Stream {
-    to: To,
+    to: ServerAddress,
     /// Each line has a length prefix instead of a newline.
-    counted: bool,
-    tls: Option<Secure>,
+    octet_counting: bool,
+    tls: Option<TlsState>,
     open: Option<Connection>,
     /// A failed handshake or an unusable `source` has been logged.
-    has_complained: bool,
+    has_logged_error: bool,
 }
 
-struct Secure {
-    newest: Renewable,
+struct TlsState {
+    newest: SharedTlsSettings,
     /// The settings from which `connector` and `name` were built.
     settings: Arc<ClientTls>,
     connector: Arc<tls::Connector>,
@@ -88,9 +89,13 @@ struct Connection {
 impl Stream {
     /// # Errors
     /// The settings of TLS cannot be used.
-    pub(super) fn new(to: To, counted: bool, tls: Option<&Renewable>) -> Result<Self, String> {
-        let tls = tls.map(Secure::new).transpose()?;
-        Ok(Self { to, counted, tls, open: None, has_complained: false })
+    pub(super) fn new(
+        to: ServerAddress,
+        octet_counting: bool,
+        tls: Option<&SharedTlsSettings>,
+    ) -> Result<Self, String> {
+        let tls = tls.map(TlsState::new).transpose()?;
+        Ok(Self { to, octet_counting, tls, open: None, has_logged_error: false })
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -99,20 +104,22 @@ impl Stream {
 
     /// Closes a connection that the server has closed, or whose TLS settings have been replaced.
     pub(super) fn close_if_stale(&mut self) {
-        self.open.take_if(|open| open.has_ended() || self.tls.as_ref().is_some_and(Secure::is_old));
+        self.open.take_if(|open| {
+            open.has_ended() || self.tls.as_ref().is_some_and(TlsState::is_outdated)
+        });
     }
 
     /// Returns how many lines were sent. `is_closed`: the outlet is no longer used.
     pub(super) fn send<'a>(
         &mut self,
         lines: impl Iterator<Item = &'a [u8]>,
-        over: &dyn Fn() -> bool,
+        is_closed: &dyn Fn() -> bool,
     ) -> u64 {
         let mut bytes = Vec::new();
         let mut left = LAST_ATTEMPTS;
         let (mut sent, mut lines) = (0, (1..).zip(lines).peekable());
         while let Some((number, line)) = lines.next() {
-            if self.counted {
+            if self.octet_counting {
                 let line = line.strip_suffix(b"\n").unwrap_or(line);
                 // Writing to memory cannot fail.
                 let _ = write!(bytes, "{} ", line.len());
@@ -120,31 +127,31 @@ impl Stream {
             } else {
                 bytes.extend_from_slice(line);
             }
-            if bytes.len() < PIECE && lines.peek().is_some() {
+            if bytes.len() < CHUNK_SIZE && lines.peek().is_some() {
                 continue;
             }
             self.close_if_stale();
             let mut rest = &bytes[..];
             // The unsent bytes at the last progress, and its time.
-            let mut moved = (self.unsent(rest), Instant::now());
+            let mut progress = (self.unsent(rest), Instant::now());
             while let Err(error) = self.write(&mut rest) {
-                left -= u32::from(over());
+                left -= u32::from(is_closed());
                 let unsent = self.unsent(rest);
-                if unsent != moved.0 {
-                    moved = (unsent, Instant::now());
+                if unsent != progress.0 {
+                    progress = (unsent, Instant::now());
                 }
                 // A server that is only slow keeps its connection: it may have got half a line.
                 let is_slow =
                     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted);
-                if !is_slow || left == 0 || moved.1.elapsed() >= STALLED {
+                if !is_slow || left == 0 || progress.1.elapsed() >= STALL_TIMEOUT {
                     (self.open, rest) = (None, &bytes[..]);
-                    moved = (rest.len(), Instant::now());
+                    progress = (rest.len(), Instant::now());
                 }
                 if left == 0 {
                     return sent;
                 }
                 if self.open.is_none() {
-                    std::thread::sleep(AGAIN);
+                    std::thread::sleep(RETRY_DELAY);
                 }
             }
             bytes.clear();
@@ -169,31 +176,31 @@ impl Stream {
 
     fn connect(&mut self) -> io::Result<Connection> {
         let to = match &self.to {
-            To::Ip(address, _) => SockAddr::from(*address),
-            To::Unix(path) => SockAddr::unix(path)?,
+            ServerAddress::Ip(address, _) => SockAddr::from(*address),
+            ServerAddress::Unix(path) => SockAddr::unix(path)?,
         };
         let mut socket = Socket::new(to.domain(), Type::STREAM, None)?;
-        if let To::Ip(address, Some(source)) = &self.to {
-            leave_from(&SockRef::from(&socket), source, *address).inspect_err(|error| {
-                if !std::mem::replace(&mut self.has_complained, true) {
+        if let ServerAddress::Ip(address, Some(source)) = &self.to {
+            bind_source(&SockRef::from(&socket), source, *address).inspect_err(|error| {
+                if !std::mem::replace(&mut self.has_logged_error, true) {
                     log::warn!(
                         "log lines for {address} are queued: cannot bind to source address: {error}"
                     );
                 }
             })?;
         }
-        socket.connect_timeout(&to, PATIENCE)?;
+        socket.connect_timeout(&to, IO_TIMEOUT)?;
         // A unix socket has no such option.
         let _ = socket.set_tcp_nodelay(true);
-        let own = socket.local_addr()?.as_socket().map(|from| OWN.enter(from));
-        socket.set_write_timeout(Some(PATIENCE))?;
-        socket.set_read_timeout(Some(PATIENCE))?;
-        if let Some(old) = self.tls.as_mut().filter(|it| it.is_old()) {
-            *old = Secure::new(&old.newest).map_err(io::Error::other)?;
-            self.has_complained = false;
+        let own = socket.local_addr()?.as_socket().map(|from| OWN_CONNECTIONS.register(from));
+        socket.set_write_timeout(Some(IO_TIMEOUT))?;
+        socket.set_read_timeout(Some(IO_TIMEOUT))?;
+        if let Some(old) = self.tls.as_mut().filter(|it| it.is_outdated()) {
+            *old = TlsState::new(&old.newest).map_err(io::Error::other)?;
+            self.has_logged_error = false;
         }
-        let Some(Secure { connector, name, .. }) = &self.tls else {
-            self.has_complained = false;
+        let Some(TlsState { connector, name, .. }) = &self.tls else {
+            self.has_logged_error = false;
             return Ok(Connection { socket, tls: None, own });
         };
         let mut tls =
@@ -201,25 +208,29 @@ impl Stream {
         while tls.is_handshaking() {
             tls.complete_io(&mut socket).inspect_err(|error| {
                 connector.forget(name);
-                if !std::mem::replace(&mut self.has_complained, true) {
-                    log::warn!("log lines for {} are queued: {}", self.to, tls::objection(error));
+                if !std::mem::replace(&mut self.has_logged_error, true) {
+                    log::warn!(
+                        "log lines for {} are queued: {}",
+                        self.to,
+                        tls::describe_server_error(error)
+                    );
                 }
             })?;
         }
-        self.has_complained = false;
+        self.has_logged_error = false;
         Ok(Connection { socket, tls: Some(Box::new(tls)), own })
     }
 }
 
-impl Secure {
-    fn new(newest: &Renewable) -> Result<Self, String> {
+impl TlsState {
+    fn new(newest: &SharedTlsSettings) -> Result<Self, String> {
         let settings = Arc::clone(&lock(newest));
         let name = tls::server_name(settings.sni.as_ref().and_then(Expression::constant));
-        let connector = tls::connecting(&settings)?;
+        let connector = tls::new_connector(&settings)?;
         Ok(Self { newest: Arc::clone(newest), settings, connector, name })
     }
 
-    fn is_old(&self) -> bool {
+    fn is_outdated(&self) -> bool {
         !Arc::ptr_eq(&self.settings, &lock(&self.newest))
     }
 }
@@ -227,11 +238,11 @@ impl Secure {
 impl Connection {
     /// Writes all bytes. After an error, `bytes` holds the unwritten rest.
     fn write(&mut self, bytes: &mut &[u8]) -> io::Result<()> {
-        if self.is_unheard() {
-            std::thread::sleep(AGAIN);
+        if self.is_unresponsive() {
+            std::thread::sleep(RETRY_DELAY);
             return Err(ErrorKind::WouldBlock.into());
         }
-        self.await_room()?;
+        self.wait_until_writable()?;
         loop {
             let taken = match &mut self.tls {
                 Some(tls) if tls.wants_write() => tls.write_tls(&mut self.socket).map(|_| 0)?,
@@ -246,13 +257,13 @@ impl Connection {
     /// Waits until a third of the kernel's buffer is free, so that a chunk is accepted whole. A replaced connection
     /// still delivers what it has accepted, so half a chunk would give the server duplicate lines and a torn one. A
     /// Unix socket accepts a chunk whole or not at all.
-    fn await_room(&self) -> io::Result<()> {
+    fn wait_until_writable(&self) -> io::Result<()> {
         if self.own.is_none() {
             return Ok(());
         }
-        let patience = self.socket.write_timeout()?.unwrap_or(PATIENCE);
-        let patience = PollTimeout::try_from(patience).unwrap_or(PollTimeout::MAX);
-        match poll(&mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLOUT)], patience)? {
+        let timeout = self.socket.write_timeout()?.unwrap_or(IO_TIMEOUT);
+        let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
+        match poll(&mut [PollFd::new(self.socket.as_fd(), PollFlags::POLLOUT)], timeout)? {
             0 => Err(ErrorKind::WouldBlock.into()),
             _ => Ok(()),
         }
@@ -260,11 +271,11 @@ impl Connection {
 
     /// Whether the path to the server seems to have failed silently. The kernel would accept lines for a quarter of an
     /// hour, and lose them all.
-    fn is_unheard(&self) -> bool {
+    fn is_unresponsive(&self) -> bool {
         let state = |cookie| sys::accept::tcp_state(self.socket.as_raw_fd(), cookie);
         let state = sys::accept::cookie(&self.socket).ok().and_then(state);
         // Probes count packets that cannot even be sent: our address is gone, or our own firewall drops them.
-        state.is_some_and(|it| it.tcpi_retransmits.max(it.tcpi_probes) >= REPEATS)
+        state.is_some_and(|it| it.tcpi_retransmits.max(it.tcpi_probes) >= MAX_RETRANSMITS)
     }
 
     /// Whether the server has closed the connection, so that further writes would be lost. Data from the server is
@@ -276,10 +287,10 @@ impl Connection {
             Some(tls) => rustls::Stream::new(&mut **tls, &mut self.socket).read(&mut unwanted),
             None => self.socket.read(&mut unwanted),
         })
-        .take(MOST_READS)
-        .find(|heard| !matches!(heard, Ok(1..)));
+        .take(MAX_READS)
+        .find(|result| !matches!(result, Ok(1..)));
         let _ = self.socket.set_nonblocking(false);
-        last.is_some_and(|heard| heard.err().is_none_or(|it| it.kind() != ErrorKind::WouldBlock))
+        last.is_some_and(|result| result.err().is_none_or(|it| it.kind() != ErrorKind::WouldBlock))
     }
 }
 
@@ -291,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_is_seen_behind_a_greeting() {
+    fn a_close_is_detected_behind_unread_data() {
         let (socket, mut server) = Socket::pair(socket2::Domain::UNIX, Type::STREAM, None).unwrap();
         let mut open = Connection { socket, tls: None, own: None };
         server.write_all(b"hello").unwrap();
@@ -305,7 +316,8 @@ mod tests {
     fn a_server_that_stalls_gets_each_line_once_and_whole() {
         let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let mut stream =
-            Stream::new(To::Ip(server.local_addr().unwrap(), None), false, None).unwrap();
+            Stream::new(ServerAddress::Ip(server.local_addr().unwrap(), None), false, None)
+                .unwrap();
         let open = stream.connect().unwrap();
         open.socket.set_write_timeout(Some(Duration::from_millis(10))).unwrap();
         open.socket.set_send_buffer_size(1 << 16).unwrap();

@@ -16,75 +16,75 @@ use proxy_io::clock::{self, Millis, NEVER};
 use sample::inputs::Connection;
 use tokio::sync::Notify;
 
-use super::{connect, joined, make, visitor};
-use crate::pool::connection::{Failure, Held, NoLink};
+use super::{connect, establish, from_stream, requester};
+use crate::pool::connection::{ConnectError, Failure, ServerConnection};
 use crate::pool::spec::{ConnectSpec, Protocol};
 use crate::state::sessions::Timer;
 use crate::state::{ProxyState, ServerState, count};
 use crate::txn::Transaction;
-use crate::upstream::multiplexed::{self, Client};
+use crate::upstream::multiplexed::{self, ClientId};
 
 /// Requests join an attempt for this long after its start. After that it may be stuck, while a new one would succeed.
-const OPEN_FOR: Millis = 1000;
+const JOIN_WINDOW: Millis = 1000;
 
 /// The client that may join an attempt (`None`: any), whether the connection stays private, and its
 /// [`ConnectSpec::digest`].
-type Key = (Option<Client>, bool, u64);
+type Key = (Option<ClientId>, bool, u64);
 
 thread_local! {
     /// This thread's newest attempt for each key.
-    static COMING: RefCell<BTreeMap<Key, Rc<Coming>>> = const { RefCell::new(BTreeMap::new()) };
+    static PENDING: RefCell<BTreeMap<Key, Rc<PendingConnection>>> = const { RefCell::new(BTreeMap::new()) };
     /// The servers, by the address of their idle pool, for which this thread continues an attempt whose requests were
     /// all cancelled.
     static SPARES: RefCell<BTreeSet<usize>> = const { RefCell::new(BTreeSet::new()) };
 }
 
 /// A connection attempt in progress.
-struct Coming {
+struct PendingConnection {
     spec: ConnectSpec,
-    began: Millis,
+    started: Millis,
     /// The client that started the attempt.
-    client: Client,
+    client: ClientId,
     /// The connection's first stream, until a request of that client takes it.
-    link: Cell<Option<Held>>,
-    outcome: OnceCell<Result<Arc<Connection>, NoLink>>,
+    first_stream: Cell<Option<Box<ServerConnection>>>,
+    outcome: OnceCell<Result<Arc<Connection>, ConnectError>>,
     /// The failure has been reported to a request.
-    is_blamed: Cell<bool>,
+    failure_reported: Cell<bool>,
     /// The waiting requests. `None`: a free entry.
-    seats: RefCell<Vec<Option<Waker>>>,
+    waiters: RefCell<Vec<Option<Waker>>>,
     /// Notified when a request stops waiting.
     freed: Notify,
 }
 
 /// A request's entry among the waiters of an attempt.
-struct Seat(Rc<Coming>, usize);
+struct Waiter(Rc<PendingConnection>, usize);
 
-impl Coming {
+impl PendingConnection {
     /// Adds a waiter. `None`: `max` requests are waiting already, or the attempt is too old.
-    fn seat(self: &Rc<Self>, most: usize) -> Option<Seat> {
-        let mut seats = self.seats.borrow_mut();
-        let place = seats.iter().position(Option::is_none).unwrap_or(seats.len());
-        if place >= most || self.began + OPEN_FOR <= clock::now() {
+    fn add_waiter(self: &Rc<Self>, max: usize) -> Option<Waiter> {
+        let mut waiters = self.waiters.borrow_mut();
+        let index = waiters.iter().position(Option::is_none).unwrap_or(waiters.len());
+        if index >= max || self.started + JOIN_WINDOW <= clock::now() {
             return None;
         }
-        if place == seats.len() {
-            seats.push(None);
+        if index == waiters.len() {
+            waiters.push(None);
         }
-        seats[place] = Some(Waker::noop().clone());
-        Some(Seat(Rc::clone(self), place))
+        waiters[index] = Some(Waker::noop().clone());
+        Some(Waiter(Rc::clone(self), index))
     }
 
     /// Returns when no request waits for the attempt.
-    async fn deserted(&self) {
-        while self.seats.borrow().iter().any(Option::is_some) {
+    async fn abandoned(&self) {
+        while self.waiters.borrow().iter().any(Option::is_some) {
             self.freed.notified().await;
         }
     }
 }
 
-impl Drop for Seat {
+impl Drop for Waiter {
     fn drop(&mut self) {
-        self.0.seats.borrow_mut()[self.1] = None;
+        self.0.waiters.borrow_mut()[self.1] = None;
         self.0.freed.notify_one();
     }
 }
@@ -100,110 +100,115 @@ pub(crate) async fn connect_or_join(
     back: &Arc<ProxyState>,
     server: Option<&Arc<ServerState>>,
     timer: &mut Timer,
-) -> Result<Held, Failure> {
-    let visitor = visitor(txn, back);
+) -> Result<Box<ServerConnection>, Failure> {
+    let requested_by = requester(txn, back);
     if let Some(server) = server
-        && let Some(seat) = seat(&spec, txn, back, server)
+        && let Some(waiter) = join_or_start(&spec, txn, back, server)
     {
-        let Seat(coming, place) = &seat;
+        let Waiter(attempt, index) = &waiter;
         let outcome = poll_fn(|context| {
-            coming.seats.borrow_mut()[*place] = Some(context.waker().clone());
-            coming.outcome.get().cloned().map_or(Poll::Pending, Poll::Ready)
+            attempt.waiters.borrow_mut()[*index] = Some(context.waker().clone());
+            attempt.outcome.get().cloned().map_or(Poll::Pending, Poll::Ready)
         });
         // The task enforces `timeout connect`.
-        let made = timer.within(NEVER, outcome).await.map_err(|_| NoLink::Timeout)?;
+        let made = timer.within(NEVER, outcome).await.map_err(|_| ConnectError::Timeout)?;
         let made =
-            made.map_err(|why| Failure { why, is_shared: coming.is_blamed.replace(true) })?;
-        if coming.client == visitor.client
-            && let Some(link) = coming.link.take()
+            made.map_err(|why| Failure { why, is_shared: attempt.failure_reported.replace(true) })?;
+        if attempt.client == requested_by.client
+            && let Some(connection) = attempt.first_stream.take()
         {
-            return Ok(link);
+            return Ok(connection);
         }
         // Join no older connection: a request that is repeated because such a connection was closed has no further
         // retry.
-        if let Some(found) = multiplexed::join_if(&spec, &visitor, |it| Arc::ptr_eq(it, &made)) {
-            let mut link = joined(&spec, found);
-            link.reused = true;
+        if let Some(found) = multiplexed::join_if(&spec, &requested_by, |it| Arc::ptr_eq(it, &made))
+        {
+            let mut connection = from_stream(&spec, found);
+            connection.reused = true;
             count(&server.counters.reuses);
             count(&back.back.reuses);
-            return Ok(link);
+            return Ok(connection);
         }
     }
-    Ok(make(spec, &txn.world, back, server.map(Arc::as_ref), Some(visitor), timer).await?)
+    Ok(establish(spec, &txn.generation, back, server.map(Arc::as_ref), Some(requested_by), timer)
+        .await?)
 }
 
 /// Joins a connection attempt, starting one if necessary. `None`: the connection would not be shared.
-fn seat(
+fn join_or_start(
     spec: &ConnectSpec,
     txn: &Transaction,
     back: &Arc<ProxyState>,
     server: &Arc<ServerState>,
-) -> Option<Seat> {
+) -> Option<Waiter> {
     let streams = match spec.protocol {
         Protocol::Http2(settings) => settings.streams,
-        Protocol::Agreed(settings) if server.idle.agrees_on_http2() => settings.streams,
+        Protocol::Negotiated(settings) if server.idle.negotiated_http2() => settings.streams,
         _ => return None,
     };
-    let uses = u32::try_from(server.config.max_reuse).map_or(u32::MAX, |most| most + 1);
-    let most = streams.min(uses) as usize;
+    let uses = u32::try_from(server.config.max_reuse).map_or(u32::MAX, |max| max + 1);
+    let max = streams.min(uses) as usize;
     // Nothing but `timeout connect` is sure to end the task.
     let is_endless = back.config.timeouts.connect.is_none();
-    if most < 2 || is_endless || server.config.pool_max == 0 || !txn.record.http {
+    if max < 2 || is_endless || server.config.pool_max == 0 || !txn.record.http {
         return None;
     }
-    let visitor = visitor(txn, back);
-    let client = (visitor.reuse != Reuse::Always).then_some(visitor.client);
-    let key = (client, visitor.reuse == Reuse::Never, spec.digest());
+    let requested_by = requester(txn, back);
+    let client = (requested_by.reuse != Reuse::Always).then_some(requested_by.client);
+    let key = (client, requested_by.reuse == Reuse::Never, spec.digest());
     let fits = |it: &ConnectSpec| it == spec && it.timeout == spec.timeout;
-    let found = COMING.with_borrow(|all| all.get(&key).filter(|it| fits(&it.spec))?.seat(most));
+    let found =
+        PENDING.with_borrow(|all| all.get(&key).filter(|it| fits(&it.spec))?.add_waiter(max));
     if found.is_some() {
         return found;
     }
-    let coming = Rc::new(Coming {
+    let attempt = Rc::new(PendingConnection {
         spec: spec.clone(),
-        began: clock::now(),
-        client: visitor.client,
-        link: Cell::default(),
+        started: clock::now(),
+        client: requested_by.client,
+        first_stream: Cell::default(),
         outcome: OnceCell::new(),
-        is_blamed: Cell::new(false),
-        seats: RefCell::default(),
+        failure_reported: Cell::new(false),
+        waiters: RefCell::default(),
         freed: Notify::new(),
     });
-    COMING.with_borrow_mut(|all| all.insert(key, Rc::clone(&coming)));
-    let seat = coming.seat(most);
-    let (world, back, server) = (Arc::clone(&txn.world), Arc::clone(back), Arc::clone(server));
+    PENDING.with_borrow_mut(|all| all.insert(key, Rc::clone(&attempt)));
+    let waiter = attempt.add_waiter(max);
+    let (generation, back, server) =
+        (Arc::clone(&txn.generation), Arc::clone(back), Arc::clone(server));
     tokio::task::spawn_local(async move {
-        let (spec, mut timer) = (coming.spec.clone(), Timer::default());
+        let (spec, mut timer) = (attempt.spec.clone(), Timer::default());
         let (pool, mut is_spare) = (Arc::as_ptr(&server.idle).addr(), false);
         let unwanted = async {
-            coming.deserted().await;
+            attempt.abandoned().await;
             // A private connection would be useless if its client has gone.
-            is_spare =
-                visitor.reuse != Reuse::Never && SPARES.with_borrow_mut(|all| all.insert(pool));
+            is_spare = requested_by.reuse != Reuse::Never
+                && SPARES.with_borrow_mut(|all| all.insert(pool));
             if is_spare {
                 pending::<()>().await;
             }
         };
-        let connecting = connect(spec, &world, &back, Some(&server), Some(visitor), &mut timer);
+        let connecting =
+            connect(spec, &generation, &back, Some(&server), Some(requested_by), &mut timer);
         let made = tokio::select! {
             biased;
-            () = unwanted => Err(NoLink::Timeout),
+            () = unwanted => Err(ConnectError::Timeout),
             made = connecting => made,
         };
         if is_spare {
             SPARES.with_borrow_mut(|all| all.remove(&pool));
         }
-        let _ = coming.outcome.set(made.map(|link| {
-            let connection = Arc::clone(&link.connection);
-            coming.link.set(Some(link));
-            connection
+        let _ = attempt.outcome.set(made.map(|connection| {
+            let info = Arc::clone(&connection.info);
+            attempt.first_stream.set(Some(connection));
+            info
         }));
-        COMING.with_borrow_mut(|all| {
-            if all.get(&key).is_some_and(|it| Rc::ptr_eq(it, &coming)) {
+        PENDING.with_borrow_mut(|all| {
+            if all.get(&key).is_some_and(|it| Rc::ptr_eq(it, &attempt)) {
                 all.remove(&key);
             }
         });
-        coming.seats.borrow().iter().flatten().for_each(Waker::wake_by_ref);
+        attempt.waiters.borrow().iter().flatten().for_each(Waker::wake_by_ref);
     });
-    seat
+    waiter
 }

@@ -18,35 +18,35 @@ fn spec(name: &str) -> ConnectSpec {
 }
 
 /// A connection with room for two streams: the first of them, and the server's end.
-fn connect(name: &str, client: Client, reuse: Reuse) -> (Stream, Socket) {
-    let waits = Waits {
+fn connect(name: &str, client: ClientId, reuse: Reuse) -> (Stream, Socket) {
+    let reuse_state = ReuseState {
         spec: spec(name),
         connection: Arc::default(),
         idle: Arc::default(),
-        low: 0,
-        high: u32::MAX,
-        most_own: 5,
-        delay: clock::NEVER,
+        pool_low: 0,
+        pool_max: u32::MAX,
+        max_private: 5,
+        idle_timeout: clock::NEVER,
         client: Cell::new(client),
         reuse,
-        left: Cell::new(false),
+        released: Cell::new(false),
         uses: Cell::new(1),
-        most: u32::MAX,
+        max_uses: u32::MAX,
     };
     let (ours, server) = Socket::pair(1000);
-    let side = Side::new(proxy_transport::transport::Stream::Plain(ours));
+    let side = Side::new(proxy_transport::transport::Transport::Plain(ours));
     let codec = Codec::http2(Settings { streams: 2, ..Settings::default() });
-    (begin(side, codec, Some(waits), Ending::default()), server)
+    (start(side, codec, Some(reuse_state), ClosePolicy::default()), server)
 }
 
 /// Finds a stream for a later request of this client.
-fn find(name: &str, client: Client, reuse: Reuse) -> Option<Stream> {
-    let visitor = Visitor { client, reuse, first: false, most_own: 5 };
-    join(&spec(name), &visitor).map(|(stream, _)| stream)
+fn find(name: &str, client: ClientId, reuse: Reuse) -> Option<Stream> {
+    let requester = Requester { client, reuse, first: false, max_private: 5 };
+    join(&spec(name), &requester).map(|(stream, _)| stream)
 }
 
 /// The clients for which connections are listed, once the connections' tasks have run.
-async fn listed() -> Vec<Option<Client>> {
+async fn listed() -> Vec<Option<ClientId>> {
     for _ in 0..10 {
         tokio::task::yield_now().await;
     }
@@ -54,7 +54,7 @@ async fn listed() -> Vec<Option<Client>> {
 }
 
 #[test]
-fn others_look_at_a_connection_only_while_it_is_free() {
+fn other_clients_find_a_connection_only_while_it_is_idle() {
     proxy_io::runtime::runtime().unwrap().block_on(async {
         let (stream, server) = connect("a", 1, Reuse::Safe);
         assert_eq!(listed().await, [Some(1)]);
@@ -67,7 +67,7 @@ fn others_look_at_a_connection_only_while_it_is_free() {
         let mut stream = find("a", 2, Reuse::Safe).unwrap();
         assert!(find("a", 1, Reuse::Safe).is_none(), "it is still listed as free");
         let request = http::Head::request(b"GET", b"/", http::Version::Http11);
-        stream.begin(&request, http::h1::Framing::None);
+        stream.send_head(&request, http::h1::Framing::None);
         assert_eq!(listed().await, [Some(2)]);
 
         drop(server);
@@ -106,7 +106,7 @@ fn a_401_gives_no_connection_to_another_client() {
 }
 
 #[test]
-fn a_server_that_talks_behind_our_end_gets_all_that_was_sent() {
+fn a_server_that_writes_after_our_close_gets_all_that_was_sent() {
     proxy_io::runtime::runtime().unwrap().block_on(async {
         let (near, far) = (TcpSocket::new_v4().unwrap(), TcpSocket::new_v4().unwrap());
         near.set_send_buffer_size(200_000).unwrap();
@@ -118,26 +118,26 @@ fn a_server_that_talks_behind_our_end_gets_all_that_was_sent() {
         let upload = vec![b'a'; 40_000];
         ours.write_all(&upload).await.unwrap();
 
-        let side = Side::new(proxy_transport::transport::Stream::Plain(ours.into()));
-        let ending = Ending { patience: clock::NEVER, in_order: false };
-        drop(begin(side, Codec::http2(Settings::default()), None, ending));
+        let side = Side::new(proxy_transport::transport::Transport::Plain(ours.into()));
+        let close_policy = ClosePolicy { timeout: clock::NEVER, graceful: false };
+        drop(start(side, Codec::http2(Settings::default()), None, close_policy));
         assert_eq!(listed().await, []);
 
         server.write_all(&[0]).await.unwrap();
-        let mut came = Vec::new();
-        server.read_to_end(&mut came).await.unwrap();
-        assert!(came.starts_with(&upload));
+        let mut received = Vec::new();
+        server.read_to_end(&mut received).await.unwrap();
+        assert!(received.starts_with(&upload));
     });
 }
 
 #[test]
-fn a_connection_that_nobody_needs_ends_although_its_server_takes_nothing() {
+fn an_unused_connection_closes_although_its_server_does_not_read() {
     let ended = proxy_io::runtime::runtime().unwrap().block_on(async {
         clock::tick();
         let (ours, mut server) = Socket::pair(1);
         let codec = Codec::http2(Settings::default());
-        let side = Side::new(proxy_transport::transport::Stream::Plain(ours));
-        drop(begin(side, codec, None, Ending::default()));
+        let side = Side::new(proxy_transport::transport::Transport::Plain(ours));
+        drop(start(side, codec, None, ClosePolicy::default()));
         // The connection is no longer read, so only its close ends this write.
         let writing = tokio::io::AsyncWriteExt::write_all(&mut server, &[0; 8]);
         tokio::time::timeout(std::time::Duration::from_secs(10), writing).await
@@ -146,23 +146,23 @@ fn a_connection_that_nobody_needs_ends_although_its_server_takes_nothing() {
 }
 
 #[test]
-fn the_answer_of_a_server_that_has_closed_is_read_although_a_write_fails() {
-    let answer = proxy_io::runtime::runtime().unwrap().block_on(async {
+fn the_response_of_a_closed_server_is_read_although_a_write_fails() {
+    let response = proxy_io::runtime::runtime().unwrap().block_on(async {
         clock::tick();
         let (ours, mut script) = Socket::pair(100);
         // One FastCGI record of standard output.
-        let said = [&[1, 6, 0, 1, 0, 15, 0, 0][..], b"Status: 413\r\n\r\n"].concat();
-        tokio::io::AsyncWriteExt::write_all(&mut script, &said).await.unwrap();
+        let record = [&[1, 6, 0, 1, 0, 15, 0, 0][..], b"Status: 413\r\n\r\n"].concat();
+        tokio::io::AsyncWriteExt::write_all(&mut script, &record).await.unwrap();
         drop(script);
         let codec = Codec::FastCgi(fcgi::Connection::new(fcgi::Settings::default()), None);
-        let side = Side::new(proxy_transport::transport::Stream::Plain(ours));
-        let mut stream = begin(side, codec, None, Ending::default());
-        stream.begin_script(b"", false, Framing::Length(9));
+        let side = Side::new(proxy_transport::transport::Transport::Plain(ours));
+        let mut stream = start(side, codec, None, ClosePolicy::default());
+        stream.send_fastcgi_request(b"", false, Framing::Length(9));
         let head = std::future::poll_fn(|context| stream.poll_head(context));
         let _ = Timer::default().within(clock::now() + 10_000, head).await;
         stream.take_head()
     });
-    assert_eq!(answer.map(|(head, _)| head.status()), Some(413));
+    assert_eq!(response.map(|(head, _)| head.status()), Some(413));
 }
 
 #[test]
@@ -175,11 +175,11 @@ fn a_server_gets_the_rest_of_an_upload_after_its_connection_has_ended() {
     proxy_io::runtime::runtime().unwrap().block_on(async {
         clock::tick();
         let codec = Codec::FastCgi(fcgi::Connection::new(fcgi::Settings::default()), None);
-        let carrier = Carrier::to_server(
-            Side::new(proxy_transport::transport::Stream::Plain(socket.into())),
+        let driver = Driver::to_server(
+            Side::new(proxy_transport::transport::Transport::Plain(socket.into())),
             codec,
         );
-        carry(carrier, None, Ending::default()).await;
+        drive(driver, None, ClosePolicy::default()).await;
     });
     assert_eq!(std::io::copy(&mut server, &mut std::io::sink()).unwrap(), sent as u64);
 }

@@ -21,8 +21,8 @@ static SECRET: LazyLock<[u8; 32]> = LazyLock::new(|| {
 });
 
 /// A key that other processes have too, if they have the same `cluster-secret`.
-pub(super) fn key(context: &dyn Frontend) -> Prk {
-    let secret = context.config().global.tune.quic.secret.as_ref();
+pub(super) fn key(frontend: &dyn Frontend) -> Prk {
+    let secret = frontend.config().global.tune.quic.secret.as_ref();
     let secret = secret.map_or(&SECRET[..], |secret| secret.as_bytes());
     Salt::new(HKDF_SHA256, b"standfast quic").extract(secret)
 }
@@ -33,32 +33,32 @@ pub(super) struct Keys(Arc<Mutex<Current>>);
 
 struct Current {
     reset: hmac::Key,
-    numbers: HashedConnectionIdGenerator,
+    cids: HashedConnectionIdGenerator,
 }
 
 impl Keys {
-    pub(super) fn new(context: &dyn Frontend) -> Self {
-        Self(Arc::new(Mutex::new(Current::of(context))))
+    pub(super) fn new(frontend: &dyn Frontend) -> Self {
+        Self(Arc::new(Mutex::new(Current::of(frontend))))
     }
 
     /// Derives the keys again. Established connections keep the IDs and tokens that they have.
-    pub(super) fn renew(&self, context: &dyn Frontend) {
-        *lock(&self.0) = Current::of(context);
+    pub(super) fn renew(&self, frontend: &dyn Frontend) {
+        *lock(&self.0) = Current::of(frontend);
     }
 }
 
 impl Current {
-    fn of(context: &dyn Frontend) -> Self {
+    fn of(frontend: &dyn Frontend) -> Self {
         let own = |what: &[u8]| {
             let mut own = [0; 32];
             // Cannot fail: the length is that of the hash.
-            let _ = key(context).expand(&[what], HKDF_SHA256).and_then(|key| key.fill(&mut own));
+            let _ = key(frontend).expand(&[what], HKDF_SHA256).and_then(|key| key.fill(&mut own));
             own
         };
         let numbers = own(b"numbers").first_chunk().copied().map_or(0, u64::from_le_bytes);
         Self {
             reset: hmac::Key::new(hmac::HMAC_SHA256, &own(b"reset")),
-            numbers: HashedConnectionIdGenerator::from_key(numbers),
+            cids: HashedConnectionIdGenerator::from_key(numbers),
         }
     }
 }
@@ -79,15 +79,15 @@ impl HmacKey for Keys {
 
 impl ConnectionIdGenerator for Keys {
     fn generate_cid(&mut self) -> ConnectionId {
-        lock(&self.0).numbers.generate_cid()
+        lock(&self.0).cids.generate_cid()
     }
 
     fn validate(&self, number: &ConnectionId) -> Result<(), InvalidCid> {
-        lock(&self.0).numbers.validate(number)
+        lock(&self.0).cids.validate(number)
     }
 
     fn cid_len(&self) -> usize {
-        lock(&self.0).numbers.cid_len()
+        lock(&self.0).cids.cid_len()
     }
 
     fn cid_lifetime(&self) -> Option<Duration> {

@@ -7,7 +7,7 @@ use balance::health::Order;
 use certificates::Kind;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Level;
-use proxy_core::state::World;
+use proxy_core::state::Generation;
 
 use super::talk::{Session, Severity};
 use super::{
@@ -24,7 +24,7 @@ pub(super) struct Call<'a> {
     pub(super) payload: Option<&'a str>,
     pub(super) session: &'a mut Session,
     pub(super) proxy: &'a dyn Running,
-    pub(super) world: Arc<World>,
+    pub(super) generation: Arc<Generation>,
 }
 
 impl Call<'_> {
@@ -34,34 +34,34 @@ impl Call<'_> {
     }
 
     /// Activates a configuration derived from [`Self::generation`].
-    pub(super) fn change(&self, config: Config) -> Result<(), String> {
-        match self.proxy.change(config, self.world.generation) {
+    pub(super) fn apply(&self, config: Config) -> Result<(), String> {
+        match self.proxy.try_apply(config, self.generation.id) {
             true => Ok(()),
-            false => Err(OVERTAKEN.to_owned()),
+            false => Err(CONFIG_CHANGED.to_owned()),
         }
     }
 }
 
 /// Another command or a reload changed the configuration first. The client never sees this: its command is retried.
-const OVERTAKEN: &str = "The configuration has changed.\n";
+const CONFIG_CHANGED: &str = "The configuration has changed.\n";
 
 /// The response to a command, or an error message for the client.
-pub(super) type Answer = Result<String, String>;
+pub(super) type CommandResult = Result<String, String>;
 
 /// The response when the session's privilege level is too low.
 pub(super) const DENIED: &str = "Permission denied\n";
 /// A command's handler.
-type Run = fn(&mut Call<'_>) -> Answer;
+type Run = fn(&mut Call<'_>) -> CommandResult;
 
 /// One command.
-struct Command {
+struct CommandSpec {
     words: &'static str,
     /// The minimum privilege level.
     level: Level,
     run: Run,
     /// The arguments, as help shows them.
     usage: &'static str,
-    about: &'static str,
+    description: &'static str,
 }
 
 const fn command(
@@ -69,36 +69,36 @@ const fn command(
     level: Level,
     run: Run,
     usage: &'static str,
-    about: &'static str,
-) -> Command {
-    Command { words, level, run, usage, about }
+    description: &'static str,
+) -> CommandSpec {
+    CommandSpec { words, level, run, usage, description }
 }
 
 #[rustfmt::skip]
-static COMMANDS: &[Command] = &[
+static COMMANDS: &[CommandSpec] = &[
     command("add acl", Operator, pattern::add_acl, "[@<ver>] <acl> <pattern>", "add a pattern to a list"),
     command("add map", Operator, pattern::add_map, "[@<ver>] <map> <key> <val>", "add a key and its value, or the lines of a payload"),
-    command("abort ssl ca-file", Admin, |call| pem_files::abort(call, Kind::Authorities), "<cafile>", "discard the staged CA file"),
+    command("abort ssl ca-file", Admin, |call| pem_files::abort(call, Kind::CaFile), "<cafile>", "discard the staged CA file"),
     command("abort ssl cert", Admin, |call| pem_files::abort(call, Kind::Certificate), "<certfile>", "discard the staged certificate"),
-    command("abort ssl crl-file", Admin, |call| pem_files::abort(call, Kind::Revocations), "<crlfile>", "discard the staged revocation list"),
-    command("add ssl ca-file", Admin, pem_files::add_authorities, "<cafile> <payload>", "append certificates to a CA file"),
+    command("abort ssl crl-file", Admin, |call| pem_files::abort(call, Kind::CrlFile), "<crlfile>", "discard the staged revocation list"),
+    command("add ssl ca-file", Admin, pem_files::add_ca_certificates, "<cafile> <payload>", "append certificates to a CA file"),
     command("add ssl crt-list", Admin, crt_list::add, "<list> <cert> [opts]*", "add a certificate to a crt-list"),
-    command("commit ssl ca-file", Admin, |call| pem_files::commit(call, Kind::Authorities), "<cafile>", "activate the staged CA file"),
+    command("commit ssl ca-file", Admin, |call| pem_files::commit(call, Kind::CaFile), "<cafile>", "activate the staged CA file"),
     command("commit ssl cert", Admin, |call| pem_files::commit(call, Kind::Certificate), "<certfile>", "activate the staged certificate"),
-    command("commit ssl crl-file", Admin, |call| pem_files::commit(call, Kind::Revocations), "<crlfile>", "activate the staged revocation list"),
-    command("del ssl ca-file", Admin, |call| pem_files::delete(call, Kind::Authorities), "<cafile>", "delete an unused CA file"),
+    command("commit ssl crl-file", Admin, |call| pem_files::commit(call, Kind::CrlFile), "<crlfile>", "activate the staged revocation list"),
+    command("del ssl ca-file", Admin, |call| pem_files::delete(call, Kind::CaFile), "<cafile>", "delete an unused CA file"),
     command("del ssl cert", Admin, |call| pem_files::delete(call, Kind::Certificate), "<certfile>", "delete an unused certificate"),
-    command("del ssl crl-file", Admin, |call| pem_files::delete(call, Kind::Revocations), "<crlfile>", "delete an unused revocation list"),
+    command("del ssl crl-file", Admin, |call| pem_files::delete(call, Kind::CrlFile), "<crlfile>", "delete an unused revocation list"),
     command("del ssl crt-list", Admin, crt_list::delete, "<list> <cert[:line]>", "remove a certificate from a crt-list"),
-    command("new ssl ca-file", Admin, |call| pem_files::new(call, Kind::Authorities), "<cafile>", "create an empty CA file in memory"),
+    command("new ssl ca-file", Admin, |call| pem_files::new(call, Kind::CaFile), "<cafile>", "create an empty CA file in memory"),
     command("new ssl cert", Admin, |call| pem_files::new(call, Kind::Certificate), "<certfile>", "create an empty certificate in memory"),
-    command("new ssl crl-file", Admin, |call| pem_files::new(call, Kind::Revocations), "<crlfile>", "create an empty revocation list in memory"),
-    command("set ssl ca-file", Admin, |call| pem_files::set(call, Kind::Authorities), "<cafile> <payload>", "stage a CA file for 'commit'"),
+    command("new ssl crl-file", Admin, |call| pem_files::new(call, Kind::CrlFile), "<crlfile>", "create an empty revocation list in memory"),
+    command("set ssl ca-file", Admin, |call| pem_files::set(call, Kind::CaFile), "<cafile> <payload>", "stage a CA file for 'commit'"),
     command("set ssl cert", Admin, |call| pem_files::set(call, Kind::Certificate), "<certfile> <payload>", "stage a certificate for 'commit'"),
-    command("set ssl crl-file", Admin, |call| pem_files::set(call, Kind::Revocations), "<crlfile> <payload>", "stage a revocation list for 'commit'"),
-    command("show ssl ca-file", Operator, |call| pem_texts::show(call, Kind::Authorities), "[<cafile>[:<index>]]", "list the loaded CA files, or show one"),
+    command("set ssl crl-file", Admin, |call| pem_files::set(call, Kind::CrlFile), "<crlfile> <payload>", "stage a revocation list for 'commit'"),
+    command("show ssl ca-file", Operator, |call| pem_texts::show(call, Kind::CaFile), "[<cafile>[:<index>]]", "list the loaded CA files, or show one"),
     command("show ssl cert", Operator, |call| pem_texts::show(call, Kind::Certificate), "[<certfile>]", "list the loaded certificates, or show one"),
-    command("show ssl crl-file", Operator, |call| pem_texts::show(call, Kind::Revocations), "[<crlfile[:<index>>]]", "list the loaded revocation lists, or show one"),
+    command("show ssl crl-file", Operator, |call| pem_texts::show(call, Kind::CrlFile), "[<crlfile[:<index>>]]", "list the loaded revocation lists, or show one"),
     command("show ssl crt-list", Admin, crt_list::show, "[-n] [<list>]", "list the crt-lists, or show one"),
     command("set ssl ocsp-response", Operator, ocsp::set, "<resp|payload>", "staple this response (DER in base64)"),
     command("show ssl ocsp-response", User, ocsp::show, "[[text|base64] id]", "list the ids of the stapled responses, or show one"),
@@ -116,23 +116,23 @@ static COMMANDS: &[Command] = &[
     command("del acl", Operator, pattern::delete_acl, "<acl> [<key>|#<ref>]", "remove a pattern from a list"),
     command("del map", Operator, pattern::delete_map, "<map> [<key>|#<ref>]", "remove a key from a map"),
     command("del server", Admin, dynamic::delete, "<bk>/<srv>", "remove a server from its backend"),
-    command("disable agent", Admin, |call| server::obey(call, Order::Agent(false)), "", "disable a server's agent checks"),
+    command("disable agent", Admin, |call| server::apply_command(call, Order::Agent(false)), "", "disable a server's agent checks"),
     command("disable dynamic-cookie backend", Admin, cookie::disable, "<bk>", "stop generating cookies from server addresses"),
     command("disable frontend", Admin, |call| limit::pause(call, true), "<frontend>", "stop accepting clients until 'enable frontend'"),
-    command("disable health", Admin, |call| server::obey(call, Order::Check(false)), "", "disable a server's health checks"),
-    command("disable server", Admin, |call| server::obey(call, Order::Maintain), "(DEPRECATED)", "the same as 'set server ... state maint'"),
+    command("disable health", Admin, |call| server::apply_command(call, Order::Check(false)), "", "disable a server's health checks"),
+    command("disable server", Admin, |call| server::apply_command(call, Order::Maintain), "(DEPRECATED)", "the same as 'set server ... state maint'"),
     command("dump ssl cert", Admin, pem_texts::dump, "<certfile>", "print the key and certificates of a file as PEM"),
     command("echo", User, |call| Ok(call.words.join(" ")), "<text>", "print this text"),
     command("enable agent", Admin, server::enable_agent, "", "enable a server's agent checks"),
     command("enable dynamic-cookie backend", Admin, cookie::enable, "<bk>", "generate cookies from server addresses"),
     command("enable frontend", Admin, |call| limit::pause(call, false), "<frontend>", "resume accepting clients"),
     command("enable health", Admin, server::enable_health, "", "enable a server's health checks"),
-    command("enable server", Admin, |call| server::obey(call, Order::Ready), " (DEPRECATED)", "the same as 'set server ... state ready'"),
+    command("enable server", Admin, |call| server::apply_command(call, Order::Ready), " (DEPRECATED)", "the same as 'set server ... state ready'"),
     command("get acl", User, pattern::get_acl, "<acl> <value>", "match a value against a list"),
     command("get map", User, pattern::get_map, "<acl> <value>", "look up a value in a map"),
     command("get var", Operator, variable::get, "<name>", "show the value of a proc. variable"),
     command("get weight", User, server::weight, "<bk>/<srv>", "show a server's current and configured weight"),
-    command("operator", Operator, |call| lower(call, Operator), "", "lower this connection's level to operator"),
+    command("operator", Operator, |call| lower_level(call, Operator), "", "lower this connection's level to operator"),
     command("prepare acl", Operator, pattern::prepare_acl, "<acl>", "create a list that replaces this one on 'commit acl'"),
     command("prepare map", Operator, pattern::prepare_map, "<acl>", "create a map that replaces this one on 'commit map'"),
     command("publish backend", Admin, |call| backend::publish(call, true), "<backend>", "let frontends select a backend"),
@@ -183,8 +183,8 @@ static COMMANDS: &[Command] = &[
     command("shutdown sessions server", Admin, server::shutdown, "<bk>/<srv>", "terminate all sessions of a server"),
     command("trace", Operator, process::trace, "[<module>|0] [cmd [args...]]", "traces are not supported: use 'standfast tail'"),
     command("unpublish backend", Admin, |call| backend::publish(call, false), "<backend>", "make frontends skip a backend"),
-    command("user", User, |call| lower(call, User), "", "lower this connection's level to user"),
-    command("wait", User, wait::begin, "<delay> [srv-removable <bk>/<srv>]", "wait for a delay, or until a server can be deleted"),
+    command("user", User, |call| lower_level(call, User), "", "lower this connection's level to user"),
+    command("wait", User, wait::start, "<delay> [srv-removable <bk>/<srv>]", "wait for a delay, or until a server can be deleted"),
     command("acme renew", Admin, acme::renew, "<certfile>", "order a certificate now"),
     command("acme status", Admin, acme::status, "", "show when each certificate expires and is renewed"),
     command("acme challenge_ready", Admin, acme::ready, "<certfile> domain <domain>", "confirm that the TXT record exists, so that the CA can validate it"),
@@ -194,13 +194,13 @@ static COMMANDS: &[Command] = &[
 ];
 
 /// Commands that help does not list.
-static MODES: &[Command] = &[
+static MODES: &[CommandSpec] = &[
     command("expert-mode", Admin, |call| mode(call, "expert"), "[on|off]", ""),
     command("experimental-mode", Admin, |call| mode(call, "experimental"), "[on|off]", ""),
 ];
 
 /// Commands that require `experimental-mode`.
-static RESTRICTED: &[Command] = &[command(
+static RESTRICTED: &[CommandSpec] = &[command(
     "set var",
     Admin,
     variable::set,
@@ -218,49 +218,50 @@ pub(super) fn run(
     session: &mut Session,
     proxy: &dyn Running,
 ) -> String {
-    let is_said = |command: &&Command| {
+    let is_match = |command: &&CommandSpec| {
         command
             .words
             .split(' ')
             .enumerate()
             .all(|(at, word)| words.get(at).is_some_and(|it| it == word))
     };
-    let Some(command) = COMMANDS.iter().chain(RESTRICTED).chain(MODES).find(is_said) else {
+    let Some(command) = COMMANDS.iter().chain(RESTRICTED).chain(MODES).find(is_match) else {
         let close = closest(words);
         let list = list(&close);
         let text = match close.is_empty() {
             true => "Unknown command. Please enter one of the following commands only",
             false => "Unknown command, but maybe one of the following ones is a better match",
         };
-        return session.severity.mark(Some(6), format!("{text}:\n{list}"));
+        return session.severity.prefix(Some(6), format!("{text}:\n{list}"));
     };
-    let own = command.words.split(' ').count();
-    let answer = if session.level < command.level {
+    let keyword_count = command.words.split(' ').count();
+    let response = if session.level < command.level {
         Err(DENIED.to_owned())
     } else if !session.experimental && RESTRICTED.iter().any(|it| it.words == command.words) {
         Err("This command is restricted to experimental mode only.\n".to_owned())
     } else {
         loop {
-            let world = proxy.world();
+            let generation = proxy.generation();
             // A script from before a reload belongs to the old generation.
-            if session.script.is_some_and(|loaded| loaded != world.loaded) {
+            if session.script.is_some_and(|loaded| loaded != generation.loaded_id) {
                 break Ok(String::new());
             }
-            let mut call = Call { words: &words[own..], payload, session, proxy, world };
+            let mut call =
+                Call { words: &words[keyword_count..], payload, session, proxy, generation };
             match (command.run)(&mut call) {
-                Err(why) if why == OVERTAKEN => {}
-                answer => break answer,
+                Err(why) if why == CONFIG_CHANGED => {}
+                response => break response,
             }
         }
     };
-    match answer {
-        Ok(text) => session.severity.mark(importance(command.words), text),
-        Err(text) => session.severity.mark(Some(3), text),
+    match response {
+        Ok(text) => session.severity.prefix(success_severity(command.words), text),
+        Err(text) => session.severity.prefix(Some(3), text),
     }
 }
 
 /// The syslog severity of a command's response on success. `None`: the response is data.
-fn importance(words: &str) -> Option<u8> {
+fn success_severity(words: &str) -> Option<u8> {
     match words {
         "add server" | "del server" | "show version" | "show cli level" => Some(6),
         // The Data Plane API counts the colons before the version number.
@@ -278,19 +279,23 @@ fn importance(words: &str) -> Option<u8> {
 }
 
 /// The commands that start with these words, or with similar ones.
-fn closest(words: &[String]) -> Vec<&'static Command> {
-    let mut left: Vec<&Command> = COMMANDS.iter().collect();
+fn closest(words: &[String]) -> Vec<&'static CommandSpec> {
+    let mut left: Vec<&CommandSpec> = COMMANDS.iter().collect();
     for (at, word) in words.iter().enumerate() {
-        let next = |command: &&Command| command.words.split(' ').nth(at).map(str::to_owned);
-        let begins: Vec<_> = left
+        let next = |command: &&CommandSpec| command.words.split(' ').nth(at).map(str::to_owned);
+        let prefix_matches: Vec<_> = left
             .iter()
             .copied()
             .filter(|it| next(it).is_some_and(|next| next.starts_with(&**word)))
             .collect();
-        let near =
-            |it: &&Command| next(it).is_some_and(|next| strsim::jaro_winkler(&next, word) > 0.75);
-        let near: Vec<_> =
-            if begins.is_empty() { left.iter().copied().filter(near).collect() } else { begins };
+        let near = |it: &&CommandSpec| {
+            next(it).is_some_and(|next| strsim::jaro_winkler(&next, word) > 0.75)
+        };
+        let near: Vec<_> = if prefix_matches.is_empty() {
+            left.iter().copied().filter(near).collect()
+        } else {
+            prefix_matches
+        };
         if near.is_empty() {
             return if at == 0 { Vec::new() } else { left };
         }
@@ -300,28 +305,28 @@ fn closest(words: &[String]) -> Vec<&'static Command> {
 }
 
 /// Formats the help for these commands, or for all if `chosen` is empty.
-fn list(chosen: &[&Command]) -> String {
+fn list(chosen: &[&CommandSpec]) -> String {
     let all = COMMANDS.iter().filter(|it| {
         let always = ALWAYS.contains(&it.words);
         always || chosen.is_empty() || chosen.iter().any(|chosen| chosen.words == it.words)
     });
     all.map(|it| {
         let usage = format!("{} {}", it.words, it.usage);
-        format!("  {:<40}: {}\n", usage.trim_end(), it.about)
+        format!("  {:<40}: {}\n", usage.trim_end(), it.description)
     })
     .collect()
 }
 
-fn help(call: &mut Call<'_>) -> Answer {
+fn help(call: &mut Call<'_>) -> CommandResult {
     let chosen = if call.words.is_empty() { Vec::new() } else { closest(call.words) };
     let mut text = format!("The following commands are valid at this level:\n{}", list(&chosen));
-    for (words, about) in proxy_core::filters::script::command::help(&call.world) {
-        text.push_str(&format!("  {words:<40}: {about}\n"));
+    for (words, description) in proxy_core::filters::script::command::help(&call.generation) {
+        text.push_str(&format!("  {words:<40}: {description}\n"));
     }
     Ok(text)
 }
 
-fn prompt(call: &mut Call<'_>) -> Answer {
+fn prompt(call: &mut Call<'_>) -> CommandResult {
     (call.session.interactive, call.session.prompt) = match call.word(0) {
         "n" => (false, false),
         "i" => (true, false),
@@ -331,30 +336,30 @@ fn prompt(call: &mut Call<'_>) -> Answer {
     Ok(String::new())
 }
 
-fn quit(call: &mut Call<'_>) -> Answer {
-    call.session.over = true;
+fn quit(call: &mut Call<'_>) -> CommandResult {
+    call.session.quit = true;
     Ok(String::new())
 }
 
 /// `operator` and `user`: a session can only lower its level. With `-`, a master sends the command on behalf of its
 /// client, so there is no output.
-fn lower(call: &mut Call<'_>, level: Level) -> Answer {
-    call.session.bare = call.word(0) == "-";
+fn lower_level(call: &mut Call<'_>, level: Level) -> CommandResult {
+    call.session.omit_blank_line = call.word(0) == "-";
     call.session.level = call.session.level.min(level);
     Ok(String::new())
 }
 
 /// `set severity-output`; `-` as for [`lower`].
-fn severity(call: &mut Call<'_>) -> Answer {
+fn severity(call: &mut Call<'_>) -> CommandResult {
     let wrong = "one of 'none', 'number', 'string' is a required argument\n";
     call.session.severity = Severity::from_word(call.word(0)).ok_or(wrong)?;
-    call.session.bare = call.word(1) == "-";
+    call.session.omit_blank_line = call.word(1) == "-";
     Ok(String::new())
 }
 
 /// `expert-mode` and `experimental-mode`: the first changes nothing, since no command needs it.
-fn mode(call: &mut Call<'_>, name: &str) -> Answer {
-    call.session.bare = call.word(1) == "-";
+fn mode(call: &mut Call<'_>, name: &str) -> CommandResult {
+    call.session.omit_blank_line = call.word(1) == "-";
     match call.word(0) {
         "on" => call.session.experimental = true,
         "off" => call.session.experimental = false,
@@ -375,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_commands_find_those_that_are_near() {
+    fn unknown_commands_suggest_similar_ones() {
         let near = |text| closest(&words(text)).iter().map(|it| it.words).collect::<Vec<_>>();
         assert_eq!(near("show sta"), ["show startup-logs", "show stat"]);
         assert_eq!(near("shwo stat"), ["show stat"]);
@@ -388,7 +393,7 @@ mod tests {
 
     /// A line of HAProxy 2.6.12.
     #[test]
-    fn help_looks_as_haproxys() {
+    fn help_has_haproxys_layout() {
         let line =
             "  set maxconn frontend <frontend> <value> : set a frontend's connection limit\n";
         assert!(list(&[]).contains(line));

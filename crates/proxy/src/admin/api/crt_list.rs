@@ -5,12 +5,14 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use haproxy_cfg::model::bind::{Certificate, Listed, ServerTls};
+use haproxy_cfg::model::bind::{Certificate, CrtListEntry, ServerTls};
 use haproxy_cfg::model::{Config, Proxy};
 use haproxy_cfg::{HaproxyLevel, Options};
 
-use super::command::{Answer, Call};
-use crate::certificates::{Kind, Shelves, bases, current, keep_named, library, ocsp, used};
+use super::command::{Call, CommandResult};
+use crate::certificates::{
+    Kind, PemStores, base_directives, current, keep_crt_list_files, memory_files, ocsp, used,
+};
 
 /// The names of all lists.
 fn lists(config: &Config) -> BTreeSet<&str> {
@@ -19,20 +21,20 @@ fn lists(config: &Config) -> BTreeSet<&str> {
 }
 
 /// All lines of lists, each with its certificate, in order.
-fn lines(config: &Config) -> Vec<(&Arc<Listed>, &Certificate)> {
+fn lines(config: &Config) -> Vec<(&Arc<CrtListEntry>, &Certificate)> {
     let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let all = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates);
-    let all = all.filter_map(|it| Some((it.listed.as_ref()?, &**it)));
+    let all = all.filter_map(|it| Some((it.list_entry.as_ref()?, &**it)));
     // Several `bind` lines may have the same list.
     let mut seen = HashSet::new();
     all.filter(|&(listed, it)| seen.insert((&listed.list, listed.line, &it.path))).collect()
 }
 
 /// `show ssl crt-list [-n] [<list>]`
-pub(super) fn show(call: &mut Call<'_>) -> Answer {
+pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
     let numbered = call.word(0) == "-n";
     let name = call.word(usize::from(numbered)).trim_end_matches('/');
-    let (lists, lines) = (lists(&call.world.config), lines(&call.world.config));
+    let (lists, lines) = (lists(&call.generation.config), lines(&call.generation.config));
     let mut out = String::new();
     if name.is_empty() {
         lists.iter().for_each(|list| {
@@ -60,7 +62,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
 }
 
 /// `add ssl crt-list <list> <certificate>`, or a whole line as payload
-pub(super) fn add(call: &mut Call<'_>) -> Answer {
+pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
     let fails = |why: String| Err(format!("Can't edit the crt-list: {why}\n"));
     let line = call.payload.unwrap_or(call.word(1)).trim().to_owned();
     let (list, name) =
@@ -71,32 +73,33 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     if line.contains('\n') {
         return fails("only one line of payload is supported!".to_owned());
     }
-    let config = &call.world.config;
+    let config = &call.generation.config;
     if !lists(config).contains(list) {
         return fails(format!("crt-list '{list}' does not exist!"));
     }
     let known = lines(config);
     let last = known.iter().filter(|it| *it.0.list == *list).map(|it| it.0.line).max().unwrap_or(0);
-    let path = haproxy_cfg::based(config.global.certificate_folder.as_ref(), name);
+    let path = haproxy_cfg::resolve_path(config.global.crt_base.as_ref(), name);
     let shown = path.to_string_lossy().into_owned();
     let is_folder = path.parent() == Some(Path::new(list));
     if is_folder && known.iter().any(|it| *it.0.list == *list && it.1.path == path) {
         return fails("file already exists in this directory!".to_owned());
     }
-    let mut shelves = Shelves::lock(&call.world.process);
-    let Some(pem) = current(config, &mut shelves, &shown) else {
+    let mut stores = PemStores::lock(&call.generation.process);
+    let Some(pem) = current(config, &mut stores, &shown) else {
         return fails(format!("certificate '{shown}' does not exist!"));
     };
     if pem.is_empty() {
         return fails(format!("certificate '{shown}' is empty!"));
     }
     // Parse the line like one from a file, with the files that are already loaded.
-    let whole = PathBuf::from("runtime API");
-    let text = bases(&config.global) + "frontend f\n    bind :1 ssl crt-list runtime-API-line\n";
-    let library = library(config, &mut shelves);
-    let here = library.with(&whole, text).with("runtime-API-line", line);
+    let config_path = PathBuf::from("runtime API");
+    let text =
+        base_directives(&config.global) + "frontend f\n    bind :1 ssl crt-list runtime-API-line\n";
+    let library = memory_files(config, &mut stores);
+    let here = library.with(&config_path, text).with("runtime-API-line", line);
     let options = Options { written_for: Some(config.global.written_for), ..Options::default() };
-    let loaded = haproxy_cfg::load(&[whole], &options, &here);
+    let loaded = haproxy_cfg::load(&[config_path], &options, &here);
     let read = loaded.config.as_ref().and_then(|config| {
         config.proxies.first()?.binds.first()?.tls.as_ref()?.certificates.first()
     });
@@ -112,12 +115,13 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
             None => errors.join("\n"),
         });
     };
-    let options = read.listed.as_ref().map_or("", |listed| &listed.options).to_owned();
-    let listed = Listed { list: list.into(), line: last + 1, options };
-    let kept = shelves.of(Kind::Certificate).responses.get(&shown).cloned().flatten();
-    let response = ocsp::of_file(config, &shown).or(kept);
-    let mut new = Certificate { pem, listed: Some(Arc::new(listed)), response, ..(**read).clone() };
-    let kept = shelves.of(Kind::Certificate).ocsp_updates.get(&shown).copied();
+    let options = read.list_entry.as_ref().map_or("", |listed| &listed.options).to_owned();
+    let listed = CrtListEntry { list: list.into(), line: last + 1, options };
+    let kept = stores.of(Kind::Certificate).responses.get(&shown).cloned().flatten();
+    let ocsp_response = ocsp::of_file(config, &shown).or(kept);
+    let mut new =
+        Certificate { pem, list_entry: Some(Arc::new(listed)), ocsp_response, ..(**read).clone() };
+    let kept = stores.of(Kind::Certificate).ocsp_updates.get(&shown).copied();
     new.ocsp_update = new.ocsp_update.or(ocsp_update_of(config, &shown)).or(kept);
     // Renewals find their lines by file, which a `crt-store` name does not identify.
     if let Some(managed) = config.managed.iter().find(|it| it.name == path) {
@@ -126,7 +130,7 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     }
     let new = Arc::new(new);
     let mut add = |config: &mut Config| change(config, list, |all| all.push(Arc::clone(&new)));
-    if let Err(error) = call.proxy.amend(&mut add) {
+    if let Err(error) = call.proxy.modify_config(&mut add) {
         return fails(error);
     }
     Ok(format!("Inserting certificate '{shown}' in crt-list '{list}'.\nSuccess!\n"))
@@ -151,7 +155,7 @@ fn change(config: &mut Config, list: &str, mut change: impl FnMut(&mut Vec<Arc<C
 }
 
 /// `del ssl crt-list <list> <certificate>[:<line>]`
-pub(super) fn delete(call: &mut Call<'_>) -> Answer {
+pub(super) fn delete(call: &mut Call<'_>) -> CommandResult {
     let fails = |why: String| Err(format!("Can't delete the entry: {why}\n"));
     let (list, name) = (call.word(0).trim_end_matches('/'), call.word(1));
     if list.is_empty() || name.is_empty() {
@@ -159,44 +163,48 @@ pub(super) fn delete(call: &mut Call<'_>) -> Answer {
     }
     let numbered = name.rsplit_once(':').and_then(|(path, line)| Some((path, line.parse().ok()?)));
     let (path, line) = numbered.map_or((name, None), |(path, line): (_, u32)| (path, Some(line)));
-    let config = &call.world.config;
+    let config = &call.generation.config;
     let known = lines(config);
     if !lists(config).contains(list) {
         return fails(format!("crt-list '{list}' does not exist!"));
     }
     let is_it = |it: &Certificate| it.path.to_string_lossy() == path;
     let of_list = known.iter().filter(|it| *it.0.list == *list && is_it(it.1));
-    let places: Vec<u32> = of_list.map(|it| it.0.line).collect();
-    if places.is_empty() {
+    let line_numbers: Vec<u32> = of_list.map(|it| it.0.line).collect();
+    if line_numbers.is_empty() {
         let exists = used(config, Kind::Certificate).contains_key(path)
-            || Shelves::lock(&call.world.process).of(Kind::Certificate).unused.contains_key(path);
+            || PemStores::lock(&call.generation.process)
+                .of(Kind::Certificate)
+                .unused
+                .contains_key(path);
         return fails(match exists {
             true => format!("certificate '{path}' can't be found in crt-list '{list}'!"),
             false => format!("certificate '{path}' does not exist!"),
         });
     }
-    if places.len() > 1 && line.is_none() {
+    if line_numbers.len() > 1 && line.is_none() {
         return fails(format!(
             "found several entries for '{path}' in the crt-list, please specify a line number preceded by colons!"
         ));
     }
-    let place = match line {
-        Some(line) if !places.contains(&line) => {
+    let line_number = match line {
+        Some(line) if !line_numbers.contains(&line) => {
             return fails(format!(
                 "found a certificate '{path}' but the line number is incorrect, please specify a correct \
                  line number preceded by colons ({})!",
-                places[0]
+                line_numbers[0]
             ));
         }
-        line => line.unwrap_or(places[0]),
+        line => line.unwrap_or(line_numbers[0]),
     };
-    let goes = |it: &Arc<Certificate>| {
-        is_it(it) && it.listed.as_ref().is_some_and(|it| *it.list == *list && it.line == place)
+    let is_removed = |it: &Arc<Certificate>| {
+        is_it(it)
+            && it.list_entry.as_ref().is_some_and(|it| *it.list == *list && it.line == line_number)
     };
     let is_default = |proxy: &&Arc<Proxy>| {
         let mut lines = proxy.binds.iter().filter_map(|bind| bind.tls.as_ref());
         // With strict-sni there is no default.
-        lines.any(|tls| !tls.strict_sni && tls.certificates.first().is_some_and(goes))
+        lines.any(|tls| !tls.strict_sni && tls.certificates.first().is_some_and(is_removed))
     };
     let fronts: Vec<_> = config.proxies.iter().filter(is_default).collect();
     if !fronts.is_empty() {
@@ -206,24 +214,25 @@ pub(super) fn delete(call: &mut Call<'_>) -> Answer {
              frontends:\n{names}"
         ));
     }
-    if let Some((_, line)) = known.iter().find(|it| *it.0.list == *list && it.0.line == place) {
-        keep_named(line, &mut Shelves::lock(&call.world.process));
+    if let Some((_, line)) = known.iter().find(|it| *it.0.list == *list && it.0.line == line_number)
+    {
+        keep_crt_list_files(line, &mut PemStores::lock(&call.generation.process));
     }
     let pem = used(config, Kind::Certificate).remove(path);
-    let mut left = false;
-    let removed = call.proxy.amend(&mut |config| {
-        change(config, list, |certificates| certificates.retain(|it| !goes(it)));
-        left = used(config, Kind::Certificate).contains_key(path);
+    let mut still_used = false;
+    let removed = call.proxy.modify_config(&mut |config| {
+        change(config, list, |certificates| certificates.retain(|it| !is_removed(it)));
+        still_used = used(config, Kind::Certificate).contains_key(path);
     });
     if let Err(error) = removed {
         return fails(error);
     }
-    if let Some(pem) = pem.filter(|_| !left) {
-        let mut shelves = Shelves::lock(&call.world.process);
-        let shelf = shelves.of(Kind::Certificate);
-        shelf.unused.insert(path.to_owned(), pem);
-        shelf.responses.insert(path.to_owned(), ocsp::of_file(config, path));
-        shelf.ocsp_updates.extend(ocsp_update_of(config, path).map(|on| (path.to_owned(), on)));
+    if let Some(pem) = pem.filter(|_| !still_used) {
+        let mut stores = PemStores::lock(&call.generation.process);
+        let store = stores.of(Kind::Certificate);
+        store.unused.insert(path.to_owned(), pem);
+        store.responses.insert(path.to_owned(), ocsp::of_file(config, path));
+        store.ocsp_updates.extend(ocsp_update_of(config, path).map(|on| (path.to_owned(), on)));
     }
     Ok(format!("Entry '{path}' deleted in crtlist '{list}'!\n"))
 }

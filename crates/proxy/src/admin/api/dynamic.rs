@@ -13,9 +13,9 @@ use haproxy_cfg::model::{Global, Proxy};
 use haproxy_cfg::{Environment as _, HaproxyLevel, Memory, Options};
 use proxy_io::lock::lock;
 
-use super::command::{Answer, Call};
-use super::server::{Named, find};
-use crate::certificates::{self, Shelves};
+use super::command::{Call, CommandResult};
+use super::server::{ServerArgument, find};
+use crate::certificates::{self, PemStores};
 
 /// `server` options that are only allowed in a configuration file.
 const REFUSED: [&str; 8] = [
@@ -30,12 +30,12 @@ const REFUSED: [&str; 8] = [
 ];
 
 /// `add server`: `default-server` does not apply. The server starts in maintenance, with checks disabled.
-pub(super) fn add(call: &mut Call<'_>) -> Answer {
+pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
     let Some((backend, name)) = call.word(0).split_once('/') else {
         return Err("Require 'backend/server'.\n".to_owned());
     };
-    let at = call.world.backends.get(backend).copied().ok_or("No such backend.\n")?;
-    let proxy = &call.world.proxies[at];
+    let at = call.generation.backends.get(backend).copied().ok_or("No such backend.\n")?;
+    let proxy = &call.generation.proxies[at];
     {
         let pool = lock(&proxy.pool);
         if pool.is_static() || pool.settings().algorithm == Algorithm::StaticRoundRobin {
@@ -48,29 +48,29 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
         return Err(format!("'{word}' option is not accepted for dynamic server\n"));
     }
     let mut server = {
-        let mut shelves = Shelves::lock(&call.world.process);
+        let mut stores = PemStores::lock(&call.generation.process);
         // Collecting the files of all lines is slow, and only these options name a file.
         let names_file = |word: &String| word == "crt" || word.ends_with("-file");
-        let mut library = match words.iter().any(names_file) {
-            true => certificates::library(&call.world.config, &mut shelves),
+        let mut files = match words.iter().any(names_file) {
+            true => certificates::memory_files(&call.generation.config, &mut stores),
             false => Memory::new(),
         };
         // The configuration may not reference the system CAs. In a `chroot`, only the files of other lines are
         // available.
         if words.iter().any(|word| word == "@system-ca")
-            && let Some(pem) = library
+            && let Some(pem) = files
                 .read(Path::new("@system-ca"))
                 .ok()
-                .or_else(|| haproxy_cfg::system_authorities(&haproxy_cfg::System))
-                .or_else(|| haproxy_cfg::system_authorities(&library))
+                .or_else(|| haproxy_cfg::system_cas(&haproxy_cfg::System))
+                .or_else(|| haproxy_cfg::system_cas(&files))
         {
-            library = library.with("@system-ca", pem);
+            files = files.with("@system-ca", pem);
         }
-        let config = &call.world.config;
-        let mut server = read_line(&proxy.config, name, words, library, &config.global)?;
+        let config = &call.generation.config;
+        let mut server = parse_server_line(&proxy.config, name, words, files, &config.global)?;
         if let Some(own) = server.tls.as_mut().and_then(|tls| tls.certificate.as_mut()) {
             let path = own.path.to_string_lossy().into_owned();
-            if let Some(pem) = certificates::current(config, &mut shelves, &path) {
+            if let Some(pem) = certificates::current(config, &mut stores, &path) {
                 own.pem = pem;
             }
         }
@@ -87,9 +87,9 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     }
     // One unusable line would make every later certificate change fail.
     if let Some(settings) = server.tls_in_use() {
-        proxy_transport::tls::connecting(settings).map_err(|error| error + "\n")?;
+        proxy_transport::tls::new_connector(settings).map_err(|error| error + "\n")?;
     }
-    tracks(call, &server)?;
+    validate_tracking(call, &server)?;
     let others = &proxy.config.servers;
     if server.id == 0 {
         let mut used: Vec<_> = others.iter().map(|it| it.id).collect();
@@ -101,23 +101,23 @@ pub(super) fn add(call: &mut Call<'_>) -> Answer {
     }
     server.added = true;
     server.disabled = !words.iter().any(|word| word == "enabled");
-    let mut config = (*call.world.config).clone();
+    let mut config = (*call.generation.config).clone();
     let mut changed = (*config.proxies[at]).clone();
     config.needs |= server.needs();
     changed.servers.push(Arc::new(server));
     config.proxies[at] = Arc::new(changed);
-    call.change(config)?;
+    call.apply(config)?;
     log::info!("CLI : 'server {}/{name}' : New server registered.", proxy.config.name);
     Ok("New server registered.\n".to_owned())
 }
 
 /// Checks that the target of the server's `track` option can be tracked.
-fn tracks(call: &Call<'_>, server: &Server) -> Result<(), String> {
+fn validate_tracking(call: &Call<'_>, server: &Server) -> Result<(), String> {
     let Some((backend, name)) = &server.track else { return Ok(()) };
     if server.check.enabled {
         return Err("unable to enable checks and tracking at the same time!\n".to_owned());
     }
-    let Some(back) = call.world.backend(backend) else {
+    let Some(back) = call.generation.backend(backend) else {
         return Err(format!("unable to find required proxy '{backend}' for tracking.\n"));
     };
     let Some(tracked) = back.server(name) else {
@@ -135,7 +135,7 @@ fn tracks(call: &Call<'_>, server: &Server) -> Result<(), String> {
 }
 
 /// Configuration lines for the backend settings that affect the meaning or validity of a `server` line.
-fn surroundings(backend: &Proxy, words: &[String]) -> String {
+fn backend_context(backend: &Proxy, words: &[String]) -> String {
     let is_fcgi = |option: &str| words.windows(2).any(|it| it[0] == option && it[1] == "fcgi");
     let checks_http = matches!(backend.checks.kind, CheckKind::Http(_));
     let application = "use-fcgi-app app\nfcgi-app app\ndocroot /\n";
@@ -149,11 +149,11 @@ fn surroundings(backend: &Proxy, words: &[String]) -> String {
 }
 
 /// Parses a `server` line from an API client. The error holds the parser's messages.
-fn read_line(
+fn parse_server_line(
     backend: &Proxy,
     name: &str,
     words: &[String],
-    library: Memory,
+    files: Memory,
     global: &Global,
 ) -> Result<Server, String> {
     if words.is_empty() {
@@ -162,20 +162,20 @@ fn read_line(
     // The tracked server is in the running configuration, not in the one parsed here.
     let at = words.iter().skip(1).position(|word| word == "track").map(|at| at + 1);
     let track = at.and_then(|at| words.get(at + 1));
-    let skipped = |place: &usize| at.is_some_and(|at| (at..at + 2).contains(place));
-    let plain = words.iter().enumerate().filter(|(place, _)| !skipped(place)).map(|(_, word)| word);
+    let skipped = |index: &usize| at.is_some_and(|at| (at..at + 2).contains(index));
+    let plain = words.iter().enumerate().filter(|(index, _)| !skipped(index)).map(|(_, word)| word);
     let quote = |word: &str| format!("'{}'", word.replace('\'', "'\\''"));
     let quoted: Vec<_> = plain.map(|word| quote(word)).collect();
-    let bases = certificates::bases(global);
+    let bases = certificates::base_directives(global);
     let (section, name) = (quote(&backend.name), quote(name));
-    let rest = surroundings(backend, words);
+    let rest = backend_context(backend, words);
     let text = format!("{bases}backend {section}\n    server {name} {}\n{rest}", quoted.join(" "));
     let path = PathBuf::from("runtime API");
-    let here = library.with(&path, text);
+    let here = files.with(&path, text);
     let options = Options {
-        trusts_servers: global.trusts_servers,
+        no_server_verify: global.no_server_verify,
         written_for: Some(global.written_for),
-        checks_name_ports: backend.checks.name_all_ports(),
+        checks_specify_ports: backend.checks.specify_all_ports(),
         ..Options::default()
     };
     let loaded = haproxy_cfg::load(&[path], &options, &here);
@@ -185,7 +185,7 @@ fn read_line(
         errors.map(|finding| format!("{}\n", finding.message)).collect::<String>()
     })?)
     .clone();
-    if backend.checks_of(&server).lack_authorities(&server, !global.trusts_servers) {
+    if backend.checks_of(&server).lack_ca_file(&server, !global.no_server_verify) {
         let text =
             "verify is enabled by default but no CA file specified: checks have 'connect ssl'.\n";
         return Err(text.to_owned());
@@ -199,7 +199,7 @@ fn read_line(
     }
     let has = |wanted: &str| words.iter().any(|word| word == wanted);
     if let Some(tls) = &mut server.tls {
-        tls.versions.settle(&global.server_versions);
+        tls.versions.apply_defaults(&global.server_versions);
         tls.no_tickets |= global.server_no_tickets && !has("tls-tickets");
     }
     // Checks of a dynamic server do not inherit these settings from traffic: they must be explicit.
@@ -213,29 +213,26 @@ fn read_line(
 }
 
 /// Whether requests still prevent the deletion of a server. An error is an obstacle that waiting does not remove.
-pub(super) fn is_busy(call: &Call<'_>, it: &Named) -> Result<bool, String> {
+pub(super) fn is_busy(call: &Call<'_>, it: &ServerArgument) -> Result<bool, String> {
     let (backend, name) = (&it.proxy.config.name, &it.server.config.name);
-    let is_tracked = call.world.proxies.iter().flat_map(|proxy| &proxy.servers).any(|other| {
+    let is_tracked = call.generation.proxies.iter().flat_map(|proxy| &proxy.servers).any(|other| {
         let track = other.config.track.as_ref();
         // A dynamic server that tracks this one would lose its target.
         track.is_some_and(|(proxy, server)| proxy == backend && server == name)
     });
     let is_named = call
-        .world
+        .generation
         .config
         .named_servers
         .iter()
         .any(|(proxy, server)| proxy == backend && server == name);
-    let is_chosen = it
-        .proxy
-        .config
-        .use_server
-        .iter()
-        .any(|(choice, _)| matches!(choice, ServerChoice::Known(place) if *place == it.place));
+    let is_chosen = it.proxy.config.use_server.iter().any(
+        |(choice, _)| matches!(choice, ServerChoice::Known(index) if *index == it.server_index),
+    );
     // Scripts for HAProxy before 2.8 rely on finding a server from the configuration file again.
-    let is_known = !call.world.config.global.written_for.is_at_least(2, 8)
+    let is_known = !call.generation.config.global.written_for.is_at_least(2, 8)
         && !it.server.config.added
-        && it.server.checks.read_by_scripts.load(Ordering::Relaxed) > call.world.loaded;
+        && it.server.checks.read_by_scripts.load(Ordering::Relaxed) > call.generation.loaded_id;
     if is_tracked || is_named || is_chosen || is_known {
         let text = "This server cannot be removed at runtime due to other configuration elements pointing to it.\n";
         return Err(text.to_owned());
@@ -247,33 +244,36 @@ pub(super) fn is_busy(call: &Call<'_>, it: &Named) -> Result<bool, String> {
         }
     }
     let pool = lock(&it.proxy.pool);
-    let place = pool.find(it.place, |other| other.is(&it.server));
+    let index = pool.find(it.server_index, |other| other.is(&it.server));
     // Sessions from before a reload may have their slots in another pool.
     Ok(it.server.counters.sessions.load(Ordering::Relaxed) > 0
-        || place.is_some_and(|place| pool.served(place) > 0 || pool.queued_at(place) > 0))
+        || index.is_some_and(|index| pool.served(index) > 0 || pool.queued_at(index) > 0))
 }
 
 /// `del server`
-pub(super) fn delete(call: &mut Call<'_>) -> Answer {
-    call.session.bare = true;
+pub(super) fn delete(call: &mut Call<'_>) -> CommandResult {
+    call.session.omit_blank_line = true;
     let it = find(call)?;
     if is_busy(call, &it)? {
         let text = "Server still has connections attached to it, cannot remove it.\n";
         return Err(text.to_owned());
     }
-    certificates::keep(&it.server.config, &mut Shelves::lock(&call.world.process));
-    let mut config = (*call.world.config).clone();
-    let mut proxy = (*config.proxies[it.at]).clone();
-    proxy.servers.remove(it.place);
+    certificates::keep_server_files(
+        &it.server.config,
+        &mut PemStores::lock(&call.generation.process),
+    );
+    let mut config = (*call.generation.config).clone();
+    let mut proxy = (*config.proxies[it.proxy_index]).clone();
+    proxy.servers.remove(it.server_index);
     for (choice, _) in &mut proxy.use_server {
-        if let ServerChoice::Known(place) = choice
-            && *place > it.place
+        if let ServerChoice::Known(index) = choice
+            && *index > it.server_index
         {
-            *place -= 1;
+            *index -= 1;
         }
     }
-    config.proxies[it.at] = Arc::new(proxy);
-    call.change(config)?;
+    config.proxies[it.proxy_index] = Arc::new(proxy);
+    call.apply(config)?;
     log::info!("Server deleted.");
     Ok("Server deleted.\n".to_owned())
 }

@@ -12,10 +12,10 @@ use tokio::net::UnixStream;
 use crate::running::Running;
 
 /// The maximum number of descriptors in one message.
-const MOST: usize = 252;
+const MAX_DESCRIPTORS: usize = 252;
 
 /// Sends all listening sockets. The blocking exchange runs on a separate thread.
-pub(super) async fn give(stream: UnixStream, proxy: &dyn Running) -> io::Result<()> {
+pub(super) async fn send_listeners(stream: UnixStream, proxy: &dyn Running) -> io::Result<()> {
     let listeners: Vec<Listener> = proxy.listeners().iter().cloned().collect();
     let stream = stream.into_std()?;
     let sent = sys::blocking::call(move || {
@@ -31,20 +31,20 @@ fn send(stream: &std::os::unix::net::UnixStream, listeners: &[Listener]) -> io::
     use std::io::{Read as _, Write as _};
     let count = i32::try_from(listeners.len()).map_err(io::Error::other)?;
     (&*stream).write_all(&count.to_ne_bytes())?;
-    for part in listeners.chunks(MOST) {
-        let mut about = Vec::with_capacity(part.len() * 8);
-        for listener in part {
+    for chunk in listeners.chunks(MAX_DESCRIPTORS) {
+        let mut metadata = Vec::with_capacity(chunk.len() * 8);
+        for listener in chunk {
             for name in [&listener.network.namespace, &listener.network.interface] {
                 let name = name.as_deref().unwrap_or_default().as_bytes();
-                about.push(u8::try_from(name.len()).map_err(io::Error::other)?);
-                about.extend_from_slice(name);
+                metadata.push(u8::try_from(name.len()).map_err(io::Error::other)?);
+                metadata.extend_from_slice(name);
             }
-            about.extend_from_slice(&[0; 4]);
+            metadata.extend_from_slice(&[0; 4]);
         }
         let descriptors: Vec<BorrowedFd<'_>> =
-            part.iter().map(|listener| listener.as_fd()).collect();
-        sys::channel::send_descriptors(stream, &about, &descriptors)?;
-        if part.len() == MOST {
+            chunk.iter().map(|listener| listener.as_fd()).collect();
+        sys::channel::send_descriptors(stream, &metadata, &descriptors)?;
+        if chunk.len() == MAX_DESCRIPTORS {
             (&*stream).read_exact(&mut [0; 4])?;
         }
     }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use haproxy_cfg::model::bind::Level;
 use proxy_core::body::compress::CompressionLimits;
-use proxy_core::state::{Counters, NOBODY, ProxyState};
+use proxy_core::state::{Counters, NO_CLIENTS, ProxyState};
 
-use super::command::{Answer, Call, DENIED};
+use super::command::{Call, CommandResult, DENIED};
 use crate::admin::watchers::Watchers;
 use crate::pause;
 
@@ -22,7 +22,8 @@ fn frontend(call: &Call<'_>) -> Result<Arc<ProxyState>, String> {
     match call.word(0) {
         "" => Err("A frontend name is expected.\n".to_owned()),
         name => {
-            let mut fronts = call.world.proxies.iter().filter(|it| it.config.kind.is_frontend());
+            let mut fronts =
+                call.generation.proxies.iter().filter(|it| it.config.kind.is_frontend());
             let found = fronts.find(|it| is_named(name, it.config.id, &it.config.name));
             found.cloned().ok_or_else(|| "No such frontend.\n".to_owned())
         }
@@ -30,36 +31,36 @@ fn frontend(call: &Call<'_>) -> Result<Arc<ProxyState>, String> {
 }
 
 /// `disable frontend` and `enable frontend`
-pub(super) fn pause(call: &Call<'_>, paused: bool) -> Answer {
+pub(super) fn pause(call: &Call<'_>, paused: bool) -> CommandResult {
     let listeners = call.proxy.listeners();
     match frontend(call) {
         Ok(frontend) if frontend.config.binds.is_empty() => {
-            let order = if paused { "disable" } else { "enable" };
-            Err(format!("Frontend was previously shut down, cannot {order}.\n"))
+            let action = if paused { "disable" } else { "enable" };
+            Err(format!("Frontend was previously shut down, cannot {action}.\n"))
         }
-        Ok(frontend) if !pause::pause(&frontend, &call.world, &listeners, paused) => {
+        Ok(frontend) if !pause::pause(&frontend, &call.generation, &listeners, paused) => {
             let state = if paused { "disabled" } else { "enabled" };
             Ok(format!("All sockets are already {state}.\n"))
         }
         Ok(frontend) => {
-            call.world.process.extension::<Watchers>().tell();
-            call.world.log_pause(&frontend, paused);
-            call.world.process.events.tell_pause(&frontend, paused);
+            call.generation.process.extension::<Watchers>().notify();
+            call.generation.log_pause(&frontend, paused);
+            call.generation.process.events.report_pause(&frontend, paused);
             Ok(String::new())
         }
-        Err(answer) => Err(answer),
+        Err(error) => Err(error),
     }
 }
 
 /// `shutdown frontend`: releases its sockets, so that another process can bind their addresses.
-pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
+pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> CommandResult {
     match frontend(call) {
         Ok(frontend) if frontend.config.is_shut_down => {
             Err("Frontend was already shut down.\n".to_owned())
         }
         Ok(frontend) => {
             let (name, listeners) = (&frontend.config.name, call.proxy.listeners());
-            let closed = call.proxy.amend(&mut |config| {
+            let closed = call.proxy.modify_config(&mut |config| {
                 let all = config.proxies.iter_mut();
                 for proxy in all.filter(|it| it.kind.is_frontend() && it.name == *name) {
                     let proxy = Arc::make_mut(proxy);
@@ -68,43 +69,43 @@ pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> Answer {
                 }
             });
             closed.map_err(|error| error + "\n")?;
-            pause::give_up(&frontend, &call.world, &listeners);
-            call.world.process.events.tell_shutdown(&frontend);
+            pause::shut_down(&frontend, &call.generation, &listeners);
+            call.generation.process.events.report_shutdown(&frontend);
             Ok(String::new())
         }
-        Err(answer) => Err(answer),
+        Err(error) => Err(error),
     }
 }
 
 /// `set maxconn frontend`
-pub(super) fn maxconn_frontend(call: &mut Call<'_>) -> Answer {
+pub(super) fn maxconn_frontend(call: &mut Call<'_>) -> CommandResult {
     match frontend(call) {
         Ok(frontend) => match call.word(1).parse::<u32>() {
-            Ok(NOBODY) => Err("Value out of range.\n".to_owned()),
+            Ok(NO_CLIENTS) => Err("Value out of range.\n".to_owned()),
             Ok(maxconn) => {
-                frontend.maxconn.store(if maxconn == 0 { NOBODY } else { maxconn }, Relaxed);
-                call.world.process.room.notify_waiters();
+                frontend.maxconn.store(if maxconn == 0 { NO_CLIENTS } else { maxconn }, Relaxed);
+                call.generation.process.connection_closed.notify_waiters();
                 Ok(String::new())
             }
             Err(_) => Err("Integer value expected.\n".to_owned()),
         },
-        Err(answer) => Err(answer),
+        Err(error) => Err(error),
     }
 }
 
 /// `set maxconn global`: cannot exceed the limit that the process started with.
-pub(super) fn maxconn_global(call: &mut Call<'_>) -> Answer {
-    let hard = call.world.process.hard_maxconn.load(Relaxed);
-    let hard = call.world.config.global.maxconn.unwrap_or(hard).min(hard);
+pub(super) fn maxconn_global(call: &mut Call<'_>) -> CommandResult {
+    let hard = call.generation.process.hard_maxconn.load(Relaxed);
+    let hard = call.generation.config.global.maxconn.unwrap_or(hard).min(hard);
     match call.word(0).parse::<u32>() {
         Ok(0) => {
-            call.world.process.maxconn.store(hard, Relaxed);
-            call.world.process.room.notify_waiters();
+            call.generation.process.maxconn.store(hard, Relaxed);
+            call.generation.process.connection_closed.notify_waiters();
             Ok(String::new())
         }
         Ok(maxconn) if maxconn <= hard => {
-            call.world.process.maxconn.store(maxconn, Relaxed);
-            call.world.process.room.notify_waiters();
+            call.generation.process.maxconn.store(maxconn, Relaxed);
+            call.generation.process.connection_closed.notify_waiters();
             Ok(String::new())
         }
         Ok(_) => Err("Value out of range.\n".to_owned()),
@@ -113,13 +114,13 @@ pub(super) fn maxconn_global(call: &mut Call<'_>) -> Answer {
 }
 
 /// `set rate-limit`
-pub(super) fn rate(call: &mut Call<'_>) -> Answer {
-    let process = &call.world.process;
+pub(super) fn rate(call: &mut Call<'_>) -> CommandResult {
+    let process = &call.generation.process;
     let limit = match (call.word(0), call.word(1)) {
         ("connections", "global") => &process.rate_limits[0],
         ("sessions", "global") => &process.rate_limits[1],
         ("ssl-sessions", "global") => &process.rate_limits[2],
-        ("http-compression", "global") => &process.extension::<CompressionLimits>().most,
+        ("http-compression", "global") => &process.extension::<CompressionLimits>().max_rate,
         _ => {
             return Err("'set rate-limit' only supports :\n   \
                 - 'connections global' to set the per-process maximum connection rate\n   \
@@ -129,20 +130,20 @@ pub(super) fn rate(call: &mut Call<'_>) -> Answer {
                 .to_owned());
         }
     };
-    let Ok(most) = call.word(2).parse() else {
+    let Ok(value) = call.word(2).parse() else {
         return Err("Expects an integer value.\n".to_owned());
     };
-    limit.store(most, Relaxed);
-    process.room.notify_waiters();
+    limit.store(value, Relaxed);
+    process.connection_closed.notify_waiters();
     Ok(String::new())
 }
 
 /// `set timeout cli`
-pub(super) fn timeout(call: &mut Call<'_>) -> Answer {
+pub(super) fn timeout(call: &mut Call<'_>) -> CommandResult {
     if call.word(0) != "cli" {
         return Err("'set timeout' only supports 'cli'.\n".to_owned());
     }
-    let timeout = time(call.word(1), "s")?;
+    let timeout = parse_duration(call.word(1), "s")?;
     if timeout.is_zero() {
         return Err("Invalid timeout value.\n".to_owned());
     }
@@ -151,12 +152,12 @@ pub(super) fn timeout(call: &mut Call<'_>) -> Answer {
 }
 
 /// Parses a duration. A bare number is in `default_unit`.
-pub(super) fn time(text: &str, usual: &str) -> Result<Duration, String> {
+pub(super) fn parse_duration(text: &str, default_unit: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let Ok(number) = text[..digits].parse::<u64>() else {
         return Err("Expects an integer value.\n".to_owned());
     };
-    Ok(match if digits == text.len() { usual } else { &text[digits..] } {
+    Ok(match if digits == text.len() { default_unit } else { &text[digits..] } {
         "s" => Duration::from_secs(number),
         "ms" => Duration::from_millis(number),
         "us" => Duration::from_micros(number),
@@ -168,18 +169,18 @@ pub(super) fn time(text: &str, usual: &str) -> Result<Duration, String> {
 }
 
 /// `clear counters [all]`
-pub(super) fn clear_counters(call: &mut Call<'_>) -> Answer {
+pub(super) fn clear_counters(call: &mut Call<'_>) -> CommandResult {
     let all = call.word(0) == "all";
     if all && call.session.level < Level::Admin {
         return Err(DENIED.to_owned());
     }
-    let process = &call.world.process;
+    let process = &call.generation.process;
     for rate in [&process.connection_rate, &process.session_rate, &process.tls_rate] {
-        rate.forget_most();
+        rate.reset_max();
     }
-    for proxy in &call.world.proxies {
+    for proxy in &call.generation.proxies {
         let servers = proxy.servers.iter().map(|server| &server.counters);
-        let sockets = proxy.listening.iter().map(|socket| &socket.counters);
+        let sockets = proxy.listeners.iter().map(|socket| &socket.counters);
         for counters in [&proxy.front, &proxy.back].into_iter().chain(servers).chain(sockets) {
             clear(counters, all);
         }
@@ -200,7 +201,7 @@ fn clear(counters: &Counters, all: bool) {
     counters.sessions_max.store(counters.sessions.load(Relaxed), Relaxed);
     counters.queued_max.store(0, Relaxed);
     for rate in [&counters.session_rate, &counters.connection_rate, &counters.request_rate] {
-        rate.forget_most();
+        rate.reset_max();
     }
     for longest in &counters.times.longest {
         longest.store(0, Relaxed);
@@ -219,7 +220,7 @@ fn clear(counters: &Counters, all: bool) {
         &counters.response_errors,
         &counters.retries,
         &counters.redispatches,
-        &counters.chosen,
+        &counters.selections,
         &counters.connections_total,
         &counters.requests_total,
         &counters.client_aborts,

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use haproxy_cfg::model::bind::Certificate;
 use x509::ocsp::Response;
 
-use super::command::{Answer, Call};
+use super::command::{Call, CommandResult};
 use super::pem_texts::date;
-use crate::acme::stapling::{self, Outcome, Record, Stapling, Update};
-use crate::certificates::ocsp::{certificates, digits, key, means, replace};
-use crate::certificates::{Kind, Shelves};
+use crate::acme::stapling::{self, Outcome, Stapling, Update, UpdateStats};
+use crate::certificates::ocsp::{certificates, key, matches_certificate, replace, upper_hex};
+use crate::certificates::{Kind, PemStores};
 
 /// `set ssl ocsp-response <base64>`, or a payload
-pub(super) fn set(call: &mut Call<'_>) -> Answer {
+pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
     let text = call.payload.unwrap_or(call.word(0));
     if text.is_empty() {
         return Err("'set ssl ocsp-response' expects response in base64 encoding.\n".to_owned());
@@ -28,14 +28,14 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
         return Err("Unable to parse OCSP response.\n".to_owned());
     };
     let shared = der.as_slice().into();
-    let is_it = |it: &Certificate| means(&response, &it.pem);
+    let is_it = |it: &Certificate| matches_certificate(&response, &it.pem);
     // An unused certificate keeps its response for when it is added to a list.
-    let mut shelves = Shelves::lock(&call.world.process);
-    let shelf = shelves.of(Kind::Certificate);
-    let unused = shelf.unused.iter().filter(|(_, pem)| means(&response, pem));
+    let mut stores = PemStores::lock(&call.generation.process);
+    let store = stores.of(Kind::Certificate);
+    let unused = store.unused.iter().filter(|(_, pem)| matches_certificate(&response, pem));
     let unused: Vec<_> =
         unused.map(|(path, _)| (path.clone(), Some(Arc::clone(&shared)))).collect();
-    if unused.is_empty() && !certificates(&call.world.config).any(is_it) {
+    if unused.is_empty() && !certificates(&call.generation.config).any(is_it) {
         return Err(
             "OCSP single response: Certificate ID does not match any certificate or issuer.\n"
                 .to_owned(),
@@ -43,54 +43,57 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
     }
     // Reject an invalid response: it would not be stapled, and the current one would be lost.
     let now = sys::clock::unix_now().as_secs().cast_signed();
-    let flaw = match response.counts() {
-        Some(counts) => (!counts.contains(&now)).then_some("no longer valid"),
-        None if response.until.is_none() => Some("missing nextupdate"),
+    let flaw = match response.staple_period() {
+        Some(validity) => (!validity.contains(&now)).then_some("no longer valid"),
+        None if response.next_update.is_none() => Some("missing nextupdate"),
         None => Some("certificate status is unknown"),
     };
     if let Some(flaw) = flaw {
         return Err(format!("OCSP single response: {flaw}.\n"));
     }
-    let changed = call.proxy.amend(&mut |config| replace(config, Some(&shared), is_it));
+    let changed = call.proxy.modify_config(&mut |config| replace(config, Some(&shared), is_it));
     changed.map_err(|error| error + "\n")?;
-    shelf.responses.extend(unused);
+    store.responses.extend(unused);
     Ok("OCSP Response updated!\n".to_owned())
 }
 
 /// `update ssl ocsp-response <file>`. It does not wait for the responder.
-pub(super) fn update(call: &mut Call<'_>) -> Answer {
-    let (name, config) = (call.word(0), &call.world.config);
+pub(super) fn update(call: &mut Call<'_>) -> CommandResult {
+    let (name, config) = (call.word(0), &call.generation.config);
     if name.is_empty() {
         return Err("'update ssl ocsp-response' expects a filename\n".to_owned());
     }
     let fails = |why: &str| format!("{why}\nCan't send ocsp request for {name}!\n");
     let mut lines = certificates(config).filter(|it| it.path == Path::new(name)).peekable();
     lines.peek().ok_or_else(|| fails("Unknown certificate! No 'bind' line uses it."))?;
-    let found = lines.find(|it| stapling::may_be_ordered(config, it));
+    let found = lines.find(|it| stapling::can_update_on_demand(config, it));
     let found =
         found.ok_or_else(|| fails("The certificate has no OCSP response and no 'ocsp-update'."))?;
-    call.world
+    call.generation
         .process
         .extension::<Stapling>()
-        .order(config, found)
-        .map_err(|lack| fails(&lack.to_string()))?;
+        .update_now(config, found)
+        .map_err(|error| fails(&error.to_string()))?;
     Ok(String::new())
 }
 
 /// `show ssl ocsp-updates`
-pub(super) fn show_updates(call: &mut Call<'_>) -> Answer {
+pub(super) fn show_updates(call: &mut Call<'_>) -> CommandResult {
     let mut out = "OCSP Certid | Path | Next Update | Last Update | Successes | Failures | Last Update Status | \
                    Last Update Status (str)\n"
         .to_owned();
-    for Update { id, path, next, record } in call.world.process.extension::<Stapling>().updates() {
-        let Record { last, time, successes, failures } = record;
+    for Update { id, path, next, stats } in
+        call.generation.process.extension::<Stapling>().updates()
+    {
+        let UpdateStats { last, time, successes, failures } = stats;
         let status = match last {
-            Outcome::Open => "0 | Unknown",
+            Outcome::Pending => "0 | Unknown",
             Outcome::Good => "1 | Update successful",
-            Outcome::Unanswered => "2 | HTTP error",
-            Outcome::Unfit => "4 | OCSP response check failure",
+            Outcome::NoResponse => "2 | HTTP error",
+            Outcome::Invalid => "4 | OCSP response check failure",
         };
-        let (id, path, next) = (digits(&id).to_lowercase(), path.display(), sample::log_date(next));
+        let (id, path, next) =
+            (upper_hex(&id).to_lowercase(), path.display(), sample::log_date(next));
         let time = time.map_or_else(|| "-".to_owned(), sample::log_date);
         let _ =
             writeln!(out, "{id} | {path} | {next} | {time} | {successes} | {failures} | {status}");
@@ -99,10 +102,11 @@ pub(super) fn show_updates(call: &mut Call<'_>) -> Answer {
 }
 
 /// `show ssl ocsp-response [[text|base64] <id>|<file>]`
-pub(super) fn show(call: &mut Call<'_>) -> Answer {
-    let config = &call.world.config;
-    let mut all: Vec<_> =
-        certificates(config).filter_map(|it| Some((it.response.as_ref()?, &it.path))).collect();
+pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
+    let config = &call.generation.config;
+    let mut all: Vec<_> = certificates(config)
+        .filter_map(|it| Some((it.ocsp_response.as_ref()?, &it.path)))
+        .collect();
     let form = call.word(0);
     if !form.is_empty() {
         let wanted = call.word(usize::from(matches!(form, "text" | "base64")));
@@ -127,9 +131,9 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
             "Certificate ID key : {}\n{path} Certificate ID:\n   Issuer Name Hash: {}\n   Issuer Key Hash: {}\n   \
              Serial Number: {}\n",
             key(der),
-            digits(it.name_hash),
-            digits(it.key_hash),
-            digits(it.serial)
+            upper_hex(it.name_hash),
+            upper_hex(it.key_hash),
+            upper_hex(it.serial)
         );
     }
     Ok(out)
@@ -140,7 +144,7 @@ pub(super) fn text(der: &[u8]) -> String {
     let Some(it) = Response::parse(der) else { return String::new() };
     let responder = match &it.responder {
         Ok(name) => name.spaced(),
-        Err(hash) => digits(hash),
+        Err(hash) => upper_hex(hash),
     };
     let mut out = format!(
         "OCSP Response Data:\n    OCSP Response Status: successful (0x0)\n    Response Type: Basic OCSP Response\n    \
@@ -148,16 +152,16 @@ pub(super) fn text(der: &[u8]) -> String {
          Certificate ID:\n      Hash Algorithm: sha1\n      Issuer Name Hash: {}\n      Issuer Key Hash: {}\n      \
          Serial Number: {}\n    Cert Status: {}\n",
         date(it.produced),
-        digits(it.name_hash),
-        digits(it.key_hash),
-        digits(it.serial),
+        upper_hex(it.name_hash),
+        upper_hex(it.key_hash),
+        upper_hex(it.serial),
         it.status
     );
     if let Some(revoked) = it.revoked {
         let _ = writeln!(out, "    Revocation Time: {}", date(revoked));
     }
-    let _ = writeln!(out, "    This Update: {}", date(it.since));
-    if let Some(until) = it.until {
+    let _ = writeln!(out, "    This Update: {}", date(it.this_update));
+    if let Some(until) = it.next_update {
         let _ = writeln!(out, "    Next Update: {}", date(until));
     }
     out

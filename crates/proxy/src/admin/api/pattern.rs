@@ -9,7 +9,7 @@ use proxy_io::lock::lock;
 use sample::pattern::{Method, Reference, Which};
 use sample::raw;
 
-use super::command::{Answer, Call};
+use super::command::{Call, CommandResult};
 
 /// Keys, with values in maps.
 type Pairs = Vec<(String, Option<String>)>;
@@ -60,9 +60,9 @@ impl Drafts {
         let at = found.unwrap_or_else(|| {
             let name = list.file.clone().or_else(|| list.id().map(|id| format!("#{id}")));
             let mut next = 0;
-            if let Some(former) = all.iter_mut().find(|it| name.is_some() && it.name == name) {
-                former.name = None;
-                next = former.unfinished();
+            if let Some(previous) = all.iter_mut().find(|it| name.is_some() && it.name == name) {
+                previous.name = None;
+                next = previous.unfinished();
             }
             let list = Arc::downgrade(list);
             all.push(Versions { list, name, current: 0, next, drafts: Vec::new() });
@@ -73,7 +73,7 @@ impl Drafts {
 }
 
 /// The list that a command names, its optional version, and the remaining arguments.
-struct Named<'a> {
+struct ListArgument<'a> {
     list: Arc<Reference>,
     /// `None`: the active version.
     version: Option<u32>,
@@ -81,9 +81,9 @@ struct Named<'a> {
     drafts: &'a Drafts,
 }
 
-impl Named<'_> {
+impl ListArgument<'_> {
     /// Rejects a prepared version, for commands without version support: they must not act on the active list instead.
-    fn in_force(self, map: bool) -> Result<Self, String> {
+    fn require_active(self, map: bool) -> Result<Self, String> {
         if self.version.is_none() { Ok(self) } else { Err(unknown(map)) }
     }
 }
@@ -94,13 +94,13 @@ fn unknown(map: bool) -> String {
 }
 
 /// `[@version] <file or #number> …`, of a map or of an ACL.
-fn find<'a>(call: &'a Call<'_>, map: bool) -> Result<Named<'a>, String> {
+fn find<'a>(call: &'a Call<'_>, map: bool) -> Result<ListArgument<'a>, String> {
     let named = find_any(call, map)?;
     if named.list.is_among(map) { Ok(named) } else { Err(unknown(map)) }
 }
 
 /// Like [`find`], for `add`, `get` and `set`, which also accept a list of the other kind, as in HAProxy.
-fn find_any<'a>(call: &'a Call<'_>, map: bool) -> Result<Named<'a>, String> {
+fn find_any<'a>(call: &'a Call<'_>, map: bool) -> Result<ListArgument<'a>, String> {
     let (version, words) = match call.words {
         [first, rest @ ..] if first.starts_with('@') => match first[1..].parse::<u32>() {
             Ok(version) => (Some(version), rest),
@@ -112,37 +112,42 @@ fn find_any<'a>(call: &'a Call<'_>, map: bool) -> Result<Named<'a>, String> {
     let number = name.strip_prefix('#').and_then(|number| number.parse::<u32>().ok());
     let is_named =
         |it: &&Arc<Reference>| (number.is_some() && number == it.id()) || it.is_from(name);
-    let named = call.world.config.lists.iter().filter(is_named);
+    let named = call.generation.config.lists.iter().filter(is_named);
     let list = named.min_by_key(|it| it.is_map != map).cloned();
     let list = list.ok_or_else(|| unknown(map))?;
-    let drafts = call.world.process.extension::<Drafts>();
+    let drafts = call.generation.process.extension::<Drafts>();
     let (current, next) = drafts.with(&list, |it| (it.current, it.next));
     match version {
         Some(version) if version > next => {
             Err("Version number in the future, please use 'prepare map' before.\n".to_owned())
         }
-        Some(version) if version == current => Ok(Named { list, version: None, words, drafts }),
-        version => Ok(Named { list, version, words, drafts }),
+        Some(version) if version == current => {
+            Ok(ListArgument { list, version: None, words, drafts })
+        }
+        version => Ok(ListArgument { list, version, words, drafts }),
     }
 }
 
 /// The file and line that use a list, in the format that scripts expect.
-fn place(config: &Config, list: usize) -> String {
-    let Some(&place) = config.list_places.get(list) else { return String::new() };
-    let place = config.sources.outermost(place);
-    let (file, line) = (config.sources.file(place.file), config.sources.location(place).line);
+fn source_location(config: &Config, list: usize) -> String {
+    let Some(&position) = config.list_spans.get(list) else { return String::new() };
+    let position = config.sources.outermost(position);
+    let (file, line) = (config.sources.file(position.file), config.sources.location(position).line);
     let link = if config.lists[list].file.is_some() { " at" } else { "" };
     format!("{link} file '{}' line {line}", file.path().display())
 }
 
-fn show(call: &Call<'_>, map: bool) -> Answer {
+fn show(call: &Call<'_>, map: bool) -> CommandResult {
     let mut out = String::new();
     if call.words.is_empty() {
         out.push_str("# id (file) description\n");
-        let config = &call.world.config;
+        let config = &call.generation.config;
         for (at, list) in config.lists.iter().enumerate().filter(|(_, it)| it.is_among(map)) {
-            let (current, next) =
-                call.world.process.extension::<Drafts>().with(list, |it| (it.current, it.next));
+            let (current, next) = call
+                .generation
+                .process
+                .extension::<Drafts>()
+                .with(list, |it| (it.current, it.next));
             let (file, count) = (list.file.as_deref().unwrap_or_default(), list.entries().len());
             // Writing to a string cannot fail.
             let _ = writeln!(
@@ -150,7 +155,7 @@ fn show(call: &Call<'_>, map: bool) -> Answer {
                 "{} ({file}) {}{}. curr_ver={current} next_ver={next} entry_cnt={count}",
                 list.id().unwrap_or_default(),
                 list.about,
-                place(config, at),
+                source_location(config, at),
             );
         }
         return Ok(out);
@@ -180,7 +185,7 @@ fn show(call: &Call<'_>, map: bool) -> Answer {
     Ok(out)
 }
 
-fn add(call: &Call<'_>, map: bool) -> Answer {
+fn add(call: &Call<'_>, map: bool) -> CommandResult {
     let usage = || match map {
         true => {
             "'add map' expects three parameters (map identifier, key and value) or one parameter (map \
@@ -193,9 +198,9 @@ fn add(call: &Call<'_>, map: bool) -> Answer {
     }
     let named = find_any(call, map)?;
     if named.list.is_map && !map {
-        let answer = "This ACL is shared with a map containing samples. You must use the command \
+        let message = "This ACL is shared with a map containing samples. You must use the command \
                       'add map' to add values.\n";
-        return Err(answer.to_owned());
+        return Err(message.to_owned());
     }
     // As in HAProxy, the entries before a key without a value are added.
     let mut incomplete = None;
@@ -217,7 +222,7 @@ fn add(call: &Call<'_>, map: bool) -> Answer {
         (None, [key, ..]) if !map => vec![(key.clone(), None)],
         _ => return Err(usage().to_owned()),
     };
-    let wrong: Vec<String> = match named.version {
+    let errors: Vec<String> = match named.version {
         None => {
             let added = pairs.iter().map(|(key, value)| named.list.add(key, value.as_deref()));
             added.filter_map(Result::err).collect()
@@ -233,47 +238,47 @@ fn add(call: &Call<'_>, map: bool) -> Answer {
             Ok::<_, &str>(added.filter_map(Result::err).collect())
         })?,
     };
-    let wrong: String = wrong.iter().map(|why| format!("{why}.\n")).collect();
-    let wrong = wrong.replace("..", ".") + &incomplete.unwrap_or_default();
-    if wrong.is_empty() { Ok(wrong) } else { Err(wrong) }
+    let errors: String = errors.iter().map(|why| format!("{why}.\n")).collect();
+    let errors = errors.replace("..", ".") + &incomplete.unwrap_or_default();
+    if errors.is_empty() { Ok(errors) } else { Err(errors) }
 }
 
 /// The entries that `word` selects: those with this key, or the one with the id that `show` prints (`#0x…`).
-fn meant(word: &str) -> Which<'_> {
+fn entry_selector(word: &str) -> Which<'_> {
     let number = word.strip_prefix("#0x").and_then(|number| u64::from_str_radix(number, 16).ok());
     number.map_or(Which::Key(word), Which::Id)
 }
 
-fn delete(call: &Call<'_>, map: bool) -> Answer {
+fn delete(call: &Call<'_>, map: bool) -> CommandResult {
     if call.words.len() < 2 {
         let kind = if map { "map" } else { "ACL" };
         return Err(format!("This command expects two parameters: {kind} identifier and key.\n"));
     }
-    let Named { list, words, .. } = find(call, map)?.in_force(map)?;
+    let ListArgument { list, words, .. } = find(call, map)?.require_active(map)?;
     match words {
-        [key, ..] if list.remove(meant(key)) > 0 => Ok(String::new()),
+        [key, ..] if list.remove(entry_selector(key)) > 0 => Ok(String::new()),
         _ => Err("Key not found.\n".to_owned()),
     }
 }
 
-fn clear(call: &Call<'_>, map: bool) -> Answer {
+fn clear(call: &Call<'_>, map: bool) -> CommandResult {
     if call.words.is_empty() {
         return Err(format!("Missing {} identifier.\n", if map { "map" } else { "ACL" }));
     }
     match find(call, map) {
-        Ok(Named { list, version: None, .. }) => list.replace([]).map(|()| String::new()),
-        Ok(Named { list, version: Some(version), drafts, .. }) => {
+        Ok(ListArgument { list, version: None, .. }) => list.replace([]).map(|()| String::new()),
+        Ok(ListArgument { list, version: Some(version), drafts, .. }) => {
             drafts.with(&list, |it| {
                 let draft = it.drafts.iter_mut().find(|(number, _)| *number == version);
                 draft.into_iter().for_each(|(_, pairs)| pairs.clear());
             });
             Ok(String::new())
         }
-        Err(answer) => Err(answer),
+        Err(message) => Err(message),
     }
 }
 
-fn prepare(call: &Call<'_>, map: bool) -> Answer {
+fn prepare(call: &Call<'_>, map: bool) -> CommandResult {
     match find(call, map) {
         Ok(named) => {
             let version = named.drafts.with(&named.list, |it| {
@@ -283,20 +288,20 @@ fn prepare(call: &Call<'_>, map: bool) -> Answer {
             });
             Ok(format!("New version created: {version}\n"))
         }
-        Err(answer) => Err(answer),
+        Err(message) => Err(message),
     }
 }
 
-fn commit(call: &Call<'_>, map: bool) -> Answer {
+fn commit(call: &Call<'_>, map: bool) -> CommandResult {
     if !call.word(0).starts_with('@') {
         return Err("Missing version number.\n".to_owned());
     }
-    let Named { list, version, drafts, .. } = match find(call, map) {
+    let ListArgument { list, version, drafts, .. } = match find(call, map) {
         Ok(named) => named,
-        Err(answer) if answer.contains("future") => {
+        Err(message) if message.contains("future") => {
             return Err("Version number out of range.\n".to_owned());
         }
-        Err(answer) => return Err(answer),
+        Err(message) => return Err(message),
     };
     let draft = drafts.with(&list, |it| {
         let at = it.drafts.iter().position(|(number, _)| Some(*number) == version)?;
@@ -317,12 +322,12 @@ fn commit(call: &Call<'_>, map: bool) -> Answer {
     }
 }
 
-fn get(call: &Call<'_>, map: bool) -> Answer {
+fn get(call: &Call<'_>, map: bool) -> CommandResult {
     let (kind, found) = if map { ("map", "found") } else { ("ACL", "match") };
     if call.words.len() < 2 {
         return Err(format!("Missing {kind} identifier and/or key.\n"));
     }
-    let named = find_any(call, map)?.in_force(map)?;
+    let named = find_any(call, map)?.require_active(map)?;
     let text = named.words.first().map_or("", String::as_str);
     let mut out = String::new();
     for (method, ignores_case, entry) in named.list.look(text) {
@@ -351,16 +356,16 @@ fn get(call: &Call<'_>, map: bool) -> Answer {
 }
 
 /// `set map`
-pub(super) fn set_map(call: &mut Call<'_>) -> Answer {
+pub(super) fn set_map(call: &mut Call<'_>) -> CommandResult {
     if call.words.len() < 3 {
         return Err(
             "'set map' expects three parameters: map identifier, key and value.\n".to_owned()
         );
     }
-    let Named { list, words, .. } = find_any(call, true)?.in_force(true)?;
+    let ListArgument { list, words, .. } = find_any(call, true)?.require_active(true)?;
     list.check_value(words.get(1).map(String::as_str)).map_err(|why| why + ".\n")?;
     match words {
-        [key, value, ..] if list.set(value, meant(key)) > 0 => Ok(String::new()),
+        [key, value, ..] if list.set(value, entry_selector(key)) > 0 => Ok(String::new()),
         _ => Err("entry not found.\n".to_owned()),
     }
 }
@@ -368,11 +373,11 @@ pub(super) fn set_map(call: &mut Call<'_>) -> Answer {
 /// The same command for ACLs and for maps.
 macro_rules! both {
     ($($acl:ident $map:ident $run:ident),+ $(,)?) => {$(
-        pub(super) fn $acl(call: &mut Call<'_>) -> Answer {
+        pub(super) fn $acl(call: &mut Call<'_>) -> CommandResult {
             $run(call, false)
         }
 
-        pub(super) fn $map(call: &mut Call<'_>) -> Answer {
+        pub(super) fn $map(call: &mut Call<'_>) -> CommandResult {
             $run(call, true)
         }
     )+};

@@ -9,16 +9,16 @@ use ::peers::{Position, Shared, Status};
 use proxy_core::state::log::line::accept_date;
 use proxy_io::lock::lock;
 
-use super::command::{Answer, Call};
-use crate::peers::board::{Board, Boards, Member, State};
+use super::command::{Call, CommandResult};
+use crate::peers::board::{Member, PeersStats, SectionStats, State};
 
 /// `show peers [dict|-] [<section>]`
-pub(super) fn peers(call: &mut Call<'_>) -> Answer {
+pub(super) fn peers(call: &mut Call<'_>) -> CommandResult {
     let wanted = call.words.iter().find(|word| !matches!(word.as_str(), "dict" | "-"));
     let fits = |name: &str| wanted.is_none_or(|wanted| name == *wanted);
     let mut out = String::new();
-    let boards = lock(&call.world.process.extension::<Boards>().all).clone();
-    for section in call.world.config.peers.iter().filter(|section| fits(&section.name)) {
+    let boards = lock(&call.generation.process.extension::<PeersStats>().all).clone();
+    for section in call.generation.config.peers.iter().filter(|section| fits(&section.name)) {
         let date = accept_date(SystemTime::now());
         let date = date.split('.').next().unwrap_or_default();
         match boards.iter().find(|board| board.name == section.name) {
@@ -34,16 +34,16 @@ pub(super) fn peers(call: &mut Call<'_>) -> Answer {
     }
 }
 
-fn show(board: &Arc<Board>, date: &str, out: &mut String) {
+fn show(board: &Arc<SectionStats>, date: &str, out: &mut String) {
     let complete = if board.complete.load(Relaxed) { "" } else { " resync=pending" };
     let _ = writeln!(out, "{:p}: [{date}] id={} disabled=0{complete}", *board, board.name);
     for member in &board.members {
         let state = lock(&member.state).clone();
         self::member(member, &state, out);
         out.push_str("        shared tables:\n");
-        for (place, shared) in board.tables.iter().enumerate() {
-            let position = state.positions.get(place).copied().unwrap_or_default();
-            table(place + 1, shared, position, out);
+        for (index, shared) in board.tables.iter().enumerate() {
+            let position = state.positions.get(index).copied().unwrap_or_default();
+            table(index + 1, shared, position, out);
         }
     }
 }
@@ -54,7 +54,7 @@ fn member(member: &Member, state: &State, out: &mut String) {
     let address = member.address.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string);
     let status = match state.status {
         Some(Status::Welcome) if state.active || member.local => "ESTA",
-        None if state.calls == 0 => "NONE",
+        None if state.connection_attempts == 0 => "NONE",
         None | Some(Status::Welcome) => "CONN",
         Some(Status::Later) => "RETR",
         Some(Status::Protocol) => "PROT",
@@ -69,15 +69,15 @@ fn member(member: &Member, state: &State, out: &mut String) {
         out,
         "  {member:p}: id={}({side},{activity}) addr={address} last_status={status} last_hdshk={}",
         member.name,
-        ago(state.greeted)
+        ago(state.last_handshake)
     );
-    let (sent, heard) = state.heartbeats;
+    let (sent, received) = state.heartbeats;
     let _ = writeln!(
         out,
-        "        tx_hbt={sent} rx_hbt={heard} no_hbt={} new_conn={} proto_err={} coll={}",
-        state.faults.1, state.calls, state.faults.0, state.collisions
+        "        tx_hbt={sent} rx_hbt={received} no_hbt={} new_conn={} proto_err={} coll={}",
+        state.faults.1, state.connection_attempts, state.faults.0, state.collisions
     );
-    if let Some((own, other)) = state.ends.filter(|_| state.active) {
+    if let Some((own, other)) = state.addresses.filter(|_| state.active) {
         let transport = if member.tls { "SSL" } else { "RAW" };
         let _ = writeln!(out, "        xprt={transport} src={own} addr={other}");
     }

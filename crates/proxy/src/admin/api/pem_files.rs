@@ -9,48 +9,48 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 use x509::tidy_pem;
 
-use super::command::{Answer, Call};
+use super::command::{Call, CommandResult};
 use crate::acme::stapling::Stapling;
-use crate::certificates::{Draft, Kind, Shelves, Words, ocsp, replace, used};
+use crate::certificates::{Draft, Kind, Labels, PemStores, ocsp, replace, used};
 
 /// `new ssl cert` and its siblings
-pub(super) fn new(call: &mut Call<'_>, kind: Kind) -> Answer {
+pub(super) fn new(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     let name = call.word(0).to_owned();
-    let Words { command, plain, .. } = kind.words();
+    let Labels { command, plain, .. } = kind.labels();
     if name.is_empty() {
         return Err(format!("'new ssl {command}' expects a filename\n"));
     }
-    let mut shelves = Shelves::lock(&call.world.process);
-    let shelf = shelves.of(kind);
-    if shelf.unused.contains_key(&name) || used(&call.world.config, kind).contains_key(&name) {
+    let mut stores = PemStores::lock(&call.generation.process);
+    let store = stores.of(kind);
+    if store.unused.contains_key(&name) || used(&call.generation.config, kind).contains_key(&name) {
         let plain = if kind == Kind::Certificate { "Certificate" } else { plain };
         return Err(format!("{plain} '{name}' already exists!\n"));
     }
-    let said = match kind {
+    let message = match kind {
         Kind::Certificate => format!("New empty certificate store '{name}'!\n"),
         _ => format!("New {plain} created '{name}'!\n"),
     };
-    shelf.unused.insert(name, Arc::from([]));
-    Ok(said)
+    store.unused.insert(name, Arc::from([]));
+    Ok(message)
 }
 
 /// `set ssl cert` and its siblings. One part can be sent alone, under the certificate's name with `.key`, `.ocsp` or
 /// `.issuer` appended or replacing its extension.
-pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
+pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     let name = call.word(0).to_owned();
-    let Words { command, plain, transaction } = kind.words();
+    let Labels { command, plain, transaction } = kind.labels();
     let Some(payload) = call.payload.filter(|_| !name.is_empty()) else {
         let what = if kind == Kind::Certificate { "a certificate" } else { "CAs" };
         return Err(format!("'set ssl {command} expects a filename and {what} as a payload\n"));
     };
     let fails = |why: &str| Err(format!("{why}\nCan't update {name}!\n"));
-    let mut shelves = Shelves::lock(&call.world.process);
-    let shelf = shelves.of(kind);
-    let known = used(&call.world.config, kind);
-    let find = |name: &str| known.get(name).or_else(|| shelf.unused.get(name)).cloned();
-    let beside = || {
+    let mut stores = PemStores::lock(&call.generation.process);
+    let store = stores.of(kind);
+    let known = used(&call.generation.config, kind);
+    let find = |name: &str| known.get(name).or_else(|| store.unused.get(name)).cloned();
+    let find_companion = || {
         let (stem, part) = name.rsplit_once('.').filter(|_| kind == Kind::Certificate)?;
-        let mut paths = known.keys().chain(shelf.unused.keys()).map(String::as_str);
+        let mut paths = known.keys().chain(store.unused.keys()).map(String::as_str);
         let path = match find(stem) {
             Some(_) => stem,
             None => paths.find(|path| Path::new(path).with_extension("") == *stem)?,
@@ -58,14 +58,14 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
         matches!(part, "key" | "ocsp" | "issuer").then_some((path.to_owned(), find(path)?, part))
     };
     let whole = find(&name).map(|pem| (name.clone(), pem, ""));
-    let Some((path, before, part)) = whole.or_else(beside) else {
+    let Some((path, before, part)) = whole.or_else(find_companion) else {
         return fails(&format!(
             "Can't replace a {plain} which is not referenced by the configuration!"
         ));
     };
     let mut response = None;
     let pem = &tidy_pem(payload.as_bytes())[..];
-    let before = shelf.drafts.get(&path).map_or(before, |draft| Arc::clone(&draft.pem));
+    let before = store.drafts.get(&path).map_or(before, |draft| Arc::clone(&draft.pem));
     let new: Vec<u8> = if part == "ocsp" {
         response = ocsp::read(payload);
         if response.is_none() {
@@ -74,7 +74,7 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
         before.to_vec()
     } else if part == "issuer" {
         // An issuer only applies to certificates that it signed, so it need not wait for `commit`.
-        call.world.process.extension::<Stapling>().add_issuer(pem.into());
+        call.generation.process.extension::<Stapling>().add_issuer(pem.into());
         before.to_vec()
     } else if part == "key" {
         if PrivateKeyDer::from_pem_slice(pem).is_err() {
@@ -83,7 +83,7 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
             ));
         }
         [&without_keys(&before), pem].concat()
-    } else if !kind.reads(pem) {
+    } else if !kind.is_present_in(pem) {
         return fails(&match kind {
             Kind::Certificate => {
                 format!("unable to load certificate from file '{name}'.\nCan't load the payload")
@@ -91,38 +91,39 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> Answer {
             _ => "Invalid payload".to_owned(),
         });
     } else if kind == Kind::Certificate {
-        let extras = &call.world.config.global.tls.extras;
+        let extras = &call.generation.config.global.tls.extras;
         extras
             .skipped(pem)
             .into_iter()
-            .for_each(|it| call.world.process.extension::<Stapling>().add_issuer(it));
+            .for_each(|it| call.generation.process.extension::<Stapling>().add_issuer(it));
         extras.complete(pem.to_vec())
     } else {
         pem.to_vec()
     };
-    let (draft, done) = shelf.draft(&path, before);
+    let (draft, done) = store.draft(&path, before);
     draft.pem = new.into();
     draft.response = response.or(draft.response.take());
     Ok(format!("{} {path}!\n", transaction.replace("%d", done)))
 }
 
 /// `add ssl ca-file`: like `set`, but appends to the draft, or to the file if there is no draft.
-pub(super) fn add_authorities(call: &mut Call<'_>) -> Answer {
-    let (kind, name) = (Kind::Authorities, call.word(0));
-    let Some(more) = call.payload.filter(|more| kind.reads(&tidy_pem(more.as_bytes()))) else {
+pub(super) fn add_ca_certificates(call: &mut Call<'_>) -> CommandResult {
+    let (kind, name) = (Kind::CaFile, call.word(0));
+    let Some(more) = call.payload.filter(|more| kind.is_present_in(&tidy_pem(more.as_bytes())))
+    else {
         // `set` reports the error.
         return set(call, kind);
     };
     let before = {
-        let mut shelves = Shelves::lock(&call.world.process);
-        let shelf = shelves.of(kind);
-        let known = used(&call.world.config, kind);
-        let drafted = shelf.drafts.get(name).map(|draft| &draft.pem);
-        drafted.or(known.get(name)).or(shelf.unused.get(name)).cloned().unwrap_or_default()
+        let mut stores = PemStores::lock(&call.generation.process);
+        let store = stores.of(kind);
+        let known = used(&call.generation.config, kind);
+        let drafted = store.drafts.get(name).map(|draft| &draft.pem);
+        drafted.or(known.get(name)).or(store.unused.get(name)).cloned().unwrap_or_default()
     };
     let all = format!("{}\n{more}", String::from_utf8_lossy(&before));
-    let (words, proxy, world) = (call.words, call.proxy, Arc::clone(&call.world));
-    set(&mut Call { words, payload: Some(&all), session: call.session, proxy, world }, kind)
+    let (words, proxy, generation) = (call.words, call.proxy, Arc::clone(&call.generation));
+    set(&mut Call { words, payload: Some(&all), session: call.session, proxy, generation }, kind)
 }
 
 /// The PEM text without its private keys.
@@ -142,16 +143,16 @@ fn without_keys(pem: &[u8]) -> Vec<u8> {
 }
 
 /// `commit ssl cert` and its siblings
-pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> Answer {
+pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     let name = call.word(0).to_owned();
     if name.is_empty() {
-        return Err(format!("'commit ssl {} expects a filename\n", kind.words().command));
+        return Err(format!("'commit ssl {} expects a filename\n", kind.labels().command));
     }
     let fails = |why: &str| Err(format!("{why}\nCan't commit {name}!\n"));
-    let mut shelves = Shelves::lock(&call.world.process);
-    let shelf = shelves.of(kind);
-    let Some(Draft { pem, response }) = shelf.drafts.get(&name) else {
-        return fails(&match shelf.drafts.keys().next() {
+    let mut stores = PemStores::lock(&call.generation.process);
+    let store = stores.of(kind);
+    let Some(Draft { pem, response }) = store.drafts.get(&name) else {
+        return fails(&match store.drafts.keys().next() {
             None => "No ongoing transaction! !".to_owned(),
             Some(other) => format!(
                 "The ongoing transaction is about '{other}' but you are trying to set '{name}'"
@@ -169,16 +170,16 @@ pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> Answer {
         }
     }
     let mut count = 0;
-    if used(&call.world.config, kind).contains_key(&name) {
-        let changed = call.proxy.amend(&mut |config| {
+    if used(&call.generation.config, kind).contains_key(&name) {
+        let changed = call.proxy.modify_config(&mut |config| {
             count = replace(config, kind, &name, pem);
             if kind == Kind::Certificate {
                 // A response that is still valid for the certificate is only replaced by another valid one.
                 let is_it = |it: &Certificate| {
-                    let serves = |der: &[u8]| ocsp::serves(der, it);
+                    let serves = |der: &[u8]| ocsp::is_usable_for(der, it);
                     it.path.to_string_lossy() == name
                         && (response.as_deref().is_some_and(serves)
-                            || !it.response.as_deref().is_some_and(serves))
+                            || !it.ocsp_response.as_deref().is_some_and(serves))
                 };
                 ocsp::replace(config, response.as_ref(), is_it);
             }
@@ -187,23 +188,23 @@ pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> Answer {
             return fails(&error);
         }
     }
-    if let Some(unused) = shelf.unused.get_mut(&name) {
+    if let Some(unused) = store.unused.get_mut(&name) {
         *unused = Arc::clone(pem);
-        shelf.responses.insert(name.clone(), response.clone());
+        store.responses.insert(name.clone(), response.clone());
     }
-    shelf.drafts.remove(&name);
+    store.drafts.remove(&name);
     Ok(format!("Committing {name}{}\nSuccess!\n", ".".repeat(count)))
 }
 
 /// `abort ssl cert` and its siblings
-pub(super) fn abort(call: &mut Call<'_>, kind: Kind) -> Answer {
+pub(super) fn abort(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     let name = call.word(0);
     if name.is_empty() {
-        return Err(format!("'abort ssl {}' expects a filename\n", kind.words().command));
+        return Err(format!("'abort ssl {}' expects a filename\n", kind.labels().command));
     }
-    let mut shelves = Shelves::lock(&call.world.process);
-    let shelf = shelves.of(kind);
-    match (shelf.drafts.remove(name), shelf.drafts.keys().next()) {
+    let mut stores = PemStores::lock(&call.generation.process);
+    let store = stores.of(kind);
+    match (store.drafts.remove(name), store.drafts.keys().next()) {
         (Some(_), _) => Ok(format!("Transaction aborted for certificate '{name}'!\n")),
         (None, None) => Err("No ongoing transaction!\n".to_owned()),
         (None, Some(other)) => Err(format!(
@@ -213,21 +214,21 @@ pub(super) fn abort(call: &mut Call<'_>, kind: Kind) -> Answer {
 }
 
 /// `del ssl cert` and its siblings
-pub(super) fn delete(call: &mut Call<'_>, kind: Kind) -> Answer {
+pub(super) fn delete(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     let name = call.word(0);
-    let Words { command, plain, .. } = kind.words();
+    let Labels { command, plain, .. } = kind.labels();
     if name.is_empty() {
         let article = if kind == Kind::Certificate { "certificate" } else { plain };
         return Err(format!("'del ssl {command}' expects a {article} name\n"));
     }
-    let mut shelves = Shelves::lock(&call.world.process);
-    if used(&call.world.config, kind).contains_key(name) {
+    let mut stores = PemStores::lock(&call.generation.process);
+    if used(&call.generation.config, kind).contains_key(name) {
         let what = format!("{plain} '{name}' in use, can't be deleted!");
         return Err(format!("Can't remove the {plain}: {what}\n\n"));
     }
-    shelves.of(kind).responses.remove(name);
-    shelves.of(kind).ocsp_updates.remove(name);
-    match shelves.of(kind).unused.remove(name) {
+    stores.of(kind).responses.remove(name);
+    stores.of(kind).ocsp_updates.remove(name);
+    match stores.of(kind).unused.remove(name) {
         Some(_) if kind == Kind::Certificate => Ok(format!("Certificate '{name}' deleted!\n")),
         Some(_) => Ok(format!("{plain} '{name}' deleted!\n")),
         None => Err(format!("Can't remove the {plain}: {plain} '{name}' doesn't exist!\n\n")),

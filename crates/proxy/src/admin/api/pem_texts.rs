@@ -7,40 +7,40 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use x509::{Certificate, RevocationList};
 
-use super::command::{Answer, Call};
-use crate::certificates::ocsp::{self, digits};
-use crate::certificates::{Kind, Shelves, used};
+use super::command::{Call, CommandResult};
+use crate::certificates::ocsp::{self, upper_hex};
+use crate::certificates::{Kind, PemStores, used};
 
-pub(super) fn show(call: &mut Call<'_>, kind: Kind) -> Answer {
-    let mut shelves = Shelves::lock(&call.world.process);
-    let shelf = shelves.of(kind);
-    let known = used(&call.world.config, kind);
+pub(super) fn show(call: &mut Call<'_>, kind: Kind) -> CommandResult {
+    let mut stores = PemStores::lock(&call.generation.process);
+    let store = stores.of(kind);
+    let known = used(&call.generation.config, kind);
     let name = call.word(0);
     if name.is_empty() {
         let mut out = String::new();
         let line = |out: &mut String, path: &str, pem: &[u8]| {
             let _ = match kind {
-                Kind::Authorities => {
+                Kind::CaFile => {
                     writeln!(out, "{path} - {} certificate(s)", certificates(pem).len())
                 }
                 _ => writeln!(out, "{path}"),
             };
         };
-        if !shelf.drafts.is_empty() {
+        if !store.drafts.is_empty() {
             out.push_str("# transaction\n");
         }
-        shelf.drafts.iter().for_each(|(path, it)| line(&mut out, &format!("*{path}"), &it.pem));
+        store.drafts.iter().for_each(|(path, it)| line(&mut out, &format!("*{path}"), &it.pem));
         out.push_str("# filename\n");
         let mut all = known;
-        all.extend(shelf.unused.iter().map(|(path, pem)| (path.clone(), Arc::clone(pem))));
+        all.extend(store.unused.iter().map(|(path, pem)| (path.clone(), Arc::clone(pem))));
         all.iter().for_each(|(path, pem)| line(&mut out, path, pem));
         return Ok(out);
     }
     if let Some(path) = name.strip_suffix(".ocsp")
         && kind == Kind::Certificate
         && let Some(der) = match path.strip_prefix('*') {
-            Some(path) => shelf.drafts.get(path).and_then(|draft| draft.response.clone()),
-            None => ocsp::of_file(&call.world.config, path),
+            Some(path) => store.drafts.get(path).and_then(|draft| draft.response.clone()),
+            None => ocsp::of_file(&call.generation.config, path),
         }
     {
         return Ok(super::ocsp::text(&der));
@@ -53,8 +53,8 @@ pub(super) fn show(call: &mut Call<'_>, kind: Kind) -> Answer {
         },
         _ => (name, None),
     };
-    let draft = path.strip_prefix('*').and_then(|path| Some(&shelf.drafts.get(path)?.pem));
-    let (status, pem) = match (known.get(path), shelf.unused.get(path), draft) {
+    let draft = path.strip_prefix('*').and_then(|path| Some(&store.drafts.get(path)?.pem));
+    let (status, pem) = match (known.get(path), store.unused.get(path), draft) {
         (Some(pem), ..) => ("Used", pem),
         (_, Some(pem), _) if pem.is_empty() => ("Empty", pem),
         (_, Some(pem), _) | (_, _, Some(pem)) => ("Unused", pem),
@@ -63,8 +63,8 @@ pub(super) fn show(call: &mut Call<'_>, kind: Kind) -> Answer {
                 Kind::Certificate => {
                     "Can't display the certificate: Not found or the certificate is a bundle!\n"
                 }
-                Kind::Authorities => "Can't display the CA file : Not found!\n",
-                Kind::Revocations => "Can't display the CRL file : Not found!\n",
+                Kind::CaFile => "Can't display the CA file : Not found!\n",
+                Kind::CrlFile => "Can't display the CRL file : Not found!\n",
             }
             .to_owned());
         }
@@ -75,17 +75,17 @@ pub(super) fn show(call: &mut Call<'_>, kind: Kind) -> Answer {
     match kind {
         Kind::Certificate => {
             chain(&mut out, pem);
-            let key = ocsp::of_file(&call.world.config, path).map(|der| ocsp::key(&der));
+            let key = ocsp::of_file(&call.generation.config, path).map(|der| ocsp::key(&der));
             let _ = writeln!(out, "OCSP Response Key: {}", key.unwrap_or_default());
         }
-        Kind::Authorities => {
+        Kind::CaFile => {
             for (number, der) in (1..).zip(certificates(pem)).filter(|(number, _)| chosen(*number))
             {
                 let _ = write!(out, " \nCertificate #{number}:\n");
                 certificate(&mut out, &der);
             }
         }
-        Kind::Revocations => {
+        Kind::CrlFile => {
             let lists = CertificateRevocationListDer::pem_slice_iter(pem).filter_map(Result::ok);
             for (number, der) in (1..).zip(lists).filter(|(number, _)| chosen(*number)) {
                 let _ = write!(out, " \nCertificate Revocation List #{number}:\n");
@@ -98,18 +98,18 @@ pub(super) fn show(call: &mut Call<'_>, kind: Kind) -> Answer {
 }
 
 /// `dump ssl cert`: the key, then the certificates. `*` before the name selects the staged version.
-pub(super) fn dump(call: &mut Call<'_>) -> Answer {
+pub(super) fn dump(call: &mut Call<'_>) -> CommandResult {
     // An operator who gave others access to a HAProxy 2.6 socket did not mean to expose the keys.
-    if !call.world.config.global.written_for.is_at_least(3, 1) {
+    if !call.generation.config.global.written_for.is_at_least(3, 1) {
         let text = "This command shows private keys. It needs 'setenv STANDFAST_HAPROXY_VERSION 3.1', or later, in 'global'.\n";
         return Err(text.to_owned());
     }
-    let mut shelves = Shelves::lock(&call.world.process);
-    let (shelf, name) = (shelves.of(Kind::Certificate), call.word(0));
-    let known = used(&call.world.config, Kind::Certificate);
+    let mut stores = PemStores::lock(&call.generation.process);
+    let (store, name) = (stores.of(Kind::Certificate), call.word(0));
+    let known = used(&call.generation.config, Kind::Certificate);
     let pem = match name.strip_prefix('*') {
-        Some(path) => shelf.drafts.get(path).map(|draft| &draft.pem),
-        None => known.get(name).or_else(|| shelf.unused.get(name)),
+        Some(path) => store.drafts.get(path).map(|draft| &draft.pem),
+        None => known.get(name).or_else(|| store.unused.get(name)),
     };
     let missing = "Can't display the certificate: Not found or the certificate is a bundle!\n";
     let pem = text(pem.ok_or(missing)?);
@@ -161,11 +161,11 @@ fn certificate(out: &mut String, der: &[u8]) {
         out,
         "Serial: {}\nnotBefore: {}\nnotAfter: {}\nSubject Alternative Name: {}\nAlgorithm: {algorithm}\n\
          SHA1 FingerPrint: {}\nSubject: {}\nIssuer: {}\n",
-        digits(&x509::number(it.serial)),
+        upper_hex(&x509::number(it.serial)),
         date(it.not_before),
         date(it.not_after),
         names.join(", "),
-        digits(&sample::sha1(der)),
+        upper_hex(&sample::sha1(der)),
         text(&it.subject.one_line()),
         text(&it.issuer.one_line()),
     );
@@ -193,7 +193,7 @@ fn revocations(out: &mut String, der: &[u8]) {
     }
     out.push_str("Revoked Certificates:\n");
     for (serial, since) in revoked {
-        let _ = writeln!(out, "    Serial Number: {}", digits(serial));
+        let _ = writeln!(out, "    Serial Number: {}", upper_hex(serial));
         let _ = writeln!(out, "        Revocation Date: {}", date(since));
     }
 }

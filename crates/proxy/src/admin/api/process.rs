@@ -5,22 +5,22 @@ use std::fmt::Write as _;
 use std::os::fd::AsRawFd as _;
 use std::sync::atomic::Ordering::Relaxed;
 
-use proxy_core::state::World;
+use proxy_core::state::Generation;
 use proxy_transport::listen::address;
 
-use super::command::{Answer, Call};
+use super::command::{Call, CommandResult};
 use crate::admin::stats::name_servers;
 
 /// `show profiling`
-pub(super) fn profiling(call: &mut Call<'_>) -> Answer {
+pub(super) fn profiling(call: &mut Call<'_>) -> CommandResult {
     Ok(proxy_io::profile::text(call.word(0) != "status"))
 }
 
 /// `set profiling`
-pub(super) fn set_profiling(call: &mut Call<'_>) -> Answer {
+pub(super) fn set_profiling(call: &mut Call<'_>) -> CommandResult {
     match (call.word(0), call.word(1)) {
-        ("tasks", "on") => proxy_io::profile::measure(true),
-        ("tasks", "auto" | "off") => proxy_io::profile::measure(false),
+        ("tasks", "on") => proxy_io::profile::set_enabled(true),
+        ("tasks", "auto" | "off") => proxy_io::profile::set_enabled(false),
         ("tasks", _) => return Err("Expects 'on', 'auto', or 'off'.\n".to_owned()),
         ("memory", _) => return Err("Memory profiling not compiled in.\n".to_owned()),
         _ => return Err("Expects either 'tasks' or 'memory'.\n".to_owned()),
@@ -29,9 +29,9 @@ pub(super) fn set_profiling(call: &mut Call<'_>) -> Answer {
 }
 
 /// `show resolvers`
-pub(super) fn resolvers(call: &mut Call<'_>) -> Answer {
+pub(super) fn resolvers(call: &mut Call<'_>) -> CommandResult {
     let wanted = call.word(0);
-    let all = &call.world.config.resolvers;
+    let all = &call.generation.config.resolvers;
     let shown: Vec<_> = all.iter().filter(|it| wanted.is_empty() || it.name == wanted).collect();
     if shown.is_empty() && !wanted.is_empty() {
         return Err("Can't find that resolvers section\n".to_owned());
@@ -40,7 +40,7 @@ pub(super) fn resolvers(call: &mut Call<'_>) -> Answer {
     for section in shown {
         // Writing to a string cannot fail.
         let _ = writeln!(out, "Resolvers section {}", section.name);
-        for server in name_servers::all(&call.world, |name| name == section.name) {
+        for server in name_servers::all(&call.generation, |name| name == section.name) {
             let _ = writeln!(out, " nameserver {}:", server.name);
             for (what, number) in server.counters {
                 let what = if what == "send_error" { "snd_error:" } else { &format!("{what}:") };
@@ -52,24 +52,24 @@ pub(super) fn resolvers(call: &mut Call<'_>) -> Answer {
 }
 
 /// `show threads`
-pub(super) fn threads(call: &mut Call<'_>) -> Answer {
-    let seats = call.proxy.threads();
+pub(super) fn threads(call: &mut Call<'_>) -> CommandResult {
+    let connections = call.proxy.connections_per_thread();
     Ok((1..)
-        .zip(seats)
-        .map(|(number, seat)| format!("  Thread {number:<3}: connections={seat}\n"))
+        .zip(connections)
+        .map(|(number, count)| format!("  Thread {number:<3}: connections={count}\n"))
         .collect())
 }
 
 /// `show tasks`: only the header, since running tasks are not listed.
-pub(super) fn tasks(call: &mut Call<'_>) -> Answer {
-    let threads = call.proxy.threads().len();
+pub(super) fn tasks(call: &mut Call<'_>) -> CommandResult {
+    let threads = call.proxy.connections_per_thread().len();
     Ok(format!(
         "Running tasks: 0 ({threads} threads)\n  function                     places     %    lat_tot   lat_avg\n"
     ))
 }
 
 /// `show libs`: the files that are mapped into memory.
-pub(super) fn libraries(_: &mut Call<'_>) -> Answer {
+pub(super) fn libraries(_: &mut Call<'_>) -> CommandResult {
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
     let mut all: Vec<(u64, u64, &str)> = Vec::new();
     for line in maps.lines() {
@@ -88,7 +88,7 @@ pub(super) fn libraries(_: &mut Call<'_>) -> Answer {
 }
 
 /// `show ssl providers`
-pub(super) fn providers(_: &mut Call<'_>) -> Answer {
+pub(super) fn providers(_: &mut Call<'_>) -> CommandResult {
     Ok("Loaded providers : \n\t- aws-lc\n".to_owned())
 }
 
@@ -96,7 +96,7 @@ pub(super) fn providers(_: &mut Call<'_>) -> Answer {
 const NO_SOURCES: &str = "Supported trace sources and states (.=stopped, w=waiting, R=running) :\n";
 
 /// `show trace`
-pub(super) fn show_trace(call: &mut Call<'_>) -> Answer {
+pub(super) fn show_trace(call: &mut Call<'_>) -> CommandResult {
     match call.word(0) {
         "" => Ok(NO_SOURCES.to_owned()),
         _ => Err("No such trace source\n".to_owned()),
@@ -104,7 +104,7 @@ pub(super) fn show_trace(call: &mut Call<'_>) -> Answer {
 }
 
 /// `trace`
-pub(super) fn trace(call: &mut Call<'_>) -> Answer {
+pub(super) fn trace(call: &mut Call<'_>) -> CommandResult {
     match call.word(0) {
         "" => Ok(format!(
             "{NO_SOURCES} [.] 0          : not a source, will immediately stop all traces\n"
@@ -115,14 +115,14 @@ pub(super) fn trace(call: &mut Call<'_>) -> Answer {
 }
 
 /// `show activity`: totals, and the connections of each thread.
-pub(super) fn activity(call: &mut Call<'_>) -> Answer {
-    let seats = call.proxy.threads();
-    let process = &call.world.process;
-    let each: Vec<_> = seats.iter().map(ToString::to_string).collect();
+pub(super) fn activity(call: &mut Call<'_>) -> CommandResult {
+    let connections = call.proxy.connections_per_thread();
+    let process = &call.generation.process;
+    let each: Vec<_> = connections.iter().map(ToString::to_string).collect();
     Ok(format!(
         "threads: {}\nconnections: {} [ {} ]\naccepted: {}\nrequests: {}\n",
-        seats.len(),
-        seats.iter().sum::<u32>(),
+        connections.len(),
+        connections.iter().sum::<u32>(),
         each.join(" "),
         process.connections_total.load(Relaxed),
         process.requests.load(Relaxed),
@@ -130,15 +130,15 @@ pub(super) fn activity(call: &mut Call<'_>) -> Answer {
 }
 
 /// `show pools`
-pub(super) fn memory(call: &mut Call<'_>) -> Answer {
-    Ok(usage(&call.world))
+pub(super) fn memory(call: &mut Call<'_>) -> CommandResult {
+    Ok(usage(&call.generation))
 }
 
 /// A summary of the process's memory usage.
-pub fn usage(world: &World) -> String {
-    let idle = world.proxies.iter().flat_map(|proxy| &proxy.servers);
+pub fn usage(generation: &Generation) -> String {
+    let idle = generation.proxies.iter().flat_map(|proxy| &proxy.servers);
     let idle: u32 = idle.map(|server| server.idle.count()).sum();
-    let sessions = world.process.connections.load(Relaxed);
+    let sessions = generation.process.connections.load(Relaxed);
     let peak = sys::memory::peak().map_or_else(|| "unknown".to_owned(), |peak| peak.to_string());
     format!(
         "Process memory:\n  - client connections : {sessions}\n  - idle server connections : {idle}\nTotal: {peak} bytes at most.\n"
@@ -146,7 +146,7 @@ pub fn usage(world: &World) -> String {
 }
 
 /// `show fd`: the listening sockets. Connections are listed by `show sess`.
-pub(super) fn descriptors(call: &mut Call<'_>) -> Answer {
+pub(super) fn descriptors(call: &mut Call<'_>) -> CommandResult {
     let wanted = call.word(0).parse::<i32>().ok();
     let listeners = call.proxy.listeners();
     let mut out = String::new();
@@ -158,7 +158,7 @@ pub(super) fn descriptors(call: &mut Call<'_>) -> Answer {
         let has = |binds: &[haproxy_cfg::model::bind::Bind]| {
             binds.iter().any(|bind| bind.endpoints.contains(&listener.endpoint))
         };
-        let front = call.world.proxies.iter().find(|proxy| has(&proxy.config.binds));
+        let front = call.generation.proxies.iter().find(|proxy| has(&proxy.config.binds));
         let front = front.map_or("GLOBAL", |front| &front.config.name);
         let _ = writeln!(out, "{number:>7} : listener fe={front} {}", address(&listener.endpoint));
     }

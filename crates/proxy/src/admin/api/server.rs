@@ -5,51 +5,56 @@ use std::sync::{Arc, PoisonError};
 
 use balance::health::{Event, Order as HealthOrder, parse_weight};
 use haproxy_cfg::model::server::{Host, Port, Server};
-use proxy_core::state::{ProxyState, ServerState, Servers, World, health};
+use proxy_core::state::{Generation, ProxyState, ServerState, Servers, health};
 use proxy_io::lock::lock;
 
-use super::command::{Answer, Call};
+use super::command::{Call, CommandResult};
 use super::limit::is_named;
-use crate::admin::server_command::{self, Order};
+use crate::admin::server_command::{self, ServerCommand};
 
 /// The server that a command names.
-pub(super) struct Named {
+pub(super) struct ServerArgument {
     /// The index of its proxy in the configuration.
-    pub(super) at: usize,
+    pub(super) proxy_index: usize,
     pub(super) proxy: Arc<ProxyState>,
     /// Its index in the proxy's servers.
-    pub(super) place: usize,
+    pub(super) server_index: usize,
     pub(super) server: Arc<ServerState>,
 }
 
 /// Finds `backend/server`, each by name or `#id`.
-pub(super) fn find(call: &Call<'_>) -> Result<Named, String> {
-    find_in(&call.world, call.word(0))
+pub(super) fn find(call: &Call<'_>) -> Result<ServerArgument, String> {
+    find_in(&call.generation, call.word(0))
 }
 
 /// Like [`find`], for any argument.
-pub(super) fn find_in(world: &World, word: &str) -> Result<Named, String> {
+pub(super) fn find_in(generation: &Generation, word: &str) -> Result<ServerArgument, String> {
     let Some((backend, name)) = word.split_once('/').filter(|(_, name)| !name.is_empty()) else {
         return Err("Require 'backend/server'.\n".to_owned());
     };
-    let found = world.proxies.iter().position(|proxy| {
+    let found = generation.proxies.iter().position(|proxy| {
         proxy.config.kind.is_backend() && is_named(backend, proxy.config.id, &proxy.config.name)
     });
-    let at = found.ok_or("No such backend.\n")?;
-    let proxy = &world.proxies[at];
-    let place = proxy.servers.iter().position(|it| is_named(name, it.config.id, &it.config.name));
-    let place = place.ok_or("No such server.\n")?;
-    let server = Arc::clone(&proxy.servers[place]);
-    Ok(Named { at, proxy: Arc::clone(proxy), place, server })
+    let proxy_index = found.ok_or("No such backend.\n")?;
+    let proxy = &generation.proxies[proxy_index];
+    let index = proxy.servers.iter().position(|it| is_named(name, it.config.id, &it.config.name));
+    let index = index.ok_or("No such server.\n")?;
+    let server = Arc::clone(&proxy.servers[index]);
+    Ok(ServerArgument { proxy_index, proxy: Arc::clone(proxy), server_index: index, server })
 }
 
-impl Named {
-    fn obey(&self, call: &Call<'_>, order: HealthOrder) -> Answer {
-        let world = &call.world;
-        let leaves = matches!(order, HealthOrder::Maintain);
-        server_command::carry_out(world, &self.proxy, &self.server, Order::Health(order));
-        if leaves {
-            self.server.idle.empty();
+impl ServerArgument {
+    fn apply_command(&self, call: &Call<'_>, command: HealthOrder) -> CommandResult {
+        let generation = &call.generation;
+        let enters_maintenance = matches!(command, HealthOrder::Maintain);
+        server_command::execute(
+            generation,
+            &self.proxy,
+            &self.server,
+            ServerCommand::Health(command),
+        );
+        if enters_maintenance {
+            self.server.idle.clear();
         }
         Ok(String::new())
     }
@@ -57,23 +62,23 @@ impl Named {
     /// Calls `act` with the locked pool and the server's index in it.
     fn in_pool<T>(&self, act: impl FnOnce(&mut Servers, usize) -> T) -> Option<T> {
         let mut pool = lock(&self.proxy.pool);
-        let place = pool.find(self.place, |it| it.is(&self.server))?;
-        Some(act(&mut pool, place))
+        let index = pool.find(self.server_index, |it| it.is(&self.server))?;
+        Some(act(&mut pool, index))
     }
 
-    fn weigh(&self, call: &Call<'_>, text: &str) -> Answer {
+    fn set_weight(&self, call: &Call<'_>, text: &str) -> CommandResult {
         if text.is_empty() {
             return Err("Require <weight> or <weight%>.\n".to_owned());
         }
         let weight = parse_weight(text, self.server.config.weight)?;
-        let usual = self.server.config.weight;
-        let mut is_news = false;
-        let done = self.in_pool(|pool, place| {
-            let possible = pool.takes_weight(weight, usual);
+        let configured_weight = self.server.config.weight;
+        let mut usable_changed = false;
+        let done = self.in_pool(|pool, index| {
+            let possible = pool.takes_weight(weight, configured_weight);
             if possible {
                 let before = pool.usable();
-                pool.set_weight(place, weight);
-                is_news = pool.usable() != before;
+                pool.set_weight(index, weight);
+                usable_changed = pool.usable() != before;
             }
             possible
         });
@@ -84,36 +89,36 @@ impl Named {
             );
         }
         self.proxy.serve_queue();
-        if is_news {
-            health::align_backend(&call.world, &self.proxy, true);
+        if usable_changed {
+            health::sync_backend_outage(&call.generation, &self.proxy, true);
         }
         Ok(String::new())
     }
 
     /// Changes the server's settings, overriding those from the file.
     fn change(&self, call: &Call<'_>, change: impl FnOnce(&mut Server)) -> Result<(), String> {
-        let mut config = (*call.world.config).clone();
-        let mut proxy = (*config.proxies[self.at]).clone();
-        change(Arc::make_mut(&mut proxy.servers[self.place]));
-        config.proxies[self.at] = Arc::new(proxy);
-        call.change(config)
+        let mut config = (*call.generation.config).clone();
+        let mut proxy = (*config.proxies[self.proxy_index]).clone();
+        change(Arc::make_mut(&mut proxy.servers[self.server_index]));
+        config.proxies[self.proxy_index] = Arc::new(proxy);
+        call.apply(config)
     }
 }
 
 /// `get weight`
-pub(super) fn weight(call: &mut Call<'_>) -> Answer {
+pub(super) fn weight(call: &mut Call<'_>) -> CommandResult {
     let it = find(call)?;
-    let now = it.in_pool(|pool, place| pool.member(place).map_or(0, |member| member.weight));
+    let now = it.in_pool(|pool, index| pool.member(index).map_or(0, |member| member.weight));
     Ok(format!("{} (initial {})\n", now.unwrap_or(0), it.server.config.weight))
 }
 
 /// `set weight`
-pub(super) fn set_weight(call: &mut Call<'_>) -> Answer {
-    find(call)?.weigh(call, call.word(1))
+pub(super) fn set_weight(call: &mut Call<'_>) -> CommandResult {
+    find(call)?.set_weight(call, call.word(1))
 }
 
 /// `set maxconn server`
-pub(super) fn set_maxconn(call: &mut Call<'_>) -> Answer {
+pub(super) fn set_maxconn(call: &mut Call<'_>) -> CommandResult {
     let it = find(call)?;
     if call.word(1).is_empty() {
         return Err("Require <maxconn>.\n".to_owned());
@@ -121,52 +126,52 @@ pub(super) fn set_maxconn(call: &mut Call<'_>) -> Answer {
     let Ok(maxconn) = call.word(1).parse() else {
         return Err("maxconn string empty or preceded by garbage\n".to_owned());
     };
-    it.in_pool(|pool, place| pool.set_maxconn(place, maxconn));
+    it.in_pool(|pool, index| pool.set_maxconn(index, maxconn));
     it.proxy.serve_queue();
     Ok(String::new())
 }
 
 /// `disable server` and similar commands
-pub(super) fn obey(call: &Call<'_>, order: HealthOrder) -> Answer {
-    find(call)?.obey(call, order)
+pub(super) fn apply_command(call: &Call<'_>, command: HealthOrder) -> CommandResult {
+    find(call)?.apply_command(call, command)
 }
 
 /// `enable health`
-pub(super) fn enable_health(call: &mut Call<'_>) -> Answer {
+pub(super) fn enable_health(call: &mut Call<'_>) -> CommandResult {
     let it = find(call)?;
     match it.server.config.check.enabled {
-        true => it.obey(call, HealthOrder::Check(true)),
+        true => it.apply_command(call, HealthOrder::Check(true)),
         false => Err("Health check was not configured on this server, cannot enable.\n".to_owned()),
     }
 }
 
 /// `enable agent`
-pub(super) fn enable_agent(call: &mut Call<'_>) -> Answer {
+pub(super) fn enable_agent(call: &mut Call<'_>) -> CommandResult {
     let it = find(call)?;
     match it.server.config.check.agent {
-        Some(_) => it.obey(call, HealthOrder::Agent(true)),
+        Some(_) => it.apply_command(call, HealthOrder::Agent(true)),
         None => Err("Agent was not configured on this server, cannot enable.\n".to_owned()),
     }
 }
 
 /// `shutdown sessions server`
-pub(super) fn shutdown(call: &mut Call<'_>) -> Answer {
+pub(super) fn shutdown(call: &mut Call<'_>) -> CommandResult {
     let it = find(call)?;
-    server_command::carry_out(&call.world, &it.proxy, &it.server, Order::Shutdown);
+    server_command::execute(&call.generation, &it.proxy, &it.server, ServerCommand::Shutdown);
     Ok(String::new())
 }
 
 /// `set server`
-pub(super) fn set(call: &mut Call<'_>) -> Answer {
+pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
     let it = find(call)?;
-    let (value, version) = (call.word(2), call.world.config.global.written_for);
+    let (value, version) = (call.word(2), call.generation.config.global.written_for);
     let checked = || match it.server.config.check.enabled {
         true => Ok(()),
         false => Err("health checks are not enabled on this server\n"),
     };
     let wrong = |text: &str| Err(text.to_owned());
-    let order = match (call.word(1), value) {
-        ("weight", _) => return it.weigh(call, value),
+    let command = match (call.word(1), value) {
+        ("weight", _) => return it.set_weight(call, value),
         ("state", "ready") => HealthOrder::Ready,
         ("state", "drain") => HealthOrder::Drain,
         ("state", "maint") => HealthOrder::Maintain,
@@ -188,11 +193,13 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
         ("agent", "up") => HealthOrder::AgentUp,
         ("agent", "down") => HealthOrder::AgentDown,
         ("agent", _) => return wrong("'set server <srv> agent' expects 'up' or 'down'.\n"),
-        ("addr", _) => return move_to(call, &it, value, call.word(3), call.word(4)),
+        ("addr", _) => return set_address(call, &it, value, call.word(3), call.word(4)),
         ("check-port", _) => {
             checked()?;
             let port = Some(port(value)?).filter(|port| *port > 0);
-            it.change(call, |server| server.move_checks(port, server.check.address, version))?;
+            it.change(call, |server| {
+                server.override_check_address(port, server.check.address, version)
+            })?;
             return Ok(String::new());
         }
         ("check-addr", _) => {
@@ -203,15 +210,15 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
                 _ => None,
             };
             it.change(call, |server| {
-                server.move_checks(port.or(server.check.port), Some(address), version);
+                server.override_check_address(port.or(server.check.port), Some(address), version);
             })?;
             return Ok(String::new());
         }
         (word @ ("agent-addr" | "agent-port" | "agent-send"), _) => {
             return agent(call, &it, word, value);
         }
-        ("fqdn", _) => return rename(call, &it, value),
-        ("ssl", _) => return secure(call, &it, value),
+        ("fqdn", _) => return set_fqdn(call, &it, value),
+        ("ssl", _) => return set_ssl(call, &it, value),
         _ => {
             return wrong(
                 "usage: set server <backend>/<server> addr | agent | agent-addr | agent-port | agent-send | \
@@ -219,7 +226,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
             );
         }
     };
-    it.obey(call, order)
+    it.apply_command(call, command)
 }
 
 fn port(text: &str) -> Result<u16, String> {
@@ -233,7 +240,7 @@ fn address(text: &str) -> Result<IpAddr, String> {
 }
 
 /// `set server … agent-addr`, `agent-port`, `agent-send`
-fn agent(call: &Call<'_>, it: &Named, word: &str, value: &str) -> Answer {
+fn agent(call: &Call<'_>, it: &ServerArgument, word: &str, value: &str) -> CommandResult {
     let Some(mut agent) = it.server.config.check.agent.clone() else {
         return Err("agent checks are not enabled on this server\n".to_owned());
     };
@@ -252,7 +259,7 @@ fn agent(call: &Call<'_>, it: &Named, word: &str, value: &str) -> Answer {
 }
 
 /// `set server … fqdn`
-fn rename(call: &Call<'_>, it: &Named, name: &str) -> Answer {
+fn set_fqdn(call: &Call<'_>, it: &ServerArgument, name: &str) -> CommandResult {
     if name.is_empty() {
         return Err("set server <b>/<s> fqdn requires a FQDN.\n".to_owned());
     }
@@ -271,7 +278,7 @@ fn rename(call: &Call<'_>, it: &Named, name: &str) -> Answer {
 }
 
 /// `set server … ssl`
-fn secure(call: &Call<'_>, it: &Named, wanted: &str) -> Answer {
+fn set_ssl(call: &Call<'_>, it: &ServerArgument, wanted: &str) -> CommandResult {
     let on = match wanted {
         _ if it.server.config.added => {
             return Err("'set server <srv> ssl' not supported on dynamic servers\n".to_owned());
@@ -288,15 +295,21 @@ fn secure(call: &Call<'_>, it: &Named, wanted: &str) -> Answer {
     };
     // Unusable settings would break every later certificate change, and the start of the next worker.
     if on {
-        proxy_transport::tls::connecting(settings).map_err(|error| error + "\n")?;
+        proxy_transport::tls::new_connector(settings).map_err(|error| error + "\n")?;
     }
-    let version = call.world.config.global.written_for;
+    let version = call.generation.config.global.written_for;
     it.change(call, |server| server.switch_tls(on, version))?;
     Ok("server ssl setting updated.\n".to_owned())
 }
 
 /// `set server … addr`: changes only the server's address, with immediate effect.
-fn move_to(call: &Call<'_>, it: &Named, wanted: &str, word: &str, port: &str) -> Answer {
+fn set_address(
+    call: &Call<'_>,
+    it: &ServerArgument,
+    wanted: &str,
+    word: &str,
+    port: &str,
+) -> CommandResult {
     if wanted.is_empty() {
         let usage = "set server <b>/<s> addr requires an address and optionally a port.\n";
         return Err(usage.to_owned());
@@ -307,7 +320,7 @@ fn move_to(call: &Call<'_>, it: &Named, wanted: &str, word: &str, port: &str) ->
     let old_port = it.server.port();
     let mut now = it.server.address.write().unwrap_or_else(PoisonError::into_inner);
     let old_ip = now.map(|now| now.ip());
-    let mut said = if old_ip == Some(ip) {
+    let mut message = if old_ip == Some(ip) {
         "no need to change the addr".to_owned()
     } else {
         let old = old_ip.map_or_else(|| "(none)".to_owned(), |ip| ip.to_string());
@@ -319,22 +332,23 @@ fn move_to(call: &Call<'_>, it: &Named, wanted: &str, word: &str, port: &str) ->
         let offset = port.parse().ok().filter(|_| port.starts_with(['+', '-'])).map(Port::Offset);
         match offset.map_or_else(|| port.parse::<u16>(), |_| Ok(0)) {
             _ if offset.is_some_and(|offset| offset != it.server.config.address.port) => {
-                said += ", can't change <port> to a port map that differs from the 'server' line";
+                message +=
+                    ", can't change <port> to a port map that differs from the 'server' line";
             }
-            Ok(same) if same == old_port => said += ", no need to change the port",
+            Ok(same) if same == old_port => message += ", no need to change the port",
             Ok(other) => {
-                said += &format!(", port changed from '{old_port}' to '{port}'");
+                message += &format!(", port changed from '{old_port}' to '{port}'");
                 new_port = other;
             }
-            Err(_) => said += &format!(", problem converting port '{port}' to an int"),
+            Err(_) => message += &format!(", problem converting port '{port}' to an int"),
         }
     }
     *now = Some(SocketAddr::new(ip, new_port));
-    let mut overruled = lock(&it.server.overruled);
+    let mut overruled = lock(&it.server.overridden_address);
     *overruled = overruled.or(old_ip).filter(|before| *before != ip);
     drop((overruled, now));
-    it.server.idle.empty();
-    it.proxy.follow_address(&it.server);
-    health::tell(&call.world, &it.proxy, &it.server, Event::Resolved(true), None);
-    Ok(format!("{said} by 'stats socket command'\n"))
+    it.server.idle.clear();
+    it.proxy.update_ring_key(&it.server);
+    health::report_event(&call.generation, &it.proxy, &it.server, Event::Resolved(true), None);
+    Ok(format!("{message} by 'stats socket command'\n"))
 }

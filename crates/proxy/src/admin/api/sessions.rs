@@ -7,28 +7,28 @@ use std::time::Duration;
 
 use haproxy_cfg::model::proxy::Mode;
 use proxy_core::state::log::accept_date;
-use proxy_core::state::sessions::Served;
-use proxy_core::state::{ProxyState, ServerState, World};
+use proxy_core::state::sessions::SessionHandle;
+use proxy_core::state::{Generation, ProxyState, ServerState};
 use proxy_io::clock;
 use proxy_io::timer::Cancellation as _;
 
-use super::command::{Answer, Call};
+use super::command::{Call, CommandResult};
 use super::{limit, server};
 use crate::admin::stats::object::address;
 
 /// The connection that a call names: `0x1f`, as `show sess` gives it.
-fn named(call: &Call<'_>) -> Option<Arc<Served>> {
-    call.world.process.clients.get(number(call.word(0))?)
+fn named(call: &Call<'_>) -> Option<Arc<SessionHandle>> {
+    call.generation.process.clients.get(number(call.word(0))?)
 }
 
 /// The connections that this client may list. In HAProxy a prompt opened before a reload stays with the old worker.
 /// haproxy-ingress keeps one open for that reason, and terminates all sessions that it finds there.
-fn listed(call: &Call<'_>) -> Vec<Arc<Served>> {
-    let mut all = call.world.process.clients.all();
-    if let Some(&generation) = call.session.replaced.get()
+fn listed(call: &Call<'_>) -> Vec<Arc<SessionHandle>> {
+    let mut all = call.generation.process.clients.all();
+    if let Some(&generation_id) = call.session.replaced.get()
         && call.session.interactive
     {
-        all.retain(|served| served.is_older(generation));
+        all.retain(|handle| handle.is_older(generation_id));
     }
     all
 }
@@ -38,19 +38,19 @@ fn number(word: &str) -> Option<u64> {
 }
 
 /// The backend and the server of a session.
-fn place<'a>(
-    world: &'a World,
-    served: &Served,
+fn backend_and_server<'a>(
+    generation: &'a Generation,
+    handle: &SessionHandle,
 ) -> (Option<&'a ProxyState>, Option<&'a ServerState>) {
-    let at = served.at();
+    let at = handle.target();
     let server_of = |proxy: &ProxyState| proxy.servers.iter().position(|it| it.identity() == at);
-    let proxies = &mut world.proxies.iter();
+    let proxies = &mut generation.proxies.iter();
     let proxy = proxies.find(|proxy| proxy.identity() == at || server_of(proxy).is_some());
     let server = proxy.and_then(|proxy| Some(&*proxy.servers[server_of(proxy)?]));
     (proxy.map(|proxy| &**proxy), server)
 }
 
-fn word(mode: Mode) -> &'static str {
+fn mode_name(mode: Mode) -> &'static str {
     match mode {
         Mode::Http => "http",
         Mode::Tcp => "tcp",
@@ -69,9 +69,9 @@ struct Filter<'a> {
 
 impl<'a> Filter<'a> {
     /// Parses the filters. An unknown word is an error, because a script may terminate every session listed.
-    fn read(world: &'a World, words: &'a [String]) -> Result<Self, String> {
+    fn parse(generation: &'a Generation, words: &'a [String]) -> Result<Self, String> {
         let mut filter = Self::default();
-        let proxies = || world.proxies.iter().map(|it| &*it.config);
+        let proxies = || generation.proxies.iter().map(|it| &*it.config);
         let named =
             |name: &'a str| proxies().filter(move |it| limit::is_named(name, it.id, &it.name));
         let mut words = words.iter().map(String::as_str);
@@ -79,7 +79,7 @@ impl<'a> Filter<'a> {
         while let Some(word) = words.find(|word| !matches!(*word, "all" | "show-uri")) {
             match (word, words.next()) {
                 ("older", Some(age)) => {
-                    filter.older = limit::time(age, "s").map_err(|_| "Invalid age.\n")?;
+                    filter.older = limit::parse_duration(age, "s").map_err(|_| "Invalid age.\n")?;
                 }
                 ("frontend", Some(name)) => {
                     let found = named(name).find(|it| it.kind.is_frontend());
@@ -90,7 +90,7 @@ impl<'a> Filter<'a> {
                     filter.backend = Some(found.map(|it| &*it.name).ok_or("No such backend.\n")?);
                 }
                 ("server", Some(name)) => {
-                    filter.server = Some(server::find_in(world, name)?.server);
+                    filter.server = Some(server::find_in(generation, name)?.server);
                 }
                 _ => {
                     let known = "older <age>, frontend <name>, backend <name>, server <bk>/<srv>";
@@ -101,63 +101,64 @@ impl<'a> Filter<'a> {
         Ok(filter)
     }
 
-    fn takes(
+    fn matches(
         &self,
-        served: &Served,
+        handle: &SessionHandle,
         age: Duration,
         back: Option<&ProxyState>,
         server: Option<&ServerState>,
     ) -> bool {
         age >= self.older
-            && self.frontend.is_none_or(|name| *served.front.name == *name)
+            && self.frontend.is_none_or(|name| *handle.front.name == *name)
             && self.backend.is_none_or(|name| back.is_some_and(|it| *it.config.name == *name))
             && self.server.as_ref().is_none_or(|wanted| server.is_some_and(|it| it.is(wanted)))
     }
 }
 
 /// `show sess`: one line per connection, or the details of one connection.
-pub(super) fn show(call: &mut Call<'_>) -> Answer {
-    let whole = number(call.word(0)).is_some();
-    let filter = if whole { Filter::default() } else { Filter::read(&call.world, call.words)? };
+pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
+    let detailed = number(call.word(0)).is_some();
+    let filter =
+        if detailed { Filter::default() } else { Filter::parse(&call.generation, call.words)? };
     let all = match named(call) {
-        Some(served) if whole => vec![served],
-        None if whole => return Err("Session not found.\n".to_owned()),
+        Some(handle) if detailed => vec![handle],
+        None if detailed => return Err("Session not found.\n".to_owned()),
         _ => listed(call),
     };
     let mut out = String::new();
-    for served in all {
-        let (back, server) = place(&call.world, &served);
-        let age = Duration::from_millis(clock::tick().saturating_sub(served.since()));
-        if !filter.takes(&served, age, back, server) {
+    for handle in all {
+        let (back, server) = backend_and_server(&call.generation, &handle);
+        let age = Duration::from_millis(clock::tick().saturating_sub(handle.since()));
+        if !filter.matches(&handle, age, back, server) {
             continue;
         }
-        let protocol = match (served.front.mode, served.client().map(|it| it.ip())) {
+        let protocol = match (handle.front.mode, handle.client().map(|it| it.ip())) {
             (Mode::Udp, Some(IpAddr::V4(_))) => "udp4",
             (Mode::Udp, Some(IpAddr::V6(_))) => "udp6",
             (_, Some(IpAddr::V4(_))) => "tcpv4",
             (_, Some(IpAddr::V6(_))) => "tcpv6",
             (_, None) => "unix_stream",
         };
-        let client = match served.client() {
+        let client = match handle.client() {
             Some(client) => format!("{}:{}", client.ip(), client.port()),
             None => "unix:1".to_owned(),
         };
         let age = age.as_secs();
-        let (number, front) = (served.number, &served.front);
+        let (number, front) = (handle.number, &handle.front);
         let name = |proxy: &ProxyState| Arc::clone(&proxy.config.name);
         // Writing to a string cannot fail.
-        let _ = if whole {
+        let _ = if detailed {
             write!(
                 out,
                 "{number:#x}: [{}] proto={protocol} source={client}\n  frontend={} (id={} mode={})\n  \
                  backend={} (id={} mode={})\n  server={} (id={}) addr={}\n  age={age}s\n",
-                accept_date(clock::date(served.since())),
+                accept_date(clock::date(handle.since())),
                 front.name,
                 front.id,
-                word(front.mode),
+                mode_name(front.mode),
                 back.map_or_else(|| "<NONE>".into(), name),
                 back.map_or(-1, |back| i64::from(back.config.id)),
-                back.map_or("-", |back| word(back.config.mode)),
+                back.map_or("-", |back| mode_name(back.config.mode)),
                 server.map_or("<none>", |server| &server.config.name),
                 server.map_or(-1, |server| i64::from(server.config.id)),
                 server.map_or_else(|| "?".to_owned(), address),
@@ -171,7 +172,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
                 front.name,
                 back.map_or_else(|| "<NONE>".into(), name),
                 server.map_or("<none>", |server| &server.config.name),
-                word(front.mode),
+                mode_name(front.mode),
             )
         };
     }
@@ -179,13 +180,13 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
 }
 
 /// `shutdown session`
-pub(super) fn shutdown(call: &mut Call<'_>) -> Answer {
+pub(super) fn shutdown(call: &mut Call<'_>) -> CommandResult {
     if call.word(0).is_empty() {
         return Err("Session pointer expected (use 'show sess').\n".to_owned());
     }
     match named(call) {
-        Some(served) => {
-            served.cancel(b'K');
+        Some(handle) => {
+            handle.cancel(b'K');
             Ok(String::new())
         }
         None => Err("No such session (use 'show sess').\n".to_owned()),

@@ -10,46 +10,46 @@ use balance::health::{Outcome, Verdict};
 use haproxy_cfg::model::bind::{Endpoint, Level};
 use haproxy_cfg::model::server::Host;
 use proxy_core::build::restore::{configured, configured_checks};
-use proxy_core::build::{first_port, is_service};
+use proxy_core::build::{configured_port, is_srv_name};
 use proxy_core::state::log::Logger;
-use proxy_core::state::{ProxyState, ServerState, World};
+use proxy_core::state::{Generation, ProxyState, ServerState};
 use proxy_io::lock::lock;
 use proxy_transport::listen::address;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use super::command::{Answer, Call, DENIED};
+use super::command::{Call, CommandResult, DENIED};
 use super::limit::is_named;
 use super::talk::write;
 use crate::admin::stats::object::{Selection, objects};
-use crate::admin::stats::output::{self, Form};
+use crate::admin::stats::output::{self, OutputFormat};
 use crate::admin::stats::view::PoolView;
 use crate::admin::stats::{VERSION, name_servers};
 use crate::running::Notices;
 
 /// The output format that the arguments of `show info` and `show stat` request, and whether to add descriptions.
-fn form(words: &[String]) -> (Form, bool) {
+fn parse_format(words: &[String]) -> (OutputFormat, bool) {
     let has = |wanted: &str| words.iter().any(|word| word == wanted);
     let form = match (has("json"), has("typed")) {
-        (true, _) => Form::Json,
-        (false, true) => Form::Typed,
-        (false, false) => Form::Plain,
+        (true, _) => OutputFormat::Json,
+        (false, true) => OutputFormat::Typed,
+        (false, false) => OutputFormat::Plain,
     };
     (form, has("desc"))
 }
 
 /// `show info`
-pub(super) fn info(call: &mut Call<'_>) -> Answer {
-    let (form, about) = form(call.words);
+pub(super) fn info(call: &mut Call<'_>) -> CommandResult {
+    let (form, with_description) = parse_format(call.words);
     let precise = call.words.iter().any(|word| word == "float");
-    Ok(output::info(&call.world, form, about, precise))
+    Ok(output::info(&call.generation, form, with_description, precise))
 }
 
 /// `show stat [domain {proxy|resolvers}] [{iid|proxy} type sid] …`
-pub(super) fn statistics(call: &mut Call<'_>) -> Answer {
+pub(super) fn statistics(call: &mut Call<'_>) -> CommandResult {
     let words = match call.words {
         [domain, name, rest @ ..] if domain == "domain" => match &**name {
             "proxy" => rest,
-            "resolvers" => return Ok(name_servers::show(&call.world, form(rest).0)),
+            "resolvers" => return Ok(name_servers::show(&call.generation, parse_format(rest).0)),
             _ => return Err("Invalid statistics domain.\n".to_owned()),
         },
         [domain] if domain == "domain" => return Err("Invalid statistics domain.\n".to_owned()),
@@ -59,14 +59,14 @@ pub(super) fn statistics(call: &mut Call<'_>) -> Answer {
     let mut selection = Selection {
         up: has("up"),
         no_maintenance: has("no-maint"),
-        open: call.session.level > Level::User,
+        show_legends: call.session.level > Level::User,
         ..Selection::default()
     };
     if let [proxy, kinds, server, ..] = words {
         selection.proxy = match (proxy.parse::<i64>(), proxy.strip_prefix('#')) {
             (Ok(id), _) => u32::try_from(id).ok(),
             (_, Some(id)) => id.parse().ok(),
-            _ => match call.world.proxies.iter().find(|it| *it.config.name == **proxy) {
+            _ => match call.generation.proxies.iter().find(|it| *it.config.name == **proxy) {
                 Some(it) => Some(it.config.id),
                 None => return Err("No such proxy.\n".to_owned()),
             },
@@ -75,36 +75,36 @@ pub(super) fn statistics(call: &mut Call<'_>) -> Answer {
         selection.kinds = kinds.parse::<i64>().map_or(0, |kinds| (kinds & 0xff) as u8);
         selection.server = server.parse::<i64>().ok().and_then(|id| u32::try_from(id).ok());
     }
-    let (form, about) = form(words);
-    Ok(output::objects(objects(&call.world, &selection), form, about))
+    let (form, with_description) = parse_format(words);
+    Ok(output::objects(objects(&call.generation, &selection), form, with_description))
 }
 
 /// `show version`
-pub(super) fn version(_: &mut Call<'_>) -> Answer {
+pub(super) fn version(_: &mut Call<'_>) -> CommandResult {
     Ok(format!("{VERSION}\n"))
 }
 
 /// `show backend`
-pub(super) fn backends(call: &mut Call<'_>) -> Answer {
-    let backends = call.world.proxies.iter().filter(|proxy| proxy.config.kind.is_backend());
+pub(super) fn backends(call: &mut Call<'_>) -> CommandResult {
+    let backends = call.generation.proxies.iter().filter(|proxy| proxy.config.kind.is_backend());
     Ok(backends.fold("# name\n".to_owned(), |out, proxy| out + &proxy.config.name + "\n"))
 }
 
 /// `show cache`
-pub(super) fn caches(call: &mut Call<'_>) -> Answer {
-    let caches = call.world.config.caches.iter();
-    Ok(caches.filter_map(|it| Some(call.world.caches.get(&it.name)?.show())).collect())
+pub(super) fn caches(call: &mut Call<'_>) -> CommandResult {
+    let caches = call.generation.config.caches.iter();
+    Ok(caches.filter_map(|it| Some(call.generation.caches.get(&it.name)?.show())).collect())
 }
 
 /// `show cli level`
-pub(super) fn level(call: &mut Call<'_>) -> Answer {
+pub(super) fn level(call: &mut Call<'_>) -> CommandResult {
     Ok(format!("{}\n", call.session.level.word()))
 }
 
 /// `show cli sockets`
-pub(super) fn sockets(call: &mut Call<'_>) -> Answer {
+pub(super) fn sockets(call: &mut Call<'_>) -> CommandResult {
     let mut out = "# socket lvl processes\n".to_owned();
-    for bind in &call.world.config.global.api {
+    for bind in &call.generation.config.global.api {
         for endpoint in &bind.endpoints {
             let family = match endpoint {
                 Endpoint::Ip(std::net::SocketAddr::V4(_)) => "ipv4@",
@@ -120,7 +120,7 @@ pub(super) fn sockets(call: &mut Call<'_>) -> Answer {
 }
 
 /// `show errors`
-pub(super) fn errors(call: &mut Call<'_>) -> Answer {
+pub(super) fn errors(call: &mut Call<'_>) -> CommandResult {
     let (mut name, mut side) = (call.word(0), call.word(1));
     if matches!(name, "request" | "response") {
         (name, side) = ("", name);
@@ -129,7 +129,7 @@ pub(super) fn errors(call: &mut Call<'_>) -> Answer {
     if name == "-1" {
         name = "";
     }
-    let proxies = &call.world.proxies;
+    let proxies = &call.generation.proxies;
     let wanted = |proxy: &&Arc<ProxyState>| {
         name.is_empty() || *proxy.config.name == *name || proxy.config.id.to_string() == name
     };
@@ -141,9 +141,9 @@ pub(super) fn errors(call: &mut Call<'_>) -> Answer {
 }
 
 /// `show env`
-pub(super) fn environment(call: &mut Call<'_>) -> Answer {
+pub(super) fn environment(call: &mut Call<'_>) -> CommandResult {
     let wanted = call.word(0);
-    let all = call.world.config.environment.all(std::env::vars_os());
+    let all = call.generation.config.environment.all(std::env::vars_os());
     let shown = all.iter().filter(|(name, _)| wanted.is_empty() || *name == wanted);
     let lines: String =
         shown.map(|(name, value)| format!("{}={}\n", name.display(), value.display())).collect();
@@ -159,18 +159,18 @@ pub(super) fn has_flag(word: &str, flag: char) -> bool {
 }
 
 /// `show events`: lists the log rings, or shows one.
-pub(super) fn events(call: &mut Call<'_>) -> Answer {
+pub(super) fn events(call: &mut Call<'_>) -> CommandResult {
     match call.word(0) {
         "" => {
             let head = "Supported events sinks are listed below.\n".to_owned();
-            let names = call.world.logger().rings();
+            let names = call.generation.logger().rings();
             Ok(names
                 .iter()
                 .fold(head, |out, name| out + &format!("    {name:<10} : type=buffer\n")))
         }
         // Log lines contain client addresses, query strings and captured headers.
         _ if call.session.level < Level::Operator => Err(DENIED.to_owned()),
-        name => match call.world.logger().ring(name, 0) {
+        name => match call.generation.logger().ring(name, 0) {
             // `-n`: skip the existing lines.
             Some(_) if call.words.iter().any(|word| has_flag(word, 'n')) => Ok(String::new()),
             Some((lines, _)) => Ok(String::from_utf8_lossy(&lines).into_owned()),
@@ -187,42 +187,43 @@ pub(super) async fn follow<S: AsyncRead + AsyncWrite + Unpin>(
     timeout: Duration,
 ) -> io::Result<()> {
     let Some(name) = words.get(2) else { return Ok(()) };
-    let old = words.iter().any(|word| has_flag(word, 'n'));
-    let mut next = if old { logger.ring(name, usize::MAX).map_or(0, |(_, next)| next) } else { 0 };
+    let only_new = words.iter().any(|word| has_flag(word, 'n'));
+    let mut next =
+        if only_new { logger.ring(name, usize::MAX).map_or(0, |(_, next)| next) } else { 0 };
     loop {
-        let news = logger.ring_news().notified();
-        tokio::pin!(news);
-        news.as_mut().enable();
+        let notified = logger.ring_notify().notified();
+        tokio::pin!(notified);
+        notified.as_mut().enable();
         let Some((lines, after)) = logger.ring(name, next) else {
             return stream.write_all(b"No such event sink\n").await;
         };
         next = after;
         write(stream, &lines, timeout).await?;
         tokio::select! {
-            () = news => {}
+            () = notified => {}
             _ = stream.read_u8() => return Ok(()),
         }
     }
 }
 
 /// `show startup-logs`
-pub(super) fn startup(call: &mut Call<'_>) -> Answer {
-    Ok(format!("{}\n", lock(&call.world.process.extension::<Notices>().startup)))
+pub(super) fn startup(call: &mut Call<'_>) -> CommandResult {
+    Ok(format!("{}\n", lock(&call.generation.process.extension::<Notices>().startup)))
 }
 
 /// `show schema json`: the schema of `show info json` and `show stat json`.
-pub(super) fn schema(_: &mut Call<'_>) -> Answer {
+pub(super) fn schema(_: &mut Call<'_>) -> CommandResult {
     Ok(format!("{}\n", output::schema()))
 }
 
 /// The backend that the first argument names, or all backends without one.
-fn chosen<'a>(call: &'a Call<'_>) -> Result<Vec<&'a ProxyState>, String> {
+fn selected_backends<'a>(call: &'a Call<'_>) -> Result<Vec<&'a ProxyState>, String> {
     let wanted = call.word(0);
     let is_chosen = |proxy: &&ProxyState| {
         proxy.config.kind.is_backend()
             && (wanted.is_empty() || is_named(wanted, proxy.config.id, &proxy.config.name))
     };
-    let found: Vec<_> = call.world.proxies.iter().map(|it| &**it).filter(is_chosen).collect();
+    let found: Vec<_> = call.generation.proxies.iter().map(|it| &**it).filter(is_chosen).collect();
     if found.is_empty() && !wanted.is_empty() {
         Err("Can't find backend.\n".to_owned())
     } else {
@@ -237,39 +238,40 @@ pub(crate) const STATE_HEADER: &str = "# be_id be_name srv_id srv_name srv_addr 
     srv_check_port srv_check_addr srv_agent_addr srv_agent_port";
 
 /// `show servers state`
-pub(super) fn state(call: &mut Call<'_>) -> Answer {
-    let proxies = chosen(call)?;
+pub(super) fn state(call: &mut Call<'_>) -> CommandResult {
+    let proxies = selected_backends(call)?;
     let now = Time::from_millis(proxy_io::clock::tick());
     let mut out = format!("1\n{STATE_HEADER}\n");
     for proxy in proxies {
-        for (place, server) in proxy.servers.iter().enumerate() {
-            let seat = PoolView::of_server(proxy, place);
-            state_line(&mut out, proxy, server, place_of(server), seat.user_weight, now);
+        for (index, server) in proxy.servers.iter().enumerate() {
+            let view = PoolView::of_server(proxy, index);
+            state_line(&mut out, proxy, server, address_and_port(server), view.user_weight, now);
         }
     }
     Ok(out)
 }
 
 /// Serializes the server states for the next process: see [`proxy_core::build::restore`].
-pub(crate) fn states(world: &World) -> String {
+pub(crate) fn states(generation: &Generation) -> String {
     let mut out = format!(
         "1\n{STATE_HEADER} configured own configured_port ordered_ssl backup checks host\n"
     );
-    for proxy in &world.proxies {
+    for proxy in &generation.proxies {
         out.extend(haproxy_cfg::publication_line(&proxy.config));
-        for (place, server) in proxy.servers.iter().enumerate() {
-            let seat = PoolView::of_server(proxy, place);
+        for (index, server) in proxy.servers.iter().enumerate() {
+            let view = PoolView::of_server(proxy, index);
             // An offset would be mistaken for a port set by a command.
-            let at = (place_of(server).0, server.port().into());
+            let at = (address_and_port(server).0, server.port().into());
             // Omit the time, which always changes.
-            state_line(&mut out, proxy, server, at, seat.user_weight, Time::default());
+            state_line(&mut out, proxy, server, at, view.user_weight, Time::default());
             out.pop();
             let own = lock(&server.health).own_bits();
-            let port = first_port(&server.config);
-            let tls = u8::from(server.config.is_tls_ordered);
+            let port = configured_port(&server.config);
+            let tls = u8::from(server.config.is_tls_overridden);
             let backup = u8::from(server.config.backup);
             let host = server.config.renamed_from.as_deref().unwrap_or("-");
-            let checks = server.config.check.moved_from.map(|_| configured_checks(&server.config));
+            let checks =
+                server.config.check.configured_address.map(|_| configured_checks(&server.config));
             let (checks, address) = (checks.as_deref().unwrap_or("-"), configured(&server.config));
             // Writing to a string cannot fail.
             let _ = writeln!(out, " {address} {own} {port} {tls} {backup} {checks} {host}");
@@ -279,8 +281,9 @@ pub(crate) fn states(world: &World) -> String {
 }
 
 /// The address of a server, or a dash, and its port or offset. A negative offset is written as unsigned, as in HAProxy.
-fn place_of(server: &ServerState) -> (String, u32) {
-    let ip = server.own_address().map_or_else(|| "-".to_owned(), |at| at.ip().to_string());
+fn address_and_port(server: &ServerState) -> (String, u32) {
+    let ip =
+        server.address_without_client().map_or_else(|| "-".to_owned(), |at| at.ip().to_string());
     (ip, server.port_or_offset().cast_unsigned())
 }
 
@@ -299,16 +302,16 @@ fn state_line(
     // A server disabled in the configuration file is marked as paused, with or without checks.
     let check = check | if health.is_maintained() && health.admin() & 4 != 0 { 8 } else { 0 };
     // `_http._tcp.example.com` stands for the servers of an SRV record.
-    let target = lock(&server.target).clone();
+    let target = lock(&server.srv_target).clone();
     let target = target.filter(|host| !host.is_empty() && server.address().is_some());
     let (name, record) = match &config.address.host {
-        Host::Name(name, _) if is_service(name) => (target.as_deref().unwrap_or("-"), &**name),
+        Host::Name(name, _) if is_srv_name(name) => (target.as_deref().unwrap_or("-"), &**name),
         Host::Name(name, _) => (&**name, "-"),
         _ => ("-", "-"),
     };
     let or_dash =
         |ip: Option<std::net::IpAddr>| ip.map_or_else(|| "-".to_owned(), |ip| ip.to_string());
-    let told = config.check.agent.as_ref();
+    let agent_config = config.check.agent.as_ref();
     let tls = match &config.tls {
         _ if config.no_tls => -1,
         Some(tls) if tls.traffic => 1,
@@ -328,12 +331,12 @@ fn state_line(
         config.weight,
         now.since(health.changed()).as_secs(),
         health.check().number(),
-        u8::from(proxy.config.id_is_given),
-        u8::from(config.id_is_given),
+        u8::from(proxy.config.id_is_explicit),
+        u8::from(config.id_is_explicit),
         config.check.port.unwrap_or(0),
         or_dash(config.check.address),
-        or_dash(told.and_then(|agent| agent.address)),
-        told.map_or(0, |agent| agent.port),
+        or_dash(agent_config.and_then(|agent| agent.address)),
+        agent_config.map_or(0, |agent| agent.port),
     );
 }
 
@@ -349,11 +352,11 @@ fn numbers(verdict: &Verdict) -> (u8, u8) {
 }
 
 /// `show servers conn`
-pub(super) fn connections(call: &mut Call<'_>) -> Answer {
+pub(super) fn connections(call: &mut Call<'_>) -> CommandResult {
     use std::sync::atomic::Ordering::Relaxed;
-    let proxies = chosen(call)?;
+    let proxies = selected_backends(call)?;
     // Idle connections are counted for the process, not for each thread.
-    let threads = call.proxy.threads().len();
+    let threads = call.proxy.connections_per_thread().len();
     let others = " 0".repeat(threads.saturating_sub(1));
     let mut out = format!(
         "# bkname/svname bkid/svid addr port - purge_delay used_cur used_max need_est unsafe_nb \
@@ -362,7 +365,7 @@ pub(super) fn connections(call: &mut Call<'_>) -> Answer {
     for proxy in proxies {
         for server in &proxy.servers {
             let config = &server.config;
-            let (ip, port) = place_of(server);
+            let (ip, port) = address_and_port(server);
             let idle = server.idle.count();
             let _ = writeln!(
                 out,

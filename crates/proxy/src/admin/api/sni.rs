@@ -6,15 +6,15 @@ use std::fmt::Write as _;
 use haproxy_cfg::model::bind::ServerTls;
 use proxy_transport::tls;
 
-use super::command::{Answer, Call};
+use super::command::{Call, CommandResult};
 use super::limit;
 use super::pem_texts::date;
 
-const HEAD: &str = "# Frontend/Bind\tSNI\tNegative Filter\tType\tFilename\tNotAfter\tNotBefore\n";
+const HEADER: &str = "# Frontend/Bind\tSNI\tNegative Filter\tType\tFilename\tNotAfter\tNotBefore\n";
 
 /// `show ssl sni [-f <frontend>] [-A] [-t <offset>]`
-pub(super) fn show(call: &mut Call<'_>) -> Answer {
-    let config = &call.world.config;
+pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
+    let config = &call.generation.config;
     let mut fronts: Vec<_> = config.proxies.iter().filter(|it| it.kind.is_frontend()).collect();
     let (mut only_expired, mut when) = (false, sys::clock::unix_now());
     let mut words = call.words.iter().map(String::as_str);
@@ -30,7 +30,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
             }
             "-t" => {
                 let offset = words.next().ok_or("'-t' requires an offset argument!\n")?;
-                when = when.saturating_add(limit::time(offset, "s")?);
+                when = when.saturating_add(limit::parse_duration(offset, "s")?);
             }
             _ => {
                 let known = "only supports '-f', '-A' or '-t' options";
@@ -39,11 +39,11 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
         }
     }
     let expired_at = only_expired.then(|| i64::try_from(when.as_secs()).unwrap_or(i64::MAX));
-    let mut out = HEAD.to_owned();
+    let mut out = HEADER.to_owned();
     for front in fronts {
         for bind in &front.binds {
             let Some(settings) = &bind.tls else { continue };
-            let place = config.sources.outermost(bind.place);
+            let place = config.sources.outermost(bind.span);
             let file = config.sources.file(place.file).path().display();
             let line = format!("{}/{file}:{}", front.name, config.sources.location(place).line);
             rows(&mut out, &line, settings, expired_at);
@@ -77,9 +77,10 @@ fn rows(out: &mut String, line: &str, settings: &ServerTls, expired_at: Option<i
         let (path, end, start) =
             (certificate.path.display(), date(own.not_after), date(own.not_before));
         for name in names {
-            let but = if name.starts_with("*.") && !excluded.is_empty() { &excluded } else { "-" };
+            let exclusions =
+                if name.starts_with("*.") && !excluded.is_empty() { &excluded } else { "-" };
             // Writing to a string cannot fail.
-            let _ = writeln!(out, "{line}\t{name}\t{but}\t{kind}\t{path}\t{end}\t{start}");
+            let _ = writeln!(out, "{line}\t{name}\t{exclusions}\t{kind}\t{path}\t{end}\t{start}");
         }
     }
 }

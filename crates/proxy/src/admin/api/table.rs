@@ -8,7 +8,7 @@ use balance::hash::digest;
 use balance::stick::{Data, Key, KeyType, Removed, Row, Shown, Table};
 use haproxy_cfg::model::bind::Level;
 
-use super::command::{Answer, Call, DENIED};
+use super::command::{Call, CommandResult, DENIED};
 
 /// Selects table entries.
 enum Filter {
@@ -133,7 +133,7 @@ impl Filter {
 }
 
 /// `show table`
-pub(super) fn show(call: &mut Call<'_>) -> Answer {
+pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
     let now = Time::from_millis(proxy_io::clock::tick());
     let head = |name: &str, table: &Table| {
         let settings = table.settings();
@@ -142,11 +142,13 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
     };
     let name = call.word(0);
     if name.is_empty() {
-        let mut tables: Vec<_> = call.world.tables.iter().collect();
+        let mut tables: Vec<_> = call.generation.tables.iter().collect();
         tables.sort_by_key(|(name, _)| *name);
         return Ok(tables.into_iter().map(|(name, table)| head(name, table)).collect());
     }
-    let Some(table) = call.world.tables.get(name) else { return Err("No such table\n".to_owned()) };
+    let Some(table) = call.generation.tables.get(name) else {
+        return Err("No such table\n".to_owned());
+    };
     let filter = Filter::parse(table, &call.words[1..])?;
     // Keys can be client addresses, cookies and tokens.
     if call.session.level < Level::Operator {
@@ -162,7 +164,7 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
         return Ok(String::new());
     }
     let mut out = head(name, table);
-    let has_shard = call.world.config.global.written_for.is_at_least(2, 7);
+    let has_shard = call.generation.config.global.written_for.is_at_least(2, 7);
     for row in rows {
         line(&mut out, &row, has_shard);
     }
@@ -171,10 +173,10 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
 
 fn line(out: &mut String, row: &Row, has_shard: bool) {
     // HAProxy starts with the entry's memory address. We print a stable hash of the key.
-    let place = digest(&row.key) >> 16;
+    let entry_id = digest(&row.key) >> 16;
     let expires = row.expires.map_or(0, |left| left.as_millis());
     // Writing to a string cannot fail.
-    let _ = write!(out, "{place:#x}: key={} use={} exp={expires}", row.key, row.uses);
+    let _ = write!(out, "{entry_id:#x}: key={} use={} exp={expires}", row.key, row.uses);
     // Scripts count the columns.
     if has_shard {
         out.push_str(" shard=0");
@@ -201,7 +203,7 @@ fn line(out: &mut String, row: &Row, has_shard: bool) {
 fn named<'a>(call: &'a Call<'_>, usage: &str) -> Result<(Arc<Table>, &'a [String]), String> {
     match call.words {
         [] => Err(format!("Required arguments: {usage}\n")),
-        [name, rest @ ..] => match call.world.tables.get(&**name) {
+        [name, rest @ ..] => match call.generation.tables.get(&**name) {
             Some(table) => Ok((Arc::clone(table), rest)),
             None => Err("No such table\n".to_owned()),
         },
@@ -209,7 +211,7 @@ fn named<'a>(call: &'a Call<'_>, usage: &str) -> Result<(Arc<Table>, &'a [String
 }
 
 /// `clear table`
-pub(super) fn clear(call: &mut Call<'_>) -> Answer {
+pub(super) fn clear(call: &mut Call<'_>) -> CommandResult {
     let usage = "<table> \"data.<store_data_type>\" <operator> <value> or <table> key <key>";
     let (table, words) = named(call, usage)?;
     let now = Time::from_millis(proxy_io::clock::tick());
@@ -226,12 +228,12 @@ pub(super) fn clear(call: &mut Call<'_>) -> Answer {
             }
             Ok(String::new())
         }
-        Err(answer) => Err(answer),
+        Err(error) => Err(error),
     }
 }
 
 /// `set table`
-pub(super) fn set(call: &mut Call<'_>) -> Answer {
+pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
     let usage = "<table> key <key> [data.<store_data_type> <value>]*";
     let (table, words) = named(call, usage)?;
     let now = Time::from_millis(proxy_io::clock::tick());
@@ -239,7 +241,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
         [] => return Ok(String::new()),
         [word, key, values @ ..] if word == "key" => match Filter::key(&table, key) {
             Ok(key) => (key, values),
-            Err(answer) => return Err(answer),
+            Err(error) => return Err(error),
         },
         _ => return Err(format!("Required arguments: {usage}\n")),
     };

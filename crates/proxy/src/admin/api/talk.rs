@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use haproxy_cfg::model::bind::{Bind, Level};
 use proxy_core::filters::script;
-use proxy_core::state::Awaited;
+use proxy_core::state::StopBlocker;
 use sample::raw;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
@@ -18,12 +18,12 @@ use super::{command, handover, show};
 use crate::running::Running;
 
 /// The maximum length of a command or payload line, and of a whole payload, in bytes.
-const LONGEST_LINE: usize = 64 << 10;
-const LONGEST_PAYLOAD: usize = 64 << 20;
+const MAX_LINE: usize = 64 << 10;
+const MAX_PAYLOAD: usize = 64 << 20;
 /// Bytes that are read at once.
-const PIECE: usize = 16 << 10;
+const READ_SIZE: usize = 16 << 10;
 /// A client that is silent for this long after a `;` is assumed to be waiting for its responses.
-const PAUSE: Duration = Duration::from_millis(200);
+const SEMICOLON_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A client's connection.
 pub(super) enum Client {
@@ -44,7 +44,7 @@ pub(super) struct Session {
     /// `wait`: the condition to await before responding.
     pub(super) wait: Option<Wait>,
     /// `quit`
-    pub(super) over: bool,
+    pub(super) quit: bool,
     /// `set timeout cli`
     pub(super) timeout: Duration,
     /// `set severity-output`
@@ -52,7 +52,7 @@ pub(super) struct Session {
     /// `experimental-mode on`
     pub(super) experimental: bool,
     /// No empty line follows the current response, as in HAProxy.
-    pub(super) bare: bool,
+    pub(super) omit_blank_line: bool,
     /// The id of the generation created by the first reload since the client connected.
     pub(super) replaced: Arc<OnceLock<u64>>,
 }
@@ -66,11 +66,11 @@ impl Session {
             interactive: false,
             prompt: false,
             wait: None,
-            over: false,
+            quit: false,
             timeout,
             severity: Severity::None,
             experimental: false,
-            bare: false,
+            omit_blank_line: false,
             replaced: Arc::default(),
         }
     }
@@ -98,8 +98,8 @@ impl Severity {
     }
 
     /// Prefixes a response with its syslog severity. Data has none.
-    pub(super) fn mark(self, importance: Option<u8>, text: String) -> String {
-        let Some(number) = importance.filter(|_| !text.is_empty()) else { return text };
+    pub(super) fn prefix(self, level: Option<u8>, text: String) -> String {
+        let Some(number) = level.filter(|_| !text.is_empty()) else { return text };
         let word = match number {
             3 => "err",
             4 => "warning",
@@ -116,50 +116,50 @@ impl Severity {
 
 /// Serves a client until either side ends the session. A soft stop waits for that, except for a client that is idle at
 /// the prompt or follows a ring, which may last forever.
-pub(super) async fn talk(
+pub(super) async fn serve_client(
     client: Client,
-    awaited: Awaited,
+    awaited: StopBlocker,
     bind: &Bind,
     proxy: &dyn Running,
 ) -> io::Result<()> {
-    let timeout = proxy.world().config.global.api_timeout.unwrap_or(Duration::from_secs(10));
+    let timeout = proxy.generation().config.global.api_timeout.unwrap_or(Duration::from_secs(10));
     let word = bind.severity.as_deref().unwrap_or_default();
     let severity = Severity::from_word(word).unwrap_or_default();
-    let replaced = Arc::clone(&proxy.world().replaced);
+    let replaced = Arc::clone(&proxy.generation().replaced_by);
     let session = Session { severity, replaced, ..Session::new(bind.level, timeout) };
     match client {
         Client::Unix(mut stream) => {
             let mut input = Input::default();
             let line = input.commands(&mut stream, timeout).await?;
             if line.as_deref() == Some("_getsocks") && bind.expose_listeners {
-                return handover::give(stream, proxy).await;
+                return handover::send_listeners(stream, proxy).await;
             }
-            converse(&mut stream, input, line, session, Some(awaited), bind, proxy).await
+            command_loop(&mut stream, input, line, session, Some(awaited), bind, proxy).await
         }
         Client::Tcp(mut stream) => {
             let mut input = Input::default();
             let line = input.commands(&mut stream, timeout).await?;
-            converse(&mut stream, input, line, session, Some(awaited), bind, proxy).await
+            command_loop(&mut stream, input, line, session, Some(awaited), bind, proxy).await
         }
     }
 }
 
-async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
+async fn command_loop<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     mut input: Input,
     mut next: Option<String>,
     mut session: Session,
-    mut awaited: Option<Awaited>,
+    mut awaited: Option<StopBlocker>,
     bind: &Bind,
     proxy: &dyn Running,
 ) -> io::Result<()> {
     'lines: while let Some(line) = next.take().filter(|line| !is_http(line)) {
         // A prompt outlasts reloads, and its commands apply to the new configuration.
         if session.interactive {
-            let Some(level) = level_now(bind, proxy) else { break };
+            let Some(level) = current_level(bind, proxy) else { break };
             session.level = session.level.min(level);
         }
-        awaited.get_or_insert_with(|| Awaited::begin(&proxy.world().process));
+        awaited.get_or_insert_with(|| StopBlocker::new(&proxy.generation().process));
         // A payload belongs to the last command of its line.
         let (commands, payload) = match with_payload(&line) {
             Some((commands, end)) => {
@@ -177,20 +177,20 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             let payload = if commands.peek().is_none() { payload.as_deref() } else { None };
             let verb = words.first().map_or("", String::as_str);
             if verb == "show" || words.iter().take(2).eq(["del", "server"]) {
-                catch_up(proxy).await;
+                sync_threads(proxy).await;
             }
             // A client that follows a ring or waits must not keep alive a configuration that a reload replaces in the
             // meantime.
-            let mut answer = match words.as_slice() {
+            let mut response = match words.as_slice() {
                 [] if session.interactive => String::new(),
-                words if follows(one) && session.level >= Level::Operator => {
+                words if is_follow_command(one) && session.level >= Level::Operator => {
                     awaited = None;
-                    let process = Arc::clone(&proxy.world().process);
+                    let process = Arc::clone(&proxy.generation().process);
                     show::follow(stream, &process.logger, words, session.timeout).await?;
                     String::new()
                 }
-                words if let Some(name) = script::command::find(&proxy.world(), words) => {
-                    script::command::run(&proxy.world(), &name, words).await
+                words if let Some(name) = script::command::find(&proxy.generation(), words) => {
+                    script::command::run(&proxy.generation(), &name, words).await
                 }
                 words => command::run(words, payload, &mut session, proxy),
             };
@@ -198,28 +198,28 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
             if matches!(verb, "add" | "commit" | "del" | "set")
                 && words.get(1).is_some_and(|word| word == "ssl")
             {
-                catch_up(proxy).await;
+                sync_threads(proxy).await;
             }
             if let Some(wait) = session.wait.take() {
-                answer = wait.end(&mut session, proxy).await;
+                response = wait.run(&mut session, proxy).await;
             }
-            if session.over {
+            if session.quit {
                 break 'lines;
             }
-            if !answer.is_empty() && !answer.ends_with('\n') {
-                answer.push('\n');
+            if !response.is_empty() && !response.ends_with('\n') {
+                response.push('\n');
             }
-            if !std::mem::take(&mut session.bare) {
-                answer.push('\n');
+            if !std::mem::take(&mut session.omit_blank_line) {
+                response.push('\n');
             }
             // Send the prompt in the same write: some clients treat a trailing empty line as the end of the output.
             if session.prompt {
-                answer.push_str("> ");
+                response.push_str("> ");
             }
-            match write(stream, &raw::show(answer.as_bytes()), session.timeout).await {
+            match write(stream, &raw::show(response.as_bytes()), session.timeout).await {
                 // Scripts send commands and close, so continue. But a client that leaves during `show` or `wait` wants
                 // nothing more.
-                Err(error) if has_left(&error) && !matches!(verb, "show" | "wait") => {}
+                Err(error) if is_disconnect(&error) && !matches!(verb, "show" | "wait") => {}
                 written => written?,
             }
         }
@@ -241,7 +241,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// The level that the active configuration grants on the sockets of `bind`. `None`: it has none of these sockets.
-fn level_now(bind: &Bind, proxy: &dyn Running) -> Option<Level> {
+fn current_level(bind: &Bind, proxy: &dyn Running) -> Option<Level> {
     // The master's clients have no `stats socket` line.
     if bind.endpoints.is_empty() {
         return Some(bind.level);
@@ -249,25 +249,25 @@ fn level_now(bind: &Bind, proxy: &dyn Running) -> Option<Level> {
     let is_there = |line: &&Bind| {
         line.network == bind.network && line.endpoints.iter().any(|it| bind.endpoints.contains(it))
     };
-    proxy.world().config.global.api.iter().filter(is_there).map(|line| line.level).max()
+    proxy.generation().config.global.api.iter().filter(is_there).map(|line| line.level).max()
 }
 
-fn has_left(error: &io::Error) -> bool {
+fn is_disconnect(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
 }
 
 /// Waits briefly for the threads to finish their pending work. A thread counts a request after sending the response,
 /// and a client that has the response must find it counted and its server free. A hung thread must not block the
 /// operator.
-async fn catch_up(proxy: &dyn Running) {
-    const PATIENCE: Duration = Duration::from_millis(100);
+async fn sync_threads(proxy: &dyn Running) {
+    const TIMEOUT: Duration = Duration::from_millis(100);
     let (token, mut dropped) = mpsc::channel(1);
-    proxy.catch_up(token);
-    let _ = tokio::time::timeout(PATIENCE, dropped.recv()).await;
+    proxy.sync_threads(token);
+    let _ = tokio::time::timeout(TIMEOUT, dropped.recv()).await;
 }
 
 /// Whether a command streams output until the client sends something: `show events <ring> -w`.
-pub fn follows(command: &str) -> bool {
+pub fn is_follow_command(command: &str) -> bool {
     let mut words = command.split_ascii_whitespace();
     words.next() == Some("show")
         && words.next() == Some("events")
@@ -309,14 +309,14 @@ pub fn with_payload(line: &str) -> Option<(&str, &str)> {
 pub fn split<const N: usize>(text: &str, separators: [char; N]) -> impl Iterator<Item = &str> {
     let mut escaped = false;
     text.split(move |c| {
-        let is_border = separators.contains(&c) && !escaped;
+        let is_separator = separators.contains(&c) && !escaped;
         escaped = c == '\\' && !escaped;
-        is_border
+        is_separator
     })
 }
 
 /// The index of the last unescaped `;`.
-pub fn last_border(text: &[u8]) -> Option<usize> {
+pub fn last_separator(text: &[u8]) -> Option<usize> {
     let escapes = |at: usize| text[..at].iter().rev().take_while(|byte| **byte == b'\\').count();
     (0..text.len()).rfind(|at| text[*at] == b';' && escapes(*at) % 2 == 0)
 }
@@ -347,12 +347,12 @@ impl Input {
         timeout: Duration,
     ) -> io::Result<Option<String>> {
         while !self.bytes.contains(&b'\n') {
-            let is_long = self.bytes.len() > LONGEST_LINE;
+            let is_long = self.bytes.len() > MAX_LINE;
             // Leave part of a long line in the buffer, to show that more will follow.
-            let end = last_border(&self.bytes[..self.bytes.len() - usize::from(is_long)]);
+            let end = last_separator(&self.bytes[..self.bytes.len() - usize::from(is_long)]);
             if !self.ended && !is_long {
-                let patience = if end.is_some() { PAUSE } else { timeout };
-                if let Ok(filled) = tokio::time::timeout(patience, self.fill(stream)).await {
+                let read_timeout = if end.is_some() { SEMICOLON_TIMEOUT } else { timeout };
+                if let Ok(filled) = tokio::time::timeout(read_timeout, self.fill(stream)).await {
                     filled?;
                     continue;
                 }
@@ -382,7 +382,7 @@ impl Input {
             if self.ended {
                 return Ok(None);
             }
-            if self.bytes.len() > LONGEST_LINE {
+            if self.bytes.len() > MAX_LINE {
                 return Err(io::Error::from(io::ErrorKind::InvalidData));
             }
             match tokio::time::timeout(timeout, self.fill(stream)).await {
@@ -408,7 +408,7 @@ impl Input {
 
     /// Waits for more bytes, or for the end of input.
     async fn fill<S: AsyncRead + Unpin>(&mut self, stream: &mut S) -> io::Result<()> {
-        self.bytes.reserve(PIECE);
+        self.bytes.reserve(READ_SIZE);
         self.ended = stream.read_buf(&mut self.bytes).await? == 0;
         Ok(())
     }
@@ -427,7 +427,7 @@ impl Input {
             if line == end {
                 return Ok(payload);
             }
-            if payload.len() + line.len() > LONGEST_PAYLOAD {
+            if payload.len() + line.len() > MAX_PAYLOAD {
                 return Err(io::Error::from(io::ErrorKind::InvalidData));
             }
             payload.push_str(&line);
@@ -441,7 +441,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_and_commands_are_split_where_no_backslash_stands() {
+    fn words_and_commands_are_split_at_unescaped_separators() {
         assert_eq!(split(r"a b;c\;d", [';']).collect::<Vec<_>>(), ["a b", r"c\;d"]);
         assert_eq!(split("a\\ b\tc", [' ', '\t']).map(unescape).collect::<Vec<_>>(), ["a b", "c"]);
         assert_eq!(unescape(r"\\x"), r"\x");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Level;
 use haproxy_cfg::{Memory, Options};
-use proxy_core::state::{World, health};
+use proxy_core::state::{Generation, health};
 use proxy_io::lock::lock;
 use proxy_transport::listen::Listeners;
 
@@ -15,55 +15,55 @@ use super::talk::Session;
 use super::*;
 use crate::running::{Running, Token};
 
-struct Still {
-    world: Arc<World>,
+struct MockProxy {
+    generation: Arc<Generation>,
     /// The active configuration, which a reload may have replaced since.
-    in_force: Mutex<Config>,
+    active_config: Mutex<Config>,
     /// How often the threads were waited for.
     waits: Mutex<u32>,
 }
 
-impl Running for Still {
-    fn world(&self) -> Arc<World> {
-        Arc::clone(&self.world)
+impl Running for MockProxy {
+    fn generation(&self) -> Arc<Generation> {
+        Arc::clone(&self.generation)
     }
 
     fn listeners(&self) -> Listeners {
         Listeners::default()
     }
 
-    fn change(&self, _: Config, _: u64) -> bool {
+    fn try_apply(&self, _: Config, _: u64) -> bool {
         true
     }
 
-    fn amend(&self, change: &mut dyn FnMut(&mut Config)) -> Result<(), String> {
-        change(&mut lock(&self.in_force));
+    fn modify_config(&self, change: &mut dyn FnMut(&mut Config)) -> Result<(), String> {
+        change(&mut lock(&self.active_config));
         Ok(())
     }
 
-    fn threads(&self) -> Vec<u32> {
+    fn connections_per_thread(&self) -> Vec<u32> {
         vec![2, 0]
     }
 
-    fn catch_up(&self, _: Token) {
+    fn sync_threads(&self, _: Token) {
         *lock(&self.waits) += 1;
     }
 }
 
-fn proxy(text: &str) -> Still {
+fn proxy(text: &str) -> MockProxy {
     let path = PathBuf::from("h.cfg");
     let here = Memory::new().with(&path, text).with("ip.map", "10.0.0.0/8 a\n192.168.1.1 b c\n");
     let loaded = haproxy_cfg::load(&[path], &Options::default(), &here);
     let errors: Vec<_> = loaded.findings.iter().map(|it| it.message.as_str()).collect();
     let config = loaded.config.unwrap_or_else(|| panic!("{errors:?}"));
     let process = Arc::new(crate::new_process());
-    let world = Arc::new(World::new(Arc::new(config), process, None, 1));
-    let in_force = Mutex::new((*world.config).clone());
-    Still { world, in_force, waits: Mutex::default() }
+    let generation = Arc::new(Generation::new(Arc::new(config), process, None, 1));
+    let active_config = Mutex::new((*generation.config).clone());
+    MockProxy { generation, active_config, waits: Mutex::default() }
 }
 
 #[test]
-fn orders_for_certificates_wait_for_the_threads() {
+fn certificate_commands_wait_for_the_threads() {
     use std::io::Write as _;
     for (line, waits) in
         [("commit ssl cert a", 1), ("add ssl crt-list l a", 1), ("set weight b/s 2", 0)]
@@ -72,73 +72,73 @@ fn orders_for_certificates_wait_for_the_threads() {
         let (mut client, ours) = StdUnixStream::pair().unwrap();
         writeln!(client, "{line}").unwrap();
         client.shutdown(std::net::Shutdown::Write).unwrap();
-        proxy_io::runtime::runtime().unwrap().block_on(answer(ours, &proxy)).unwrap();
+        proxy_io::runtime::runtime().unwrap().block_on(serve_master_client(ours, &proxy)).unwrap();
         assert_eq!(*lock(&proxy.waits), waits, "{line}");
     }
 }
 
 #[test]
-fn an_order_that_comes_during_a_reload_does_not_undo_it() {
+fn a_command_during_a_reload_does_not_undo_it() {
     let front = "frontend f\n mode http\n bind 192.0.2.1:80\n";
     let before = proxy(front);
     let after = proxy(&format!("{front}backend new\n mode http\n"));
-    *lock(&before.in_force) = after.in_force.into_inner().unwrap();
-    assert_eq!(say(&before, Level::Admin, "shutdown frontend f"), "");
-    let config = lock(&before.in_force);
+    *lock(&before.active_config) = after.active_config.into_inner().unwrap();
+    assert_eq!(run_command(&before, Level::Admin, "shutdown frontend f"), "");
+    let config = lock(&before.active_config);
     let names = config.proxies.iter().map(|proxy| (&*proxy.name, proxy.binds.len()));
     assert_eq!(names.collect::<Vec<_>>(), [("f", 0), ("new", 0)]);
 }
 
 /// After two concurrent commands, the pool must agree with the server's final health state.
 #[test]
-fn servers_are_used_as_their_health_says_whoever_was_last() {
+fn concurrent_commands_keep_pool_and_health_consistent() {
     let proxy = proxy("backend b\n server s 192.0.2.1:80\n");
-    let back = &proxy.world.proxies[0];
+    let back = &proxy.generation.proxies[0];
     let server = &back.servers[0];
-    let meet = std::sync::Barrier::new(2);
-    let order = |order: balance::health::Order| {
-        let event = balance::health::Event::Order(order);
-        health::tell(&proxy.world, back, server, event, None);
+    let barrier = std::sync::Barrier::new(2);
+    let command = |command: balance::health::Order| {
+        let event = balance::health::Event::Order(command);
+        health::report_event(&proxy.generation, back, server, event, None);
     };
     use balance::health::Order::{Drain, Maintain, Ready};
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for _ in 0..5000 {
-                meet.wait();
-                order(Maintain);
-                meet.wait();
+                barrier.wait();
+                command(Maintain);
+                barrier.wait();
             }
         });
         for round in 0..5000 {
-            meet.wait();
-            order(Drain);
-            meet.wait();
+            barrier.wait();
+            command(Drain);
+            barrier.wait();
             let known = lock(&back.pool).member(0).map(|member| member.usable);
             assert_eq!(known, Some(lock(&server.health).usable()), "{round}");
-            order(Ready);
+            command(Ready);
         }
     });
 }
 
-fn say(proxy: &Still, level: Level, line: &str) -> String {
+fn run_command(proxy: &MockProxy, level: Level, line: &str) -> String {
     let mut session = Session::new(level, Duration::ZERO);
     let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
     command::run(&words, None, &mut session, proxy)
 }
 
 #[test]
-fn a_frontend_without_room_takes_nobody() {
+fn a_frontend_with_maxconn_zero_accepts_no_clients() {
     let proxy = proxy("frontend f\n mode http\n bind 192.0.2.1:80\n");
     let limit = || {
-        let table = say(&proxy, Level::User, "show stat f 1 -1");
+        let table = run_command(&proxy, Level::User, "show stat f 1 -1");
         table.lines().nth(1).and_then(|line| line.split(',').nth(6)).map(str::to_owned)
     };
-    assert_eq!(say(&proxy, Level::Admin, "set maxconn frontend f 7"), "");
+    assert_eq!(run_command(&proxy, Level::Admin, "set maxconn frontend f 7"), "");
     assert_eq!(limit().as_deref(), Some("7"));
-    assert_eq!(say(&proxy, Level::Admin, "set maxconn frontend f 0"), "");
+    assert_eq!(run_command(&proxy, Level::Admin, "set maxconn frontend f 0"), "");
     assert_eq!(limit().as_deref(), Some("0"));
-    let most = proxy.world.proxies[0].maxconn.load(std::sync::atomic::Ordering::Relaxed);
-    assert_eq!(most, proxy_core::state::NOBODY, "0 is no limit in the file");
+    let maxconn = proxy.generation.proxies[0].maxconn.load(std::sync::atomic::Ordering::Relaxed);
+    assert_eq!(maxconn, proxy_core::state::NO_CLIENTS, "0 is no limit in the file");
 }
 
 #[test]
@@ -148,32 +148,32 @@ fn a_payload_is_added_up_to_a_key_without_value() {
     let words = ["add", "map", "ip.map"].map(str::to_owned);
     let mut session = Session::new(Level::Admin, Duration::ZERO);
     let lines = "10.1.0.1 x\n10.1.0.2\n10.1.0.3 z\n";
-    let answer = command::run(&words, Some(lines), &mut session, &proxy);
-    assert_eq!(answer, "Missing value for key '10.1.0.2'.\n");
-    assert_eq!(say(&proxy, Level::User, "show map ip.map").lines().count(), 3);
+    let response = command::run(&words, Some(lines), &mut session, &proxy);
+    assert_eq!(response, "Missing value for key '10.1.0.2'.\n");
+    assert_eq!(run_command(&proxy, Level::User, "show map ip.map").lines().count(), 3);
 }
 
 #[test]
-fn who_began_to_replace_a_file_and_died_holds_up_nobody_else() {
+fn an_abandoned_transaction_does_not_block_other_files() {
     let proxy = proxy("global\n");
     let pem = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     for name in ["a", "b"] {
-        say(&proxy, Level::Admin, &format!("new ssl ca-file {name}"));
+        run_command(&proxy, Level::Admin, &format!("new ssl ca-file {name}"));
         let words = ["set", "ssl", "ca-file", name].map(str::to_owned);
         let mut session = Session::new(Level::Admin, Duration::ZERO);
-        let answer = command::run(&words, Some(pem), &mut session, &proxy);
-        assert_eq!(answer, format!("transaction created for CA {name}!\n"));
+        let response = command::run(&words, Some(pem), &mut session, &proxy);
+        assert_eq!(response, format!("transaction created for CA {name}!\n"));
     }
     for name in ["b", "a"] {
-        let answer = say(&proxy, Level::Admin, &format!("commit ssl ca-file {name}"));
-        assert_eq!(answer, format!("Committing {name}\nSuccess!\n"));
+        let response = run_command(&proxy, Level::Admin, &format!("commit ssl ca-file {name}"));
+        assert_eq!(response, format!("Committing {name}\nSuccess!\n"));
     }
 }
 
 #[track_caller]
-fn compare(proxy: &Still, talks: &[(&str, &str)]) {
-    for (line, answer) in talks {
-        assert_eq!(say(proxy, Level::Admin, line), *answer, "{line}");
+fn compare(proxy: &MockProxy, exchanges: &[(&str, &str)]) {
+    for (line, response) in exchanges {
+        assert_eq!(run_command(proxy, Level::Admin, line), *response, "{line}");
     }
 }
 
@@ -182,35 +182,35 @@ const OBJECTS: &str = include_str!("../stats/tests/objects.cfg");
 #[test]
 fn the_state_of_servers_is_written_as_haproxy_does() {
     let theirs = include_str!("../stats/tests/haproxy-2.6.12.state").trim_end();
-    let ours = say(&proxy(OBJECTS), Level::User, "show servers state");
+    let ours = run_command(&proxy(OBJECTS), Level::User, "show servers state");
     // The time since the last change varies between runs.
-    let still = |text: &str| {
+    let without_time = |text: &str| {
         let lines = text.trim_end().lines().map(|line| {
             let words = line.split(' ').enumerate();
             words.map(|(at, word)| if at == 9 { "T" } else { word }).collect::<Vec<_>>().join(" ")
         });
         lines.collect::<Vec<_>>()
     };
-    assert_eq!(still(&ours), still(theirs));
+    assert_eq!(without_time(&ours), without_time(theirs));
 }
 
 #[test]
-fn the_state_of_servers_tells_numbers_of_ones_own_and_srv_records() {
+fn server_state_shows_explicit_ids_and_srv_records() {
     let proxy = proxy(
         "defaults\n timeout client 1s\n timeout server 1s\n timeout connect 1s\n\
          resolvers r\n nameserver a 127.0.0.1:53\n\
          backend be\n id 70\n server a 127.0.0.1:1 id 9\n server b 127.0.0.1:2\n \
          server-template w 1 _http._tcp.example.com resolvers r init-addr none\n",
     );
-    let said = say(&proxy, Level::User, "show servers state");
-    let ends: Vec<_> = said.lines().skip(2).map(|line| line.splitn(16, ' ').last()).collect();
+    let text = run_command(&proxy, Level::User, "show servers state");
+    let ends: Vec<_> = text.lines().skip(2).map(|line| line.splitn(16, ' ').last()).collect();
     let expected =
         ["1 1 - 1 - 0 0 - - 0", "1 0 - 2 - 0 0 - - 0", "1 0 - 0 _http._tcp.example.com 0 0 - - 0"];
     assert_eq!(ends, expected.map(Some));
 }
 
 #[test]
-fn servers_obey_and_answer_as_haproxys_do() {
+fn server_commands_match_haproxy() {
     compare(
         &proxy(OBJECTS),
         &[
@@ -244,7 +244,7 @@ fn servers_obey_and_answer_as_haproxys_do() {
 }
 
 #[test]
-fn servers_that_are_added_are_judged_as_haproxy_does() {
+fn added_servers_are_validated_as_in_haproxy() {
     let proxy = proxy(
         "defaults\n timeout client 1s\n timeout server 1s\n timeout connect 1s\n\
          frontend f\n bind 127.0.0.1:21190\n acl full srv_sess_rate(be/named) gt 5\n default_backend be\n\
@@ -288,14 +288,14 @@ fn servers_that_are_added_are_judged_as_haproxy_does() {
 }
 
 #[test]
-fn answers_say_how_much_they_matter_to_who_asks() {
+fn responses_show_their_severity_on_request() {
     let proxy = proxy(OBJECTS);
     let mut session = Session::new(Level::Admin, Duration::ZERO);
-    let mut say = |line: &str| {
+    let mut run = |line: &str| {
         let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
         command::run(&words, None, &mut session, &proxy)
     };
-    for (line, answer) in [
+    for (line, response) in [
         ("set severity-output loud", "one of 'none', 'number', 'string' is a required argument\n"),
         ("set severity-output number", ""),
         ("get weight app/s9", "[3]: No such server.\n"),
@@ -309,12 +309,12 @@ fn answers_say_how_much_they_matter_to_who_asks() {
         ("set var proc.x fmt a%[int(3)]", ""),
         ("get var proc.x", "proc.x: type=str value=<a3>\n"),
     ] {
-        assert_eq!(say(line), answer, "{line}");
+        assert_eq!(run(line), response, "{line}");
     }
 }
 
 #[test]
-fn frontends_and_limits_answer_as_haproxys_do() {
+fn frontend_and_limit_commands_match_haproxy() {
     compare(
         &proxy(OBJECTS),
         &[
@@ -336,26 +336,29 @@ fn frontends_and_limits_answer_as_haproxys_do() {
 #[test]
 fn name_servers_have_statistics_too() {
     let proxy = proxy("resolvers r\n nameserver n1 127.0.0.1:5399\n");
-    let say = |line| say(&proxy, Level::User, line);
+    let run = |line| run_command(&proxy, Level::User, line);
     let head = "# id,pid,sent,send_error,valid,update,cname,cname_error,any_err,nx,timeout,refused,other,\
                 invalid,too_big,truncated,outdated,\n";
     let line = "n1,r,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,\n";
-    assert_eq!(say("show stat domain resolvers"), format!("{head}{line}"));
+    assert_eq!(run("show stat domain resolvers"), format!("{head}{line}"));
     let typed = "N.0.id:CGP:str:n1\nN.1.pid:CGP:str:r\nN.2.sent:MGP:u64:0\n";
-    assert!(say("show stat domain resolvers typed").starts_with(typed));
-    assert_eq!(say("show stat domain proxy"), say("show stat"));
-    assert_eq!(say("show stat domain dns"), "Invalid statistics domain.\n");
-    assert!(say("show resolvers r").contains("\n  snd_error:   0\n  valid:       0\n"));
+    assert!(run("show stat domain resolvers typed").starts_with(typed));
+    assert_eq!(run("show stat domain proxy"), run("show stat"));
+    assert_eq!(run("show stat domain dns"), "Invalid statistics domain.\n");
+    assert!(run("show resolvers r").contains("\n  snd_error:   0\n  valid:       0\n"));
 }
 
 #[test]
-fn levels_are_kept() {
+fn privilege_levels_are_enforced() {
     let proxy = proxy(OBJECTS);
-    assert_eq!(say(&proxy, Level::Operator, "set server app/s1 weight 1"), "Permission denied\n");
-    assert_eq!(say(&proxy, Level::User, "show env"), "Permission denied\n");
-    let hidden = say(&proxy, Level::User, "show stat");
+    assert_eq!(
+        run_command(&proxy, Level::Operator, "set server app/s1 weight 1"),
+        "Permission denied\n"
+    );
+    assert_eq!(run_command(&proxy, Level::User, "show env"), "Permission denied\n");
+    let hidden = run_command(&proxy, Level::User, "show stat");
     assert!(!hidden.contains("127.0.0.1:21181"));
-    assert!(say(&proxy, Level::Operator, "show stat").contains("127.0.0.1:21181"));
+    assert!(run_command(&proxy, Level::Operator, "show stat").contains("127.0.0.1:21181"));
 }
 
 #[test]
@@ -394,13 +397,14 @@ fn maps_and_acls_change_as_haproxys_do() {
 }
 
 #[test]
-fn a_reload_lets_nobody_commit_half_a_map() {
+fn a_partial_map_cannot_be_committed_after_a_reload() {
     let text =
         "frontend f\n mode http\n bind :80\n http-request set-header x %[src,map_ip(ip.map)]\n";
-    let reload = |old: Still| {
+    let reload = |old: MockProxy| {
         let new = proxy(text);
-        let (config, process) = (Arc::clone(&new.world.config), Arc::clone(&old.world.process));
-        Still { world: Arc::new(World::new(config, process, None, 2)), ..new }
+        let (config, process) =
+            (Arc::clone(&new.generation.config), Arc::clone(&old.generation.process));
+        MockProxy { generation: Arc::new(Generation::new(config, process, None, 2)), ..new }
     };
     let first = ("prepare map ip.map", "New version created: 1\n");
     let refused = ("commit map @1 ip.map", "Version number out of range.\n");
@@ -415,7 +419,7 @@ fn a_reload_lets_nobody_commit_half_a_map() {
 }
 
 #[test]
-fn stick_tables_answer_as_haproxys_do() {
+fn stick_table_commands_match_haproxy() {
     let proxy = proxy("backend st\n stick-table type ip size 1k expire 10m store conn_cnt,gpc0\n");
     compare(
         &proxy,
@@ -430,8 +434,10 @@ fn stick_tables_answer_as_haproxys_do() {
             ("show table st key 9.9.9.9", ""),
         ],
     );
-    assert!(say(&proxy, Level::Admin, "show table st data.gpc0 gt -1").contains("key=1.2.3.4"));
-    let shown = say(&proxy, Level::Admin, "show table st data.gpc0 eq 5");
+    assert!(
+        run_command(&proxy, Level::Admin, "show table st data.gpc0 gt -1").contains("key=1.2.3.4")
+    );
+    let shown = run_command(&proxy, Level::Admin, "show table st data.gpc0 eq 5");
     assert!(
         shown.contains(": key=1.2.3.4 use=0 exp=") && shown.contains(" gpc0=5 conn_cnt=0"),
         "{shown}"
@@ -444,46 +450,46 @@ fn stick_tables_answer_as_haproxys_do() {
 
 /// A partial line or payload may mean something different from the complete one.
 #[tokio::test]
-async fn what_is_cut_off_is_no_command() {
+async fn a_truncated_command_is_not_run() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let proxy = proxy(OBJECTS);
-    let bind = proxy.world.config.global.api[0].clone();
-    for (said, answers) in [
+    let bind = proxy.generation.config.global.api[0].clone();
+    for (text, answers) in [
         ("show cli level", false),
         ("show cli level <<\na\n", false),
         ("show cli level <<\na\n\n", true),
     ] {
         let (mut client, server) = tokio::net::UnixStream::pair().unwrap();
-        client.write_all(said.as_bytes()).await.unwrap();
+        client.write_all(text.as_bytes()).await.unwrap();
         client.shutdown().await.unwrap();
-        let mut answer = String::new();
-        let awaited = Awaited::begin(&proxy.world.process);
+        let mut response = String::new();
+        let awaited = StopBlocker::new(&proxy.generation.process);
         let (read, _) = tokio::join!(
-            client.read_to_string(&mut answer),
-            talk::talk(talk::Client::Unix(server), awaited, &bind, &proxy)
+            client.read_to_string(&mut response),
+            talk::serve_client(talk::Client::Unix(server), awaited, &bind, &proxy)
         );
         read.unwrap();
-        assert_eq!(!answer.is_empty(), answers, "{said:?}: {answer}");
+        assert_eq!(!response.is_empty(), answers, "{text:?}: {response}");
     }
 }
 
 /// End to end, over a socket whose client has shut down its write side.
 #[tokio::test]
-async fn a_client_that_has_said_all_gets_all_answers() {
+async fn a_half_closed_client_gets_all_responses() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let proxy = proxy(OBJECTS);
-    let bind = proxy.world.config.global.api[0].clone();
+    let bind = proxy.generation.config.global.api[0].clone();
     let (mut client, server) = tokio::net::UnixStream::pair().unwrap();
     client.write_all(b"show cli level;foo\\;bar\nshow backend\n").await.unwrap();
     client.shutdown().await.unwrap();
-    let mut answer = String::new();
-    let awaited = Awaited::begin(&proxy.world.process);
-    let (read, talked) = tokio::join!(
-        client.read_to_string(&mut answer),
-        talk::talk(talk::Client::Unix(server), awaited, &bind, &proxy)
+    let mut response = String::new();
+    let awaited = StopBlocker::new(&proxy.generation.process);
+    let (read, result) = tokio::join!(
+        client.read_to_string(&mut response),
+        talk::serve_client(talk::Client::Unix(server), awaited, &bind, &proxy)
     );
     read.unwrap();
-    talked.unwrap();
-    assert!(answer.starts_with("admin\n\nUnknown command"), "{answer}");
-    assert!(answer.ends_with("\n\n# name\napp\nempty\ndb\n\n"), "{answer}");
+    result.unwrap();
+    assert!(response.starts_with("admin\n\nUnknown command"), "{response}");
+    assert!(response.ends_with("\n\n# name\napp\nempty\ndb\n\n"), "{response}");
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, Level, TicketKeys};
 
-use super::command::{Answer, Call, DENIED};
+use super::command::{Call, CommandResult, DENIED};
 
 /// The distinct key files of the configuration. A file's index is its id. As in HAProxy, the last file has id 0.
 fn files(config: &Config) -> Vec<&TicketKeys> {
@@ -25,14 +25,14 @@ fn files(config: &Config) -> Vec<&TicketKeys> {
 /// The index of a file, given its id (`#0`) or its path.
 fn find(all: &[&TicketKeys], wanted: &str) -> Option<usize> {
     match wanted.strip_prefix('#') {
-        Some(number) => number.parse().ok().filter(|place| *place < all.len()),
+        Some(number) => number.parse().ok().filter(|index| *index < all.len()),
         None => all.iter().position(|keys| *keys.path == *wanted),
     }
 }
 
 /// `show tls-keys`: level `user` cannot see the keys.
-pub(super) fn show(call: &mut Call<'_>) -> Answer {
-    let all = files(&call.world.config);
+pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
+    let all = files(&call.generation.config);
     let wanted = call.word(0);
     if !wanted.is_empty() && call.session.level == Level::User {
         return Err(DENIED.to_owned());
@@ -44,27 +44,27 @@ pub(super) fn show(call: &mut Call<'_>) -> Answer {
         ),
     };
     let mut text = String::from(if wanted.is_empty() { "# id (file)\n" } else { "# id secret\n" });
-    let is_chosen = |place: &usize| chosen.is_none_or(|chosen| chosen == *place);
-    for (place, file) in all.iter().enumerate().filter(|(place, _)| is_chosen(place)) {
+    let is_chosen = |index: &usize| chosen.is_none_or(|chosen| chosen == *index);
+    for (index, file) in all.iter().enumerate().filter(|(index, _)| is_chosen(index)) {
         let mark = if wanted.is_empty() { "" } else { "# " };
-        let _ = writeln!(text, "{mark}{place} ({})", file.path);
+        let _ = writeln!(text, "{mark}{index} ({})", file.path);
         let keys = file.keys.iter().enumerate().filter(|_| !wanted.is_empty());
         for (number, key) in keys {
             let key = sample::in_base64(key);
-            let _ = writeln!(text, "{place}.{number} {}", String::from_utf8_lossy(&key));
+            let _ = writeln!(text, "{index}.{number} {}", String::from_utf8_lossy(&key));
         }
     }
     Ok(text)
 }
 
 /// `set ssl tls-key`: adds a key and drops the oldest one.
-pub(super) fn set(call: &mut Call<'_>) -> Answer {
+pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
     let (name, key) = (call.word(0), call.word(1));
     if name.is_empty() || key.is_empty() {
         let text = "'set ssl tls-key' expects a filename and the new TLS key in base64 encoding.\n";
         return Err(text.to_owned());
     }
-    let all = files(&call.world.config);
+    let all = files(&call.generation.config);
     let unknown = "'set ssl tls-key' unable to locate referenced filename\n";
     let file = all[find(&all, name).ok_or(unknown)?];
     let key = sample::base64(key.as_bytes());
@@ -73,7 +73,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
         return Err("'set ssl tls-key' received a key of wrong size.\n".to_owned());
     }
     let path = Arc::clone(&file.path);
-    call.proxy.amend(&mut |config| add(config, &path, &key))?;
+    call.proxy.modify_config(&mut |config| add(config, &path, &key))?;
     Ok("TLS ticket key updated!\n".to_owned())
 }
 

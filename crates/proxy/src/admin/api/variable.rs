@@ -7,15 +7,15 @@ use proxy_io::lock::lock;
 use sample::value::{Type, Value};
 use sample::variables::{Name, Scope};
 
-use super::command::{Answer, Call};
+use super::command::{Call, CommandResult};
 
 /// `get var`
-pub(super) fn get(call: &mut Call<'_>) -> Answer {
+pub(super) fn get(call: &mut Call<'_>) -> CommandResult {
     let full = call.word(0);
     if full.is_empty() {
         return Err("Missing process-wide variable identifier.\n".to_owned());
     }
-    let variables = lock(&call.world.variables);
+    let variables = lock(&call.generation.variables);
     let name =
         full.strip_prefix("proc.").map(|name| Name { scope: Scope::Process, name: name.into() });
     let Some(value) = name.and_then(|name| variables.get(&name).cloned()) else {
@@ -39,13 +39,13 @@ pub(super) fn get(call: &mut Call<'_>) -> Answer {
             .map(|byte| if (b' '..=b'~').contains(byte) { char::from(*byte) } else { '.' })
             .collect(),
     };
-    let answer = format!("{full}: type={kind} value=<{text}>\n");
-    call.session.bare = true;
-    Ok(answer)
+    let response = format!("{full}: type={kind} value=<{text}>\n");
+    call.session.omit_blank_line = true;
+    Ok(response)
 }
 
 /// `set var`: what `set-var` and `set-var-fmt` of `global` do.
-pub(super) fn set(call: &mut Call<'_>) -> Answer {
+pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
     let (keyword, rest) = match call.words {
         [] => return Err("Missing process-wide variable identifier.\n".to_owned()),
         [_, kind, rest @ ..] if kind == "fmt" => ("set-var-fmt", rest),
@@ -70,7 +70,7 @@ pub(super) fn set(call: &mut Call<'_>) -> Answer {
     let errors: String = errors.map(|finding| format!("{}\n", finding.message)).collect();
     match loaded.config {
         Some(config) if errors.is_empty() => {
-            call.world.set_variables(&config.global.variables);
+            call.generation.set_variables(&config.global.variables);
             Ok(String::new())
         }
         _ => Err(errors),

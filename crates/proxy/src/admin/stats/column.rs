@@ -8,7 +8,7 @@ use proxy_core::state::Counters;
 use super::object::{
     Kind, Object, average, downtime, last_session, requests, times_down, tracked, traffic_failures,
 };
-use super::value::{Value, number, of, positive, small, some, text};
+use super::value::{Value, gauge, number, of, positive, some, text};
 
 /// Describes a value that is only there because tools expect it.
 pub(super) const UNCOUNTED: &str = "Not counted by Standfast: always 0";
@@ -27,15 +27,15 @@ pub(super) struct Column {
     /// `u32`, `u64`, `s32`, `str`
     pub(super) kind: &'static str,
     /// Which objects have it.
-    pub(super) of: u8,
+    pub(super) object_kinds: u8,
     pub(super) read: fn(&Object<'_>) -> Value,
-    pub(super) about: &'static str,
+    pub(super) description: &'static str,
 }
 
 impl Column {
     /// The value of an object.
     pub(super) fn value(&self, object: &Object<'_>) -> Value {
-        if self.of & object.kind.bit() == 0 { Value::None } else { (self.read)(object) }
+        if self.object_kinds & object.kind.bit() == 0 { Value::None } else { (self.read)(object) }
     }
 
     /// The tags for this object: a backend's rates are gauges, and a server's `act` and `bck` are states.
@@ -52,11 +52,11 @@ const fn column(
     name: &'static str,
     tags: &'static str,
     kind: &'static str,
-    of: u8,
+    object_kinds: u8,
     read: fn(&Object<'_>) -> Value,
-    about: &'static str,
+    description: &'static str,
 ) -> Column {
-    Column { name, tags, kind, of, read, about }
+    Column { name, tags, kind, object_kinds, read, description }
 }
 
 /// All columns of HAProxy 2.6 before the `-`.
@@ -68,11 +68,11 @@ pub(super) static COLUMNS: [Column; 103] = [
         "Server or listener name, or FRONTEND or BACKEND"),
     column("qcur", "MGP", "u32", B | S, |o| of(o.pool().queued),
         "Requests currently queued for a server"),
-    column("qmax", "MMP", "u32", B | S, |o| small(&o.counters.queued_max),
+    column("qmax", "MMP", "u32", B | S, |o| gauge(&o.counters.queued_max),
         "Peak queue length"),
-    column("scur", "MGP", "u32", F | B | S | L, |o| small(&o.counters.sessions),
+    column("scur", "MGP", "u32", F | B | S | L, |o| gauge(&o.counters.sessions),
         "Current sessions"),
-    column("smax", "MMP", "u32", F | B | S | L, |o| small(&o.counters.sessions_max),
+    column("smax", "MMP", "u32", F | B | S | L, |o| gauge(&o.counters.sessions_max),
         "Peak concurrent sessions"),
     column("slim", "CLP", "u32", F | B | S | L, |o| some(o.limit()),
         "Session limit: maxconn, or fullconn for a backend"),
@@ -122,7 +122,7 @@ pub(super) static COLUMNS: [Column; 103] = [
         "Server or listener id"),
     column("throttle", "MaP", "u32", S, |o| some(o.health().and_then(|health| health.throttle)),
         "Percentage of the server's weight in effect during slowstart"),
-    column("lbtot", "MCP", "u64", B | S, |o| number(&o.counters.chosen),
+    column("lbtot", "MCP", "u64", B | S, |o| number(&o.counters.selections),
         "Selections by the balancing algorithm"),
     column("tracked", "CNS", "str", S, |o| o.server(tracked),
         "Tracked server (track)"),
@@ -132,7 +132,7 @@ pub(super) static COLUMNS: [Column; 103] = [
         "New sessions in the last second"),
     column("rate_lim", "CLP", "u32", F, |o| of(o.proxy.config.session_rate.unwrap_or(0)),
         "Limit on new sessions per second (rate-limit sessions)"),
-    column("rate_max", "MMP", "u32", F | B | S, |o| of(o.counters.session_rate.most()),
+    column("rate_max", "MMP", "u32", F | B | S, |o| of(o.counters.session_rate.max()),
         "Peak new sessions per second"),
     column("check_status", "MOP", "str", S, |o| o.check(|check| text(&check.status)),
         "Result of the last check; with * while the next one runs"),
@@ -156,7 +156,7 @@ pub(super) static COLUMNS: [Column; 103] = [
         "Times that traffic errors triggered on-error"),
     column("req_rate", "MRP", "u32", F, |o| of(o.counters.request_rate.read()),
         "Requests in the last second"),
-    column("req_rate_max", "MMP", "u32", F, |o| of(o.counters.request_rate.most()),
+    column("req_rate_max", "MMP", "u32", F, |o| of(o.counters.request_rate.max()),
         "Peak requests per second"),
     column("req_tot", "MCP", "u64", F | B | S, requests,
         "Total requests"),
@@ -208,17 +208,17 @@ pub(super) static COLUMNS: [Column; 103] = [
         "Consecutive failed agent checks needed to mark the server down"),
     column("agent_health", "CGS", "u32", S, |o| o.agent(|agent| of(agent.health)),
         "Agent check score: the server is up at rise or above"),
-    column("addr", "CGS", "str", S | L, |o| o.open_text(&o.address()),
+    column("addr", "CGS", "str", S | L, |o| o.legend_text(&o.address()),
         "Address and port; needs show-legends or level operator"),
-    column("cookie", "CNS", "str", B | S, |o| o.open_text(&o.cookie()),
+    column("cookie", "CNS", "str", B | S, |o| o.legend_text(&o.cookie()),
         "Cookie name, or a server's cookie value; needs show-legends or level operator"),
     column("mode", "CGS", "str", F | B | S | L, |o| text(if o.http() { "http" } else { "tcp" }),
         "tcp or http"),
-    column("algo", "CGS", "str", B, |o| o.open_text(o.proxy.config.balance.name),
+    column("algo", "CGS", "str", B, |o| o.legend_text(o.proxy.config.balance.name),
         "Balancing algorithm; needs show-legends or level operator"),
     column("conn_rate", "MRP", "u32", F, |o| of(o.counters.connection_rate.read()),
         "New connections in the last second"),
-    column("conn_rate_max", "MMP", "u32", F, |o| of(o.counters.connection_rate.most()),
+    column("conn_rate_max", "MMP", "u32", F, |o| of(o.counters.connection_rate.max()),
         "Peak new connections per second"),
     column("conn_tot", "MCP", "u64", F, |o| number(&o.counters.connections_total),
         "Total connections"),
@@ -242,22 +242,22 @@ pub(super) static COLUMNS: [Column; 103] = [
         "Idle connections to the server"),
     column("src_ilim", "CLP", "u32", S, |o| o.server(|server| some(u32::try_from(server.pool_max).ok())),
         "Limit on idle connections (pool-max-conn)"),
-    column("qtime_max", "MMP", "u32", B | S, |o| small(&o.counters.times.longest[0]),
+    column("qtime_max", "MMP", "u32", B | S, |o| gauge(&o.counters.times.longest[0]),
         "Maximum queue time, in milliseconds"),
-    column("ctime_max", "MMP", "u32", B | S, |o| small(&o.counters.times.longest[1]),
+    column("ctime_max", "MMP", "u32", B | S, |o| gauge(&o.counters.times.longest[1]),
         "Maximum connect time, in milliseconds"),
-    column("rtime_max", "MMP", "u32", B | S, |o| small(&o.counters.times.longest[2]),
+    column("rtime_max", "MMP", "u32", B | S, |o| gauge(&o.counters.times.longest[2]),
         "Maximum response time, in milliseconds"),
-    column("ttime_max", "MMP", "u32", B | S, |o| small(&o.counters.times.longest[3]),
+    column("ttime_max", "MMP", "u32", B | S, |o| gauge(&o.counters.times.longest[3]),
         "Maximum total request time, in milliseconds"),
     column("eint", "MCP", "u64", F | B | S | L, |o| number(&o.counters.internal_errors),
         "Internal errors"),
     column("idle_conn_cur", "MGP", "u32", S, |_| of(0u32), UNCOUNTED),
     column("safe_conn_cur", "MGP", "u32", S, |o| of(o.idle()),
         "Idle connections to the server"),
-    column("used_conn_cur", "MGP", "u32", S, |o| small(&o.counters.sessions),
+    column("used_conn_cur", "MGP", "u32", S, |o| gauge(&o.counters.sessions),
         "Sessions currently using the server"),
-    column("need_conn_est", "MGP", "u32", S, |o| small(&o.counters.sessions_max),
+    column("need_conn_est", "MGP", "u32", S, |o| gauge(&o.counters.sessions_max),
         "Peak concurrent sessions using the server"),
     column("uweight", "MaP", "u32", B | S, |o| of(o.pool().user_weight),
         "Weight without slowstart; for a backend, the sum over its servers"),
@@ -270,17 +270,17 @@ pub(super) static COLUMNS: [Column; 103] = [
 ];
 
 /// Bytes received from clients, and bytes sent to them.
-const TO_US: fn(&Counters) -> u64 = |it| it.bytes_in.load(Relaxed);
-const FROM_US: fn(&Counters) -> u64 = |it| it.bytes_out.load(Relaxed);
+const BYTES_IN: fn(&Counters) -> u64 = |it| it.bytes_in.load(Relaxed);
+const BYTES_OUT: fn(&Counters) -> u64 = |it| it.bytes_out.load(Relaxed);
 
 /// The value of HAProxy module counters that are not counted here: HTTP/2, splicing.
-fn nothing(_: &Object<'_>) -> Value {
+fn zero(_: &Object<'_>) -> Value {
     of(0)
 }
 
 /// The columns of [`MODULES`] that have real values.
 pub(super) fn counted_modules() -> impl Iterator<Item = &'static Column> {
-    MODULES.iter().filter(|column| column.about != UNCOUNTED)
+    MODULES.iter().filter(|column| column.description != UNCOUNTED)
 }
 
 /// The columns after the `-`: counters of HAProxy's modules. Byte counts are those of the messages.
@@ -292,19 +292,19 @@ pub(super) static MODULES: [Column; 24] = [
         "TLS sessions that were resumed"),
     column("ssl_failed_handshake", "MCP", "u64", F | B | S | L, |o| number(&o.counters.tls[2]),
         "TLS handshakes that failed"),
-    column("h2_headers_rcvd", "MCP", "u64", F | B, nothing, UNCOUNTED),
-    column("h2_data_rcvd", "MCP", "u64", F | B, nothing, UNCOUNTED),
-    column("h2_settings_rcvd", "MCP", "u64", F | B, nothing, UNCOUNTED),
-    column("h2_rst_stream_rcvd", "MCP", "u64", F | B, nothing, UNCOUNTED),
-    column("h2_goaway_rcvd", "MCP", "u64", F | B, nothing, UNCOUNTED),
-    column("h2_detected_conn_protocol_errors", "MCP", "u64", F | B, nothing, UNCOUNTED),
-    column("h2_detected_strm_protocol_errors", "MCP", "u64", F | B, nothing, UNCOUNTED),
-    column("h2_rst_stream_resp", "MCP", "u64", F | B, nothing, UNCOUNTED),
-    column("h2_goaway_resp", "MCP", "u64", F | B, nothing, UNCOUNTED),
-    column("h2_open_connections", "MGP", "u64", F | B, nothing, UNCOUNTED),
-    column("h2_backend_open_streams", "MGP", "u64", F | B, nothing, UNCOUNTED),
-    column("h2_total_connections", "MCP", "u64", F | B, nothing, UNCOUNTED),
-    column("h2_backend_total_streams", "MCP", "u64", F | B, nothing, UNCOUNTED),
+    column("h2_headers_rcvd", "MCP", "u64", F | B, zero, UNCOUNTED),
+    column("h2_data_rcvd", "MCP", "u64", F | B, zero, UNCOUNTED),
+    column("h2_settings_rcvd", "MCP", "u64", F | B, zero, UNCOUNTED),
+    column("h2_rst_stream_rcvd", "MCP", "u64", F | B, zero, UNCOUNTED),
+    column("h2_goaway_rcvd", "MCP", "u64", F | B, zero, UNCOUNTED),
+    column("h2_detected_conn_protocol_errors", "MCP", "u64", F | B, zero, UNCOUNTED),
+    column("h2_detected_strm_protocol_errors", "MCP", "u64", F | B, zero, UNCOUNTED),
+    column("h2_rst_stream_resp", "MCP", "u64", F | B, zero, UNCOUNTED),
+    column("h2_goaway_resp", "MCP", "u64", F | B, zero, UNCOUNTED),
+    column("h2_open_connections", "MGP", "u64", F | B, zero, UNCOUNTED),
+    column("h2_backend_open_streams", "MGP", "u64", F | B, zero, UNCOUNTED),
+    column("h2_total_connections", "MCP", "u64", F | B, zero, UNCOUNTED),
+    column("h2_backend_total_streams", "MCP", "u64", F | B, zero, UNCOUNTED),
     column("h1_open_connections", "MGP", "u64", F | B, |o| o.h1(|it| u64::from(it.sessions.load(Relaxed))),
         "Currently open HTTP sessions"),
     column("h1_open_streams", "MGP", "u64", F | B, |o| o.h1(|it| u64::from(it.sessions.load(Relaxed))),
@@ -313,12 +313,12 @@ pub(super) static MODULES: [Column; 24] = [
         "Total HTTP connections"),
     column("h1_total_streams", "MCP", "u64", F | B, |o| o.h1(|it| it.requests_total.load(Relaxed)),
         "Total HTTP requests"),
-    column("h1_bytes_in", "MCP", "u64", F | B, |o| o.h1(if o.kind == Kind::Backend { FROM_US } else { TO_US }),
+    column("h1_bytes_in", "MCP", "u64", F | B, |o| o.h1(if o.kind == Kind::Backend { BYTES_OUT } else { BYTES_IN }),
         "Bytes of messages received"),
-    column("h1_bytes_out", "MCP", "u64", F | B, |o| o.h1(if o.kind == Kind::Backend { TO_US } else { FROM_US }),
+    column("h1_bytes_out", "MCP", "u64", F | B, |o| o.h1(if o.kind == Kind::Backend { BYTES_IN } else { BYTES_OUT }),
         "Bytes of messages sent"),
-    column("h1_spliced_bytes_in", "MCP", "u64", F | B, nothing, UNCOUNTED),
-    column("h1_spliced_bytes_out", "MCP", "u64", F | B, nothing, UNCOUNTED),
+    column("h1_spliced_bytes_in", "MCP", "u64", F | B, zero, UNCOUNTED),
+    column("h1_spliced_bytes_out", "MCP", "u64", F | B, zero, UNCOUNTED),
 ];
 
 /// All columns with their positions. The `-` has none.

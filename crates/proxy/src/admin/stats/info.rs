@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use haproxy_cfg::model::Global;
 use proxy_core::body::compress::CompressionLimits;
-use proxy_core::state::{Process, World};
-use proxy_transport::tls::{SECURED, SECURED_EVER};
+use proxy_core::state::{Generation, Process};
+use proxy_transport::tls::{TLS_CONNECTIONS, TLS_CONNECTIONS_TOTAL};
 
 use super::column::UNCOUNTED;
-use super::value::{Value, count, number, of, small, text};
+use super::value::{Value, count, gauge, number, of, text};
 use crate::peers::board::sessions;
 use crate::running::node;
 
@@ -30,24 +30,24 @@ pub(super) struct Info<'a> {
 }
 
 impl<'a> Info<'a> {
-    pub(super) fn of(world: &'a World) -> Self {
-        let global = &world.config.global;
-        let open = world.proxies.iter().filter(|proxy| !proxy.paused.load(Relaxed));
+    pub(super) fn of(generation: &'a Generation) -> Self {
+        let global = &generation.config.global;
+        let open = generation.proxies.iter().filter(|proxy| !proxy.paused.load(Relaxed));
         let binds = open.flat_map(|proxy| &proxy.config.binds).chain(&global.api);
         let listeners = binds.map(|bind| bind.endpoints.len()).sum::<usize>();
         Self {
-            process: &world.process,
+            process: &generation.process,
             global,
-            threads: world.process.threads,
+            threads: generation.process.threads,
             listeners: u32::try_from(listeners).unwrap_or(u32::MAX),
-            bytes_out: proxy_core::state::activity::sent(world),
+            bytes_out: proxy_core::state::activity::sent(generation),
             seconds: proxy_io::clock::start().elapsed().as_secs(),
         }
     }
 }
 
 /// One line of `show info`.
-pub(super) struct Fact {
+pub(super) struct InfoField {
     /// HAProxy's field number. Some are skipped on Linux.
     pub(super) position: u32,
     pub(super) name: &'static str,
@@ -57,19 +57,19 @@ pub(super) struct Fact {
     /// The metric name after `haproxy_process_`, and whether it is a counter. An empty name is not exported.
     pub(super) metric: (&'static str, bool),
     pub(super) read: fn(&Info<'_>) -> Value,
-    pub(super) about: &'static str,
+    pub(super) description: &'static str,
 }
 
-const fn fact(
+const fn field(
     position: u32,
     name: &'static str,
     tags: &'static str,
     kind: &'static str,
     metric: (&'static str, bool),
     read: fn(&Info<'_>) -> Value,
-    about: &'static str,
-) -> Fact {
-    Fact { position, name, tags, kind, metric, read, about }
+    description: &'static str,
+) -> InfoField {
+    InfoField { position, name, tags, kind, metric, read, description }
 }
 
 pub(super) fn uptime(seconds: u64) -> String {
@@ -97,132 +97,132 @@ fn reused(process: &Process) -> u32 {
 
 /// All lines.
 #[rustfmt::skip]
-pub(super) static FACTS: &[Fact] = &[
-    fact(0, "Name", "POS", "str", ("", false), |_| text("HAProxy"),
+pub(super) static INFO_FIELDS: &[InfoField] = &[
+    field(0, "Name", "POS", "str", ("", false), |_| text("HAProxy"),
         "Product name, as HAProxy tools expect it"),
-    fact(1, "Version", "POS", "str", ("", false), |_| text(VERSION),
+    field(1, "Version", "POS", "str", ("", false), |_| text(VERSION),
         "Emulated HAProxy version, followed by the Standfast version"),
-    fact(2, "Release_date", "POS", "str", ("", false), |_| text(RELEASED),
+    field(2, "Release_date", "POS", "str", ("", false), |_| text(RELEASED),
         "Release date of this version"),
-    fact(3, "Nbthread", "CGS", "u32", ("nbthread", false), |i| of(i.threads),
+    field(3, "Nbthread", "CGS", "u32", ("nbthread", false), |i| of(i.threads),
         "Worker threads"),
-    fact(4, "Nbproc", "CGS", "u32", ("nbproc", false), |_| of(1u32),
+    field(4, "Nbproc", "CGS", "u32", ("nbproc", false), |_| of(1u32),
         "Always 1: there is one worker process"),
-    fact(5, "Process_num", "KGP", "u32", ("relative_process_id", false), |_| of(1u32),
+    field(5, "Process_num", "KGP", "u32", ("relative_process_id", false), |_| of(1u32),
         "Always 1: there is one worker process"),
-    fact(6, "Pid", "SGP", "u32", ("", false), |_| of(std::process::id()),
+    field(6, "Pid", "SGP", "u32", ("", false), |_| of(std::process::id()),
         "Process id of the worker"),
-    fact(7, "Uptime", "MDP", "str", ("", false), |i| text(&uptime(i.seconds)),
+    field(7, "Uptime", "MDP", "str", ("", false), |i| text(&uptime(i.seconds)),
         "Time since the start; a reload does not reset it"),
-    fact(8, "Uptime_sec", "MDP", "u32", ("uptime_seconds", false), |i| count(i.seconds),
+    field(8, "Uptime_sec", "MDP", "u32", ("uptime_seconds", false), |i| count(i.seconds),
         "Seconds since the start; a reload does not reset them"),
-    fact(9, "Memmax_MB", "CLP", "u32", ("", false), |i| count(i.process.memory.load(Relaxed)),
+    field(9, "Memmax_MB", "CLP", "u32", ("", false), |i| count(i.process.memory_limit_mb.load(Relaxed)),
         "Memory limit (-m), in megabytes"),
-    fact(10, "PoolAlloc_MB", "MGP", "u32", ("", false), |_| of(0u32), UNCOUNTED),
-    fact(11, "PoolUsed_MB", "MGP", "u32", ("", false), |_| of(0u32), UNCOUNTED),
-    fact(12, "PoolFailed", "MCP", "u32", ("pool_failures_total", true), |_| of(0u32), UNCOUNTED),
-    fact(13, "Ulimit-n", "CLP", "u32", ("max_fds", false), |_| count(descriptors()),
+    field(10, "PoolAlloc_MB", "MGP", "u32", ("", false), |_| of(0u32), UNCOUNTED),
+    field(11, "PoolUsed_MB", "MGP", "u32", ("", false), |_| of(0u32), UNCOUNTED),
+    field(12, "PoolFailed", "MCP", "u32", ("pool_failures_total", true), |_| of(0u32), UNCOUNTED),
+    field(13, "Ulimit-n", "CLP", "u32", ("max_fds", false), |_| count(descriptors()),
         "File descriptor limit"),
-    fact(14, "Maxsock", "CLP", "u32", ("max_sockets", false), |_| count(descriptors()),
+    field(14, "Maxsock", "CLP", "u32", ("max_sockets", false), |_| count(descriptors()),
         "Socket limit"),
-    fact(15, "Maxconn", "CLP", "u32", ("max_connections", false), |i| small(&i.process.maxconn),
+    field(15, "Maxconn", "CLP", "u32", ("max_connections", false), |i| gauge(&i.process.maxconn),
         "Limit on concurrent client connections"),
-    fact(16, "Hard_maxconn", "CLP", "u32", ("hard_max_connections", false), |i| small(&i.process.hard_maxconn),
+    field(16, "Hard_maxconn", "CLP", "u32", ("hard_max_connections", false), |i| gauge(&i.process.hard_maxconn),
         "Highest value that set maxconn global accepts"),
-    fact(17, "CurrConns", "MGP", "u32", ("current_connections", false), |i| small(&i.process.connections),
+    field(17, "CurrConns", "MGP", "u32", ("current_connections", false), |i| gauge(&i.process.connections),
         "Current client connections"),
-    fact(18, "CumConns", "MCP", "u32", ("connections_total", true), |i| number(&i.process.connections_total),
+    field(18, "CumConns", "MCP", "u32", ("connections_total", true), |i| number(&i.process.connections_total),
         "Total connections"),
-    fact(19, "CumReq", "MCP", "u32", ("requests_total", true), |i| number(&i.process.requests),
+    field(19, "CumReq", "MCP", "u32", ("requests_total", true), |i| number(&i.process.requests),
         "Total requests"),
-    fact(20, "MaxSslConns", "MMP", "u32", ("max_ssl_connections", false), |i| of(i.global.max_tls_connections.unwrap_or(0)),
+    field(20, "MaxSslConns", "MMP", "u32", ("max_ssl_connections", false), |i| of(i.global.max_tls_connections.unwrap_or(0)),
         "Limit on concurrent TLS connections (maxsslconn); 0 means unlimited"),
-    fact(21, "CurrSslConns", "MGP", "u32", ("current_ssl_connections", false), |_| small(&SECURED),
+    field(21, "CurrSslConns", "MGP", "u32", ("current_ssl_connections", false), |_| gauge(&TLS_CONNECTIONS),
         "Current TLS connections"),
-    fact(22, "CumSslConns", "MCP", "u32", ("ssl_connections_total", true), |_| number(&SECURED_EVER),
+    field(22, "CumSslConns", "MCP", "u32", ("ssl_connections_total", true), |_| number(&TLS_CONNECTIONS_TOTAL),
         "Total TLS connections"),
-    fact(23, "Maxpipes", "CLP", "u32", ("max_pipes", false), |_| of(0u32), UNCOUNTED),
-    fact(24, "PipesUsed", "MGP", "u32", ("pipes_used_total", true), |_| of(0u32), UNCOUNTED),
-    fact(25, "PipesFree", "MGP", "u32", ("pipes_free_total", true), |_| of(0u32), UNCOUNTED),
-    fact(26, "ConnRate", "MRP", "u32", ("current_connection_rate", false), |i| of(i.process.connection_rate.read()),
+    field(23, "Maxpipes", "CLP", "u32", ("max_pipes", false), |_| of(0u32), UNCOUNTED),
+    field(24, "PipesUsed", "MGP", "u32", ("pipes_used_total", true), |_| of(0u32), UNCOUNTED),
+    field(25, "PipesFree", "MGP", "u32", ("pipes_free_total", true), |_| of(0u32), UNCOUNTED),
+    field(26, "ConnRate", "MRP", "u32", ("current_connection_rate", false), |i| of(i.process.connection_rate.read()),
         "New connections in the last second"),
-    fact(27, "ConnRateLimit", "CLP", "u32", ("limit_connection_rate", false), |i| small(&i.process.rate_limits[0]),
+    field(27, "ConnRateLimit", "CLP", "u32", ("limit_connection_rate", false), |i| gauge(&i.process.rate_limits[0]),
         "Limit on new connections per second (maxconnrate)"),
-    fact(28, "MaxConnRate", "MMP", "u32", ("max_connection_rate", false), |i| of(i.process.connection_rate.most()),
+    field(28, "MaxConnRate", "MMP", "u32", ("max_connection_rate", false), |i| of(i.process.connection_rate.max()),
         "Peak new connections per second"),
-    fact(29, "SessRate", "MRP", "u32", ("current_session_rate", false), |i| of(i.process.session_rate.read()),
+    field(29, "SessRate", "MRP", "u32", ("current_session_rate", false), |i| of(i.process.session_rate.read()),
         "New sessions in the last second"),
-    fact(30, "SessRateLimit", "CLP", "u32", ("limit_session_rate", false), |i| small(&i.process.rate_limits[1]),
+    field(30, "SessRateLimit", "CLP", "u32", ("limit_session_rate", false), |i| gauge(&i.process.rate_limits[1]),
         "Limit on new sessions per second (maxsessrate)"),
-    fact(31, "MaxSessRate", "MRP", "u32", ("max_session_rate", false), |i| of(i.process.session_rate.most()),
+    field(31, "MaxSessRate", "MRP", "u32", ("max_session_rate", false), |i| of(i.process.session_rate.max()),
         "Peak new sessions per second"),
-    fact(32, "SslRate", "MRP", "u32", ("current_ssl_rate", false), |i| of(i.process.tls_rate.read()),
+    field(32, "SslRate", "MRP", "u32", ("current_ssl_rate", false), |i| of(i.process.tls_rate.read()),
         "New TLS connections in the last second"),
-    fact(33, "SslRateLimit", "CLP", "u32", ("limit_ssl_rate", false), |i| small(&i.process.rate_limits[2]),
+    field(33, "SslRateLimit", "CLP", "u32", ("limit_ssl_rate", false), |i| gauge(&i.process.rate_limits[2]),
         "Limit on new TLS connections per second (maxsslrate)"),
-    fact(34, "MaxSslRate", "MMP", "u32", ("max_ssl_rate", false), |i| of(i.process.tls_rate.most()),
+    field(34, "MaxSslRate", "MMP", "u32", ("max_ssl_rate", false), |i| of(i.process.tls_rate.max()),
         "Peak new TLS connections per second"),
-    fact(35, "SslFrontendKeyRate", "MGP", "u32", ("current_frontend_ssl_key_rate", false), |i| of(i.process.key_rate.read()),
+    field(35, "SslFrontendKeyRate", "MGP", "u32", ("current_frontend_ssl_key_rate", false), |i| of(i.process.key_rate.read()),
         "Full handshakes with clients in the last second"),
-    fact(36, "SslFrontendMaxKeyRate", "MMP", "u32", ("max_frontend_ssl_key_rate", false), |i| of(i.process.key_rate.most()),
+    field(36, "SslFrontendMaxKeyRate", "MMP", "u32", ("max_frontend_ssl_key_rate", false), |i| of(i.process.key_rate.max()),
         "Peak full handshakes with clients per second"),
-    fact(37, "SslFrontendSessionReuse_pct", "MGP", "u32", ("frontend_ssl_reuse", false), |i| of(reused(i.process)),
+    field(37, "SslFrontendSessionReuse_pct", "MGP", "u32", ("frontend_ssl_reuse", false), |i| of(reused(i.process)),
         "Percentage of TLS clients in the last second that resumed a session"),
-    fact(38, "SslBackendKeyRate", "MRP", "u32", ("current_backend_ssl_key_rate", false), |_| of(0u32), UNCOUNTED),
-    fact(39, "SslBackendMaxKeyRate", "MMP", "u32", ("max_backend_ssl_key_rate", false), |_| of(0u32), UNCOUNTED),
-    fact(40, "SslCacheLookups", "MCP", "u32", ("ssl_cache_lookups_total", true), |_| of(0u32), UNCOUNTED),
-    fact(41, "SslCacheMisses", "MCP", "u32", ("ssl_cache_misses_total", true), |_| of(0u32), UNCOUNTED),
-    fact(42, "CompressBpsIn", "MRP", "u32", ("http_comp_bytes_in_total", true), |i| of(i.process.extension::<CompressionLimits>().read()[0]),
+    field(38, "SslBackendKeyRate", "MRP", "u32", ("current_backend_ssl_key_rate", false), |_| of(0u32), UNCOUNTED),
+    field(39, "SslBackendMaxKeyRate", "MMP", "u32", ("max_backend_ssl_key_rate", false), |_| of(0u32), UNCOUNTED),
+    field(40, "SslCacheLookups", "MCP", "u32", ("ssl_cache_lookups_total", true), |_| of(0u32), UNCOUNTED),
+    field(41, "SslCacheMisses", "MCP", "u32", ("ssl_cache_misses_total", true), |_| of(0u32), UNCOUNTED),
+    field(42, "CompressBpsIn", "MRP", "u32", ("http_comp_bytes_in_total", true), |i| of(i.process.extension::<CompressionLimits>().read()[0]),
         "Bytes before compression, in the last second"),
-    fact(43, "CompressBpsOut", "MRP", "u32", ("http_comp_bytes_out_total", true), |i| of(i.process.extension::<CompressionLimits>().read()[1]),
+    field(43, "CompressBpsOut", "MRP", "u32", ("http_comp_bytes_out_total", true), |i| of(i.process.extension::<CompressionLimits>().read()[1]),
         "Bytes after compression, in the last second"),
-    fact(44, "CompressBpsRateLim", "CLP", "u32", ("limit_http_comp", false), |i| of(i.process.extension::<CompressionLimits>().most.load(Relaxed).saturating_mul(1024)),
+    field(44, "CompressBpsRateLim", "CLP", "u32", ("limit_http_comp", false), |i| of(i.process.extension::<CompressionLimits>().max_rate.load(Relaxed).saturating_mul(1024)),
         "Limit on bytes compressed per second (maxcomprate)"),
-    fact(45, "ZlibMemUsage", "MGP", "u32", ("current_zlib_memory", false), |_| Value::None,
+    field(45, "ZlibMemUsage", "MGP", "u32", ("current_zlib_memory", false), |_| Value::None,
         "Not counted by Standfast"),
-    fact(46, "MaxZlibMemUsage", "CLP", "u32", ("max_zlib_memory", false), |_| Value::None,
+    field(46, "MaxZlibMemUsage", "CLP", "u32", ("max_zlib_memory", false), |_| Value::None,
         "Not counted by Standfast"),
-    fact(47, "Tasks", "MGP", "u32", ("current_tasks", false), |i| of(i.process.connections.load(Relaxed) + i.listeners),
+    field(47, "Tasks", "MGP", "u32", ("current_tasks", false), |i| of(i.process.connections.load(Relaxed) + i.listeners),
         "Client connections plus listening sockets"),
-    fact(48, "Run_queue", "MGP", "u32", ("current_run_queue", false), |_| of(0u32), UNCOUNTED),
-    fact(49, "Idle_pct", "MaP", "u32", ("idle_time_percent", false), |i| of(i.process.activity.idle()),
+    field(48, "Run_queue", "MGP", "u32", ("current_run_queue", false), |_| of(0u32), UNCOUNTED),
+    field(49, "Idle_pct", "MaP", "u32", ("idle_time_percent", false), |i| of(i.process.activity.idle()),
         "Percentage of the last second that threads were idle"),
-    fact(50, "node", "COS", "str", ("", false), |i| text(&node(i.global)),
+    field(50, "node", "COS", "str", ("", false), |i| text(&node(i.global)),
         "Value of node in the global section, or the host name"),
-    fact(51, "description", "COS", "str", ("", false), |i| i.global.description.as_deref().map_or(Value::None, text),
+    field(51, "description", "COS", "str", ("", false), |i| i.global.description.as_deref().map_or(Value::None, text),
         "Value of description in the global section"),
-    fact(52, "Stopping", "MGP", "u32", ("stopping", false), |i| of(i.process.told_to_stop.load(Relaxed)),
+    field(52, "Stopping", "MGP", "u32", ("stopping", false), |i| of(i.process.stop_requested.load(Relaxed)),
         "1 while the process is stopping"),
-    fact(53, "Jobs", "MGP", "u32", ("jobs", false), |i| of(i.process.connections.load(Relaxed) + i.listeners),
+    field(53, "Jobs", "MGP", "u32", ("jobs", false), |i| of(i.process.connections.load(Relaxed) + i.listeners),
         "Client connections plus listening sockets"),
-    fact(54, "Unstoppable Jobs", "MGP", "u32", ("unstoppable_jobs", false), |_| of(0u32), UNCOUNTED),
-    fact(55, "Listeners", "MGP", "u32", ("listeners", false), |i| of(i.listeners),
+    field(54, "Unstoppable Jobs", "MGP", "u32", ("unstoppable_jobs", false), |_| of(0u32), UNCOUNTED),
+    field(55, "Listeners", "MGP", "u32", ("listeners", false), |i| of(i.listeners),
         "Listening sockets"),
-    fact(56, "ActivePeers", "MGP", "u32", ("active_peers", false), |i| of(sessions(i.process)),
+    field(56, "ActivePeers", "MGP", "u32", ("active_peers", false), |i| of(sessions(i.process)),
         "Peer sessions"),
-    fact(57, "ConnectedPeers", "MGP", "u32", ("connected_peers", false), |i| of(sessions(i.process)),
+    field(57, "ConnectedPeers", "MGP", "u32", ("connected_peers", false), |i| of(sessions(i.process)),
         "Peer sessions"),
-    fact(58, "DroppedLogs", "MGP", "u32", ("dropped_logs_total", true), |i| number(i.process.logger.dropped()),
+    field(58, "DroppedLogs", "MGP", "u32", ("dropped_logs_total", true), |i| number(i.process.logger.dropped()),
         "Log lines that could not be delivered"),
-    fact(59, "BusyPolling", "MGP", "u32", ("busy_polling_enabled", false), |_| of(0u32),
+    field(59, "BusyPolling", "MGP", "u32", ("busy_polling_enabled", false), |_| of(0u32),
         "Always 0: idle threads sleep"),
-    fact(60, "FailedResolutions", "MGP", "u32", ("failed_resolutions", true), |_| of(0u32), UNCOUNTED),
-    fact(61, "TotalBytesOut", "MGP", "u64", ("bytes_out_total", true), |i| count(i.bytes_out),
+    field(60, "FailedResolutions", "MGP", "u32", ("failed_resolutions", true), |_| of(0u32), UNCOUNTED),
+    field(61, "TotalBytesOut", "MGP", "u64", ("bytes_out_total", true), |i| count(i.bytes_out),
         "Bytes sent to clients of the current frontends"),
-    fact(62, "TotalSplicdedBytesOut", "MGP", "u64", ("spliced_bytes_out_total", true), |_| of(0u32), UNCOUNTED),
-    fact(63, "BytesOutRate", "MRP", "u64", ("bytes_out_rate", false), |i| count(i.process.activity.sent()),
+    field(62, "TotalSplicdedBytesOut", "MGP", "u64", ("spliced_bytes_out_total", true), |_| of(0u32), UNCOUNTED),
+    field(63, "BytesOutRate", "MRP", "u64", ("bytes_out_rate", false), |i| count(i.process.activity.sent()),
         "Bytes sent to clients in the last second"),
-    fact(64, "DebugCommandsIssued", "MGP", "u32", ("", false), |_| of(0u32), UNCOUNTED),
-    fact(65, "CumRecvLogs", "MCP", "u32", ("recv_logs_total", true), |i| number(i.process.logger.received()),
+    field(64, "DebugCommandsIssued", "MGP", "u32", ("", false), |_| of(0u32), UNCOUNTED),
+    field(65, "CumRecvLogs", "MCP", "u32", ("recv_logs_total", true), |i| number(i.process.logger.received()),
         "Log lines received by log-forward sections"),
-    fact(66, "Build info", "POS", "str", ("build_info", false), |_| text(VERSION),
+    field(66, "Build info", "POS", "str", ("build_info", false), |_| text(VERSION),
         "The version"),
-    fact(67, "Memmax_bytes", "CLP", "u32", ("max_memory_bytes", false), |i| count(i.process.memory.load(Relaxed) << 20),
+    field(67, "Memmax_bytes", "CLP", "u32", ("max_memory_bytes", false), |i| count(i.process.memory_limit_mb.load(Relaxed) << 20),
         "Memory limit (-m), in bytes"),
-    fact(68, "PoolAlloc_bytes", "MGP", "u64", ("pool_allocated_bytes", false), |_| of(0u32), UNCOUNTED),
-    fact(69, "PoolUsed_bytes", "MGP", "u64", ("pool_used_bytes", false), |_| of(0u32), UNCOUNTED),
-    fact(70, "Start_time_sec", "MDP", "u32", ("start_time_seconds", false), |_| count(started()),
+    field(68, "PoolAlloc_bytes", "MGP", "u64", ("pool_allocated_bytes", false), |_| of(0u32), UNCOUNTED),
+    field(69, "PoolUsed_bytes", "MGP", "u64", ("pool_used_bytes", false), |_| of(0u32), UNCOUNTED),
+    field(70, "Start_time_sec", "MDP", "u32", ("start_time_seconds", false), |_| count(started()),
         "Start time, in seconds since the Unix epoch"),
-    fact(71, "Tainted", "SGP", "str", ("", false), |_| text("0"),
+    field(71, "Tainted", "SGP", "str", ("", false), |_| text("0"),
         "Always 0"),
 ];

@@ -3,10 +3,10 @@
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering::Relaxed;
 
-use proxy_core::state::World;
+use proxy_core::state::Generation;
 
-use super::output::{Form, tags};
-use crate::dns::tally::{Tallies, Tally};
+use super::output::{OutputFormat, tags};
+use crate::dns::tally::{NameServerCounters, ResolverCounters};
 
 /// A name server and its named counters. Tools expect all of HAProxy's counters.
 pub(crate) struct NameServer<'a> {
@@ -17,20 +17,23 @@ pub(crate) struct NameServer<'a> {
 
 /// The name servers of the sections that `is_wanted` selects.
 pub(crate) fn all<'a>(
-    world: &'a World,
+    generation: &'a Generation,
     is_wanted: impl Fn(&str) -> bool,
 ) -> impl Iterator<Item = NameServer<'a>> {
-    let sections = world.config.resolvers.iter().filter(move |section| is_wanted(&section.name));
+    let sections =
+        generation.config.resolvers.iter().filter(move |section| is_wanted(&section.name));
     sections.flat_map(|section| {
         section.servers.iter().map(|server| {
             let name = &server.name;
-            let counters = counters(&world.process.extension::<Tallies>().of(&section.name, name));
+            let counters = counters(
+                &generation.process.extension::<ResolverCounters>().of(&section.name, name),
+            );
             NameServer { name, section: &section.name, counters }
         })
     })
 }
 
-fn counters(tally: &Tally) -> [(&'static str, u64); 15] {
+fn counters(tally: &NameServerCounters) -> [(&'static str, u64); 15] {
     [
         ("sent", tally.sent.load(Relaxed)),
         ("send_error", 0),
@@ -51,12 +54,12 @@ fn counters(tally: &Tally) -> [(&'static str, u64); 15] {
 }
 
 /// `show stat domain resolvers`
-pub(crate) fn show(world: &World, form: Form) -> String {
-    let servers: Vec<_> = all(world, |_| true).collect();
+pub(crate) fn show(generation: &Generation, form: OutputFormat) -> String {
+    let servers: Vec<_> = all(generation, |_| true).collect();
     // Writing to a string cannot fail.
     match form {
-        Form::Plain => {
-            let names = counters(&Tally::default()).map(|(name, _)| name).join(",");
+        OutputFormat::Plain => {
+            let names = counters(&NameServerCounters::default()).map(|(name, _)| name).join(",");
             let line = |mut out: String, it: &NameServer<'_>| {
                 let _ = write!(out, "{},{},", it.name, it.section);
                 for (_, number) in it.counters {
@@ -66,7 +69,7 @@ pub(crate) fn show(world: &World, form: Form) -> String {
             };
             servers.iter().fold(format!("# id,pid,{names},\n"), line)
         }
-        Form::Typed => {
+        OutputFormat::Typed => {
             let mut out = String::new();
             for it in &servers {
                 let _ = writeln!(out, "N.0.id:CGP:str:{}\nN.1.pid:CGP:str:{}", it.name, it.section);
@@ -76,22 +79,23 @@ pub(crate) fn show(world: &World, form: Form) -> String {
             }
             out
         }
-        Form::Json => {
-            let fact = |position: usize, name: &str, letters, kind, value: serde_json::Value| {
-                serde_json::json!({
-                    "field": { "pos": position, "name": name },
-                    "tags": tags(letters),
-                    "value": { "type": kind, "value": value },
-                })
-            };
+        OutputFormat::Json => {
+            let field =
+                |position: usize, name: &str, tag_letters, kind, value: serde_json::Value| {
+                    serde_json::json!({
+                        "field": { "pos": position, "name": name },
+                        "tags": tags(tag_letters),
+                        "value": { "type": kind, "value": value },
+                    })
+                };
             let object = |it: &NameServer<'_>| -> serde_json::Value {
                 let names = [("id", it.name), ("pid", it.section)];
                 let names = (0..)
                     .zip(names)
-                    .map(|(at, (name, value))| fact(at, name, "CGP", "str", value.into()));
+                    .map(|(at, (name, value))| field(at, name, "CGP", "str", value.into()));
                 let counters = (2..)
                     .zip(it.counters)
-                    .map(|(at, (name, number))| fact(at, name, "MGP", "u64", number.into()));
+                    .map(|(at, (name, number))| field(at, name, "MGP", "u64", number.into()));
                 names.chain(counters).collect()
             };
             format!("{}\n", servers.iter().map(object).collect::<serde_json::Value>())

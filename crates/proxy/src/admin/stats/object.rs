@@ -9,7 +9,9 @@ use balance::health::State;
 use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::{Host, Server};
-use proxy_core::state::{Counters, Listening, NOBODY, ProxyState, ServerState, World, time};
+use proxy_core::state::{
+    Counters, Generation, ListenerState, NO_CLIENTS, ProxyState, ServerState, time,
+};
 use proxy_io::lock::lock;
 
 use super::column::{B, F, L, S};
@@ -43,17 +45,17 @@ impl Kind {
 /// object once per column.
 pub(crate) struct Object<'a> {
     pub(crate) kind: Kind,
-    world: &'a World,
+    generation: &'a Generation,
     pub(crate) proxy: &'a ProxyState,
     pub(crate) counters: &'a Counters,
     pub(crate) server: Option<&'a ServerState>,
     /// The index of the server in its backend.
-    place: usize,
-    pub(crate) listening: Option<&'a Listening>,
+    server_index: usize,
+    pub(crate) listening: Option<&'a ListenerState>,
     health: OnceCell<Box<HealthView>>,
     pool: OnceCell<PoolView>,
     /// Addresses, cookies and algorithms are shown.
-    open: bool,
+    show_legends: bool,
 }
 
 /// Selects the objects to show.
@@ -72,7 +74,7 @@ pub(crate) struct Selection {
     /// Without servers in maintenance.
     pub(crate) no_maintenance: bool,
     /// With addresses, cookies and algorithms.
-    pub(crate) open: bool,
+    pub(crate) show_legends: bool,
     /// With proxies that are `disabled`.
     pub(crate) disabled: bool,
 }
@@ -86,7 +88,7 @@ impl Default for Selection {
             server: None,
             up: false,
             no_maintenance: false,
-            open: false,
+            show_legends: false,
             disabled: false,
         }
     }
@@ -109,16 +111,16 @@ impl Selection {
 
 /// The selected objects, in configuration order.
 pub(crate) fn objects<'a>(
-    world: &'a World,
+    generation: &'a Generation,
     wanted: &Selection,
 ) -> impl Iterator<Item = Object<'a>> {
     proxy_io::clock::tick();
-    world.proxies.iter().flat_map(move |proxy| objects_of(world, proxy, wanted))
+    generation.proxies.iter().flat_map(move |proxy| objects_of(generation, proxy, wanted))
 }
 
 /// The selected objects of one proxy: frontend, listeners, servers, backend.
 pub(super) fn objects_of<'a>(
-    world: &'a World,
+    generation: &'a Generation,
     proxy: &'a ProxyState,
     wanted: &Selection,
 ) -> impl Iterator<Item = Object<'a>> {
@@ -128,26 +130,26 @@ pub(super) fn objects_of<'a>(
     let in_back = |kind: u8| config.kind.is_backend() && kinds & kind != 0;
     let object = move |kind, counters: &'a Counters| Object {
         kind,
-        world,
+        generation,
         proxy,
         counters,
         server: None,
-        place: 0,
+        server_index: 0,
         listening: None,
         health: OnceCell::new(),
         pool: OnceCell::new(),
-        open: wanted.open,
+        show_legends: wanted.show_legends,
     };
     let sockets =
-        if in_front(L) && config.options.socket_stats { &proxy.listening[..] } else { &[] };
+        if in_front(L) && config.options.socket_stats { &proxy.listeners[..] } else { &[] };
     let sockets = sockets.iter().filter(|it| wanted.server.is_none_or(|id| id == it.id));
     let sockets = sockets
         .map(move |it| Object { listening: Some(it), ..object(Kind::Listener, &it.counters) });
     let servers = if in_back(S) { &proxy.servers[..] } else { &[] };
     let servers = servers.iter().enumerate().filter(|(_, it)| wanted.has_server(it));
-    let servers = servers.map(move |(place, it)| Object {
+    let servers = servers.map(move |(index, it)| Object {
         server: Some(it),
-        place,
+        server_index: index,
         ..object(Kind::Server, &it.counters)
     });
     let front = in_front(F).then(|| object(Kind::Frontend, &proxy.front));
@@ -156,10 +158,10 @@ pub(super) fn objects_of<'a>(
 }
 
 /// How many sessions a frontend may have.
-pub(crate) fn frontend_limit(world: &World, proxy: &ProxyState) -> u32 {
+pub(crate) fn frontend_limit(generation: &Generation, proxy: &ProxyState) -> u32 {
     match proxy.maxconn.load(Relaxed) {
-        0 => proxy.config.maxconn.unwrap_or_else(|| world.process.hard_maxconn.load(Relaxed)),
-        NOBODY => 0,
+        0 => proxy.config.maxconn.unwrap_or_else(|| generation.process.hard_maxconn.load(Relaxed)),
+        NO_CLIENTS => 0,
         limit => limit,
     }
 }
@@ -167,7 +169,7 @@ pub(crate) fn frontend_limit(world: &World, proxy: &ProxyState) -> u32 {
 /// The address of a server, as the statistics show it.
 pub(crate) fn address(server: &ServerState) -> String {
     let port = server.port_or_offset();
-    match (&server.config.address.host, server.own_address().map(|at| at.ip())) {
+    match (&server.config.address.host, server.address_without_client().map(|at| at.ip())) {
         (Host::Unix(_) | Host::Abstract(_), _) => "unix".to_owned(),
         (_, Some(ip)) if ip.is_ipv6() => format!("[{ip}]:{port}"),
         (_, Some(ip)) => format!("{ip}:{port}"),
@@ -180,7 +182,7 @@ impl Object<'_> {
     pub(crate) fn name(&self) -> Cow<'_, str> {
         match (self.server, self.listening, self.kind) {
             (Some(server), ..) => Cow::Borrowed(&server.config.name),
-            (_, Some(socket), _) => socket.title(),
+            (_, Some(socket), _) => socket.display_name(),
             (.., Kind::Frontend) => Cow::Borrowed("FRONTEND"),
             _ => Cow::Borrowed("BACKEND"),
         }
@@ -195,7 +197,7 @@ impl Object<'_> {
     /// The pool state of a backend or a server.
     pub(crate) fn pool(&self) -> &PoolView {
         self.pool.get_or_init(|| match self.kind {
-            Kind::Server => PoolView::of_server(self.proxy, self.place),
+            Kind::Server => PoolView::of_server(self.proxy, self.server_index),
             _ => PoolView::of_backend(self.proxy),
         })
     }
@@ -203,7 +205,7 @@ impl Object<'_> {
     /// `status`
     pub(crate) fn status(&self) -> &str {
         let is_paused = self.proxy.paused.load(Relaxed);
-        let is_full = || self.limit().is_some_and(|most| self.counters.places_taken() >= most);
+        let is_full = || self.limit().is_some_and(|limit| self.counters.maxconn_usage() >= limit);
         match self.kind {
             Kind::Frontend if self.proxy.config.is_shut_down || self.proxy.config.disabled => {
                 "STOP"
@@ -223,7 +225,7 @@ impl Object<'_> {
     /// `slim`
     pub(super) fn limit(&self) -> Option<u32> {
         match self.kind {
-            Kind::Frontend => Some(frontend_limit(self.world, self.proxy)),
+            Kind::Frontend => Some(frontend_limit(self.generation, self.proxy)),
             Kind::Listener => self.listening.map(|it| it.limit.unwrap_or(0)),
             Kind::Backend => Some(self.pool().limit),
             Kind::Server => Some(self.pool().limit).filter(|limit| *limit > 0),
@@ -311,8 +313,8 @@ impl Object<'_> {
     }
 
     /// Text that is only shown with `show_legends`.
-    pub(super) fn open_text(&self, shown: &str) -> Value {
-        if self.open && !shown.is_empty() { text(shown) } else { Value::None }
+    pub(super) fn legend_text(&self, shown: &str) -> Value {
+        if self.show_legends && !shown.is_empty() { text(shown) } else { Value::None }
     }
 }
 

@@ -2,16 +2,16 @@
 
 use std::fmt::Write as _;
 
-use proxy_core::state::World;
+use proxy_core::state::Generation;
 
 use super::column::{COLUMNS, Column, MODULES, numbered};
-use super::info::{FACTS, Info};
+use super::info::{INFO_FIELDS, Info};
 use super::object::{Object, Selection};
 use super::value::Value;
 
 /// How statistics are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum OutputFormat {
     /// One line per object (`;csv`), or per field of `show info`.
     #[default]
     Plain,
@@ -32,11 +32,11 @@ pub(super) fn header() -> String {
 /// Formats objects. `about` adds each value's description in the typed format.
 pub(crate) fn objects<'a>(
     objects: impl Iterator<Item = Object<'a>>,
-    form: Form,
+    form: OutputFormat,
     about: bool,
 ) -> String {
     let mut out = String::new();
-    let mut listing = Listing::begin(&mut out, form, about);
+    let mut listing = Listing::start(&mut out, form, about);
     objects.for_each(|object| listing.add(&mut out, &object));
     listing.end(&mut out);
     out
@@ -44,26 +44,26 @@ pub(crate) fn objects<'a>(
 
 /// Writes [`objects`] one by one.
 pub(super) struct Listing {
-    form: Form,
-    about: bool,
+    form: OutputFormat,
+    with_description: bool,
     is_empty: bool,
 }
 
 impl Listing {
-    pub(super) fn begin(out: &mut String, form: Form, about: bool) -> Self {
+    pub(super) fn start(out: &mut String, form: OutputFormat, with_description: bool) -> Self {
         match form {
-            Form::Plain => out.push_str(&header()),
-            Form::Typed => {}
-            Form::Json => out.push('['),
+            OutputFormat::Plain => out.push_str(&header()),
+            OutputFormat::Typed => {}
+            OutputFormat::Json => out.push('['),
         }
-        Self { form, about, is_empty: true }
+        Self { form, with_description, is_empty: true }
     }
 
     pub(super) fn add(&mut self, out: &mut String, object: &Object<'_>) {
         match self.form {
-            Form::Plain => csv(out, object),
-            Form::Typed => typed(out, object, self.about),
-            Form::Json => {
+            OutputFormat::Plain => csv(out, object),
+            OutputFormat::Typed => typed(out, object, self.with_description),
+            OutputFormat::Json => {
                 out.push_str(if self.is_empty { "[" } else { ",[" });
                 json(out, object);
                 out.push(']');
@@ -73,19 +73,19 @@ impl Listing {
     }
 
     pub(super) fn end(self, out: &mut String) {
-        if self.form == Form::Json {
+        if self.form == OutputFormat::Json {
             out.push_str("]\n");
         }
     }
 }
 
 fn csv(out: &mut String, object: &Object<'_>) {
-    for (columns, behind) in [(&COLUMNS[..], "-,"), (&MODULES, "\n")] {
+    for (columns, terminator) in [(&COLUMNS[..], "-,"), (&MODULES, "\n")] {
         for column in columns {
             column.value(object).csv(out);
             out.push(',');
         }
-        out.push_str(behind);
+        out.push_str(terminator);
     }
 }
 
@@ -100,7 +100,7 @@ fn typed(out: &mut String, object: &Object<'_>, about: bool) {
     for (position, column, value) in values(object) {
         let (name, tags, kind) = (column.name, column.tags_of(object), column.kind);
         let _ = write!(out, "{letter}.{proxy}.{id}.{position}.{name}.1:{tags}:{kind}:{value}");
-        end(out, column.about, about);
+        end_line(out, column.description, about);
     }
 }
 
@@ -123,15 +123,15 @@ fn json(out: &mut String, object: &Object<'_>) {
 
 /// The column values of one object. `kind` is its number in column `type`, and `name` is that of a server or a
 /// listener.
-pub(crate) fn one(
-    world: &World,
+pub(crate) fn object_values(
+    generation: &Generation,
     proxy: &str,
     kind: i64,
     name: &str,
 ) -> Option<Vec<(&'static str, Value)>> {
     let proxies = vec![proxy.to_owned()];
-    let wanted = Selection { proxies, open: true, disabled: true, ..Selection::default() };
-    let all = super::object::objects(world, &wanted);
+    let wanted = Selection { proxies, show_legends: true, disabled: true, ..Selection::default() };
+    let all = super::object::objects(generation, &wanted);
     let is_named = |object: &Object<'_>| {
         let server = object.server.map(|server| &*server.config.name);
         server
@@ -143,34 +143,39 @@ pub(crate) fn one(
 }
 
 /// The values of `show info`, by name.
-pub(crate) fn txn(world: &World) -> Vec<(&'static str, Value)> {
-    let info = Info::of(world);
-    FACTS.iter().map(|fact| (fact.name, (fact.read)(&info))).collect()
+pub(crate) fn info_values(generation: &Generation) -> Vec<(&'static str, Value)> {
+    let info = Info::of(generation);
+    INFO_FIELDS.iter().map(|field| (field.name, (field.read)(&info))).collect()
 }
 
 /// `show info`
-pub(crate) fn info(world: &World, form: Form, about: bool, precise: bool) -> String {
-    let info = Info::of(world);
+pub(crate) fn info(
+    generation: &Generation,
+    form: OutputFormat,
+    about: bool,
+    precise: bool,
+) -> String {
+    let info = Info::of(generation);
     let mut out = String::new();
     let mut list = Vec::new();
-    for fact in FACTS {
-        let value = (fact.read)(&info);
-        let (position, name, kind) = (fact.position, fact.name, fact.kind);
+    for field in INFO_FIELDS {
+        let value = (field.read)(&info);
+        let (position, name, kind) = (field.position, field.name, field.kind);
         if matches!(value, Value::None) {
             continue;
         }
         match form {
-            Form::Json => list.push(serde_json::json!({
+            OutputFormat::Json => list.push(serde_json::json!({
                 "field": { "pos": position, "name": name },
                 "processNum": 1,
-                "tags": tags(fact.tags),
+                "tags": tags(field.tags),
                 "value": { "type": kind, "value": value.json() },
             })),
-            Form::Typed => {
-                let _ = write!(out, "{position}.{name}.1:{}:{kind}:{value}", fact.tags);
-                end(&mut out, fact.about, about);
+            OutputFormat::Typed => {
+                let _ = write!(out, "{position}.{name}.1:{}:{kind}:{value}", field.tags);
+                end_line(&mut out, field.description, about);
             }
-            Form::Plain => {
+            OutputFormat::Plain => {
                 let _ = match name {
                     "Uptime_sec" if precise => {
                         write!(
@@ -181,14 +186,14 @@ pub(crate) fn info(world: &World, form: Form, about: bool, precise: bool) -> Str
                     }
                     _ => write!(out, "{name}: {value}"),
                 };
-                end(&mut out, fact.about, about);
+                end_line(&mut out, field.description, about);
             }
         }
     }
-    if form == Form::Json { format!("{}\n", serde_json::Value::from(list)) } else { out }
+    if form == OutputFormat::Json { format!("{}\n", serde_json::Value::from(list)) } else { out }
 }
 
-fn end(out: &mut String, about: &str, wanted: bool) {
+fn end_line(out: &mut String, about: &str, wanted: bool) {
     let _ = if wanted { writeln!(out, ":\"{about}\"") } else { writeln!(out) };
 }
 
@@ -240,7 +245,7 @@ pub(crate) fn schema() -> serde_json::Value {
     let value = |kinds: &[&str], is: &str| {
         object(serde_json::json!({ "type": words(kinds), "value": { "type": is } }))
     };
-    let fact = serde_json::json!({
+    let field = serde_json::json!({
         "field": object(serde_json::json!({ "pos": number, "name": { "type": "string" } })),
         "processNum": number,
         "tags": object(serde_json::json!({
@@ -255,7 +260,7 @@ pub(crate) fn schema() -> serde_json::Value {
             value(&["str"], "string"),
         ] },
     });
-    let mut of_object = fact.clone();
+    let mut of_object = field.clone();
     of_object["objType"] = words(&["Frontend", "Backend", "Listener", "Server"]);
     of_object["proxyId"] = number.clone();
     of_object["id"] = number;
@@ -263,7 +268,7 @@ pub(crate) fn schema() -> serde_json::Value {
     serde_json::json!({
         "$schema": "http://json-schema.org/draft-04/schema#",
         "oneOf": [
-            list("Info", object(fact)),
+            list("Info", object(field)),
             list("Stat", list("Object", object(of_object))),
         ],
     })

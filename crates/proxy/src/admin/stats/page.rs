@@ -7,15 +7,15 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::Stats;
-use proxy_core::state::World;
+use proxy_core::state::Generation;
 
-use super::Wanted;
+use super::UriOptions;
 use super::column::{COLUMNS, counted_modules};
 use super::info::{RELEASED, VERSION, uptime};
 use super::object::{Kind, Object, Selection, objects_of};
-use super::report::Pieces;
+use super::report::ReportWriter;
 use super::value::Value;
-use crate::admin::server_command::Order;
+use crate::admin::server_command::ServerCommand;
 use crate::running::node;
 
 const STYLE: &str = include_str!("page.css");
@@ -52,25 +52,25 @@ fn outcome(word: &str) -> Option<(&'static str, &'static str)> {
 
 /// Writes the page. Writing to a string cannot fail, so the results of `write!` are ignored.
 pub(super) async fn write(
-    out: &mut Pieces,
-    world: &World,
+    out: &mut ReportWriter,
+    generation: &Generation,
     settings: &Stats,
-    wanted: &Wanted,
+    options: &UriOptions,
     selection: &Selection,
     admin: bool,
 ) -> io::Result<()> {
-    top(&mut out.text, world, settings, wanted);
+    top(&mut out.text, generation, settings, options);
     let mut is_empty = true;
-    for proxy in &world.proxies {
-        let objects = || objects_of(world, proxy, selection);
+    for proxy in &generation.proxies {
+        let objects = || objects_of(generation, proxy, selection);
         if objects().next().is_none() {
             continue;
         }
         is_empty = false;
-        let orders = admin && objects().any(|object| object.kind == Kind::Server);
-        begin_section(&mut out.text, settings, wanted, &proxy.config, orders);
+        let has_form = admin && objects().any(|object| object.kind == Kind::Server);
+        start_section(&mut out.text, settings, options, &proxy.config, has_form);
         for object in objects() {
-            row(&mut out.text, &object, orders);
+            row(&mut out.text, &object, has_form);
             if settings.legends {
                 legend(&mut out.text, &object);
             }
@@ -78,9 +78,9 @@ pub(super) async fn write(
                 modules(&mut out.text, &object);
             }
             out.text.push_str("</tr>\n");
-            out.pass_on().await?;
+            out.flush_if_full().await?;
         }
-        end_section(&mut out.text, &proxy.config, orders);
+        end_section(&mut out.text, &proxy.config, has_form);
     }
     if is_empty {
         out.text.push_str("<p>No proxy to show.</p>\n");
@@ -91,7 +91,7 @@ pub(super) async fn write(
 
 /// Writes everything above the first proxy. Monitoring tools (such as Zabbix's template) search for the title,
 /// `HAProxy version …,` and the uptime, so these are in HAProxy's format.
-fn top(out: &mut String, world: &World, settings: &Stats, wanted: &Wanted) {
+fn top(out: &mut String, generation: &Generation, settings: &Stats, options: &UriOptions) {
     let uri = &settings.uri;
     let name = settings.node.clone().unwrap_or_default();
     let _ = write!(
@@ -108,58 +108,58 @@ fn top(out: &mut String, world: &World, settings: &Stats, wanted: &Wanted) {
     if let Some(description) = &settings.description {
         let _ = write!(out, "<p>{}</p>", Html(description));
     }
-    process(out, world, settings);
-    links(out, uri, wanted);
+    process(out, generation, settings);
+    links(out, uri, options);
     out.push_str("</header>\n");
-    if let Some((class, text)) = outcome(&wanted.outcome) {
+    if let Some((class, text)) = outcome(&options.outcome) {
         let _ = writeln!(out, "<p class=\"outcome {class}\" role=\"status\">{text}</p>");
     }
     out.push_str("<main>\n");
 }
 
-fn process(out: &mut String, world: &World, settings: &Stats) {
-    let process = &world.process;
+fn process(out: &mut String, generation: &Generation, settings: &Stats) {
+    let process = &generation.process;
     out.push_str("<dl>");
-    let mut fact = |name: &str, value: &str| {
+    let mut field = |name: &str, value: &str| {
         let _ = write!(out, "<div><dt>{name}</dt><dd>{}</dd></div>", Html(value));
     };
     if !settings.hide_version {
-        fact("Program", &format!("HAProxy version {VERSION}, released {RELEASED}"));
+        field("Program", &format!("HAProxy version {VERSION}, released {RELEASED}"));
     }
-    fact("Node", &node(&world.config.global));
-    fact("Process", &std::process::id().to_string());
+    field("Node", &node(&generation.config.global));
+    field("Process", &std::process::id().to_string());
     // Datadog looks for these words.
-    fact("Time", &format!("uptime = {}", uptime(proxy_io::clock::start().elapsed().as_secs())));
-    let (now, most) = (process.connections.load(Relaxed), process.maxconn.load(Relaxed));
-    fact("Connections", &format!("{now} of {most}"));
-    fact("New connections", &format!("{}/s", process.connection_rate.read()));
-    fact("Requests", &process.requests.load(Relaxed).to_string());
+    field("Time", &format!("uptime = {}", uptime(proxy_io::clock::start().elapsed().as_secs())));
+    let (now, maxconn) = (process.connections.load(Relaxed), process.maxconn.load(Relaxed));
+    field("Connections", &format!("{now} of {maxconn}"));
+    field("New connections", &format!("{}/s", process.connection_rate.read()));
+    field("Requests", &process.requests.load(Relaxed).to_string());
     // Netdata looks for these words.
-    fact("Processor", &format!("idle = {} %", process.activity.idle()));
-    if process.told_to_stop.load(Relaxed) {
-        fact("State", "stopping");
+    field("Processor", &format!("idle = {} %", process.activity.idle()));
+    if process.stop_requested.load(Relaxed) {
+        field("State", "stopping");
     }
     out.push_str("</dl>");
 }
 
-fn links(out: &mut String, uri: &str, wanted: &Wanted) {
-    let other = |change: fn(&mut Wanted)| {
-        let mut other = wanted.clone();
+fn links(out: &mut String, uri: &str, options: &UriOptions) {
+    let other = |change: fn(&mut UriOptions)| {
+        let mut other = options.clone();
         change(&mut other);
         other.suffix()
     };
     let up = other(|it| it.up = !it.up);
     let refresh = other(|it| it.no_refresh = !it.no_refresh);
     let uri = Html(uri);
-    let _ = write!(out, "<nav><a href=\"{uri}{}\">Refresh now</a>", Html(&wanted.suffix()));
-    let word = if wanted.up { "Show all servers" } else { "Hide servers that are down" };
+    let _ = write!(out, "<nav><a href=\"{uri}{}\">Refresh now</a>", Html(&options.suffix()));
+    let word = if options.up { "Show all servers" } else { "Hide servers that are down" };
     let _ = write!(out, "<a href=\"{uri}{}\">{word}</a>", Html(&up));
-    let word = if wanted.no_refresh { "Enable auto-refresh" } else { "Disable auto-refresh" };
+    let word = if options.no_refresh { "Enable auto-refresh" } else { "Disable auto-refresh" };
     let _ = write!(out, "<a href=\"{uri}{}\">{word}</a>", Html(&refresh));
     let _ = write!(out, "<a href=\"{uri};csv\">CSV</a><a href=\"{uri};json\">JSON</a></nav>");
 }
 
-const HEADS: [(&str, &str); 15] = [
+const COLUMN_HEADINGS: [(&str, &str); 15] = [
     ("State", "current state and its duration"),
     ("Last check", "result of the last health check"),
     ("Weight", "for a backend: the sum over its servers in use"),
@@ -177,29 +177,29 @@ const HEADS: [(&str, &str); 15] = [
     ("Down", "number of outages and total downtime"),
 ];
 
-fn begin_section(
+fn start_section(
     out: &mut String,
     settings: &Stats,
-    wanted: &Wanted,
+    options: &UriOptions,
     config: &Proxy,
-    orders: bool,
+    has_form: bool,
 ) {
     let name = Html(&config.name);
     let _ = write!(out, "<section id=\"{name}\"><h2><a href=\"#{name}\">{name}</a></h2>");
     if let Some(description) = &config.description {
         let _ = write!(out, "<p>{}</p>", Html(description));
     }
-    if orders {
+    if has_form {
         let _ = write!(
             out,
             "<form method=\"post\" action=\"{}{}\">",
             Html(&settings.uri),
-            Html(&wanted.suffix())
+            Html(&options.suffix())
         );
     }
     out.push_str("<div class=\"wide\"><table><thead><tr><th scope=\"col\">Name</th>");
-    for (head, about) in HEADS {
-        let _ = write!(out, "<th scope=\"col\" title=\"{about}\">{head}</th>");
+    for (head, description) in COLUMN_HEADINGS {
+        let _ = write!(out, "<th scope=\"col\" title=\"{description}\">{head}</th>");
     }
     if settings.legends {
         out.push_str("<th scope=\"col\" class=\"text\">Legend</th>");
@@ -210,12 +210,12 @@ fn begin_section(
     out.push_str("</tr></thead><tbody>\n");
 }
 
-fn end_section(out: &mut String, config: &Proxy, orders: bool) {
+fn end_section(out: &mut String, config: &Proxy, has_form: bool) {
     let name = Html(&config.name);
     out.push_str("</tbody></table></div>");
-    if orders {
+    if has_form {
         out.push_str("<p class=\"orders\"><label>Selected servers: <select name=\"action\"><option value=\"\"></option>");
-        for (word, _, text) in Order::FORM {
+        for (word, _, text) in ServerCommand::FORM {
             let _ = write!(out, "<option value=\"{word}\">{text}</option>");
         }
         // Identify the backend by name: after a reload its id may belong to another backend.
@@ -235,7 +235,7 @@ fn value_of(object: &Object<'_>, name: &str) -> Value {
 }
 
 /// Writes a row without its closing tag.
-fn row(out: &mut String, object: &Object<'_>, orders: bool) {
+fn row(out: &mut String, object: &Object<'_>, has_form: bool) {
     let cell = |name: &str| value_of(object, name);
     let number = |name: &str| match cell(name) {
         Value::Number(number) => u64::try_from(number).ok(),
@@ -262,7 +262,7 @@ fn row(out: &mut String, object: &Object<'_>, orders: bool) {
         object.kind.word().to_ascii_lowercase(),
         state_class(object)
     );
-    if orders && object.kind == Kind::Server {
+    if has_form && object.kind == Kind::Server {
         let name = Html(&label);
         let _ = write!(
             out,
@@ -339,7 +339,7 @@ fn modules(out: &mut String, object: &Object<'_>) {
             let _ = write!(
                 out,
                 "<div title=\"{}\">{}: {number}</div>",
-                Html(column.about),
+                Html(column.description),
                 column.name
             );
         }

@@ -5,13 +5,13 @@ use std::collections::HashMap;
 use std::fmt::{Display, Write as _};
 use std::io;
 
-use proxy_core::state::World;
+use proxy_core::state::Generation;
 
 use super::column::{B, COLUMNS, Column, F, L, S, counted_modules};
-use super::info::{FACTS, Info};
+use super::info::{INFO_FIELDS, Info};
 use super::name_servers;
 use super::object::{Kind, Object, Selection, objects};
-use super::report::Pieces;
+use super::report::ReportWriter;
 use super::value::Value;
 
 const GAUGE: &str = "gauge";
@@ -23,21 +23,21 @@ struct Metric {
     /// The name after a prefix such as `haproxy_server_`.
     name: &'static str,
     kind: &'static str,
-    of: u8,
+    object_kinds: u8,
     /// The column that it shows.
     column: &'static str,
     /// The help text. If empty, the column's description is used.
-    about: &'static str,
+    description: &'static str,
 }
 
 const fn metric(
     name: &'static str,
     kind: &'static str,
-    of: u8,
+    object_kinds: u8,
     column: &'static str,
-    about: &'static str,
+    description: &'static str,
 ) -> Metric {
-    Metric { name, kind, of, column, about }
+    Metric { name, kind, object_kinds, column, description }
 }
 
 #[rustfmt::skip]
@@ -189,45 +189,49 @@ fn scope(name: &str) -> Option<u8> {
 }
 
 /// All metrics that a scrape asks for.
-pub(super) async fn write(out: &mut Pieces, world: &World, query: &Query) -> io::Result<()> {
+pub(super) async fn write(
+    out: &mut ReportWriter,
+    generation: &Generation,
+    query: &Query,
+) -> io::Result<()> {
     if query.scopes & PROCESS != 0 {
-        process(&mut out.text, world, query);
+        process(&mut out.text, generation, query);
     }
     let mut all = METRICS.to_vec();
     for column in counted_modules().filter(|_| query.modules) {
         let kind = if column.tags == "MGP" { GAUGE } else { COUNTER };
-        all.push(metric(column.name, kind, column.of, column.name, ""));
+        all.push(metric(column.name, kind, column.object_kinds, column.name, ""));
     }
     for kind in [Kind::Frontend, Kind::Listener, Kind::Backend, Kind::Server] {
         let (kinds, no_maintenance) = (query.scopes & kind.bit(), query.no_maintenance);
         let selection = Selection { kinds, no_maintenance, ..Selection::default() };
-        for metric in all.iter().filter(|metric| metric.of & kinds != 0) {
+        for metric in all.iter().filter(|metric| metric.object_kinds & kinds != 0) {
             let family = Family::new(kind, *metric).filter(|it| query.wants(&it.name));
             let Some(mut family) = family else { continue };
-            for object in objects(world, &selection) {
+            for object in objects(generation, &selection) {
                 family.add(&mut out.text, &object);
-                out.pass_on().await?;
+                out.flush_if_full().await?;
             }
         }
     }
     if query.scopes & NAME_SERVERS != 0 {
-        resolvers(&mut out.text, world, query);
+        resolvers(&mut out.text, generation, query);
     }
     if query.scopes & TABLES != 0 {
-        tables(&mut out.text, world, query);
+        tables(&mut out.text, generation, query);
     }
     Ok(())
 }
 
-fn head(out: &mut String, name: &str, kind: &str, about: &str) {
+fn write_header(out: &mut String, name: &str, kind: &str, description: &str) {
     // Writing to a string cannot fail.
-    let _ = writeln!(out, "# HELP {name} {about}\n# TYPE {name} {kind}");
+    let _ = writeln!(out, "# HELP {name} {description}\n# TYPE {name} {kind}");
 }
 
-fn process(out: &mut String, world: &World, query: &Query) {
-    let info = Info::of(world);
-    for fact in FACTS {
-        let (name, counts) = fact.metric;
+fn process(out: &mut String, generation: &Generation, query: &Query) {
+    let info = Info::of(generation);
+    for field in INFO_FIELDS {
+        let (name, is_counter) = field.metric;
         if name.is_empty() {
             continue;
         }
@@ -235,8 +239,8 @@ fn process(out: &mut String, world: &World, query: &Query) {
         if !query.wants(&name) {
             continue;
         }
-        head(out, &name, if counts { COUNTER } else { GAUGE }, fact.about);
-        let _ = match (fact.read)(&info) {
+        write_header(out, &name, if is_counter { COUNTER } else { GAUGE }, field.description);
+        let _ = match (field.read)(&info) {
             Value::Text(version) => writeln!(out, "{name}{{version=\"{}\"}} 1", escape(&version)),
             Value::None => writeln!(out, "{name} NaN"),
             value => writeln!(out, "{name} {value}"),
@@ -244,48 +248,49 @@ fn process(out: &mut String, world: &World, query: &Query) {
     }
 }
 
-fn resolvers(out: &mut String, world: &World, query: &Query) {
-    let servers: Vec<_> = name_servers::all(world, |_| true).collect();
+fn resolvers(out: &mut String, generation: &Generation, query: &Query) {
+    let servers: Vec<_> = name_servers::all(generation, |_| true).collect();
     let Some(first) = servers.first() else { return };
-    for (place, (counter, _)) in first.counters.iter().enumerate() {
+    for (index, (counter, _)) in first.counters.iter().enumerate() {
         let name = format!("haproxy_resolver_{counter}");
         if !query.wants(&name) {
             continue;
         }
-        head(out, &name, GAUGE, &format!("The {counter} counter of 'show resolvers'"));
+        write_header(out, &name, GAUGE, &format!("The {counter} counter of 'show resolvers'"));
         for it in &servers {
             let (section, server) = (escape(it.section), escape(it.name));
-            let value = it.counters[place].1;
+            let value = it.counters[index].1;
             let _ =
                 writeln!(out, "{name}{{resolver=\"{section}\",nameserver=\"{server}\"}} {value}");
         }
     }
 }
 
-fn tables(out: &mut String, world: &World, query: &Query) {
+fn tables(out: &mut String, generation: &Generation, query: &Query) {
     let now = balance::Time::from_millis(proxy_io::clock::tick());
-    let mut tables: Vec<_> = world.tables.iter().collect();
+    let mut tables: Vec<_> = generation.tables.iter().collect();
     tables.sort_by_key(|(name, _)| *name);
-    let mut each = |name: &str, about: &str, read: &dyn Fn(&balance::stick::Table) -> usize| {
-        if tables.is_empty() || !query.wants(name) {
-            return;
-        }
-        head(out, name, GAUGE, about);
-        for (table, state) in &tables {
-            let kind = state.settings().kind.word();
-            let _ = writeln!(
-                out,
-                "{name}{{name=\"{}\",type=\"{kind}\"}} {}",
-                escape(table),
-                read(state)
-            );
-        }
-    };
+    let mut each =
+        |name: &str, description: &str, read: &dyn Fn(&balance::stick::Table) -> usize| {
+            if tables.is_empty() || !query.wants(name) {
+                return;
+            }
+            write_header(out, name, GAUGE, description);
+            for (table, state) in &tables {
+                let kind = state.settings().kind.word();
+                let _ = writeln!(
+                    out,
+                    "{name}{{name=\"{}\",type=\"{kind}\"}} {}",
+                    escape(table),
+                    read(state)
+                );
+            }
+        };
     each("haproxy_sticktable_size", "Maximum number of entries in the table", &|table| {
         table.settings().size
     });
-    let about = "Current number of entries in the table";
-    each("haproxy_sticktable_used", about, &|table| table.len(now));
+    let description = "Current number of entries in the table";
+    each("haproxy_sticktable_used", description, &|table| table.len(now));
 }
 
 /// The lines of one metric for one kind of objects.
@@ -294,33 +299,33 @@ struct Family {
     metric: Metric,
     column: &'static Column,
     /// The index of its column. Module columns follow all others.
-    place: usize,
+    column_index: usize,
     is_time: bool,
     /// Whether `# HELP` and `# TYPE` have been written.
-    has_begun: bool,
+    has_header: bool,
 }
 
 impl Family {
     fn new(kind: Kind, metric: Metric) -> Option<Self> {
         let mut columns = COLUMNS.iter().chain(counted_modules()).enumerate();
-        let (place, column) = columns.find(|(_, column)| column.name == metric.column)?;
+        let (index, column) = columns.find(|(_, column)| column.name == metric.column)?;
         let name = format!("haproxy_{}_{}", kind.word().to_ascii_lowercase(), metric.name);
         Some(Self {
             name,
             metric,
             column,
-            place,
+            column_index: index,
             is_time: is_time(metric.column),
-            has_begun: false,
+            has_header: false,
         })
     }
 
     /// Writes a line up to its value. `label` is an extra label, unless it is empty.
-    fn begin_line(&mut self, out: &mut String, object: &Object<'_>, label: &str, state: &str) {
-        if !std::mem::replace(&mut self.has_begun, true) {
-            let Metric { kind, about, .. } = self.metric;
-            let about = if about.is_empty() { self.column.about } else { about };
-            head(out, &self.name, kind, about);
+    fn start_line(&mut self, out: &mut String, object: &Object<'_>, label: &str, state: &str) {
+        if !std::mem::replace(&mut self.has_header, true) {
+            let Metric { kind, description: about, .. } = self.metric;
+            let description = if about.is_empty() { self.column.description } else { about };
+            write_header(out, &self.name, kind, description);
         }
         out.extend([&*self.name, "{proxy=\"", &escape(&object.proxy.config.name)]);
         match object.kind {
@@ -336,12 +341,12 @@ impl Family {
 
     /// The lines of one object.
     fn add(&mut self, out: &mut String, object: &Object<'_>) {
-        let Self { metric, column, place, is_time, .. } = *self;
+        let Self { metric, column, column_index, is_time, .. } = *self;
         let mut line = |label: &str, state: &str, value: &dyn Display| {
-            self.begin_line(out, object, label, state);
+            self.start_line(out, object, label, state);
             let _ = writeln!(out, "{value}");
         };
-        if place >= COLUMNS.len() {
+        if column_index >= COLUMNS.len() {
             let module = column.name.split('_').next().unwrap_or_default();
             return line("mod", module, &column.value(object));
         }
@@ -357,7 +362,7 @@ impl Family {
                     Kind::Server => &SERVER_STATES[..],
                     _ => &SERVER_STATES[..2],
                 };
-                let now = word(object);
+                let now = state_name(object);
                 states(names, &|state| usize::from(state == now));
             }
             "agg_server_status" | "agg_server_check_status" if !object.proxy.servers.is_empty() => {
@@ -383,7 +388,7 @@ impl Family {
             }
             "hrsp_1xx" if object.http() => {
                 for (offset, code) in CODES.iter().enumerate() {
-                    line("code", code, &COLUMNS[place + offset].value(object));
+                    line("code", code, &COLUMNS[column_index + offset].value(object));
                 }
             }
             "hrsp_1xx" => {}
@@ -418,7 +423,7 @@ fn is_time(column: &str) -> bool {
 }
 
 /// The state of an object as metrics name it.
-fn word<'a>(object: &'a Object<'_>) -> &'a str {
+fn state_name<'a>(object: &'a Object<'_>) -> &'a str {
     if object.kind == Kind::Listener {
         return object.status();
     }

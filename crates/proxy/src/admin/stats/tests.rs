@@ -3,37 +3,37 @@
 use std::path::PathBuf;
 
 use haproxy_cfg::{Memory, Options};
-use proxy_core::state::World;
+use proxy_core::state::Generation;
 use proxy_core::state::control::Report as _;
 use sample::base64;
 
 use super::object::objects;
 use super::*;
 
-fn world() -> World {
+fn generation() -> Generation {
     let path = PathBuf::from("objects.cfg");
     let here = Memory::new().with(&path, include_str!("tests/objects.cfg"));
     let loaded = haproxy_cfg::load(&[path], &Options::default(), &here);
     let config = loaded.config.expect("a good configuration");
     let process = crate::new_process();
-    process.allow(100);
-    World::new(Arc::new(config), Arc::new(process), None, 1)
+    process.set_hard_maxconn(100);
+    Generation::new(Arc::new(config), Arc::new(process), None, 1)
 }
 
-fn all(world: &World) -> Vec<object::Object<'_>> {
-    objects(world, &Selection { open: true, ..Selection::default() }).collect()
+fn all(generation: &Generation) -> Vec<object::Object<'_>> {
+    objects(generation, &Selection { show_legends: true, ..Selection::default() }).collect()
 }
 
-fn body(world: &World, answer: Answer) -> String {
-    let Body::Report(report) = answer.body else { panic!("no report") };
-    proxy_io::runtime::runtime().unwrap().block_on(report.whole(world))
+fn body(generation: &Generation, response: Response) -> String {
+    let Body::Report(report) = response.body else { panic!("no report") };
+    proxy_io::runtime::runtime().unwrap().block_on(report.to_text(generation))
 }
 
 #[test]
 fn every_cell_is_haproxys() {
     let theirs = include_str!("tests/haproxy-2.6.12.csv");
-    let world = world();
-    let ours = output::objects(all(&world).into_iter(), Form::Plain, false);
+    let generation = generation();
+    let ours = output::objects(all(&generation).into_iter(), OutputFormat::Plain, false);
     let (mut theirs, mut ours) = (theirs.trim_end().lines(), ours.lines());
     let header = theirs.next().unwrap();
     assert_eq!(ours.next(), Some(header));
@@ -54,8 +54,8 @@ fn every_cell_is_haproxys() {
 
 #[test]
 fn typed_lines_have_haproxys_tags() {
-    let world = world();
-    let ours = output::objects(all(&world).into_iter(), Form::Typed, false);
+    let generation = generation();
+    let ours = output::objects(all(&generation).into_iter(), OutputFormat::Typed, false);
     let counted = |line: &&str| {
         // Protocol modules have numbers from 103 on.
         let position = line.split('.').nth(3).and_then(|number| number.parse::<u32>().ok());
@@ -66,10 +66,10 @@ fn typed_lines_have_haproxys_tags() {
     assert_eq!(ours.lines().filter(counted).collect::<Vec<_>>(), theirs);
 }
 
-fn ask(world: &World, request: &Head, body: &str, admin: bool) -> Answer {
-    let mut proxy = (*world.proxies[0].config).clone();
+fn send_request(generation: &Generation, request: &Head, body: &str, admin: bool) -> Response {
+    let mut proxy = (*generation.proxies[0].config).clone();
     proxy.stats = Some(Stats {
-        hides_users: false,
+        drops_inherited_auth: false,
         uri: "/stats".to_owned(),
         realm: "HAProxy Statistics".to_owned(),
         users: Vec::new(),
@@ -83,7 +83,7 @@ fn ask(world: &World, request: &Head, body: &str, admin: bool) -> Answer {
         modules: false,
         scope: Vec::new(),
     });
-    answer(world, &Arc::new(proxy), request, Some(body.as_bytes()), admin)
+    respond(generation, &Arc::new(proxy), request, Some(body.as_bytes()), admin)
         .expect("statistics are on")
 }
 
@@ -93,43 +93,43 @@ fn request(method: &str, target: &str) -> Head {
 
 #[test]
 fn the_page_refreshes_itself_unless_told_not_to() {
-    let world = world();
-    let page = ask(&world, &request("GET", "/stats"), "", false);
+    let generation = generation();
+    let page = send_request(&generation, &request("GET", "/stats"), "", false);
     assert_eq!(page.status, 200);
     assert!(page.headers.contains(&("refresh", "10".to_owned())));
-    let text = body(&world, page);
+    let text = body(&generation, page);
     assert!(text.contains("id=\"app\"") && !text.contains("<form"));
-    let still = ask(&world, &request("GET", "/stats;norefresh"), "", false);
+    let still = send_request(&generation, &request("GET", "/stats;norefresh"), "", false);
     assert!(still.headers.iter().all(|(name, _)| *name != "refresh"));
 }
 
 #[test]
-fn the_page_takes_orders_as_haproxy_does() {
-    let world = world();
-    let order = |body: &str, admin| {
-        let answer = ask(&world, &request("POST", "/stats"), body, admin);
-        assert_eq!(answer.status, 303);
-        let place = answer.headers.iter().find(|(name, _)| *name == "location");
-        place.map(|(_, place)| place.clone()).unwrap()
+fn the_page_accepts_commands_as_haproxy_does() {
+    let generation = generation();
+    let post = |body: &str, admin| {
+        let response = send_request(&generation, &request("POST", "/stats"), body, admin);
+        assert_eq!(response.status, 303);
+        let location = response.headers.iter().find(|(name, _)| *name == "location");
+        location.map(|(_, location)| location.clone()).unwrap()
     };
-    assert_eq!(order("s=s1&action=maint&b=%233", false), "/stats;st=DENY");
-    let page = body(&world, ask(&world, &request("GET", "/stats"), "", true));
+    assert_eq!(post("s=s1&action=maint&b=%233", false), "/stats;st=DENY");
+    let page = body(&generation, send_request(&generation, &request("GET", "/stats"), "", true));
     assert!(page.contains(r#"name="b" value="app""#), "a reload may change its number");
-    assert_eq!(order("s=s1&action=foo&b=app", true), "/stats;st=ERRP");
-    assert_eq!(order("s=s1&action=ready", true), "/stats;st=NONE");
-    assert_eq!(order("action=maint&b=app", true), "/stats;st=NONE");
-    assert_eq!(order("s=s1&s=zz&action=drain&b=app", true), "/stats;st=PART");
-    assert_eq!(order("s=s1&action=maint&b=%233", true), "/stats;st=DONE");
-    let csv = ask(&world, &request("GET", "/stats;csv;up"), "", true);
-    let csv = body(&world, csv);
+    assert_eq!(post("s=s1&action=foo&b=app", true), "/stats;st=ERRP");
+    assert_eq!(post("s=s1&action=ready", true), "/stats;st=NONE");
+    assert_eq!(post("action=maint&b=app", true), "/stats;st=NONE");
+    assert_eq!(post("s=s1&s=zz&action=drain&b=app", true), "/stats;st=PART");
+    assert_eq!(post("s=s1&action=maint&b=%233", true), "/stats;st=DONE");
+    let csv = send_request(&generation, &request("GET", "/stats;csv;up"), "", true);
+    let csv = body(&generation, csv);
     assert!(!csv.contains("app,s1,") && csv.contains("app,s2,"), "{csv}");
 }
 
 /// Families and labels as HAProxy's exporter has them.
 #[test]
 fn metrics_have_haproxys_names() {
-    let world = world();
-    let text = body(&world, prometheus(&request("GET", "/metrics")));
+    let generation = generation();
+    let text = body(&generation, prometheus(&request("GET", "/metrics")));
     for line in [
         "haproxy_frontend_limit_sessions{proxy=\"web\"} 50",
         "haproxy_frontend_status{proxy=\"web\",state=\"UP\"} 1",
@@ -150,7 +150,7 @@ fn metrics_have_haproxys_names() {
     }
     assert!(!text.contains("haproxy_frontend_http_requests_total{proxy=\"db\"}"));
     let some = prometheus(&request("GET", "/metrics?scope=server"));
-    let some = body(&world, some);
+    let some = body(&generation, some);
     assert!(some.contains("haproxy_server_") && !some.contains("haproxy_backend_"));
     assert_eq!(prometheus(&request("GET", "/metrics?scope=foo")).status, 400);
 }
@@ -164,12 +164,12 @@ fn forms_and_passwords_are_decoded() {
 }
 
 #[test]
-fn averages_count_sessions_that_no_algorithm_has_placed() {
-    let world = world();
-    let all = all(&world);
+fn averages_include_sessions_that_bypassed_balancing() {
+    let generation = generation();
+    let all = all(&generation);
     let server = all.iter().find(|it| it.server.is_some() && !it.http()).unwrap();
     for _ in 0..10 {
-        server.counters.begin();
+        server.counters.start_session();
         server.counters.times.add([0, 20, -1, 20]);
     }
     assert_eq!(object::average(server, 1), Value::Number(20));
@@ -178,15 +178,15 @@ fn averages_count_sessions_that_no_algorithm_has_placed() {
 /// A report uses the configuration that it started with, which shares the pool with the next one.
 #[test]
 fn a_new_server_gives_no_server_the_weight_of_another() {
-    let world = |servers: &str, old: Option<&World>| {
+    let generation = |servers: &str, old: Option<&Generation>| {
         let path = PathBuf::from("haproxy.cfg");
         let text = format!("listen a\n bind :80\n{servers} server s 127.0.0.1:80 weight 7\n");
         let here = Memory::new().with(&path, text.as_bytes());
         let config = haproxy_cfg::load(&[path], &Options::default(), &here).config.unwrap();
-        World::new(Arc::new(config), Arc::new(crate::new_process()), old, 1)
+        Generation::new(Arc::new(config), Arc::new(crate::new_process()), old, 1)
     };
-    let old = world("", None);
-    let new = world(" server first 127.0.0.1:81 weight 9\n", Some(&old));
+    let old = generation("", None);
+    let new = generation(" server first 127.0.0.1:81 weight 9\n", Some(&old));
     assert!(Arc::ptr_eq(&old.proxies[0].pool, &new.proxies[0].pool));
     let text = body(&old, prometheus(&request("GET", "/metrics")));
     assert!(text.contains("haproxy_server_weight{proxy=\"a\",server=\"s\"} 7\n"));

@@ -39,8 +39,8 @@ pub(super) fn number(counter: &AtomicU64) -> Value {
 }
 
 /// A gauge.
-pub(super) fn small(gauge: &AtomicU32) -> Value {
-    of(gauge.load(Relaxed))
+pub(super) fn gauge(atomic: &AtomicU32) -> Value {
+    of(atomic.load(Relaxed))
 }
 
 /// Text.

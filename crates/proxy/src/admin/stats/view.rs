@@ -21,7 +21,7 @@ pub(crate) struct PoolView {
     pub(crate) limit: u32,
 }
 
-fn small(number: usize) -> u32 {
+fn saturating_u32(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
@@ -31,24 +31,24 @@ impl PoolView {
         let (active, backup) = pool.usable();
         let in_use = pool.in_use().iter().filter_map(|&server| pool.member(server));
         Self {
-            queued: small(pool.queued()),
+            queued: saturating_u32(pool.queued()),
             weight: pool.total_weight(),
             user_weight: in_use.map(|member| member.weight).sum(),
-            active: small(active),
-            backup: small(backup),
+            active: saturating_u32(active),
+            backup: saturating_u32(backup),
             limit: pool.settings().fullconn,
         }
     }
 
     /// `index` is the server's index in its backend. After a reload its index in the pool may differ.
-    pub(crate) fn of_server(proxy: &ProxyState, place: usize) -> Self {
-        let server = &proxy.servers[place];
+    pub(crate) fn of_server(proxy: &ProxyState, index: usize) -> Self {
+        let server = &proxy.servers[index];
         let pool = lock(&proxy.pool);
-        let place = pool.find(place, |it| it.is(server));
-        let member = place.and_then(|place| pool.member(place));
+        let index = pool.find(index, |it| it.is(server));
+        let member = index.and_then(|index| pool.member(index));
         Self {
-            queued: place.map_or(0, |place| small(pool.queued_at(place))),
-            weight: place.map_or(0, |place| pool.weight(place)),
+            queued: index.map_or(0, |index| saturating_u32(pool.queued_at(index))),
+            weight: index.map_or(0, |index| pool.weight(index)),
             // The pool of a disabled backend is empty. A state file must not record a weight of 0 for its servers.
             user_weight: member.map_or(server.config.weight, |it| it.weight),
             active: u32::from(!server.config.backup),
@@ -138,7 +138,7 @@ impl HealthView {
             CheckView::of(lock(&record.check).as_ref(), running, health.check())
         });
         let agent = health.is_asked().then(|| {
-            let running = record.asking.load(Relaxed);
+            let running = record.querying_agent.load(Relaxed);
             CheckView::of(lock(&record.agent).as_ref(), running, health.agent())
         });
         Self {

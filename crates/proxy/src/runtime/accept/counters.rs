@@ -18,7 +18,7 @@ pub(crate) struct SocketCounters(Mutex<HashMap<(Address, usize), Arc<AtomicU32>>
 impl SocketCounters {
     /// Returns a function that yields the counter for each address of each `bind` line of one configuration. Call it in
     /// their order.
-    pub(crate) fn in_turn(&self) -> impl FnMut(&Bind, &Endpoint) -> Arc<AtomicU32> + '_ {
+    pub(crate) fn allocator(&self) -> impl FnMut(&Bind, &Endpoint) -> Arc<AtomicU32> + '_ {
         let mut seen: HashMap<Address, usize> = HashMap::new();
         move |bind: &Bind, endpoint: &Endpoint| {
             if bind.maxconn.is_none() {
@@ -50,7 +50,7 @@ mod tests {
         let counts = || {
             let loaded = haproxy_cfg::load(std::slice::from_ref(&file), &options, &here);
             let config = loaded.config.unwrap();
-            let (mut counts, mut counter) = (Vec::new(), counters.in_turn());
+            let (mut counts, mut counter) = (Vec::new(), counters.allocator());
             for bind in config.proxies.iter().flat_map(|proxy| &proxy.binds) {
                 for endpoint in &bind.endpoints {
                     counts.push(counter(bind, endpoint).fetch_add(1, Ordering::Relaxed));

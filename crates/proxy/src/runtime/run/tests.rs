@@ -37,7 +37,7 @@ fn a_new_socket_for_watchers_closes_the_old_one_but_not_its_connections() {
     let (proxy, folder) = (start("watched"), tempfile::tempdir().unwrap());
     let [old, _new] = ["old", "new"].map(|name| {
         let path = folder.path().join(name);
-        proxy.be_watched(UnixListener::bind(&path).unwrap()).unwrap();
+        proxy.serve_watchers(UnixListener::bind(&path).unwrap()).unwrap();
         let client = UnixStream::connect(path).unwrap();
         assert!(watch(&client, "haproxy").contains("serving"));
         client
@@ -49,10 +49,10 @@ fn a_new_socket_for_watchers_closes_the_old_one_but_not_its_connections() {
 #[test]
 fn a_change_that_is_under_way_does_not_undo_a_stop() {
     let proxy = start("stop");
-    let (world, began) = (proxy.world(), Instant::now());
+    let (generation, started) = (proxy.generation(), Instant::now());
     let until = |holds: &dyn Fn() -> bool| {
         while !holds() {
-            assert!(began.elapsed() < Duration::from_secs(20), "it does not happen");
+            assert!(started.elapsed() < Duration::from_secs(20), "it does not happen");
             std::thread::sleep(Duration::from_millis(1));
         }
     };
@@ -63,11 +63,11 @@ fn a_change_that_is_under_way_does_not_undo_a_stop() {
     };
     std::thread::scope(|threads| {
         // The change has to wait for this after it has taken the sockets.
-        let _pool = lock(&world.proxies[0].pool);
+        let _pool = lock(&generation.proxies[0].pool);
         threads.spawn(|| proxy.0.amend(&mut change).unwrap());
         begun.recv().unwrap();
         threads.spawn(|| proxy.soft_stop());
-        until(&|| world.process.stopping.load(Ordering::Relaxed));
+        until(&|| generation.process.stopping.load(Ordering::Relaxed));
     });
     assert!(lock(&proxy.0.listeners).iter().next().is_none());
     until(&|| proxy.is_idle());
@@ -76,28 +76,28 @@ fn a_change_that_is_under_way_does_not_undo_a_stop() {
 #[test]
 fn a_script_from_before_a_reload_does_not_change_the_new_generation() {
     let proxy = start("script");
-    let (old, listeners) = (proxy.world(), lock(&proxy.0.listeners).clone());
+    let (old, listeners) = (proxy.generation(), lock(&proxy.0.listeners).clone());
     proxy.reload(config_of("script", ""), listeners, None, Cause::Reload).unwrap();
-    let new = proxy.world();
-    for (loaded, expected) in [(old.loaded, 1), (new.loaded, 7)] {
+    let new = proxy.generation();
+    for (loaded, expected) in [(old.loaded_id, 1), (new.loaded_id, 7)] {
         let words = ["set", "weight", "l/s", "7"].map(str::to_owned);
-        api::say(&words, None, loaded, &Handle(Arc::clone(&proxy.0)));
+        api::run_for_script(&words, None, loaded, &Handle(Arc::clone(&proxy.0)));
         assert_eq!(lock(&new.proxies[0].pool).member(0).unwrap().weight, expected);
     }
 }
 
 #[test]
-fn quick_changes_of_what_is_watched_are_no_standstill() {
+fn rapid_watch_requests_are_not_reported_as_a_stall() {
     let (proxy, folder) = (start("changes"), tempfile::tempdir().unwrap());
     let path = folder.path().join("socket");
-    proxy.be_watched(UnixListener::bind(&path).unwrap()).unwrap();
+    proxy.serve_watchers(UnixListener::bind(&path).unwrap()).unwrap();
     let client = UnixStream::connect(path).unwrap();
     assert!((0..20).all(|it| !watch(&client, &format!("backend b{it}")).contains("stalled")));
 }
 
 #[cfg(feature = "lua")]
 #[test]
-fn a_start_and_a_reload_wait_for_the_first_orders_of_scripts() {
+fn start_and_reload_wait_for_the_first_commands_of_scripts() {
     let [old, new] = ["a", "b"].map(|name| {
         let text = format!(
             "global\n nbthread 1\n lua-load /lua\nlisten l\n bind abns@init-{}\n server {name} 192.0.2.1:80\n",
@@ -109,15 +109,15 @@ fn a_start_and_a_reload_wait_for_the_first_orders_of_scripts() {
         haproxy_cfg::load(&["/cfg".into()], &haproxy_cfg::Options::default(), &here).config.unwrap()
     });
     let has_waited = |proxy: &Proxy, since: Instant| {
-        lock(&proxy.world().proxies[0].servers[0].health).is_maintained()
-            || since.elapsed() >= script::task::HEAD_START
+        lock(&proxy.generation().proxies[0].servers[0].health).is_maintained()
+            || since.elapsed() >= script::task::START_TIMEOUT
     };
     let listeners = proxy_transport::listen::bind(&old).unwrap();
     let options = Options { quiet: true, ..Options::default() };
-    let began = Instant::now();
+    let started = Instant::now();
     let proxy = Proxy::start(old, options, listeners.clone()).unwrap();
-    assert!(has_waited(&proxy, began));
-    let began = Instant::now();
+    assert!(has_waited(&proxy, started));
+    let started = Instant::now();
     proxy.reload(new, listeners, None, Cause::Reload).unwrap();
-    assert!(has_waited(&proxy, began));
+    assert!(has_waited(&proxy, started));
 }
