@@ -10,10 +10,10 @@
 //! `filters::cache` connects it to requests. A thread holds the lock only to look up or insert; bodies are copied
 //! without it. Other requests see a response only once it is complete.
 
+pub(crate) mod auth_path;
 pub(crate) mod policy;
-mod shelf;
+mod store;
 pub(crate) mod variant;
-pub(crate) mod way;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -24,10 +24,10 @@ use http::h1::Framing;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 
+use self::auth_path::AuthPath;
 use self::policy::{Freshness, Key};
-use self::shelf::CacheStore;
+use self::store::CacheStore;
 use self::variant::{Accepts, Variant};
-use self::way::AuthPath;
 
 /// Memory is accounted in blocks of this many bytes.
 const BLOCK: usize = 1024;

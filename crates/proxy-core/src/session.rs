@@ -19,7 +19,7 @@
 //! | `response_rules` | `tcp-response content` and `http-response` |
 //! | `write` | writes the proxy's own bytes to the client |
 
-mod arrival;
+mod accepted;
 mod close;
 mod content;
 mod response_rules;
@@ -51,7 +51,7 @@ use crate::upstream::affinity::Affinity;
 use crate::upstream::cookie;
 use crate::upstream::private::PrivateConnections;
 
-pub use self::arrival::{Accepted, AcceptedSocket, ConnectionGuard};
+pub use self::accepted::{Accepted, AcceptedSocket, ConnectionGuard};
 pub use self::connection::spawn;
 pub use self::handshake::{
     counts_as_session_on_accept, log_failed_quic_handshake, quic_initial_rules,

@@ -10,7 +10,7 @@ pub mod errors;
 pub mod events;
 pub mod failures;
 pub mod health;
-mod listening;
+mod listener;
 pub mod log;
 pub(crate) mod outage;
 pub(crate) mod phases;
@@ -49,8 +49,8 @@ use crate::extension::SharedExtensions;
 use crate::pool::idle::IdlePool;
 
 pub use self::counters::{CountedSession, Counters, Rate, Times, count};
-pub use self::listening::ListenerAccess;
-pub use self::listening::ListenerState;
+pub use self::listener::ListenerAccess;
+pub use self::listener::ListenerState;
 pub(crate) use self::tunnels::TcpListeners;
 
 /// One configuration and the runtime state of its proxies. A reload creates a new generation, which shares what

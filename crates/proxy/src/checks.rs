@@ -14,15 +14,15 @@
 //! | `external`, `agent` | `external-check` and `agent-check` |
 
 mod agent;
-mod duty;
+mod connection;
 mod expect;
 mod external;
-mod link;
 mod request;
 mod response;
 mod schedule;
 mod script;
 mod subject;
+mod tasks;
 #[cfg(test)]
 mod tests;
 
@@ -43,11 +43,11 @@ use proxy_io::lock::lock;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use self::duty::CheckTasks;
 use self::external::ChildReaper;
 use self::subject::Subject;
+use self::tasks::CheckTasks;
 
-pub(crate) use self::duty::follow_tracked;
+pub(crate) use self::tasks::follow_tracked;
 
 /// How often the share of a server in slow start is raised.
 const SLOW_START_INTERVAL: Duration = Duration::from_millis(500);

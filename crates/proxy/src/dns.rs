@@ -4,17 +4,17 @@
 //! Servers of a backend with the same name (`server-template`) get one of its addresses each. A name that starts with
 //! `_` refers to SRV records, which also give port and weight.
 
-mod awaited;
+mod assignment;
 mod client;
+pub(crate) mod counters;
 mod family;
-mod line;
 mod lookup;
+mod on_demand;
+mod permits;
 mod ports;
-mod secured;
-mod share;
-mod silent;
-pub(crate) mod tally;
-mod turns;
+mod query_socket;
+mod tls_client;
+mod unanswered;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -40,11 +40,11 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use self::awaited::{resolve_all, system_or_section};
+use self::assignment::{Preference, assign_addresses, claims};
 use self::client::Client;
 use self::family::only_ipv4;
 use self::lookup::{Round, Upstream};
-use self::share::{Preference, assign_addresses, claims};
+use self::on_demand::{resolve_all, system_or_section};
 
 pub(super) use self::lookup::Lookups;
 

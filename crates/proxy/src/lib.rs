@@ -43,7 +43,7 @@ pub use proxy_core::filters::spoe::frames as spoe_frames;
 pub use proxy_core::state::{self, log};
 pub use proxy_transport::{listen, netscaler, proxy_protocol};
 
-pub use self::admin::api;
-pub use self::control_plane::new_process;
-pub use self::running::{Running, Token};
-pub use self::runtime::run;
+pub use crate::admin::api;
+pub use crate::control_plane::new_process;
+pub use crate::running::{Running, Token};
+pub use crate::runtime::run;

@@ -9,10 +9,10 @@
 //!
 //! The protocol itself is in the crate `peers`.
 
-pub(crate) mod board;
-mod link;
+mod connection;
 mod plan;
 mod section;
+pub(crate) mod stats;
 
 use std::io;
 use std::rc::Rc;
@@ -31,9 +31,9 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use self::board::PeersStats;
 use self::plan::Plan;
 use self::section::Section;
+use self::stats::PeersStats;
 
 /// The timeout for handing tables to the next process on this machine. They can have millions of entries.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);

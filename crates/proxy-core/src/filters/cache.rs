@@ -14,9 +14,9 @@ use proxy_io::socket::Reader;
 use proxy_transport::side::Side;
 use proxy_transport::transport::Transport;
 
+use crate::cache::auth_path::{AuthPath, Guards};
 use crate::cache::policy::{self, Key, Purpose};
 use crate::cache::variant::Accepts;
-use crate::cache::way::{AuthPath, Guards};
 use crate::cache::{Cache, CacheWriter, Object};
 use crate::state::count;
 use crate::txn::Transaction;

@@ -4,9 +4,9 @@
 //! server's idle pool in between, unless the agent supports pipelining (`pipeline`). The agents' backend selects the
 //! agent (`acquire`).
 
+mod acquire;
 pub(crate) mod frame;
-mod line;
-mod way;
+mod pipeline;
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -28,9 +28,9 @@ use sample::variables::{Name, Scope};
 use sample::{Found, Needs, Value};
 use tokio::sync::{Notify, Semaphore};
 
+use self::acquire::{AgentConnection, ConnectionSearch, MAX_SPARES};
 use self::frame::{Action, Frame, Status};
-use self::line::Pipeline;
-use self::way::{AgentConnection, ConnectionSearch, MAX_SPARES};
+use self::pipeline::Pipeline;
 use super::unless_rule_failed;
 use crate::pool::connection::ServerConnection;
 use crate::state::log::level;
@@ -44,7 +44,7 @@ use crate::txn::termination::{Abort, Halt};
 use crate::upstream::connect;
 
 pub use self::frame::frames;
-pub use self::line::close_old_pipelines;
+pub use self::pipeline::close_old_pipelines;
 
 /// The longest wait for an ACK after the client has aborted its stream.
 const MAX_WAIT_AFTER_ABORT: Millis = 5000;

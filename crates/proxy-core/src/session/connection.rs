@@ -10,7 +10,7 @@ use pin_project_lite::pin_project;
 use proxy_io::guarded::guarded;
 
 use super::Session;
-use super::arrival::{Accepted, ConnectionGuard};
+use super::accepted::{Accepted, ConnectionGuard};
 use super::handshake::establish;
 use super::idle::IdleSession;
 use crate::txn::Transaction;

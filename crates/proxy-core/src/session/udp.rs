@@ -11,7 +11,7 @@ use crate::pool::spec::{ConnectAddress, ConnectSpec};
 use crate::state::ProxyState;
 use crate::state::view::is_reached_from_itself;
 use crate::txn::Transaction;
-use crate::txn::renew::would_ban;
+use crate::txn::migrate::would_ban;
 use crate::upstream::affinity::Affinity;
 
 /// How often an active session checks its server.

@@ -4,7 +4,7 @@
 //! (`DroppedLogs` of `show info`).
 
 mod backend;
-mod ends;
+mod connections;
 pub mod line;
 pub mod message;
 mod outlet;
@@ -72,7 +72,7 @@ struct Inner {
     /// How many lines each target with `sample` has seen, keyed by the target's memory address. A reload resets it.
     sample_counts: Mutex<HashMap<usize, u32>>,
     /// The clients of `log-forward`.
-    forwarding: ends::ConnectionList,
+    forwarding: connections::ConnectionList,
     received: AtomicU64,
 }
 

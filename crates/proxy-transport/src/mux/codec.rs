@@ -10,7 +10,7 @@ use http::{Head, fcgi};
 use super::User;
 
 #[cfg(feature = "http3")]
-use crate::mux::http3::Client;
+use super::http3::Client;
 
 /// A connection with its streams.
 #[expect(

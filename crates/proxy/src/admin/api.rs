@@ -15,6 +15,7 @@
 mod acme;
 mod backend;
 mod command;
+mod connection;
 mod cookie;
 mod crt_list;
 mod dynamic;
@@ -24,14 +25,13 @@ pub(crate) mod ocsp;
 mod pattern;
 mod peers;
 pub(crate) mod pem_files;
-mod pem_texts;
+mod pem_show;
 mod process;
 mod server;
 mod sessions;
 mod show;
 mod sni;
 mod table;
-mod talk;
 mod ticket_keys;
 mod variable;
 mod wait;
@@ -49,10 +49,10 @@ use tokio::task::JoinSet;
 
 pub use crate::running::Running;
 
+pub use self::connection::{is_follow_command, is_http, last_separator, split, with_payload};
 pub use self::pattern::Drafts;
 pub use self::process::usage;
 pub(crate) use self::show::states;
-pub use self::talk::{is_follow_command, is_http, last_separator, split, with_payload};
 pub use crate::certificates::revocation_lists;
 
 /// Runs a command at admin level for a Lua script, and returns the response. `loaded` is the `Generation::loaded` of
@@ -64,7 +64,7 @@ pub fn run_for_script(
     proxy: &dyn Running,
 ) -> String {
     let mut session =
-        talk::Session::new(haproxy_cfg::model::bind::Level::Admin, std::time::Duration::ZERO);
+        connection::Session::new(haproxy_cfg::model::bind::Level::Admin, std::time::Duration::ZERO);
     session.script = Some(loaded);
     command::run(words, payload, &mut session, proxy)
 }
@@ -140,8 +140,12 @@ pub async fn serve(
     loop {
         let (bind, proxy) = (Arc::clone(&bind), Arc::clone(&proxy));
         let accepted = match (&unix, &tcp) {
-            (Some(unix), _) => unix.accept().await.map(|(stream, _)| talk::Client::Unix(stream)),
-            (None, Some(tcp)) => tcp.accept().await.map(|(stream, _)| talk::Client::Tcp(stream)),
+            (Some(unix), _) => {
+                unix.accept().await.map(|(stream, _)| connection::Client::Unix(stream))
+            }
+            (None, Some(tcp)) => {
+                tcp.accept().await.map(|(stream, _)| connection::Client::Tcp(stream))
+            }
             (None, None) => return Ok(()),
         };
         match accepted {
@@ -155,7 +159,7 @@ pub async fn serve(
                     let awaited = StopBlocker::new(&process);
                     let _ = admit.send(());
                     // An error means that the client has disconnected.
-                    let _ = talk::serve_client(client, awaited, &bind, &*proxy).await;
+                    let _ = connection::serve_client(client, awaited, &bind, &*proxy).await;
                     drop(permit);
                 });
                 let _ = admitted.await;
@@ -175,9 +179,10 @@ pub async fn serve(
 /// The client has disconnected.
 pub async fn serve_master_client(client: StdUnixStream, proxy: &dyn Running) -> io::Result<()> {
     client.set_nonblocking(true)?;
-    let client = talk::Client::Unix(UnixStream::from_std(client)?);
+    let client = connection::Client::Unix(UnixStream::from_std(client)?);
     let awaited = StopBlocker::new(&proxy.generation().process);
-    talk::serve_client(client, awaited, &Bind::api(Vec::new(), (None, None, None)), proxy).await
+    connection::serve_client(client, awaited, &Bind::api(Vec::new(), (None, None, None)), proxy)
+        .await
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use balance::health::{Report, Status, Verdict};
 use haproxy_cfg::model::check::Agent;
 use tokio::time::Instant;
 
-use super::link::{CheckConnection, ConnectSpec, Deadline};
+use super::connection::{CheckConnection, ConnectSpec, Deadline};
 use super::subject::Subject;
 
 /// Queries the agent once. There is no report if the response is unusable. Keep the connection until the report is

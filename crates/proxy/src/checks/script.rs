@@ -12,7 +12,7 @@ use proxy_core::txn::conditions::set_variable;
 use sample::inputs::{Bytes, Connection};
 use sample::{Expression, Format, Found, Value};
 
-use super::link::{CheckConnection, ConnectSpec, Deadline};
+use super::connection::{CheckConnection, ConnectSpec, Deadline};
 use super::response::Response;
 use super::subject::{Subject, no_address};
 use super::{expect, request};

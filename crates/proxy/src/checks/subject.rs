@@ -16,8 +16,8 @@ use proxy_io::lock::lock;
 use proxy_transport::tls::Connector;
 use tokio::time::Instant;
 
+use super::connection::{CheckConnection, ConnectSpec, Deadline};
 use super::external::{self, ChildReaper};
-use super::link::{CheckConnection, ConnectSpec, Deadline};
 use super::script;
 
 /// A server of a backend.

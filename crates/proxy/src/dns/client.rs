@@ -22,10 +22,10 @@ use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::ResolveError;
-use super::line::QuerySocket;
+use super::permits::{ConnectionPermits, MAX_CONNECTIONS};
 use super::ports::{Ports, connected, is_shortage};
-use super::secured::TlsClient;
-use super::turns::{ConnectionPermits, MAX_CONNECTIONS};
+use super::query_socket::QuerySocket;
+use super::tls_client::TlsClient;
 
 /// The smallest UDP payload size that is advertised. Every network carries it.
 const MIN_PAYLOAD: u16 = 1232;

@@ -16,8 +16,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::client::Client;
-use super::silent::UnansweredHosts;
-use super::tally::{NameServerCounters, ResolverCounters};
+use super::counters::{NameServerCounters, ResolverCounters};
+use super::unanswered::UnansweredHosts;
 use super::{Families, NameQuery, Record, ResolveError, first_response};
 
 /// The minimum time between two queries for a name.

@@ -23,9 +23,9 @@ use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::TableNotifier;
-use super::board::{self, SectionStats};
-use super::link::{self, Ended, Role};
+use super::connection::{self, Ended, Role};
 use super::plan::{BoundSocket, Plan, same_table};
+use super::stats::{self, SectionStats};
 
 /// The timeout for connecting and the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -101,7 +101,7 @@ impl Section {
             members: plan
                 .peers
                 .iter()
-                .map(|peer| board::Member {
+                .map(|peer| stats::Member {
                     name: Arc::clone(&peer.name),
                     local: peer.name == plan.local_name,
                     address: if peer.name == plan.local_name {
@@ -234,7 +234,7 @@ impl Section {
             Some(acceptor) => Transport::accept_tls(acceptor, socket, &mut None).await?.0,
             None => Transport::Plain(socket),
         };
-        let (greeting, early) = link::read_message(&mut stream, Greeting::read).await?;
+        let (greeting, early) = connection::read_message(&mut stream, Greeting::read).await?;
         let found = greeting.and_then(|greeting| Ok((self.identify(&greeting)?, greeting)));
         if let Ok((peer, _)) = &found
             && self.keeps_outgoing_connection(*peer)
@@ -350,7 +350,7 @@ impl Section {
         name: &str,
     ) -> io::Result<(Transport, Vec<u8>)> {
         let peer = &self.plan.peers[index];
-        let mut socket = link::connect(address, peer.options.source.as_ref()).await?;
+        let mut socket = connection::connect(address, peer.options.source.as_ref()).await?;
         socket.write_all(&peer.options.header).await?;
         let mut stream = match &peer.tls {
             Some(config) => {
@@ -366,7 +366,7 @@ impl Section {
             process: std::process::id(),
         };
         stream.send(greeting.to_string().as_bytes()).await?;
-        let (status, early) = link::read_message(&mut stream, Status::read).await?;
+        let (status, early) = connection::read_message(&mut stream, Status::read).await?;
         let status = status.map_err(io::Error::other)?;
         {
             let mut state = lock(&self.stats.members[index].state);
@@ -430,7 +430,7 @@ impl Section {
         let before = member.digests.take();
         let digests = if renews { before } else { Vec::new() };
         let connection =
-            link::PeerConnection { section: self, index, role, timed, positions, digests };
+            connection::PeerConnection { section: self, index, role, timed, positions, digests };
         let ended = tokio::select! {
             ended = connection.run(stream, early, |session| {
                 session.positions().clone_into(&mut member.positions.borrow_mut());
@@ -491,7 +491,7 @@ impl Section {
                 .await?
             {
                 Ok((stream, early)) => {
-                    let connection = link::PeerConnection {
+                    let connection = connection::PeerConnection {
                         section: self,
                         index,
                         role: Role::Successor,

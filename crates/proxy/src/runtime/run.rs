@@ -31,7 +31,7 @@ use crate::admin::api;
 use crate::admin::journal::RecordSink;
 use crate::admin::watchers::{self, Watchers};
 use crate::certificates::PemStores;
-use crate::peers::board::PeersStats;
+use crate::peers::stats::PeersStats;
 use crate::reload::retired::{self, Retired};
 use crate::running::{self, Notices, Running, Started};
 use crate::{checks, pause, peers};

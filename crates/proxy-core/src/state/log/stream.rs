@@ -18,7 +18,7 @@ use rustls::pki_types::ServerName;
 use sample::Expression;
 use socket2::{SockAddr, SockRef, Socket, Type};
 
-use super::ends::{ConnectionList, Entry};
+use super::connections::{ConnectionList, Entry};
 
 /// This many bytes are written at once, and resent if the connection breaks.
 const CHUNK_SIZE: usize = 16 << 10;

@@ -9,9 +9,9 @@ use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Level;
 use proxy_core::state::Generation;
 
-use super::talk::{Session, Severity};
+use super::connection::{Session, Severity};
 use super::{
-    acme, backend, cookie, crt_list, dynamic, limit, ocsp, pattern, peers, pem_files, pem_texts,
+    acme, backend, cookie, crt_list, dynamic, limit, ocsp, pattern, peers, pem_files, pem_show,
     process, server, sessions, show, sni, table, ticket_keys, variable, wait,
 };
 use crate::certificates;
@@ -96,9 +96,9 @@ static COMMANDS: &[CommandSpec] = &[
     command("set ssl ca-file", Admin, |call| pem_files::set(call, Kind::CaFile), "<cafile> <payload>", "stage a CA file for 'commit'"),
     command("set ssl cert", Admin, |call| pem_files::set(call, Kind::Certificate), "<certfile> <payload>", "stage a certificate for 'commit'"),
     command("set ssl crl-file", Admin, |call| pem_files::set(call, Kind::CrlFile), "<crlfile> <payload>", "stage a revocation list for 'commit'"),
-    command("show ssl ca-file", Operator, |call| pem_texts::show(call, Kind::CaFile), "[<cafile>[:<index>]]", "list the loaded CA files, or show one"),
-    command("show ssl cert", Operator, |call| pem_texts::show(call, Kind::Certificate), "[<certfile>]", "list the loaded certificates, or show one"),
-    command("show ssl crl-file", Operator, |call| pem_texts::show(call, Kind::CrlFile), "[<crlfile[:<index>>]]", "list the loaded revocation lists, or show one"),
+    command("show ssl ca-file", Operator, |call| pem_show::show(call, Kind::CaFile), "[<cafile>[:<index>]]", "list the loaded CA files, or show one"),
+    command("show ssl cert", Operator, |call| pem_show::show(call, Kind::Certificate), "[<certfile>]", "list the loaded certificates, or show one"),
+    command("show ssl crl-file", Operator, |call| pem_show::show(call, Kind::CrlFile), "[<crlfile[:<index>>]]", "list the loaded revocation lists, or show one"),
     command("show ssl crt-list", Admin, crt_list::show, "[-n] [<list>]", "list the crt-lists, or show one"),
     command("set ssl ocsp-response", Operator, ocsp::set, "<resp|payload>", "staple this response (DER in base64)"),
     command("show ssl ocsp-response", User, ocsp::show, "[[text|base64] id]", "list the ids of the stapled responses, or show one"),
@@ -121,7 +121,7 @@ static COMMANDS: &[CommandSpec] = &[
     command("disable frontend", Admin, |call| limit::pause(call, true), "<frontend>", "stop accepting clients until 'enable frontend'"),
     command("disable health", Admin, |call| server::apply_command(call, Order::Check(false)), "", "disable a server's health checks"),
     command("disable server", Admin, |call| server::apply_command(call, Order::Maintain), "(DEPRECATED)", "the same as 'set server ... state maint'"),
-    command("dump ssl cert", Admin, pem_texts::dump, "<certfile>", "print the key and certificates of a file as PEM"),
+    command("dump ssl cert", Admin, pem_show::dump, "<certfile>", "print the key and certificates of a file as PEM"),
     command("echo", User, |call| Ok(call.words.join(" ")), "<text>", "print this text"),
     command("enable agent", Admin, server::enable_agent, "", "enable a server's agent checks"),
     command("enable dynamic-cookie backend", Admin, cookie::enable, "<bk>", "generate cookies from server addresses"),

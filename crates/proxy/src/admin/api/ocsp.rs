@@ -8,7 +8,7 @@ use haproxy_cfg::model::bind::Certificate;
 use x509::ocsp::Response;
 
 use super::command::{Call, CommandResult};
-use super::pem_texts::date;
+use super::pem_show::date;
 use crate::acme::stapling::{self, Outcome, Stapling, Update, UpdateStats};
 use crate::certificates::ocsp::{certificates, key, matches_certificate, replace, upper_hex};
 use crate::certificates::{Kind, PemStores};

@@ -10,7 +10,7 @@ use proxy_core::state::log::line::accept_date;
 use proxy_io::lock::lock;
 
 use super::command::{Call, CommandResult};
-use crate::peers::board::{Member, PeersStats, SectionStats, State};
+use crate::peers::stats::{Member, PeersStats, SectionStats, State};
 
 /// `show peers [dict|-] [<section>]`
 pub(super) fn peers(call: &mut Call<'_>) -> CommandResult {

@@ -18,8 +18,8 @@ use proxy_transport::listen::address;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::command::{Call, CommandResult, DENIED};
+use super::connection::write;
 use super::limit::is_named;
-use super::talk::write;
 use crate::admin::stats::object::{Selection, objects};
 use crate::admin::stats::output::{self, OutputFormat};
 use crate::admin::stats::view::PoolView;

@@ -8,7 +8,7 @@ use proxy_transport::tls;
 
 use super::command::{Call, CommandResult};
 use super::limit;
-use super::pem_texts::date;
+use super::pem_show::date;
 
 const HEADER: &str = "# Frontend/Bind\tSNI\tNegative Filter\tType\tFilename\tNotAfter\tNotBefore\n";
 

@@ -11,7 +11,7 @@ use proxy_core::state::{Generation, health};
 use proxy_io::lock::lock;
 use proxy_transport::listen::Listeners;
 
-use super::talk::Session;
+use super::connection::Session;
 use super::*;
 use crate::running::{Running, Token};
 
@@ -466,7 +466,7 @@ async fn a_truncated_command_is_not_run() {
         let awaited = StopBlocker::new(&proxy.generation.process);
         let (read, _) = tokio::join!(
             client.read_to_string(&mut response),
-            talk::serve_client(talk::Client::Unix(server), awaited, &bind, &proxy)
+            connection::serve_client(connection::Client::Unix(server), awaited, &bind, &proxy)
         );
         read.unwrap();
         assert_eq!(!response.is_empty(), answers, "{text:?}: {response}");
@@ -486,7 +486,7 @@ async fn a_half_closed_client_gets_all_responses() {
     let awaited = StopBlocker::new(&proxy.generation.process);
     let (read, result) = tokio::join!(
         client.read_to_string(&mut response),
-        talk::serve_client(talk::Client::Unix(server), awaited, &bind, &proxy)
+        connection::serve_client(connection::Client::Unix(server), awaited, &bind, &proxy)
     );
     read.unwrap();
     result.unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::command::{Call, CommandResult};
-use super::talk::Session;
+use super::connection::Session;
 use super::{dynamic, limit, server};
 use crate::running::Running;
 

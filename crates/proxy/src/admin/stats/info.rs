@@ -11,7 +11,7 @@ use proxy_transport::tls::{TLS_CONNECTIONS, TLS_CONNECTIONS_TOTAL};
 
 use super::column::UNCOUNTED;
 use super::value::{Value, count, gauge, number, of, text};
-use crate::peers::board::sessions;
+use crate::peers::stats::sessions;
 use crate::running::node;
 
 /// The version whose behaviour is matched, then our own: tools compare the first numbers.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use proxy_core::state::Generation;
 
 use super::output::{OutputFormat, tags};
-use crate::dns::tally::{NameServerCounters, ResolverCounters};
+use crate::dns::counters::{NameServerCounters, ResolverCounters};
 
 /// A name server and its named counters. Tools expect all of HAProxy's counters.
 pub(crate) struct NameServer<'a> {

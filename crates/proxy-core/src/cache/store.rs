@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 
 use proxy_io::clock::{self, Millis};
 
+use super::auth_path::AuthPath;
 use super::policy::Key;
 use super::variant::{Accepts, Variant};
-use super::way::AuthPath;
 use super::{Cache, Object};
 
 /// The maximum number of objects that one eviction skips because they are being sent.

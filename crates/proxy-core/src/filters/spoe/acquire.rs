@@ -15,7 +15,7 @@ use proxy_io::thread::current_number;
 use tokio::sync::oneshot;
 
 use super::frame::{self, Frame, Status};
-use super::line::Pipeline;
+use super::pipeline::Pipeline;
 use super::{EngineState, ErrorCode, read_frame};
 use crate::pool::connection::{AgentCapabilities, ServerConnection};
 use crate::pool::spec::{ConnectAddress, ConnectSpec, Protocol};

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
 use super::client::hedged;
-use super::turns::ConnectionPermits;
+use super::permits::ConnectionPermits;
 
 type Connection = tokio_rustls::client::TlsStream<TcpStream>;
 

@@ -15,8 +15,8 @@ use proxy_io::clock::{self, Millis};
 use proxy_transport::side::Side;
 use tokio::sync::oneshot;
 
+use super::acquire::{Claim, ClaimState};
 use super::frame::{self, Action, Frame, Status};
-use super::way::{Claim, ClaimState};
 use super::{EngineState, ErrorCode};
 use crate::pool::connection::{AgentCapabilities, ServerConnection};
 use crate::state::Generation;
