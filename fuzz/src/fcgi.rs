@@ -52,7 +52,7 @@ fn ask(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Answer>, Vec<u8>, usiz
     }
     let errors = connection.take_errors();
     let answers = requests.map(|id| answer(&mut connection, id));
-    requests.into_iter().for_each(|id| connection.leave(id));
+    requests.into_iter().for_each(|id| connection.release(id));
     assert_eq!(connection.streams(), 0);
     (answers.into(), errors, connection.room_for_streams())
 }

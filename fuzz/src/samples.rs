@@ -333,7 +333,7 @@ impl<'a> Scene<'a> {
 
     fn inputs(&'a self) -> Inputs<'a> {
         Inputs {
-            world: self.process,
+            process: self.process,
             client: &self.client,
             server: None,
             frontend: "fe",
@@ -353,7 +353,7 @@ impl<'a> Scene<'a> {
             captured_response: &[],
             first_request: true,
             overrides: &self.overrides,
-            looks: None,
+            acl_trace: None,
             private: &self.private,
         }
     }

@@ -1,6 +1,6 @@
 //! The table of rule actions and their parsers. An action that edits a message or changes a setting is just a row
 //! in a submodule of `action`. An action that waits, contacts another service or sends a response has a variant and
-//! a row here, and is executed in `proxy/src/rules.rs`.
+//! a row here, and is executed in `proxy-core/src/rules.rs`.
 
 mod counters;
 mod edit;
@@ -32,7 +32,7 @@ use crate::{bandwidth, cache, lua_files};
 
 /// The action of an `http-request`, `http-response`, `http-after-response`, `tcp-request` or
 /// `tcp-response` rule. The table rows below define which rule sets allow each action.
-/// `proxy/src/rules.rs` executes them.
+/// `proxy-core/src/rules.rs` executes them.
 #[derive(Clone, Debug)]
 pub enum Action {
     /// `set-header`, `set-path`, `set-tos` and all other actions that only modify a message or a setting.

@@ -141,7 +141,8 @@ static ALGORITHMS: &[Row] = &[
         let found = hashed(move |inputs, hash| {
             let find = |text| http::url::parameter(text, name.as_bytes(), b'&');
             let request = inputs.request?;
-            let body = || find(inputs.payload.data).filter(|_| request.asked_method() == b"POST");
+            let body =
+                || find(inputs.payload.data).filter(|_| request.original_method() == b"POST");
             Some(hash.hash(request.query().and_then(find).or_else(body)?))
         });
         Ok(Balance { body_parameter, ..found? })

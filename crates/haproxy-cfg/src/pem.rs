@@ -61,7 +61,7 @@ fn certificate_blocks(pem: &str) -> impl Iterator<Item = &str> {
 }
 
 fn is_certificate(block: &str) -> bool {
-    let read = x509::judge::certificates(block.as_bytes());
+    let read = x509::verify::certificates(block.as_bytes());
     read.is_ok_and(|all| all.iter().all(|der| x509::Certificate::parse(der).is_some()))
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn first_certificate(pem: &str) -> Option<&str> {
 /// The whole file, or only its intact certificates if another part is unreadable.
 pub(crate) fn readable_certificates(pem: &[u8]) -> String {
     let text = String::from_utf8_lossy(pem);
-    if x509::judge::certificates(pem).is_ok() {
+    if x509::verify::certificates(pem).is_ok() {
         return text.into_owned();
     }
     certificate_blocks(&text)

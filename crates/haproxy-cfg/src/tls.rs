@@ -211,7 +211,7 @@ pub fn system_cas(environment: &dyn Environment) -> Option<Vec<u8>> {
     }
     let bundle = SYSTEM_BUNDLES.into_iter().find_map(|path| read(path.as_ref()));
     let mut all = readable_certificates(&bundle.unwrap_or_default());
-    let bare = |pem: &str| x509::judge::certificates(pem.as_bytes()).unwrap_or_default();
+    let bare = |pem: &str| x509::verify::certificates(pem.as_bytes()).unwrap_or_default();
     let in_bundle: HashSet<_> = bare(&all).into_iter().collect();
     let (mut marked, mut seen) = (String::new(), HashSet::new());
     let entries = environment.folder(Path::new(SYSTEM_FOLDER)).unwrap_or_default();

@@ -279,7 +279,7 @@ impl Head {
     }
 
     /// The method that it came with, whatever [`Self::set_method`] has made of it.
-    pub fn asked_method(&self) -> &[u8] {
+    pub fn original_method(&self) -> &[u8] {
         if self.asked == TextRange::default() { self.method() } else { self.at(self.asked) }
     }
 

@@ -101,8 +101,8 @@ fn a_connection_goes_on_when_the_application_is_done() {
     assert_eq!(parsed.framing, Framing::Length(5));
     assert_eq!(read(&mut connection, id), (b"hello".to_vec(), Read::End));
     connection.sent(connection.output().len());
-    assert!(connection.may_go_on(id));
-    connection.leave(id);
+    assert!(connection.is_reusable(id));
+    connection.release(id);
     assert_eq!(connection.open(), None, "the application is not done yet");
     connection.receive(&record(3, 1, &[0; 8]));
     assert_eq!(connection.output(), b"", "nothing is given up");
@@ -115,7 +115,7 @@ fn what_a_script_writes_after_its_end_is_not_the_next_answer() {
     let first = connection.open().expect("there is room");
     connection.begin(first, b"", false, true);
     connection.receive(&[record(6, 1, b"\r\nfirst"), record(3, 1, &[0; 8])].concat());
-    connection.leave(first);
+    connection.release(first);
     let second = connection.open().expect("there is room");
     connection.begin(second, b"", false, true);
     connection.receive(&[record(6, 1, b"\r\nsecret"), record(3, 1, &[0; 8])].concat());
@@ -133,7 +133,7 @@ fn numbers_begin_anew_and_pass_over_those_in_use() {
         assert_eq!(connection.open(), Some(id.into()));
         let [high, low] = id.to_be_bytes();
         connection.receive(&[1, 3, high, low, 0, 0, 0, 0]);
-        connection.leave(id.into());
+        connection.release(id.into());
     }
     assert_eq!(connection.open(), Some(2));
 }
@@ -145,7 +145,7 @@ fn who_leaves_early_aborts_and_the_number_stays_taken() {
     let id = connection.open().expect("there is room");
     connection.begin(id, b"", false, true);
     connection.sent(connection.output().len());
-    connection.leave(id);
+    connection.release(id);
     assert_eq!(connection.output(), record(2, 1, b""));
     assert_eq!((connection.streams(), connection.room_for_streams()), (0, 1));
     assert_eq!(connection.open(), Some(2));
@@ -188,9 +188,9 @@ fn the_application_says_how_much_it_takes() {
     let settings = Settings { ask: true, multiplexes: true, requests: 3, ..Settings::default() };
     let told = |values: &[u8]| {
         let mut connection = Connection::<()>::new(settings);
-        assert!(!connection.is_greeted());
+        assert!(!connection.has_peer_settings());
         connection.receive(&record(10, 0, values));
-        assert!(connection.is_greeted());
+        assert!(connection.has_peer_settings());
         connection.room_for_streams()
     };
     assert_eq!(told(b"\x0d\x02FCGI_MAX_REQS50\x0f\x01FCGI_MPXS_CONNS1"), 50);

@@ -322,7 +322,7 @@ fn a_stream_in_place_of_one_that_was_given_up_waits_for_its_end() {
     server.says(&frame(RST_STREAM, 0, 201, &[0, 0, 0, 8]));
     assert_eq!(server.asks(401, WHOLE, &GET), []);
     assert_eq!(reset(&server.asks(403, WHOLE, &GET)), Some(Reason::RefusedStream as u8));
-    server.0.leave(1);
+    server.0.release(1);
     assert_eq!([server.0.accept(), server.0.accept()], [Some(203), None]);
 }
 
@@ -355,7 +355,7 @@ fn the_end_of_an_upload_that_was_answered_early_is_followed_by_a_frame() {
         if is_taken {
             server.0.read(id, &mut [0; 9]);
         }
-        server.0.leave(id);
+        server.0.release(id);
         assert!(matches!(server.hears()[..], [(WINDOW_UPDATE, 0, 0, _)]), "stream {id}");
     }
 }
@@ -365,7 +365,7 @@ fn an_early_answer_and_its_reset_are_written_one_after_the_other() {
     let mut server = Server::new();
     server.asks(1, END_HEADERS, &POST);
     server.0.send_head(1, &Head::response(403, b"", http::Version::Http11), true, b"");
-    server.0.leave(1);
+    server.0.release(1);
     assert!(matches!(server.hears()[..], [(HEADERS, WHOLE, 1, _)]));
     assert_eq!(reset(&server.hears()), Some(Reason::NoError as u8));
     assert_eq!(server.hears(), []);
@@ -399,7 +399,7 @@ fn who_floods_is_sent_away() {
     for stream in (1..2002).step_by(2) {
         server.0.receive(&frame(HEADERS, WHOLE, stream, &block(&GET)));
         server.0.receive(&frame(WINDOW_UPDATE, 0, stream, &[0; 4]));
-        server.0.leave(stream);
+        server.0.release(stream);
     }
     server.ends_with(&frame(PING, 1, 0, &[0; 8]), calm);
     // Another window for all streams, again and again in one frame.
@@ -421,7 +421,7 @@ fn may_give_up(after: u64, status: u16) -> bool {
         server.0.send_head(id, &Head::response(status, b"", http::Version::Http11), false, b"");
         server.0.set_time(after);
         server.says(&frame(RST_STREAM, 0, id, &[0, 0, 0, 8]));
-        server.0.leave(id);
+        server.0.release(id);
     }
     server.0.is_open()
 }
@@ -469,7 +469,7 @@ fn no_frames_pile_up_answers_behind_a_download() {
             while let Some(id) = server.accept() {
                 let room = server.room_for(id, 100).unwrap_or(0);
                 server.send(id, &vec![0; room.min(100)], true);
-                server.leave(id);
+                server.release(id);
             }
         }
         assert!(server.is_full() && server.output().len() < 200_000, "{kind}");
@@ -496,7 +496,7 @@ fn large_answers_take_turns() {
             }
         }
         server.sent(server.output().len());
-        server.tell_changed(|id, _| ready.push(*id));
+        server.notify_changed(|id, _| ready.push(*id));
     }
     assert!(sent.iter().all(|sent| *sent >= 3 * 60_000), "{sent:?}");
 }
@@ -519,7 +519,7 @@ fn short_answers_need_not_wait_for_their_turn() {
         }
         assert!(waiting.contains(&server.0.output().len()));
     }
-    (1..40).for_each(|id| server.0.leave(id));
+    (1..40).for_each(|id| server.0.release(id));
     assert!(
         format!("{:?}", server.0).contains("crowded: [], hungry: 0"),
         "who has gone is forgotten"
@@ -619,7 +619,7 @@ fn ignored_data_is_not_kept_and_the_client_hears_no_difference() {
         }
         let after = server.says(&piece);
         assert_eq!(server.0.unread(1), if is_ignored { 0 } else { 20_000 });
-        server.0.leave(1);
+        server.0.release(1);
         [before, after, server.hears()]
     });
     assert_eq!(kept, ignored);

@@ -436,7 +436,7 @@ fn read_certificates(file: &Path) -> Result<Vec<u8>, TlsFailure> {
 }
 
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFailure> {
-    x509::judge::certificates(&read_certificates(file)?)
+    x509::verify::certificates(&read_certificates(file)?)
         .map_err(|_| TlsFailure::Content { file: file.to_owned(), wanted: "readable certificate" })
 }
 

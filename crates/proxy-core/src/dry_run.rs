@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balance::select::{Algorithm, Answer, Pool, Usable};
+use balance::select::{Algorithm, Assignment, Pool, Usable};
 use findings::source::Span;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::proxy::Mode;
@@ -67,7 +67,7 @@ pub struct DryRunResult {
     /// persistence cookie, `unique-id-header`.
     pub added: Vec<Change>,
     /// The values that rules can change, after all rules have run: `uri`, `header host`, `txn.user`, …
-    pub facts: Vec<Property>,
+    pub properties: Vec<Property>,
     /// The backend, once it is chosen.
     pub backend: Option<Arc<str>>,
     /// Where the request ends up.
@@ -213,13 +213,13 @@ async fn run_session(generation: Arc<Generation>, query: &DryRunRequest) -> DryR
     txn.trace = Some(Rc::clone(&trace));
     let started = handshake::establish(Transport::Plain(socket), &bind_state, txn, counted).await;
     let Some(mut session) = started else {
-        let (steps, facts) = (trace.steps(), trace.properties());
+        let (steps, properties) = (trace.steps(), trace.properties());
         let (deciding_line, is_partial) = (trace.decisive(), trace.is_partial());
         let (added, backend) = (Vec::new(), None);
         return DryRunResult {
             steps,
             added,
-            facts,
+            properties,
             backend,
             disposition: Disposition::Closed,
             deciding_line,
@@ -247,7 +247,7 @@ async fn run_session(generation: Arc<Generation>, query: &DryRunRequest) -> DryR
     DryRunResult {
         steps: trace.steps(),
         added,
-        facts: trace.properties(),
+        properties: trace.properties(),
         backend: session.txn.back.as_ref().map(|back| Arc::clone(&back.config.name)),
         disposition: end,
         deciding_line,
@@ -288,7 +288,7 @@ fn select_server(session: &mut Session, back: &Arc<ProxyState>) -> Result<Dispos
         .map(|(_, affinity_reason)| affinity_reason);
     let mut pool = lock(&back.pool);
     let name = |index: usize| Arc::clone(&back.config.servers[index].name);
-    let Answer::Server(index) = pool.ask(&criteria, time()) else {
+    let Assignment::Server(index) = pool.assign(&criteria, time()) else {
         drop(pool);
         return Err(session.txn.error(503));
     };

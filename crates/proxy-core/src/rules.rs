@@ -155,7 +155,7 @@ pub(crate) fn run_without_waiting<'a>(
 #[derive(Default)]
 struct Hints(Head);
 
-/// Takes the 103 response that [`Verdict::Hint`] announces.
+/// Takes the 103 response that [`Verdict::SendHints`] announces.
 pub(crate) fn take_hints(txn: &mut Transaction) -> Head {
     txn.extensions.take::<Hints>().map(|hints| hints.0).unwrap_or_default()
 }

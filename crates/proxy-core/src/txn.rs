@@ -385,7 +385,7 @@ impl Transaction {
             payload = Bytes { data: &self.payload, complete: true };
         }
         Inputs {
-            world: &*self.generation,
+            process: &*self.generation,
             client: &self.client,
             server: self.outgoing.as_deref(),
             frontend: &self.front.config.name,
@@ -409,7 +409,7 @@ impl Transaction {
             captured_request: &self.captured_request,
             captured_response: &self.captured_response,
             first_request: self.is_first_request,
-            looks: self.trace.as_ref().map(|trace| trace.acls()),
+            acl_trace: self.trace.as_ref().map(|trace| trace.acls()),
             overrides: &self.overrides,
             private: &self.script_data,
         }

@@ -39,7 +39,7 @@ pub fn run(test: impl Future<Output = ()> + 'static) {
             assert!(
                 !IS_RUNNING.get() || timer::skip_to_next(),
                 "all tasks wait, and no timer is set"
-            )
+            );
         })
         .build_local(LocalOptions::default())
         .expect("an event loop without drivers needs no resources");

@@ -88,13 +88,13 @@ impl List {
 /// Wakes the tasks of this thread whose timers are due, and never returns.
 async fn dispatch() {
     // A later runtime on this thread needs a new dispatcher.
-    struct Leave;
-    impl Drop for Leave {
+    struct RestoreOnDrop;
+    impl Drop for RestoreOnDrop {
         fn drop(&mut self) {
             with_list(|list| list.dispatcher = None);
         }
     }
-    let _leave = Leave;
+    let _restore = RestoreOnDrop;
     let mut sleep = pin!(sleep_until(Instant::now()));
     poll_fn(|context| {
         loop {
@@ -161,8 +161,8 @@ impl<C: Cancellation> Timer<C> {
 
     /// Ready if the deadline has passed or the session is cancelled. Otherwise the task is woken when that happens.
     pub fn poll(&mut self, context: &mut Context<'_>, deadline: Millis) -> Poll<Elapsed> {
-        let cut = self.cancellation.as_ref().is_some_and(|it| it.poll_cancelled(context));
-        if cut || clock::now() >= deadline {
+        let is_cancelled = self.cancellation.as_ref().is_some_and(|it| it.poll_cancelled(context));
+        if is_cancelled || clock::now() >= deadline {
             return Poll::Ready(Elapsed);
         }
         let has_fired = self.number == 0 || self.fires_at <= clock::now();

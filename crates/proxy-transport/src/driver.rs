@@ -127,7 +127,7 @@ impl Driver {
 
     /// Asks the peer to open no more streams.
     pub fn go_away(&self) {
-        lock(&self.shared).connection.part();
+        lock(&self.shared).connection.shut_down();
     }
 
     /// Whether the client needs [`GOAWAY`](Self::go_away) some time before the close. Closing QUIC discards what the
@@ -222,7 +222,7 @@ impl Driver {
                         // Keep reading: the responses come before the end of the stream.
                         let lost = output.len();
                         shared.connection.sent(lost);
-                        shared.connection.part();
+                        shared.connection.shut_down();
                     }
                     Poll::Ready(Err(_)) => self.closed = true,
                     Poll::Pending => break,

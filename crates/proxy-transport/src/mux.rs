@@ -22,7 +22,7 @@ use std::task::Waker;
 
 use haproxy_cfg::model::global::Tune;
 use http::h1::{Limits, Parsed};
-use http::h2::{MOST_OUTPUT, Role, Settings};
+use http::h2::{MAX_OUTPUT, Role, Settings};
 use http::{Head, Version};
 use proxy_io::clock::{self, Millis};
 use proxy_io::timer::Cancellation;
@@ -133,7 +133,7 @@ impl Shared {
     /// Whether the connection accepts one more request.
     pub fn has_room(&self) -> bool {
         // The session that opened it may be gone, and then cannot retire it.
-        let is_unresponsive = !self.connection.is_greeted()
+        let is_unresponsive = !self.connection.has_peer_settings()
             && self.last_received + stream::UNRESPONSIVE_AFTER <= clock::now();
         !is_unresponsive && self.reserved < self.connection.room_for_streams()
     }
@@ -154,7 +154,7 @@ impl Shared {
 
     /// Whether so much output is queued that only short replies are added.
     pub(crate) fn is_backed_up(&self) -> bool {
-        self.connection.output().len() >= MOST_OUTPUT
+        self.connection.output().len() >= MAX_OUTPUT
     }
 
     /// Wakes the driver, because there may be output.
@@ -174,7 +174,7 @@ impl Shared {
     /// Wakes the tasks whose streams have changed, and cancels the sessions of reset streams.
     pub(crate) fn wake_users(&mut self) {
         if !self.settings_waiters.is_empty()
-            && (self.connection.is_greeted() || !self.connection.is_open())
+            && (self.connection.has_peer_settings() || !self.connection.is_open())
         {
             self.settings_waiters.drain(..).for_each(Waker::wake);
         }

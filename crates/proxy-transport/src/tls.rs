@@ -47,12 +47,12 @@ use sample::inputs;
 use sha2::{Digest as _, Sha256};
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::{StartHandshake, TlsConnector, TlsStream};
-use x509::judge::{self, ChainVerifier, covers};
+use x509::verify::{self, ChainVerifier, covers};
 
 use self::signature::Allowed;
 use self::watch::Secrets;
 
-pub use x509::judge::{certificates, has_signed, has_signed_response};
+pub use x509::verify::{certificates, has_signed, has_signed_response};
 
 pub use self::choice::Acceptor;
 pub use self::choice::{is_default, served_names, single_certificate};
@@ -86,7 +86,7 @@ fn parse_certified_key(pem: &[u8]) -> Result<CertifiedKey, String> {
 
 /// Adds to an error of [`Judge::new`] the file that caused it.
 fn naming_file(error: String, ca_files: &[Option<&PemFile>], crl_file: Option<&PemFile>) -> String {
-    let unusable = ca_files.iter().flatten().find(|file| judge::root_store(file).is_err());
+    let unusable = ca_files.iter().flatten().find(|file| verify::root_store(file).is_err());
     match unusable.copied().or(crl_file) {
         Some(file) => format!("{}: {error}", file.path),
         None => error,
@@ -192,8 +192,8 @@ pub fn describe_client_error(error: &io::Error) -> String {
 pub fn describe_server_error(error: &io::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError as Flaw};
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
-    let flaw = match inner {
-        Some(Error::InvalidCertificate(flaw)) => flaw,
+    let failure = match inner {
+        Some(Error::InvalidCertificate(failure)) => failure,
         Some(Error::InvalidMessage(_)) => return "its response is not TLS".to_owned(),
         Some(
             Error::PeerIncompatible(_)
@@ -205,7 +205,7 @@ pub fn describe_server_error(error: &io::Error) -> String {
         }
         _ => return error.to_string(),
     };
-    let text = match flaw {
+    let text = match failure {
         Flaw::Expired | Flaw::ExpiredContext { .. } => "has expired",
         Flaw::NotValidYet | Flaw::NotValidYetContext { .. } => "is not valid yet",
         Flaw::NotValidForName | Flaw::NotValidForNameContext { .. } => "is for another name",
@@ -504,7 +504,7 @@ pub(crate) async fn connect(
 struct Trusted {
     /// `ca-file` and `crl-file`, as they were read.
     files: [Option<Arc<[u8]>>; 2],
-    judge: ChainVerifier,
+    chain_verifier: ChainVerifier,
 }
 
 /// The CA sets in use. Thousands of servers may name the system's whole CA bundle.
@@ -521,9 +521,10 @@ impl Trusted {
         if let Some(known) = all.iter().find(|it| it.files == files) {
             return Ok(Arc::clone(known));
         }
-        let judge = ChainVerifier::new(ca_file, tls.crl_file.as_deref(), x509::Purpose::Server)
-            .map_err(|error| naming_file(error, &[Some(ca_file)], tls.crl_file.as_ref()))?;
-        let made = Arc::new(Self { files, judge });
+        let chain_verifier =
+            ChainVerifier::new(ca_file, tls.crl_file.as_deref(), x509::Purpose::Server)
+                .map_err(|error| naming_file(error, &[Some(ca_file)], tls.crl_file.as_ref()))?;
+        let made = Arc::new(Self { files, chain_verifier });
         all.push(Arc::clone(&made));
         Ok(made)
     }
@@ -558,7 +559,7 @@ impl Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         self.signatures.check(signed.scheme)?;
         match &self.trusted {
-            Some(_) => judge::handshake(message, certificate, signed, tls13),
+            Some(_) => verify::handshake(message, certificate, signed, tls13),
             None => Ok(HandshakeSignatureValid::assertion()),
         }
     }
@@ -573,16 +574,16 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(Trusted { judge, .. }) = self.trusted.as_deref() else {
+        let Some(Trusted { chain_verifier, .. }) = self.trusted.as_deref() else {
             return Ok(ServerCertVerified::assertion());
         };
         let Some(certificate) = x509::Certificate::parse(end_entity) else {
             return Err(CertificateError::BadEncoding.into());
         };
-        if let Some(flaw) =
-            judge.verify(end_entity, intermediates, x509::Purpose::Server, now).first()
+        if let Some(failure) =
+            chain_verifier.verify(end_entity, intermediates, x509::Purpose::Server, now).first()
         {
-            return Err(judge::error(flaw.code));
+            return Err(verify::error(failure.code));
         }
         let called = Some(server_name).filter(|name| **name != unnamed()).map(ServerName::to_str);
         match called.as_deref().or(self.host.as_deref()) {

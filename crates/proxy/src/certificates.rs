@@ -246,8 +246,8 @@ pub(crate) fn keep_server_files(server: &Server, stores: &mut PemStores) {
 /// again.
 pub(crate) fn keep_crt_list_files(line: &Certificate, stores: &mut PemStores) {
     let Some(own) = &line.settings else { return };
-    let authorities = [&own.ca_file, &own.ca_verify_file].map(|it| (Kind::CaFile, it));
-    for (kind, file) in authorities.into_iter().chain([(Kind::CrlFile, &own.crl_file)]) {
+    let ca_files = [&own.ca_file, &own.ca_verify_file].map(|it| (Kind::CaFile, it));
+    for (kind, file) in ca_files.into_iter().chain([(Kind::CrlFile, &own.crl_file)]) {
         let file = file.iter().map(|it| (it.path.to_string(), Arc::clone(&it.pem)));
         stores.of(kind).unused.extend(file);
     }

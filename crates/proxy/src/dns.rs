@@ -97,7 +97,7 @@ struct Record {
     target: String,
     /// The addresses, best first.
     ips: Result<Vec<IpAddr>, ResolveError>,
-    /// See [`Answer::service`].
+    /// See [`ResolvedAddress::service`].
     service: Option<(u16, u32)>,
 }
 
@@ -339,7 +339,7 @@ impl Group {
                     // `hold obsolete` must not bring the addresses back with the next response.
                     self.seen.clear();
                     servers.iter().for_each(|server| {
-                        self.clear_address(server, resolve_error.text(), resolve_error.is_denial())
+                        self.clear_address(server, resolve_error.text(), resolve_error.is_denial());
                     });
                 }
                 Err(_) => {}

@@ -141,9 +141,9 @@ struct Case {
     greet: bool,
     script: Script,
     /// What the server receives on its first connection.
-    hears: &'static str,
+    receives: &'static str,
     /// The log line, from `succeeded` or `failed` to the duration.
-    said: &'static str,
+    logged_text: &'static str,
 }
 
 const OK: &[u8] = b"HTTP/1.0 200 OK\r\n\r\n";
@@ -151,15 +151,15 @@ const BAR: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 3\r\n\r\nbar";
 const PLAIN: &str = r"OPTIONS / HTTP/1.0\r\n\r\n";
 
 macro_rules! case {
-    ($name:literal, $lines:literal, $words:literal, $greet:literal, [$($answer:expr),*], $hears:expr, $said:expr) => {
+    ($name:literal, $lines:literal, $words:literal, $greet:literal, [$($answer:expr),*], $receives:expr, $logged_text:expr) => {
         Case {
             name: $name,
             lines: $lines,
             words: $words,
             greet: $greet,
             script: |_| vec![$($answer),*],
-            hears: $hears,
-            said: $said,
+            receives: $receives,
+            logged_text: $logged_text,
         }
     };
 }
@@ -184,10 +184,10 @@ fn run(cases: &[Case]) {
         let line = fixture.line(&format!("Health check for server {}/s1 ", it.name));
         let logged = line.split_once("/s1 ").map_or("", |(_, logged)| logged);
         let logged = logged.split(", check duration").next().unwrap_or_default();
-        assert_eq!(logged, it.said, "{}: the log", it.name);
+        assert_eq!(logged, it.logged_text, "{}: the log", it.name);
         // A ClientHello differs each time.
         if it.name != "notls" {
-            assert_eq!(server.received(0), it.hears, "{}: what the server hears", it.name);
+            assert_eq!(server.received(0), it.receives, "{}: what the server receives", it.name);
         }
     }
 }

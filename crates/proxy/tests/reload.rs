@@ -141,7 +141,7 @@ fn a_response_that_was_refused_does_not_keep_its_frontend() {
         connection
     });
     assert_old_generations_are_freed(&text, 1, || {
-        drop(exchange(free, b"GET / HTTP/1.0\r\n\r\n", b" 502"))
+        drop(exchange(free, b"GET / HTTP/1.0\r\n\r\n", b" 502"));
     });
     drop(responder);
 }
@@ -169,7 +169,7 @@ fn a_socket_of_quic_without_clients_does_not_keep_the_configuration() {
     );
     // Once this request is served, the only worker has started on both sockets.
     assert_old_generations_are_freed(&text, 1, || {
-        drop(exchange(free, b"GET / HTTP/1.0\r\n\r\n", b" 200"))
+        drop(exchange(free, b"GET / HTTP/1.0\r\n\r\n", b" 200"));
     });
 }
 
@@ -182,6 +182,6 @@ fn what_a_script_has_looked_up_does_not_keep_the_map() {
          http-request return status 200 hdr a %[path,map(/none)] hdr b %[lua.mapped]\n"
     );
     assert_old_generations_are_freed(&text, 1, || {
-        drop(exchange(free, b"GET / HTTP/1.0\r\n\r\n", b"done"))
+        drop(exchange(free, b"GET / HTTP/1.0\r\n\r\n", b"done"));
     });
 }

@@ -217,8 +217,8 @@ impl<'i, 'a> Series<'i, 'a> {
             is_final |= needs.contains(Needs::DECIDES);
             self.inputs.checked(test.patterns.matches(value)).unwrap_or(false)
         };
-        let any = match (self.inputs.looks, &self.last) {
-            (Some(looks), _) => test.watched(self.inputs, looks, &mut matches),
+        let any = match (self.inputs.acl_trace, &self.last) {
+            (Some(acl_trace), _) => test.watched(self.inputs, acl_trace, &mut matches),
             (None, Some((last, value))) if **last == test.expression => Some(matches(value)),
             (None, _) => self.fetch(&test.expression, matches),
         };
@@ -266,7 +266,7 @@ impl Test {
     fn watched<'a>(
         &'a self,
         inputs: &Inputs<'a>,
-        looks: &RefCell<Vec<AclTrace>>,
+        acl_trace: &RefCell<Vec<AclTrace>>,
         matches: &mut dyn FnMut(&Value<'_>) -> bool,
     ) -> Option<bool> {
         let criterion = self.expression.text();
@@ -282,7 +282,7 @@ impl Test {
                 _ => self.patterns.find(&value, |entry| entry.key.clone()).ok().flatten(),
             };
             let matches = matches(&value);
-            looks.borrow_mut().push(AclTrace {
+            acl_trace.borrow_mut().push(AclTrace {
                 criterion: criterion.to_owned(),
                 found,
                 matches,
@@ -292,7 +292,7 @@ impl Test {
         });
         if nothing {
             let criterion = criterion.to_owned();
-            looks.borrow_mut().push(AclTrace {
+            acl_trace.borrow_mut().push(AclTrace {
                 criterion,
                 found: None,
                 matches: false,

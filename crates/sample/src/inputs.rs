@@ -27,7 +27,7 @@ pub const USUAL_RING: &str = "buf0";
 #[derive(Clone, Copy)]
 pub struct Inputs<'a> {
     /// The process: proxies, servers, tables.
-    pub world: &'a dyn ProcessView,
+    pub process: &'a dyn ProcessView,
     /// The client's connection.
     pub client: &'a Connection,
     /// The connection to the server.
@@ -65,7 +65,7 @@ pub struct Inputs<'a> {
     /// It is the first request of its connection.
     pub first_request: bool,
     /// Somebody wants to know what conditions look at: `standfast try`.
-    pub looks: Option<&'a RefCell<Vec<AclTrace>>>,
+    pub acl_trace: Option<&'a RefCell<Vec<AclTrace>>>,
     /// What rules asked for besides changes of messages.
     pub overrides: &'a Overrides,
     /// What scripts keep with the request.
@@ -82,7 +82,7 @@ impl Inputs<'_> {
     pub fn admits(&self, when: &Conditions, name: &Name, new: &Value<'_>) -> bool {
         if name.scope == Scope::Process {
             let mut all =
-                self.world.process_variables().lock().unwrap_or_else(PoisonError::into_inner);
+                self.process.process_variables().lock().unwrap_or_else(PoisonError::into_inner);
             return when.admit(&mut all, name, new);
         }
         when.admit(&mut self.variables.borrow_mut(), name, new)
@@ -507,7 +507,7 @@ pub struct Capacity {
     /// Connections, from the sum of their `maxconn`; `None`: without limit.
     pub free_slots: Option<u32>,
     /// The same and what their queues could take, from `maxqueue`; `None`: one of them is without limit.
-    pub free_places: Option<u32>,
+    pub free_capacity: Option<u32>,
 }
 
 /// The state of a server.

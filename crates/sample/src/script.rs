@@ -33,5 +33,5 @@ pub(crate) fn call(
         Arg::Text(text) => text.to_vec(),
         _ => Vec::new(),
     };
-    inputs.world.script(Call { name, input, args: args.iter().map(text).collect() }, inputs)
+    inputs.process.script(Call { name, input, args: args.iter().map(text).collect() }, inputs)
 }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`pem`] | reads a PEM file, or names the format of a file that is not PEM |
 //! | [`Certificate`], [`RevocationList`], [`ocsp`] | borrowed views of DER |
-//! | [`judge`] | path validation for the proxy, health checks, e-mail and webhooks |
+//! | [`verify`] | path validation for the proxy, health checks, e-mail and webhooks |
 //! | [`issue`] | encodes certificates and certificate signing requests |
 //!
 //! `asn1-rs` does the encoding and decoding; the structures are declared in `schema.rs`.
@@ -16,7 +16,6 @@ mod crl;
 mod der;
 mod extensions;
 pub mod issue;
-pub mod judge;
 mod key;
 mod name;
 pub mod ocsp;
@@ -26,6 +25,7 @@ mod schema;
 mod signed;
 mod tidy;
 mod time;
+pub mod verify;
 
 pub use certificate::{Certificate, Purpose, number};
 pub use constraints::Violation;

@@ -99,7 +99,7 @@ fn a_signing_request_is_not_a_certificate() {
 fn editors_do_not_hide_a_certificate() {
     let text = String::from_utf8(Folder::new().run("cat ca.crt")).unwrap();
     let count = |bytes: &[u8]| {
-        standfast_x509::judge::certificates(&pem::read(bytes).unwrap()).unwrap().len()
+        standfast_x509::verify::certificates(&pem::read(bytes).unwrap()).unwrap().len()
     };
     let joined = format!("\u{feff}{}", text.replace('\n', "\r\n")).repeat(2);
     assert_eq!(count(joined.as_bytes()), 2);

@@ -20,7 +20,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub use types::{
-    Affinity, Algorithm, Answer, Member, SelectionCriteria, Settings, Ticket, Unavailable, Usable,
+    Affinity, Algorithm, Assignment, Member, SelectionCriteria, Settings, Ticket, Unavailable,
+    Usable,
 };
 
 use crate::Time;
@@ -201,7 +202,7 @@ impl<T> Pool<T> {
     }
 
     /// A server for a request, or a place in a queue.
-    pub fn ask(&mut self, wish: &SelectionCriteria, now: Time) -> Answer {
+    pub fn assign(&mut self, wish: &SelectionCriteria, now: Time) -> Assignment {
         if let Some(server) =
             wish.server.filter(|&server| self.serves_returning(server, wish.force))
         {
@@ -212,19 +213,19 @@ impl<T> Pool<T> {
                 return self.wait_at(server, true, wish, now);
             }
             if wish.stays {
-                return Answer::Nobody(Unavailable::QueueFull(server));
+                return Assignment::Unavailable(Unavailable::QueueFull(server));
             }
             // Nobody waits for a dying server for ever: the client loses its place there.
         }
         if self.group.is_empty() {
-            return Answer::Nobody(Unavailable::NoServer);
+            return Assignment::Unavailable(Unavailable::NoServer);
         }
         let hashed = wish.hash.filter(|_| self.settings.algorithm == Algorithm::Hash);
         if let Some(server) = hashed.and_then(|hash| self.by_hash(hash, wish.avoid)) {
             return if self.has_room(server) {
                 self.take(server, now)
             } else if self.is_queue_full(server) {
-                Answer::Nobody(Unavailable::QueueFull(server))
+                Assignment::Unavailable(Unavailable::QueueFull(server))
             } else {
                 self.wait_at(server, false, wish, now)
             };
@@ -233,7 +234,7 @@ impl<T> Pool<T> {
         let must_wait = self.queues.len(Line::Backend) > 0 && self.served > 0;
         match if must_wait { None } else { self.balance(wish.avoid, now) } {
             Some(server) => self.take(server, now),
-            None => Answer::Wait(self.queues.enter(Line::Backend, false, wish, now)),
+            None => Assignment::Wait(self.queues.enter(Line::Backend, false, wish, now)),
         }
     }
 
@@ -243,10 +244,10 @@ impl<T> Pool<T> {
         returning: bool,
         wish: &SelectionCriteria,
         now: Time,
-    ) -> Answer {
+    ) -> Assignment {
         let ticket = self.queues.enter(Line::Server(server), returning, wish, now);
         self.rank(server);
-        Answer::Wait(ticket)
+        Assignment::Wait(ticket)
     }
 
     /// A slot is free again. Returns the waiter who has it now, and the server. With `minconn`, more
@@ -478,14 +479,14 @@ impl<T> Pool<T> {
         most > 0 && self.queued_at(server) >= most
     }
 
-    fn take(&mut self, server: usize, now: Time) -> Answer {
+    fn take(&mut self, server: usize, now: Time) -> Assignment {
         self.chosen += 1;
         self.served += 1;
         let it = &mut self.servers[server];
         it.latency.tried(it.served, now, self.chosen);
         it.served += 1;
         self.touch(server);
-        Answer::Server(server)
+        Assignment::Server(server)
     }
 
     fn touch(&mut self, server: usize) {

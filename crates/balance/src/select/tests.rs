@@ -21,8 +21,8 @@ fn by(algorithm: Algorithm) -> Settings {
 fn order(pool: &mut Pool, wishes: impl IntoIterator<Item = SelectionCriteria>) -> String {
     let mut order = String::new();
     for wish in wishes {
-        match pool.ask(&wish, START) {
-            Answer::Server(server) => {
+        match pool.assign(&wish, START) {
+            Assignment::Server(server) => {
                 order += &(server + 1).to_string();
                 assert_eq!(pool.give_back(server, START), None);
             }
@@ -190,7 +190,8 @@ fn weights_hold_over_each_round() {
             for _ in 0..3 {
                 let mut counts = vec![0_u32; weights.len()];
                 for _ in 0..weights.iter().sum::<u32>() {
-                    let Answer::Server(server) = pool.ask(&SelectionCriteria::default(), START)
+                    let Assignment::Server(server) =
+                        pool.assign(&SelectionCriteria::default(), START)
                     else {
                         panic!("no server")
                     };
@@ -209,7 +210,7 @@ fn weights_hold_over_each_round() {
 fn a_server_that_was_full_makes_up_for_nothing() {
     let members = (1..=3).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::RoundRobin), members);
-    assert_eq!(pool.ask(&SelectionCriteria::default(), START), Answer::Server(0));
+    assert_eq!(pool.assign(&SelectionCriteria::default(), START), Assignment::Server(0));
     assert!(!order(&mut pool, [SelectionCriteria::default(); 600]).contains('1'));
     pool.give_back(0, START);
     let after = order(&mut pool, [SelectionCriteria::default(); 60]);
@@ -331,10 +332,10 @@ fn churn(pool: &mut Pool, dice: &mut Dice) {
                     offset: dice.below(50) as i32,
                     ..SelectionCriteria::default()
                 };
-                match pool.ask(&wish, now) {
-                    Answer::Server(server) => taken.push(server),
-                    Answer::Wait(ticket) => waiting.push(ticket),
-                    Answer::Nobody(_) => {}
+                match pool.assign(&wish, now) {
+                    Assignment::Server(server) => taken.push(server),
+                    Assignment::Wait(ticket) => waiting.push(ticket),
+                    Assignment::Unavailable(_) => {}
                 }
             }
             5 | 6 if !taken.is_empty() => {
@@ -399,15 +400,15 @@ fn who_came_first_is_served_first_unless_priorities_say_otherwise() {
     let mut pool =
         Pool::new(by(Algorithm::RoundRobin), [Member { maxconn: 1, ..Member::default() }]);
     let mut ask = |class, offset, at| {
-        pool.ask(
+        pool.assign(
             &SelectionCriteria { class, offset, ..SelectionCriteria::default() },
             START + Duration::from_millis(at),
         )
     };
-    assert_eq!(ask(0, 0, 0), Answer::Server(0));
+    assert_eq!(ask(0, 0, 0), Assignment::Server(0));
     let waits = [ask(0, 0, 1), ask(0, 0, 2), ask(0, -10, 3), ask(-1, 0, 4), ask(1, -900, 5)];
     let served: Vec<_> =
-        std::iter::from_fn(|| Some(Answer::Wait(pool.give_back(0, START)?.0))).collect();
+        std::iter::from_fn(|| Some(Assignment::Wait(pool.give_back(0, START)?.0))).collect();
     assert_eq!(served, [3, 2, 0, 1, 4].map(|number: usize| waits[number]));
 }
 
@@ -429,26 +430,32 @@ fn a_returning_client_gets_its_server_or_a_place_in_its_queue() {
     let member = Member { maxconn: 1, maxqueue: 1, ..Member::default() };
     let mut pool = Pool::new(by(Algorithm::RoundRobin), [member; 2]);
     let back = SelectionCriteria { server: Some(1), ..SelectionCriteria::default() };
-    assert_eq!(pool.ask(&back, START), Answer::Server(1));
-    let Answer::Wait(first) = pool.ask(&back, START) else { panic!("it waits for its server") };
+    assert_eq!(pool.assign(&back, START), Assignment::Server(1));
+    let Assignment::Wait(first) = pool.assign(&back, START) else {
+        panic!("it waits for its server")
+    };
     assert_eq!(pool.queued_at(1), 1);
     let stays = SelectionCriteria { stays: true, ..back };
     assert_eq!(
-        pool.ask(&stays, START),
-        Answer::Nobody(Unavailable::QueueFull(1)),
+        pool.assign(&stays, START),
+        Assignment::Unavailable(Unavailable::QueueFull(1)),
         "without redispatch"
     );
-    assert_eq!(pool.ask(&back, START), Answer::Server(0), "the queue is full: another server");
+    assert_eq!(
+        pool.assign(&back, START),
+        Assignment::Server(0),
+        "the queue is full: another server"
+    );
     assert_eq!(pool.give_back(0, START), None, "the other server is not its own");
     assert_eq!(pool.give_back(1, START), Some((first, 1)));
     pool.set_usable(1, Usable::No);
-    assert_eq!(pool.ask(&back, START), Answer::Server(0));
-    let forced = pool.ask(&SelectionCriteria { force: true, ..back }, START);
-    assert!(matches!(forced, Answer::Wait(_)), "{forced:?}");
+    assert_eq!(pool.assign(&back, START), Assignment::Server(0));
+    let forced = pool.assign(&SelectionCriteria { force: true, ..back }, START);
+    assert!(matches!(forced, Assignment::Wait(_)), "{forced:?}");
     pool.set_usable(0, Usable::No);
     assert_eq!(
-        pool.ask(&SelectionCriteria::default(), START),
-        Answer::Nobody(Unavailable::NoServer)
+        pool.assign(&SelectionCriteria::default(), START),
+        Assignment::Unavailable(Unavailable::NoServer)
     );
 }
 
@@ -468,9 +475,10 @@ fn who_waits_for_a_drained_server_by_its_hash_goes_elsewhere() {
     let members = (1..=2).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(Settings { redispatch: false, ..by(Algorithm::Hash) }, members);
     let new = SelectionCriteria { hash: Some(0), ..SelectionCriteria::default() };
-    assert_eq!(pool.ask(&new, START), Answer::Server(0));
+    assert_eq!(pool.assign(&new, START), Assignment::Server(0));
     let wishes = [SelectionCriteria { server: Some(0), ..new }, new];
-    let [Answer::Wait(returning), Answer::Wait(hashed)] = wishes.map(|it| pool.ask(&it, START))
+    let [Assignment::Wait(returning), Assignment::Wait(hashed)] =
+        wishes.map(|it| pool.assign(&it, START))
     else {
         panic!("the server is full");
     };
@@ -486,8 +494,8 @@ fn who_waits_when_the_last_server_goes_is_refused_or_waits_for_its_return() {
     {
         let member = Member { maxconn: 1, ..Member::default() };
         let mut pool = Pool::new(Settings { refuses_stranded, ..Settings::default() }, [member; 2]);
-        let [_, _, Answer::Wait(ticket)] =
-            [(); 3].map(|()| pool.ask(&SelectionCriteria::default(), START))
+        let [_, _, Assignment::Wait(ticket)] =
+            [(); 3].map(|()| pool.assign(&SelectionCriteria::default(), START))
         else {
             panic!("both are full");
         };
@@ -502,16 +510,17 @@ fn who_waits_when_the_last_server_goes_is_refused_or_waits_for_its_return() {
 fn first_fills_one_server_after_the_other() {
     let members = [3, 1, 2].map(|id| Member { id, maxconn: 2, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::First), members);
-    let servers: Vec<_> = (0..6).map(|_| pool.ask(&SelectionCriteria::default(), START)).collect();
-    assert_eq!(servers, [1, 1, 2, 2, 0, 0].map(Answer::Server));
-    assert!(matches!(pool.ask(&SelectionCriteria::default(), START), Answer::Wait(_)));
+    let servers: Vec<_> =
+        (0..6).map(|_| pool.assign(&SelectionCriteria::default(), START)).collect();
+    assert_eq!(servers, [1, 1, 2, 2, 0, 0].map(Assignment::Server));
+    assert!(matches!(pool.assign(&SelectionCriteria::default(), START), Assignment::Wait(_)));
 }
 
 #[test]
 fn least_connections_follow_weights() {
     let mut pool = pool(by(Algorithm::LeastConnections), &[1, 3]);
     for _ in 0..40 {
-        pool.ask(&SelectionCriteria::default(), START);
+        pool.assign(&SelectionCriteria::default(), START);
     }
     assert_eq!((pool.served(0), pool.served(1)), (10, 30));
 }
@@ -536,7 +545,10 @@ fn a_balance_factor_limits_how_unequal_hashes_may_be() {
     let settings = Settings { hash, balance_factor: 150, ..by(Algorithm::Hash) };
     let mut pool = pool(settings, &[1, 1, 1]);
     for _ in 0..30 {
-        pool.ask(&SelectionCriteria { hash: Some(12345), ..SelectionCriteria::default() }, START);
+        pool.assign(
+            &SelectionCriteria { hash: Some(12345), ..SelectionCriteria::default() },
+            START,
+        );
     }
     let mut served = [0, 1, 2].map(|server| pool.served(server));
     served.sort_unstable();
@@ -554,10 +566,10 @@ fn affinity_says_when_a_hash_leaves_its_busy_server() {
         let members = (1..=2).map(|id| Member { id, maxconn: 1, maxqueue: 1, ..Member::default() });
         let mut pool: Pool = Pool::new(Settings { hash, affinity, ..by(Algorithm::Hash) }, members);
         let wish = SelectionCriteria { hash: Some(12345), ..SelectionCriteria::default() };
-        let answers = [(); 4].map(|()| match pool.ask(&wish, START) {
-            Answer::Server(_) => "served",
-            Answer::Wait(_) => "waits",
-            Answer::Nobody(_) => "refused",
+        let answers = [(); 4].map(|()| match pool.assign(&wish, START) {
+            Assignment::Server(_) => "served",
+            Assignment::Wait(_) => "waits",
+            Assignment::Unavailable(_) => "refused",
         });
         assert_eq!(answers.join(" "), expected, "{affinity:?}");
     }
@@ -568,8 +580,9 @@ fn who_waits_for_a_server_that_dies_follows_its_hash() {
     let members = (1..=3).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::Hash), members);
     let wish = SelectionCriteria { hash: Some(3), ..SelectionCriteria::default() };
-    assert_eq!(pool.ask(&wish, START), Answer::Server(0));
-    let [Answer::Wait(first), Answer::Wait(second)] = [(); 2].map(|()| pool.ask(&wish, START))
+    assert_eq!(pool.assign(&wish, START), Assignment::Server(0));
+    let [Assignment::Wait(first), Assignment::Wait(second)] =
+        [(); 2].map(|()| pool.assign(&wish, START))
     else {
         panic!("the server is full");
     };
@@ -585,11 +598,11 @@ fn fullconn_moves_the_limit_between_minconn_and_maxconn() {
     let mut pool = Pool::new(settings, [member]);
     assert_eq!(pool.limit(0), Some(2));
     for _ in 0..10 {
-        pool.ask(&SelectionCriteria::default(), START);
+        pool.assign(&SelectionCriteria::default(), START);
     }
     assert_eq!(pool.limit(0), Some(5), "half of fullconn");
     for _ in 0..20 {
-        pool.ask(&SelectionCriteria::default(), START);
+        pool.assign(&SelectionCriteria::default(), START);
     }
     assert_eq!(pool.limit(0), Some(10));
 }
@@ -610,9 +623,9 @@ fn who_asks_counts_towards_fullconn() {
     let settings = Settings { fullconn: 4, ..Settings::default() };
     let mut pool = Pool::new(settings, [member]);
     for _ in 0..4 {
-        assert_eq!(pool.ask(&SelectionCriteria::default(), START), Answer::Server(0));
+        assert_eq!(pool.assign(&SelectionCriteria::default(), START), Assignment::Server(0));
     }
-    let Answer::Wait(ticket) = pool.ask(&SelectionCriteria::default(), START) else {
+    let Assignment::Wait(ticket) = pool.assign(&SelectionCriteria::default(), START) else {
         panic!("it is full")
     };
     assert_eq!(pool.waits_for(ticket), None, "any server would do");
@@ -639,7 +652,7 @@ fn least_time_leaves_slow_and_failing_servers_and_tries_them_again() {
         let mut counts = [0; 3];
         for _ in 0..count {
             now = now + Duration::from_millis(20);
-            let Answer::Server(server) = pool.ask(&SelectionCriteria::default(), now) else {
+            let Assignment::Server(server) = pool.assign(&SelectionCriteria::default(), now) else {
                 panic!("no server")
             };
             counts[server] += 1;
@@ -666,9 +679,14 @@ fn slots_and_waiters_go_with_their_servers() {
     let member = |id| Member { id, maxconn: 1, ..Member::default() };
     let mut pool = Pool::of(by(Algorithm::RoundRobin), [1, 2, 3].map(|id| (member(id), id)));
     let to = |server| SelectionCriteria { server: Some(server), ..SelectionCriteria::default() };
-    assert_eq!([0, 1, 2].map(|place| pool.ask(&to(place), START)), [0, 1, 2].map(Answer::Server));
-    let Answer::Wait(lost) = pool.ask(&to(0), START) else { panic!("its server is full") };
-    let Answer::Wait(faithful) = pool.ask(&to(1), START) else { panic!("its server is full") };
+    assert_eq!(
+        [0, 1, 2].map(|place| pool.assign(&to(place), START)),
+        [0, 1, 2].map(Assignment::Server)
+    );
+    let Assignment::Wait(lost) = pool.assign(&to(0), START) else { panic!("its server is full") };
+    let Assignment::Wait(faithful) = pool.assign(&to(1), START) else {
+        panic!("its server is full")
+    };
     let servers = [(3, Some(2)), (2, Some(1)), (4, None)];
     pool.renew(by(Algorithm::RoundRobin), servers.map(|(id, old)| (member(id), id, old)));
     assert_eq!([0, 1, 2].map(|place| pool.served(place)), [1, 1, 0]);

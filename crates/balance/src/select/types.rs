@@ -153,13 +153,13 @@ pub struct SelectionCriteria {
 
 /// What a request gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Assignment {
     /// A slot of this server.
     Server(usize),
     /// A place in a queue. Its turn comes out of [`super::Pool::give_back`] or [`super::Pool::next`].
     Wait(Ticket),
     /// Nothing.
-    Nobody(Unavailable),
+    Unavailable(Unavailable),
 }
 
 /// A place in a queue.

@@ -420,7 +420,7 @@ impl Choice for Verify {
 /// The allowed TLS versions, ciphers and curves. An unset list selects secure defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
-    /// `no-tlsv12` and `no-tlsv13`, until [`Self::settle`].
+    /// `no-tlsv12` and `no-tlsv13`, until [`Self::apply_defaults`].
     pub(crate) without: [bool; 2],
     /// The minimum version, 10 to 13, from `ssl-min-ver`, `no-tlsv1x` or `force-tlsv1x`.
     pub min: Option<u8>,

@@ -14,7 +14,7 @@ use super::answer;
 use super::record::{self, kind};
 use crate::Head;
 use crate::h1::{Body, Framing, Limits, Parsed};
-use crate::h2::{MOST_OUTPUT, Read};
+use crate::h2::{MAX_OUTPUT, Read};
 
 /// While so many bytes of answers wait to be taken, nothing more is read.
 const MOST_HELD: usize = 32768;
@@ -162,13 +162,13 @@ impl<W: Default> Connection<W> {
     /// So much of it is on its way.
     pub fn sent(&mut self, length: usize) {
         self.sent += length;
-        if self.output().len() < MOST_OUTPUT / 2 {
+        if self.output().len() < MAX_OUTPUT / 2 {
             self.changed.append(&mut self.crowded);
         }
         if self.sent == self.out.len() {
             self.sent = 0;
             self.out = Vec::new();
-        } else if self.sent >= MOST_OUTPUT {
+        } else if self.sent >= MAX_OUTPUT {
             self.out.drain(..self.sent);
             self.sent = 0;
         }
@@ -191,7 +191,7 @@ impl<W: Default> Connection<W> {
     }
 
     /// It is known how many requests the application takes.
-    pub fn is_greeted(&self) -> bool {
+    pub fn has_peer_settings(&self) -> bool {
         self.greeted
     }
 
@@ -205,7 +205,7 @@ impl<W: Default> Connection<W> {
     }
 
     /// No more requests are sent; those that are there go on.
-    pub fn part(&mut self) {
+    pub fn shut_down(&mut self) {
         self.parting = true;
     }
 
@@ -278,7 +278,7 @@ impl<W: Default> Connection<W> {
 
     /// How many bytes of the body may be sent now. `None`: nobody wants any more.
     pub fn room(&mut self, id: u32) -> Option<usize> {
-        let full = self.output().len() >= MOST_OUTPUT;
+        let full = self.output().len() >= MAX_OUTPUT;
         if full && !self.crowded.contains(&id) {
             self.crowded.push(id);
         }
@@ -368,13 +368,13 @@ impl<W: Default> Connection<W> {
 
     /// The request went all its way, and the connection takes another one: as soon as there [is
     /// room](Self::room_for_streams), for the application may not be done with it yet.
-    pub fn may_go_on(&mut self, id: u32) -> bool {
+    pub fn is_reusable(&mut self, id: u32) -> bool {
         let usable = self.settings.keep && !(self.parting || self.ended);
         usable && self.find(id).is_some_and(|it| it.heard && it.said && !it.reset)
     }
 
     /// Nobody waits for the answer any more.
-    pub fn leave(&mut self, id: u32) {
+    pub fn release(&mut self, id: u32) {
         if self.find(id).is_some_and(|request| !(request.heard && request.said)) {
             self.reset(id);
         }

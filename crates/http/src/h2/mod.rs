@@ -13,7 +13,7 @@ mod pace;
 mod spare;
 mod stream;
 
-pub use connection::{Connection, MOST_OUTPUT, Malformed, Read, Role, Settings, WAITED};
+pub use connection::{Connection, MAX_OUTPUT, Malformed, Read, Role, Settings, WAITED};
 pub use frame::{PREFACE, Reason};
 pub use message::{NO_KEY, protocol};
 pub use pace::Pace;

@@ -32,7 +32,7 @@ fn all_streams_may_run_into_a_short_deadline_again_and_again() {
         server.0.set_time(u64::from(round + 1) * 20);
         for id in ids {
             assert_eq!(server.says(&frame(RST_STREAM, 0, id, &[0, 0, 0, 8])), []);
-            server.0.leave(id);
+            server.0.release(id);
         }
     }
 }

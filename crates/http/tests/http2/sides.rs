@@ -92,7 +92,7 @@ fn a_server_is_not_told_to_go_away_while_it_has_streams() {
     let [mut client, mut server] = sides();
     post(&mut client);
     exchange(&mut client, &mut server);
-    client.part();
+    client.shut_down();
     assert_eq!(frames(client.output()), []);
     assert_eq!(client.open(), None);
 }
@@ -170,9 +170,9 @@ fn both_sides_of_ours_understand_each_other() {
     assert_eq!(client.take_head(id).unwrap().0.status(), 103);
     assert_eq!(client.take_head(id).unwrap().0.status(), 204);
     assert_eq!(client.read(id, &mut room), Read::End);
-    client.leave(id);
-    server.leave(id);
-    server.part();
+    client.release(id);
+    server.release(id);
+    server.shut_down();
     exchange(&mut client, &mut server);
     assert!(client.room_for_streams() == 0 && client.is_open());
 }

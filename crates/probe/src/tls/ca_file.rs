@@ -9,25 +9,25 @@ use std::path::Path;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
-use x509::judge::{self, ChainVerifier};
+use x509::verify::{self, ChainVerifier};
 use x509::{Certificate, Purpose};
 
 use super::{TlsFailure, provider, read_certificates};
 
 #[derive(Debug)]
 pub(super) struct CaFileVerifier {
-    judge: ChainVerifier,
+    chain_verifier: ChainVerifier,
     schemes: Vec<SignatureScheme>,
 }
 
 impl CaFileVerifier {
     pub(super) fn read(file: &Path) -> Result<Self, TlsFailure> {
-        let judge =
+        let chain_verifier =
             ChainVerifier::new(&read_certificates(file)?, None, Purpose::Server).map_err(|_| {
                 TlsFailure::Content { file: file.to_owned(), wanted: "readable certificate" }
             })?;
         Ok(Self {
-            judge: judge.with_partial_chains(),
+            chain_verifier: chain_verifier.with_partial_chains(),
             schemes: provider().signature_verification_algorithms.supported_schemes(),
         })
     }
@@ -36,7 +36,7 @@ impl CaFileVerifier {
 /// A wildcard must be the whole first label, before two others: stricter than HAProxy, as with curl.
 fn covers(pattern: &str, host: &str) -> bool {
     let domain = pattern.strip_prefix("*.").filter(|domain| domain.contains('.'));
-    !domain.unwrap_or(pattern).contains('*') && judge::covers(pattern, host)
+    !domain.unwrap_or(pattern).contains('*') && verify::covers(pattern, host)
 }
 
 /// The common name counts only where no alternative name is that of a host (RFC 6125, section 6.4.4).
@@ -69,9 +69,9 @@ impl ServerCertVerifier for CaFileVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let certificate = Certificate::parse(end_entity).ok_or(CertificateError::BadEncoding)?;
-        let flaws = self.judge.verify(end_entity, intermediates, Purpose::Server, now);
-        if let Some(flaw) = flaws.first() {
-            return Err(judge::error(flaw.code));
+        let errors = self.chain_verifier.verify(end_entity, intermediates, Purpose::Server, now);
+        if let Some(failure) = errors.first() {
+            return Err(verify::error(failure.code));
         }
         check_name(&certificate, name)?;
         Ok(ServerCertVerified::assertion())
@@ -83,7 +83,7 @@ impl ServerCertVerifier for CaFileVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        judge::handshake(message, certificate, signed, false)
+        verify::handshake(message, certificate, signed, false)
     }
 
     fn verify_tls13_signature(
@@ -92,7 +92,7 @@ impl ServerCertVerifier for CaFileVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        judge::handshake(message, certificate, signed, true)
+        verify::handshake(message, certificate, signed, true)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, PemFile, ServerTls, Verify};
 use status::proxy::LoadedList;
-use x509::judge::{certificates, has_signed};
+use x509::verify::{certificates, has_signed};
 use x509::{Certificate, RevocationList, blocks};
 
 /// Files of certificates in which the issuer has expired. Those above it do not count: chains keep old

@@ -332,7 +332,7 @@ pub(crate) fn run() -> u8 {
             for it in requests {
                 match (it, &mut journal) {
                     (WorkerRequest::Event(event), Some(journal)) => {
-                        journal.record_worker_event(&event)
+                        journal.record_worker_event(&event);
                     }
                     (WorkerRequest::Written { .. }, _) => confirm(&channel),
                     // Signal only processes named on the command line, each at most once.

@@ -44,7 +44,7 @@ use crate::process::upgrade::{UpgradeCheck, has_outdated_libraries};
 const SIGNALS: Token = Token(1);
 const PROGRAM: Token = Token(4);
 /// A former worker that is stopping has sent a request.
-const FORMER_REQUEST: Token = Token(7);
+const OLD_WORKER_REQUEST: Token = Token(7);
 const UPGRADE_CHECK: Token = Token(6);
 /// The interval for checking that the `track_proxy` socket still exists, in nanoseconds.
 const SOCKET_CHECK_INTERVAL: u64 = 1_000_000_000;
@@ -125,7 +125,7 @@ struct Master {
     worker: Option<Worker>,
     /// Earlier workers, newest first. The first may serve until the current worker does; the others are finishing their
     /// last requests.
-    former: Vec<Worker>,
+    old_workers: Vec<Worker>,
     replacement: Option<Replacement>,
     /// `mworker-max-reloads`
     max_reloads: Option<u32>,
@@ -211,14 +211,14 @@ pub(super) fn run(
         }
     };
     let mut programs = Programs::default();
-    let (mut former, mut states, mut rollback_reason) = (Vec::new(), None, None);
+    let (mut old_workers, mut states, mut rollback_reason) = (Vec::new(), None, None);
     if let Some(predecessor) = predecessor {
         states = predecessor.states();
         programs.inherit(&predecessor.programs, &events, PROGRAM);
-        former = predecessor.workers(events.now());
+        old_workers = predecessor.workers(events.now());
         rollback_reason = predecessor.refusal;
     }
-    for worker in former.iter().rev() {
+    for worker in old_workers.iter().rev() {
         if let Ok(channel) = worker.child.channel.try_clone() {
             master_cli::lock(&cli_state).set_current_worker(worker.child.pid(), channel);
         }
@@ -232,7 +232,7 @@ pub(super) fn run(
     let mut master = Master {
         journal: ProxyJournal::start(&options, is_upgrade),
         directory,
-        former,
+        old_workers,
         replacement: None,
         max_reloads: None,
         generation: Generation::new(options.clone(), record, &listeners),
@@ -307,9 +307,9 @@ impl Master {
                         self.needs_refresh |= self.previous.is_none();
                     }
                     // Exiting would also end the previous binary's worker.
-                    Err(error) if !self.former.is_empty() => {
+                    Err(error) if !self.old_workers.is_empty() => {
                         log::error!("[haproxy.main()] {error}");
-                        self.reinstate_former();
+                        self.reinstate_old_worker();
                         self.report_failed_upgrade();
                     }
                     started => started?,
@@ -331,8 +331,8 @@ impl Master {
             if ready.contains(&REQUEST) {
                 self.handle_worker_requests();
             }
-            if ready.contains(&FORMER_REQUEST) {
-                self.handle_former_requests();
+            if ready.contains(&OLD_WORKER_REQUEST) {
+                self.handle_old_worker_requests();
             }
             self.worker.iter_mut().for_each(Worker::confirm_write);
             // Kill only once: a process that waits for a dead disk takes a long time to exit.
@@ -340,12 +340,12 @@ impl Master {
                 && kill_at.take_if(|at| *at <= woken.now).is_some()
             {
                 self.programs.signal(SIGKILL);
-                for worker in self.worker.iter().chain(&self.former) {
+                for worker in self.worker.iter().chain(&self.old_workers) {
                     let _ = worker.child.kill();
                 }
             }
             self.reap_programs();
-            self.reap_former();
+            self.reap_old_workers();
             let exited = self.worker.take_if(|worker| worker.child.process.has_ended());
             if let Some(mut worker) = exited {
                 master_cli::lock(&self.cli_state).remove_worker(worker.child.pid());
@@ -372,7 +372,7 @@ impl Master {
             self.handle_hung_workers();
             self.advance_reload();
             self.advance_refresh();
-            let has_no_children = self.programs.is_empty() && self.former.is_empty();
+            let has_no_children = self.programs.is_empty() && self.old_workers.is_empty();
             if let (None, true, Some((signal, _))) = (&self.worker, has_no_children, self.stopping)
             {
                 let code = self.failure_code.unwrap_or_else(|| exit_code(signal));
@@ -424,7 +424,7 @@ impl Master {
         // As with `-sf`, the new worker must learn the `peers` tables from the serving one before its own counters are
         // valid.
         let serving =
-            self.former.first().filter(|_| self.replacement.is_some() || !self.has_served);
+            self.old_workers.first().filter(|_| self.replacement.is_some() || !self.has_served);
         self.generation.options.finish.extend(serving.map(|it| it.child.pid()));
         if let Err(error) = self.generation.send(&self.listeners, &Listeners::default(), channel) {
             log::warn!("worker {}: {error}", child.pid());
@@ -465,7 +465,7 @@ impl Master {
             }
             return None;
         }
-        if !self.has_served && self.reinstate_former() {
+        if !self.has_served && self.reinstate_old_worker() {
             self.report_failed_upgrade();
             return None;
         }
@@ -501,33 +501,33 @@ impl Master {
     }
 
     /// Reaps former workers that have finished their last requests.
-    fn reap_former(&mut self) {
-        for mut former in self.former.extract_if(.., |it| it.child.process.has_ended()) {
-            master_cli::lock(&self.cli_state).remove_worker(former.child.pid());
-            former.deregister(&self.events);
-            if let Ok(status) = former.child.process.wait() {
-                let (pid, cause) = (former.child.pid(), programs::describe_exit(status));
+    fn reap_old_workers(&mut self) {
+        for mut old_worker in self.old_workers.extract_if(.., |it| it.child.process.has_ended()) {
+            master_cli::lock(&self.cli_state).remove_worker(old_worker.child.pid());
+            old_worker.deregister(&self.events);
+            if let Ok(status) = old_worker.child.process.wait() {
+                let (pid, cause) = (old_worker.child.pid(), programs::describe_exit(status));
                 log::warn!("Former worker ({pid}) exited with {cause}");
             }
         }
     }
 
     /// Makes the newest former worker current again, because the new one cannot serve. Returns whether there was one.
-    fn reinstate_former(&mut self) -> bool {
-        if self.former.is_empty() {
+    fn reinstate_old_worker(&mut self) -> bool {
+        if self.old_workers.is_empty() {
             return false;
         }
-        let former = self.former.remove(0);
-        log::error!("the previous worker ({}) keeps serving", former.child.pid());
-        former.deregister(&self.events);
-        if let Err(error) = former.register(&self.events) {
-            log::warn!("worker {}: {error}", former.child.pid());
+        let old_worker = self.old_workers.remove(0);
+        log::error!("the previous worker ({}) keeps serving", old_worker.child.pid());
+        old_worker.deregister(&self.events);
+        if let Err(error) = old_worker.register(&self.events) {
+            log::warn!("worker {}: {error}", old_worker.child.pid());
         }
         self.has_served = true;
-        if let Ok(channel) = former.child.channel.try_clone() {
-            master_cli::lock(&self.cli_state).set_current_worker(former.child.pid(), channel);
+        if let Ok(channel) = old_worker.child.channel.try_clone() {
+            master_cli::lock(&self.cli_state).set_current_worker(old_worker.child.pid(), channel);
         }
-        self.worker = Some(former);
+        self.worker = Some(old_worker);
         true
     }
 
@@ -661,13 +661,13 @@ impl Master {
         if !self.has_served {
             match self.stopping.is_none().then(|| start::write_pid(&self.options)).transpose() {
                 // During an upgrade the file already has this pid, or that of the process that stopped this one.
-                Err(error) if !self.former.is_empty() => log::warn!("{error}"),
+                Err(error) if !self.old_workers.is_empty() => log::warn!("{error}"),
                 written => drop(written?),
             }
             self.has_served = true;
             start::stop_old_processes(&self.options, None);
-            for former in &self.former {
-                self.stop_former(former);
+            for old_worker in &self.old_workers {
+                self.stop_old_worker(old_worker);
             }
         } else if self.stopping.is_none() {
             start::restore_missing_pid(&self.options);
@@ -730,7 +730,7 @@ impl Master {
         if self.stopping.is_some() {
             self.programs.signal(signal.number());
         }
-        for worker in self.worker.iter().chain(&self.former) {
+        for worker in self.worker.iter().chain(&self.old_workers) {
             if let Err(error) = worker.signal(signal) {
                 log::warn!("cannot send signal {} to the worker: {error}", signal.number());
             }
@@ -1004,27 +1004,31 @@ impl Master {
 
     /// When [`Self::handle_hung_workers`] is due.
     fn hang_timeout(&self) -> Option<u64> {
-        let timers = self.worker.iter().chain(&self.former).filter_map(Worker::running_hang_timer);
+        let timers =
+            self.worker.iter().chain(&self.old_workers).filter_map(Worker::running_hang_timer);
         timers.map(HangTimer::poll_timeout).min()
     }
 
     /// Kills or replaces workers that have not responded to a reload in time.
     fn handle_hung_workers(&mut self) {
         let now = self.events.now();
-        for timer in
-            self.worker.iter_mut().chain(&mut self.former).filter_map(|it| it.hang_timer.as_mut())
+        for timer in self
+            .worker
+            .iter_mut()
+            .chain(&mut self.old_workers)
+            .filter_map(|it| it.hang_timer.as_mut())
         {
             timer.tick(now);
         }
         let is_hung = |it: &Worker| {
             it.running_hang_timer().is_some_and(|timer| timer.has_expired(self.read_duration))
         };
-        if let Some(index) = self.former.iter().position(is_hung) {
-            let former = &mut self.former[index];
-            former.hang_timer = None;
+        if let Some(index) = self.old_workers.iter().position(is_hung) {
+            let old_worker = &mut self.old_workers[index];
+            old_worker.hang_timer = None;
             // A hung worker handles no signals either, and its other threads may keep accepting clients.
-            if matches!(former.child.channel.receive(), Ok(Incoming::Empty)) {
-                kill(former);
+            if matches!(old_worker.child.channel.receive(), Ok(Incoming::Empty)) {
+                kill(old_worker);
             }
         } else if self.awaited_worker().is_some_and(is_hung) {
             match (&self.replacement, &mut self.worker) {
@@ -1052,7 +1056,7 @@ impl Master {
         let (pid, is_hard) = (worker.child.pid(), self.is_hard);
         self.replacement =
             Some(Replacement { pid, is_hard, tracking_socket: TrackingSocket::unpublished() });
-        self.former.insert(0, worker);
+        self.old_workers.insert(0, worker);
     }
 
     /// Stops the old worker gracefully, now that the new one serves.
@@ -1068,19 +1072,20 @@ impl Master {
             Err(error) => log::error!("track_proxy cannot monitor this proxy: {error}"),
         }
         // If the master is stopping, it has already signalled the old worker.
-        let old = self.former.first().filter(|it| it.child.pid() == pid && self.stopping.is_none());
+        let old =
+            self.old_workers.first().filter(|it| it.child.pid() == pid && self.stopping.is_none());
         if let Some(old) = old {
-            self.stop_former(old);
-            self.former[0].hang_timer = Some(HangTimer::start(self.events.now()));
+            self.stop_old_worker(old);
+            self.old_workers[0].hang_timer = Some(HangTimer::start(self.events.now()));
         }
-        for old in self.former.iter().filter(|_| is_hard) {
+        for old in self.old_workers.iter().filter(|_| is_hard) {
             log::warn!("hard-reload: closing the connections of worker {}", old.child.pid());
             let _ = old.child.process.signal(Signal::Terminate.number());
         }
     }
 
     /// Stops a former worker: after its last client, or at once if it has exceeded `mworker-max-reloads`.
-    fn stop_former(&self, old: &Worker) {
+    fn stop_old_worker(&self, old: &Worker) {
         let mut signal = Signal::DumpData;
         if self.is_overdue(old) {
             let pid = old.child.pid();
@@ -1088,17 +1093,17 @@ impl Master {
             signal = Signal::Terminate;
         }
         // Registering fails if an earlier call has already done it.
-        let _ = self.events.register(&old.requests, FORMER_REQUEST, Interest::Readable);
+        let _ = self.events.register(&old.requests, OLD_WORKER_REQUEST, Interest::Readable);
         let _ = old.signal(signal);
     }
 
     /// Binds the sockets with which former workers serve their last UDP and QUIC clients.
-    fn handle_former_requests(&self) {
+    fn handle_old_worker_requests(&self) {
         let (writable_paths, replaced) =
             (self.writable_paths.without_files(), self.replacement.as_ref().map(|it| it.pid));
-        for former in self.former.iter().filter(|it| Some(it.child.pid()) != replaced) {
-            if !writable_paths.serve(&former.requests, &mut Vec::new()) {
-                let _ = self.events.deregister(&former.requests);
+        for old_worker in self.old_workers.iter().filter(|it| Some(it.child.pid()) != replaced) {
+            if !writable_paths.serve(&old_worker.requests, &mut Vec::new()) {
+                let _ = self.events.deregister(&old_worker.requests);
             }
         }
     }
@@ -1107,8 +1112,8 @@ impl Master {
     /// replaced.
     fn stop_overdue(&self) {
         let replaced = self.replacement.as_ref().map(|it| it.pid);
-        let others = self.former.iter().filter(|it| Some(it.child.pid()) != replaced);
-        others.filter(|it| self.is_overdue(it)).for_each(|it| self.stop_former(it));
+        let others = self.old_workers.iter().filter(|it| Some(it.child.pid()) != replaced);
+        others.filter(|it| self.is_overdue(it)).for_each(|it| self.stop_old_worker(it));
     }
 
     fn is_overdue(&self, old: &Worker) -> bool {
@@ -1119,10 +1124,10 @@ impl Master {
     /// Handles a new worker that exited before it served. Returns whether the old one is current again.
     fn cancel_replacement(&mut self) -> bool {
         let Some(replacement) = self.replacement.take() else { return false };
-        match self.former.first().filter(|it| it.child.pid() == replacement.pid) {
+        match self.old_workers.first().filter(|it| it.child.pid() == replacement.pid) {
             // The old worker may still apply the abandoned configuration, so the next worker replaces it.
             Some(old) if old.is_loading => self.replacement = Some(replacement),
-            Some(_) => return self.reinstate_former(),
+            Some(_) => return self.reinstate_old_worker(),
             None => {}
         }
         false

@@ -75,19 +75,19 @@ pub(super) struct CliState {
     /// The worker, if there is one.
     pub(super) worker: Option<WorkerEntry>,
     /// Former workers that have not exited yet, newest first, each with the number of the reload that replaced it.
-    former: Vec<(WorkerEntry, u32)>,
+    old_workers: Vec<(WorkerEntry, u32)>,
     /// The programs that run beside the worker.
     pub(super) programs: Vec<ProgramEntry>,
     clients: AtomicUsize,
 }
 
 impl CliState {
-    /// Sets the current worker. The previous one becomes a former worker.
+    /// Sets the current worker. The previous one becomes an old worker.
     pub(super) fn set_current_worker(&mut self, pid: u32, channel: Channel) {
-        let known = self.former.extract_if(.., |(it, _)| it.pid == pid).next();
+        let known = self.old_workers.extract_if(.., |(it, _)| it.pid == pid).next();
         let since = known.map_or_else(Instant::now, |(it, _)| it.since);
         if let Some(previous) = self.worker.replace(WorkerEntry { pid, since, channel }) {
-            self.former.insert(0, (previous, self.reloads.0));
+            self.old_workers.insert(0, (previous, self.reloads.0));
         }
     }
 
@@ -113,12 +113,12 @@ impl CliState {
     /// Removes a worker that has exited.
     pub(super) fn remove_worker(&mut self, pid: u32) {
         self.worker.take_if(|it| it.pid == pid);
-        self.former.retain(|(it, _)| it.pid != pid);
+        self.old_workers.retain(|(it, _)| it.pid != pid);
     }
 
-    /// How many reloads a former worker has outlived, including the one that replaced it; 0 for any other pid.
+    /// How many reloads an old worker has outlived, including the one that replaced it; 0 for any other pid.
     pub(super) fn outlived(&self, pid: u32) -> u32 {
-        let found = self.former.iter().find(|(it, _)| it.pid == pid);
+        let found = self.old_workers.iter().find(|(it, _)| it.pid == pid);
         found.map_or(0, |(_, replaced_by)| self.reloads.0 - replaced_by + 1)
     }
 
@@ -127,7 +127,7 @@ impl CliState {
         let Some(pid) = target.strip_prefix('!') else {
             return self.worker.as_ref().filter(|_| target == "1");
         };
-        let mut all = self.worker.iter().chain(self.former.iter().map(|(it, _)| it));
+        let mut all = self.worker.iter().chain(self.old_workers.iter().map(|(it, _)| it));
         all.find(|it| pid.parse() == Ok(it.pid))
     }
 }
@@ -166,7 +166,7 @@ pub(super) fn new_state() -> SharedCliState {
         startup_logs: String::new(),
         unconfirmed,
         worker,
-        former: Vec::new(),
+        old_workers: Vec::new(),
         programs,
         clients,
     }))
@@ -587,18 +587,18 @@ fn show_proc(state: &CliState) -> String {
     if let Some(worker) = &state.worker {
         text.push_str(&process(worker.pid, "worker", "0", worker.since));
     }
-    if !state.former.is_empty() {
+    if !state.old_workers.is_empty() {
         text.push_str("# old workers\n");
     }
-    for (worker, _) in &state.former {
+    for (worker, _) in &state.old_workers {
         let outlived = state.outlived(worker.pid).to_string();
         text.push_str(&process(worker.pid, "worker", &outlived, worker.since));
     }
     let mut programs: Vec<_> = state.programs.iter().collect();
     programs.sort_by_key(|it| it.outlived);
-    for (title, former) in [("# programs\n", false), ("# old programs\n", true)] {
-        let mut all = programs.iter().filter(|it| (it.outlived > 0) == former).peekable();
-        if former && all.peek().is_none() {
+    for (title, is_old) in [("# programs\n", false), ("# old programs\n", true)] {
+        let mut all = programs.iter().filter(|it| (it.outlived > 0) == is_old).peekable();
+        if is_old && all.peek().is_none() {
             break;
         }
         text.push_str(title);

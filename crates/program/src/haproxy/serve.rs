@@ -261,7 +261,7 @@ impl ServingProcess {
         }
         match signal {
             Signal::Terminate | Signal::Interrupt | Signal::DumpData
-                if self.phase == Phase::Serving && self.proxy.leave() =>
+                if self.phase == Phase::Serving && self.proxy.notify_watchers_of_stop() =>
             {
                 let until = self.events.now() + nanos(RELEASE_WITHIN);
                 self.phase = Phase::Releasing { until, then: signal };

@@ -141,12 +141,12 @@ impl Report {
                     std::iter::once(&*name).chain(others.iter().map(|it| &**it)).collect();
                 caveats.extend(back.and_then(|back| unresolved(back, &all)));
                 facts.push(("server".to_owned(), all.join(" ")));
-                facts.extend(course.facts);
+                facts.extend(course.properties);
                 server = Some(name.to_string());
             }
-            Disposition::Direct => facts.extend(course.facts),
+            Disposition::Direct => facts.extend(course.properties),
             Disposition::Service(name) => {
-                facts.extend(course.facts);
+                facts.extend(course.properties);
                 facts.push(("service".to_owned(), format!("lua.{name}")));
             }
             Disposition::Closed => facts.push(("closed".to_owned(), String::new())),
@@ -158,7 +158,7 @@ impl Report {
                 facts.extend(fields.map(|(name, value)| (format!("header {name}"), value.clone())));
                 // The response's headers replace the request's; other facts are kept.
                 facts.extend(
-                    course.facts.into_iter().filter(|(what, _)| !what.starts_with("header ")),
+                    course.properties.into_iter().filter(|(what, _)| !what.starts_with("header ")),
                 );
                 let (status, reason) = (head.status(), lossy(head.reason()));
                 answer = Some(Reply { status, reason, headers, body: lossy(&body) });

@@ -507,7 +507,7 @@ impl Flow {
                 Poll::Ready(Ok(0)) if self.body.may_close() && !from.failed => self.handle_eof()?,
                 Poll::Ready(Ok(0) | Err(_)) => return self.fail(context, from, to).map(Err),
                 Poll::Ready(Ok(length)) => {
-                    (bytes_read, from.last_activity) = (bytes_read + length, clock::now())
+                    (bytes_read, from.last_activity) = (bytes_read + length, clock::now());
                 }
             }
         }

@@ -3,7 +3,7 @@
 //!
 //! | state | after a reload | where |
 //! |---|---|---|
-//! | listeners, client connections, idle server connections, TLS sessions | kept if their settings are equal | `txn::renew`, `ConnectSpec::eq`, `tls::sessions` |
+//! | listeners, client connections, idle server connections, TLS sessions | kept if their settings are equal | `txn::migrate`, `ConnectSpec::eq`, `tls::sessions` |
 //! | counters | kept by name | `build` |
 //! | health and DNS results | kept by backend, name, address and check; checked again at once | `server` |
 //! | changes by the runtime API or Lua, agent verdicts | reset, unless a state file supplies them | `build`, the control plane's `reload::finish` |

@@ -3,17 +3,17 @@
 use std::path::PathBuf;
 
 use balance::health;
-use balance::select::{Answer, SelectionCriteria};
+use balance::select::{Assignment, SelectionCriteria};
 use haproxy_cfg::{Memory, Options};
 use proxy_io::timer::Cancellation as _;
 
 use super::*;
 
 fn generation(text: &str, before: Option<&Generation>) -> Generation {
-    world_of(Memory::new().with("h.cfg", text), before)
+    generation_of(Memory::new().with("h.cfg", text), before)
 }
 
-fn world_of(files: Memory, before: Option<&Generation>) -> Generation {
+fn generation_of(files: Memory, before: Option<&Generation>) -> Generation {
     let loaded = haproxy_cfg::load(&[PathBuf::from("h.cfg")], &Options::default(), &files);
     let config = Arc::new(loaded.config.expect("a configuration"));
     Generation::new(config, Arc::new(Process::new(None)), before, 1)
@@ -32,7 +32,7 @@ fn a_state_file_gives_servers_with_names_their_address_and_port() {
              server s _http._tcp.example resolvers r\n server t t.invalid:80 init-addr last,192.0.2.3\n";
     let state = "1\n1 x 1 s 192.0.2.7 2 0 1 1 9 1 0 2 0 0 0 0 - 8080 _http._tcp.example 0 0 - - 0\n\
                  1 x 2 t 192.0.2.7 2 0 1 1 9 1 0 2 0 0 0 0 t.invalid 81 - 0 0 - - 0\n";
-    let started = world_of(Memory::new().with("h.cfg", text).with("state", state), None);
+    let started = generation_of(Memory::new().with("h.cfg", text).with("state", state), None);
     crate::build::restore::restore(&started, None);
     let reloaded = started.next((*started.config).clone(), Cause::Reload, None);
     for generation in [started, reloaded] {
@@ -137,7 +137,7 @@ fn a_server_with_newly_added_ssl_ignores_the_cleartext_port_of_the_state_file() 
                 server s 192.0.2.1:443 ssl verify none\n";
     for (tls, port) in [(-1, 443), (0, 443), (1, 80)] {
         let state = format!("1\n1 x 1 s 192.0.2.1 2 0 1 1 9 1 0 2 0 0 0 0 - 80 - {tls} 0 - - 0\n");
-        let started = world_of(Memory::new().with("h.cfg", text).with("state", state), None);
+        let started = generation_of(Memory::new().with("h.cfg", text).with("state", state), None);
         crate::build::restore::restore(&started, None);
         assert_eq!(started.proxies[0].servers[0].port(), port, "{tls}");
     }
@@ -161,7 +161,10 @@ fn a_new_server_enters_its_pool_as_the_state_file_says() {
     let text = "global\n server-state-file state\nbackend x\n load-server-state-from-file global\n server s 192.0.2.1:80\n";
     let state = "1\n1 x 2 t 192.0.2.2 0 1 1 1 9 1 0 0 0 0 0 0 - 80 - 0 0 - - 0\n";
     let [before, new] = ["", " server t 192.0.2.2:80\n"].map(|more| {
-        world_of(Memory::new().with("h.cfg", format!("{text}{more}")).with("state", state), None)
+        generation_of(
+            Memory::new().with("h.cfg", format!("{text}{more}")).with("state", state),
+            None,
+        )
     });
     let after = before.next((*new.config).clone(), Cause::Reload, None);
     assert_eq!(lock(&after.proxies[0].pool).usable(), (1, 0));
@@ -175,7 +178,7 @@ fn a_new_server_gets_no_client_before_all_is_known_of_it() {
             "global\n server-state-file state\nbackend x\n load-server-state-from-file global\n \
              server s 192.0.2.1:80\n{more}\nbackend y\n server off 192.0.2.3:80 check disabled\n"
         );
-        world_of(Memory::new().with("h.cfg", text).with("state", state), None)
+        generation_of(Memory::new().with("h.cfg", text).with("state", state), None)
     };
     for (line, serves) in [
         (" server t 192.0.2.2:80", true),
@@ -184,8 +187,8 @@ fn a_new_server_gets_no_client_before_all_is_known_of_it() {
     ] {
         let before = with("");
         let after = before.next((*with(line).config).clone(), Cause::Reload, None);
-        let ask = || lock(&after.proxies[0].pool).ask(&SelectionCriteria::default(), time());
-        assert_eq!((0..4).any(|_| ask() == Answer::Server(1)), serves, "{line}");
+        let assign = || lock(&after.proxies[0].pool).assign(&SelectionCriteria::default(), time());
+        assert_eq!((0..4).any(|_| assign() == Assignment::Server(1)), serves, "{line}");
     }
 }
 
@@ -195,13 +198,16 @@ fn a_backend_that_is_enabled_has_the_weights_of_the_state_file() {
                 server light 192.0.2.1:80\n server s 192.0.2.2:80\n";
     let state = "1\n1 x 1 light 192.0.2.1 2 0 0 1 9 1 0 2 0 0 0 0 - 80 - 0 0 - - 0\n";
     let [before, new] = [" disabled\n", ""].map(|more| {
-        world_of(Memory::new().with("h.cfg", format!("{text}{more}")).with("state", state), None)
+        generation_of(
+            Memory::new().with("h.cfg", format!("{text}{more}")).with("state", state),
+            None,
+        )
     });
     let after = before.next((*new.config).clone(), Cause::Reload, None);
     for _ in 0..4 {
         assert_eq!(
-            lock(&after.proxies[0].pool).ask(&SelectionCriteria::default(), time()),
-            Answer::Server(1)
+            lock(&after.proxies[0].pool).assign(&SelectionCriteria::default(), time()),
+            Assignment::Server(1)
         );
     }
 }

@@ -65,7 +65,7 @@ impl Purpose {
 /// What a request means for a cache.
 pub(crate) fn purpose(request: &Head) -> Purpose {
     // A request that a rule has turned into a `GET` may still get a response that depends on its body.
-    let method = match request.asked_method() {
+    let method = match request.original_method() {
         b"GET" | b"HEAD" => request.method(),
         original => original,
     };
@@ -140,20 +140,20 @@ pub(super) fn freshness(
             | Directive::NoCache(_)
             | Directive::Private(_)
             | Directive::Garbled => return None,
-            Directive::SharedMaxAge(told) => {
-                shared = Some(told.filter(|seconds| *seconds > 0)?);
+            Directive::SharedMaxAge(lifetime) => {
+                shared = Some(lifetime.filter(|seconds| *seconds > 0)?);
                 is_forbidden &= !overrules;
             }
             Directive::MaxAge(Some(0)) => is_forbidden = true,
-            Directive::MaxAge(told) => private = Some(told?),
+            Directive::MaxAge(lifetime) => private = Some(lifetime?),
             _ => {}
         }
     }
     if is_forbidden {
         return None;
     }
-    let told = match (shared.or(private), response.get(b"expires")) {
-        (Some(told), _) => Some(told),
+    let lifetime = match (shared.or(private), response.get(b"expires")) {
+        (Some(lifetime), _) => Some(lifetime),
         (None, Some(date)) => {
             Some(http::date::read(date)?.checked_sub(now).filter(|seconds| *seconds > 0)?)
         }
@@ -163,9 +163,9 @@ pub(super) fn freshness(
     let age = match response.get(b"age") {
         None => 0,
         // HAProxy does not store a response with `Age: 0`.
-        Some(age) => seconds(age).filter(|age| (1..=told.unwrap_or(0)).contains(age))?,
+        Some(age) => seconds(age).filter(|age| (1..=lifetime.unwrap_or(0)).contains(age))?,
     };
-    Some(Freshness { age, left: told.unwrap_or(max_age).min(max_age) })
+    Some(Freshness { age, left: lifetime.unwrap_or(max_age).min(max_age) })
 }
 
 /// When a response was last modified, in seconds since 1970; `now` if it has no date.
@@ -207,7 +207,7 @@ mod tests {
         let kept = |headers: &[(&str, &str)]| {
             freshness(&response(headers), 60, NOW, false).map(|result| (result.age, result.left))
         };
-        let told = |value: &str| kept(&[("cache-control", value)]);
+        let lifetime = |value: &str| kept(&[("cache-control", value)]);
         for (value, left) in [
             ("max-age=10", 10),
             ("MAX-AGE=\"10\"", 10),
@@ -216,7 +216,7 @@ mod tests {
             ("public, max-age=10, must-revalidate", 10),
             ("max-age=10, public; immutable", 10),
         ] {
-            assert_eq!(told(value), Some((0, left)), "{value}");
+            assert_eq!(lifetime(value), Some((0, left)), "{value}");
         }
         for value in [
             "public",
@@ -232,7 +232,7 @@ mod tests {
             "max-age=10, must-revalidate no-cache",
             "max-age=10, no-cache=\"set-cookie\"",
         ] {
-            assert_eq!(told(value), None, "{value}");
+            assert_eq!(lifetime(value), None, "{value}");
         }
         let later = "Sun, 06 Nov 1994 08:49:57 GMT";
         assert_eq!(kept(&[("expires", later)]), Some((0, 20)));

@@ -110,7 +110,7 @@ pub(crate) fn store(txn: &mut Transaction, name: &str) {
     let Some(cache) = txn.generation.caches.get(name) else { return };
     match lookup.purpose {
         Purpose::Invalidate if matches!(txn.response.status(), 200..=399) => {
-            cache.invalidate(&lookup.key)
+            cache.invalidate(&lookup.key);
         }
         // A rule after `cache-use` has changed the method.
         Purpose::Read { .. } if txn.request.method() != b"GET" => {}
@@ -258,9 +258,9 @@ fn guards(txn: &Transaction) -> Option<Guards> {
     let back = txn.back.as_ref().filter(|back| !Arc::ptr_eq(back, &txn.front));
     let guards = [Some(&txn.front), back].map(|proxy| {
         let config = &proxy?.config;
-        let asks =
+        let has_auth_rule =
             config.request_rules.iter().any(|it| matches!(it.action, Action::AuthRequest(_)));
-        asks.then(|| Arc::clone(&config.name))
+        has_auth_rule.then(|| Arc::clone(&config.name))
     });
     guards.iter().any(Option::is_some).then_some(guards)
 }

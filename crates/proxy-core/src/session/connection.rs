@@ -16,7 +16,7 @@ use super::idle::IdleSession;
 use crate::txn::Transaction;
 
 pin_project! {
-    /// Serves a client connection until it ends or [`Served::end`] is called.
+    /// Serves a client connection until it ends or [`SessionHandle::end`] is called.
     struct ClientTask<F> {
         #[pin]
         future: F,

@@ -41,13 +41,13 @@ impl Session {
             match *phase {
                 RequestPhase::LuaFilters => filter::start_filters(&mut self.txn, proxy)?,
                 RequestPhase::Spoe(event) => {
-                    self.request_agents(state.body).notify_event(Some(proxy), event).await?
+                    self.request_agents(state.body).notify_event(Some(proxy), event).await?;
                 }
                 // As in HAProxy, this event is not replayed after a frontend in `mode http`.
                 RequestPhase::MissedSpoe(Event::FrontendHttp)
                     if self.txn.front.config.mode == Mode::Http => {}
                 RequestPhase::MissedSpoe(event) => {
-                    self.request_agents(state.body).notify_missed_event(proxy, event).await?
+                    self.request_agents(state.body).notify_missed_event(proxy, event).await?;
                 }
                 RequestPhase::TcpRequestContent => {
                     let tracked_before = self.txn.tracked.active_mask();

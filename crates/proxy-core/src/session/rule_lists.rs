@@ -168,15 +168,15 @@ impl Session {
                 Verdict::Wait => index = list.wait(self, rules, index, true).await?,
                 Verdict::WaitHere => index = list.wait(self, rules, index, false).await?,
                 Verdict::WaitForBody(time, at_least) => {
-                    list.wait_for_body(self, time, at_least).await?
+                    list.wait_for_body(self, time, at_least).await?;
                 }
                 Verdict::Pause(time) => list.pause(self, clock::now() + time).await?,
                 Verdict::SendHints => self.send_hints().await,
                 Verdict::SendGroup(engine, group) => {
-                    list.agents(self).send_group(proxy, engine, group).await?
+                    list.agents(self).send_group(proxy, engine, group).await?;
                 }
                 Verdict::Resolve(action, name) => {
-                    Box::pin(self.resolve(action, name, list.resolve_deadline())).await?
+                    Box::pin(self.resolve(action, name, list.resolve_deadline())).await?;
                 }
                 Verdict::AuthRequest(service) => {
                     Box::pin(self.authorize(service)).await.inspect_err(|abort| {
@@ -184,7 +184,7 @@ impl Session {
                         if !matches!(abort, Abort::Close) {
                             self.txn.count_denied_request(proxy);
                         }
-                    })?
+                    })?;
                 }
                 Verdict::Service(name) => {
                     service::request(&mut self.txn, name);

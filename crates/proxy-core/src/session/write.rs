@@ -68,7 +68,7 @@ impl Session {
                 Ok(Err(_)) => return false,
                 Err(Elapsed) => match client.last_taken() {
                     Some(taken) if taken > last_progress && timer.cancellation().is_none() => {
-                        last_progress = taken
+                        last_progress = taken;
                     }
                     _ => return false,
                 },

@@ -65,13 +65,13 @@ pub trait LocalServices {
     fn metrics(&self, request: &Head) -> LocalResponse;
 
     /// Responds to a request under [`ACME_PATH`]: fills in `response` and returns the body. Other nodes are asked for an
-    /// unknown token if `asks_nodes` is set. `None`: the request goes to the rules like any other.
+    /// unknown token if `queries_nodes` is set. `None`: the request goes to the rules like any other.
     fn acme_challenge<'a>(
         &'a self,
         config: &'a Config,
         request: &'a Head,
         response: &'a mut Head,
-        asks_nodes: bool,
+        queries_nodes: bool,
     ) -> LocalFuture<'a, Option<Vec<u8>>>;
 }
 
@@ -114,7 +114,7 @@ pub trait Resolver {
 
 /// The runtime API and the statistics, for Lua scripts.
 pub trait Admin {
-    /// Runs a command at the admin level for a script of `world`, and returns the response. `None`: the proxy is not
+    /// Runs a command at the admin level for a script of `generation`, and returns the response. `None`: the proxy is not
     /// running yet.
     fn run_command(
         &self,

@@ -64,7 +64,7 @@ impl ListenerAccess {
             permissions,
             accept_proxy: proxy,
             accept_netscaler: netscaler,
-            // The TLS settings themselves are compared by `ServerTls::demands`.
+            // The TLS settings themselves are compared by `ServerTls::handshake_requirements`.
             ref tls,
             ref protocol,
             mss,

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use balance::select::{Algorithm, Answer, SelectionCriteria, Ticket, Unavailable};
+use balance::select::{Algorithm, Assignment, SelectionCriteria, Ticket, Unavailable};
 use proxy_io::clock::Millis;
 use proxy_io::lock::lock;
 use tokio::sync::oneshot;
@@ -122,19 +122,19 @@ impl Slot {
                 pool.find(index, |it| it.is(wanted))
             });
             let criteria = &SelectionCriteria { server, ..*criteria };
-            match pool.ask(criteria, time()) {
-                Answer::Server(index) => {
+            match pool.assign(criteria, time()) {
+                Assignment::Server(index) => {
                     let assigned = back.assign(&pool, index, handle);
                     drop(pool);
                     return assigned
                         .map(|assigned| Self::new(back, assigned))
                         .ok_or(NoSlot::NoServer);
                 }
-                Answer::Nobody(Unavailable::NoServer) => return Err(NoSlot::NoServer),
-                Answer::Nobody(Unavailable::QueueFull(index)) => {
+                Assignment::Unavailable(Unavailable::NoServer) => return Err(NoSlot::NoServer),
+                Assignment::Unavailable(Unavailable::QueueFull(index)) => {
                     return Err(NoSlot::Full(pool.who(index).cloned()));
                 }
-                Answer::Wait(ticket) => {
+                Assignment::Wait(ticket) => {
                     let (sender, receiver) = oneshot::channel();
                     let waiter = Waiter { sender, handle: handle.cloned() };
                     lock(&back.waiters).insert(ticket, waiter);

@@ -52,7 +52,7 @@ impl Generation {
         evaluate: impl FnOnce(&inputs::Inputs<'_>) -> T,
     ) -> T {
         evaluate(&inputs::Inputs {
-            world: self,
+            process: self,
             client: &Connection::default(),
             server: None,
             frontend: "",
@@ -73,7 +73,7 @@ impl Generation {
             first_request: true,
             overrides: &Overrides::default(),
             private: &RefCell::default(),
-            looks: None,
+            acl_trace: None,
         })
     }
 
@@ -130,8 +130,8 @@ impl Generation {
 
     /// The proxy with this name; a backend is preferred to a frontend.
     pub fn proxy(&self, name: &str) -> Option<&Arc<ProxyState>> {
-        let place = self.backends.get(name).or_else(|| self.frontends.get(name))?;
-        self.proxies.get(*place)
+        let index = self.backends.get(name).or_else(|| self.frontends.get(name))?;
+        self.proxies.get(*index)
     }
 }
 
@@ -145,7 +145,7 @@ impl inputs::ProcessView for Generation {
     fn proxy(&self, name: &str) -> Option<ProxyStatus> {
         let proxy = Self::proxy(self, name)?;
         // A frontend and a backend may have the same name.
-        let front = self.frontends.get(name).and_then(|place| self.proxies.get(*place));
+        let front = self.frontends.get(name).and_then(|index| self.proxies.get(*index));
         let front = front.unwrap_or(proxy);
         let pool = lock(&proxy.pool);
         Some(ProxyStatus {
@@ -173,36 +173,36 @@ impl inputs::ProcessView for Generation {
 
     fn capacity(&self, backend: &str) -> Option<Capacity> {
         let pool = lock(&Self::proxy(self, backend)?.pool);
-        let slots = |place: usize| Some(pool.limit(place)?.saturating_sub(pool.served(place)));
+        let slots = |index: usize| Some(pool.limit(index)?.saturating_sub(pool.served(index)));
         // Backups and drained servers count too, with `maxconn` as configured.
-        let members = (0..).map_while(|place| Some((place, pool.member(place)?)));
-        let free_capacity = members.filter(|(_, it)| it.usable != Usable::No).map(|(place, it)| {
-            let taken = pool.served(place) + pool.queued_at(place) as u32;
+        let members = (0..).map_while(|index| Some((index, pool.member(index)?)));
+        let free_capacity = members.filter(|(_, it)| it.usable != Usable::No).map(|(index, it)| {
+            let taken = pool.served(index) + pool.queued_at(index) as u32;
             (it.maxconn > 0 && it.maxqueue > 0)
                 .then(|| (it.maxconn + it.maxqueue).saturating_sub(taken))
         });
-        let free_slots = pool.in_use().iter().map(|&place| slots(place)).sum();
-        Some(Capacity { free_slots, free_places: free_capacity.sum() })
+        let free_slots = pool.in_use().iter().map(|&index| slots(index)).sum();
+        Some(Capacity { free_slots, free_capacity: free_capacity.sum() })
     }
 
     fn server(&self, backend: &str, server: &str) -> Option<ServerStatus> {
         let proxy = self.backend(backend)?;
-        let place = proxy.server_index(server)?;
-        let state = &proxy.servers[place];
+        let index = proxy.server_index(server)?;
+        let state = &proxy.servers[index];
         let pool = lock(&proxy.pool);
         // A request that outlasts `del server` shares the pool, in which servers have moved.
-        let place = pool.find(place, |it| it.is(state)).unwrap_or(usize::MAX);
+        let index = pool.find(index, |it| it.is(state)).unwrap_or(usize::MAX);
         Some(ServerStatus {
             id: state.config.id,
-            up: pool.member(place).is_some_and(|member| member.usable != Usable::No),
+            up: pool.member(index).is_some_and(|member| member.usable != Usable::No),
             sessions: state.counters.sessions.load(Relaxed),
-            queued: pool.queued_at(place) as u32,
+            queued: pool.queued_at(index) as u32,
             session_rate: state.counters.session_rate.read(),
-            weight: pool.weight(place),
-            user_weight: pool.member(place).map_or(state.config.weight, |member| member.weight),
+            weight: pool.weight(index),
+            user_weight: pool.member(index).map_or(state.config.weight, |member| member.weight),
             initial_weight: state.config.weight,
             idle: state.idle.count(),
-            free: pool.limit(place).map(|limit| limit.saturating_sub(pool.served(place))),
+            free: pool.limit(index).map(|limit| limit.saturating_sub(pool.served(index))),
         })
     }
 
@@ -273,10 +273,10 @@ impl inputs::ProcessView for Generation {
         SystemTime::now()
     }
 
-    fn line(&self, place: Span) -> Option<(String, u32)> {
+    fn line(&self, span: Span) -> Option<(String, u32)> {
         let sources = &self.config.sources;
-        let (_, file) = sources.files().find(|(id, _)| *id == place.file)?;
-        Some((file.path().display().to_string(), file.location(place.start).line))
+        let (_, file) = sources.files().find(|(id, _)| *id == span.file)?;
+        Some((file.path().display().to_string(), file.location(span.start).line))
     }
 
     fn application(&self, proxy: &str) -> Option<[Arc<str>; 2]> {
@@ -292,7 +292,7 @@ impl inputs::ProcessView for Generation {
     }
 
     fn line_number(&self, frontend: &str, counts: bool) -> u64 {
-        let front = self.frontends.get(frontend).and_then(|place| self.proxies.get(*place));
+        let front = self.frontends.get(frontend).and_then(|index| self.proxies.get(*index));
         front.map_or(0, |front| front.front.numbered_lines.fetch_add(counts.into(), Relaxed))
     }
 

@@ -40,7 +40,7 @@ pub(crate) fn has_validator_or_expires(response: &Head) -> bool {
 /// Whether the method and status make the response cacheable. With `public`, any response is, including a redirect.
 pub(crate) fn is_cacheable_by_default(request: &Head, response: &Head) -> bool {
     // Downstream caches see the method from before `set-method`.
-    matches!(request.asked_method(), b"GET" | b"HEAD" | b"OPTIONS" | b"TRACE")
+    matches!(request.original_method(), b"GET" | b"HEAD" | b"OPTIONS" | b"TRACE")
         && is_cacheable_status(response.status())
 }
 

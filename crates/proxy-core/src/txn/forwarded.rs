@@ -8,12 +8,12 @@ use super::Transaction;
 
 /// Appends this hop's element to the last `Forwarded` header if all existing ones are valid, and otherwise adds a new
 /// header.
-pub(crate) fn add_header(told: &Forwarded, txn: &mut Transaction) {
+pub(crate) fn add_header(option: &Forwarded, txn: &mut Transaction) {
     let mut parts = Vec::new();
-    if told.scheme {
+    if option.scheme {
         parts.push(format!("proto={}", if txn.client.tls.is_some() { "https" } else { "http" }));
     }
-    let text = |told: &ForwardedValue, default: Option<Vec<u8>>| match told {
+    let text = |option: &ForwardedValue, default: Option<Vec<u8>>| match option {
         ForwardedValue::No => None,
         ForwardedValue::Yes => default,
         ForwardedValue::As(expression) => {
@@ -24,13 +24,14 @@ pub(crate) fn add_header(told: &Forwarded, txn: &mut Transaction) {
             })
         }
     };
-    if !matches!(told.host, ForwardedValue::No) {
-        let host = text(&told.host, txn.request.get(b"host").map(<[u8]>::to_vec));
+    if !matches!(option.host, ForwardedValue::No) {
+        let host = text(&option.host, txn.request.get(b"host").map(<[u8]>::to_vec));
         let host = host.filter(|host| http::forwarded::is_host(host)).unwrap_or_default();
         parts.push(format!("host=\"{}\"", String::from_utf8_lossy(&host)));
     }
     let client = &txn.client;
-    let endpoints = [("by", &told.by, client.destination), ("for", &told.client, client.source)];
+    let endpoints =
+        [("by", &option.by, client.destination), ("for", &option.client, client.source)];
     for (which, (name, port), endpoint) in endpoints {
         if matches!(name, ForwardedValue::No) {
             continue;
@@ -49,16 +50,16 @@ pub(crate) fn add_header(told: &Forwarded, txn: &mut Transaction) {
         }
         parts.push(if quoted { format!("{which}=\"{node}\"") } else { format!("{which}={node}") });
     }
-    let told = parts.join(";");
+    let element = parts.join(";");
     let request = &mut txn.request;
     let last = request.fields().rposition(|(name, _)| name == b"forwarded");
     match last {
         Some(last) if request.all(b"forwarded").all(is_valid) => {
             let before = request.fields().nth(last).map_or(&b""[..], |(_, value)| value);
-            let value = [before, b",", told.as_bytes()].concat();
+            let value = [before, b",", element.as_bytes()].concat();
             request.replace(last, &value);
         }
-        _ => request.add(b"forwarded", told.as_bytes()),
+        _ => request.add(b"forwarded", element.as_bytes()),
     }
 }
 

@@ -136,7 +136,7 @@ pub(crate) fn linger_stream(
 /// Connects to a server or, without one, to the `dispatch` address.
 ///
 /// # Errors
-/// See [`NoLink`].
+/// See [`ConnectError`].
 pub(crate) async fn connect(
     spec: ConnectSpec,
     generation: &Generation,
@@ -165,7 +165,8 @@ pub(crate) async fn wait_for_settings(
     let connect = connection.spec.timeout.or(times.connect);
     let limit = if is_last { times.server } else { connect.or(times.server) };
     let deadline = clock::now().saturating_add(clock::span(limit));
-    let waited = timer.within(deadline, poll_fn(|context| stream.poll_greeted(context))).await;
+    let waited =
+        timer.within(deadline, poll_fn(|context| stream.poll_peer_settings(context))).await;
     // A cancelled request does not show that the connection is faulty.
     let may_give_up = !connection.reused && timer.cancellation().is_none();
     match stream.greeting() {

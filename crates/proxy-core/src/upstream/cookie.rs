@@ -236,7 +236,7 @@ pub(crate) fn write(
     }
     if cookie.mode != CookieMode::Insert
         || (stays && !dates.refresh)
-        || (cookie.post_only && request.asked_method() != b"POST")
+        || (cookie.post_only && request.original_method() != b"POST")
     {
         return flag;
     }

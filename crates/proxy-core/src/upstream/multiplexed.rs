@@ -138,12 +138,12 @@ pub(crate) fn release_client(client: ClientId) {
     });
 }
 
-/// The first result of `look` for this client's private connections that accept another request, newest first.
+/// The first result of `next_check` for this client's private connections that accept another request, newest first.
 /// `is_login` selects the authenticated connections; otherwise those of `http-reuse never`.
 pub(crate) fn find_private<T>(
     client: ClientId,
     is_login: bool,
-    look: impl Fn(&ConnectSpec) -> Option<T>,
+    select: impl Fn(&ConnectSpec) -> Option<T>,
 ) -> Option<T> {
     let requester = &Requester { client, reuse: Reuse::Never, first: false, max_private: 0 };
     let is_wanted = |it: &Upstream| {
@@ -157,7 +157,7 @@ pub(crate) fn find_private<T>(
         listed.filter(|(_, it)| is_wanted(it)).map(|(_, it)| Rc::clone(it)).collect()
     });
     own.sort_unstable_by_key(|it| it.number);
-    own.iter().rev().find_map(|it| look(&it.reuse_state.spec))
+    own.iter().rev().find_map(|it| select(&it.reuse_state.spec))
 }
 
 impl Upstream {
@@ -307,7 +307,7 @@ pub(crate) async fn drive(
     };
     loop {
         // Check every second: the server may have been removed.
-        let look = clock::now() + 1000;
+        let next_check = clock::now() + 1000;
         let event = poll_fn(|context| {
             if let Poll::Ready(event) = driver.poll(context) {
                 return Poll::Ready(Some(event));
@@ -320,7 +320,7 @@ pub(crate) async fn drive(
             if has_changed && !ended {
                 return Poll::Ready(None);
             }
-            timer.poll(context, look).map(|_| None)
+            timer.poll(context, next_check).map(|_| None)
         });
         if event.await == Some(DriverEvent::Closed) {
             break;

@@ -31,6 +31,7 @@ pub(crate) struct PrivateConnections(Option<Rc<RefCell<IdleList>>>);
 #[derive(Debug, Default)]
 struct IdleList {
     /// The oldest first.
+    #[expect(clippy::vec_box, reason = "connections move in and out, and are large")]
     connections: Vec<Box<ServerConnection>>,
     /// Whether the list is in [`IDLE_LISTS`].
     is_listed: bool,

@@ -243,7 +243,7 @@ impl Dispatch<'_> {
     /// The server's `redir`
     fn redirect(&mut self, slot: Option<&Slot>) -> Result<(), Abort> {
         if let Some(prefix) = slot.and_then(|slot| slot.server().config.redirect.as_ref())
-            && matches!(self.txn.request.asked_method(), b"GET" | b"HEAD")
+            && matches!(self.txn.request.original_method(), b"GET" | b"HEAD")
         {
             self.txn.set_termination(b"LC");
             return Err(Abort::Respond(Some(local_response::server_redirect(self.txn, prefix))));

@@ -331,16 +331,16 @@ impl Socket {
 
     /// Gives each connection a dedicated socket, and closes this one. A connection that cannot get one is closed.
     fn hand_over(self) -> Rc<RefCell<Router>> {
-        let Self { udp: gate, router: mut ways, current: shared, .. } = self;
+        let Self { udp: gate, mut router, current: shared, .. } = self;
         // Until it is connected, a dedicated socket receives datagrams from any client.
-        ways.resets_from = None;
+        router.resets_from = None;
         let frontend = shared();
         let namespace = frontend.bind_state().bind.network.namespace.as_deref();
         let own = |(client, local)| {
             let own = SharedSocket::new(dedicated::open(&gate.socket, namespace, client, local)?)?;
             io::Result::Ok((register(&own)?, Arc::new(own)))
         };
-        let router = Rc::new(RefCell::new(ways));
+        let router = Rc::new(RefCell::new(router));
         router.borrow_mut().routes.retain(|_, route| {
             let lost = |error: &io::Error| {
                 log::debug!("dropping the connection of {}: {error}", route.addresses.0);

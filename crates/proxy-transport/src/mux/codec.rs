@@ -67,7 +67,7 @@ impl Codec {
         output(&self) -> &[u8];
         is_full(&self) -> bool;
         is_open(&self) -> bool;
-        is_greeted(&self) -> bool;
+        has_peer_settings(&self) -> bool;
         streams(&self) -> usize;
         room_for_streams(&self) -> usize;
     }
@@ -92,14 +92,14 @@ impl Codec {
 
     all! {
         sent(&mut self, length: usize);
-        part(&mut self);
+        shut_down(&mut self);
         open(&mut self) -> Option<u32>;
         user(&mut self, id: u32) -> Option<&mut User>;
         has_head(&mut self, id: u32) -> bool;
         take_head(&mut self, id: u32) -> Option<(Head, Parsed)>;
         read(&mut self, id: u32, room: &mut [u8]) -> Read;
         send(&mut self, id: u32, data: &[u8], ends: bool);
-        leave(&mut self, id: u32);
+        release(&mut self, id: u32);
     }
 
     /// How many bytes of data a sender that has `length` of them may send now. `None`: the peer wants no more.
@@ -115,7 +115,7 @@ impl Codec {
     /// Calls `notify` for each stream that has changed, in order. Its flag is `true` if the stream was reset.
     pub(super) fn for_each_changed(&mut self, mut notify: impl FnMut(&mut User, bool)) {
         match self {
-            Self::Http2(it) => it.tell_changed(notify),
+            Self::Http2(it) => it.notify_changed(notify),
             Self::FastCgi(it, _) => {
                 while let Some(id) = it.changed() {
                     if let Some(user) = it.user(id) {

@@ -157,7 +157,7 @@ impl Client {
             self.fail(Code::ExcessiveLoad);
         } else if self.flood_count > FLOOD_LIMIT / 2 {
             // A legitimate client continues on a new connection, and its current requests finish on this one.
-            self.part();
+            self.shut_down();
         }
         if self.seen.leaving && self.is_quiet() {
             self.fail(Code::NoError);
@@ -230,7 +230,7 @@ impl Client {
         false
     }
 
-    pub(crate) fn is_greeted(&self) -> bool {
+    pub(crate) fn has_peer_settings(&self) -> bool {
         true
     }
 
@@ -249,7 +249,7 @@ impl Client {
     }
 
     /// Sends `GOAWAY`. Requests that still arrive are served, but see [`Self::set_limit`].
-    pub(crate) fn part(&mut self) {
+    pub(crate) fn shut_down(&mut self) {
         if self.goaway_at.is_none() && !self.ended {
             self.goaway_at = Some(clock::now());
             // The last stream is not known yet (RFC 9114, section 5.2).
@@ -760,7 +760,7 @@ impl Client {
     }
 
     /// Releases a stream whose user is done with it.
-    pub(crate) fn leave(&mut self, id: u32) {
+    pub(crate) fn release(&mut self, id: u32) {
         let Some(at) = self.index(id) else { return };
         let exchange = &mut self.exchanges[at];
         if !(exchange.is_response_complete || exchange.reset) {

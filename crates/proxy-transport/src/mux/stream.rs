@@ -150,9 +150,9 @@ impl Stream {
     }
 
     /// Waits until the server's settings show what it supports beside plain requests.
-    pub fn poll_greeted(&self, context: &Context<'_>) -> Poll<()> {
+    pub fn poll_peer_settings(&self, context: &Context<'_>) -> Poll<()> {
         let mut shared = lock(&self.shared);
-        if shared.connection.is_greeted() || !shared.connection.is_open() {
+        if shared.connection.has_peer_settings() || !shared.connection.is_open() {
             return Poll::Ready(());
         }
         shared.settings_waiters.push(context.waker().clone());
@@ -163,7 +163,7 @@ impl Stream {
     pub fn greeting(&self) -> Greeting {
         let connection = &lock(&self.shared).connection;
         match connection.room_for_streams() + connection.streams() {
-            _ if !connection.is_greeted() => Greeting::Missing,
+            _ if !connection.has_peer_settings() => Greeting::Missing,
             0 => Greeting::WithoutRoom,
             _ => Greeting::Ready,
         }
@@ -171,7 +171,7 @@ impl Stream {
 
     /// Ensures that its connection gets no more requests.
     pub fn retire_connection(&self) {
-        lock(&self.shared).connection.part();
+        lock(&self.shared).connection.shut_down();
     }
 
     /// Whether it could not be opened because streams that joined before the server announced its limit have taken all
@@ -391,11 +391,13 @@ impl Stream {
     pub fn renew(&mut self) -> bool {
         let mut shared = lock(&self.shared);
         let Codec::FastCgi(connection, _) = &mut shared.connection else { return false };
-        if !(connection.is_exclusive() && connection.may_go_on(self.id) && self.overflow.is_empty())
+        if !(connection.is_exclusive()
+            && connection.is_reusable(self.id)
+            && self.overflow.is_empty())
         {
             return false;
         }
-        connection.leave(self.id);
+        connection.release(self.id);
         shared.reserved += 1;
         (self.id, self.read_mode, self.outgoing) = (0, ReadMode::Plain, Body::new(Framing::None));
         true
@@ -628,7 +630,7 @@ impl Drop for Stream {
         if self.first_unanswered.is_some_and(is_dead)
             && shared.connection.read(self.id, &mut []) == Read::Nothing
         {
-            shared.connection.part();
+            shared.connection.shut_down();
         }
         shared.has_abandoned_request |=
             self.first_unanswered.is_some() && !self.is_answered && !self.failed_to_open();
@@ -637,7 +639,7 @@ impl Drop for Stream {
         }
         match self.id {
             0 => shared.reserved -= 1,
-            id => shared.connection.leave(id),
+            id => shared.connection.release(id),
         }
         shared.wake_driver();
     }

@@ -369,7 +369,7 @@ impl Choice {
         };
         tls.trust = Some(Arc::new(inputs::Trust::new(Arc::clone(verifier) as _)));
         if verifier.is_lenient() {
-            tls.verified = verifier.judge(chain, UnixTime::now());
+            tls.verified = verifier.verify(chain, UnixTime::now());
         }
     }
 

@@ -8,7 +8,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use sample::inputs::{Authorities, Verified};
 use x509::Purpose;
-use x509::judge::{ChainVerifier, VerifyError, error, handshake, root_store};
+use x509::verify::{ChainVerifier, VerifyError, error, handshake, root_store};
 
 use super::signature::Allowed;
 
@@ -18,7 +18,7 @@ pub(super) struct ClientVerifier {
     is_required: bool,
     /// The CA names from `ca-file` that are sent to clients.
     names: Vec<DistinguishedName>,
-    judge: ChainVerifier,
+    chain_verifier: ChainVerifier,
     /// `crt-ignore-err` and `ca-ignore-err`: `None`: no error; empty: any.
     ignored: [Option<Vec<u32>>; 2],
     signatures: Allowed,
@@ -34,12 +34,18 @@ impl ClientVerifier {
     ) -> Result<Self, String> {
         let named = cas[0].map(root_store).transpose()?;
         let all = cas.into_iter().flatten().collect::<Vec<_>>().join(&b'\n');
-        let judge = ChainVerifier::new(&all, revoked, Purpose::Client)?;
+        let chain_verifier = ChainVerifier::new(&all, revoked, Purpose::Client)?;
         let mut names = named.map(|named| named.subjects()).unwrap_or_default();
         // A directory may contain each CA several times, and Java refuses messages over 32 kB.
         let mut seen = HashSet::new();
         names.retain(|name| seen.insert(name.as_ref().to_vec()));
-        Ok(Self { is_required: required, names, judge, ignored, signatures: Allowed::default() })
+        Ok(Self {
+            is_required: required,
+            names,
+            chain_verifier,
+            ignored,
+            signatures: Allowed::default(),
+        })
     }
 
     /// Limits the signature schemes of clients.
@@ -59,31 +65,29 @@ impl ClientVerifier {
     }
 
     /// The verification errors of a client's certificate and of its CAs.
-    pub(super) fn judge(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verified {
+    pub(super) fn verify(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Verified {
         let Some((leaf, sent)) = chain.split_first() else { return Verified::default() };
-        summarize(&self.flaws(leaf, sent, now))
+        summarize(&self.errors(leaf, sent, now))
     }
 
     /// The errors of a chain, in OpenSSL's order.
-    fn flaws(&self, leaf: &[u8], sent: &[CertificateDer<'_>], now: UnixTime) -> Vec<VerifyError> {
-        let mut flaws = self.judge.verify(leaf, sent, Purpose::Client, now);
-        flaws.sort_by_key(VerifyError::order);
-        flaws
+    fn errors(&self, leaf: &[u8], sent: &[CertificateDer<'_>], now: UnixTime) -> Vec<VerifyError> {
+        self.chain_verifier.verify(leaf, sent, Purpose::Client, now)
     }
 
-    fn is_ignored(&self, flaw: &VerifyError) -> bool {
-        let ignored = &self.ignored[usize::from(flaw.depth > 0)];
-        ignored.as_ref().is_some_and(|all| all.is_empty() || all.contains(&flaw.code))
+    fn is_ignored(&self, failure: &VerifyError) -> bool {
+        let ignored = &self.ignored[usize::from(failure.depth > 0)];
+        ignored.as_ref().is_some_and(|all| all.is_empty() || all.contains(&failure.code))
     }
 }
 
 /// Summarises the errors as HAProxy does, except that an error that a rule may ignore never hides a forged signature.
-fn summarize(flaws: &[VerifyError]) -> Verified {
-    let number = |flaw: Option<&VerifyError>| flaw.map_or(0, |it| it.code);
-    let forged = flaws.iter().filter(|it| it.is_forgery());
-    let ranked = forged.clone().chain(flaws);
+fn summarize(errors: &[VerifyError]) -> Verified {
+    let number = |failure: Option<&VerifyError>| failure.map_or(0, |it| it.code);
+    let forged = errors.iter().filter(|it| it.is_forgery());
+    let ranked = forged.clone().chain(errors);
     let above = ranked.clone().find(|it| it.depth > 0);
-    let last = forged.clone().next().or(flaws.last());
+    let last = forged.clone().next().or(errors.last());
     Verified {
         own: number(ranked.clone().find(|it| it.depth == 0)),
         authority: number(above),
@@ -95,7 +99,7 @@ fn summarize(flaws: &[VerifyError]) -> Verified {
 
 impl Authorities for ClientVerifier {
     fn root(&self, chain: &[Vec<u8>]) -> Option<Vec<u8>> {
-        self.judge.root(chain, Purpose::Client, UnixTime::now())
+        self.chain_verifier.root(chain, Purpose::Client, UnixTime::now())
     }
 }
 
@@ -114,13 +118,13 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let flaws = self.flaws(end_entity, intermediates, now);
-        match flaws.iter().position(|flaw| !self.is_ignored(flaw)) {
+        let errors = self.errors(end_entity, intermediates, now);
+        match errors.iter().position(|failure| !self.is_ignored(failure)) {
             None => Ok(ClientCertVerified::assertion()),
             Some(fatal) => {
                 let chain = [std::slice::from_ref(end_entity), intermediates].concat();
-                super::unfinished::refuse(&chain, summarize(&flaws[..=fatal]));
-                Err(error(flaws[fatal].code))
+                super::unfinished::refuse(&chain, summarize(&errors[..=fatal]));
+                Err(error(errors[fatal].code))
             }
         }
     }
@@ -157,9 +161,9 @@ mod tests {
     #[test]
     fn neither_an_expired_list_nor_a_date_hides_a_forged_signature() {
         let of = |numbers: &[u32]| {
-            let flaws: Vec<_> =
+            let errors: Vec<_> =
                 numbers.iter().map(|&code| VerifyError { depth: 0, code }).collect();
-            let summary = summarize(&flaws);
+            let summary = summarize(&errors);
             (summary.own, summary.last)
         };
         assert_eq!(of(&[12, 10]), (12, 10));

@@ -139,16 +139,15 @@ impl Renewer {
     }
 
     fn log(&self, certificate: &ManagedCertificate, level: u8, text: &str) {
-        let said = text;
-        let text = format!("acme: {}: {text}", lock(&certificate.state).managed.name.display());
+        let line = format!("acme: {}: {text}", lock(&certificate.state).managed.name.display());
         match level {
-            level::ERROR | level::WARNING => log::warn!("{text}"),
-            _ => log::info!("{text}"),
+            level::ERROR | level::WARNING => log::warn!("{line}"),
+            _ => log::info!("{line}"),
         }
         let generation = self.running.generation();
-        generation.logger().process_event(&generation.config.global, level, &text);
+        generation.logger().process_event(&generation.config.global, level, &line);
         if level == level::ERROR {
-            self.journal(certificate, Severity::Warning, "certificate-failed", said);
+            self.journal(certificate, Severity::Warning, "certificate-failed", text);
         }
     }
 
@@ -322,20 +321,20 @@ impl Renewer {
 
     /// The account's key: that of the file, or a new one.
     fn account(&self, ca: &Ca) -> Result<Arc<Key>, Failure> {
-        let said = |error: acme::key::KeyError| {
+        let describe = |error: acme::key::KeyError| {
             Failure::refused("loading the account key", error.to_string())
         };
         if let Some(pem) = &ca.account {
-            return Ok(Arc::new(Key::from_pem(pem).map_err(said)?));
+            return Ok(Arc::new(Key::from_pem(pem).map_err(describe)?));
         }
         let file = &ca.account_file;
         if let Some(known) = self.accounts.borrow().get(file) {
             return Ok(Arc::clone(known));
         }
-        let key = Arc::new(Key::generate(KeyKind::ACCOUNT).map_err(said)?);
+        let key = Arc::new(Key::generate(KeyKind::ACCOUNT).map_err(describe)?);
         let (name, path) = (&ca.name, file.display());
         // As with certificates, a file that cannot be written does not stop the renewal.
-        match self.write_file(file, &key.to_pem().map_err(said)?) {
+        match self.write_file(file, &key.to_pem().map_err(describe)?) {
             Ok(()) => log::info!("acme: created the account key of '{name}' in {path}"),
             Err(error) => log::error!(
                 "acme: {error}; the account key of '{name}' is only in memory, and a restart would lose it"

@@ -382,7 +382,7 @@ impl Stapling {
         let has_updates =
             ocsp::certificates(&generation.config).any(|it| self.newer_response(it).is_some());
         let mut change = |config: &mut Config| {
-            ocsp::replace_each(config, |it| self.newer_response(it).map(Some))
+            ocsp::replace_each(config, |it| self.newer_response(it).map(Some));
         };
         if has_updates
             && let Err(error) = running.modify_config(&mut change)

@@ -1,6 +1,6 @@
 //! Operator commands on a server, shared by the runtime API and the statistics page.
 
-use balance::health::{Event, Order as HealthOrder};
+use balance::health::{Event, Order as HealthCommand};
 use proxy_core::state::{Generation, ProxyState, ServerState, health};
 use proxy_io::lock::lock;
 
@@ -8,7 +8,7 @@ use proxy_io::lock::lock;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServerCommand {
     /// Changes its health or administrative state.
-    Health(HealthOrder),
+    Health(HealthCommand),
     /// Terminates all its sessions.
     Shutdown,
 }
@@ -16,18 +16,18 @@ pub(crate) enum ServerCommand {
 impl ServerCommand {
     /// The commands of the statistics page: the value of `action`, the command, and its label.
     pub(crate) const FORM: [(&'static str, Self, &'static str); 13] = [
-        ("ready", Self::Health(HealthOrder::Ready), "put in service (READY)"),
-        ("drain", Self::Health(HealthOrder::Drain), "drain: no new clients (DRAIN)"),
-        ("maint", Self::Health(HealthOrder::Maintain), "take out of service (MAINT)"),
-        ("dhlth", Self::Health(HealthOrder::Check(false)), "disable health checks"),
-        ("ehlth", Self::Health(HealthOrder::Check(true)), "enable health checks"),
-        ("hrunn", Self::Health(HealthOrder::Up), "force UP until the next check"),
-        ("hnolb", Self::Health(HealthOrder::Stopping), "force NOLB until the next check"),
-        ("hdown", Self::Health(HealthOrder::Down), "force DOWN until the next check"),
-        ("dagent", Self::Health(HealthOrder::Agent(false)), "disable agent checks"),
-        ("eagent", Self::Health(HealthOrder::Agent(true)), "enable agent checks"),
-        ("arunn", Self::Health(HealthOrder::AgentUp), "force agent UP"),
-        ("adown", Self::Health(HealthOrder::AgentDown), "force agent DOWN"),
+        ("ready", Self::Health(HealthCommand::Ready), "put in service (READY)"),
+        ("drain", Self::Health(HealthCommand::Drain), "drain: no new clients (DRAIN)"),
+        ("maint", Self::Health(HealthCommand::Maintain), "take out of service (MAINT)"),
+        ("dhlth", Self::Health(HealthCommand::Check(false)), "disable health checks"),
+        ("ehlth", Self::Health(HealthCommand::Check(true)), "enable health checks"),
+        ("hrunn", Self::Health(HealthCommand::Up), "force UP until the next check"),
+        ("hnolb", Self::Health(HealthCommand::Stopping), "force NOLB until the next check"),
+        ("hdown", Self::Health(HealthCommand::Down), "force DOWN until the next check"),
+        ("dagent", Self::Health(HealthCommand::Agent(false)), "disable agent checks"),
+        ("eagent", Self::Health(HealthCommand::Agent(true)), "enable agent checks"),
+        ("arunn", Self::Health(HealthCommand::AgentUp), "force agent UP"),
+        ("adown", Self::Health(HealthCommand::AgentDown), "force agent DOWN"),
         ("shutdown", Self::Shutdown, "terminate all sessions"),
     ];
 
@@ -36,9 +36,9 @@ impl ServerCommand {
         match action {
             // Legacy names, used by old pages and scripts.
             "disable" | "enable" => {
-                Some(Self::Health(HealthOrder::Maintained(action == "disable")))
+                Some(Self::Health(HealthCommand::Maintained(action == "disable")))
             }
-            "stop" | "start" => Some(Self::Health(HealthOrder::Drained(action == "stop"))),
+            "stop" | "start" => Some(Self::Health(HealthCommand::Drained(action == "stop"))),
             _ => {
                 Self::FORM.iter().find(|(word, ..)| *word == action).map(|(_, command, _)| *command)
             }

@@ -373,7 +373,7 @@ impl CheckConnection {
         self.input.clear();
         let mut rest = bytes;
         if let Transport::Multiplexed(stream) = &mut self.transport {
-            let greeted = poll_fn(|context| stream.poll_greeted(context));
+            let greeted = poll_fn(|context| stream.poll_peer_settings(context));
             deadline.wait(Status::L7Timeout, greeted).await?;
             let mut head = Head::default();
             let limits = Limits { head: usize::MAX, fields: usize::MAX };

@@ -81,7 +81,7 @@ pub(super) struct CheckTasks {
     /// Wakes the DNS tasks, which survive a change of generation and may have other servers then.
     changed: Rc<Notify>,
     lookups: Rc<dns::Lookups>,
-    /// [`World::loaded`] of the last configuration.
+    /// [`Generation::loaded_id`] of the last configuration.
     loaded: Option<u64>,
 }
 

@@ -48,7 +48,7 @@ fn an_outage_that_another_thread_ended_is_not_recorded_as_ongoing() {
         let generation = generation("");
         let web = &generation.proxies[0];
         let command = |command, reason| {
-            report_event(&generation, web, &web.servers[0], Event::Order(command), reason)
+            report_event(&generation, web, &web.servers[0], Event::Order(command), reason);
         };
         std::thread::scope(|threads| {
             threads.spawn(|| command(Order::Down, Some(reason.as_str())));

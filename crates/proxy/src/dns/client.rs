@@ -176,8 +176,8 @@ impl Client {
         };
         let first = query_over(connection, &question);
         let second = || async {
-            let asked = query_over(self.connection(), &question).await;
-            matches!(asked.0, Ok(_) | Err(NetError::Dns(_))).then_some(asked)
+            let result = query_over(self.connection(), &question).await;
+            matches!(result.0, Ok(_) | Err(NetError::Dns(_))).then_some(result)
         };
         let (response, connection) =
             hedged(first, second, self.tries, self.try_timeout).await.unzip();

@@ -72,7 +72,7 @@ async fn resolve_once(
             loop {
                 match addresses(&resolver, order, &name).await {
                     Err(ResolveError::OutOfResources) if started.elapsed() < total_timeout => {
-                        sleep(RETRY_DELAY).await
+                        sleep(RETRY_DELAY).await;
                     }
                     Err(why) if why.is_denial() => {
                         denials.fetch_add(1, Ordering::Relaxed);

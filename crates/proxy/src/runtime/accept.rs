@@ -375,8 +375,8 @@ pub(crate) fn admit(
     (source, destination): Addresses,
     id: Option<Box<TransportInfo>>,
 ) {
-    let ListenerContext { bound, generation: world, workers } = context;
-    let process = &world.process;
+    let ListenerContext { bound, generation, workers } = context;
+    let process = &generation.process;
     process.connections.fetch_add(1, Ordering::Relaxed);
     count(&process.connections_total);
     process.connection_rate.count();
@@ -400,7 +400,7 @@ pub(crate) fn admit(
     if let Some(own) = &own {
         own.start_session();
     }
-    let handle = process.clients.register(world.id, &bound.front, own, source, worker.number);
+    let handle = process.clients.register(generation.id, &bound.front, own, source, worker.number);
     let connection = self::connection(context, (source, destination), id);
     let admitted = ConnectionGuard::new(
         Arc::clone(process),
@@ -413,7 +413,7 @@ pub(crate) fn admit(
         connection,
         bind_state: Arc::clone(&bound.bind_state),
         front: Arc::clone(&bound.front),
-        generation: Arc::clone(world),
+        generation: Arc::clone(generation),
         counted: CountedSession::accept(&bound.front.front),
         handle,
         arriving: bound.front.config.session_rate.map(|_| Arc::clone(&bound.front.arriving)),

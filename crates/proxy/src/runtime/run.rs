@@ -317,7 +317,7 @@ impl Proxy {
     }
 
     /// Notifies the watchers that this proxy is about to stop. `false`: there are none.
-    pub fn leave(&self) -> bool {
+    pub fn notify_watchers_of_stop(&self) -> bool {
         self.0.process.extension::<Watchers>().announce_stop()
     }
 

@@ -264,7 +264,7 @@ fn is_occasion(args: &[Arg], inputs: &Inputs<'_>) -> Option<bool> {
         (3, _) => is_forwarded,
         (4, _) => is_applet,
         (5, _) => is_forwarded || is_applet,
-        _ => inputs.world.process().stopping,
+        _ => inputs.process.process().stopping,
     };
     Some(holds == (word % 2 == 0))
 }

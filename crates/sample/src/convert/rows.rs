@@ -96,7 +96,7 @@ pub(super) static ROWS: &[Row] = &[
     }),
     // Until 2.9 a word that is not there is an empty one, so that a map has a default for it; a field is nothing.
     Row::new(&["word"], Some(Text), Some(Text), |value, args, inputs| {
-        let empty = || (!inputs.world.is_written_for(2, 9)).then(|| Value::text(b""));
+        let empty = || (!inputs.process.is_written_for(2, 9)).then(|| Value::text(b""));
         part(value, args, false).or_else(empty)
     })
     .args(2, &[Kind::Int, Kind::Text, Kind::Int]),
@@ -445,17 +445,19 @@ pub(super) static ROWS: &[Row] = &[
     })
     .args(1, &[Kind::Variable]),
     Row::new(&["in_table"], None, Some(Bool), |value, args, inputs| {
-        let table = inputs.world.table(args.name(0))?;
+        let table = inputs.process.table(args.name(0))?;
         Some(Value::Bool(table.contains(&key_of(&table, &value)?, clock(inputs))))
     })
     .args(0, &[Kind::Table]),
     Row::new(&["fe_exists"], Some(Text), Some(Bool), |value, _, inputs| {
         let name = value.bytes();
-        Some(Value::Bool(std::str::from_utf8(&name).is_ok_and(|it| inputs.world.has_frontend(it))))
+        Some(Value::Bool(
+            std::str::from_utf8(&name).is_ok_and(|it| inputs.process.has_frontend(it)),
+        ))
     }),
     Row::new(&["nbsrv"], Some(Text), Some(Int), |value, _, inputs| {
         let name = value.bytes();
-        let facts = inputs.world.proxy(std::str::from_utf8(&name).ok()?)?;
+        let facts = inputs.process.proxy(std::str::from_utf8(&name).ok()?)?;
         Some(Value::Int(i64::from(facts.usable_servers)))
     }),
     Row::new(&["srv_queue"], Some(Text), Some(Int), |value, _, inputs| {
@@ -473,7 +475,7 @@ pub(super) static ROWS: &[Row] = &[
             "" => crate::inputs::USUAL_RING,
             name => name,
         };
-        inputs.world.debug(sink, &debug_line(args.text(0), &value));
+        inputs.process.debug(sink, &debug_line(args.text(0), &value));
         Some(value)
     })
     .args(0, &[Kind::Text, Kind::Sink]),
@@ -502,7 +504,7 @@ fn debug_line(prefix: &[u8], value: &Value<'_>) -> Vec<u8> {
 fn server_named(name: &[u8], inputs: &Inputs<'_>) -> Option<ServerStatus> {
     let name = std::str::from_utf8(name).ok()?;
     let (backend, server) = name.split_once('/').unwrap_or_else(|| (here(inputs, ""), name));
-    inputs.world.server(backend, server)
+    inputs.process.server(backend, server)
 }
 
 const CONDITION: Kind = Kind::Word(Conditions::WORDS);
@@ -586,7 +588,7 @@ fn strftime(
     let offset = match here {
         Some(inputs) => {
             let since = std::time::Duration::from_secs(u64::try_from(time).ok()?);
-            Some(inputs.world.utc_offset(std::time::UNIX_EPOCH.checked_add(since)?))
+            Some(inputs.process.utc_offset(std::time::UNIX_EPOCH.checked_add(since)?))
         }
         None => None,
     };
@@ -629,7 +631,7 @@ fn capture<'a>(
     inputs: &Inputs<'a>,
 ) -> Option<Value<'a>> {
     let place = usize::try_from(args.int(0)?).ok()?;
-    let most = inputs.world.slot(inputs.frontend, of_response, place)?;
+    let most = inputs.process.slot(inputs.frontend, of_response, place)?;
     let mut kept = value.bytes().into_owned();
     kept.truncate(most);
     inputs.record.late_captures.borrow_mut().push((of_response, place, kept));

@@ -86,7 +86,9 @@ pub(super) static ROWS: &[Row] = &[
     time!("bc_rttvar", server, SERVER, variation),
     Row::new(&["bc_reused"], Bool, |inputs, _| Value::Bool(inputs.record.reused).into())
         .needs(SERVER),
-    Row::new(&["quic_enabled"], Bool, |inputs, _| Value::Bool(inputs.world.process().quic).into()),
+    Row::new(&["quic_enabled"], Bool, |inputs, _| {
+        Value::Bool(inputs.process.process().quic).into()
+    }),
     system!("fc_unacked", it => it.unacknowledged),
     system!("fc_sacked", it => it.selective),
     system!("fc_retrans", it => it.sent_again),
@@ -115,7 +117,7 @@ pub(super) static ROWS: &[Row] = &[
     })
     .needs(SERVER),
     Row::new(&["dst_conn"], Int, |inputs, _| {
-        inputs.world.proxy(inputs.frontend).map(|it| number(it.frontend_sessions)).into()
+        inputs.process.proxy(inputs.frontend).map(|it| number(it.frontend_sessions)).into()
     })
     .needs(CLIENT),
     Row::new(&["so_id"], Int, |inputs, _| number(inputs.client.listener).into()).needs(CLIENT),
@@ -125,18 +127,18 @@ pub(super) static ROWS: &[Row] = &[
     .needs(CLIENT),
     Row::new(&["fe_name"], Text, |inputs, _| Value::text(inputs.frontend.as_bytes()).into()),
     Row::new(&["fe_id"], Int, |inputs, _| {
-        inputs.world.proxy(inputs.frontend).map(|it| number(it.frontend_id)).into()
+        inputs.process.proxy(inputs.frontend).map(|it| number(it.frontend_id)).into()
     }),
     Row::new(&["fe_defbe"], Text, |inputs, _| {
-        inputs.world.default_backend(inputs.frontend).map(|name| owned(name.as_bytes())).into()
+        inputs.process.default_backend(inputs.frontend).map(|name| owned(name.as_bytes())).into()
     }),
     Row::new(&["fe_client_timeout"], Int, |inputs, _| {
-        inputs.world.proxy(inputs.frontend).map(|it| number(it.timeouts[0])).into()
+        inputs.process.proxy(inputs.frontend).map(|it| number(it.timeouts[0])).into()
     }),
     Row::new(&["be_server_timeout"], Int, |inputs, _| backend_timeout(inputs, 1).into()),
     Row::new(&["be_tunnel_timeout"], Int, |inputs, _| backend_timeout(inputs, 2).into()),
     Row::new(&["cur_client_timeout"], Int, |inputs, _| {
-        let usual = || inputs.world.proxy(inputs.frontend).map(|it| it.timeouts[0]);
+        let usual = || inputs.process.proxy(inputs.frontend).map(|it| it.timeouts[0]);
         inputs.overrides.client_timeout.or_else(usual).map(number).into()
     }),
     Row::new(&["cur_server_timeout"], Int, |inputs, _| {
@@ -171,7 +173,7 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["be_name"], Text, |inputs, _| Value::text(backend(inputs).as_bytes()).into())
         .needs(Needs::BACKEND),
     Row::new(&["be_id"], Int, |inputs, _| {
-        inputs.world.proxy(backend(inputs)).map(|it| number(it.backend_id)).into()
+        inputs.process.proxy(backend(inputs)).map(|it| number(it.backend_id)).into()
     })
     .needs(Needs::BACKEND),
     Row::new(&["fcgi.docroot"], Text, |inputs, _| application(inputs, 0).into())
@@ -184,7 +186,7 @@ pub(super) static ROWS: &[Row] = &[
     .needs(SERVER),
     Row::new(&["srv_id"], Int, |inputs, _| {
         let found = inputs.backend.zip(inputs.server_name);
-        let found = found.and_then(|(backend, server)| inputs.world.server(backend, server));
+        let found = found.and_then(|(backend, server)| inputs.process.server(backend, server));
         found.map(|it| number(it.id)).into()
     })
     .needs(SERVER),
@@ -211,14 +213,14 @@ fn asked(inputs: &Inputs<'_>) -> Option<SocketAddr> {
 /// What the system knows of a connection.
 fn tcp(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<TcpState> {
     match **connection?.transport.as_ref()? {
-        TransportInfo::Socket(socket) => inputs.world.tcp(socket),
+        TransportInfo::Socket(socket) => inputs.process.tcp(socket),
         TransportInfo::Quic(_) => None,
     }
 }
 
 fn round_trip(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<u32> {
     match **connection?.transport.as_ref()? {
-        TransportInfo::Socket(socket) => inputs.world.tcp(socket).map(|it| it.round_trip.0),
+        TransportInfo::Socket(socket) => inputs.process.tcp(socket).map(|it| it.round_trip.0),
         TransportInfo::Quic(time) => Some(time),
     }
 }
@@ -248,12 +250,12 @@ fn options(client: &Connection, wanted: Option<i64>) -> impl Iterator<Item = Val
 
 /// Document root or index of the application that is asked.
 fn application(inputs: &Inputs<'_>, which: usize) -> Option<Value<'static>> {
-    let found = inputs.world.application(here(inputs, ""))?;
+    let found = inputs.process.application(here(inputs, ""))?;
     Some(owned(found[which].as_bytes()))
 }
 
 fn backend_timeout(inputs: &Inputs<'_>, which: usize) -> Option<Value<'static>> {
-    inputs.world.proxy(here(inputs, "")).map(|it| number(it.timeouts[which]))
+    inputs.process.proxy(here(inputs, "")).map(|it| number(it.timeouts[which]))
 }
 
 /// No time runs before there is a backend.
@@ -287,7 +289,7 @@ fn tracked_key<'a>(inputs: &Inputs<'a>, counter: Option<i64>) -> Option<Value<'a
 }
 
 fn last_rule(inputs: &Inputs<'_>) -> Option<(String, u32)> {
-    inputs.world.line(inputs.overrides.last_rule?)
+    inputs.process.line(inputs.overrides.last_rule?)
 }
 
 fn ip<'a>(address: Option<SocketAddr>) -> Found<'a> {
@@ -300,7 +302,7 @@ fn port<'a>(address: Option<SocketAddr>) -> Found<'a> {
 
 /// Both ends of a unix socket are here.
 fn local<'a>(inputs: &Inputs<'_>, address: Option<SocketAddr>) -> Found<'a> {
-    Value::Bool(address.is_none_or(|it| inputs.world.is_local(it))).into()
+    Value::Bool(address.is_none_or(|it| inputs.process.is_local(it))).into()
 }
 
 fn error<'a>(connection: &Connection) -> Found<'a> {

@@ -200,7 +200,7 @@ impl Counter {
         let now = clock(inputs);
         let slot = match self.whose {
             Whose::Source | Whose::Value => {
-                let table = inputs.world.table(here(inputs, args.name(array)))?;
+                let table = inputs.process.table(here(inputs, args.name(array)))?;
                 let key = Key::from_address(table.settings().kind, inputs.client.source?.ip())?;
                 return self.value(&table, &key, index, now);
             }
@@ -214,7 +214,7 @@ impl Counter {
         let tracked = tracked?;
         let table = match args.last() {
             Some(Arg::Name(other)) => {
-                let other = inputs.world.table(other)?;
+                let other = inputs.process.table(other)?;
                 // Only `src_…` makes an entry. This key may even be of another type.
                 let changes = matches!(self.what, What::Increment(_) | What::Clear(_));
                 if changes && !other.contains(&tracked.key, now) {
@@ -236,7 +236,7 @@ impl Counter {
     ) -> Option<Value<'static>> {
         let array = usize::from(self.what.is_array());
         let index = if array == 1 { args.int(0)? as u32 } else { 0 };
-        let table = inputs.world.table(here(inputs, args.name(array)))?;
+        let table = inputs.process.table(here(inputs, args.name(array)))?;
         let key = key_of(&table, &value)?;
         let found = self.value(&table, &key, index, clock(inputs));
         found.or_else(|| args.int(1).filter(|_| array == 0).map(Value::Int))

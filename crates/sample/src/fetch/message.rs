@@ -328,7 +328,7 @@ const fn request(names: &'static [&'static str], get: super::Get) -> Row {
 
 /// As in HAProxy a usual method stays the client's: the rules behind a `set-method` have the same condition.
 fn method(request: &Head) -> &[u8] {
-    let (asked, now) = (request.asked_method(), request.method());
+    let (asked, now) = (request.original_method(), request.method());
     if asked != now && USUAL_METHODS.iter().any(|it| it.as_bytes() == asked) { asked } else { now }
 }
 
@@ -361,7 +361,7 @@ fn length(inputs: &Inputs<'_>, head: Option<&Head>, body: &[u8]) -> Value<'stati
     // Later changes of the head do not change what agents have seen.
     let counted = match inputs.overrides.body_rooms[usize::from(inputs.response.is_some())] {
         Some(room) => came.min(room),
-        None => head.map_or(came, |head| inputs.world.body_length(head, came)),
+        None => head.map_or(came, |head| inputs.process.body_length(head, came)),
     };
     number(counted as u64)
 }

@@ -18,7 +18,7 @@ macro_rules! proxy {
     };
     ($name:literal, $look:ident, $it:ident => $value:expr) => {
         Row::new(&[$name], Int, |inputs, args| {
-            inputs.world.$look(here(inputs, args.name(0))).map(|$it| Value::Int($value)).into()
+            inputs.process.$look(here(inputs, args.name(0))).map(|$it| Value::Int($value)).into()
         })
         .args(0, &[Kind::Proxy])
     };
@@ -104,26 +104,32 @@ pub(super) static ROWS: &[Row] = &[
         owned(parts.join("-")).into()
     })
     .args(0, &[Kind::Int]),
-    Row::new(&["hostname"], Text, |inputs, _| owned(inputs.world.process().host.as_bytes()).into()),
-    Row::new(&["stopping"], Bool, |inputs, _| Value::Bool(inputs.world.process().stopping).into()),
+    Row::new(&["hostname"], Text, |inputs, _| {
+        owned(inputs.process.process().host.as_bytes()).into()
+    }),
+    Row::new(&["stopping"], Bool, |inputs, _| {
+        Value::Bool(inputs.process.process().stopping).into()
+    }),
     Row::new(&["nbproc", "proc"], Int, |_, _| Value::Int(1).into()),
-    Row::new(&["nbthread"], Int, |inputs, _| number(inputs.world.process().threads).into()),
-    Row::new(&["thread"], Int, |inputs, _| number(inputs.world.process().thread).into()),
+    Row::new(&["nbthread"], Int, |inputs, _| number(inputs.process.process().threads).into()),
+    Row::new(&["thread"], Int, |inputs, _| number(inputs.process.process().thread).into()),
     Row::new(&["tgroup"], Int, |_, _| Value::Int(0).into()),
     Row::new(&["pid"], Int, |_, _| number(std::process::id()).into()),
-    Row::new(&["uptime"], Int, |inputs, _| number(inputs.world.process().uptime.as_secs()).into()),
-    Row::new(&["actconn", "act_conn"], Int, |inputs, _| {
-        number(inputs.world.process().connections).into()
+    Row::new(&["uptime"], Int, |inputs, _| {
+        number(inputs.process.process().uptime.as_secs()).into()
     }),
-    Row::new(&["cpu_calls"], Int, |inputs, _| number(inputs.world.work().0).into()),
-    Row::new(&["cpu_ns_tot"], Int, |inputs, _| number(inputs.world.work().1).into()),
+    Row::new(&["actconn", "act_conn"], Int, |inputs, _| {
+        number(inputs.process.process().connections).into()
+    }),
+    Row::new(&["cpu_calls"], Int, |inputs, _| number(inputs.process.work().0).into()),
+    Row::new(&["cpu_ns_tot"], Int, |inputs, _| number(inputs.process.work().1).into()),
     Row::new(&["cpu_ns_avg"], Int, |inputs, _| {
-        let (calls, nanos) = inputs.world.work();
+        let (calls, nanos) = inputs.process.work();
         number(nanos / calls.max(1)).into()
     }),
-    Row::new(&["lat_ns_tot"], Int, |inputs, _| number(inputs.world.waited()).into()),
+    Row::new(&["lat_ns_tot"], Int, |inputs, _| number(inputs.process.waited()).into()),
     Row::new(&["lat_ns_avg"], Int, |inputs, _| {
-        number(inputs.world.waited() / inputs.world.work().0.max(1)).into()
+        number(inputs.process.waited() / inputs.process.work().0.max(1)).into()
     }),
     // Proxies and servers.
     proxy!("nbsrv", it => it.usable_servers.into()),
@@ -138,7 +144,7 @@ pub(super) static ROWS: &[Row] = &[
         servers => i64::from(it.queued.div_ceil(servers)),
     }),
     // -1: a server has no limit.
-    proxy!("connslots", capacity, it => it.free_places.map_or(-1, i64::from)),
+    proxy!("connslots", capacity, it => it.free_capacity.map_or(-1, i64::from)),
     proxy!("be_conn_free", capacity, it => it.free_slots.map_or(-1, i64::from)),
     Row::new(&["srv_conn_free"], Int, |inputs, args| {
         server(inputs, args).map(|it| Value::Int(it.free.map_or(-1, i64::from))).into()
@@ -155,12 +161,12 @@ pub(super) static ROWS: &[Row] = &[
     server!("srv_uweight", it => it.user_weight),
     server!("srv_iweight", it => it.initial_weight),
     Row::new(&["table_cnt"], Int, |inputs, args| {
-        let table = inputs.world.table(here(inputs, args.name(0)));
+        let table = inputs.process.table(here(inputs, args.name(0)));
         table.map(|table| number(table.len(clock(inputs)) as u64)).into()
     })
     .args(0, &[Kind::Table]),
     Row::new(&["table_avl"], Int, |inputs, args| {
-        let table = inputs.world.table(here(inputs, args.name(0)));
+        let table = inputs.process.table(here(inputs, args.name(0)));
         let free = |table: &balance::stick::Table| {
             table.settings().size.saturating_sub(table.len(clock(inputs))) as u64
         };
@@ -175,25 +181,25 @@ pub(crate) fn here<'a>(inputs: &Inputs<'a>, name: &'a str) -> &'a str {
 }
 
 fn since_1970(inputs: &Inputs<'_>) -> Duration {
-    inputs.world.now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    inputs.process.now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 fn server(inputs: &Inputs<'_>, args: &[Arg]) -> Option<ServerStatus> {
     match args.first() {
-        Some(Arg::Server(backend, server)) => inputs.world.server(backend, server),
+        Some(Arg::Server(backend, server)) => inputs.process.server(backend, server),
         _ => None,
     }
 }
 
 /// The time as stick tables count it.
 pub(crate) fn clock(inputs: &Inputs<'_>) -> Time {
-    inputs.world.table_time()
+    inputs.process.table_time()
 }
 
 /// The value of a variable.
 pub(crate) fn variable(inputs: &Inputs<'_>, name: &Name) -> Option<Value<'static>> {
     if name.scope == Scope::Process {
-        let all = inputs.world.process_variables().lock();
+        let all = inputs.process.process_variables().lock();
         return all.unwrap_or_else(PoisonError::into_inner).get(name).cloned();
     }
     inputs.variables.borrow().get(name).cloned()
@@ -201,14 +207,14 @@ pub(crate) fn variable(inputs: &Inputs<'_>, name: &Name) -> Option<Value<'static
 
 /// Sets a variable, or forgets it.
 pub(crate) fn set_variable(inputs: &Inputs<'_>, name: &Name, value: Option<Value<'static>>) {
-    let room = inputs.world.room();
+    let room = inputs.process.room();
     let change = |all: &mut Variables| match value {
         Some(value) if !all.has_room(name, &value, &room) => {}
         Some(value) => all.set(name, value),
         None => all.unset(name),
     };
     if name.scope == Scope::Process {
-        let all = inputs.world.process_variables().lock();
+        let all = inputs.process.process_variables().lock();
         change(&mut all.unwrap_or_else(PoisonError::into_inner));
     } else {
         change(&mut inputs.variables.borrow_mut());

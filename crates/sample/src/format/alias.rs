@@ -64,7 +64,7 @@ impl Alias {
         let to_unix = record.server_address.is_none() && inputs.server.is_some();
         // A log line has what was noted at the end, a rule what is so now.
         let now = flags.may_be_empty;
-        let proxy = |name: &str| inputs.world.proxy(name);
+        let proxy = |name: &str| inputs.process.proxy(name);
         match self {
             // Through a unix socket; the number of its line tells which.
             Self::ClientIp if record.client.is_none() => encode::text(UNIX, flags, out),
@@ -140,7 +140,7 @@ impl Alias {
             Self::ResponseCookie => encode::text(record.response_cookie.as_deref(), flags, out),
             Self::State => out.extend_from_slice(&record.termination[..2]),
             Self::StateWithCookie => out.extend_from_slice(&record.termination),
-            Self::Active if now => decimal(inputs.world.process().connections.into(), out),
+            Self::Active if now => decimal(inputs.process.process().connections.into(), out),
             Self::FrontendActive if now => {
                 decimal(proxy(inputs.frontend).map_or(0, |it| it.frontend_sessions.into()), out);
             }
@@ -150,7 +150,7 @@ impl Alias {
             }
             Self::ServerActive if now => {
                 let names = inputs.backend.zip(inputs.server_name);
-                let server = names.and_then(|(back, server)| inputs.world.server(back, server));
+                let server = names.and_then(|(back, server)| inputs.process.server(back, server));
                 decimal(server.map_or(0, |it| it.sessions.into()), out);
             }
             Self::Active => decimal(record.connections[0].into(), out),
@@ -185,11 +185,11 @@ impl Alias {
                 Some(line) => encode::message(self.of_line(line), Unsafe::Line, flags, out),
                 None => out.extend_from_slice(b"<BADREQ>"),
             }),
-            Self::Host => text(inputs.world.process().host.as_bytes(), out),
+            Self::Host => text(inputs.process.process().host.as_bytes(), out),
             Self::UniqueId => encode::text(inputs.unique_id().as_deref(), flags, out),
             Self::LogCounter | Self::RequestCounter => {
                 let number = match self {
-                    Self::LogCounter => inputs.world.line_number(inputs.frontend, !now),
+                    Self::LogCounter => inputs.process.line_number(inputs.frontend, !now),
                     _ => record.number,
                 };
                 match flags.hex {
@@ -285,7 +285,7 @@ fn seconds(at: SystemTime) -> (i64, u32) {
 }
 
 fn local(inputs: &Inputs<'_>, at: SystemTime) -> Date {
-    Date::new(seconds(at).0, inputs.world.utc_offset(at))
+    Date::new(seconds(at).0, inputs.process.utc_offset(at))
 }
 
 fn with_millis(inputs: &Inputs<'_>, at: SystemTime, out: &mut Vec<u8>) {
@@ -294,7 +294,7 @@ fn with_millis(inputs: &Inputs<'_>, at: SystemTime, out: &mut Vec<u8>) {
         static LAST: RefCell<((i64, i32), String)> = const { RefCell::new(((0, 0), String::new())) };
     }
     let (second, millis) = seconds(at);
-    let moment = (second, inputs.world.utc_offset(at));
+    let moment = (second, inputs.process.utc_offset(at));
     LAST.with_borrow_mut(|(last, text)| {
         if *last != moment || text.is_empty() {
             (*last, *text) = (moment, Date::new(moment.0, moment.1).log());

@@ -38,7 +38,7 @@ impl ProcessView for Process {
         (name == "tb").then(ProxyStatus::default)
     }
     fn capacity(&self, name: &str) -> Option<Capacity> {
-        (name == "tb").then_some(Capacity { free_slots: Some(0), free_places: Some(0) })
+        (name == "tb").then_some(Capacity { free_slots: Some(0), free_capacity: Some(0) })
     }
     fn server(&self, _: &str, _: &str) -> Option<ServerStatus> {
         None
@@ -155,7 +155,7 @@ impl Stage {
 
     pub(crate) fn inputs(&self) -> Inputs<'_> {
         Inputs {
-            world: &self.process,
+            process: &self.process,
             client: &self.client,
             server: None,
             frontend: "fe",
@@ -175,7 +175,7 @@ impl Stage {
             captured_response: &self.captures,
             first_request: true,
             overrides: &self.overrides,
-            looks: None,
+            acl_trace: None,
             private: &self.private,
         }
     }

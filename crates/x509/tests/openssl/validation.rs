@@ -9,7 +9,7 @@ use std::time::Duration;
 use asn1_rs::oid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use standfast_x509::Purpose;
-use standfast_x509::judge::ChainVerifier;
+use standfast_x509::verify::ChainVerifier;
 
 use crate::pki::{
     ALT_NAME, BASIC_CONSTRAINTS, Cert, Crl, Extension, FAR_AHEAD, Identity, KEY_USAGE, LONG_AGO,
@@ -236,12 +236,14 @@ impl Case {
     pub(crate) fn our_errors(&self) -> Errors {
         let crls = self.crl_file();
         let crls = crls.as_ref().map(String::as_bytes);
-        let mut judge = ChainVerifier::new(self.ca_file().as_bytes(), crls, self.purpose).unwrap();
+        let mut chain_verifier =
+            ChainVerifier::new(self.ca_file().as_bytes(), crls, self.purpose).unwrap();
         if self.allows_partial_chain {
-            judge = judge.with_partial_chains();
+            chain_verifier = chain_verifier.with_partial_chains();
         }
         let now = UnixTime::since_unix_epoch(Duration::from_secs(NOW));
-        let errors = judge.verify(&self.chain[0].cert.to_der(), &self.sent(), self.purpose, now);
+        let errors =
+            chain_verifier.verify(&self.chain[0].cert.to_der(), &self.sent(), self.purpose, now);
         errors.iter().map(|it| (it.depth, it.code)).collect()
     }
 

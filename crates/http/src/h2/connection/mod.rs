@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Every resource that the peer can consume is bounded: data by flow control windows, streams by their
-//! count, heads by [`Settings::head`], replies to its frames by [`MOST_OUTPUT`], and client frames that make
+//! count, heads by [`Settings::head`], replies to its frames by [`MAX_OUTPUT`], and client frames that make
 //! no progress by [`MAX_NUISANCE`].
 
 mod abandoned;
@@ -28,12 +28,12 @@ const WINDOW: u32 = 1 << 20;
 const FIRST_WINDOW: u32 = 65535;
 /// While so many bytes wait to be sent, no data is added. While so many wait behind the data, nothing more is read
 /// from a client.
-pub const MOST_OUTPUT: usize = 65536;
+pub const MAX_OUTPUT: usize = 65536;
 /// A body of no more bytes need not wait for its turn, up to twice that output: behind many downloads on a slow way a round
 /// takes seconds. A long one in short pieces must wait: it would keep the output full, and the next round from beginning.
 const SHORT: usize = 4096;
 /// A server is heard up to so many: the heads of all its requests may wait there.
-const MOST_OUTPUT_TO_SERVERS: usize = 4 * MOST_OUTPUT;
+const MOST_OUTPUT_TO_SERVERS: usize = 4 * MAX_OUTPUT;
 /// So many frames of a client that move nothing (empty ones, pings, settings…) are forgiven. Each frame that
 /// moves data makes up for one, and so does time: see [`Connection::calm_down`]. After half of them the client is asked
 /// to open no more streams.
@@ -272,14 +272,14 @@ impl<W: Default> Connection<W> {
         if !self.answered.is_empty() {
             self.reset_answered();
         }
-        if self.output().len() < MOST_OUTPUT / 2 {
+        if self.output().len() < MAX_OUTPUT / 2 {
             self.tell_crowded();
         }
         if self.sent == self.out.len() {
             self.sent = 0;
             // A connection that has nothing to say holds next to nothing.
             spare::empty(&mut self.out);
-        } else if self.sent >= MOST_OUTPUT {
+        } else if self.sent >= MAX_OUTPUT {
             // Who reads slowly may leave something all the time.
             self.out.drain(..self.sent);
             self.sent = 0;
@@ -305,13 +305,13 @@ impl<W: Default> Connection<W> {
     /// So much waits to be sent that nothing more is taken from the other side. Data has its own limit, and does not
     /// count: the other side may read only when it has written all that its window allows.
     pub fn is_full(&self) -> bool {
-        let most = if self.role == Role::Server { MOST_OUTPUT } else { MOST_OUTPUT_TO_SERVERS };
+        let most = if self.role == Role::Server { MAX_OUTPUT } else { MOST_OUTPUT_TO_SERVERS };
         self.output().len() - self.data_end >= most
     }
 
     /// There is room in the output for data of streams.
     fn takes_data(&self) -> bool {
-        self.output().len() < MOST_OUTPUT
+        self.output().len() < MAX_OUTPUT
     }
 
     /// Whether anything more is to be read from the socket now.
@@ -325,7 +325,7 @@ impl<W: Default> Connection<W> {
     }
 
     /// The first SETTINGS of the other side came.
-    pub fn is_greeted(&self) -> bool {
+    pub fn has_peer_settings(&self) -> bool {
         self.greeted[1]
     }
 
@@ -344,14 +344,14 @@ impl<W: Default> Connection<W> {
     }
 
     /// No more requests are to come; those that are there go on. A server is not told: some end all streams then.
-    pub fn part(&mut self) {
+    pub fn shut_down(&mut self) {
         if !(self.parting || self.ended) && self.role == Role::Server {
             self.go_away(0x7fff_ffff, Reason::NoError);
         }
         self.parting = true;
     }
 
-    /// Whether [`Self::part`] was called, or the other side wants to go.
+    /// Whether [`Self::shut_down`] was called, or the other side wants to go.
     pub fn is_parting(&self) -> bool {
         self.parting
     }

@@ -133,7 +133,7 @@ impl<W: Default> Connection<W> {
                 if let Ok(at) = self.fresh.binary_search(&head.stream) {
                     // Nobody has any work with it, and the next frame may want its place.
                     self.fresh.remove(at);
-                    self.leave(head.stream);
+                    self.release(head.stream);
                 } else {
                     self.tell(head.stream);
                 }
@@ -189,7 +189,7 @@ impl<W: Default> Connection<W> {
         }
         if self.nuisance > MAX_NUISANCE / 2 {
             // An honest client goes on with a new connection, and what it has under way ends on this one.
-            self.part();
+            self.shut_down();
         }
         if self.nuisance > MAX_NUISANCE { Err(Reason::EnhanceYourCalm) } else { Ok(()) }
     }

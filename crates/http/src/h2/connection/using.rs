@@ -5,7 +5,7 @@ use super::super::hpack;
 use super::super::message;
 use super::super::spare;
 use super::super::stream::{RequestKind, Stream};
-use super::{BROKEN_OFF, Connection, MOST_OUTPUT, Read, Role, SHORT, Settings};
+use super::{BROKEN_OFF, Connection, MAX_OUTPUT, Read, Role, SHORT, Settings};
 use crate::Head;
 use crate::h1::Parsed;
 
@@ -61,7 +61,7 @@ impl<W: Default> Connection<W> {
 
     /// Tells each stream that has news, in the order in which it came; `over`: it was broken off. Some are
     /// told several times.
-    pub fn tell_changed(&mut self, mut tell: impl FnMut(&mut W, bool)) {
+    pub fn notify_changed(&mut self, mut tell: impl FnMut(&mut W, bool)) {
         let mut changed = std::mem::take(&mut self.changed);
         for id in changed.drain(..) {
             if let Some(stream) = self.find(id) {
@@ -223,7 +223,7 @@ impl<W: Default> Connection<W> {
         let (window, frame, turn) = (self.window, self.theirs.frame, self.turn);
         let stream = self.find(id).filter(|stream| stream.reset.is_none())?;
         let is_short = length <= SHORT && stream.sent < SHORT;
-        let full = waiting >= if is_short { 2 * MOST_OUTPUT } else { MOST_OUTPUT };
+        let full = waiting >= if is_short { 2 * MAX_OUTPUT } else { MAX_OUTPUT };
         let had_its_turn = stream.turn == turn;
         let room = stream.window.min(window).clamp(0, frame as i64) as usize;
         if (full || window <= 0) && !self.crowded.contains(&id) {
@@ -312,7 +312,7 @@ impl<W: Default> Connection<W> {
     }
 
     /// Nobody uses the stream any more.
-    pub fn leave(&mut self, id: u32) {
+    pub fn release(&mut self, id: u32) {
         let Ok(place) = self.place(id) else { return };
         let Stream { heard, said, reset, left, ref data, taken, ignored, .. } =
             *self.streams[place];

@@ -156,8 +156,8 @@ impl Master {
                 (SocketEndpoint::from(&it.endpoint), interface, namespace, handover.keep(it))
             })
             .collect();
-        let workers = self.worker.iter().chain(&self.former);
-        let unresponsive = self.former.iter().filter(|it| it.running_hang_timer().is_some());
+        let workers = self.worker.iter().chain(&self.old_workers);
+        let unresponsive = self.old_workers.iter().filter(|it| it.running_hang_timer().is_some());
         let predecessor = Predecessor {
             directory: self.directory.clone(),
             sockets,

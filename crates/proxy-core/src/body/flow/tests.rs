@@ -164,7 +164,7 @@ async fn a_body_that_never_blocks_yields_to_other_tasks() {
     let (mut sender, source) = Socket::pair(body.len());
     tokio::io::AsyncWriteExt::write_all(&mut sender, &body).await.unwrap();
     let (sink, _receiver) = Socket::pair(body.len());
-    let [mut from, mut to] = [source, sink].map(|end| Side::new(Transport::Plain(end.into())));
+    let [mut from, mut to] = [source, sink].map(|end| Side::new(Transport::Plain(end)));
     let (mut flow, mut turns) = (Flow::message(Framing::Length(body.len() as u64)), 0);
     let moved = poll_fn(|context| {
         turns += 1;
@@ -181,7 +181,7 @@ fn a_discarded_body_yields_to_other_tasks() {
         let body = vec![0; 4 * YIELD_AFTER_BYTES];
         let (mut sender, source) = Socket::pair(body.len());
         tokio::io::AsyncWriteExt::write_all(&mut sender, &body).await.unwrap();
-        let (mut from, mut timer) = (Side::new(Transport::Plain(source.into())), Timer::default());
+        let (mut from, mut timer) = (Side::new(Transport::Plain(source)), Timer::default());
         let (mut flow, mut turns) = (Flow::message(Framing::Length(body.len() as u64)), 0);
         let mut skipping = pin!(flow.discard_body(&mut from, &mut timer, 5000));
         let skipped = poll_fn(|context| {
@@ -197,7 +197,7 @@ fn a_discarded_body_yields_to_other_tasks() {
 async fn backpressure_does_not_count_as_source_inactivity() {
     let ((mut sender, source), (sink, mut receiver)) = (Socket::pair(2), Socket::pair(1));
     tokio::io::AsyncWriteExt::write_all(&mut sender, b"ab").await.unwrap();
-    let [mut from, mut to] = [source, sink].map(|end| Side::new(Transport::Plain(end.into())));
+    let [mut from, mut to] = [source, sink].map(|end| Side::new(Transport::Plain(end)));
     let (mut flow, mut context) = (Flow::tunnel(), Context::from_waker(std::task::Waker::noop()));
     assert!(flow.poll(&mut context, &mut from, &mut to).is_pending() && flow.is_writing());
     let last_read = from.last_activity;
@@ -219,7 +219,7 @@ fn the_side_that_closes_first_keeps_its_normal_timeout() {
             first.shutdown().await.unwrap();
             other.write_all(b"ab").await.unwrap();
             let ends = if is_client { [closed, open] } else { [open, closed] };
-            let [mut client, mut server] = ends.map(|end| Side::new(Transport::Plain(end.into())));
+            let [mut client, mut server] = ends.map(|end| Side::new(Transport::Plain(end)));
             let (mut up, mut down, mut timer) = (Flow::tunnel(), Flow::tunnel(), Timer::default());
             let limits = InactivityTimeouts {
                 client: NEVER,

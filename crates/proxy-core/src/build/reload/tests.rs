@@ -1,7 +1,7 @@
 //! One test for each row of the rule, without sockets.
 
 use balance::health::{Order, Outcome, Report};
-use balance::select::{Answer, SelectionCriteria};
+use balance::select::{Assignment, SelectionCriteria};
 use balance::stick::Key;
 use haproxy_cfg::{Memory, Options};
 
@@ -211,15 +211,15 @@ fn stick_tables_are_kept_only_with_peers() {
 #[test]
 fn slots_and_queues_stay_with_the_old_generation() {
     let text = " server s 192.0.2.1:80 maxconn 1";
-    let ask = |generation: &Generation| {
-        lock(&first(generation).0.pool).ask(&SelectionCriteria::default(), time())
+    let assign = |generation: &Generation| {
+        lock(&first(generation).0.pool).assign(&SelectionCriteria::default(), time())
     };
     let old = start(text);
-    assert_eq!(ask(&old), Answer::Server(0));
-    let Answer::Wait(ticket) = ask(&old) else { panic!("it does not wait") };
+    assert_eq!(assign(&old), Assignment::Server(0));
+    let Assignment::Wait(ticket) = assign(&old) else { panic!("it does not wait") };
     let new = Arc::new(reload(&old, text));
     old.process.activate(&new);
-    assert_eq!(ask(&new), Answer::Server(0));
+    assert_eq!(assign(&new), Assignment::Server(0));
     apply_event(&new, Event::Order(Order::Maintain));
     apply_event(&old, Event::Order(Order::Maintain));
     assert_eq!(lock(&first(&old).0.pool).give_back(0, time()), Some((ticket, 0)));

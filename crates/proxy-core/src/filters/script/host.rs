@@ -378,7 +378,7 @@ fn compiled(generation: &Generation, proxy: &str, text: String) -> Result<Expres
 /// Drops this thread's cached expressions of earlier generations, which keep their maps and lists alive.
 pub fn purge_old_expressions(generation: &Generation) {
     COMPILED.with_borrow_mut(|all| {
-        all.retain(|(generation_id, ..), _| *generation_id >= generation.id)
+        all.retain(|(generation_id, ..), _| *generation_id >= generation.id);
     });
 }
 

@@ -79,7 +79,7 @@ impl Session {
     pub(super) async fn forward(
         &mut self,
         back: &Arc<ProxyState>,
-        session: Option<CountedSession>,
+        counted: Option<CountedSession>,
         claim: Option<TaskGuard>,
         state: &mut RequestState,
     ) -> Result<(), Abort> {
@@ -122,7 +122,7 @@ impl Session {
         }
 
         let skips_body = self.end_response((&up, &down), ended, plan, state);
-        drop(session);
+        drop(counted);
         self.txn.count_response();
         self.txn.record.active = self.request_elapsed();
         self.txn.counted_bytes = (up.reported_bytes(), down.reported_bytes());
@@ -232,25 +232,25 @@ impl Session {
         abort: &Abort,
         state: &mut RequestState,
     ) {
-        let ServerResponse { connection: mut link, slot, up, parsed, .. } = server_response;
+        let ServerResponse { mut connection, slot, up, parsed, .. } = server_response;
         self.txn.record.response = -1;
         self.txn.record.bytes_uploaded += up.data;
         // The rest of the request's body must not be taken for the next request.
         state.keep_alive &= up.is_complete();
         state.has_unread |= !up.is_complete();
         let is_replaced = !matches!(abort, Abort::Close) && up.is_complete();
-        link.has_uploaded = is_replaced && up.data > 0;
+        connection.has_uploaded = is_replaced && up.data > 0;
         if is_replaced
             && slot.is_some()
             && original.keeps_server
-            && matches!(link.side.transport, Transport::Plain(_) | Transport::Tls(..))
-            && framing::consume(&mut link.side.input, parsed.framing)
-            && link.side.input.is_empty()
+            && matches!(connection.side.transport, Transport::Plain(_) | Transport::Tls(..))
+            && framing::consume(&mut connection.side.input, parsed.framing)
+            && connection.side.input.is_empty()
         {
-            self.recycle_connection(link, slot.as_ref(), back);
+            self.recycle_connection(connection, slot.as_ref(), back);
         } else {
             // Before the slot: the next request must not find the server at its limit.
-            drop(link);
+            drop(connection);
         }
     }
 
@@ -432,15 +432,15 @@ impl Session {
         original: &OriginalResponse,
         plan: ForwardPlan,
     ) -> (Flow, Option<Box<Remainder>>) {
-        let ServerResponse { connection: mut link, slot, up, .. } = server_response;
-        let (mut remainder, mut is_clean) = (None, link.side.input.is_empty());
+        let ServerResponse { mut connection, slot, up, .. } = server_response;
+        let (mut remainder, mut is_clean) = (None, connection.side.input.is_empty());
         if has_succeeded && !down.is_done() {
-            let (taken, is_all) = Remainder::take(down, &mut link.side);
+            let (taken, is_all) = Remainder::take(down, &mut connection.side);
             (remainder, is_clean) = (Some(taken), is_all);
         }
-        link.has_uploaded = has_succeeded && up.is_complete() && up.data > 0;
+        connection.has_uploaded = has_succeeded && up.is_complete() && up.data > 0;
         // A stream serves one request. Its connection waits for others by itself.
-        let is_single_use = match &mut link.side.transport {
+        let is_single_use = match &mut connection.side.transport {
             Transport::Multiplexed(stream) => !stream.renew(),
             _ => false,
         };
@@ -449,12 +449,12 @@ impl Session {
         let is_reusable =
             original.keeps_server && !plan.is_upgrade && service::requested(&self.txn).is_none();
         if is_complete && !is_single_use && is_reusable && is_clean {
-            self.recycle_connection(link, slot.as_ref(), back);
+            self.recycle_connection(connection, slot.as_ref(), back);
             drop(slot);
         } else if is_complete && is_single_use {
-            connect::linger_stream(link, slot, &self.txn, back, plan.limits.server);
+            connect::linger_stream(connection, slot, &self.txn, back, plan.limits.server);
         } else {
-            drop((link, slot));
+            drop((connection, slot));
         }
         // Shutting down the server's sessions no longer affects this one.
         if let Some(handle) = self.txn.handle.as_ref().filter(|_| remainder.is_some()) {
@@ -550,7 +550,7 @@ impl Session {
             }
             // A private idle connection could not be closed to make room for another client's.
             Some(slot) if !connection.private && slot.server().config.strict_maxconn => {
-                drop(connection)
+                drop(connection);
             }
             // A FastCGI application has few processes. One that waits for this client could serve no other.
             _ if matches!(connection.spec.protocol, Protocol::FastCgi(_)) => drop(connection),

@@ -136,7 +136,7 @@ impl Session {
     /// Routes a request whose head has been read, and forwards it and its response.
     async fn handle_request(&mut self, state: &mut RequestState) -> Result<(), Abort> {
         let claim = TaskGuard::of(&self.txn);
-        let (back, session) = self.route_request(state).await?;
+        let (back, counted) = self.route_request(state).await?;
         let claim = claim.filter(|_| TaskGuard::is_needed(&self.txn, &back));
         self.buffer_body_for_url_param(&back, state).await?;
         self.apply_marks();
@@ -145,7 +145,7 @@ impl Session {
             self.txn.record_halt(Halt::ClientAbort, b'R');
             return Err(Abort::Close);
         }
-        self.forward(&back, session, claim, state).await
+        self.forward(&back, counted, claim, state).await
     }
 
     /// Reads the next request up to the end of its head. `None`: the connection ends.

@@ -51,7 +51,7 @@ impl Session {
                 ResponsePhase::Spoe(event) => {
                     self.response_agents(incoming.server, incoming.framing)
                         .notify_event(Some(back), event)
-                        .await?
+                        .await?;
                 }
                 ResponsePhase::TcpResponseContent => {
                     let (rules, delay) = &back.config.tcp_response_rules;

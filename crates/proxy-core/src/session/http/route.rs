@@ -61,7 +61,7 @@ impl Session {
             None if cache::is_cached(&self.txn) => Arc::clone(&front),
             None => self.choose_backend()?,
         };
-        let session = self.txn.back.as_ref().map(|back| CountedSession::start(&back.back));
+        let counted = self.txn.back.as_ref().map(|back| CountedSession::start(&back.back));
         // As in HAProxy, before the backend's rules rewrite the path or remove a header.
         let persist = PersistRule::of(&self.txn, &back);
         if !Arc::ptr_eq(&front, &back) {
@@ -70,7 +70,7 @@ impl Session {
         }
         cache::admit_to_cache(&mut self.txn, &back.config);
         self.prepare_request(&front, &back, persist);
-        Ok((back, session))
+        Ok((back, counted))
     }
 
     /// Aborts a request that passed a proxy's phases although it was cancelled or an expression failed.
@@ -236,7 +236,7 @@ impl Session {
     ) -> Result<(), Abort> {
         let Some(name) = &back.config.balance.body_parameter else { return Ok(()) };
         let query = self.txn.request.query().unwrap_or_default();
-        if self.txn.request.asked_method() != b"POST"
+        if self.txn.request.original_method() != b"POST"
             || self.affinity.is_some_and(|affinity| affinity.server.is_some())
             || http::url::parameter(query, name.as_bytes(), b'&').is_some()
         {

@@ -84,11 +84,11 @@ async fn query_service(
         let [cause, phase, ..] = subsession.txn.record.termination;
         [cause, phase]
     };
-    let Ok(ServerResponse { connection: mut link, slot, parsed, .. }) = sent else {
+    let Ok(ServerResponse { mut connection, slot, parsed, .. }) = sent else {
         return Err(termination_of(&subsession));
     };
     let timeout = clock::span(back.config.timeouts.server);
-    let reading = fetch::read_body(&mut link.side, parsed.framing, MAX_BODY_SIZE, None);
+    let reading = fetch::read_body(&mut connection.side, parsed.framing, MAX_BODY_SIZE, None);
     let read = subsession.timer.within(clock::now().saturating_add(timeout), reading).await;
     let head = std::mem::take(&mut subsession.txn.response);
     let server = slot.as_ref().map(|slot| &slot.server().counters);
@@ -102,14 +102,14 @@ async fn query_service(
     };
     let is_reusable = keep_server
         && parsed.keep_alive
-        && (link.private || slot.is_some() && back.config.reuse != Reuse::Never)
-        && link.side.input.is_empty()
+        && (connection.private || slot.is_some() && back.config.reuse != Reuse::Never)
+        && connection.side.input.is_empty()
         && parsed.framing != Framing::UntilClose
-        && !matches!(link.side.transport, Transport::Multiplexed(_));
+        && !matches!(connection.side.transport, Transport::Multiplexed(_));
     if is_reusable {
-        subsession.recycle_connection(link, slot.as_ref(), back);
+        subsession.recycle_connection(connection, slot.as_ref(), back);
     } else {
-        connect::linger_stream(link, slot, &subsession.txn, back, timeout);
+        connect::linger_stream(connection, slot, &subsession.txn, back, timeout);
     }
     Ok(AuthResponse::new(head, body))
 }

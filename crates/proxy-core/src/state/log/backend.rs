@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use balance::health::State;
-use balance::select::{Answer, SelectionCriteria};
+use balance::select::{Assignment, SelectionCriteria};
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::log::Sink;
 use proxy_io::lock::lock;
@@ -109,16 +109,16 @@ fn first_usable(proxy: &ProxyState) -> Option<Arc<ServerState>> {
 fn choose(pool: &mut Servers, sticky: Option<&ServerState>) -> Option<Arc<ServerState>> {
     let server = sticky.and_then(|sticky| pool.find(0, |it| it.is(sticky)));
     let server = server.filter(|index| pool.in_use().contains(index));
-    match pool.ask(&SelectionCriteria { server, ..SelectionCriteria::default() }, time()) {
-        Answer::Server(index) => {
+    match pool.assign(&SelectionCriteria { server, ..SelectionCriteria::default() }, time()) {
+        Assignment::Server(index) => {
             pool.give_back(index, time());
             pool.who(index).cloned()
         }
-        Answer::Wait(ticket) => {
+        Assignment::Wait(ticket) => {
             pool.withdraw(ticket);
             None
         }
-        Answer::Nobody(_) => None,
+        Assignment::Unavailable(_) => None,
     }
 }
 

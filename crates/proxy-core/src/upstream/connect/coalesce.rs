@@ -93,7 +93,7 @@ impl Drop for Waiter {
 /// large, and should be boxed.
 ///
 /// # Errors
-/// See [`NoLink`]. All waiters get the same error.
+/// See [`ConnectError`]. All waiters get the same error.
 pub(crate) async fn connect_or_join(
     spec: ConnectSpec,
     txn: &Transaction,

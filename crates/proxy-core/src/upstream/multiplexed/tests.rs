@@ -12,9 +12,7 @@ use super::*;
 
 /// The spec for a server with this name.
 fn spec(name: &str) -> ConnectSpec {
-    let mut spec = ConnectSpec::default();
-    spec.name = Some(name.to_owned());
-    spec
+    ConnectSpec { name: Some(name.to_owned()), ..ConnectSpec::default() }
 }
 
 /// A connection with room for two streams: the first of them, and the server's end.

@@ -1,4 +1,4 @@
-//! Commands on the process and on frontends: limits, counters, time-outs.
+//! Commands on the process and on frontends: limits, counters, timeouts.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

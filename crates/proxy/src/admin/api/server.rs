@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError};
 
-use balance::health::{Event, Order as HealthOrder, parse_weight};
+use balance::health::{Event, Order as HealthCommand, parse_weight};
 use haproxy_cfg::model::server::{Host, Port, Server};
 use proxy_core::state::{Generation, ProxyState, ServerState, Servers, health};
 use proxy_io::lock::lock;
@@ -44,9 +44,9 @@ pub(super) fn find_in(generation: &Generation, word: &str) -> Result<ServerArgum
 }
 
 impl ServerArgument {
-    fn apply_command(&self, call: &Call<'_>, command: HealthOrder) -> CommandResult {
+    fn apply_command(&self, call: &Call<'_>, command: HealthCommand) -> CommandResult {
         let generation = &call.generation;
-        let enters_maintenance = matches!(command, HealthOrder::Maintain);
+        let enters_maintenance = matches!(command, HealthCommand::Maintain);
         server_command::execute(
             generation,
             &self.proxy,
@@ -132,7 +132,7 @@ pub(super) fn set_maxconn(call: &mut Call<'_>) -> CommandResult {
 }
 
 /// `disable server` and similar commands
-pub(super) fn apply_command(call: &Call<'_>, command: HealthOrder) -> CommandResult {
+pub(super) fn apply_command(call: &Call<'_>, command: HealthCommand) -> CommandResult {
     find(call)?.apply_command(call, command)
 }
 
@@ -140,7 +140,7 @@ pub(super) fn apply_command(call: &Call<'_>, command: HealthOrder) -> CommandRes
 pub(super) fn enable_health(call: &mut Call<'_>) -> CommandResult {
     let it = find(call)?;
     match it.server.config.check.enabled {
-        true => it.apply_command(call, HealthOrder::Check(true)),
+        true => it.apply_command(call, HealthCommand::Check(true)),
         false => Err("Health check was not configured on this server, cannot enable.\n".to_owned()),
     }
 }
@@ -149,7 +149,7 @@ pub(super) fn enable_health(call: &mut Call<'_>) -> CommandResult {
 pub(super) fn enable_agent(call: &mut Call<'_>) -> CommandResult {
     let it = find(call)?;
     match it.server.config.check.agent {
-        Some(_) => it.apply_command(call, HealthOrder::Agent(true)),
+        Some(_) => it.apply_command(call, HealthCommand::Agent(true)),
         None => Err("Agent was not configured on this server, cannot enable.\n".to_owned()),
     }
 }
@@ -172,33 +172,33 @@ pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
     let wrong = |text: &str| Err(text.to_owned());
     let command = match (call.word(1), value) {
         ("weight", _) => return it.set_weight(call, value),
-        ("state", "ready") => HealthOrder::Ready,
-        ("state", "drain") => HealthOrder::Drain,
-        ("state", "maint") => HealthOrder::Maintain,
+        ("state", "ready") => HealthCommand::Ready,
+        ("state", "drain") => HealthCommand::Drain,
+        ("state", "maint") => HealthCommand::Maintain,
         ("state", _) => {
             return wrong("'set server <srv> state' expects 'ready', 'drain' and 'maint'.\n");
         }
         ("health", _) if it.server.config.track.is_some() => {
             return wrong("cannot change health on a tracking server.\n");
         }
-        ("health", "up") => HealthOrder::Up,
-        ("health", "stopping") => HealthOrder::Stopping,
-        ("health", "down") => HealthOrder::Down,
+        ("health", "up") => HealthCommand::Up,
+        ("health", "stopping") => HealthCommand::Stopping,
+        ("health", "down") => HealthCommand::Down,
         ("health", _) => {
             return wrong("'set server <srv> health' expects 'up', 'stopping', or 'down'.\n");
         }
         ("agent" | "agent-send", _) if it.server.config.check.agent.is_none() => {
             return wrong("agent checks are not enabled on this server.\n");
         }
-        ("agent", "up") => HealthOrder::AgentUp,
-        ("agent", "down") => HealthOrder::AgentDown,
+        ("agent", "up") => HealthCommand::AgentUp,
+        ("agent", "down") => HealthCommand::AgentDown,
         ("agent", _) => return wrong("'set server <srv> agent' expects 'up' or 'down'.\n"),
         ("addr", _) => return set_address(call, &it, value, call.word(3), call.word(4)),
         ("check-port", _) => {
             checked()?;
             let port = Some(port(value)?).filter(|port| *port > 0);
             it.change(call, |server| {
-                server.override_check_address(port, server.check.address, version)
+                server.override_check_address(port, server.check.address, version);
             })?;
             return Ok(String::new());
         }

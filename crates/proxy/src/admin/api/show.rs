@@ -369,7 +369,7 @@ pub(super) fn connections(call: &mut Call<'_>) -> CommandResult {
             let idle = server.idle.count();
             let _ = writeln!(
                 out,
-                "{}/{} {}/{} {ip} {port} - {} {} {most} {most} 0 {idle} {} {idle} {idle}{others}",
+                "{}/{} {}/{} {ip} {port} - {} {} {max} {max} 0 {idle} {} {idle} {idle}{others}",
                 proxy.config.name,
                 config.name,
                 proxy.config.id,
@@ -377,7 +377,7 @@ pub(super) fn connections(call: &mut Call<'_>) -> CommandResult {
                 config.pool_purge.as_millis(),
                 server.counters.sessions.load(Relaxed),
                 config.pool_max,
-                most = server.counters.sessions_max.load(Relaxed),
+                max = server.counters.sessions_max.load(Relaxed),
             );
         }
     }
