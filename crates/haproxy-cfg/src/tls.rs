@@ -159,7 +159,7 @@ pub(crate) fn version_flag(versions: &mut Versions, word: &str) -> bool {
     true
 }
 
-/// The warning for an option of a line or of `global` that [`Versions::settle`] has ignored.
+/// The warning for an option of a line or of `global` that [`Versions::apply_defaults`] has ignored.
 pub(crate) fn ignored_version_flag(line: &Word) -> Finding {
     let message = "'no-tlsv12' and 'no-tlsv13' are ignored when combined with 'ssl-min-ver', 'ssl-max-ver' or 'force-tlsv1x'";
     let finding = Finding::warning(Usage::Arguments, message).at(line.span, "");

@@ -82,7 +82,7 @@ pub(crate) struct Object {
     /// How the server marked the end of its body.
     pub(crate) framing: Framing,
     variant: Variant,
-    /// When the response was received, by [`clock::passed`], and its age in seconds at that time.
+    /// When the response was received, by [`clock::now_with_suspended`], and its age in seconds at that time.
     pub(crate) received: (Millis, u64),
     /// When the object expires.
     expires: Millis,

@@ -6,7 +6,7 @@
 //! | 2. handshake | `tcp-request connection`, PROXY header, TLS, `tcp-request session` | `handshake` |
 //! | 3. serve `mode tcp` or `udp` | inspect, route, connect, forward bytes, log | `tcp`, `udp` |
 //! | or HTTP/1 | one request at a time, with keep-alive in between | `http`, `idle` |
-//! | or HTTP/2 and HTTP/3 | one [`Session`] per stream, each served by `http` | `multiplexed` |
+//! | or HTTP/2 and HTTP/3 | one `Session` per stream, each served by `http` | `multiplexed` |
 //! | 4. close | lingering close, so that no reset destroys the last response | `close` |
 //!
 //! TCP and HTTP share the other modules:

@@ -84,7 +84,7 @@ fn parse_certified_key(pem: &[u8]) -> Result<CertifiedKey, String> {
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// Adds to an error of [`Judge::new`] the file that caused it.
+/// Adds to an error of [`ChainVerifier::new`] the file that caused it.
 fn naming_file(error: String, ca_files: &[Option<&PemFile>], crl_file: Option<&PemFile>) -> String {
     let unusable = ca_files.iter().flatten().find(|file| verify::root_store(file).is_err());
     match unusable.copied().or(crl_file) {

@@ -1,6 +1,6 @@
 //! Selects the server for a backend's next request: algorithms, slots (`maxconn`) and queues.
 //!
-//! A slot is a permit. A caller that receives [`Answer::Server`], or is dequeued by
+//! A slot is a permit. A caller that receives [`Assignment::Server`], or is dequeued by
 //! [`Pool::give_back`] or [`Pool::next`], holds one and must release it exactly once.
 //!
 //! | file | what it decides |

@@ -97,7 +97,7 @@ impl Upgrading {
 
 /// A worker replacement whose new worker does not serve yet.
 struct Replacement {
-    /// The old worker, which serves meanwhile. It is the first of [`Master::former`] while it lives.
+    /// The old worker, which serves meanwhile. It is the first of [`Master::old_workers`] while it lives.
     pid: u32,
     /// `hard-reload`: old workers do not finish their last requests.
     is_hard: bool,

@@ -49,7 +49,7 @@ struct BandwidthLimiters([Option<Box<BandwidthLimiter>>; 2]);
 #[derive(Debug)]
 struct Limit {
     filter: Arc<BandwidthLimit>,
-    /// The configuration load that the limit comes from: see [`crate::state::Generation::loaded`].
+    /// The configuration load that the limit comes from: see [`crate::state::Generation::loaded_id`].
     loaded: u64,
     /// The bytes allowed per period. At least `min_size` are forwarded at once, unless fewer are waiting.
     bytes: u64,

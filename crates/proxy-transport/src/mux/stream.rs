@@ -334,7 +334,7 @@ impl Stream {
         shared.wake_driver();
     }
 
-    /// Sends a head; [`Self::poll_send`] takes its body.
+    /// Sends a head; `poll_send` takes its body.
     pub fn send_head(&mut self, head: &Head, framing: Framing) {
         self.outgoing = Body::new(framing);
         self.is_head_sent = true;
@@ -408,7 +408,7 @@ impl Stream {
         self.id == 0 && lock(&self.shared).connection.room_for_streams() > 0
     }
 
-    /// Sends the available part of a body; see [`crate::transport::TransportInfo::poll_send`].
+    /// Sends the available part of a body; see [`crate::transport::Transport::poll_send`].
     pub(crate) fn poll_send(
         &mut self,
         context: &Context<'_>,

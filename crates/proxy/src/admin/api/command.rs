@@ -349,7 +349,7 @@ fn lower_level(call: &mut Call<'_>, level: Level) -> CommandResult {
     Ok(String::new())
 }
 
-/// `set severity-output`; `-` as for [`lower`].
+/// `set severity-output`; `-` as for [`lower_level`].
 fn severity(call: &mut Call<'_>) -> CommandResult {
     let wrong = "one of 'none', 'number', 'string' is a required argument\n";
     call.session.severity = Severity::from_word(call.word(0)).ok_or(wrong)?;
