@@ -52,8 +52,12 @@ thread_local! {
     static BLOCKED_HERE: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Sends this thread's deferred writes, and never returns. When woken, it runs after all tasks that are ready.
-pub async fn deliver() {
+/// Starts the task that sends this thread's deferred writes. When woken, it runs after all tasks that are ready.
+pub fn spawn_delivery() {
+    tokio::task::spawn_local(deliver());
+}
+
+async fn deliver() {
     poll_fn(|context| {
         SENDER.set(Some(context.waker().clone()));
         send_all();

@@ -58,7 +58,11 @@ const OVERLAP: Duration = Duration::from_secs(3);
 pub type Closing = Rc<Notify>;
 
 /// Receives datagrams on a socket until `closing` is notified, then serves the remaining connections until they end.
-pub async fn receive(current: CurrentFrontend, closing: Closing) {
+pub fn spawn(current: CurrentFrontend, closing: Closing) {
+    tokio::task::spawn_local(receive(current, closing));
+}
+
+async fn receive(current: CurrentFrontend, closing: Closing) {
     let start = || {
         let udp = SharedSocket::new(UdpSocket::from(current().socket().try_clone()?))?;
         io::Result::Ok((register(&udp)?, Arc::new(udp)))

@@ -12,6 +12,7 @@ use nix::libc::in6_pktinfo;
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg};
 use proxy_io::clock::{self, Millis};
 use proxy_io::udp::{FlowSender, Readable, UdpFlow};
+use tokio::task::AbortHandle;
 
 use super::CurrentFrontend;
 use crate::listen::{dedicated, retry_until_listening};
@@ -25,7 +26,11 @@ const MIN_SWEEP_SIZE: usize = 1024;
 const RESPONSE_TIMEOUT: Millis = 10_000;
 
 /// Receives datagrams on one socket until the task is aborted.
-pub async fn receive(current: CurrentFrontend) {
+pub fn spawn(current: CurrentFrontend) -> AbortHandle {
+    tokio::task::spawn_local(receive(current)).abort_handle()
+}
+
+async fn receive(current: CurrentFrontend) {
     let start = || {
         let frontend = current();
         let own = UdpSocket::from(frontend.socket().try_clone()?);

@@ -108,16 +108,11 @@ impl Task {
         #[cfg(feature = "http3")]
         if bound.bind_state.bind.quic.is_some() {
             let closing = proxy_transport::accept::quic::Closing::default();
-            tokio::task::spawn_local(proxy_transport::accept::quic::receive(
-                accept::frontend_of(shared),
-                Rc::clone(&closing),
-            ));
+            proxy_transport::accept::quic::spawn(accept::frontend_of(shared), Rc::clone(&closing));
             return Self::Quic(closing);
         }
         if let Endpoint::Datagram(_) = bound.listening.endpoint {
-            return Self::Plain(
-                tokio::task::spawn_local(udp::receive(accept::frontend_of(shared))).abort_handle(),
-            );
+            return Self::Plain(udp::spawn(accept::frontend_of(shared)));
         }
         let closing = Rc::new(Notify::new());
         tokio::task::spawn_local(accept::accept(shared, Rc::clone(&closing)));
@@ -147,7 +142,7 @@ struct WorkerState {
 
 /// Accepts connections, and serves those that it is given.
 async fn work(mut commands: mpsc::UnboundedReceiver<Command>) {
-    tokio::task::spawn_local(outbox::deliver());
+    outbox::spawn_delivery();
     let mut work = WorkerState::default();
     let mut second = tokio::time::interval(Duration::from_secs(1));
     second.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
