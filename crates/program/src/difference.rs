@@ -1,11 +1,13 @@
 //! Diffs two configurations. Root sees the changed lines; other users see only their locations.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use findings::Language;
 use findings::render::shown;
-use similar::{Change, ChangeTag, TextDiff};
+use similar::algorithms::{Capture, Compact, Replace, myers};
+use similar::udiff::UnifiedHunkHeader;
+use similar::{Change, ChangeTag, DiffOp, group_diff_ops};
 use status::daemon::ConfigurationFile;
 
 /// Maximum number of lines in a difference.
@@ -30,19 +32,16 @@ impl Difference {
         after: &[ConfigurationFile],
     ) -> Self {
         let (old, new) = (lines(before), lines(after));
-        let diff = TextDiff::configure().timeout(COMPARING).diff_slices(&old, &new);
-        let mut unified = diff.unified_diff();
-        let mut lines = unified.context_radius(2).iter_hunks().flat_map(|hunk| {
-            let line = |it: Change<&str>| format!("{}{}\n", it.tag(), shown::<L>(it.value()));
-            let changes: Vec<String> = hunk.iter_changes().take(MOST_LINES).map(line).collect();
-            [format!("{}\n", hunk.header())].into_iter().chain(changes)
-        });
+        let operations = compare(&old, &new, Some(Instant::now() + COMPARING));
+        let mut lines =
+            unified(&old, &new, operations.clone(), 2, |line| shown::<L>(line).to_string());
         let mut text: String = lines.by_ref().take(MOST_LINES).collect();
         if lines.next().is_some() {
             text.push_str("… and more\n");
         }
         let is_changed = |it: &Change<&str>| it.tag() != ChangeTag::Equal && !it.value().is_empty();
-        let mut changed = diff.iter_all_changes().filter(is_changed);
+        let mut changed =
+            operations.iter().flat_map(|it| it.iter_changes(&*old, &*new)).filter(is_changed);
         let name = |it: Change<&str>| {
             let place = it.old_index().map(|at| place(before, at));
             let place = place.or_else(|| Some(self::place(after, it.new_index()?)));
@@ -61,6 +60,34 @@ impl Difference {
         }
         Self { text, changes }
     }
+}
+
+/// The operations that turn `old` into `new`. After the deadline they are no longer minimal.
+///
+/// All comparisons go through this function. `TextDiff` would compile every algorithm for several types, which takes
+/// 0.7 MB.
+pub(crate) fn compare(old: &[&str], new: &[&str], deadline: Option<Instant>) -> Vec<DiffOp> {
+    let mut hook = Compact::new(Replace::new(Capture::new()), old, new);
+
+    let Ok(()) = myers::diff_deadline(&mut hook, old, 0..old.len(), new, 0..new.len(), deadline);
+    hook.into_inner().into_inner().into_ops()
+}
+
+/// The lines of `diff -u`, with `context` unchanged lines around each change. `show` renders a line without its end.
+pub(crate) fn unified<'a>(
+    old: &'a [&'a str],
+    new: &'a [&'a str],
+    operations: Vec<DiffOp>,
+    context: usize,
+    show: fn(&str) -> String,
+) -> impl Iterator<Item = String> {
+    group_diff_ops(operations, context).into_iter().flat_map(move |hunk| {
+        let header = format!("{}\n", UnifiedHunkHeader::new(&hunk));
+        let changes = hunk.into_iter().flat_map(move |it| it.iter_changes(old, new));
+        [header]
+            .into_iter()
+            .chain(changes.map(move |it| format!("{}{}\n", it.tag(), show(it.value()))))
+    })
 }
 
 /// The lines of all files, each file after a line with its path.

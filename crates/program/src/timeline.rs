@@ -14,6 +14,7 @@ use sys::logging::Local;
 use vrrp::{Event, EventKind};
 
 use crate::calendar::at_local;
+use crate::difference::compare;
 
 /// Why there is nothing to show.
 #[derive(Debug, thiserror::Error)]
@@ -138,8 +139,8 @@ pub(crate) struct Replayed {
     pub(crate) is_same: bool,
 }
 
-/// A transition: instance, from, to.
-type Decision = (String, String, String);
+/// A transition as text: `VI_1 BACKUP → MASTER`.
+type Decision = String;
 
 /// Timers and adverts that a replay handles for one node, which takes some minutes: three years of adverts every 0.1 s.
 const TURNS: u64 = 1_000_000_000;
@@ -162,7 +163,9 @@ pub(crate) fn replay(journals: &Journals, all: bool) -> Result<Replayed, Error> 
                 if let (Some(name), Some(from), Some(to)) = (event.subject, event.from, event.to)
                     && (event.kind.as_str(), entry.role.as_str()) == ("transition", "failover")
                 {
-                    then.entry(entry.node).or_default().push((event.time, (name, from, to)));
+                    then.entry(entry.node)
+                        .or_default()
+                        .push((event.time, format!("{name} {from} → {to}")));
                 }
             }
         }
@@ -211,15 +214,17 @@ impl Replayed {
             self.text.push_str(&format!("{}  {what}{cause}\n", local_time(time)));
         }
         let mut different = 0;
-        for change in similar::capture_diff_slices(similar::Algorithm::Myers, then, &now) {
+        let [old, new] =
+            [then, &now].map(|list| list.iter().map(String::as_str).collect::<Vec<_>>());
+        for change in compare(&old, &new, None) {
             let (before, after) = (&then[change.old_range()], &now[change.new_range()]);
             if change.tag() == similar::DiffTag::Equal {
                 continue;
             }
             for (who, list) in [("the journal", before), ("the replay", after)] {
-                for (name, from, to) in list {
+                for decision in list {
                     different += 1;
-                    self.text.push_str(&format!("! only {who} has {name} {from} → {to}\n"));
+                    self.text.push_str(&format!("! only {who} has {decision}\n"));
                 }
             }
         }
@@ -237,7 +242,7 @@ impl Replayed {
 
 fn decision(event: &Event) -> Option<Decision> {
     let EventKind::Transition { from, to, .. } = &event.kind else { return None };
-    Some((event.name.clone(), from.to_string(), to.to_string()))
+    Some(format!("{} {from} → {to}", event.name))
 }
 
 fn is_decision(event: &Event) -> bool {

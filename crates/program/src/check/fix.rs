@@ -15,6 +15,7 @@ use status::daemon::Status;
 use super::files::Checked;
 use super::texts::Texts;
 use crate::cli::offline::FixOptions;
+use crate::difference::{compare, unified};
 use crate::{plan, terminal};
 
 /// Exit status when there is something to write, and it was not.
@@ -172,9 +173,14 @@ fn apply(text: &str, mut edits: Vec<Edit>) -> Vec<u8> {
 /// What changes, with stars for passwords.
 fn difference(path: &Path, before: &str, after: &str, colour: bool) -> String {
     let (before, after) = (shown::<doctor::Both>(before), shown::<doctor::Both>(after));
-    let name = path.display().to_string();
-    let diff = similar::TextDiff::from_lines(&*before, &*after);
-    let text = diff.unified_diff().context_radius(CONTEXT).header(&name, &name).to_string();
+    let [old, new] = [&before, &after].map(|text| text.split_inclusive('\n').collect::<Vec<_>>());
+    let show = |line: &str| match line.strip_suffix('\n') {
+        Some(line) => line.to_owned(),
+        None => format!("{line}\n\\ No newline at end of file"),
+    };
+    let hunks: String = unified(&old, &new, compare(&old, &new, None), CONTEXT, show).collect();
+    let name = path.display();
+    let text = if hunks.is_empty() { hunks } else { format!("--- {name}\n+++ {name}\n{hunks}") };
     let paint = |line: &str| {
         let number = match line.as_bytes().first() {
             Some(b'-') => 1,

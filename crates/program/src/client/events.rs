@@ -37,7 +37,7 @@ fn print_all(
         return history.events.iter().try_for_each(|event| print(event, json, out));
     }
     api.follow(&format!("/v1/events?after=0&{name}"), |data| {
-        print(&serde_json::from_str(data)?, json, out)
+        print(&serde_json::from_slice(data.as_bytes())?, json, out)
     })?;
     Err(Error::InVain("the daemon has stopped, or was upgraded".to_owned()))
 }

@@ -52,7 +52,7 @@ impl Connection {
         let mut line = String::new();
         match self.0.read_line(&mut line)? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(serde_json::from_str(&line)?),
+            _ => Ok(serde_json::from_slice(line.as_bytes())?),
         }
     }
 }

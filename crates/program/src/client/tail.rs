@@ -45,7 +45,7 @@ pub(crate) fn tail(
         Ok(out.flush()?)
     };
     let target = format!("/v1/requests?{}", parameters(choice));
-    let followed = api.follow(&target, |data| print(serde_json::from_str(data)?));
+    let followed = api.follow(&target, |data| print(serde_json::from_slice(data.as_bytes())?));
     let followed = match followed {
         Err(error) if error.nobody_listens() => proxies::follow(choice, print),
         Ok(()) => Err(Error::InVain("the daemon has stopped, or was upgraded".to_owned())),

@@ -106,7 +106,7 @@ impl ProxyJournal {
     /// Records an event that the worker encoded with [`encode_event`].
     pub(super) fn record_worker_event(&mut self, text: &str) {
         if let Some(writer) = &mut self.writer
-            && let Ok((event, lost)) = serde_json::from_str::<(Event, u64)>(text)
+            && let Ok((event, lost)) = serde_json::from_slice::<(Event, u64)>(text.as_bytes())
         {
             self.is_stopping |= event.kind == STOPPING;
             writer.tell(event, lost);

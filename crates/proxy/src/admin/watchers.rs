@@ -255,7 +255,7 @@ async fn serve_client(client: &mut UnixStream, proxy: &dyn Running) -> io::Resul
         let reply = tokio::select! {
             line = lines.next_line() => {
                 let Some(line) = line? else { return Ok(()) };
-                match serde_json::from_str(&line) {
+                match serde_json::from_slice(line.as_bytes()) {
                     Ok(ProxyRequest::Status) => Some(ProxyReply::Status(status(&proxy.generation()))),
                     Ok(ProxyRequest::Configuration) => {
                         Some(ProxyReply::Configuration(configuration(&proxy.generation())))
