@@ -120,7 +120,7 @@ pub(crate) enum Outcome {
 
 /// One line of `show ssl ocsp-updates`.
 pub(crate) struct Update {
-    /// See `ocsp::id`.
+    /// The DER `CertID` of the certificate.
     pub(crate) id: Vec<u8>,
     pub(crate) path: PathBuf,
     /// The Unix time of the next update.
