@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use nix::sys::socket::{setsockopt, sockopt};
 use proxy_io::buffer::Source;
-use proxy_io::socket::{Socket, not_connected};
+use proxy_io::socket::Socket;
 use sample::inputs;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
@@ -127,7 +127,7 @@ impl Transport {
             Self::Tls(stream, _) => Pin::new(stream).poll_write_vectored(context, &parts),
             Self::Multiplexed(stream) => return stream.poll_send(context, [head, body]),
             #[cfg(feature = "http3")]
-            Self::Quic(_) => return not_connected(),
+            Self::Quic(_) => return proxy_io::socket::not_connected(),
         };
         match ready!(sent)? {
             0 => Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -160,7 +160,7 @@ impl Transport {
                 Poll::Ready(Ok(()))
             }
             #[cfg(feature = "http3")]
-            Self::Quic(_) => not_connected(),
+            Self::Quic(_) => proxy_io::socket::not_connected(),
         }
     }
 
@@ -312,7 +312,7 @@ impl Source for Transport {
             Self::Tls(stream, _) => crate::tls::read::poll(stream, context, buffer),
             Self::Multiplexed(stream) => stream.poll_read(context, buffer),
             #[cfg(feature = "http3")]
-            Self::Quic(_) => not_connected(),
+            Self::Quic(_) => proxy_io::socket::not_connected(),
         }
     }
 }
