@@ -208,7 +208,7 @@ fn reaching_maxconn_is_journalled() {
     proxy.generation().proxies[0].maxconn.store(1, Ordering::Relaxed);
     let started = Instant::now();
     while !records.try_iter().any(|record| record.contains("maxconn-reached")) {
-        assert!(started.elapsed() < TIMEOUT, "nobody is told");
+        assert!(started.elapsed() < TIMEOUT, "the journal has no maxconn-reached event");
         client("127.0.0.1", port).send(b"x").expect("sent");
         std::thread::sleep(Duration::from_millis(5));
     }

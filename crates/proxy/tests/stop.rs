@@ -25,7 +25,7 @@ fn proxy(global: &str) -> (Proxy, u16) {
     let proxy = Proxy::start(config, options, listeners).expect("a proxy");
     let started = Instant::now();
     while TcpStream::connect(("127.0.0.1", port)).is_err() {
-        assert!(started.elapsed() < Duration::from_secs(10), "nobody listens");
+        assert!(started.elapsed() < Duration::from_secs(10), "the proxy does not listen");
     }
     (proxy, port)
 }

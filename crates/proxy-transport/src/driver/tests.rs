@@ -117,7 +117,7 @@ fn a_half_closed_client_gets_a_response_that_just_fits_its_window() {
             match stream.poll_send(&context, [body, b""]) {
                 Poll::Ready(Ok(length)) => body = &body[length..],
                 Poll::Ready(Err(_)) => break,
-                Poll::Pending => panic!("it waits for a window that nobody will open"),
+                Poll::Pending => panic!("it waits for a window that the peer never opens"),
             }
         }
         assert_eq!(body.is_empty(), is_whole);

@@ -80,7 +80,7 @@ pub(super) fn assign_addresses<'a>(
     answers: &'a [ResolvedAddress],
 ) -> Vec<Option<&'a ResolvedAddress>> {
     let mut free: Vec<_> = answers.iter().collect();
-    // A server follows the host of its SRV record, whoever had that address before.
+    // A server follows the host of its SRV record, even if another server had that address before.
     let own_record = |preference: &Preference<'_>| {
         let (host, port) = preference.record?;
         let index = free.iter().position(|it| it.is_record(Some(host), port))?;
