@@ -249,11 +249,12 @@ fn hosts_address(context: &Context<'_>, url: &str) -> Option<std::net::IpAddr> {
 /// Runs after all sections: assigns the resolvers, and checks that each certificate's `acme`
 /// section exists and suits it.
 pub(crate) fn finish(context: &mut Context<'_>, config: &mut Config) {
-    config.managed = std::mem::take(&mut context.managed);
-    if config.acme_cas.is_empty() && config.managed.is_empty() {
+    let managed = std::mem::take(&mut context.managed);
+    if config.acme_cas.is_empty() && managed.is_empty() {
         return;
     }
-    config.other_paths = other_paths(context, &config.managed);
+    config.other_paths = Arc::new(other_paths(context, &managed));
+    config.managed = managed.into_iter().collect();
     let resolvers = config.http_client_resolvers().cloned().unwrap_or_else(|| resolvers("default"));
     for ca in &mut config.acme_cas {
         Arc::make_mut(ca).resolvers.clone_from(&resolvers);

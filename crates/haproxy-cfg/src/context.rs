@@ -1,6 +1,7 @@
 //! Parser state that the keyword tables share: the environment, `global` settings that affect later lines, and the
 //! expression compiler.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,6 @@ use crate::arguments::{Args, Fault, bad, no_effect};
 use crate::certificate_chain::ExtraFiles;
 use crate::crt_store::Stored;
 use crate::diagnostics::{Consistency, Finding, Findings, Usage};
-use crate::keyword::Indexes;
 use crate::lexer::Word;
 use crate::model::acme::AcmeCertificate;
 use crate::model::bind::{Certificate, PemFile, ServerTls, Versions};
@@ -35,8 +35,10 @@ pub(crate) struct Context<'a> {
     pub(crate) environment: &'a dyn Environment,
     pub(crate) options: &'a Options,
     pub(crate) findings: Findings,
-    /// The lookup indexes of the keyword tables.
-    pub(crate) indexes: Indexes,
+    /// The content of [`Self::binary_file`] by path. Thousands of proxies may name the same file.
+    files: RefCell<BTreeMap<PathBuf, Arc<[u8]>>>,
+    /// The valid responses of `errorfile` by path.
+    pub(crate) responses: BTreeMap<PathBuf, Arc<[u8]>>,
     /// Warnings about the lists of `ssl-default-bind-…` and `ssl-default-server-…`, deferred until
     /// a line with TLS uses them.
     pub(crate) default_tls_warnings: [Vec<Finding>; 2],
@@ -142,7 +144,8 @@ impl<'a> Context<'a> {
             environment,
             options,
             findings: Findings::default(),
-            indexes: Indexes::default(),
+            files: RefCell::default(),
+            responses: BTreeMap::new(),
             default_tls_warnings: Default::default(),
             seen_keywords: Vec::new(),
             global: Global::default(),
@@ -276,8 +279,13 @@ impl<'a> Context<'a> {
         if path == "/dev/null" {
             return Ok(Arc::from([]));
         }
+        let mut files = self.files.borrow_mut();
+        let resolved = self.overlay.resolve(Path::new(path));
+        if let Some(known) = files.get(&resolved) {
+            return Ok(Arc::clone(known));
+        }
         match self.environment.read(Path::new(path)) {
-            Ok(text) => Ok(text.into()),
+            Ok(text) => Ok(Arc::clone(files.entry(resolved).or_insert(text.into()))),
             Err(error) => Err(bad(word, format!("error opening file '{path}' : {error}"))),
         }
     }

@@ -3,6 +3,8 @@
 
 pub(crate) mod reason;
 
+use std::cell::RefCell;
+
 use findings::source::Span;
 use findings::{Severity, meant};
 use rustc_hash::FxHashMap;
@@ -207,9 +209,10 @@ pub(crate) struct SectionInfo<'a> {
     pub(crate) name: &'a str,
 }
 
-/// The index of each table, by the table's address. Every line of a file needs a lookup.
-#[derive(Default)]
-pub(crate) struct Indexes(FxHashMap<usize, Index>);
+thread_local! {
+    /// The index of each table, by the table's address. Every line of a file needs a lookup, and so does `add server`.
+    static INDEXES: RefCell<FxHashMap<usize, Index>> = RefCell::default();
+}
 
 /// Maps the words of a keyword to its part, row and name. The second word may be empty.
 type Index = FxHashMap<(&'static str, &'static str), (usize, usize, &'static str)>;
@@ -229,14 +232,14 @@ fn index<T>(table: Table<T>) -> Index {
 /// Finds the row of a keyword, and the name that matched. `second` is the next word, if it can be part of the keyword.
 fn find<T>(
     table: Table<T>,
-    indexes: &mut Indexes,
     first: &str,
     second: &str,
 ) -> Option<(&'static Keyword<T>, &'static str)> {
-    let index: &FxHashMap<(&str, &str), _> =
-        indexes.0.entry(table.as_ptr().addr()).or_insert_with(|| index(table));
-    let found = [index.get(&(first, "")), index.get(&(first, second))];
-    let (part, row, name) = *found.into_iter().flatten().min()?;
+    let (part, row, name) = INDEXES.with_borrow_mut(|all| {
+        let index: &FxHashMap<(&str, &str), _> =
+            all.entry(table.as_ptr().addr()).or_insert_with(|| index(table));
+        [index.get(&(first, "")), index.get(&(first, second))].into_iter().flatten().min().copied()
+    })?;
     Some((&table[part][row], name))
 }
 
@@ -253,7 +256,7 @@ pub(crate) fn apply<T>(
     }
     let first = line.words.first().map_or("", |word| &word.text);
     let second = line.words.get(1).map_or("", |word| &word.text);
-    let Some((row, name)) = find(table, &mut context.indexes, first, second) else {
+    let Some((row, name)) = find(table, first, second) else {
         let finding = unknown(table, info, &line.words);
         context.findings.push(finding);
         return;
@@ -523,7 +526,7 @@ pub(crate) fn options<T>(
     while let Some(word) = args.word_of_list() {
         // `set-proxy-v2-tlv-fmt(0xE0)` has an argument in its name.
         let (name, inside) = word.text.split_at(word.text.find('(').unwrap_or(word.text.len()));
-        let found = find(table, &mut context.indexes, name, "");
+        let found = find(table, name, "");
         let found = found.filter(|(row, _)| inside.is_empty() || row.arguments.starts_with('('));
         let Some((row, _)) = found else {
             let names: Vec<&str> = table.iter().copied().flatten().map(|row| row.name).collect();

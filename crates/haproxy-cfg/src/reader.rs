@@ -118,11 +118,11 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
             findings.push(where_set(finding, [RELOAD, other], &sections));
         }
     }
-    config.environment = environment.variables();
+    config.environment = environment.variables().into();
     for program in &mut config.programs {
         program.environment.clone_from(&config.environment);
     }
-    config.sources = sources.clone();
+    config.sources = sources.clone().into();
     findings.extend(environment.side_files.finish(&mut sources));
     let mut findings = findings.into_vec();
     render::sort(&mut findings, &sources);

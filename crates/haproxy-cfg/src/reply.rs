@@ -119,9 +119,20 @@ pub(crate) fn words(
     Ok(reply)
 }
 
-/// Loads a file with a complete response; if it is empty, nothing is sent. The head is text, and
+/// Loads a file with a complete response. All lines that name the file share it.
+fn load_response(context: &mut Context<'_>, word: &Word) -> Result<Arc<[u8]>, Fault> {
+    let path = context.overlay.resolve(word.text.as_str().as_ref());
+    if let Some(known) = context.responses.get(&path) {
+        return Ok(Arc::clone(known));
+    }
+    let response = read_response(context, word)?;
+    context.responses.insert(path, Arc::clone(&response));
+    Ok(response)
+}
+
+/// Reads and checks a complete response; if it is empty, nothing is sent. The head is text, and
 /// the body may be binary.
-fn load_response(context: &Context<'_>, word: &Word) -> Result<Arc<[u8]>, Fault> {
+fn read_response(context: &Context<'_>, word: &Word) -> Result<Arc<[u8]>, Fault> {
     let (raw, nul) = match textfile::decode(&context.binary_file(word, &word.text)?) {
         Ok(text) => (text, None),
         Err(nul) => {

@@ -1,5 +1,6 @@
 //! The pass over all proxies: resolves names to indexes, compiles formats and reports inconsistencies.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
@@ -47,8 +48,61 @@ pub(crate) fn mode(mode: Mode) -> &'static str {
     }
 }
 
-/// The index, mode and location of each backend, by name.
-type Backends = BTreeMap<Arc<str>, (usize, Mode, Span)>;
+/// What a proxy needs to know of the backends.
+struct Backends {
+    /// The index, mode and location of each.
+    by_name: BTreeMap<Arc<str>, (usize, Mode, Span)>,
+    /// The mode of each proxy, by index.
+    modes: Vec<Mode>,
+}
+
+/// The proxies and servers of a configuration by name.
+struct Names<'a> {
+    config: &'a Config,
+    /// A frontend and a backend may have the same name.
+    proxies: HashMap<&'a str, Vec<&'a Proxy>>,
+    /// Built at first use: most configurations refer to no server.
+    servers: OnceCell<HashMap<[&'a str; 2], (&'a Proxy, &'a Server)>>,
+}
+
+impl<'a> Names<'a> {
+    fn of(config: &'a Config) -> Self {
+        let mut proxies: HashMap<&str, Vec<&Proxy>> = HashMap::new();
+        for proxy in &config.proxies {
+            proxies.entry(&proxy.name).or_default().push(proxy);
+        }
+        Self { config, proxies, servers: OnceCell::new() }
+    }
+
+    fn has_proxy(&self, name: &str, fits: fn(&Proxy) -> bool) -> bool {
+        self.proxies.get(name).into_iter().flatten().any(|it| fits(it))
+    }
+
+    fn servers(&self) -> &HashMap<[&str; 2], (&'a Proxy, &'a Server)> {
+        self.servers.get_or_init(|| {
+            let mut all = HashMap::new();
+            for proxy in &self.config.proxies {
+                for server in &proxy.servers {
+                    all.entry([&*proxy.name, &*server.name]).or_insert((&**proxy, &**server));
+                }
+            }
+            all
+        })
+    }
+
+    fn server(&self, backend: &str, name: &str) -> Option<(&'a Proxy, &'a Server)> {
+        self.servers().get(&[backend, name]).copied()
+    }
+
+    /// Finds a stick table by its proxy's name, or by `section/table` in a `peers` section.
+    fn table(&self, name: &str) -> Option<&'a StickTable> {
+        let Some((section, name)) = name.split_once('/') else {
+            return self.proxies.get(name)?.iter().copied().find_map(|it| it.stick_table.as_ref());
+        };
+        let sections = self.config.peers.iter().filter(|it| it.name == section);
+        sections.flat_map(|it| &it.tables).find(|it| it.0 == name).map(|it| &it.1)
+    }
+}
 
 /// Resolves all drafts into proxies.
 pub(crate) fn resolve_proxies(
@@ -56,7 +110,7 @@ pub(crate) fn resolve_proxies(
     context: &mut Context<'_>,
     config: &mut Config,
 ) {
-    let backends: Backends = drafts
+    let by_name = drafts
         .iter()
         .enumerate()
         .filter(|(_, draft)| draft.proxy.kind.is_backend())
@@ -64,6 +118,7 @@ pub(crate) fn resolve_proxies(
             (Arc::clone(&draft.proxy.name), (at, draft.proxy.mode, draft.proxy.span))
         })
         .collect();
+    let backends = Backends { by_name, modes: drafts.iter().map(|it| it.proxy.mode).collect() };
     let used = explicit_ids(drafts.iter().map(|draft| draft.proxy.id));
     let mut next = if config.global.api.is_empty() { 1 } else { 2 };
     for mut draft in drafts {
@@ -89,10 +144,11 @@ pub(crate) fn resolve_proxies(
         next += 1;
         config.proxies.push(Arc::new(draft.proxy));
     }
-    check_references(context, config);
-    check_log_backends(context, config);
+    let names = Names::of(config);
+    check_references(context, &names);
+    check_log_backends(context, &names);
     bandwidth::check(context, config);
-    check_tracking(context, config);
+    check_tracking(context, &names);
     load_server_states(context, config);
 }
 
@@ -323,9 +379,7 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
 
 /// Whether one of the proxy's backends is in `mode http` or is selected by a dynamic name.
 fn may_reach_http(proxy: &Proxy, backends: &Backends) -> bool {
-    let http = backends.values().filter(|(_, mode, _)| *mode == Mode::Http);
-    let http: Vec<usize> = http.map(|(at, ..)| *at).collect();
-    let is_http = |own| http.contains(&own);
+    let is_http = |own: usize| backends.modes[own] == Mode::Http;
     proxy.default_backend.is_some_and(is_http)
         || proxy.switching.iter().any(|switch| match switch.to {
             BackendChoice::Known(at) => is_http(at),
@@ -394,7 +448,7 @@ fn check_auth_backends(proxy: &Proxy, backends: &Backends, context: &mut Context
     let stats_rules = proxy.stats.iter().flat_map(|page| &page.rules);
     for rule in proxy.request_rules.iter().chain(stats_rules) {
         let Action::AuthRequest(request) = &rule.action else { continue };
-        let problem = match backends.get(request.backend.as_str()) {
+        let problem = match backends.by_name.get(request.backend.as_str()) {
             Some((_, Mode::Http, _)) => continue,
             Some(_) => "is not in 'mode http'",
             None => "does not exist",
@@ -475,7 +529,8 @@ fn resolve_filters(draft: &mut Draft, backends: &Backends, context: &mut Context
     let proxy = &mut draft.proxy;
     for (filter, span) in std::mem::take(&mut draft.filters) {
         if let Some(engine) = spoe::engine(context, &filter, proxy.kind, span) {
-            let http = backends.get(&engine.backend).map(|(_, mode, _)| *mode == Mode::Http);
+            let http =
+                backends.by_name.get(&engine.backend).map(|(_, mode, _)| *mode == Mode::Http);
             spoe::check(context, &engine, http, span);
             proxy.engines.push(engine);
         }
@@ -522,10 +577,10 @@ fn resolve_switching(draft: &mut Draft, backends: &Backends, context: &mut Conte
     }
     let (own, name) = (proxy.mode, Arc::clone(&proxy.name));
     let find = |word: &Word, keyword: &str, role: &str, context: &mut Context<'_>| {
-        let Some((at, other, span)) = backends.get(word.text.as_str()) else {
+        let Some((at, other, span)) = backends.by_name.get(word.text.as_str()) else {
             let message =
                 format!("Proxy '{name}': unable to find required {keyword}: '{}'", word.text);
-            let known = backends.keys().map(AsRef::as_ref);
+            let known = backends.by_name.keys().map(AsRef::as_ref);
             let mut finding = crate::keyword::similar_name(message, word, known);
             finding.code = Consistency::Undefined.into();
             context.findings.push(finding);
@@ -570,11 +625,12 @@ fn check_mapped_backends(
     let Some(lookup) = format.lookup() else { return };
     let name_of = |value: &[u8]| raw::hide(&[lookup.before, value, lookup.after].concat());
     // An empty value deliberately selects no backend.
-    let is_missing = |value: &[u8]| !value.is_empty() && !backends.contains_key(&*name_of(value));
+    let is_missing =
+        |value: &[u8]| !value.is_empty() && !backends.by_name.contains_key(&*name_of(value));
     let warning = |source: &str, value: &[u8]| {
         let name = name_of(value);
         let message = format!("{source} selects the backend '{name}', which does not exist");
-        let similar = meant::closest(&name, backends.keys().map(AsRef::as_ref));
+        let similar = meant::closest(&name, backends.by_name.keys().map(AsRef::as_ref));
         // HAProxy has no such warning, so `zero-warning` must not count it.
         let mut finding = Finding::warning(Consistency::Undefined, message)
             .class(HaproxyLevel::Notice)
@@ -673,14 +729,14 @@ fn logs_early(proxy: &Proxy) -> bool {
 }
 
 /// Checks that `log backend@…` names `mode log` backends, and that only these use log-specific settings.
-fn check_log_backends(context: &mut Context<'_>, config: &Config) {
+fn check_log_backends(context: &mut Context<'_>, names: &Names<'_>) {
     for word in std::mem::take(&mut context.log_backends) {
-        if !config.proxies.iter().any(|it| it.is_log_backend && *it.name == word.text) {
+        if !names.has_proxy(&word.text, |it| it.is_log_backend) {
             let message = format!("there is no backend '{}' with 'mode log'", word.text);
             report_error(context, Consistency::Undefined, word.span, message);
         }
     }
-    for proxy in &config.proxies {
+    for proxy in &names.config.proxies {
         if proxy.balance.name == "sticky" && !proxy.is_log_backend {
             let span = proxy.spans.balance.unwrap_or(proxy.span);
             context.warn_no_effect("balance sticky (it is 'first')", span);
@@ -804,13 +860,12 @@ fn rename_duplicates(proxy: &mut Proxy, context: &mut Context<'_>) {
 }
 
 /// The reason why a server's `track` chain never reaches a checked server, if it does not.
-fn tracking_problem<'a>(config: &'a Config, server: &'a Server) -> Option<&'static str> {
+fn tracking_problem<'a>(names: &Names<'a>, server: &'a Server) -> Option<&'static str> {
     let (mut at, mut steps) = (server, 0);
     while let Some((backend, name)) = &at.track {
-        let all = config.proxies.iter().filter(|it| it.name == *backend);
-        at = all.flat_map(|it| &it.servers).find(|it| it.name == *name)?.as_ref();
+        (_, at) = names.server(backend, name)?;
         steps += 1;
-        if steps > config.proxies.iter().map(|it| it.servers.len()).sum::<usize>() {
+        if steps > names.servers().len() {
             return Some("it belongs to a tracking chain that has no end");
         }
     }
@@ -819,20 +874,18 @@ fn tracking_problem<'a>(config: &'a Config, server: &'a Server) -> Option<&'stat
 }
 
 /// Checks the targets of `track`, and the prerequisites of external checks.
-fn check_tracking(context: &mut Context<'_>, config: &Config) {
+fn check_tracking(context: &mut Context<'_>, names: &Names<'_>) {
+    let config = names.config;
     for proxy in config.proxies.iter().filter(|proxy| !proxy.disabled) {
         for server in &proxy.servers {
             let Some((backend, name)) = &server.track else { continue };
-            let mut others = config.proxies.iter();
-            let other = others.find(|it| it.name == *backend && it.kind.is_backend());
-            let other = other.filter(|it| it.servers.iter().any(|it| it.name == *name));
-            let like =
-                |other: &Arc<Proxy>| other.checks.disable_on_404 == proxy.checks.disable_on_404;
+            let other = names.server(backend, name).map(|(other, _)| other);
+            let like = |other: &Proxy| other.checks.disable_on_404 == proxy.checks.disable_on_404;
             let problem = if other.is_none() {
                 format!("unable to find required server '{backend}/{name}' for tracking")
             } else if server.check.enabled {
                 "unable to enable checks and tracking at the same time!".to_owned()
-            } else if let Some(problem) = tracking_problem(config, server) {
+            } else if let Some(problem) = tracking_problem(names, server) {
                 format!("unable to track {backend}/{name} as {problem}")
             } else if !other.is_some_and(like) {
                 format!(
@@ -890,13 +943,13 @@ fn load_server_states(context: &mut Context<'_>, config: &mut Config) {
         && used
     {
         *path = based(path);
-        *text = read(path, "global");
+        *text = read(path, "global").map(Arc::from);
     }
     for proxy in &mut config.proxies {
         let name =
             context.state_files.get(&proxy.name).cloned().unwrap_or_else(|| proxy.name.to_string());
         if let ServerState::Local(text) = &mut Arc::make_mut(proxy).server_state {
-            *text = read(&based(Path::new(&name)), "local");
+            *text = read(&based(Path::new(&name)), "local").map(Arc::from);
         }
     }
     state_file::restore_checks(config);
@@ -905,14 +958,9 @@ fn load_server_states(context: &mut Context<'_>, config: &mut Config) {
 }
 
 /// Reports references to tables, servers and sections that do not exist.
-fn check_references(context: &mut Context<'_>, config: &Config) {
-    let has = |name: &str| table_named(config, name).is_some();
-    let mut proxies: HashMap<&str, Vec<&Proxy>> = HashMap::new();
-    for proxy in &config.proxies {
-        proxies.entry(&proxy.name).or_default().push(proxy);
-    }
-    let named = |name: &str| proxies.get(name).into_iter().flatten();
-    let has_proxy = |name: &str, fits: fn(Kind) -> bool| named(name).any(|it| fits(it.kind));
+fn check_references(context: &mut Context<'_>, names: &Names<'_>) {
+    let config = names.config;
+    let has = |name: &str| names.table(name).is_some();
     if let Some((name, span)) = &config.global.http_client_resolvers
         && name != "default"
         && config.http_client_resolvers().is_none()
@@ -967,15 +1015,15 @@ fn check_references(context: &mut Context<'_>, config: &Config) {
             // Already reported for the proxies that inherit from this `defaults`.
             Mention::UnknownGroup(_) => continue,
             Mention::Table(name) => (has(name), format!("table '{name}'")),
-            Mention::Proxy(name) => (has_proxy(name, |_| true), format!("proxy '{name}'")),
+            Mention::Proxy(name) => (names.has_proxy(name, |_| true), format!("proxy '{name}'")),
             Mention::Frontend(name) => {
-                (has_proxy(name, Kind::is_frontend), format!("frontend '{name}'"))
+                (names.has_proxy(name, |it| it.kind.is_frontend()), format!("frontend '{name}'"))
             }
             Mention::Backend(name) => {
-                (has_proxy(name, Kind::is_backend), format!("backend '{name}'"))
+                (names.has_proxy(name, |it| it.kind.is_backend()), format!("backend '{name}'"))
             }
             Mention::Server(backend, name) => {
-                let found = named(backend).flat_map(|it| &it.servers).any(|it| it.name == *name);
+                let found = names.server(backend, name).is_some();
                 (found, format!("server '{backend}/{name}'"))
             }
         };
@@ -993,7 +1041,7 @@ fn check_references(context: &mut Context<'_>, config: &Config) {
             report_error(context, Consistency::Undefined, proxy.span, message);
         }
         for rule in &proxy.stick_rules {
-            check_key(context, config, proxy, &rule.key, rule.table.as_deref(), proxy.span);
+            check_key(context, names, proxy, &rule.key, rule.table.as_deref(), proxy.span);
         }
         for server in &proxy.servers {
             if let Some(name) = server.resolvers.as_ref().filter(|name| lacks_resolvers(name)) {
@@ -1039,20 +1087,10 @@ fn check_references(context: &mut Context<'_>, config: &Config) {
                     report_error(context, Consistency::Undefined, rule.span, message);
                 }
                 check_counter(context, config, *counter, rule.span);
-                check_key(context, config, proxy, key, table.as_deref(), rule.span);
+                check_key(context, names, proxy, key, table.as_deref(), rule.span);
             }
         }
     }
-}
-
-/// Finds a stick table by its proxy's name, or by `section/table` in a `peers` section.
-fn table_named<'a>(config: &'a Config, name: &str) -> Option<&'a StickTable> {
-    let Some((section, name)) = name.split_once('/') else {
-        let mut named = config.proxies.iter().filter(|it| *it.name == *name);
-        return named.find_map(|it| it.stick_table.as_ref());
-    };
-    let sections = config.peers.iter().filter(|it| it.name == section);
-    sections.flat_map(|it| &it.tables).find(|it| it.0 == name).map(|it| &it.1)
 }
 
 /// Checks that a sticky counter exists. One that is out of range tracks nothing, so limits based on it never match.
@@ -1072,7 +1110,7 @@ fn check_counter(context: &mut Context<'_>, config: &Config, counter: usize, spa
 /// no entries. As an integer it is usually 0, so all clients share one entry.
 fn check_key(
     context: &mut Context<'_>,
-    config: &Config,
+    names: &Names<'_>,
     proxy: &Proxy,
     key: &Expression,
     table: Option<&str>,
@@ -1082,7 +1120,7 @@ fn check_key(
         return;
     }
     let name = table.unwrap_or(&proxy.name);
-    let kind = table_named(config, name).map(|it| it.settings.kind);
+    let kind = names.table(name).map(|it| it.settings.kind);
     if let Some(kind @ (KeyType::Ip | KeyType::Ipv6 | KeyType::Integer)) = kind {
         let message = format!(
             "Proxy '{}': stick-table '{name}' uses a type incompatible with its key: '{}' cannot distinguish binary keys",

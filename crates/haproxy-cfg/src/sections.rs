@@ -137,13 +137,13 @@ pub(crate) fn configuration(
     }
     context.compiler.number_lists();
     config.public_keys = context.compiler.keys().clone();
-    config.lists = context.compiler.lists().to_vec();
-    config.list_spans = std::mem::take(&mut context.list_spans);
+    config.lists = context.compiler.lists().into();
+    config.list_spans = std::mem::take(&mut context.list_spans).into();
     config.caches = std::mem::take(&mut context.caches);
     config.applications = std::mem::take(&mut context.applications);
     config.default_files = std::mem::take(&mut context.default_files);
-    config.named_servers = context.compiler.servers().clone();
-    config.named_variables = context.compiler.variables().clone();
+    config.named_servers = context.compiler.servers().clone().into();
+    config.named_variables = context.compiler.variables().clone().into();
     config.needs_net_admin = context.needs_net_admin;
     config.needs = match &config.global.scripts {
         // Scripts may read any input.

@@ -106,7 +106,7 @@ fn a_damaged_state_file_is_read_up_to_the_damage() {
         let loaded = with_file(lines, bytes);
         assert_eq!(loaded.lines(1).contains("'saved' : line 2 contains a NUL byte"), warns);
         let state = &loaded.config.as_ref().unwrap().proxies[0].server_state;
-        assert!(matches!(state, ServerState::Local(Some(text)) if text == wanted), "{state:?}");
+        assert!(matches!(state, ServerState::Local(Some(text)) if **text == *wanted), "{state:?}");
     }
 }
 

@@ -40,7 +40,7 @@ fn fixed(loaded: &Loaded, finding: &Finding) -> String {
 /// The patterns of each list that has some.
 fn patterns(loaded: &Loaded) -> Vec<Vec<String>> {
     assert_eq!(loaded.verdict(), Verdict::Valid, "{}", loaded.lines(1));
-    let lists = loaded.config.iter().flat_map(|it| &it.lists);
+    let lists = loaded.config.iter().flat_map(|it| it.lists.iter());
     let keys = lists.map(|list| list.entries().iter().map(|it| it.key.clone()).collect());
     keys.filter(|keys: &Vec<String>| !keys.is_empty()).collect()
 }

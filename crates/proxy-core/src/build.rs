@@ -18,20 +18,21 @@ use haproxy_cfg::model::bind::{Bind, Endpoint, ServerTls};
 use haproxy_cfg::model::proxy::BackendChoice;
 use haproxy_cfg::model::server::Server;
 use haproxy_cfg::model::stick::StickTable;
-use haproxy_cfg::model::{Config, Global, Proxy};
+use haproxy_cfg::model::{Config, Global, Proxy, SharedList};
 use proxy_io::lock::lock;
 
-use self::reload::{Reload, keeps_table};
+use self::reload::{Reload, kept_tables};
 use self::server::{carry_over_server, member};
 use crate::body::compress::CompressionLimits;
 use crate::cache::Cache;
 use crate::extension::SharedExtensions;
 use crate::filters::{script, spoe};
 use crate::state::edit::Edit;
+use crate::state::index::{Positions, Trackers};
 use crate::state::phases::{Features, Phases};
 use crate::state::{
     Counters, Generation, ListenerAccess, ListenerState, Process, ProxyLabel, ProxyState,
-    ServerState, TcpListeners, limit_for, time,
+    TcpListeners, limit_for, name_key, time,
 };
 
 pub use self::server::{configured_port, initial_address, is_srv_name, new_server};
@@ -62,33 +63,23 @@ impl Generation {
     /// Closes the idle connections of servers and SPOE engines that `other` does not have, and empties such caches: one
     /// long-lived client may hold this generation for days.
     pub fn release_resources_not_in(&self, other: &Self) {
-        let idle = |server: &ServerState| Arc::as_ptr(&server.idle);
-        let known: HashSet<_> = other.servers_not_in(self).map(|it| idle(it)).collect();
-        let gone = self.servers_not_in(other).filter(|it| !known.contains(&idle(it)));
-        gone.for_each(|server| server.idle.close());
-        let engines = self.proxies_not_in(other).flat_map(|(_, proxy)| spoe::engines(proxy));
-        engines.for_each(|engine| engine.retire(self));
-        for (name, cache) in &self.caches {
+        let new = other.parts_not_in(Some(self)).flat_map(|(_, servers)| servers);
+        let known: HashSet<_> = new.map(|server| Arc::as_ptr(&server.idle)).collect();
+        for (proxy, servers) in self.parts_not_in(Some(other)) {
+            let gone = servers.into_iter().filter(|it| !known.contains(&Arc::as_ptr(&it.idle)));
+            gone.for_each(|server| server.idle.close());
+            for engine in spoe::engines(proxy) {
+                engine.retire(self);
+            }
+        }
+        if Arc::ptr_eq(&self.caches, &other.caches) {
+            return;
+        }
+        for (name, cache) in &*self.caches {
             if other.caches.get(name).is_none_or(|it| !Arc::ptr_eq(it, cache)) {
                 cache.clear();
             }
         }
-    }
-
-    /// A superset of the servers that `other` does not share. A command changes only one among thousands.
-    fn servers_not_in<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<ServerState>> {
-        self.proxies_not_in(other).flat_map(|(index, proxy)| {
-            let others = other.proxies.get(index).map_or(&[][..], |it| &it.servers);
-            &proxy.servers[Edit::between(others, &proxy.servers, Arc::ptr_eq).new]
-        })
-    }
-
-    fn proxies_not_in<'a>(
-        &'a self,
-        other: &'a Self,
-    ) -> impl Iterator<Item = (usize, &'a Arc<ProxyState>)> {
-        let all = self.proxies.iter().enumerate();
-        all.filter(|(index, proxy)| !other.has_proxy_at(*index, proxy))
     }
 
     /// Applies the process-wide settings of `global`.
@@ -122,6 +113,11 @@ impl Generation {
         let is_reload = cause == Cause::Reload;
         let (config, process) = (Arc::new(config), Arc::clone(&self.process));
         let generation_id = self.id + 1;
+        if cause == Cause::Command
+            && let Some(next) = self.replace_proxies(&config)
+        {
+            return next;
+        }
         let next = Self::build(config, process, Some(self), generation_id, is_reload, maxconn);
         if cause != Cause::Command {
             let _ = self.replaced_by.set(generation_id);
@@ -135,6 +131,38 @@ impl Generation {
             variables,
             ..next
         }
+    }
+
+    /// The next generation after a command, in which only the changed proxies are new. `None`: proxies were added,
+    /// removed or moved, so the indexes must be built again.
+    fn replace_proxies(&self, config: &Arc<Config>) -> Option<Self> {
+        let edit = Edit::between(&self.config.proxies, &config.proxies);
+        let pairs =
+            self.config.proxies.range(edit.old.clone()).zip(config.proxies.range(edit.new.clone()));
+        let changed = edit.new.clone().zip(pairs).filter(|(_, (old, new))| !Arc::ptr_eq(old, new));
+        let is_same = |old: &Proxy, new: &Proxy| {
+            (old.id, &old.name, old.kind) == (new.id, &new.name, new.kind)
+        };
+        if edit.old != edit.new || !changed.clone().all(|(_, (old, new))| is_same(old, new)) {
+            return None;
+        }
+        let mut next = Self {
+            id: self.id + 1,
+            config: Arc::clone(config),
+            features: self.features.amended(config),
+            tunnel_ends: OnceLock::new(),
+            ..self.clone()
+        };
+        for (index, (_, proxy)) in changed {
+            let old = &self.proxies[index];
+            let fullconn = lock(&old.pool).settings().fullconn;
+            let settings = pool_settings(&config.global, proxy, fullconn);
+            let (table, before) = (old.table.clone(), Predecessors::of(proxy, Some(self)));
+            let new = proxy_state(proxy, next.features, settings, table, &before, None);
+            next.proxies[index] = Arc::new(new);
+            next.trackers.update(index, &old.config, proxy);
+        }
+        Some(next)
     }
 
     fn build(
@@ -154,14 +182,14 @@ impl Generation {
             states: States::of(&config),
             tcp_listeners: TcpListeners::of(before),
         });
+        let shared =
+            before.filter(|_| is_reload).map(|it| [&it.config, &config].map(|it| kept_tables(it)));
         let table = |name: &str, table: &StickTable| {
-            let is_kept = |before: &&Self| {
-                !is_reload || keeps_table(&config, name) && keeps_table(&before.config, name)
-            };
+            let is_kept = |_: &&Self| shared.iter().flatten().all(|names| names.contains(name));
             let old = before.filter(is_kept).and_then(|before| before.tables.get(name));
             stick_table(settings_of(&used_tables, name, table), old)
         };
-        let proxies: Vec<_> = (config.proxies.iter().zip(fullconns))
+        let proxies: SharedList<_> = (config.proxies.iter().zip(fullconns))
             .map(|(proxy, fullconn)| {
                 let old = Predecessors::of(proxy, before);
                 // A command changes one proxy: the others are as they were.
@@ -173,8 +201,7 @@ impl Generation {
                 Arc::new(proxy_state(proxy, features, settings, table, &old, reload.as_ref()))
             })
             .collect();
-        // Share unchanged indexes: each tunnel may keep a different generation alive, and each `add server` creates
-        // one.
+        // Share unchanged indexes: each tunnel may keep a different generation alive.
         let indexes = |wanted: fn(&Proxy) -> bool, old: Option<&Arc<HashMap<_, _>>>| {
             let all = config.proxies.iter().enumerate().filter(move |(_, proxy)| wanted(proxy));
             let new: HashMap<_, _> =
@@ -209,12 +236,13 @@ impl Generation {
             tunnel_ends: OnceLock::new(),
             replaced_by: Arc::default(),
             variables: Arc::default(),
-            tracking_servers: tracking_servers(&proxies, before),
-            caches: caches.collect(),
+            trackers: Trackers::of(&config.proxies),
+            proxy_ids: Arc::new(Positions::by(|proxy| proxy.id)),
+            caches: Arc::new(caches.collect()),
             frontends: indexes(|proxy| proxy.kind.is_frontend(), before.map(|it| &it.frontends)),
             backends: indexes(|proxy| proxy.kind.is_backend(), before.map(|it| &it.backends)),
             proxies,
-            tables,
+            tables: Arc::new(tables),
             process,
             config: Arc::clone(&config),
         };
@@ -223,27 +251,6 @@ impl Generation {
         }
         generation
     }
-}
-
-/// The indexes of servers that track others. Only proxies that `before` did not have are searched.
-fn tracking_servers(
-    proxies: &[Arc<ProxyState>],
-    before: Option<&Generation>,
-) -> Vec<(usize, usize)> {
-    let is_known = |index: usize| {
-        before
-            .zip(proxies.get(index))
-            .is_some_and(|(before, proxy)| before.has_proxy_at(index, proxy))
-    };
-    let known = before.iter().flat_map(|before| &before.tracking_servers).copied();
-    let mut all: Vec<_> = known.filter(|(index, _)| is_known(*index)).collect();
-    for (index, proxy) in proxies.iter().enumerate().filter(|(index, _)| !is_known(*index)) {
-        let servers = proxy.servers.iter().enumerate();
-        let tracking = servers.filter(|(_, server)| server.config.track.is_some());
-        all.extend(tracking.map(|(server, _)| (index, server)));
-    }
-    all.sort_unstable();
-    all
 }
 
 /// The proxies of the previous generation with this one's name. A frontend and a backend may share a name, each with
@@ -290,10 +297,19 @@ fn proxy_state(
     &Predecessors { front, back: old }: &Predecessors<'_>,
     reload: Option<&Reload<'_>>,
 ) -> ProxyState {
-    let before = old.map_or(&[][..], |old| &old.servers);
-    let indexes = predecessor_indexes(before, &proxy.servers);
-    let (mut servers, mut weights) = (Vec::new(), Vec::new());
-    for (line, index) in proxy.servers.iter().zip(&indexes) {
+    // A reload leaves slots and queues with the old generation, and builds every server again.
+    let kept = old.filter(|_| reload.is_none());
+    let none = SharedList::new();
+    let before = old.map_or(&none, |old| &old.servers);
+    let edit = match kept.filter(|old| old.config.disabled == proxy.disabled) {
+        Some(old) => Edit::between(&old.config.servers, &proxy.servers),
+        None => Edit { old: 0..before.len(), new: 0..proxy.servers.len() },
+    };
+    let names = before.range(edit.old.clone()).map(|server| &*server.config.name);
+    let indexes: HashMap<&str, usize> = names.zip(edit.old.clone()).collect();
+    let mut new = Vec::with_capacity(edit.new.len());
+    for line in proxy.servers.range(edit.new.clone()) {
+        let index = indexes.get(&*line.name).copied();
         let predecessor = index.map(|index| &before[index]);
         let (server, weight) = match (reload, predecessor) {
             (Some(reload), _) => {
@@ -304,31 +320,37 @@ fn proxy_state(
             (None, Some(old)) => (carry_over_server(line, old), line.weight),
             (None, None) => (Arc::new(new_server(line, None)), line.weight),
         };
-        servers.push(server);
-        weights.push(weight);
+        new.push((server, weight, index));
     }
+    let mut servers = before.clone();
+    servers.splice(edit.old.clone(), new.iter().map(|(server, ..)| Arc::clone(server)));
     // Rules may lead to a backend that is `disabled`: there is no server to choose then.
-    let offered = servers.iter().filter(|_| !proxy.disabled);
-    // A reload leaves slots and queues with the old generation.
-    let (pool, waiters) = if let Some(old) = old.filter(|_| reload.is_none()) {
+    let offered = new.into_iter().filter(|_| !proxy.disabled);
+    let (pool, waiters) = if let Some(old) = kept {
         let mut pool = lock(&old.pool);
-        let members = offered.zip(indexes).map(|(server, index)| {
-            let index = index.and_then(|index| pool.find(index, |it| it.is(server)));
+        let members = offered.map(|(server, _, index)| {
+            let index = index.and_then(|index| pool.find(index, |it| it.is(&server)));
             let known = index.and_then(|index| pool.member(index)).copied();
-            (known.unwrap_or_else(|| member(server)), Arc::clone(server), index)
+            (known.unwrap_or_else(|| member(&server)), server, index)
         });
         let members: Vec<_> = members.collect();
-        pool.renew(settings, members);
+        pool.renew(settings, edit.old.clone(), members);
         drop(pool);
         old.serve_queue();
         (Arc::clone(&old.pool), Arc::clone(&old.waiters))
     } else {
-        let members = offered.zip(weights).map(|(server, weight)| {
+        let members = offered.map(|(server, weight, _)| {
             let takes = settings.takes_weight(weight, server.config.weight);
             let weight = if takes { weight.min(256) } else { server.config.weight };
-            (Member { weight, ..member(server) }, Arc::clone(server))
+            (Member { weight, ..member(&server) }, server)
         });
         (Arc::new(Mutex::new(Pool::of(settings, members))), Arc::default())
+    };
+    let [server_names, server_ids] = match kept {
+        Some(old) => {
+            [&old.server_names, &old.server_ids].map(|it| it.edited(&edit, &proxy.servers))
+        }
+        None => [Positions::by(|it: &Server| name_key(&it.name)), Positions::by(|it| it.id)],
     };
     let counters = front.map_or_else(new_counters, |old| Arc::clone(&old.front));
     ProxyState {
@@ -362,18 +384,10 @@ fn proxy_state(
         extensions: SharedExtensions::default(),
         table,
         servers,
-        server_indexes: OnceLock::new(),
+        server_names,
+        server_ids,
         config: Arc::clone(proxy),
     }
-}
-
-/// For each new server, the index of the old server with its name.
-fn predecessor_indexes(old: &[Arc<ServerState>], new: &[Arc<Server>]) -> Vec<Option<usize>> {
-    let edit = Edit::between(old, new, |old, new| Arc::ptr_eq(&old.config, new));
-    let indexes: HashMap<&str, usize> =
-        edit.old.clone().map(|index| (&*old[index].config.name, index)).collect();
-    let lines = new.iter().enumerate();
-    lines.map(|(at, line)| edit.origin(at).or_else(|| indexes.get(&*line.name).copied())).collect()
 }
 
 /// Whether both frontends require the same of clients in a TLS handshake. After a command only the client certificate

@@ -10,6 +10,7 @@ pub mod errors;
 pub mod events;
 pub mod failures;
 pub mod health;
+pub(crate) mod index;
 mod listener;
 pub mod log;
 pub(crate) mod outage;
@@ -33,7 +34,7 @@ use balance::select::{Pool, Ticket};
 use balance::stick::Table;
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::{Cookie, HashKey, Host, Port, Server};
-use haproxy_cfg::model::{Config, Proxy};
+use haproxy_cfg::model::{Config, Proxy, SharedList};
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::memory;
@@ -42,6 +43,7 @@ use sample::inputs::{Call, Inputs};
 use sample::{Value, raw, xxh32, xxh64};
 
 use self::control::ControlPlane;
+use self::index::{Positions, Trackers};
 use self::phases::{Features, Phases};
 use self::slot::Waiter;
 use crate::cache::Cache;
@@ -66,17 +68,19 @@ pub struct Generation {
     /// The configuration as loaded, before commands changed it.
     pub loaded_config: Arc<Config>,
     /// In the order of [`Config::proxies`].
-    pub proxies: Vec<Arc<ProxyState>>,
+    pub proxies: SharedList<Arc<ProxyState>>,
     /// Indexes of frontends in `proxies`, by name.
     pub frontends: Arc<HashMap<Arc<str>, usize>>,
     /// Indexes of backends in `proxies`, by name.
     pub backends: Arc<HashMap<Arc<str>, usize>>,
+    /// Indexes in `proxies`, by id.
+    pub(crate) proxy_ids: Arc<Positions<Proxy>>,
     /// Stick tables by name.
-    pub tables: HashMap<Arc<str>, Arc<Table>>,
+    pub tables: Arc<HashMap<Arc<str>, Arc<Table>>>,
     /// `cache` sections by name.
-    pub caches: HashMap<Arc<str>, Arc<Cache>>,
-    /// Servers that track others, as proxy index and server index.
-    pub tracking_servers: Vec<(usize, usize)>,
+    pub caches: Arc<HashMap<Arc<str>, Arc<Cache>>>,
+    /// Servers that track others.
+    pub(crate) trackers: Trackers,
     /// The destinations of backends in `mode tcp`, computed at first use.
     pub(crate) tunnel_ends: OnceLock<HashSet<tunnels::TunnelEnd>>,
     /// The generation that replaced this one when the files were next loaded.
@@ -131,9 +135,20 @@ impl Generation {
         self.proxies.iter().flat_map(|proxy| &proxy.servers)
     }
 
-    /// Whether this same proxy instance is at that index.
-    pub(crate) fn has_proxy_at(&self, index: usize, proxy: &Arc<ProxyState>) -> bool {
-        self.proxies.get(index).is_some_and(|own| Arc::ptr_eq(own, proxy))
+    /// The index in [`Self::proxies`] of the proxy with this id.
+    pub fn proxy_with_id(&self, id: u32) -> Option<usize> {
+        self.proxy_ids.find(&self.config.proxies, id).next()
+    }
+
+    /// The servers that track this one, with their backends, in the order of the configuration.
+    pub fn followers(&self, backend: &str, server: &str) -> Vec<(&ProxyState, &ServerState)> {
+        let named = self.trackers.following(backend, server).into_iter();
+        let mut all: Vec<_> = named
+            .filter_map(|(proxy, name)| Some((proxy, self.proxies[proxy].server_index(name)?)))
+            .collect();
+        all.sort_unstable();
+        let all = all.into_iter().map(|(proxy, index)| (&*self.proxies[proxy], index));
+        all.map(|(proxy, index)| (proxy, &*proxy.servers[index])).collect()
     }
 }
 
@@ -275,9 +290,9 @@ impl Process {
 
     /// Makes this generation the active one, which serves new requests.
     pub fn activate(&self, generation: &Arc<Generation>) {
-        *lock(&self.current.1) = Arc::downgrade(generation);
+        let before = std::mem::replace(&mut *lock(&self.current.1), Arc::downgrade(generation));
         self.current.0.store(generation.id, Ordering::Release);
-        self.logger.use_backends(generation);
+        self.logger.use_backends(generation, before.upgrade().as_deref());
         self.availability_changed();
     }
 
@@ -365,15 +380,22 @@ pub struct ProxyState {
     /// The requests in the pool's queues. Locked after the pool, never before.
     pub waiters: Arc<Mutex<Waiters>>,
     /// In the order of [`Proxy::servers`].
-    pub servers: Vec<Arc<ServerState>>,
-    /// Server indexes by name, built at first use.
-    pub(crate) server_indexes: OnceLock<HashMap<Arc<str>, usize>>,
+    pub servers: SharedList<Arc<ServerState>>,
+    /// Indexes in `servers`, by [`name_key`].
+    pub(crate) server_names: Positions<Server>,
+    /// Indexes in `servers`, by id.
+    pub(crate) server_ids: Positions<Server>,
     /// The phases that its requests go through.
     pub(crate) phases: Phases,
     /// The per-proxy state of optional features.
     pub(crate) extensions: SharedExtensions,
     /// The proxy's own stick table.
     pub table: Option<Arc<Table>>,
+}
+
+/// The key under which a server's name is indexed.
+pub(crate) fn name_key(name: &str) -> u32 {
+    xxh32(name.as_bytes(), 0)
 }
 
 /// The last DNS result for a server.
@@ -433,10 +455,19 @@ impl ProxyState {
     }
 
     /// The index in [`Self::servers`] of the server with this name.
-    pub(crate) fn server_index(&self, name: &str) -> Option<usize> {
-        let all = self.servers.iter().enumerate();
-        let indexes = || all.map(|(index, it)| (Arc::clone(&it.config.name), index)).collect();
-        self.server_indexes.get_or_init(indexes).get(name).copied()
+    pub fn server_index(&self, name: &str) -> Option<usize> {
+        let lines = &self.config.servers;
+        self.server_names.find(lines, name_key(name)).find(|index| *lines[*index].name == *name)
+    }
+
+    /// The index in [`Self::servers`] of the server with this id.
+    pub fn server_with_id(&self, id: u32) -> Option<usize> {
+        self.server_ids.find(&self.config.servers, id).next()
+    }
+
+    /// The lowest id that no server has.
+    pub fn unused_server_id(&self) -> u32 {
+        self.server_ids.first_unused(&self.config.servers)
     }
 
     /// The index of a server in `pool`, which must be this proxy's. `None`: it was removed.

@@ -28,8 +28,8 @@ mod tests;
 
 use std::io;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use balance::health::{Event, Outcome, State, Verdict};
@@ -52,9 +52,16 @@ pub(crate) use self::tasks::follow_tracked;
 /// How often the share of a server in slow start is raised.
 const SLOW_START_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Generations that follow each other within this time are handled together: waking the thread costs as much as a command.
+const COMMAND_BATCH: Duration = Duration::from_millis(5);
+
 /// The thread that runs all checks. Dropping this stops them.
 #[derive(Debug)]
-pub struct Checks(Background<Arc<Generation>>);
+pub struct Checks {
+    thread: Background<()>,
+    /// The newest generation, until the thread takes it. Of several only the last one counts.
+    pending: Arc<Mutex<Option<Arc<Generation>>>>,
+}
 
 impl Checks {
     /// Starts the thread, without any checks yet.
@@ -62,22 +69,25 @@ impl Checks {
     /// # Errors
     /// Out of threads or descriptors.
     pub fn start() -> io::Result<Self> {
-        let work = |mut received: mpsc::UnboundedReceiver<Arc<Generation>>| async move {
+        let pending: Arc<Mutex<Option<Arc<Generation>>>> = Arc::default();
+        let newest = Arc::clone(&pending);
+        let work = |mut woken: mpsc::UnboundedReceiver<()>| async move {
             let mut tasks = CheckTasks::new();
-            while let Some(mut generation) = received.recv().await {
-                // Of several queued generations only the last one counts.
-                while let Ok(later) = received.try_recv() {
-                    generation = later;
-                }
+            while woken.recv().await.is_some() {
+                let Some(generation) = lock(&newest).take() else { continue };
                 tasks.reconcile(&generation.process.newer(&generation).unwrap_or(generation));
+                sleep(COMMAND_BATCH).await;
             }
         };
-        Background::start("health", work).map(Self)
+        Ok(Self { thread: Background::start("health", work)?, pending })
     }
 
     /// Checks the servers of this generation from now on: at once after a reload, otherwise when due.
     pub fn follow(&self, generation: Arc<Generation>) {
-        self.0.send(generation);
+        let skipped = lock(&self.pending).replace(generation);
+        if skipped.is_none() {
+            self.thread.send(());
+        }
     }
 }
 

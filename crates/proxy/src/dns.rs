@@ -37,7 +37,7 @@ use proxy_io::lock::lock;
 use sample::pattern::Net;
 use sample::xxh32;
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::assignment::{Preference, assign_addresses, claims};
@@ -91,7 +91,7 @@ impl ResolvedAddress {
 }
 
 /// A record whose target may have failed to resolve.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Record {
     /// The host that an SRV record names.
     target: String,
@@ -113,6 +113,11 @@ impl Targets {
             Some((format!("{host}."), (server.address()?.ip(), now)))
         });
         Self(known.collect())
+    }
+
+    /// Records that all targets have resolved as before.
+    fn confirm(&mut self, now: Millis) {
+        self.0.values_mut().for_each(|(_, since)| *since = now);
     }
 
     /// Picks an address for each record. A target that fails to resolve keeps its address for as long as `hold` says.
@@ -227,44 +232,61 @@ pub(super) struct Group {
     proxy: Arc<ProxyState>,
     name: String,
     section: Resolvers,
+    /// The servers of `proxy` that have this name.
+    servers: Members,
+    /// What the last round found, if it changed nothing.
+    steady: Option<SteadyState>,
     /// Recent addresses and when they were last returned. `hold obsolete` keeps them for a while.
     seen: Vec<(ResolvedAddress, Instant)>,
     targets: Targets,
 }
 
-/// The groups of all names that a generation resolves at run time.
-pub(super) fn groups(generation: &Arc<Generation>) -> Vec<Group> {
-    let mut all = Vec::new();
-    for proxy in generation.proxies.iter().filter(|proxy| !proxy.config.disabled) {
-        let mut known: BTreeSet<(&str, &str)> = BTreeSet::new();
-        for server in &proxy.servers {
-            if let (Some(section), Host::Name(name, _)) =
-                (&server.config.resolvers, &server.config.address.host)
-            {
-                known.insert((section, name));
-            }
-        }
-        for (section, name) in known {
-            let known = generation.config.resolvers.iter().find(|known| known.name == section);
-            all.extend(known.map(|section| Group {
-                generation: Arc::clone(generation),
-                proxy: Arc::clone(proxy),
-                name: name.to_owned(),
-                section: section.clone(),
-                seen: Vec::new(),
-                targets: Targets::default(),
-            }));
-        }
-    }
-    all
+type Members = Rc<[Arc<ServerState>]>;
+
+/// The address of a server and, if SRV records set it, its weight.
+type Assignment = (Option<SocketAddr>, Option<u32>);
+
+/// Records that the servers already follow. While both stay the same, a round has nothing to do.
+struct SteadyState {
+    records: Rc<[Record]>,
+    assignments: Vec<Assignment>,
+}
+
+/// The servers of a backend whose name this section resolves.
+fn members(proxy: &ProxyState, section: &str, name: &str) -> Members {
+    let is_member = |it: &&Arc<ServerState>| resolved_name(&it.config, section) == Some(name);
+    proxy.servers.iter().filter(is_member).cloned().collect()
+}
+
+/// The `resolvers` sections and names that a backend resolves at run time.
+pub(super) fn names(proxy: &ProxyState) -> BTreeSet<(&str, &str)> {
+    let lines = proxy.config.servers.iter().filter(|_| !proxy.config.disabled);
+    let named = lines.filter_map(|line| {
+        let section = line.resolvers.as_deref()?;
+        Some((section, resolved_name(line, section)?))
+    });
+    named.collect()
+}
+
+/// The groups of all [`names`] of a backend.
+pub(super) fn groups(generation: &Arc<Generation>, backend: &str) -> Vec<Group> {
+    let Some(proxy) = generation.backend(backend) else { return Vec::new() };
+    let group = |(section, name): (&str, &str)| {
+        Some(Group {
+            generation: Arc::clone(generation),
+            proxy: Arc::clone(proxy),
+            name: name.to_owned(),
+            section: generation.config.resolvers.iter().find(|it| it.name == section)?.clone(),
+            servers: members(proxy, section, name),
+            steady: None,
+            seen: Vec::new(),
+            targets: Targets::default(),
+        })
+    };
+    names(proxy).into_iter().filter_map(group).collect()
 }
 
 impl Group {
-    /// The name of the group's backend.
-    pub(super) fn backend(&self) -> Arc<str> {
-        Arc::clone(&self.proxy.config.name)
-    }
-
     /// The DNS name to resolve.
     pub(super) fn name(&self) -> &str {
         &self.name
@@ -276,17 +298,56 @@ impl Group {
     }
 
     /// The servers with this name in the active generation.
-    fn servers(&mut self) -> Vec<Arc<ServerState>> {
+    fn servers(&mut self) -> Members {
         if let Some(generation) = self.generation.process.newer(&self.generation) {
-            if let Some(proxy) = generation.backend(&self.proxy.config.name) {
+            let proxy = generation.backend(&self.proxy.config.name);
+            if let Some(proxy) = proxy.filter(|it| !Arc::ptr_eq(it, &self.proxy)) {
                 self.proxy = Arc::clone(proxy);
+                let servers = members(proxy, &self.section.name, &self.name);
+                if !servers.iter().map(Arc::as_ptr).eq(self.servers.iter().map(Arc::as_ptr)) {
+                    (self.servers, self.steady) = (servers, None);
+                }
             }
             self.generation = generation;
         }
-        let is_mine = |server: &&Arc<ServerState>| {
-            resolved_name(&server.config, &self.section.name) == Some(&self.name)
+        Rc::clone(&self.servers)
+    }
+
+    /// What each server has now.
+    fn assignments(&self) -> Vec<Assignment> {
+        let pool = is_srv_name(&self.name).then(|| lock(&self.proxy.pool));
+        let mut next = 0;
+        let assignment = |server: &Arc<ServerState>| {
+            let weight = pool.as_ref().and_then(|pool| {
+                // The servers of a template are adjacent.
+                let is_next = pool.who(next).is_some_and(|it| Arc::ptr_eq(it, server));
+                let index = if is_next { next } else { self.proxy.pool_index(pool, server)? };
+                next = index + 1;
+                Some(pool.member(index)?.weight)
+            });
+            (server.address(), weight)
         };
-        self.proxy.servers.iter().filter(is_mine).cloned().collect()
+        self.servers.iter().map(assignment).collect()
+    }
+
+    /// Makes the servers follow the records of a round.
+    fn apply_records(&mut self, records: Rc<[Record]>, now: Millis) {
+        let before = self.assignments();
+        if self.steady.as_ref().is_some_and(|it| it.records == records && it.assignments == before)
+        {
+            self.targets.confirm(now);
+            let now = Instant::now();
+            return self.seen.iter_mut().for_each(|(_, last)| *last = now);
+        }
+        let servers = Rc::clone(&self.servers);
+        let nets = servers.first().map_or(&[][..], |it| &it.config.prefer_nets);
+        let answers = self.targets.locate(records.to_vec(), nets, &self.section.hold, now);
+        let answers = self.add_held_addresses(answers, Instant::now());
+        self.assign(&servers, &answers);
+        // An address that is only held expires without any change of the records.
+        let holds_none = answers.len() == records.len() && records.iter().all(|it| it.ips.is_ok());
+        self.steady = (holds_none && self.assignments() == before)
+            .then_some(SteadyState { records, assignments: before });
     }
 
     /// Resolves the name periodically. `changed` is notified when there is a new generation.
@@ -308,10 +369,15 @@ impl Group {
         // The configuration in which the last round left all servers without an address.
         let mut lost_in: Option<u64> = None;
         let are_lost = |all: &[Arc<ServerState>]| all.iter().all(|it| it.address().is_none());
+        let mut asked_for = self.servers();
+        let mut families = Families::of(&asked_for, &self.section);
         loop {
-            let families = Families::of(&self.servers(), &self.section);
-            let Round { records: answers, due } = lookup.next(families, known).await;
-            known = Some(due);
+            if !Rc::ptr_eq(&self.servers(), &asked_for) {
+                asked_for = Rc::clone(&self.servers);
+                families = Families::of(&asked_for, &self.section);
+            }
+            let Round { records: answers, ended, due } = lookup.next(families, known).await;
+            known = Some(ended);
             let servers = self.servers();
             // A reload may have corrected the section meanwhile: another task takes over.
             if !self.generation.config.resolvers.contains(&self.section) {
@@ -326,11 +392,7 @@ impl Group {
             match answers {
                 Ok(records) => {
                     last_valid = clock::tick();
-                    let nets = servers.first().map_or(&[][..], |it| &it.config.prefer_nets);
-                    let answers =
-                        self.targets.locate(records, nets, &self.section.hold, last_valid);
-                    let answers = self.add_held_addresses(answers, Instant::now());
-                    self.assign(&servers, &answers);
+                    self.apply_records(records, last_valid);
                 }
                 Err(resolve_error)
                     if clock::tick() - last_valid
@@ -338,6 +400,7 @@ impl Group {
                 {
                     // `hold obsolete` must not bring the addresses back with the next response.
                     self.seen.clear();
+                    self.steady = None;
                     servers.iter().for_each(|server| {
                         self.clear_address(server, resolve_error.text(), resolve_error.is_denial());
                     });
@@ -360,7 +423,7 @@ impl Group {
             let at = SocketAddr::new(old.ip, old.service.map_or(0, |(port, _)| port));
             answers.iter().any(|it| it.is_same_machine(old.host.as_deref(), at))
         };
-        self.seen.retain(|(answer, last)| !fresh(answer) && now.duration_since(*last) < hold);
+        self.seen.retain(|(answer, last)| now.duration_since(*last) < hold && !fresh(answer));
         let all =
             answers.iter().chain(self.seen.iter().map(|(answer, _)| answer)).cloned().collect();
         self.seen.extend(answers.into_iter().map(|answer| (answer, now)));
@@ -485,16 +548,11 @@ impl Group {
 
     /// Waits until the next query is due or the group's servers differ from `known`, since new ones need an address
     /// now. While a server may have moved, waits only until the last response is older than `hold valid`.
-    pub(super) async fn wait_for_next_round(
-        &mut self,
-        due: Instant,
-        known: &[Arc<ServerState>],
-        changed: &Notify,
-    ) {
+    async fn wait_for_next_round(&mut self, due: Instant, known: &Members, changed: &Notify) {
         let mut next_poll = Instant::now() + POLL_INTERVAL;
         loop {
             let is_time = timeout_at(due.min(next_poll), changed.notified()).await.is_err();
-            if !self.servers().iter().map(Arc::as_ptr).eq(known.iter().map(Arc::as_ptr)) {
+            if !Rc::ptr_eq(&self.servers(), known) {
                 return;
             }
             if is_time {
@@ -539,49 +597,43 @@ impl NameQuery {
                 others.retain(|ip| !found.contains(ip));
                 found.extend(others);
             }
+            // Name servers rotate their records, which is no change.
+            found.sort_unstable();
             let record = |ip| Record { target: String::new(), ips: Ok(vec![ip]), service: None };
             return Ok(found.into_iter().map(record).collect());
         }
         let resolver = &self.source.resolver;
         let found = resolver.query(&self.name, RecordType::SRV).await?;
         let services = found.answers.iter().filter_map(|record| match &record.data {
-            RData::SRV(service) => Some(service),
+            RData::SRV(service) => Some((name_key(&service.target), service)),
             _ => None,
         });
+        let mut services: Vec<_> = services.collect();
+        services.sort_by(|(a, one), (b, other)| (a, one.port).cmp(&(b, other.port)));
         // A record that comes twice is one server.
-        let mut known = BTreeSet::new();
-        let services = services.filter(|service| known.insert((&service.target, service.port)));
-        let services: Vec<_> = services.collect();
-        let has_weights = services.iter().any(|service| service.weight > 0);
-        let mut all = Vec::with_capacity(services.len());
-        for some in services.chunks(MAX_CONCURRENT_TARGETS) {
-            let mut lookups = JoinSet::new();
-            for service in some {
-                // Weight 0 disables a target, unless all have it: then there are no weights.
-                let weight = if has_weights { u32::from(service.weight).div_ceil(256) } else { 1 };
-                let additional = additional_addresses(&found.additionals, &service.target, order);
-                let service = (service.port, weight, service.target.to_ascii());
-                let resolver = Rc::clone(resolver);
-                let (others, max_wait) = (Rc::clone(&self.others), self.timeout);
-                let is_silent = self.unanswered.contains(&service.2);
-                lookups.spawn_local(async move {
-                    let (port, weight, target) = service;
-                    let ips = match additional.is_empty() {
-                        false => Ok(additional),
-                        true if is_silent => Err(ResolveError::Timeout),
-                        true => match addresses(&resolver, order, &target).await {
-                            Err(why) => {
-                                query_others(&others, max_wait, order, &target).await.ok_or(why)
-                            }
-                            found => found,
-                        },
-                    };
-                    // Sort, so that a host gets the same address whatever the response order, IPv4 first.
-                    let ips = ips.map(|ips| BTreeSet::from_iter(ips).into_iter().collect());
-                    Record { target, ips, service: Some((port, weight)) }
-                });
+        services.dedup_by(|(a, one), (b, other)| a == b && one.port == other.port);
+        let has_weights = services.iter().any(|(_, service)| service.weight > 0);
+        let additionals = additional_addresses(&found.additionals, order);
+        let (mut all, mut lookups) = (Vec::with_capacity(services.len()), JoinSet::new());
+        for (key, service) in services {
+            // Weight 0 disables a target, unless all have it: then there are no weights.
+            let weight = if has_weights { u32::from(service.weight).div_ceil(256) } else { 1 };
+            let target = service.target.to_ascii();
+            let from = &additionals[additionals.partition_point(|(host, _)| *host < key)..];
+            let ips: Vec<_> =
+                from.iter().take_while(|(host, _)| *host == key).map(|(_, ip)| *ip).collect();
+            if ips.is_empty() && !self.unanswered.contains(&target) {
+                if lookups.len() >= MAX_CONCURRENT_TARGETS {
+                    store_addresses(&mut all, lookups.join_next().await);
+                }
+                let (index, lookup) = (all.len(), self.look_up_target(target.clone()));
+                lookups.spawn_local(async move { (index, lookup.await) });
             }
-            all.extend(lookups.join_all().await);
+            let ips = if ips.is_empty() { Err(ResolveError::Timeout) } else { Ok(ips) };
+            all.push(Record { target, ips, service: Some((service.port, weight)) });
+        }
+        while !lookups.is_empty() {
+            store_addresses(&mut all, lookups.join_next().await);
         }
         match all.iter().find_map(|record| record.ips.as_ref().err().copied()) {
             // Without any address the result is an error: another name server may know more, and the previous result is
@@ -592,6 +644,40 @@ impl NameQuery {
             _ => Ok(all),
         }
     }
+
+    /// The addresses of an SRV target. They are sorted, IPv4 first, so that a host gets the same one whatever the order
+    /// of the response.
+    fn look_up_target(&self, target: String) -> impl Future<Output = Addresses> + use<> {
+        let (resolver, others) = (Rc::clone(&self.source.resolver), Rc::clone(&self.others));
+        let (order, max_wait) = (self.families.order, self.timeout);
+        async move {
+            let mut ips = match addresses(&resolver, order, &target).await {
+                Err(why) => query_others(&others, max_wait, order, &target).await.ok_or(why)?,
+                Ok(found) => found,
+            };
+            ips.sort_unstable();
+            Ok(ips)
+        }
+    }
+}
+
+type Addresses = Result<Vec<IpAddr>, ResolveError>;
+
+/// Stores the result of [`NameQuery::look_up_target`] in the record at its index.
+fn store_addresses(records: &mut [Record], done: Option<Result<(usize, Addresses), JoinError>>) {
+    if let Some(Ok((index, ips))) = done {
+        records[index].ips = ips;
+    }
+}
+
+/// A name in its wire format and in lower case, for comparing many.
+fn name_key(name: &Name) -> Vec<u8> {
+    let mut key = Vec::with_capacity(name.len());
+    for label in name {
+        key.push(label.len() as u8);
+        key.extend(label.iter().map(u8::to_ascii_lowercase));
+    }
+    key
 }
 
 /// The name server that has an SRV record need not know its host: Consul knows no other domains.
@@ -613,16 +699,17 @@ async fn query_others(
         .ok()
 }
 
-/// The addresses of a host in the additional section, which save a query. HAProxy takes the first one regardless of
-/// preference, and name servers put IPv4 first.
-fn additional_addresses(
-    additionals: &[rr::Record],
-    host: &Name,
-    order: FamilyOrder,
-) -> Vec<IpAddr> {
-    let records = additionals.iter().filter(|record| record.name == *host);
-    let addresses = records.filter_map(|record| record.data.ip_addr());
-    addresses.filter(|ip| !ip.is_unspecified() && order.contains(&ip.is_ipv4())).collect()
+/// The addresses in the additional section, which save queries, each after the [`name_key`] of its host, sorted. HAProxy
+/// takes a host's first one regardless of preference, and name servers put IPv4 first.
+fn additional_addresses(additionals: &[rr::Record], order: FamilyOrder) -> Vec<(Vec<u8>, IpAddr)> {
+    let is_wanted = |ip: &IpAddr| !ip.is_unspecified() && order.contains(&ip.is_ipv4());
+    let address = |record: &rr::Record| {
+        record.data.ip_addr().filter(is_wanted).map(|ip| (name_key(&record.name), ip))
+    };
+    let mut all: Vec<_> = additionals.iter().filter_map(address).collect();
+    all.sort_unstable();
+    all.dedup();
+    all
 }
 
 /// The addresses of the preferred family, or of the other one if it has none.

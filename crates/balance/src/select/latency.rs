@@ -14,7 +14,7 @@ const SHARE: u64 = 8;
 /// After so long without a request, and so many requests to the others, a server is tried again.
 const RETRY: (Duration, u64) = (Duration::from_secs(5), 20);
 
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Latency {
     /// Microseconds; `None`: it has never answered.
     usual: Option<u64>,

@@ -17,6 +17,7 @@ mod turns;
 mod types;
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 pub use types::{
@@ -44,6 +45,8 @@ pub struct Pool<T = ()> {
     group: Vec<usize>,
     /// The group in the order in which its servers are chosen, if the algorithm has one.
     order: BTreeSet<Rank>,
+    /// No server of the group has a free slot. `false`: unknown.
+    is_full: bool,
     /// Sum of the weights in the group.
     total: u32,
     /// Servers that could get new requests: active ones and backups.
@@ -133,6 +136,7 @@ impl<T> Pool<T> {
             queues: Queues::default(),
             group: Vec::new(),
             order: BTreeSet::new(),
+            is_full: false,
             total: 0,
             usable: [0; 2],
             map: Map::default(),
@@ -148,38 +152,56 @@ impl<T> Pool<T> {
         pool
     }
 
-    /// Other settings and servers. Each server comes with its place until now, if it had one: its slots
-    /// and who waits for it stay. Who waited for one that is gone waits for any. Call [`Self::next`]
-    /// afterwards.
+    /// Replaces the settings, and the servers in `range`. Each new server comes with its previous index in that range, if
+    /// it had one: it keeps its slots and its queue. Requests that waited for a removed server wait for any. Call
+    /// [`Self::next`] afterwards.
     pub fn renew(
         &mut self,
         settings: Settings,
+        range: Range<usize>,
         servers: impl IntoIterator<Item = (Member, T, Option<usize>)>,
     ) {
-        self.settings = settings;
-        let mut old: Vec<_> = std::mem::take(&mut self.servers).into_iter().map(Some).collect();
-        let mut places = vec![None; old.len()];
-        for (place, (member, who, before)) in servers.into_iter().enumerate() {
-            let known = before.and_then(|before| {
-                let known = old.get_mut(before)?.take()?;
-                places[before] = Some(place);
-                Some(known)
-            });
-            self.servers.push(match known {
-                Some(known) => {
-                    let has_risen = member.weight > known.member.weight;
-                    let mut it = Server { member, who, ..known };
-                    if has_risen {
-                        it.limit_wait(self.position);
-                    }
-                    it
-                }
-                None => Server::new(member, who),
-            });
+        let range = range.start.min(self.servers.len())..range.end.min(self.servers.len());
+        // Servers are added and deleted in maintenance, which leaves the selection among the others as it is.
+        let mut affects_selection = std::mem::replace(&mut self.settings, settings) != settings;
+        let (mut new, mut places) = (Vec::new(), vec![None; range.len()]);
+        for (place, (member, who, before)) in (range.start..).zip(servers) {
+            let Some(before) = before.filter(|before| range.contains(before)) else {
+                affects_selection |= member.is_usable();
+                new.push(Server::new(member, who));
+                continue;
+            };
+            places[before - range.start] = Some(place);
+            let known = &self.servers[before];
+            affects_selection |= member != known.member || place != before;
+            let mut it = Server { member, who, ..*known };
+            if member.weight > known.member.weight {
+                it.limit_wait(self.position);
+            }
+            new.push(it);
         }
-        self.queues.rearrange(&places);
-        self.served = self.servers.iter().map(|it| it.served).sum();
-        self.regroup();
+        let end = range.start + new.len();
+        for (old, place) in self.servers.splice(range.clone(), new).zip(&places) {
+            if place.is_none() {
+                self.served -= old.served;
+                affects_selection |= old.is_usable();
+                if !old.used {
+                    self.ring.forget(old.member.id);
+                }
+            }
+        }
+        let shifted = |old: usize| old.checked_sub(range.end).map_or(old, |after| end + after);
+        self.queues.rearrange(|old| match range.contains(&old) {
+            true => places[old - range.start],
+            false => Some(shifted(old)),
+        });
+        if affects_selection {
+            self.regroup();
+        } else if end != range.end && self.group.last().is_some_and(|last| *last >= range.end) {
+            self.group.iter_mut().for_each(|server| *server = shifted(*server));
+            self.renumber_order(end, shifted);
+            self.renumber_tables(shifted);
+        }
         self.hash_again();
     }
 
@@ -258,7 +280,10 @@ impl<T> Pool<T> {
             self.served -= 1;
             self.touch(server);
         }
-        self.next_at(server, now).or_else(|| self.next(now))
+        self.next_at(server, now).or_else(|| {
+            self.is_full = false;
+            self.next(now)
+        })
     }
 
     /// The next waiter for whom there is a slot, and the server. To be called until there is none
@@ -267,19 +292,34 @@ impl<T> Pool<T> {
         if self.queues.is_empty() {
             return None;
         }
-        if self.queues.len(Line::Backend) > 0 {
-            return (0..self.servers.len()).find_map(|server| self.next_at(server, now));
-        }
-        // Most servers are waited for by nobody.
+        let free = if self.queues.len(Line::Backend) > 0 { self.first_free() } else { None };
+        // The lowest index goes first. Servers outside the group serve only their own queues.
         let mut from = 0;
-        while let Some(server) = self.queues.waited_for(from) {
+        let is_earlier = |server: &usize| free.is_none_or(|free| *server < free);
+        while let Some(server) = self.queues.waited_for(from).filter(is_earlier) {
             let next = self.next_at(server, now);
             if next.is_some() {
                 return next;
             }
             from = server + 1;
         }
-        None
+        self.next_at(free?, now)
+    }
+
+    /// The first server of the group that has a free slot. While requests queue there usually is none.
+    fn first_free(&mut self) -> Option<usize> {
+        if self.is_full {
+            return None;
+        }
+        let free = self.group.iter().copied().find(|&server| self.has_free_slot(server));
+        // With `minconn`, each new request may raise a limit.
+        self.is_full = free.is_none()
+            && self.group.iter().all(|&server| self.servers[server].member.minconn == 0);
+        free
+    }
+
+    fn has_free_slot(&self, server: usize) -> bool {
+        self.limit(server).is_none_or(|limit| self.served(server) < limit)
     }
 
     /// A waiter has gone. `false`: it did not wait any more, so that it has a slot to give back.
@@ -360,6 +400,7 @@ impl<T> Pool<T> {
     pub fn set_maxconn(&mut self, server: usize, maxconn: u32) {
         if let Some(it) = self.servers.get_mut(server) {
             it.member.maxconn = maxconn;
+            self.is_full = false;
         }
     }
 
@@ -440,7 +481,7 @@ impl<T> Pool<T> {
         server.map_or(self.dequeued, |server| self.servers.get(server).map_or(0, |it| it.dequeued))
     }
 
-    /// Servers that get new requests now.
+    /// Servers that get new requests now, in ascending order.
     pub fn in_use(&self) -> &[usize] {
         &self.group
     }
@@ -498,7 +539,7 @@ impl<T> Pool<T> {
     /// The next waiter for this server, who takes a slot.
     fn next_at(&mut self, server: usize, now: Time) -> Option<(Ticket, usize)> {
         let it = self.servers.get(server)?;
-        if self.queues.is_empty() || self.limit(server).is_some_and(|limit| it.served >= limit) {
+        if self.queues.is_empty() || !self.has_free_slot(server) {
             return None;
         }
         let (ticket, line) = self.queues.next(server, it.used)?;
@@ -514,6 +555,7 @@ impl<T> Pool<T> {
     /// One server changes. As long as two active servers are left the others stay where they are: thousands may go and
     /// come within a moment.
     fn change(&mut self, server: usize, change: impl FnOnce(&mut Server<T>)) {
+        self.is_full = false;
         let is_static = self.is_static();
         let it = &mut self.servers[server];
         let facts = |it: &Server<T>| {
@@ -526,13 +568,16 @@ impl<T> Pool<T> {
         if weight > weight_before {
             it.limit_wait(self.position);
         }
+        if !was_usable && !is_usable {
+            return;
+        }
         let active_before = self.usable[0];
         let usable = &mut self.usable[usize::from(it.member.backup)];
         *usable = *usable + usize::from(is_usable) - usize::from(was_usable);
         if active_before.min(self.usable[0]) < 2 {
             return self.regroup();
         }
-        if it.member.backup || !was_usable && !is_usable {
+        if it.member.backup {
             return;
         }
         it.set_used(is_usable, self.position);
@@ -553,6 +598,7 @@ impl<T> Pool<T> {
 
     /// Finds out who gets new requests, after a change.
     fn regroup(&mut self) {
+        self.is_full = false;
         let usable = |backup: bool| {
             let servers = self.servers.iter().enumerate();
             let mine = servers.filter(move |(_, it)| it.member.backup == backup);

@@ -109,15 +109,14 @@ impl Queues {
     }
 
     /// Servers have other places now; without one they are gone, and who waited for them waits for any.
-    pub(super) fn rearrange(&mut self, places: &[Option<usize>]) {
-        let moved = |(old, new): (usize, &Option<usize>)| *new != Some(old);
-        if self.is_empty() || !places.iter().enumerate().any(moved) {
+    pub(super) fn rearrange(&mut self, place_of: impl Fn(usize) -> Option<usize>) {
+        if self.waited_for(0).is_none() {
             return;
         }
         self.lines.clear();
         for waiter in self.waiters.values_mut() {
             if let Line::Server(old) = waiter.line {
-                let new = places.get(old).copied().flatten();
+                let new = place_of(old);
                 waiter.line = new.map_or(Line::Backend, Line::Server);
             }
             self.lines.entry(waiter.line).or_default().insert(waiter.place);

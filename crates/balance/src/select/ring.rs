@@ -92,6 +92,11 @@ impl Ring {
         self.shares = shares;
     }
 
+    /// Forgets a server that has no points.
+    pub(super) fn forget(&mut self, id: u32) {
+        self.shares.remove(&id);
+    }
+
     /// Gives a server its points. This takes time for the difference, not for the whole ring.
     fn set(&mut self, id: u32, share: Share) {
         let before = self.shares.insert(id, share).unwrap_or_default();
@@ -140,6 +145,12 @@ impl<T> Pool<T> {
         if self.has_ring() {
             self.lay_out(Some(server));
         }
+    }
+
+    /// Updates the map and the ring after servers have moved.
+    pub(super) fn renumber_tables(&mut self, place_of: impl Fn(usize) -> usize) {
+        self.map.places.iter_mut().for_each(|place| *place = place_of(*place as usize) as u32);
+        self.ring.shares.values_mut().for_each(|share| share.place = place_of(share.place));
     }
 
     fn has_ring(&self) -> bool {

@@ -249,7 +249,7 @@ fn a_higher_weight_counts_at_once() {
     let by_order: fn(&mut Pool) = |pool| pool.set_weight(2, 256);
     let by_reload: fn(&mut Pool) = |pool| {
         let member = Member { weight: 256, ..Member::default() };
-        pool.renew(by(Algorithm::RoundRobin), (0..3).map(|place| (member, (), Some(place))));
+        pool.renew(by(Algorithm::RoundRobin), 0..3, (0..3).map(|place| (member, (), Some(place))));
     };
     for raise in [by_order, by_reload] {
         let mut pool = pool(by(Algorithm::RoundRobin), &[256, 256, 1]);
@@ -688,7 +688,7 @@ fn slots_and_waiters_go_with_their_servers() {
         panic!("its server is full")
     };
     let servers = [(3, Some(2)), (2, Some(1)), (4, None)];
-    pool.renew(by(Algorithm::RoundRobin), servers.map(|(id, old)| (member(id), id, old)));
+    pool.renew(by(Algorithm::RoundRobin), 0..3, servers.map(|(id, old)| (member(id), id, old)));
     assert_eq!([0, 1, 2].map(|place| pool.served(place)), [1, 1, 0]);
     assert_eq!(
         [1, 2, 3].map(|id| pool.find(id as usize - 1, |who| *who == id)),
@@ -708,8 +708,61 @@ fn a_ring_that_follows_other_servers_is_like_a_new_one() {
         members.remove(3);
         members.push(Member { id, weight: 3, ..Member::default() });
         (members[0].key, members[1].weight) = (Some(id), id % 3);
-        pool.renew(settings, members.iter().map(|member| (*member, (), None)));
+        pool.renew(settings, 0..members.len(), members.iter().map(|member| (*member, (), None)));
         let new = Pool::new(settings, members.clone());
         assert_eq!(format!("{:?}", pool.ring), format!("{:?}", new.ring));
+    }
+}
+
+/// One pool is told only of the server that comes or goes, the other rebuilds its selection each time.
+#[test]
+fn adding_and_deleting_single_servers_selects_like_a_rebuilt_pool() {
+    use Algorithm::{First, Hash, LeastConnections, Random, RoundRobin, StaticRoundRobin};
+    let ring = HashType { consistent: true, ..HashType::default() };
+    let all = [RoundRobin, StaticRoundRobin, LeastConnections, First, Random(2), Hash].map(by);
+    for settings in all.into_iter().chain([Settings { hash: ring, ..by(Hash) }]) {
+        let mut pools = [(); 2].map(|()| pool(settings, &[1, 2, 3, 1, 2, 3]));
+        let mut taken = Vec::new();
+        for step in 0..3000 {
+            let number = crate::hash::avalanche(step);
+            let count = pools[0].servers.len();
+            let (action, at) = (number % 13, number as usize / 13 % count);
+            let is_idle = !taken.contains(&at) && !pools[0].servers[at].is_usable();
+            let freed = (action >= 9 && !taken.is_empty()).then(|| taken.remove(at % taken.len()));
+            let results = pools.each_mut().map(|pool| {
+                let mut given = Vec::new();
+                match action {
+                    0 if count < 12 => {
+                        let (id, usable) = (step + 10, Usable::No);
+                        let member = Member { id, usable, maxconn: 2, ..Member::default() };
+                        pool.renew(settings, count..count, [(member, (), None)]);
+                    }
+                    1 if is_idle && count > 3 => pool.renew(settings, at..at + 1, []),
+                    2 => drop(pool.set_usable(at, Usable::No)),
+                    3 => drop(pool.set_usable(at, Usable::Yes)),
+                    4 => pool.set_maxconn(at, 1 + step % 2),
+                    5..=8 => {
+                        let (hash, server) = (Some(number), (action == 5).then_some(at));
+                        let wish = SelectionCriteria { hash, server, ..Default::default() };
+                        if let Assignment::Server(server) = pool.assign(&wish, START) {
+                            given.push(server);
+                        }
+                    }
+                    _ => {
+                        given.extend(freed.and_then(|it| pool.give_back(it, START)).map(|it| it.1))
+                    }
+                }
+                given.extend(std::iter::from_fn(|| pool.next(START)).map(|(_, server)| server));
+                let mut servers = 0..pool.servers.len();
+                assert!(servers.all(|it| pool.next_at(it, START).is_none()), "a slot is unused");
+                given
+            });
+            assert_eq!(results[0], results[1], "{settings:?} {step}");
+            if pools[0].servers.len() < count {
+                taken.iter_mut().filter(|it| **it > at).for_each(|it| *it -= 1);
+            }
+            taken.extend(&results[0]);
+            pools[1].regroup();
+        }
     }
 }

@@ -94,6 +94,13 @@ impl<T> Pool<T> {
         }
     }
 
+    /// Updates the order after the servers from `first` on have all moved by the same distance.
+    pub(super) fn renumber_order(&mut self, first: usize, place_of: impl Fn(usize) -> usize) {
+        let moved = |rank: Rank| Rank { server: place_of(rank.server), ..rank };
+        self.order = std::mem::take(&mut self.order).into_iter().map(moved).collect();
+        self.servers[first..].iter_mut().for_each(|it| it.rank = it.rank.map(moved));
+    }
+
     fn has_order(&self) -> bool {
         use Algorithm::{First, Hash, LeastConnections, RoundRobin};
         let algorithm = self.settings.algorithm;

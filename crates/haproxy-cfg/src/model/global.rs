@@ -95,7 +95,7 @@ pub struct Global {
     /// `stats maxconn`
     pub api_clients: Option<u32>,
     /// `server-state-file`, resolved against `server-state-base`, and its content if it was readable.
-    pub server_state: Option<(PathBuf, Option<String>)>,
+    pub server_state: Option<(PathBuf, Option<Arc<str>>)>,
     /// `hard-stop-after`
     pub hard_stop_after: Option<Duration>,
     /// `acme.scheduler off`: certificates are ordered only on an operator's command.

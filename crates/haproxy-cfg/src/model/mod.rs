@@ -12,6 +12,7 @@
 //! | rule actions | `action` |
 //! | agents of `filter spoe` | `spoe` |
 //! | `fcgi-app` | `fcgi` |
+//! | the lists of proxies and servers | `list` |
 //! | logs | `log` |
 //! | stick tables and rules | `stick` |
 //! | `userlist`, `resolvers`, `peers`, `http-errors`, `mailers`, … | `section` |
@@ -22,6 +23,7 @@ pub mod bind;
 pub mod check;
 pub mod fcgi;
 pub mod global;
+pub mod list;
 pub mod log;
 pub mod proxy;
 pub mod section;
@@ -37,6 +39,7 @@ use findings::source::Span;
 use sample::Condition;
 
 pub use global::Global;
+pub use list::SharedList;
 pub use proxy::Proxy;
 pub use variables::Variables;
 
@@ -62,13 +65,13 @@ impl When {
     }
 }
 
-/// A whole configuration.
+/// A whole configuration. Each runtime command clones it, so the parts that can be large are shared.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
     /// All `global` sections together.
     pub global: Global,
     /// Frontends, backends and listens, in the order of the file.
-    pub proxies: Vec<Arc<Proxy>>,
+    pub proxies: SharedList<Arc<Proxy>>,
     /// `userlist`
     pub users: Vec<Arc<sample::users::UserList>>,
     /// `resolvers`
@@ -85,9 +88,9 @@ pub struct Config {
     /// belong to their order.
     pub acme_nodes: Vec<std::net::SocketAddr>,
     /// The certificates that are issued through ACME.
-    pub managed: Vec<Arc<acme::AcmeCertificate>>,
+    pub managed: SharedList<Arc<acme::AcmeCertificate>>,
     /// Maps other paths by which lines name an ACME certificate to that certificate's file.
-    pub other_paths: std::collections::BTreeMap<std::path::PathBuf, std::path::PathBuf>,
+    pub other_paths: Arc<std::collections::BTreeMap<std::path::PathBuf, std::path::PathBuf>>,
     /// `ca-file` and `crl-file` of `default-server`.
     pub default_files: server::DefaultFiles,
     /// `mailers`
@@ -99,23 +102,23 @@ pub struct Config {
     /// `log-forward`
     pub forwards: Vec<section::LogForward>,
     /// Lists of patterns and maps that conditions and expressions use, for the runtime API.
-    pub lists: Vec<Arc<sample::pattern::Reference>>,
+    pub lists: Arc<[Arc<sample::pattern::Reference>]>,
     /// The line that first uses each list, where known.
-    pub list_spans: Vec<findings::source::Span>,
+    pub list_spans: Arc<[Span]>,
     /// The keys of `jwt_verify`, for scripts.
     pub public_keys: sample::PublicKeys,
     /// The source text, for reporting the location of a rule.
-    pub sources: findings::source::SourceMap,
+    pub sources: Arc<findings::source::SourceMap>,
     /// The environment, as changed by the program and by `setenv` and related keywords.
-    pub environment: Variables,
+    pub environment: Arc<Variables>,
     /// Whether something needs the capability `CAP_NET_ADMIN` while the proxy runs.
     pub needs_net_admin: bool,
     /// The variables that expressions refer to.
-    pub named_variables: HashSet<sample::variables::Name>,
+    pub named_variables: Arc<HashSet<sample::variables::Name>>,
     /// The inputs that any expression reads.
     pub needs: sample::Needs,
     /// The backends and servers that expressions refer to. These servers cannot be deleted at run time.
-    pub named_servers: BTreeSet<(Name, Name)>,
+    pub named_servers: Arc<BTreeSet<(Name, Name)>>,
 }
 
 impl Config {

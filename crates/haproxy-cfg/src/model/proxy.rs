@@ -13,7 +13,7 @@ use super::fcgi::Application;
 use super::server::Server;
 use super::spoe::Engine;
 use super::stick::{StickKind, StickRule, StickTable};
-use super::{Name, ProxyIndex, When, log, server};
+use super::{Name, ProxyIndex, SharedList, When, log, server};
 pub use crate::balancing::{Balance, HashKey};
 use crate::value::Choice;
 
@@ -106,7 +106,7 @@ pub struct Proxy {
     /// `hash-preserve-affinity`
     pub affinity: balance::select::Affinity,
     /// `server` lines, and expanded `server-template` lines.
-    pub servers: Vec<Arc<Server>>,
+    pub servers: SharedList<Arc<Server>>,
     /// `use-server` rules.
     pub use_server: Vec<(ServerChoice, When)>,
     /// `cookie`
@@ -423,7 +423,7 @@ pub enum ServerState {
     /// `server-state-file` of `global`.
     Global,
     /// The backend's own file, with its content if it was readable.
-    Local(Option<String>),
+    Local(Option<Arc<str>>),
 }
 
 /// The `option …` settings.

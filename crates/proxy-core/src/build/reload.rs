@@ -7,7 +7,7 @@
 //! | counters | kept by name | `build` |
 //! | health and DNS results | kept by backend, name, address and check; checked again at once | `server` |
 //! | changes by the runtime API or Lua, agent verdicts | reset, unless a state file supplies them | `build`, the control plane's `reload::finish` |
-//! | stick tables | kept only with `peers` | `keeps_table` |
+//! | stick tables | kept only with `peers` | `kept_tables` |
 //! | running requests, queues, `maxconn` slots | finish in the old generation | `build`, `state::draining` |
 //!
 //! The control plane's `reload::changes` lists what a reload would reset.
@@ -15,6 +15,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
@@ -119,26 +120,28 @@ fn keep_resolution(new: &mut ServerState, old: &ServerState) -> Option<u32> {
     weight
 }
 
-/// Whether a `peers` section shares the stick table of this name, as `proxy` or `section/table`. A section that is
+/// The names of the stick tables that a `peers` section shares, as `proxy` or `section/table`. A section that is
 /// disabled, or does not name this node, shares nothing.
-pub fn keeps_table(config: &Config, name: &str) -> bool {
-    config.peers.iter().filter(|section| section.is_active()).any(|section| {
-        let is_own = name.split_once('/').is_some_and(|(it, _)| it == section.name);
-        let mut owners = config.proxies.iter().filter(|proxy| *proxy.name == *name);
-        is_own
-            || owners.any(|proxy| {
-                proxy.stick_table.as_ref().and_then(|it| it.peers.as_ref()) == Some(&section.name)
-            })
-    })
+pub fn kept_tables(config: &Config) -> HashSet<Arc<str>> {
+    let mut names = HashSet::new();
+    for section in config.peers.iter().filter(|section| section.is_active()) {
+        let own = section.tables.iter().map(|(name, _)| format!("{}/{name}", section.name).into());
+        let owners = config.proxies.iter().filter(|proxy| {
+            proxy.stick_table.as_ref().and_then(|it| it.peers.as_ref()) == Some(&section.name)
+        });
+        names.extend(own.chain(owners.map(|proxy| Arc::clone(&proxy.name))));
+    }
+    names
 }
 
 /// Gives tracking servers the state of those that they track, before the generation serves. No event is reported.
 pub(crate) fn sync_tracking_servers(generation: &Generation) {
+    let tracks = |server: &&Arc<ServerState>| server.config.track.is_some();
+    let tracking: Vec<_> = generation.servers().filter(tracks).collect();
     // Each round reaches one more link of a chain.
-    for _ in 0..generation.tracking_servers.len() {
+    for _ in 0..tracking.len() {
         let mut has_changed = false;
-        for &(proxy, index) in &generation.tracking_servers {
-            let server = &generation.proxies[proxy].servers[index];
+        for server in &tracking {
             let Some(view) = tracked_view(generation, server) else { continue };
             let mut health = lock(&server.health);
             has_changed |= !health.handle(Event::Tracked(view), time()).is_empty();
@@ -148,7 +151,7 @@ pub(crate) fn sync_tracking_servers(generation: &Generation) {
             break;
         }
     }
-    for proxy in generation.tracking_servers.chunk_by(|a, b| a.0 == b.0) {
-        sync_pool(&generation.proxies[proxy[0].0]);
+    for proxy in generation.proxies.iter().filter(|it| it.servers.iter().any(|it| tracks(&it))) {
+        sync_pool(proxy);
     }
 }

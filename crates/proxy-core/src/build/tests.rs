@@ -8,6 +8,7 @@ use haproxy_cfg::{Memory, Options};
 use proxy_io::timer::Cancellation as _;
 
 use super::*;
+use crate::state::ServerState;
 
 fn generation(text: &str, before: Option<&Generation>) -> Generation {
     generation_of(Memory::new().with("h.cfg", text), before)
@@ -101,7 +102,7 @@ fn the_index_of_backends_is_shared_while_it_is_unchanged() {
 fn the_bytes_of_a_removed_frontend_stay_in_the_total() {
     let stays = "frontend a\n bind :80\n";
     let before = generation(&format!("{stays}frontend b\n bind :81\n"), None);
-    for proxy in &*before.proxies {
+    for proxy in &before.proxies {
         proxy.front.bytes_out.store(5, std::sync::atomic::Ordering::Relaxed);
     }
     let after = before.next((*generation(stays, None).config).clone(), Cause::Reload, None);
@@ -210,4 +211,72 @@ fn a_backend_that_is_enabled_has_the_weights_of_the_state_file() {
             Assignment::Server(1)
         );
     }
+}
+
+/// The generation after a command has edited the servers of the proxy at `index`.
+fn edited(
+    before: &Generation,
+    index: usize,
+    edit: impl FnOnce(&mut SharedList<Arc<Server>>),
+) -> Generation {
+    let mut config = (*before.config).clone();
+    edit(&mut Arc::make_mut(&mut config.proxies[index]).servers);
+    before.next(config, Cause::Command, None)
+}
+
+#[test]
+fn a_command_replaces_only_the_backend_and_server_that_it_concerns() {
+    let backend = |number| format!("backend b{number}\n server-template s 2 192.0.2.1:80\n");
+    let before = generation(&(0..300).map(backend).collect::<Vec<_>>().concat(), None);
+    let after = edited(&before, 123, |servers| Arc::make_mut(&mut servers[1]).check.port = Some(7));
+    for (one, other) in [(&before, &after), (&after, &before)] {
+        let parts: Vec<_> = one.parts_not_in(Some(other)).collect();
+        let [(proxy, servers)] = &parts[..] else { panic!("{} proxies differ", parts.len()) };
+        assert_eq!((&*proxy.config.name, &*servers[0].config.name), ("b123", "s2"));
+        assert_eq!(servers.len(), 1);
+    }
+    let (head, tail) = after.proxies.shared_ends(&before.proxies);
+    assert!(head + tail >= 300 - 64);
+    assert_eq!(after.proxy_with_id(124), Some(123));
+}
+
+#[test]
+fn the_indexes_of_servers_follow_commands() {
+    let text =
+        "backend x\n server-template s 80 192.0.2.1:80\nbackend y\n server t 192.0.2.2:80 check\n";
+    let (mut now, mut random) = (generation(text, None), fastrand::Rng::with_seed(1));
+    for step in 0..300 {
+        let id = now.proxies[0].unused_server_id();
+        now = edited(&now, 0, |servers| match (random.u8(..3), random.usize(..servers.len())) {
+            (0, index) => drop(servers.remove(index)),
+            (1, index) => Arc::make_mut(&mut servers[index]).check.port = Some(7),
+            _ => {
+                let track = (step % 2 == 0).then(|| ("y".into(), "t".into()));
+                let name = format!("n{step}").into();
+                servers.push(Arc::new(Server { id, name, track, ..Server::default() }));
+            }
+        });
+        let (proxy, lines) = (&now.proxies[0], &now.config.proxies[0].servers);
+        for (index, line) in lines.iter().enumerate() {
+            assert_eq!(proxy.server_index(&line.name), Some(index));
+            assert_eq!(proxy.server_with_id(line.id), Some(index));
+            assert!(Arc::ptr_eq(&lock(&proxy.pool).who(index).unwrap().config, line));
+        }
+        let unused = (1..1000).find(|id| lines.iter().all(|it| it.id != *id));
+        assert_eq!(Some(proxy.unused_server_id()), unused);
+        let tracking = lines.iter().filter(|it| it.track.is_some()).map(|it| it.id);
+        assert!(now.followers("y", "t").iter().map(|(_, it)| it.config.id).eq(tracking));
+    }
+}
+
+#[test]
+fn backends_that_name_the_same_error_file_share_it() {
+    let text = "defaults\n mode http\nbackend x\n errorfile 503 e\nbackend y\n errorfile 502 e\n";
+    let files = Memory::new().with("h.cfg", text).with("e", "HTTP/1.1 503 No\r\n\r\n");
+    let config = generation_of(files, None).config;
+    let [one, other] = [0, 1].map(|index| match &config.proxies[index].errors[0].1.content {
+        haproxy_cfg::model::action::Content::Raw(response) => response,
+        other => panic!("{other:?}"),
+    });
+    assert!(Arc::ptr_eq(one, other));
 }

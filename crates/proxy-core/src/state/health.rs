@@ -108,7 +108,7 @@ pub fn with_tracked<'a>(
         let (backend, tracked) = generation.tracked_server(server)?;
         (!backend.config.disabled).then_some(tracked)
     });
-    chain.take(generation.tracking_servers.len() + 1)
+    chain.take(generation.trackers.len() + 1)
 }
 
 /// `observe layer7`: records the status of a server's response, or its failure.
@@ -277,16 +277,10 @@ pub fn handle_event(
         generation.process.availability_changed();
     }
     // Tracking servers are updated in reverse order of declaration.
-    for &(other, follower) in generation.tracking_servers.iter().rev() {
-        let other = &generation.proxies[other];
-        let follower = &other.servers[follower];
-        let tracked = follower.config.track.as_ref();
-        if tracked.is_some_and(|(backend, name)| {
-            *backend == proxy.config.name && *name == server.config.name
-        }) {
-            let why = EventContext { silent: why.silent, ..EventContext::default() };
-            handle_event(generation, other, follower, Event::Tracked(view), &why);
-        }
+    let followers = generation.followers(&proxy.config.name, &server.config.name);
+    for (other, follower) in followers.into_iter().rev() {
+        let why = EventContext { silent: why.silent, ..EventContext::default() };
+        handle_event(generation, other, follower, Event::Tracked(view), &why);
     }
     changes
 }
@@ -389,14 +383,15 @@ pub fn sync_pool(proxy: &ProxyState) {
     proxy.serve_queue();
 }
 
-/// Starts and ends outages for a new generation, which can change them without any server event.
-pub fn sync_outages(generation: &Generation, proxy: &ProxyState) {
+/// Starts and ends outages for a new generation, which can change them without any server event. `new` are the
+/// servers of the proxy that the previous generation did not have.
+pub fn sync_outages(generation: &Generation, proxy: &ProxyState, new: &[&Arc<ServerState>]) {
     if proxy.servers.is_empty() {
         return;
     }
     let now = Time::from_millis(clock::tick());
     // Read and set under the lock, so that a concurrent event wins.
-    for server in &proxy.servers {
+    for server in new {
         let health = lock(&server.health);
         if health.state() == State::Stopped || health.is_maintained() {
             server.checks.outages.start(now);
@@ -405,11 +400,7 @@ pub fn sync_outages(generation: &Generation, proxy: &ProxyState) {
         }
     }
     // HAProxy would see such a server fail again after a reload.
-    sync_backend_outage(
-        generation,
-        proxy,
-        proxy.servers.iter().any(|server| has_failed(generation, server)),
-    );
+    sync_backend_outage(generation, proxy, new.iter().any(|server| has_failed(generation, server)));
 }
 
 /// Whether a server is down after a check or agent has run, and not only because of a file.

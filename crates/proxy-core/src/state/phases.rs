@@ -75,8 +75,17 @@ pub(crate) struct Features {
 
 impl Features {
     pub(crate) fn of(config: &Config) -> Self {
+        Self::with_agents(config, config.proxies.iter().any(|proxy| !proxy.engines.is_empty()))
+    }
+
+    /// The features after a command, which cannot add or remove agents.
+    pub(crate) fn amended(self, config: &Config) -> Self {
+        Self::with_agents(config, self.has_agents)
+    }
+
+    fn with_agents(config: &Config, has_agents: bool) -> Self {
         Self {
-            has_agents: config.proxies.iter().any(|proxy| !proxy.engines.is_empty()),
+            has_agents,
             reads_bodies: config.needs.intersects(Needs::BODY | Needs::MAY_CHANGE),
             has_acme: !config.managed.is_empty() || !config.acme_nodes.is_empty(),
         }

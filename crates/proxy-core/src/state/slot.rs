@@ -217,7 +217,7 @@ impl Slot {
         let pool = lock(&self.back.pool);
         let (index, in_use) =
             (pool.find(self.indexed_server.0, |it| it.is(&self.indexed_server.1)), pool.in_use());
-        !in_use.is_empty() && index.is_none_or(|index| !in_use.contains(&index))
+        !in_use.is_empty() && index.is_none_or(|index| in_use.binary_search(&index).is_err())
     }
 
     /// The server and its index in the backend.

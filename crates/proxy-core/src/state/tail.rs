@@ -163,7 +163,7 @@ impl Filter {
 fn condition(text: &str, generation: &Generation) -> Result<Condition, String> {
     let config = &generation.config;
     let mut compiler =
-        Compiler::new(&NoFiles, config.users.clone()).with_lists(config.lists.clone());
+        Compiler::new(&NoFiles, config.users.clone()).with_lists(config.lists.to_vec());
     let words: Vec<&str> = text.split_ascii_whitespace().collect();
     let condition = compiler.condition(&words).map_err(|error| {
         let help = error.help.map_or(String::new(), |help| format!(" ({help})"));

@@ -58,8 +58,10 @@ impl Subject {
     fn switch_generation(&mut self, is_same: fn(&ServerState, &ServerState) -> bool) -> bool {
         let Some(generation) = self.generation.process.newer(&self.generation) else { return true };
         let proxy = generation.backend(&self.proxy.config.name).cloned();
-        let same = |it: &&Arc<ServerState>| is_same(&self.server, it);
-        let server = proxy.as_ref().and_then(|proxy| proxy.servers.iter().find(same)).cloned();
+        let named = |proxy: &Arc<ProxyState>| {
+            proxy.servers.get(proxy.server_index(&self.server.config.name)?).cloned()
+        };
+        let server = proxy.as_ref().and_then(named).filter(|it| is_same(&self.server, it));
         let (Some(proxy), Some(server)) = (proxy, server) else { return false };
         (self.generation, self.proxy, self.server) = (generation, proxy, server);
         true

@@ -1,7 +1,7 @@
 //! One task for each health check, agent check and DNS name. A new generation stops obsolete tasks and starts new ones;
 //! the others are unaffected.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use balance::health::Event;
 use haproxy_cfg::model::section::Resolvers;
 use proxy_core::state::health::{EventContext, handle_event, sync_outages, tracked_view};
-use proxy_core::state::{Generation, ServerState};
+use proxy_core::state::{Generation, ProxyState, ServerState};
 use proxy_io::lock::lock;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until};
 use super::external::ChildReaper;
 use super::subject::Subject;
 use super::{run_agent_checks, run_checks, run_slow_start, schedule, wait_for_check};
-use crate::dns::{self, Group};
+use crate::dns;
 
 /// After a reload all checks and agent queries start within this time, or one each millisecond if there are more.
 const RELOAD_SPREAD: Duration = Duration::from_millis(250);
@@ -37,6 +37,16 @@ enum TaskKey {
     Name(Arc<str>, String, String),
     /// `slowstart`
     SlowStart,
+}
+
+impl TaskKey {
+    /// The agent check and the health check of a server, as far as it has them.
+    fn checks(proxy: &ProxyState, server: &ServerState) -> impl Iterator<Item = Self> + use<> {
+        let (backend, config) = (&proxy.config.name, &server.config);
+        let key = |kind: fn(_, _) -> Self| kind(Arc::clone(backend), Arc::clone(&config.name));
+        let agent = config.check.agent.is_some().then(|| key(Self::Agent));
+        agent.into_iter().chain(config.check.enabled.then(|| key(Self::Check)))
+    }
 }
 
 /// The settings that a task was started with.
@@ -74,15 +84,17 @@ impl TaskSettings {
     }
 }
 
+type Tasks = HashMap<TaskKey, (TaskSettings, JoinHandle<()>)>;
+
 /// The tasks of the health check thread.
 pub(super) struct CheckTasks {
     reaper: Rc<ChildReaper>,
-    tasks: HashMap<TaskKey, (TaskSettings, JoinHandle<()>)>,
-    /// Wakes the DNS tasks, which survive a change of generation and may have other servers then.
-    changed: Rc<Notify>,
+    tasks: Tasks,
+    /// Wakes the DNS tasks of a backend, which survive a change of generation and may have other servers then.
+    dns_changes: HashMap<Arc<str>, Rc<Notify>>,
     lookups: Rc<dns::Lookups>,
-    /// [`Generation::loaded_id`] of the last configuration.
-    loaded: Option<u64>,
+    /// The generation that the tasks match.
+    generation: Option<Arc<Generation>>,
 }
 
 impl CheckTasks {
@@ -90,79 +102,116 @@ impl CheckTasks {
         Self {
             reaper: Rc::new(ChildReaper::spawn()),
             tasks: HashMap::new(),
-            changed: Rc::default(),
+            dns_changes: HashMap::new(),
             lookups: Rc::default(),
-            loaded: None,
+            generation: None,
         }
     }
 
-    /// Starts and stops tasks to match a generation.
+    /// Starts and stops tasks to match a generation. Only the servers that differ from the last one are visited.
     pub(super) fn reconcile(&mut self, generation: &Arc<Generation>) {
-        follow_tracked(generation);
-        let mut kept = HashMap::with_capacity(self.tasks.len());
-        let mut old = std::mem::take(&mut self.tasks);
-        let mut new_checks: Vec<(TaskKey, Subject)> = Vec::new();
-        let mut has_slow_start = false;
-        let mut keep = |key: &TaskKey, settings: TaskSettings| {
-            let task = old.remove(key).filter(|(was, task)| {
-                let stays = was.is_compatible(&settings) && !task.is_finished();
-                if !stays {
-                    task.abort();
-                }
-                stays
-            });
-            let is_new = task.is_none();
-            if let Some((_, task)) = task {
-                kept.insert(key.clone(), (settings, task));
+        let before = self.generation.replace(Arc::clone(generation));
+        let before = before.as_deref();
+        let is_command = before.is_some_and(|it| it.loaded_id == generation.loaded_id);
+        follow_tracked(generation, before);
+        let mut old = Tasks::new();
+        // The backends in which a server with `resolvers` differs.
+        let mut resolving = BTreeSet::new();
+        let has_resolvers = |server: &&Arc<ServerState>| server.config.resolvers.is_some();
+        let gone = before.into_iter().flat_map(|it| it.parts_not_in(Some(&**generation)));
+        for (proxy, servers) in gone {
+            for key in servers.iter().flat_map(|server| TaskKey::checks(proxy, server)) {
+                old.extend(self.tasks.remove_entry(&key));
             }
-            is_new
-        };
-        for proxy in generation.proxies.iter().filter(|proxy| !proxy.config.disabled) {
-            sync_outages(generation, proxy);
-            for server in &proxy.servers {
-                let config = &server.config;
-                let names = || (Arc::clone(&proxy.config.name), Arc::clone(&config.name));
-                for (wanted, key) in [
-                    (config.check.agent.is_some(), TaskKey::Agent as fn(_, _) -> _),
-                    (config.check.enabled, TaskKey::Check),
-                ] {
-                    if wanted {
-                        let (backend, name) = names();
-                        let key = key(backend, name);
-                        if keep(&key, TaskSettings::of(&key, server)) {
-                            new_checks.push((key, Subject::new(generation, proxy, server)));
-                        }
+            if servers.iter().any(has_resolvers) {
+                resolving.insert(&proxy.config.name);
+            }
+        }
+        if !is_command {
+            old.extend(self.tasks.remove_entry(&TaskKey::SlowStart));
+        }
+        let (mut new_checks, mut has_slow_start) = (Vec::new(), false);
+        let new = generation.parts_not_in(before).filter(|(proxy, _)| !proxy.config.disabled);
+        for (proxy, servers) in new {
+            sync_outages(generation, proxy, &servers);
+            for server in &servers {
+                for key in TaskKey::checks(proxy, server) {
+                    if !self.keep(&mut old, &key, TaskSettings::of(&key, server)) {
+                        new_checks.push((key, Subject::new(generation, proxy, server)));
                     }
                 }
-                has_slow_start |= config.slow_start.is_some();
+                has_slow_start |= server.config.slow_start.is_some();
+            }
+            if servers.iter().any(has_resolvers) {
+                resolving.insert(&proxy.config.name);
             }
         }
-        let groups = dns::groups(generation);
-        let groups = groups.into_iter().filter_map(|group| {
-            let section = group.section().name.clone();
-            let key = TaskKey::Name(group.backend(), group.name().to_owned(), section);
-            let settings = TaskSettings::Resolvers(Box::new(group.section().clone()));
-            keep(&key, settings.clone()).then_some((key, settings, group))
-        });
-        let groups: Vec<(TaskKey, TaskSettings, Group)> = groups.collect();
-        let has_slow_start = has_slow_start && keep(&TaskKey::SlowStart, TaskSettings::Nothing);
-        old.into_values().for_each(|(_, task)| task.abort());
-        self.tasks = kept;
-        self.changed.notify_waiters();
-        self.lookups.forget_unused();
-        for (key, settings, group) in groups {
-            let following = group.follow(Rc::clone(&self.lookups), Rc::clone(&self.changed));
-            self.tasks.insert(key, (settings, spawn_local(following)));
-        }
-        if has_slow_start {
+        if has_slow_start
+            && !self.tasks.contains_key(&TaskKey::SlowStart)
+            && !self.keep(&mut old, &TaskKey::SlowStart, TaskSettings::Nothing)
+        {
             let task = spawn_local(run_slow_start(Arc::clone(generation)));
             self.tasks.insert(TaskKey::SlowStart, (TaskSettings::Nothing, task));
         }
-        self.start_checks(generation, new_checks);
+        old.into_values().for_each(|(_, task)| task.abort());
+        if !is_command || !resolving.is_empty() {
+            self.lookups.forget_unused();
+        }
+        for backend in resolving {
+            self.reconcile_names(generation, before, backend);
+        }
+        self.start_checks(generation, new_checks, before.map(|it| it.loaded_id));
     }
 
-    /// Starts checks, spread over their intervals, or promptly after a reload.
-    fn start_checks(&mut self, generation: &Generation, new_checks: Vec<(TaskKey, Subject)>) {
+    /// Starts and stops the DNS tasks of a backend.
+    fn reconcile_names(
+        &mut self,
+        generation: &Arc<Generation>,
+        before: Option<&Generation>,
+        backend: &Arc<str>,
+    ) {
+        let key = |section: &str, name: &str| {
+            TaskKey::Name(Arc::clone(backend), name.to_owned(), section.to_owned())
+        };
+        let names =
+            before.and_then(|it| it.backend(backend)).into_iter().flat_map(|it| dns::names(it));
+        let mut old: Tasks = names
+            .filter_map(|(section, name)| self.tasks.remove_entry(&key(section, name)))
+            .collect();
+        let changed = self.dns_changes.remove(backend).unwrap_or_default();
+        changed.notify_waiters();
+        for group in dns::groups(generation, backend) {
+            self.dns_changes.insert(Arc::clone(backend), Rc::clone(&changed));
+            let key = key(&group.section().name, group.name());
+            let settings = TaskSettings::Resolvers(Box::new(group.section().clone()));
+            if !self.keep(&mut old, &key, settings.clone()) {
+                let following = group.follow(Rc::clone(&self.lookups), Rc::clone(&changed));
+                self.tasks.insert(key, (settings, spawn_local(following)));
+            }
+        }
+        old.into_values().for_each(|(_, task)| task.abort());
+    }
+
+    /// Takes a task back from `old` if it can continue with these settings, and returns whether it did.
+    fn keep(&mut self, old: &mut Tasks, key: &TaskKey, settings: TaskSettings) -> bool {
+        let Some((was, task)) = old.remove(key) else { return false };
+        let stays = was.is_compatible(&settings) && !task.is_finished();
+        if stays {
+            self.tasks.insert(key.clone(), (settings, task));
+        } else {
+            task.abort();
+        }
+        stays
+    }
+
+    /// Starts checks: spread over their intervals at the start, promptly after a reload, and at once for an added
+    /// server. `loaded` is the [`Generation::loaded_id`] of the previous generation.
+    fn start_checks(
+        &mut self,
+        generation: &Generation,
+        new_checks: Vec<(TaskKey, Subject)>,
+        loaded: Option<u64>,
+    ) {
         let interval = |(key, subject): &(TaskKey, Subject)| match key {
             TaskKey::Agent(..) => subject.server.config.check.agent.as_ref().map(|it| it.interval),
             _ => {
@@ -173,11 +222,13 @@ impl CheckTasks {
         };
         let intervals: Vec<_> =
             new_checks.iter().map(|it| interval(it).unwrap_or_default()).collect();
-        let waits =
-            schedule::initial_delays(&intervals, generation.config.global.max_spread_checks);
+        let max_spread = match loaded == Some(generation.loaded_id) {
+            true => Some(Duration::ZERO),
+            false => generation.config.global.max_spread_checks,
+        };
+        let waits = schedule::initial_delays(&intervals, max_spread);
         let now = Instant::now();
-        let is_reload =
-            self.loaded.replace(generation.loaded_id).is_some_and(|it| it != generation.loaded_id);
+        let is_reload = loaded.is_some_and(|it| it != generation.loaded_id);
         let soon = RELOAD_SPREAD.max(Duration::from_millis(intervals.len() as u64));
         let soon = generation
             .config
@@ -221,15 +272,15 @@ impl CheckTasks {
     }
 }
 
-/// Gives servers with `track` the state of the tracked server.
-pub(crate) fn follow_tracked(generation: &Generation) {
-    for &(proxy, server) in &generation.tracking_servers {
-        let proxy = &generation.proxies[proxy];
-        let server = &proxy.servers[server];
-        let Some(view) = tracked_view(generation, server) else { continue };
-        // Only the configuration can have changed the state. Like `disabled` itself, maintenance inherited from it
-        // raises no alert.
-        let why = EventContext { silent: view.is_maintained(), ..EventContext::default() };
-        handle_event(generation, proxy, server, Event::Tracked(view), &why);
+/// Gives servers with `track` the state of the tracked server, except those that were there `before`.
+pub(crate) fn follow_tracked(generation: &Generation, before: Option<&Generation>) {
+    for (proxy, servers) in generation.parts_not_in(before) {
+        for server in servers {
+            let Some(view) = tracked_view(generation, server) else { continue };
+            // Only the configuration can have changed the state. Like `disabled` itself, maintenance inherited from it
+            // raises no alert.
+            let why = EventContext { silent: view.is_maintained(), ..EventContext::default() };
+            handle_event(generation, proxy, server, Event::Tracked(view), &why);
+        }
     }
 }

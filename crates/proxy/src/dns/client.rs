@@ -23,8 +23,8 @@ use tokio::time::{sleep, timeout};
 
 use super::ResolveError;
 use super::permits::{ConnectionPermits, MAX_CONNECTIONS};
-use super::ports::{Ports, connected, is_shortage};
-use super::query_socket::QuerySocket;
+use super::ports::{Ports, is_shortage};
+use super::query_socket::{NewestSocket, PortOwner, QuerySocket, Socket};
 use super::tls_client::TlsClient;
 
 /// The smallest UDP payload size that is advertised. Every network carries it.
@@ -44,7 +44,9 @@ pub(super) struct Client {
     /// `None`: the name server uses TCP only.
     by_udp: Option<SocketAddr>,
     ports: std::sync::Mutex<Ports>,
-    shares_sockets: bool,
+    newest: std::sync::Mutex<NewestSocket>,
+    /// See [`Self::for_one_off_lookups`].
+    is_one_off: bool,
     by_tcp: NameServerConfig,
     /// If set, all queries use TLS.
     by_tls: Option<TlsClient>,
@@ -80,7 +82,8 @@ impl Client {
                 .transpose()?,
             by_udp: (!line.over_tcp).then_some(address),
             ports: std::sync::Mutex::new(Ports::new()),
-            shares_sockets: false,
+            newest: std::sync::Mutex::default(),
+            is_one_off: false,
             by_tcp: server,
             context,
             connections: Default::default(),
@@ -91,9 +94,9 @@ impl Client {
         })
     }
 
-    /// Shares UDP sockets with other queries, for one-off lookups: see [`super::query_socket`].
-    pub(super) fn with_shared_sockets(self) -> Self {
-        Self { shares_sockets: true, ..self }
+    /// Shares UDP sockets with the other such clients of its thread, and remembers no ports.
+    pub(super) fn for_one_off_lookups(self) -> Self {
+        Self { is_one_off: true, ..self }
     }
 
     /// Returns a response with records of this type for the name, following CNAMEs.
@@ -109,11 +112,13 @@ impl Client {
                 return Err(classify_rcode(response.response_code));
             }
             let real = canonical_name(&response, &name).clone();
-            response.answers.retain(|record| record.record_type() == kind && record.name == real);
+            response
+                .answers
+                .retain(|record| record.record_type() == kind && is_same_name(&record.name, &real));
             if !response.answers.is_empty() {
                 return Ok(response);
             }
-            if real == name {
+            if is_same_name(&real, &name) {
                 return Err(ResolveError::NoRecord);
             }
             name = real;
@@ -130,8 +135,7 @@ impl Client {
         question.metadata.recursion_desired = true;
         question.add_query(query).set_edns(edns);
         if let Some(tls_client) = &self.by_tls {
-            return tls_client
-                .query(&question, self.tries, self.try_timeout)
+            return Box::pin(tls_client.query(&question, self.tries, self.try_timeout))
                 .await
                 .map_err(|it| classify_io_error(&it));
         }
@@ -197,25 +201,36 @@ impl Client {
     /// parallel. That happens within the first try, because some callers wait no longer.
     async fn query_udp(&self, to: SocketAddr, question: &Message) -> io::Result<Option<Message>> {
         let name = question.queries[0].name();
-        let is_kept = lock(&self.ports).has_port(name);
-        let socket = match self.shares_sockets {
-            true => QuerySocket::shared(to, self.payload, question.id)?,
-            false => QuerySocket::dedicated(lock(&self.ports).open(name, to)?, question.id)?,
+        let open = || {
+            let mut ports = lock(&self.ports);
+            let owner = PortOwner { name: name.clone(), is_reused: ports.has_port(name) };
+            Ok((ports.open(name, to)?, owner))
         };
+        let socket = match self.is_one_off {
+            true => QuerySocket::one_off(to, self.payload, question.id)?,
+            false => lock(&self.newest).join_periodic(self.payload, question.id, open)?,
+        };
+        let first = Arc::downgrade(&socket.socket);
         let second = async {
             sleep(self.try_timeout / 2).await;
-            lock(&self.ports).forget(name);
-            if !is_kept {
-                return None;
-            }
-            let other =
-                connected(0, to).and_then(|it| QuerySocket::dedicated(it, question.id)).ok()?;
+            let first = first.upgrade()?;
+            self.forget_port(&first);
+            first.owner.as_ref().filter(|owner| owner.is_reused)?;
+            let other = QuerySocket::dedicated(to, self.payload, question.id).ok()?;
             Box::pin(self.query_from(other, question)).await.ok()
         };
         tokio::select! {
             biased;
             response = self.query_from(socket, question) => response,
             Some(response) = second => Ok(response),
+        }
+    }
+
+    /// Makes later queries use another port than this socket, if its port is remembered.
+    fn forget_port(&self, socket: &Socket) {
+        if let Some(owner) = &socket.owner {
+            socket.retire();
+            lock(&self.ports).forget(&owner.name);
         }
     }
 
@@ -226,18 +241,15 @@ impl Client {
         mut socket: QuerySocket,
         question: &Message,
     ) -> io::Result<Option<Message>> {
-        let name = question.queries[0].name();
+        let shared = Arc::clone(&socket.socket);
         // A forger may have found the port, or a balancer may have tied it to a name server that fails or lacks the name.
-        let forget_port = || lock(&self.ports).forget(name);
+        let forget_port = || self.forget_port(&shared);
         let bytes = question.to_vec().map_err(io::Error::other)?;
-        // Some name servers exceed the advertised payload size.
-        let mut buffer = vec![0; self.payload.max(4096).into()];
         let mut last = Err(ErrorKind::TimedOut.into());
         for tried in 1..=self.tries {
             socket.send(&bytes).await?;
             let received =
-                timeout(self.try_timeout, receive(&mut socket, &mut buffer, question, forget_port))
-                    .await;
+                timeout(self.try_timeout, receive(&mut socket, question, forget_port)).await;
             let message = received.as_ref().ok().and_then(Option::as_ref);
             let code = message.map(|it| it.response_code);
             // Most names have no IPv6 address.
@@ -273,6 +285,12 @@ pub(super) fn parse_fqdn(name: &str) -> Option<Name> {
     Some(name)
 }
 
+/// Whether two fully qualified names are equal. The library's `==` orders them, which takes several times as long.
+fn is_same_name(one: &Name, other: &Name) -> bool {
+    one.iter().len() == other.iter().len()
+        && one.iter().zip(other).all(|(one, other)| one.eq_ignore_ascii_case(other))
+}
+
 async fn query_over(
     connection: Connection,
     question: &Message,
@@ -306,7 +324,7 @@ pub(super) async fn hedged<T, F: Future<Output = Option<T>>>(
 fn canonical_name<'a>(response: &'a Message, name: &'a Name) -> &'a Name {
     let next = |name: &&'a Name| {
         response.answers.iter().find_map(|record| match &record.data {
-            RData::CNAME(alias) if record.name == **name => Some(&alias.0),
+            RData::CNAME(alias) if is_same_name(&record.name, name) => Some(&alias.0),
             _ => None,
         })
     };
@@ -317,23 +335,23 @@ fn canonical_name<'a>(response: &'a Message, name: &'a Name) -> &'a Name {
 /// Waits for the response to this query; `None`: it cannot be parsed. `stray` is called for any other datagram.
 async fn receive(
     socket: &mut QuerySocket,
-    buffer: &mut [u8],
     question: &Message,
     stray: impl Fn(),
 ) -> Option<Message> {
     loop {
         // An error means a closed port. The name server may be back for the next try.
-        let Ok(length) = socket.recv(buffer).await else { return std::future::pending().await };
-        if !buffer[..length].starts_with(&question.id.to_be_bytes()) {
+        let Ok(datagram) = socket.recv().await else { return std::future::pending().await };
+        if !datagram.starts_with(&question.id.to_be_bytes()) {
             stray();
             continue;
         }
-        let response = probe::dns::decode(&buffer[..length])?;
+        let response = probe::dns::decode(&datagram)?;
         // An error response need not repeat the question section.
         let is_bare = response.queries.is_empty() && response.answers.is_empty();
-        if response.message_type == MessageType::Response
-            && (response.queries == question.queries || is_bare)
-        {
+        let asked = &question.queries[0];
+        let is_repeated = matches!(&response.queries[..], [it] if is_same_name(it.name(), asked.name())
+            && (it.query_type(), it.query_class()) == (asked.query_type(), asked.query_class()));
+        if response.message_type == MessageType::Response && (is_repeated || is_bare) {
             return Some(response);
         }
         stray();

@@ -23,6 +23,11 @@ use super::{Families, NameQuery, Record, ResolveError, first_response};
 /// The minimum time between two queries for a name.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Rounds start at this many instants per interval, so that queries share sockets and wake-ups.
+const SLOTS: u32 = 16;
+/// So many names share a slot before the next one is used: a larger burst may overflow a name server's socket.
+const NAMES_PER_SLOT: usize = 64;
+
 /// The names that are resolved periodically, by section and name.
 #[derive(Default)]
 pub(crate) struct Lookups(RefCell<HashMap<(String, String), Rc<Lookup>>>);
@@ -45,7 +50,8 @@ impl Lookups {
             None => Upstream::all(process, section)?,
         };
         let (name, section) = (name.to_owned(), section.clone());
-        let new = Rc::new(Lookup { name, section, sources, last: Default::default() });
+        let slot = (all.len() / NAMES_PER_SLOT) as u32 % SLOTS;
+        let new = Rc::new(Lookup { name, section, sources, slot, last: Default::default() });
         all.insert(key, Rc::clone(&new));
         Ok(new)
     }
@@ -61,6 +67,8 @@ pub(super) struct Lookup {
     name: String,
     section: Resolvers,
     sources: Vec<Upstream>,
+    /// The second round comes this many slots early, which spreads names that start together.
+    slot: u32,
     /// Indexed by the preferred family, then by whether both are wanted. The querying task holds the lock.
     last: [[Mutex<LastRound>; 2]; 2],
 }
@@ -78,7 +86,9 @@ pub(super) struct Upstream {
 /// The result of querying all name servers once.
 #[derive(Clone)]
 pub(super) struct Round {
-    pub(super) records: Result<Vec<Record>, ResolveError>,
+    pub(super) records: Result<Rc<[Record]>, ResolveError>,
+    /// When the round ended, which identifies it.
+    pub(super) ended: Instant,
     /// When the next round is due.
     pub(super) due: Instant,
 }
@@ -97,16 +107,20 @@ impl Upstream {
 }
 
 impl Lookup {
-    /// Returns a round that the caller has not seen: another backend's, or a new one. `known` is the [`Round::due`] of
+    /// Returns a round that the caller has not seen: another backend's, or a new one. `known` is the [`Round::ended`] of
     /// the caller's last round.
     pub(super) async fn next(&self, families: Families, known: Option<Instant>) -> Round {
         let interval = self.section.interval.max(MIN_INTERVAL);
-        // A first round must end after this call: a reload may be made because the name has moved.
-        let min_due = Instant::now() + if known.is_none() { interval } else { Duration::ZERO };
+        let called = Instant::now();
         let mut guard =
             self.last[usize::from(families.order[0])][usize::from(families.both)].lock().await;
         let (last, silent) = &mut *guard;
-        if let Some(round) = last.as_ref().filter(|it| it.due > min_due && Some(it.due) != known) {
+        let is_new = |round: &&Round| match known {
+            Some(known) => round.ended != known && round.due > called,
+            // A first round must end after this call: a reload may be made because the name has moved.
+            None => round.ended > called,
+        };
+        if let Some(round) = last.as_ref().filter(is_new) {
             return round.clone();
         }
         let before = last.as_ref().and_then(|it| it.records.as_deref().ok()).unwrap_or_default();
@@ -137,8 +151,10 @@ impl Lookup {
         let records = answers.as_deref().unwrap_or_default();
         let pause = self.section.timeout.max(MIN_INTERVAL);
         silent.watch(records, &self.sources, families.order, pause);
-        let due = Instant::now() + interval;
-        last.insert(Round { records: answers, due }).clone()
+        let (ended, start) = (Instant::now(), Instant::from_std(proxy_io::clock::start()));
+        let advance = if last.is_none() { interval / SLOTS * self.slot } else { Duration::ZERO };
+        let due = start + nearest_slot(ended + interval.saturating_sub(advance) - start, interval);
+        last.insert(Round { records: answers.map(Rc::from), ended, due }).clone()
     }
 
     /// The error that would cost an SRV target the address it had `before`, in a round of this `age`. Also `None` if
@@ -192,9 +208,20 @@ impl Lookup {
     }
 }
 
+/// Rounds a time to the nearest of the [`SLOTS`] of an interval.
+fn nearest_slot(time: Duration, interval: Duration) -> Duration {
+    let slot = interval / SLOTS;
+    let later = time + slot / 2;
+    later.saturating_sub(Duration::from_nanos((later.as_nanos() % slot.as_nanos()) as u64))
+}
+
 /// Whether a host lacks an address of a preferred family, which another name server may know. IPv6 is preferred by
 /// default but most hosts have none, so it counts as missing only if it was there `before`.
 fn lacks_family(families: Families, before: &[Record], now: &[Record]) -> bool {
+    let mut addresses = before.iter().chain(now).flat_map(|record| record.ips.iter().flatten());
+    if addresses.all(std::net::IpAddr::is_ipv4) {
+        return false;
+    }
     let (before, now) = (families_of(before), families_of(now));
     now.iter().any(|&(host, ipv4)| {
         let other = (host, !ipv4);
@@ -210,4 +237,19 @@ fn families_of(records: &[Record]) -> HashSet<(&str, bool)> {
         all.extend(record.ips.iter().flatten().map(|ip| (record.target.as_str(), ip.is_ipv4())));
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_that_end_close_together_are_due_together() {
+        let due =
+            |end: u64| nearest_slot(Duration::from_millis(end + 1600), Duration::from_millis(1600));
+        assert_eq!(
+            [951, 1000, 1049, 1050].map(|end| due(end).as_millis()),
+            [2600, 2600, 2600, 2700]
+        );
+    }
 }

@@ -63,7 +63,7 @@ async fn resolve_once(
     let (started, total_timeout) =
         (Instant::now(), section.timeout.saturating_mul(section.retries.max(1)));
     for server in &section.servers {
-        let Ok(resolver) = Client::new(section, server).map(Client::with_shared_sockets) else {
+        let Ok(resolver) = Client::new(section, server).map(Client::for_one_off_lookups) else {
             continue;
         };
         let (name, denials) = (name.to_owned(), Arc::clone(&denials));

@@ -1,5 +1,6 @@
 //! Source ports of UDP queries. A new port per query would fill firewall state tables; a single port would make
 //! responses easy to forge. So each name has its own port for a while, open only while a response is awaited.
+//! Queries for other names that start meanwhile share the socket.
 
 use std::collections::HashMap;
 use std::io;

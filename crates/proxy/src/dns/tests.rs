@@ -60,8 +60,8 @@ fn a_host_stays_at_an_address_as_long_as_it_has_no_better_one() {
     }
 }
 
-#[test]
-fn srv_weights_start_and_end_an_outage() {
+/// The group of a backend with one server for an SRV record.
+fn srv_group() -> Group {
     let text = "resolvers dns\n nameserver one 127.0.0.1:53\n\
                 listen web\n bind :80\n balance roundrobin\n \
                 server-template s 1 _web._tcp.example resolvers dns init-addr none\n";
@@ -71,13 +71,30 @@ fn srv_weights_start_and_end_an_outage() {
     let process = crate::new_process();
     let generation =
         Arc::new(Generation::new(Arc::new(config.unwrap()), Arc::new(process), None, 1));
-    let group = groups(&generation).remove(0);
+    groups(&generation, "web").remove(0)
+}
+
+#[test]
+fn unchanged_records_are_applied_again_only_after_a_server_has_changed() {
+    let mut group = srv_group();
+    let ips = Ok(vec![IpAddr::from([203, 0, 113, 1])]);
+    let records =
+        Rc::from([Record { target: "a.example.".to_owned(), ips, service: Some((80, 7)) }]);
+    for is_steady in [false, true, true] {
+        group.apply_records(Rc::clone(&records), 0);
+        assert_eq!(group.steady.is_some(), is_steady);
+    }
+    lock(&group.proxy.pool).set_weight(0, 3);
+    group.apply_records(records, 0);
+    assert_eq!(group.assignments(), [("203.0.113.1:80".parse().ok(), Some(7))]);
+}
+
+#[test]
+fn srv_weights_start_and_end_an_outage() {
+    let group = srv_group();
     for weight in [1, 0, 1] {
         let (host, ip) = (Some("a.example".into()), IpAddr::from([203, 0, 113, 1]));
-        group.assign(
-            &group.proxy.servers,
-            &[ResolvedAddress { host, ip, service: Some((80, weight)) }],
-        );
+        group.assign(&group.servers, &[ResolvedAddress { host, ip, service: Some((80, weight)) }]);
         let changed = group.proxy.outages.set(weight == 0, proxy_core::state::time());
         assert!(!changed, "weight {weight}");
     }

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use haproxy_cfg::model::Config;
 use proxy_core::body::compress::CompressionLimits;
-use proxy_core::build::reload::keeps_table;
+use proxy_core::build::reload::kept_tables;
 use proxy_core::build::{configured_port, initial_address};
 use proxy_core::state::{Generation, ProxyState, Resolution, ServerState, time};
 use proxy_io::lock::lock;
@@ -87,13 +87,13 @@ impl Snapshot {
         for proxy in &generation.proxies {
             all.record_proxy(proxy);
         }
-        for list in &config.lists {
+        for list in &*config.lists {
             let kind = if list.is_map { "map" } else { "ACL" };
             let name = list.file.clone().or_else(|| list.id().map(|id| format!("#{id}")));
             all.record(&format!("{kind} {}", name.unwrap_or_default()), "entries", entries(list));
         }
-        for (name, table) in generation.tables.iter().filter(|(name, _)| !keeps_table(config, name))
-        {
+        let kept = kept_tables(config);
+        for (name, table) in generation.tables.iter().filter(|(name, _)| !kept.contains(*name)) {
             all.record(&format!("stick table {name}"), "entries", table.is_empty(time()));
         }
         for (name, value) in lock(&generation.variables).iter() {

@@ -122,9 +122,9 @@ impl Proxy {
         let bound_sockets = pending.into_iter().filter_map(|it| it.attach(&generation)).collect();
         process.logger.configure(&config);
         generation.configure_process();
-        process.logger.use_backends(&generation);
+        process.logger.use_backends(&generation, None);
         // Clients may be waiting already, and be served before checks begin.
-        checks::follow_tracked(&generation);
+        checks::follow_tracked(&generation, None);
         let workers: io::Result<Vec<_>> =
             (0..process.threads).map(|number| worker::start(number, &config)).collect();
         let workers =

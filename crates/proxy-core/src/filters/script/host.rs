@@ -361,7 +361,7 @@ fn compiled(generation: &Generation, proxy: &str, text: String) -> Result<Expres
     let reads_key = key.2.starts_with("str(),jwt_verify(") && config.public_keys.count() < MAX_KEYS;
     let outside = ScriptFiles { generation, reads_key };
     let mut compiler = Compiler::new(&outside, config.users.clone())
-        .with_lists(config.lists.clone())
+        .with_lists(config.lists.to_vec())
         .with_keys(config.public_keys.clone());
     compiler.begin(proxy);
     let made = compiler.expression(&key.2).map_err(|error| error.message)?;

@@ -11,6 +11,7 @@ use proxy_io::lock::lock;
 
 use super::Logger;
 use super::outlet::Outlet;
+use crate::state::edit::not_in;
 use crate::state::{Generation, ProxyState, ServerState, Servers, TcpListeners, time};
 
 /// A backend that takes log lines.
@@ -33,10 +34,11 @@ struct Selection {
 
 impl Logger {
     /// Registers the log backends of a generation that becomes active. Removed backends stay for earlier sessions; new
-    /// sessions cannot name them.
-    pub fn use_backends(&self, generation: &Generation) {
-        let mut all = self.0.backends.write().unwrap_or_else(PoisonError::into_inner);
-        for proxy in generation.proxies.iter().filter(|proxy| proxy.config.is_log_backend) {
+    /// sessions cannot name them. Those that it shares with the generation `before` it are registered already.
+    pub fn use_backends(&self, generation: &Generation, before: Option<&Generation>) {
+        let new = not_in(&generation.proxies, before.map(|it| &it.proxies));
+        for (_, proxy) in new.filter(|(_, proxy)| proxy.config.is_log_backend) {
+            let mut all = self.0.backends.write().unwrap_or_else(PoisonError::into_inner);
             let known = all.remove(&*proxy.config.name);
             let selection = known.map(|it| it.selection).unwrap_or_default();
             let entrances = TcpListeners::of(generation);
@@ -108,7 +110,7 @@ fn first_usable(proxy: &ProxyState) -> Option<Arc<ServerState>> {
 /// The next server by `balance`, or `sticky` as long as it is usable.
 fn choose(pool: &mut Servers, sticky: Option<&ServerState>) -> Option<Arc<ServerState>> {
     let server = sticky.and_then(|sticky| pool.find(0, |it| it.is(sticky)));
-    let server = server.filter(|index| pool.in_use().contains(index));
+    let server = server.filter(|index| pool.in_use().binary_search(index).is_ok());
     match pool.assign(&SelectionCriteria { server, ..SelectionCriteria::default() }, time()) {
         Assignment::Server(index) => {
             pool.give_back(index, time());
@@ -149,7 +151,7 @@ mod tests {
             None,
             1,
         );
-        generation.logger().use_backends(&generation);
+        generation.logger().use_backends(&generation, None);
         let _pool = lock(&generation.proxies[0].pool);
         assert!(generation.logger().send_to_backend("x", b"first\n").is_some());
         assert!(server.recv(&mut [0; 100]).is_ok());
@@ -165,7 +167,7 @@ mod tests {
         };
         let generation = Generation::new(load(before), Arc::new(Process::new(None)), None, 1);
         let logger = generation.logger();
-        logger.use_backends(&generation);
+        logger.use_backends(&generation, None);
         assert!(logger.send_to_backend("x", b"first\n").is_some());
         logger.configure(&load(after));
         logger.0.outlets.read().unwrap().len()

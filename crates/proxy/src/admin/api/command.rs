@@ -219,11 +219,13 @@ pub(super) fn run(
     proxy: &dyn Running,
 ) -> String {
     let is_match = |command: &&CommandSpec| {
-        command
-            .words
-            .split(' ')
-            .enumerate()
-            .all(|(at, word)| words.get(at).is_some_and(|it| it == word))
+        // The prefix rules out most commands without splitting them.
+        words.first().is_some_and(|verb| command.words.starts_with(&**verb))
+            && command
+                .words
+                .split(' ')
+                .enumerate()
+                .all(|(at, word)| words.get(at).is_some_and(|it| it == word))
     };
     let Some(command) = COMMANDS.iter().chain(RESTRICTED).chain(MODES).find(is_match) else {
         let close = closest(words);

@@ -14,7 +14,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::mpsc;
 
 use super::wait::Wait;
-use super::{command, handover, show};
+use super::{command, dynamic, handover, server, show};
 use crate::running::Running;
 
 /// The maximum length of a command or payload line, and of a whole payload, in bytes.
@@ -153,6 +153,8 @@ async fn command_loop<S: AsyncRead + AsyncWrite + Unpin>(
     bind: &Bind,
     proxy: &dyn Running,
 ) -> io::Result<()> {
+    // Responses that are not sent yet.
+    let mut output = Vec::new();
     'lines: while let Some(line) = next.take().filter(|line| !is_http(line)) {
         // A prompt outlasts reloads, and its commands apply to the new configuration.
         if session.interactive {
@@ -176,7 +178,12 @@ async fn command_loop<S: AsyncRead + AsyncWrite + Unpin>(
             let words: Vec<_> = words.iter().map(|word| unescape(word)).collect();
             let payload = if commands.peek().is_none() { payload.as_deref() } else { None };
             let verb = words.first().map_or("", String::as_str);
-            if verb == "show" || words.iter().take(2).eq(["del", "server"]) {
+            let script = script::command::find(&proxy.generation(), &words);
+            // Earlier responses are not held back while a command waits.
+            if matches!(verb, "show" | "wait" | "quit") || script.is_some() {
+                flush(stream, &mut output, session.timeout).await?;
+            }
+            if verb == "show" || deletes_busy_server(&words, proxy) {
                 sync_threads(proxy).await;
             }
             // A client that follows a ring or waits must not keep alive a configuration that a reload replaces in the
@@ -189,7 +196,7 @@ async fn command_loop<S: AsyncRead + AsyncWrite + Unpin>(
                     show::follow(stream, &process.logger, words, session.timeout).await?;
                     String::new()
                 }
-                words if let Some(name) = script::command::find(&proxy.generation(), words) => {
+                words if let Some(name) = script => {
                     script::command::run(&proxy.generation(), &name, words).await
                 }
                 words => command::run(words, payload, &mut session, proxy),
@@ -216,11 +223,15 @@ async fn command_loop<S: AsyncRead + AsyncWrite + Unpin>(
             if session.prompt {
                 response.push_str("> ");
             }
-            match write(stream, &raw::show(response.as_bytes()), session.timeout).await {
-                // Scripts send commands and close, so continue. But a client that leaves during `show` or `wait` wants
-                // nothing more.
-                Err(error) if is_disconnect(&error) && !matches!(verb, "show" | "wait") => {}
-                written => written?,
+            let response = raw::show(response.as_bytes());
+            if matches!(verb, "show" | "wait") {
+                // A client that leaves during these wants nothing more.
+                write(stream, &response, session.timeout).await?;
+            } else {
+                output.extend_from_slice(&response);
+                if commands.peek().is_none() || output.len() >= READ_SIZE {
+                    flush(stream, &mut output, session.timeout).await?;
+                }
             }
         }
         // Without a prompt, only lines that arrived with the first one are run.
@@ -250,6 +261,24 @@ fn current_level(bind: &Bind, proxy: &dyn Running) -> Option<Level> {
         line.network == bind.network && line.endpoints.iter().any(|it| bind.endpoints.contains(it))
     };
     proxy.generation().config.global.api.iter().filter(is_there).map(|line| line.level).max()
+}
+
+/// Whether this is `del server` for a server that still has requests.
+fn deletes_busy_server(words: &[String], proxy: &dyn Running) -> bool {
+    matches!(words, [verb, noun, name, ..] if verb == "del" && noun == "server"
+        && server::find_in(&proxy.generation(), name).is_ok_and(|it| dynamic::has_requests(&it)))
+}
+
+/// Sends and clears the collected responses. Scripts send commands and close, so a client that has left is no error.
+async fn flush<S: AsyncWrite + Unpin>(
+    stream: &mut S,
+    output: &mut Vec<u8>,
+    timeout: Duration,
+) -> io::Result<()> {
+    match write(stream, &std::mem::take(output), timeout).await {
+        Err(error) if is_disconnect(&error) => Ok(()),
+        written => written,
+    }
 }
 
 fn is_disconnect(error: &io::Error) -> bool {

@@ -79,7 +79,7 @@ pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
     if !words.iter().any(|word| word == "id") {
         server.id = 0;
     }
-    if proxy.servers.iter().any(|it| *it.config.name == *name) {
+    if proxy.server(name).is_some() {
         return Err("Already exists a server with the same name in backend.\n".to_owned());
     }
     if proxy.config.mode == Mode::Tcp && server.protocol.as_deref().is_some_and(|it| it != "none") {
@@ -90,13 +90,10 @@ pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
         proxy_transport::tls::new_connector(settings).map_err(|error| error + "\n")?;
     }
     validate_tracking(call, &server)?;
-    let others = &proxy.config.servers;
     if server.id == 0 {
-        let mut used: Vec<_> = others.iter().map(|it| it.id).collect();
-        used.sort_unstable();
-        server.id = used.into_iter().fold(1, |free, id| free + u32::from(id == free));
-    } else if let Some(other) = others.iter().find(|it| it.id == server.id) {
-        let (id, other) = (server.id, &other.name);
+        server.id = proxy.unused_server_id();
+    } else if let Some(other) = proxy.server_with_id(server.id) {
+        let (id, other) = (server.id, &proxy.config.servers[other].name);
         return Err(format!("'id' : custom id {id} already used by 'server {other}'.\n"));
     }
     server.added = true;
@@ -215,17 +212,9 @@ fn parse_server_line(
 /// Whether requests still prevent the deletion of a server. An error is an obstacle that waiting does not remove.
 pub(super) fn is_busy(call: &Call<'_>, it: &ServerArgument) -> Result<bool, String> {
     let (backend, name) = (&it.proxy.config.name, &it.server.config.name);
-    let is_tracked = call.generation.proxies.iter().flat_map(|proxy| &proxy.servers).any(|other| {
-        let track = other.config.track.as_ref();
-        // A dynamic server that tracks this one would lose its target.
-        track.is_some_and(|(proxy, server)| proxy == backend && server == name)
-    });
-    let is_named = call
-        .generation
-        .config
-        .named_servers
-        .iter()
-        .any(|(proxy, server)| proxy == backend && server == name);
+    let is_tracked = !call.generation.followers(backend, name).is_empty();
+    let is_named =
+        call.generation.config.named_servers.contains(&(Arc::clone(backend), Arc::clone(name)));
     let is_chosen = it.proxy.config.use_server.iter().any(
         |(choice, _)| matches!(choice, ServerChoice::Known(index) if *index == it.server_index),
     );
@@ -243,11 +232,16 @@ pub(super) fn is_busy(call: &Call<'_>, it: &ServerArgument) -> Result<bool, Stri
             return Err("Only servers in maintenance mode can be deleted.\n".to_owned());
         }
     }
+    Ok(has_requests(it))
+}
+
+/// Whether any request uses the server or waits for it.
+pub(super) fn has_requests(it: &ServerArgument) -> bool {
     let pool = lock(&it.proxy.pool);
     let index = pool.find(it.server_index, |other| other.is(&it.server));
     // Sessions from before a reload may have their slots in another pool.
-    Ok(it.server.counters.sessions.load(Ordering::Relaxed) > 0
-        || index.is_some_and(|index| pool.served(index) > 0 || pool.queued_at(index) > 0))
+    it.server.counters.sessions.load(Ordering::Relaxed) > 0
+        || index.is_some_and(|index| pool.served(index) > 0 || pool.queued_at(index) > 0)
 }
 
 /// `del server`

@@ -1,12 +1,13 @@
 //! Commands on the process and on frontends: limits, counters, timeouts.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use haproxy_cfg::model::bind::Level;
 use proxy_core::body::compress::CompressionLimits;
-use proxy_core::state::{Counters, NO_CLIENTS, ProxyState};
+use proxy_core::state::{Counters, Generation, NO_CLIENTS, ProxyState};
 
 use super::command::{Call, CommandResult, DENIED};
 use crate::admin::watchers::Watchers;
@@ -17,15 +18,34 @@ pub(super) fn is_named(word: &str, id: u32, name: &str) -> bool {
     word.strip_prefix('#').map_or(word == name, |number| number.parse() == Ok(id))
 }
 
+/// The index of the frontend that `word` refers to.
+fn frontend_index(generation: &Generation, word: &str) -> Option<usize> {
+    proxy_index(generation, &generation.frontends, word)
+}
+
+/// The index of the backend that `word` refers to.
+pub(super) fn backend_index(generation: &Generation, word: &str) -> Option<usize> {
+    proxy_index(generation, &generation.backends, word)
+}
+
+/// Finds one of the proxies in `names`, by id (`#3`) or name.
+fn proxy_index(
+    generation: &Generation,
+    names: &HashMap<Arc<str>, usize>,
+    word: &str,
+) -> Option<usize> {
+    let Some(number) = word.strip_prefix('#') else { return names.get(word).copied() };
+    let index = generation.proxy_with_id(number.parse().ok()?)?;
+    (names.get(&generation.proxies[index].config.name) == Some(&index)).then_some(index)
+}
+
 /// The frontend that a call names. The error is the response to the client.
 fn frontend(call: &Call<'_>) -> Result<Arc<ProxyState>, String> {
     match call.word(0) {
         "" => Err("A frontend name is expected.\n".to_owned()),
         name => {
-            let mut fronts =
-                call.generation.proxies.iter().filter(|it| it.config.kind.is_frontend());
-            let found = fronts.find(|it| is_named(name, it.config.id, &it.config.name));
-            found.cloned().ok_or_else(|| "No such frontend.\n".to_owned())
+            let index = frontend_index(&call.generation, name).ok_or("No such frontend.\n")?;
+            Ok(Arc::clone(&call.generation.proxies[index]))
         }
     }
 }

@@ -9,7 +9,7 @@ use proxy_core::state::{Generation, ProxyState, ServerState, Servers, health};
 use proxy_io::lock::lock;
 
 use super::command::{Call, CommandResult};
-use super::limit::is_named;
+use super::limit::backend_index;
 use crate::admin::server_command::{self, ServerCommand};
 
 /// The server that a command names.
@@ -32,12 +32,12 @@ pub(super) fn find_in(generation: &Generation, word: &str) -> Result<ServerArgum
     let Some((backend, name)) = word.split_once('/').filter(|(_, name)| !name.is_empty()) else {
         return Err("Require 'backend/server'.\n".to_owned());
     };
-    let found = generation.proxies.iter().position(|proxy| {
-        proxy.config.kind.is_backend() && is_named(backend, proxy.config.id, &proxy.config.name)
-    });
-    let proxy_index = found.ok_or("No such backend.\n")?;
+    let proxy_index = backend_index(generation, backend).ok_or("No such backend.\n")?;
     let proxy = &generation.proxies[proxy_index];
-    let index = proxy.servers.iter().position(|it| is_named(name, it.config.id, &it.config.name));
+    let index = match name.strip_prefix('#') {
+        Some(number) => number.parse().ok().and_then(|id| proxy.server_with_id(id)),
+        None => proxy.server_index(name),
+    };
     let index = index.ok_or("No such server.\n")?;
     let server = Arc::clone(&proxy.servers[index]);
     Ok(ServerArgument { proxy_index, proxy: Arc::clone(proxy), server_index: index, server })

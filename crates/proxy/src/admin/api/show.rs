@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::command::{Call, CommandResult, DENIED};
 use super::connection::write;
-use super::limit::is_named;
+use super::limit::backend_index;
 use crate::admin::stats::object::{Selection, objects};
 use crate::admin::stats::output::{self, OutputFormat};
 use crate::admin::stats::view::PoolView;
@@ -219,16 +219,16 @@ pub(super) fn schema(_: &mut Call<'_>) -> CommandResult {
 /// The backend that the first argument names, or all backends without one.
 fn selected_backends<'a>(call: &'a Call<'_>) -> Result<Vec<&'a ProxyState>, String> {
     let wanted = call.word(0);
-    let is_chosen = |proxy: &&ProxyState| {
-        proxy.config.kind.is_backend()
-            && (wanted.is_empty() || is_named(wanted, proxy.config.id, &proxy.config.name))
-    };
-    let found: Vec<_> = call.generation.proxies.iter().map(|it| &**it).filter(is_chosen).collect();
-    if found.is_empty() && !wanted.is_empty() {
-        Err("Can't find backend.\n".to_owned())
-    } else {
-        Ok(found)
+    let proxies = &call.generation.proxies;
+    if wanted.is_empty() {
+        return Ok(proxies
+            .iter()
+            .map(|it| &**it)
+            .filter(|it| it.config.kind.is_backend())
+            .collect());
     }
+    let index = backend_index(&call.generation, wanted).ok_or("Can't find backend.\n")?;
+    Ok(vec![&proxies[index]])
 }
 
 /// The header of `show servers state` and of `server-state-file`.

@@ -145,8 +145,8 @@ pub(super) fn objects_of<'a>(
     let sockets = sockets.iter().filter(|it| wanted.server.is_none_or(|id| id == it.id));
     let sockets = sockets
         .map(move |it| Object { listening: Some(it), ..object(Kind::Listener, &it.counters) });
-    let servers = if in_back(S) { &proxy.servers[..] } else { &[] };
-    let servers = servers.iter().enumerate().filter(|(_, it)| wanted.has_server(it));
+    let servers = proxy.servers.range(0..if in_back(S) { proxy.servers.len() } else { 0 });
+    let servers = servers.enumerate().filter(|(_, it)| wanted.has_server(it));
     let servers = servers.map(move |(index, it)| Object {
         server: Some(it),
         server_index: index,
