@@ -26,7 +26,7 @@ LINT = --locked --target-dir $(TARGET)/lints --config 'profile.dev.package."*".o
 unexport STANDFAST_COMPARE
 
 .DEFAULT_GOAL := help
-.PHONY: help deps bare build demo check test compare fmt shellcheck clippy compile unit daemon simulation load differential \
+.PHONY: help deps bare build demo check test compare fmt shellcheck rig clippy compile unit daemon simulation load differential \
 	soak balancing proxy protocols changed regressions tutorials packages monitoring upgrade-test docs deny bench \
 	bench-proxy bench-balancing fuzz deb static container install
 
@@ -57,7 +57,7 @@ check: deps ## The inner loop: format, lints and unit tests
 	@tools/stages fmt shellcheck unit --idle clippy
 
 test: deps ## Everything that CI runs
-	@tools/stages fmt shellcheck compile unit daemon differential balancing proxy protocols changed tutorials packages monitoring \
+	@tools/stages fmt shellcheck rig compile unit daemon differential balancing proxy protocols changed tutorials packages monitoring \
 		--idle simulation clippy docs deny
 
 compare: deps ## The same tests with only Keepalived and HAProxy, to show that they expect what the originals do
@@ -71,6 +71,9 @@ fmt: ## Is everything formatted?
 
 shellcheck: ## Lint the shell scripts
 	@grep -rnIE -m 1 '^#!.*\b(ba)?sh\b' .ci examples packaging tests tools --exclude-dir=fixtures | sed -n 's/:1:#!.*//p' | xargs shellcheck
+
+rig: ## Compile the C programs of the proxy's benchmark; warnings are errors
+	@$(MAKE) --no-print-directory -C bench/rig OUT=$(abspath $(TARGET))/rig
 
 clippy: ## Lints; warnings are errors
 	$(CARGO) clippy --workspace --all-targets $(LINT) -- -D warnings
@@ -160,11 +163,13 @@ bench: ## Side by side with Keepalived, as ratios (minutes)
 	$(call SPLIT,release)
 	target/release/standfast-bench
 
-bench-proxy: ## The proxy side by side with HAProxy (minutes)
+# Built apart, the proxy gets none of the features that the benchmark's clients enable in libraries.
+bench-proxy: ## The proxy side by side with HAProxy 3.4, as root (minutes); ARGS=--help shows the options
 	@tools/deps bench
-	$(RELEASE) -p standfast-bench
-	$(call SPLIT,release)
-	target/release/standfast-bench proxy
+	$(if $(HAPROXY),,@tools/deps haproxy-3.4)
+	$(if $(STANDFAST_BIN),,@$(MAKE) --no-print-directory build)
+	$(CARGO) build --release --locked -p standfast-bench
+	$(TARGET)/release/standfast-bench proxy $(ARGS)
 
 bench-balancing: ## The same for load balancing, on a kernel with IPVS (minutes)
 	@tools/deps test

@@ -8,8 +8,8 @@ use lab::subject::Subject;
 use lab::{Lab, LabError};
 
 use crate::outage::late;
-use crate::proxy::load::paced;
-use crate::table::{self, Goal, Row, Unit, seconds, worst};
+use crate::proxy::paced;
+use crate::table::{self, Goal, Row, Unit, median, percentile, seconds, worst};
 
 const LIMIT: Duration = Duration::from_secs(15);
 const TIME: Duration = Duration::from_secs(10);
@@ -65,16 +65,16 @@ fn measure() -> Result<[[f64; 4]; 2], LabError> {
     lab.wait_advert(1, lab.now(), LIMIT, |it| it.priority == 150)
         .ok_or_else(|| late("n1 becomes master"))?;
     // What is asked first starts processes and fills caches.
-    lab.node(1).run(|| paced(API, "/v1/status", ASKED, Duration::from_secs(1)))?;
+    lab.node(1).run(|| send(API, "/v1/status", ASKED, Duration::from_secs(1)))?;
     Ok([observe(lab, false)?, observe(lab, true)?])
 }
 
 fn observe(lab: &Lab, asked: bool) -> Result<[f64; 4], LabError> {
     let begin = lab.now();
-    let mut times = lab.node(1).run(move || {
+    let times = lab.node(1).run(move || {
         std::thread::scope(|scope| {
-            let api = asked.then(|| scope.spawn(|| paced(API, "/v1/status", ASKED, TIME)));
-            let times = paced(FRONT, "/", SERVED, TIME);
+            let api = asked.then(|| scope.spawn(|| send(API, "/v1/status", ASKED, TIME)));
+            let times = send(FRONT, "/", SERVED, TIME);
             if let Some(api) = api {
                 let answers = api.join().unwrap_or_else(|_| Err(late("clients of the API")))?;
                 let rate = answers.len() as f64 / seconds(TIME);
@@ -86,15 +86,15 @@ fn observe(lab: &Lab, asked: bool) -> Result<[f64; 4], LabError> {
         })
     })?;
     let sent = lab.adverts(1, begin);
-    let mut lateness: Vec<f64> = sent
+    let lateness: Vec<f64> = sent
         .windows(2)
         .map(|pair| (seconds(pair[1].0.saturating_sub(pair[0].0)) - INTERVAL).max(0.0))
         .collect();
-    Ok([share(&mut lateness, 99), worst(&lateness), share(&mut times, 50), share(&mut times, 99)])
+    Ok([percentile(&lateness, 99), worst(&lateness), median(&times), percentile(&times, 99)])
 }
 
-/// So many of a hundred are at most this.
-fn share(values: &mut [f64], percent: usize) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() * percent / 100).copied().unwrap_or_default()
+/// Sends `rate` requests per second, and returns their latencies.
+fn send(port: u16, path: &str, rate: f64, length: Duration) -> Result<Vec<f64>, LabError> {
+    paced::paced(port, path, Some(rate), length)
+        .map_err(|source| LabError::Io { what: "send requests at a steady rate".into(), source })
 }

@@ -130,13 +130,14 @@ const BALANCING: &[Measure] = &[
 ];
 
 fn main() -> ExitCode {
+    let mut wanted: Vec<String> = std::env::args().skip(1).collect();
+    // The proxy's benchmark creates its own namespaces.
+    if wanted.first().is_some_and(|word| word == "proxy") {
+        return if proxy::run(&wanted) { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    }
     if let Err(error) = lab::enter() {
         eprintln!("bench: {error}");
         return ExitCode::FAILURE;
-    }
-    let mut wanted: Vec<String> = std::env::args().skip(1).collect();
-    if wanted.first().is_some_and(|word| word == "proxy") {
-        return if proxy::run(&wanted[1..]) { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     if wanted.first().is_some_and(|word| word == "console") {
         return if console::run() { ExitCode::SUCCESS } else { ExitCode::FAILURE };

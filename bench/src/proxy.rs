@@ -1,234 +1,135 @@
-//! Compares the proxy with HAProxy, using the same clients and the same nginx backend. The programs
-//! alternate, so that other load on the machine affects both equally. The round with the median
-//! ratio is printed.
+//! Compares the proxy with HAProxy, and prints one Markdown table per group of workloads.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`small`], [`traffic`], [`resources`], [`large`] | the groups: their workloads and what they measure |
+//! | [`rig`] | clients and servers behind a TUN device (`bench/rig`) |
+//! | [`peers`] | clients and servers on loopback, for all protocols |
+//! | [`paced`] | blocking HTTP/1 clients, for latency |
+//! | [`stage`], [`config`] | namespaces, processes and their configuration |
+//! | [`turns`], [`report`] | alternating turns, and the tables |
 
-mod configs;
-pub(crate) mod load;
+mod config;
+mod large;
+pub(crate) mod paced;
+mod peers;
+mod report;
+mod resources;
+mod rig;
+mod small;
 mod stage;
+mod traffic;
+mod turns;
 
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
+use std::time::Duration;
 
-use lab::LabError;
+use clap::Parser;
 
-use crate::cost::{cpu_time, pss};
-use crate::table::{self, Goal, Row, Unit, seconds};
-use load::{Clients, Load, Streams};
-use stage::{Program, Running, Stage};
+use report::Table;
+use stage::Stage;
 
-/// How often each program is measured where it must start anew for that.
-const ROUNDS: usize = 5;
-/// How often each program is put under load, for [`TURN`]. The speed of a shared machine changes within seconds.
-const TURNS: usize = 11;
-/// The shortest time that `wrk` takes.
-const TURN: Duration = Duration::from_secs(1);
-/// Clients that stay and say nothing.
-const IDLE: usize = 10_000;
-/// Longest wait for a reload.
-const RELOAD_TIMEOUT: Duration = Duration::from_secs(20);
+type Error = Box<dyn std::error::Error + Send + Sync>;
+type Result<T> = std::result::Result<T, Error>;
 
-/// A figure of HAProxy, and that of Standfast beside it.
-type Pair = [f64; 2];
-
-/// Something to measure.
-struct Measure {
-    name: &'static str,
-    row: Row,
-    run: fn(&Stage) -> Result<Pair, LabError>,
+/// Compares the proxy with HAProxy. It needs root and two CPUs.
+///
+/// The variables HAPROXY and STANDFAST_BIN select the binaries.
+#[derive(Parser)]
+#[command(name = "standfast-bench proxy")]
+struct Options {
+    /// Groups or workloads; `tls*` selects all that start with `tls` [default: all]
+    names: Vec<String>,
+    /// List the groups and workloads
+    #[arg(long)]
+    list: bool,
+    /// Take fewer turns, and only the usual size of large configurations
+    #[arg(long, short)]
+    quick: bool,
+    /// The length of a turn, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 200)]
+    turn: u64,
+    /// Run `perf record` during the turns, and write DIR/WORKLOAD-PROGRAM.data
+    #[arg(long, value_name = "DIR")]
+    perf: Option<PathBuf>,
 }
 
-const fn cpu(
+/// Workloads that share a method and a table.
+struct Group {
     name: &'static str,
-    title: &'static str,
-    limit: f64,
-    run: fn(&Stage) -> Result<Pair, LabError>,
-) -> Measure {
-    Measure { name, row: Row::new(title, Unit::Time, Goal::Ratio(limit)), run }
+    /// The columns after the workload's name.
+    columns: &'static [report::Column],
+    workloads: fn() -> Vec<&'static str>,
+    /// Measures the workload with this index, and adds its rows.
+    measure: fn(&Stage, usize, &mut Table) -> Result<()>,
+    /// Whether the table ends with the geometric mean and the worst ratio.
+    has_summary: bool,
 }
 
-const MEASURES: &[Measure] = &[
-    cpu("keep-alive", "CPU: keep-alive, 64 B", 0.75, |stage| {
-        cost(stage, &configs::plain(1), Load::small())
-    }),
-    cpu("keep-alive-2", "the same, two threads", 0.75, |stage| {
-        cost(stage, &configs::plain(2), Load::small())
-    }),
-    cpu("rules", "CPU: rules, cookie, logs", 0.75, |stage| {
-        cost(stage, &configs::rules(1), Load::small())
-    }),
-    cpu("rules-2", "the same, two threads", 0.75, |stage| {
-        cost(stage, &configs::rules(2), Load::small())
-    }),
-    cpu("large", "CPU: keep-alive, 100 kB", 0.60, |stage| {
-        cost(stage, &configs::plain(1), Load::of("/100k"))
-    }),
-    cpu("close", "CPU: new connection each", 0.80, |stage| {
-        cost(stage, &configs::plain(1), Load { close: true, ..Load::small() })
-    }),
-    cpu("close-2", "the same, two threads", 0.80, |stage| {
-        cost(stage, &configs::plain(2), Load { close: true, ..Load::small() })
-    }),
-    cpu("tcp", "CPU: TCP, 64 B", 1.0, |stage| cost(stage, &configs::tcp(1), Load::small())),
-    cpu("tcp-bulk", "CPU: TCP, 1 MB", 1.0, |stage| cost(stage, &configs::tcp(1), Load::of("/1m"))),
-    cpu("tls", "CPU: TLS keep-alive, 64 B", 0.60, |stage| {
-        cost(stage, &configs::tls(1), Load { tls: true, ..Load::small() })
-    }),
-    cpu("tls-large", "CPU: TLS keep-alive, 100 kB", 0.60, |stage| {
-        cost(stage, &configs::tls(1), Load { tls: true, ..Load::of("/100k") })
-    }),
-    cpu("tls-handshake", "CPU: TLS handshake each", 0.55, |stage| {
-        cost(stage, &configs::tls(1), Load { tls: true, close: true, ..Load::small() })
-    }),
-    cpu("http2", "CPU: HTTP/2, 64 B, one connection", 0.75, |stage| {
-        cost(stage, &configs::plain(1), Streams { connections: 1, each: 32, calls: false })
-    }),
-    cpu("http2-64", "the same, 64 connections", 0.75, |stage| {
-        cost(stage, &configs::plain(1), Streams { connections: 64, each: 1, calls: false })
-    }),
-    cpu("grpc", "CPU: gRPC calls, 64 B", 0.80, |stage| {
-        let calls = Streams { connections: 16, each: 8, calls: true };
-        cost(stage, &configs::grpc(), calls)
-    }),
-    cpu("gzip", "CPU: gzip, 100 kB of text", 1.0, |stage| {
-        cost(stage, &configs::gzip(), Load { gzip: true, ..Load::of("/text") })
-    }),
-    Measure {
-        name: "idle",
-        row: Row::new("memory: 10,000 idle clients", Unit::Bytes, Goal::Ratio(1.0)),
-        run: |stage| in_rounds(stage, |stage, program| idle(stage, program, false)),
-    },
-    Measure {
-        name: "idle-http2",
-        row: Row::new("the same, HTTP/2", Unit::Bytes, Goal::Ratio(1.0)),
-        run: |stage| in_rounds(stage, |stage, program| idle(stage, program, true)),
-    },
-    cpu("latency", "p99 latency at half load", 1.0, |stage| in_rounds(stage, latency)),
-    cpu("reading", "CPU: -c, 10,000 lines", 0.5, |stage| in_rounds(stage, reading)),
-    cpu("reload", "reload, 1,000 frontends", 0.1, |stage| in_rounds(stage, reload)),
+const GROUPS: [Group; 6] = [
+    small::GROUP,
+    traffic::GROUP,
+    resources::THREADS,
+    resources::MEMORY,
+    resources::LATENCY,
+    large::GROUP,
 ];
 
-/// Measures what is wanted, or everything. `false`: something could not be measured.
-pub(crate) fn run(wanted: &[String]) -> bool {
-    let chosen: Vec<_> = MEASURES
-        .iter()
-        .filter(|it| wanted.is_empty() || wanted.iter().any(|word| it.name.starts_with(&**word)))
-        .collect();
-    if chosen.is_empty() {
-        let names: Vec<&str> = MEASURES.iter().map(|it| it.name).collect();
-        eprintln!("bench: choose from {}", names.join(", "));
-        return false;
+impl Options {
+    fn turns(&self) -> usize {
+        if self.quick { 5 } else { 15 }
     }
-    let stage = match Stage::build() {
-        Ok(stage) => stage,
-        Err(error) => {
-            eprintln!("bench: {error}");
-            return false;
+
+    fn turn_length(&self) -> Duration {
+        Duration::from_millis(self.turn)
+    }
+
+    fn selects(&self, group: &Group, workload: &str) -> bool {
+        self.names.is_empty() || self.names.iter().any(|name| matches(name, group, workload))
+    }
+}
+
+fn matches(name: &str, group: &Group, workload: &str) -> bool {
+    match name.strip_suffix('*') {
+        Some(prefix) => workload.starts_with(prefix),
+        None => name == group.name || name == workload,
+    }
+}
+
+/// Runs the command line, which starts with `proxy`. `false`: something could not be measured.
+pub(crate) fn run(arguments: &[String]) -> bool {
+    let options = Options::parse_from(arguments);
+    if options.list {
+        for group in &GROUPS {
+            println!("{}: {}", group.name, (group.workloads)().join(" "));
         }
-    };
-    table::head("haproxy", "standfast");
-    let mut complete = true;
-    for measure in chosen {
-        let pair = (measure.run)(&stage)
-            .inspect_err(|error| eprintln!("bench: {}: {error}", measure.name));
-        complete &= pair.is_ok();
-        let [theirs, ours] = pair.map_or([None; 2], |pair| pair.map(Some));
-        table::line(&measure.row, theirs, ours);
+        return true;
     }
-    complete
+    measure(options).inspect_err(|error| eprintln!("bench: {error}")).unwrap_or(false)
 }
 
-/// Measures both in turns, and returns the turn with the median ratio.
-fn in_turns<T>(
-    turns: usize,
-    [theirs, ours]: &[T; 2],
-    measure: impl Fn(&T) -> Result<f64, LabError>,
-) -> Result<Pair, LabError> {
-    let mut pairs = Vec::new();
-    for _ in 0..turns {
-        pairs.push([measure(theirs)?, measure(ours)?]);
+fn measure(options: Options) -> Result<bool> {
+    let is_known = |name: &str| {
+        GROUPS.iter().any(|group| (group.workloads)().iter().any(|it| matches(name, group, it)))
+    };
+    if let Some(name) = options.names.iter().find(|name| !is_known(name)) {
+        return Err(format!("no group or workload matches '{name}'; see --list").into());
     }
-    pairs.sort_by(|one, other| (one[1] / one[0]).total_cmp(&(other[1] / other[0])));
-    Ok(pairs[turns / 2])
-}
-
-/// The same for a measure that starts its program each time.
-fn in_rounds(
-    stage: &Stage,
-    measure: fn(&Stage, &Program) -> Result<f64, LabError>,
-) -> Result<Pair, LabError> {
-    in_turns(ROUNDS, &stage.programs, |program| {
-        measure(stage, program).inspect_err(|_| eprintln!("bench: with {}:", program.name))
-    })
-}
-
-/// CPU time for a request. Both programs stay, each on its port.
-fn cost(stage: &Stage, config: &str, load: impl Clients) -> Result<Pair, LabError> {
-    let warm = |program, port| {
-        let proxy = Running::start_on(port, stage, program, config, &[])?;
-        load.run(port, TURN).map(|_| (proxy, port))
-    };
-    let [theirs, ours] = &stage.programs;
-    let both = [warm(theirs, configs::FRONT)?, warm(ours, configs::FRONT + 1)?];
-    in_turns(TURNS, &both, |(proxy, port)| {
-        let before = cpu_time(proxy.pid());
-        let requests = load.run(*port, TURN)?;
-        Ok((cpu_time(proxy.pid()) - before) / requests as f64)
-    })
-}
-
-/// What clients cost that have asked once and stay.
-fn idle(stage: &Stage, program: &Program, http2: bool) -> Result<f64, LabError> {
-    let proxy = Running::start(stage, program, &configs::plain(1), &[])?;
-    load::stay(100, http2)?;
-    let before = pss(proxy.pid());
-    let _clients = load::stay(IDLE, http2)?;
-    Ok(pss(proxy.pid()) - before)
-}
-
-/// 99 of 100 requests are answered in this time while half as many come as HAProxy could serve.
-fn latency(stage: &Stage, program: &Program) -> Result<f64, LabError> {
-    let pace = match stage.half_load.get() {
-        Some(pace) => *pace,
-        None => {
-            let proxy = Running::start(stage, &stage.programs[0], &configs::plain(1), &[])?;
-            let most =
-                load::paced(configs::FRONT, "/", 0.0, Duration::from_secs(2))?.len() as f64 / 2.0;
-            drop(proxy);
-            *stage.half_load.get_or_init(|| most / 2.0)
-        }
-    };
-    let _proxy = Running::start(stage, program, &configs::plain(1), &[])?;
-    load::paced(configs::FRONT, "/", pace, Duration::from_secs(1))?;
-    let mut times = load::paced(configs::FRONT, "/", pace, Duration::from_secs(3))?;
-    times.sort_by(f64::total_cmp);
-    Ok(times.get(times.len() * 99 / 100).copied().unwrap_or_default())
-}
-
-/// CPU time of a look at a long file.
-fn reading(stage: &Stage, program: &Program) -> Result<f64, LabError> {
-    let file = stage.write("long.cfg", &configs::long(10_000))?;
-    program.check(&file)
-}
-
-/// From the signal to the first answer by the new file.
-fn reload(stage: &Stage, program: &Program) -> Result<f64, LabError> {
-    let proxy = Running::start(stage, program, &configs::many(1000, "one"), &["-W"])?;
-    let port = configs::FRONT + 999;
-    let answers = |wanted: &str| load::ask(port).is_some_and(|answer| answer.ends_with(wanted));
-    let wait = |wanted: &str| {
-        let begin = Instant::now();
-        while !answers(wanted) {
-            if begin.elapsed() > RELOAD_TIMEOUT {
-                let what = format!("{} answers '{wanted}'", program.name);
-                return Err(LabError::Late { what, limit: RELOAD_TIMEOUT });
+    let stage = Stage::build(options)?;
+    let mut is_complete = true;
+    for group in &GROUPS {
+        let mut table = Table::new(group.name, group.columns);
+        for (index, workload) in (group.workloads)().into_iter().enumerate() {
+            if stage.options.selects(group, workload)
+                && let Err(error) = (group.measure)(&stage, index, &mut table)
+            {
+                eprintln!("bench: {workload}: {error}");
+                is_complete = false;
             }
-            std::thread::sleep(Duration::from_millis(1));
         }
-        Ok(seconds(begin.elapsed()))
-    };
-    wait("one")?;
-    // HAProxy's master tells nobody from when on it takes signals.
-    std::thread::sleep(Duration::from_secs(1));
-    stage.write("haproxy.cfg", &configs::many(1000, "two"))?;
-    proxy.reload()?;
-    wait("two")
+        if group.has_summary {
+            table.print_summary();
+        }
+    }
+    Ok(is_complete)
 }

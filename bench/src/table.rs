@@ -39,17 +39,17 @@ impl Row {
 
 /// `theirs`: the program that `ours` is compared with, or what it does otherwise.
 pub(crate) fn head(theirs: &str, ours: &str) {
-    println!("{:<33} {theirs:>10} {ours:>10} {:>6} {:>8} ", "", "ratio", "target");
+    println!("{:<33} {theirs:>10} {ours:>10} {:>6} {:>9} ", "", "ratio", "target");
 }
 
 pub(crate) fn line(row: &Row, theirs: Option<f64>, ours: Option<f64>) {
-    let show = |value: Option<f64>| value.map_or("-".into(), |it| text(it, row.unit));
+    let show = |value: Option<f64>| value.map_or("-".into(), |it| row.unit.format(it));
     let share = match (theirs, ours) {
         (Some(theirs), Some(ours)) if theirs > 0.0 => Some(ours / theirs),
         _ => None,
     };
     let (target, reached) = match row.goal {
-        Goal::Below(limit) => (format!("<={}", text(limit, row.unit)), ours.map(|it| it <= limit)),
+        Goal::Below(limit) => (format!("<={}", row.unit.format(limit)), ours.map(|it| it <= limit)),
         Goal::AtLeast(limit) => (format!(">={limit:.2}x"), share.map(|it| it >= limit)),
         Goal::Ratio(limit) => (format!("<={limit:.2}x"), share.map(|it| it <= limit)),
     };
@@ -59,7 +59,7 @@ pub(crate) fn line(row: &Row, theirs: Option<f64>, ours: Option<f64>) {
         None => "",
     };
     println!(
-        "{:<33} {:>10} {:>10} {:>6} {:>8} {:>3}",
+        "{:<33} {:>10} {:>10} {:>6} {:>9} {:>3}",
         row.title,
         show(theirs),
         show(ours),
@@ -69,24 +69,38 @@ pub(crate) fn line(row: &Row, theirs: Option<f64>, ours: Option<f64>) {
     );
 }
 
-fn text(value: f64, unit: Unit) -> String {
-    match unit {
-        Unit::Time if value >= 1.0 => format!("{value:.2}s"),
-        Unit::Time if value >= 0.1 => format!("{:.0}ms", value * 1e3),
-        Unit::Time if value > 0.0 && value < 1e-3 => format!("{:.2}us", value * 1e6),
-        Unit::Time if value == (value * 1e3).round() / 1e3 => format!("{:.0}ms", value * 1e3),
-        Unit::Time => format!("{:.2}ms", value * 1e3),
-        Unit::Bytes if value < 1e5 => format!("{value:.0}B"),
-        Unit::Bytes => format!("{:.1}MB", value / 1e6),
-        Unit::Count => format!("{value:.0}"),
+impl Unit {
+    /// A value with its unit, to three significant digits. Counts are exact.
+    pub(crate) fn format(self, value: f64) -> String {
+        let scales: &[(f64, &str)] = match self {
+            Self::Time => &[(1.0, "s"), (1e-3, "ms"), (1e-6, "µs")],
+            Self::Bytes => &[(1e6, "MB"), (1e3, "kB"), (1.0, "B")],
+            Self::Count => return with_commas(value.round() as u64),
+        };
+        let (scale, name) = scales.iter().find(|it| value >= it.0).unwrap_or(&scales[2]);
+        let value = value / scale;
+        let decimals = usize::from(value < 100.0) + usize::from(value < 10.0);
+        format!("{value:.decimals$} {name}")
+    }
+}
+
+fn with_commas(number: u64) -> String {
+    match number {
+        ..1000 => number.to_string(),
+        _ => format!("{},{:03}", with_commas(number / 1000), number % 1000),
     }
 }
 
 /// The median; 0 of nothing.
 pub(crate) fn median(values: &[f64]) -> f64 {
+    percentile(values, 50)
+}
+
+/// The value that `percent` of all values do not exceed; 0 of nothing.
+pub(crate) fn percentile(values: &[f64], percent: usize) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    sorted.get(sorted.len() / 2).copied().unwrap_or_default()
+    sorted.get(sorted.len() * percent / 100).copied().unwrap_or_default()
 }
 
 /// The largest; 0 of nothing.

@@ -1,225 +1,339 @@
-//! The benchmark environment: a private loopback interface, nginx, a log sink and the two proxies.
+//! The environment of the benchmark: private namespaces, files, and the processes of the proxies.
+//!
+//! It does not use [`lab::enter`], because the rig must see a kernel thread, which a pid namespace
+//! would hide.
 
-use std::cell::OnceCell;
-use std::fs;
-use std::net::{Ipv4Addr, TcpStream, UdpSocket};
+use std::cell::{Cell, OnceCell};
+use std::ffi::OsStr;
+use std::io::{Read as _, Write as _};
+use std::net::{Ipv4Addr, TcpStream};
+use std::os::unix::fs::symlink;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{env, fmt, fs, thread};
 
-use lab::LabError;
 use lab::subject::Subject;
-use nix::sched::{CloneFlags, unshare};
-use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
-use nix::sys::signal::{Signal, kill};
-use nix::sys::time::TimeValLike as _;
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, CpuSet, sched_getaffinity, sched_setaffinity, unshare};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::signal::{Signal, kill, killpg};
+use nix::time::clock_getcpuclockid;
 use nix::unistd::Pid;
 
-use super::configs::{self, BACK, CALLS, FRONT, LOGS};
-use super::load::{CALL, NO_SETTINGS};
+use super::peers::server::Servers;
+use super::{Error, Options, Result, rig};
 
-/// Longest wait for a program that starts.
-const LIMIT: Duration = Duration::from_secs(30);
-const FILES: &str = "/run";
+/// The longest wait for a program to start or to respond.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
+/// The name in the certificate.
+pub(super) const HOST: &str = "www.example.com";
+/// The working directory of all processes, a private tmpfs.
+const DIRECTORY: &str = "/run";
+const FIRST_PORT: u16 = 8100;
+
+/// Everything that outlives a workload.
+pub(super) struct Stage {
+    pub(super) options: Options,
+    pub(super) haproxy: Program,
+    pub(super) standfast: Program,
+    pub(super) servers: Servers,
+    /// Set once the programs of the rig are compiled.
+    pub(super) rig_is_built: OnceCell<()>,
+    /// The proxy's CPU, and the CPU of the loopback clients and servers.
+    cpus: [usize; 2],
+    next_port: Cell<u16>,
+}
 
 /// A program that takes HAProxy's arguments.
 pub(super) struct Program {
     pub(super) name: &'static str,
-    file: PathBuf,
+    pub(super) path: PathBuf,
 }
 
-/// Everything that stays while the programs change.
-pub(super) struct Stage {
-    /// HAProxy, then Standfast.
-    pub(super) programs: [Program; 2],
-    /// Half of the requests a second that HAProxy can serve, once it is known.
-    pub(super) half_load: OnceCell<f64>,
-    _server: Process,
+/// How a process is scheduled, and so which servers it uses.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Placement {
+    /// On the proxy's CPU, in lockstep with the rig.
+    Rig,
+    /// On the proxy's CPU, with the peers on loopback.
+    OneCpu,
+    /// On both CPUs, with the peers on loopback.
+    BothCpus,
 }
 
-/// A process that ends with this value.
-struct Process(Child);
-
-/// A proxy at work.
-pub(super) struct Running(Process);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // What has ended already needs no signal.
-        let _ = kill(Pid::from_raw(-(self.0.id() as i32)), Signal::SIGKILL);
-        let _ = self.0.wait();
-    }
+/// A process group that gets a signal when this is dropped.
+pub(super) struct Process {
+    pub(super) child: Child,
+    stop: Signal,
 }
 
-fn io(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> LabError {
-    move |source| LabError::Io { what: what.into(), source }
+/// A running proxy or relay.
+pub(super) struct Proxy {
+    name: &'static str,
+    pub(super) port: u16,
+    process: Process,
 }
 
 impl Stage {
-    /// Moves this thread into a network of its own and starts what both programs need.
-    pub(super) fn build() -> Result<Self, LabError> {
-        let theirs = std::env::var_os("HAPROXY").unwrap_or_else(|| "/usr/sbin/haproxy".into());
-        let ours = Subject::standfast().ok_or_else(|| LabError::Gone("standfast".to_owned()))?;
-        let programs = [
-            Program { name: "haproxy", file: theirs.into() },
-            Program { name: "standfast", file: ours.program },
-        ];
-        unshare(CloneFlags::CLONE_NEWNET)
-            .map_err(|it| io("create a network namespace")(it.into()))?;
-        run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
-        fs::write("/proc/sys/net/ipv4/ip_local_port_range", "12000 65000")
-            .map_err(io("widen the local port range"))?;
-        let most = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(_, most)| most);
-        setrlimit(Resource::RLIMIT_NOFILE, most, most)
-            .map_err(|it| io("raise the file descriptor limit")(it.into()))?;
+    /// Moves the program into namespaces of its own. Call it before any thread exists.
+    pub(super) fn build(mut options: Options) -> Result<Self> {
+        let haproxy = find_haproxy()?;
+        let standfast = find_standfast()?;
+        options.perf = options.perf.map(path::absolute).transpose()?;
+        enter_namespaces()?;
 
-        run(Command::new("openssl").current_dir(FILES).args([
-            "req",
-            "-x509",
-            "-nodes",
-            "-newkey",
-            "ec",
-            "-pkeyopt",
-            "ec_paramgen_curve:P-256",
-            "-days",
-            "9",
-            "-subj",
-            "/CN=www.example.com",
-            "-keyout",
-            "site.key",
-            "-out",
-            "site.crt",
-        ]))?;
-        let read = |name: &str| fs::read_to_string(Path::new(FILES).join(name)).map_err(io(name));
-        fs::write("/run/site.pem", read("site.crt")? + &read("site.key")?)
-            .map_err(io("site.pem"))?;
-        for (name, size) in [("100k", 100_000), ("1m", 1_000_000)] {
-            fs::write(Path::new(FILES).join(name), vec![b'x'; size]).map_err(io(name))?;
-        }
-        // Text that compresses as text does.
-        let text = configs::long(4000);
-        fs::write(Path::new(FILES).join("text"), &text[..100_000]).map_err(io("text"))?;
-        fs::write(CALL, [b"\0\0\0\0\x40".as_slice(), &[b'x'; 64]].concat()).map_err(io(CALL))?;
-        let config = format!(
-            "daemon off; worker_processes 1; pid nginx.pid; error_log stderr; user root;
-            events {{ worker_connections 30000; }}
-            http {{ access_log off; keepalive_requests 100000000; keepalive_timeout 1h; sendfile on;
-                server {{ listen 127.0.0.1:{BACK} backlog=4096; root {FILES};
-                    location = / {{ return 200 \"{answer}\\n\"; }} }}
-                server {{ listen 127.0.0.1:{CALLS} http2 backlog=4096; http2_max_requests 100000000;
-                    default_type application/grpc; add_trailer grpc-status 0;
-                    location = / {{ return 200 \"{answer}\\n\"; }} }} }}",
-            answer = "x".repeat(63)
-        );
-        fs::write("/run/nginx.conf", config).map_err(io("nginx.conf"))?;
-        let mut server = Command::new("nginx");
-        server.args(["-p", FILES, "-c", "nginx.conf"]);
-        let server = Process::start(&mut server, BACK)?;
-        let logs =
-            UdpSocket::bind((Ipv4Addr::LOCALHOST, LOGS)).map_err(io("receive log messages"))?;
-        thread::spawn(move || {
-            let mut line = [0; 2048];
-            while logs.recv(&mut line).is_ok() {}
-        });
-        Ok(Self { programs, half_load: OnceCell::new(), _server: server })
+        let allowed = sched_getaffinity(Pid::this())?;
+        let mut cpus = (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu) == Ok(true));
+        let (Some(proxy_cpu), Some(load_cpu)) = (cpus.next(), cpus.next()) else {
+            return Err("the benchmark needs two CPUs".into());
+        };
+        pin(Pid::this(), load_cpu)?;
+
+        create_certificate()?;
+        Ok(Self {
+            options,
+            haproxy: Program::link("haproxy", &haproxy)?,
+            standfast: Program::link("standfast", &standfast)?,
+            servers: Servers::start()?,
+            rig_is_built: OnceCell::new(),
+            cpus: [proxy_cpu, load_cpu],
+            next_port: Cell::new(FIRST_PORT),
+        })
     }
 
-    /// Writes a file for the programs.
-    pub(super) fn write(&self, name: &str, text: &str) -> Result<PathBuf, LabError> {
-        let path = Path::new(FILES).join(name);
-        fs::write(&path, text).map_err(io(name))?;
-        Ok(path)
+    pub(super) fn proxy_cpu(&self) -> usize {
+        self.cpus[0]
+    }
+
+    /// A command whose process ends with the benchmark, however that ends.
+    pub(super) fn command(&self, program: impl AsRef<OsStr>, placement: Placement) -> Command {
+        let cpus = match placement {
+            Placement::Rig | Placement::OneCpu => self.cpus[0].to_string(),
+            Placement::BothCpus => format!("{},{}", self.cpus[0], self.cpus[1]),
+        };
+        let mut command = Command::new("setpriv");
+        command.args(["--pdeathsig", "KILL", "taskset", "--cpu-list", &cpus]);
+        if placement == Placement::Rig {
+            command.args(["chrt", "--fifo", rig::PROXY_PRIORITY]);
+        }
+        // The machine's OpenSSL settings may prefer a slow curve.
+        command.arg(program).env("OPENSSL_CONF", "/dev/null").env_remove("NOTIFY_SOCKET");
+        command.stdin(Stdio::null()).stdout(Stdio::null());
+        command
+    }
+
+    /// Starts HAProxy and Standfast, in this order.
+    pub(super) fn start_both(
+        &self,
+        config: impl fmt::Display + Copy,
+        placement: Placement,
+    ) -> Result<[Proxy; 2]> {
+        let start = |program| self.start(program, config, placement, &[]);
+        Ok([start(&self.haproxy)?, start(&self.standfast)?])
+    }
+
+    /// Starts a proxy and waits until it listens.
+    pub(super) fn start(
+        &self,
+        program: &Program,
+        config: impl fmt::Display,
+        placement: Placement,
+        arguments: &[&str],
+    ) -> Result<Proxy> {
+        let server = if placement == Placement::Rig { rig::SERVER } else { Ipv4Addr::LOCALHOST };
+        self.start_listener(program.name, |port| {
+            let file = format!("{port}.cfg");
+            fs::write(&file, config.to_string())?;
+            let mut command = self.command(&program.path, placement);
+            command.args(["-db", "-f", &file]).args(arguments);
+            command.env("PORT", port.to_string()).env("SERVER", server.to_string());
+            command.env("SOCKET", format!("{DIRECTORY}/{port}.sock"));
+            Ok(command)
+        })
+    }
+
+    /// Runs the command for an unused port, and waits until it listens there.
+    pub(super) fn start_listener(
+        &self,
+        name: &'static str,
+        command: impl FnOnce(u16) -> Result<Command>,
+    ) -> Result<Proxy> {
+        let port = self.next_port.replace(self.next_port.get() + 1);
+        let log = fs::File::create(format!("{port}.log"))?;
+        let process = Process::start(command(port)?.stderr(log))?;
+        let mut proxy = Proxy { name, port, process };
+        let listens = wait_for("the listener", || match proxy.process.child.try_wait()? {
+            Some(status) => Err(status.to_string().into()),
+            None => Ok(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()),
+        });
+        listens.map_err(|error| proxy.blame(&error))?;
+        Ok(proxy)
+    }
+
+    /// With `--perf`, records a profile of the proxy until the result is dropped.
+    pub(super) fn profile(&self, workload: &str, proxy: &Proxy) -> Result<Option<Process>> {
+        let Some(directory) = &self.options.perf else { return Ok(None) };
+        fs::create_dir_all(directory)?;
+        let mut perf = Command::new("perf");
+        perf.args(["record", "--quiet", "--no-buildid-cache", "-g", "--freq", "9973", "--pid"]);
+        perf.arg(proxy.pid().to_string()).arg("--output");
+        perf.arg(directory.join(format!("{workload}-{}.data", proxy.name)));
+        let mut process = Process::start(&mut perf)?;
+        process.stop = Signal::SIGINT;
+        Ok(Some(process))
     }
 }
 
-fn run(command: &mut Command) -> Result<(), LabError> {
-    let line = format!("{command:?}");
-    let output = command.output().map_err(io(line.clone()))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(LabError::Command {
-            node: "stage".to_owned(),
-            line,
-            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-        }),
+fn find_haproxy() -> Result<PathBuf> {
+    let path = match env::var_os("HAPROXY") {
+        Some(path) => PathBuf::from(path),
+        None => env::current_exe()?.with_file_name("../haproxy-3.4/haproxy"),
+    };
+    let advice = "set HAPROXY, or run `tools/deps haproxy-3.4`";
+    path.canonicalize().map_err(|error| format!("{}: {error}; {advice}", path.display()).into())
+}
+
+fn find_standfast() -> Result<PathBuf> {
+    // The variable may name a copy called `haproxy`, which `Subject` would reject.
+    let named = env::var_os("STANDFAST_BIN").map(PathBuf::from);
+    let path = named.or_else(|| Some(Subject::standfast()?.program));
+    let path = path.ok_or("standfast was not found; set STANDFAST_BIN, or run `make build`")?;
+    path.canonicalize().map_err(|error| format!("{}: {error}", path.display()).into())
+}
+
+fn enter_namespaces() -> Result<()> {
+    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)
+        .map_err(|error| format!("cannot create namespaces: {error}; run the benchmark as root"))?;
+    let none: Option<&str> = None;
+    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
+    mount(Some("bench"), DIRECTORY, Some("tmpfs"), MsFlags::MS_NOSUID, Some("mode=0755"))?;
+    env::set_current_dir(DIRECTORY)?;
+    // The machine's /sys shows the devices of the machine's network namespace.
+    fs::create_dir("sys")?;
+    mount(none, "sys", Some("sysfs"), MsFlags::empty(), none)?;
+
+    run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
+    fs::write("/proc/sys/net/ipv4/ip_local_port_range", "27000 65000")?;
+    fs::write("/proc/sys/net/ipv4/tcp_max_tw_buckets", "1000000")?;
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    Ok(setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?)
+}
+
+/// Writes `site.key`, the self-signed `site.crt`, and `site.pem` with both.
+fn create_certificate() -> Result<()> {
+    let arguments = format!(
+        "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256 -keyout site.key -out site.crt \
+         -subj /CN={HOST} -addext subjectAltName=DNS:{HOST} -addext basicConstraints=CA:FALSE"
+    );
+    run(Command::new("openssl").args(arguments.split(' ')))?;
+    Ok(fs::write("site.pem", [fs::read("site.crt")?, fs::read("site.key")?].concat())?)
+}
+
+pub(super) fn pin(pid: Pid, cpu: usize) -> Result<()> {
+    let mut set = CpuSet::new();
+    set.set(cpu)?;
+    Ok(sched_setaffinity(pid, &set)?)
+}
+
+/// Runs a command to its end.
+pub(super) fn run(command: &mut Command) -> Result<()> {
+    let output = command.output().map_err(|error| format!("cannot run {command:?}: {error}"))?;
+    if !output.status.success() {
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        return Err(format!("{command:?} failed: {stderr}").into());
+    }
+    Ok(())
+}
+
+/// Polls a condition every millisecond.
+pub(super) fn wait_for(what: &str, mut is_met: impl FnMut() -> Result<bool>) -> Result<()> {
+    let start = Instant::now();
+    while !is_met()? {
+        if start.elapsed() > TIMEOUT {
+            return Err(format!("timed out waiting for {what}").into());
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
+    Ok(())
+}
+
+impl Program {
+    /// Standfast acts as HAProxy when it is called by that name.
+    fn link(name: &'static str, target: &Path) -> Result<Self> {
+        let directory = Path::new(DIRECTORY).join("programs").join(name);
+        fs::create_dir_all(&directory)?;
+        let path = directory.join("haproxy");
+        symlink(target, &path)?;
+        Ok(Self { name, path })
     }
 }
 
 impl Process {
-    /// Starts a program and waits until it answers on a port.
-    fn start(command: &mut Command, port: u16) -> Result<Self, LabError> {
-        let line = format!("{command:?}");
-        let said = Path::new(FILES).join("said");
-        let errors = fs::File::create(&said).map_err(io("create the log file"))?;
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(errors);
-        let mut process = Self(child.process_group(0).spawn().map_err(io(line.clone()))?);
-        let begin = Instant::now();
-        while TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err() {
-            if begin.elapsed() > LIMIT || !matches!(process.0.try_wait(), Ok(None)) {
-                let stderr = fs::read_to_string(&said).unwrap_or_default();
-                return Err(LabError::Command { node: "stage".to_owned(), line, stderr });
-            }
-            thread::sleep(Duration::from_millis(5));
+    pub(super) fn start(command: &mut Command) -> Result<Self> {
+        let child = command.process_group(0).spawn();
+        let child = child.map_err(|error| format!("cannot run {command:?}: {error}"))?;
+        Ok(Self { child, stop: Signal::SIGKILL })
+    }
+
+    fn pid(&self) -> Pid {
+        Pid::from_raw(self.child.id() as i32)
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // Both fail only if the process has already been reaped.
+        let _ = killpg(self.pid(), self.stop);
+        let _ = self.child.wait();
+    }
+}
+
+impl Proxy {
+    pub(super) fn pid(&self) -> Pid {
+        self.process.pid()
+    }
+
+    /// The CPU time of all threads so far, in seconds.
+    pub(super) fn cpu_time(&self) -> Result<f64> {
+        Ok(Duration::from(clock_getcpuclockid(self.pid())?.now()?).as_secs_f64())
+    }
+
+    /// The proportional set size, in bytes.
+    pub(super) fn memory(&self) -> f64 {
+        crate::cost::pss(self.pid().as_raw())
+    }
+
+    /// Sends a line to the runtime API, and returns the response without empty lines.
+    pub(super) fn command(&self, line: &str) -> Result<String> {
+        let mut socket = UnixStream::connect(format!("{}.sock", self.port))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
+        socket.write_all(format!("{line}\n").as_bytes())?;
+        let mut response = String::new();
+        socket.read_to_string(&mut response)?;
+        Ok(response.lines().filter(|line| !line.is_empty()).collect::<Vec<_>>().join("\n"))
+    }
+
+    /// Runs a command whose response must contain `expected`, or be empty if that is.
+    pub(super) fn expect(&self, line: &str, expected: &str) -> Result<()> {
+        let response = self.command(line)?;
+        if !response.contains(expected) || response.is_empty() != expected.is_empty() {
+            return Err(format!("'{line:.80}' returned '{response:.200}'").into());
         }
-        Ok(process)
-    }
-}
-
-impl Program {
-    fn command(&self) -> Command {
-        let mut command = Command::new(&self.file);
-        command.arg0("haproxy").env_remove("NOTIFY_SOCKET").env("OPENSSL_CONF", NO_SETTINGS);
-        command
+        Ok(())
     }
 
-    /// CPU time of a test of a file.
-    pub(super) fn check(&self, config: &Path) -> Result<f64, LabError> {
-        let used = || {
-            getrusage(UsageWho::RUSAGE_CHILDREN).map_or(0, |it| {
-                it.user_time().num_microseconds() + it.system_time().num_microseconds()
-            })
-        };
-        let before = used();
-        run(self.command().arg("-c").arg("-f").arg(config))?;
-        Ok((used() - before) as f64 / 1e6)
-    }
-}
-
-impl Running {
-    /// Starts a proxy with this file.
-    pub(super) fn start(
-        stage: &Stage,
-        program: &Program,
-        config: &str,
-        options: &[&str],
-    ) -> Result<Self, LabError> {
-        Self::start_on(FRONT, stage, program, config, options)
+    /// Replaces the configuration of a proxy that was started with `-W`.
+    pub(super) fn reload(&self, config: &str) -> Result<()> {
+        fs::write(format!("{}.cfg", self.port), config)?;
+        Ok(kill(self.pid(), Signal::SIGUSR2)?)
     }
 
-    /// The same, with another port in place of [`FRONT`].
-    pub(super) fn start_on(
-        port: u16,
-        stage: &Stage,
-        program: &Program,
-        config: &str,
-        options: &[&str],
-    ) -> Result<Self, LabError> {
-        let config = config.replace(&format!(":{FRONT}"), &format!(":{port}"));
-        let file = stage.write("haproxy.cfg", &config)?;
-        let mut command = program.command();
-        command.args(options).arg("-f").arg(file);
-        Process::start(&mut command, port).map(Self)
-    }
-
-    pub(super) fn pid(&self) -> i32 {
-        self.0.0.id() as i32
-    }
-
-    /// Makes the master read its file again.
-    pub(super) fn reload(&self) -> Result<(), LabError> {
-        let sent = kill(Pid::from_raw(self.pid()), Signal::SIGUSR2);
-        sent.map_err(|it| io("signal the master")(it.into()))
+    /// Adds the program's name and the start of its log to an error.
+    pub(super) fn blame(&self, error: &Error) -> Error {
+        let log = fs::read_to_string(format!("{}.log", self.port)).unwrap_or_default();
+        format!("{}: {error}\n{log:.2000}", self.name).trim_end().into()
     }
 }
