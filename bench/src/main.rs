@@ -1,5 +1,5 @@
-//! Benchmarks Standfast and Keepalived in the same run, measuring the whole process tree. Prints
-//! all results, including missed targets, and asserts nothing.
+//! Benchmarks Standfast and Keepalived or HAProxy in the same run. Prints all results, including
+//! missed targets, which are not failures.
 
 mod balancing;
 mod console;

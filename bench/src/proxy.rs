@@ -49,7 +49,7 @@ struct Options {
     /// The length of a turn, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 200)]
     turn: u64,
-    /// Run `perf record` during the turns, and write DIR/WORKLOAD-PROGRAM.data
+    /// Run `perf record` during the turns, and write DIR/WORKLOAD-PROGRAM-PORT.data
     #[arg(long, value_name = "DIR")]
     perf: Option<PathBuf>,
 }

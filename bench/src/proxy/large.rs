@@ -5,6 +5,7 @@ mod trial;
 
 use std::fs;
 use std::net::Ipv4Addr;
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,7 +18,7 @@ use rustls::pki_types::pem::PemObject as _;
 use super::config::{Config, HTTP};
 use super::peers::SMALL;
 use super::peers::client::{Clients, Exchange, Load};
-use super::report::{self, HAPROXY, RATIO, STANDFAST, TARGET, Table};
+use super::report::{self, HAPROXY, STANDFAST, TARGET, Table};
 use super::stage::{HOST, Placement, Stage, run, wait_for};
 use super::{Group, Result};
 use crate::table::{Unit, median};
@@ -26,11 +27,12 @@ use trial::{Figure, Trial, expect_match, matches, rule};
 pub(super) const GROUP: Group = Group {
     name: "large",
     columns: &[
-        ("Size", 25),
-        ("Measurement", 25),
+        ("Size", 22),
+        ("Measurement", 24),
         HAPROXY,
         STANDFAST,
-        RATIO,
+        ("Ratio", 5),
+        ("At a tenth", 10),
         TARGET,
         ("Longest waits", 17),
     ],
@@ -38,6 +40,9 @@ pub(super) const GROUP: Group = Group {
     measure,
     has_summary: false,
 };
+
+/// No request should wait longer during a change, in seconds.
+const LONGEST_WAIT: f64 = 0.020;
 
 struct Workload {
     name: &'static str,
@@ -64,37 +69,49 @@ const WORKLOADS: &[Workload] = &[
 
 fn measure(stage: &Stage, index: usize, table: &mut Table) -> Result<()> {
     let workload = &WORKLOADS[index];
-    let (usual, noun) = workload.size;
-    let (sizes, runs) = match stage.options.quick {
-        true => (vec![usual], 1),
-        false => (vec![usual, 10 * usual], workload.runs),
-    };
-    for size in sizes {
-        let mut results = [Vec::new(), Vec::new()];
-        for _ in 0..runs {
-            for (program, results) in [&stage.haproxy, &stage.standfast].iter().zip(&mut results) {
-                let mut trial = Trial::new(stage, program, workload.name, size);
-                (workload.run)(&mut trial).map_err(|error| format!("{}: {error}", program.name))?;
-                results.push(trial.figures);
-            }
-        }
-        for row in 0..results[0][0].len() {
-            let [haproxy, standfast] = results.each_ref().map(|runs| median_figure(runs, row));
-            let ratio = standfast.value / haproxy.value;
-            let waits = [&haproxy, &standfast].into_iter().filter_map(|it| it.longest_wait);
-            let cells = [
-                format!("{} {noun}", Unit::Count.format(size as f64)),
-                haproxy.title.to_owned(),
-                haproxy.unit.format(haproxy.value),
-                standfast.unit.format(standfast.value),
-                format!("{ratio:.2}"),
-                report::target(ratio, workload.target),
-                waits.map(|it| Unit::Time.format(it)).collect::<Vec<_>>().join(" / "),
-            ];
-            table.add(workload.name, ratio, &cells);
-        }
+    let (mut size, noun) = workload.size;
+    let mut rows = measure_size(stage, workload, size)?;
+    let mut usual_ratios = Vec::new();
+    if !stage.options.quick {
+        usual_ratios = rows.iter().map(ratio).collect();
+        size *= 10;
+        rows = measure_size(stage, workload, size)?;
+    }
+    for (index, row @ [haproxy, standfast]) in rows.iter().enumerate() {
+        let (ratio, usual_ratio) = (ratio(row), usual_ratios.get(index).copied());
+        let waits = row.iter().filter_map(|it| Some(Unit::Time.format(it.longest_wait?)));
+        let stalls = standfast.longest_wait.is_some_and(|it| it > LONGEST_WAIT);
+        let cells = [
+            format!("{} {noun}", Unit::Count.format(size as f64)),
+            haproxy.title.to_owned(),
+            haproxy.unit.format(haproxy.value),
+            standfast.unit.format(standfast.value),
+            format!("{ratio:.2}"),
+            usual_ratio.map(|it| format!("{it:.2}")).unwrap_or_default(),
+            report::target(ratio.max(usual_ratio.unwrap_or(0.0)), workload.target),
+            waits.collect::<Vec<_>>().join(" / ") + if stalls { " missed" } else { "" },
+        ];
+        table.add(workload.name, ratio, &cells);
     }
     Ok(())
+}
+
+/// The figures of HAProxy and of Standfast, row by row.
+fn measure_size(stage: &Stage, workload: &Workload, size: usize) -> Result<Vec<[Figure; 2]>> {
+    let mut results = [Vec::new(), Vec::new()];
+    for _ in 0..if stage.options.quick { 1 } else { workload.runs } {
+        for (program, results) in [&stage.haproxy, &stage.standfast].iter().zip(&mut results) {
+            let mut trial = Trial::new(stage, program, workload.name, size);
+            (workload.run)(&mut trial).map_err(|error| format!("{}: {error}", program.name))?;
+            results.push(trial.figures);
+        }
+    }
+    let rows = 0..results[0][0].len();
+    Ok(rows.map(|row| results.each_ref().map(|runs| median_figure(runs, row))).collect())
+}
+
+fn ratio([haproxy, standfast]: &[Figure; 2]) -> f64 {
+    standfast.value / haproxy.value
 }
 
 fn median_figure(runs: &[Vec<Figure>], row: usize) -> Figure {
@@ -347,7 +364,7 @@ backend back{index}
         Result::Ok((usage.user_time() + usage.system_time()).num_microseconds() as f64 / 1e6)
     };
     let before = children_cpu_time()?;
-    run(std::process::Command::new(&trial.program.path).args(["-c", "-f", "check.cfg"]))?;
+    run(Command::new(&trial.program.path).args(["-c", "-f", "check.cfg"]))?;
     trial.record("CPU of `-c`", Unit::Time, children_cpu_time()? - before);
     Ok(())
 }

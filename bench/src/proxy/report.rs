@@ -7,7 +7,7 @@ pub(super) const HAPROXY: Column = ("HAProxy", 8);
 pub(super) const STANDFAST: Column = ("Standfast", 9);
 pub(super) const RATIO: Column = ("Ratio", 10);
 pub(super) const TARGET: Column = ("Target", 11);
-const NAME: Column = ("Name", 19);
+const NAME: Column = ("Name", 17);
 
 /// The table of a group. Its head is printed with the first row.
 pub(super) struct Table {

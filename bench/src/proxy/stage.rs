@@ -180,7 +180,7 @@ impl Stage {
         let mut perf = Command::new("perf");
         perf.args(["record", "--quiet", "--no-buildid-cache", "-g", "--freq", "9973", "--pid"]);
         perf.arg(proxy.pid().to_string()).arg("--output");
-        perf.arg(directory.join(format!("{workload}-{}.data", proxy.name)));
+        perf.arg(directory.join(format!("{workload}-{}-{}.data", proxy.name, proxy.port)));
         let mut process = Process::start(&mut perf)?;
         process.stop = Signal::SIGINT;
         Ok(Some(process))

@@ -1,6 +1,7 @@
 //! Real traffic on loopback: the proxy's own CPU time per request.
 
 use std::fs;
+use std::net::Ipv4Addr;
 
 use super::config::{Config, HTTP, TCP, TLS};
 use super::peers::client::Exchange::{
@@ -170,7 +171,6 @@ fn verify_log(stage: &Stage, _: &Proxy) -> Result<()> {
         }
         let record: serde_json::Value =
             serde_json::from_str(&line).map_err(|error| format!("{error}: {line}"))?;
-        // The connection that waited for the listener is logged too, without a request.
         Ok(record["status"] == 200 && record["uri"] == "/bytes/64")
     })
 }
@@ -186,7 +186,7 @@ const STICK_TABLE: Config<'_> = Config {
 fn fill_table(proxy: &Proxy, _: Load) -> Result<()> {
     const BATCH: u32 = 250;
     (0..TABLE_KEYS).step_by(BATCH as usize).try_for_each(|first| {
-        let keys = (first..first + BATCH).map(std::net::Ipv4Addr::from);
+        let keys = (first..first + BATCH).map(Ipv4Addr::from);
         let commands: Vec<_> =
             keys.map(|it| format!("set table web key {it} data.gpc0 1")).collect();
         proxy.expect(&commands.join(";"), "")
