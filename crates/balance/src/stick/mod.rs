@@ -34,7 +34,7 @@ pub use share::{Changed, Datum, DumpCursor};
 
 use crate::Time;
 use crate::rate::Rate;
-use shard::{Entry, Shard};
+use shard::{Entry, Hashed, Shard};
 use share::Changes;
 
 /// A table.
@@ -241,6 +241,7 @@ impl Table {
             });
             return;
         }
+        let key = self.hash(key);
         let mut shard = self.shard(key);
         let Some(place) = shard.find(key) else { return };
         let entry = shard.entry(place);
@@ -253,6 +254,7 @@ impl Table {
 
     /// Removes the entry of a key (`clear table … key`).
     pub fn remove(&self, key: &Key) -> Removed {
+        let key = self.hash(key);
         let mut shard = self.shard(key);
         let removed = match shard.find(key) {
             None => Removed::Missing,
@@ -345,16 +347,17 @@ impl Table {
         values.into()
     }
 
-    fn shard(&self, key: &Key) -> MutexGuard<'_, Shard> {
-        let number = match self.shards.len() {
-            1 => 0,
-            several => self.hasher.hash_one(key) as usize % several,
-        };
-        lock(&self.shards[number])
+    fn hash<'a>(&self, key: &'a Key) -> Hashed<'a> {
+        Hashed { key, hash: self.hasher.hash_one(key) }
+    }
+
+    fn shard(&self, key: Hashed<'_>) -> MutexGuard<'_, Shard> {
+        lock(&self.shards[key.shard(self.shards.len())])
     }
 
     /// Looks at an entry without using it.
     fn read<T>(&self, key: &Key, now: Time, look: impl FnOnce(&Entry) -> T) -> Option<T> {
+        let key = self.hash(key);
         let mut shard = self.shard(key);
         let place = shard.find(key)?;
         let entry = shard.entry(place);
@@ -383,6 +386,7 @@ impl Table {
 
     /// The place of an entry in its shard. With `create` it is made where there is none.
     fn find(&self, key: &Key, now: Time, create: bool) -> Option<(MutexGuard<'_, Shard>, u32)> {
+        let key = self.hash(key);
         let mut shard = self.shard(key);
         self.purge(&mut shard, 4, now);
         let mut found = shard.find(key);
@@ -402,7 +406,7 @@ impl Table {
                         self.used.fetch_sub(1, Relaxed);
                         place
                     }
-                    None => shard.insert(key.clone(), self.values()),
+                    None => shard.insert(key, self.values()),
                 }
             }
         };
@@ -413,7 +417,7 @@ impl Table {
     fn make_room<'a>(
         &'a self,
         mut own: MutexGuard<'a, Shard>,
-        key: &Key,
+        key: Hashed<'_>,
         now: Time,
     ) -> Option<MutexGuard<'a, Shard>> {
         if self.used.fetch_add(1, Relaxed) < self.settings.size {

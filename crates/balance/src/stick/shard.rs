@@ -1,6 +1,8 @@
 //! One shard of a table: entries by key, ordered from least to most recently used.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
+
+use hashbrown::HashTable;
 
 use super::{Key, Value};
 use crate::Time;
@@ -8,9 +10,30 @@ use crate::Time;
 /// No place.
 const NONE: u32 = u32::MAX;
 
+/// A key with its hash, which is computed once to select both the shard and the bucket.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Hashed<'a> {
+    pub(super) key: &'a Key,
+    pub(super) hash: u64,
+}
+
+impl Hashed<'_> {
+    /// The shard among `count`. The index uses the other half of the hash.
+    pub(super) fn shard(self, count: usize) -> usize {
+        (self.hash >> 32) as usize % count
+    }
+}
+
+/// `HashTable` takes the bucket from the low bits of a hash, and a tag from the high ones.
+fn index_hash(hash: u32) -> u64 {
+    u64::from(hash) << 32 | u64::from(hash)
+}
+
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) key: Key,
+    /// The low half of the key's hash.
+    hash: u32,
     /// Connections that follow it.
     pub(super) uses: u32,
     /// When it goes, if nobody uses it and the table lets entries expire.
@@ -26,7 +49,8 @@ pub(super) struct Entry {
 
 #[derive(Debug)]
 pub(super) struct Shard {
-    places: HashMap<Key, u32>,
+    /// Indexes into `entries`. Without a copy of the keys, a large index causes few cache misses.
+    places: HashTable<u32>,
     entries: Vec<Option<Entry>>,
     free: Vec<u32>,
     oldest: u32,
@@ -40,7 +64,7 @@ pub(super) struct Shard {
 impl Default for Shard {
     fn default() -> Self {
         Self {
-            places: HashMap::new(),
+            places: HashTable::new(),
             entries: Vec::new(),
             free: Vec::new(),
             oldest: NONE,
@@ -56,8 +80,9 @@ impl Shard {
         self.places.len()
     }
 
-    pub(super) fn find(&self, key: &Key) -> Option<u32> {
-        self.places.get(key).copied()
+    pub(super) fn find(&self, key: Hashed<'_>) -> Option<u32> {
+        let has_key = |place: &u32| self.at(*place).is_some_and(|entry| entry.key == *key.key);
+        self.places.find(index_hash(key.hash as u32), has_key).copied()
     }
 
     /// The entry of a place that `find`, `insert`, `oldest` or `from` gave.
@@ -81,15 +106,28 @@ impl Shard {
     }
 
     /// Adds an entry as the most recently used.
-    pub(super) fn insert(&mut self, key: Key, values: Box<[Value]>) -> u32 {
+    pub(super) fn insert(&mut self, key: Hashed<'_>, values: Box<[Value]>) -> u32 {
         let place = self.free.pop().unwrap_or_else(|| {
             self.entries.push(None);
             (self.entries.len() - 1) as u32
         });
-        self.places.insert(key.clone(), place);
+        let (key, hash) = (key.key.clone(), key.hash as u32);
+        let rehash = |place: &u32| {
+            index_hash(self.entries[*place as usize].as_ref().map_or(0, |entry| entry.hash))
+        };
+        self.places.insert_unique(index_hash(hash), place, rehash);
         let (expires, older, newer) = (Time::default(), NONE, NONE);
-        let entry =
-            Entry { key, uses: 0, expires, is_overdue: false, values, change: 0, older, newer };
+        let entry = Entry {
+            key,
+            hash,
+            uses: 0,
+            expires,
+            is_overdue: false,
+            values,
+            change: 0,
+            older,
+            newer,
+        };
         self.entries[place as usize] = Some(entry);
         self.append(place);
         place
@@ -146,7 +184,9 @@ impl Shard {
     pub(super) fn remove(&mut self, place: u32) {
         self.unlink(place);
         if let Some(entry) = self.entries[place as usize].take() {
-            self.places.remove(&entry.key);
+            if let Ok(slot) = self.places.find_entry(index_hash(entry.hash), |it| *it == place) {
+                slot.remove();
+            }
             self.free.push(place);
             if entry.change != 0 {
                 self.changes.remove(&entry.change);

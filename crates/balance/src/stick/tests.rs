@@ -102,7 +102,7 @@ fn entries_that_only_connections_keep_are_not_looked_at_again_and_again() {
     let table = table(10, Some(10 * SECOND), "gpc0");
     assert!(table.track(&key(1), at(0)) && table.track(&key(2), at(0)));
     assert_eq!(table.len(at(20_000)), 2);
-    assert!(table.shard(&key(1)).iter().all(|entry| entry.expires > at(20_000)));
+    assert!(table.shard(table.hash(&key(1))).iter().all(|entry| entry.expires > at(20_000)));
     assert_eq!(table.row_of(&key(1), at(20_000)).unwrap().expires, Some(Duration::ZERO));
     table.touch(&key(2), at(21_000));
     [1, 2].into_iter().for_each(|number| table.untrack(&key(number), at(22_000)));
@@ -168,6 +168,23 @@ fn entries_are_removed_on_request() {
     );
     assert_eq!(table.get(&key(2), Data::Gpc0, 0, at(0)), Some(0));
     assert_eq!(table.get(&key(2), Data::ConnectionsNow, 0, at(0)), Some(1));
+}
+
+#[test]
+fn a_shard_finds_what_a_map_finds_even_if_hashes_collide() {
+    let (mut shard, mut model) = (Shard::default(), std::collections::HashMap::new());
+    let mut random = fastrand::Rng::with_seed(1);
+    for _ in 0..20_000 {
+        let number = random.u32(..1000);
+        let key = key(number);
+        let hashed = Hashed { key: &key, hash: u64::from(number % 300) };
+        assert_eq!(shard.find(hashed), model.get(&number).copied());
+        match model.remove(&number) {
+            Some(place) => shard.remove(place),
+            None => assert_eq!(model.insert(number, shard.insert(hashed, Box::new([]))), None),
+        }
+        assert_eq!(shard.len(), model.len());
+    }
 }
 
 #[test]
