@@ -95,14 +95,14 @@ impl Alias {
                 put!(out, "{}", local(inputs, record.requested).log_with_zone());
             }
             Self::Seconds if flags.hex => put!(out, "{:04X}", seconds(record.accepted).0),
-            Self::Seconds => put!(out, "{}", seconds(record.accepted).0),
+            Self::Seconds => decimal(seconds(record.accepted).0, out),
             Self::Millis if flags.hex => put!(out, "{:02X}", seconds(record.accepted).1),
-            Self::Millis => put!(out, "{:03}", seconds(record.accepted).1),
+            Self::Millis => three_digits(seconds(record.accepted).1, out),
             Self::Frontend => text(record.frontend.as_bytes(), out),
             Self::FrontendTransport => {
-                let mark: &[u8] = if record.tls { b"~" } else { b"" };
                 quoted(flags, out, |out| {
-                    out.extend_from_slice(&[record.frontend.as_bytes(), mark].concat());
+                    out.extend_from_slice(record.frontend.as_bytes());
+                    out.extend(record.tls.then_some(b'~'));
                 });
             }
             Self::Backend => {
@@ -302,6 +302,10 @@ fn with_millis(inputs: &Inputs<'_>, at: SystemTime, out: &mut Vec<u8>) {
         out.extend_from_slice(text.as_bytes());
     });
     out.push(b'.');
+    three_digits(millis, out);
+}
+
+fn three_digits(millis: u32, out: &mut Vec<u8>) {
     out.extend([millis / 100, millis / 10 % 10, millis % 10].map(|digit| b'0' + digit as u8));
 }
 

@@ -61,20 +61,49 @@ pub(super) fn text(text: Option<&[u8]>, flags: Flags, out: &mut Vec<u8>) {
             _ => out.push(b'-'),
         };
     }
-    quoted(flags, out, |out| {
-        if flags.escape {
-            text.iter().for_each(|&byte| escaped(byte, out));
-        } else {
-            out.extend_from_slice(text);
-        }
-    });
+    quoted(flags, out, |out| escaped(text, flags, out));
 }
 
-fn escaped(byte: u8, out: &mut Vec<u8>) {
-    if matches!(byte, b'"' | b'\\' | b']') {
-        out.push(b'\\');
+/// Copies a text in runs, and lets `replace` write each byte for which `is_special` holds.
+pub(super) fn replacing(
+    mut text: &[u8],
+    out: &mut Vec<u8>,
+    is_special: impl Fn(u8) -> bool,
+    replace: impl Fn(u8, &mut Vec<u8>),
+) {
+    while let Some(index) = text.iter().position(|byte| is_special(*byte)) {
+        out.extend_from_slice(&text[..index]);
+        replace(text[index], out);
+        text = &text[index + 1..];
     }
-    out.push(byte);
+    out.extend_from_slice(text);
+}
+
+/// Whether the flag `E` puts a backslash before this byte.
+fn needs_backslash(byte: u8, flags: Flags) -> bool {
+    flags.escape && matches!(byte, b'"' | b'\\' | b']')
+}
+
+fn escaped(text: &[u8], flags: Flags, out: &mut Vec<u8>) {
+    replacing(
+        text,
+        out,
+        |byte| needs_backslash(byte, flags),
+        |byte, out| out.extend([b'\\', byte]),
+    );
+}
+
+/// Writes the bytes for which `is_unsafe` holds as `mark` and two hexadecimal digits.
+fn encoded(text: &[u8], mark: u8, is_unsafe: impl Fn(u8) -> bool, flags: Flags, out: &mut Vec<u8>) {
+    let is_special = |byte| is_unsafe(byte) || needs_backslash(byte, flags);
+    replacing(text, out, is_special, |byte, out| {
+        if is_unsafe(byte) {
+            out.push(mark);
+            out.extend(to_hex(&[byte]));
+        } else {
+            out.extend([b'\\', byte]);
+        }
+    });
 }
 
 /// Puts quotes round what `write` writes, if they are wanted.
@@ -86,35 +115,29 @@ pub(super) fn quoted(flags: Flags, out: &mut Vec<u8>, write: impl FnOnce(&mut Ve
 
 /// A text from a message, in which some bytes are written as `#XX`.
 pub(super) fn message(text: &[u8], bad: Unsafe, flags: Flags, out: &mut Vec<u8>) {
-    for &byte in text {
-        if bad.has(byte) {
-            out.push(b'#');
-            out.extend(to_hex(&[byte]));
-        } else if flags.escape {
-            escaped(byte, out);
-        } else {
-            out.push(byte);
-        }
-    }
+    encoded(text, b'#', |byte| bad.has(byte), flags, out);
 }
 
 /// A value in a header or a body: control characters but tabs are written as `%XX`. Quotes are for logs.
 pub(super) fn header(text: &[u8], flags: Flags, out: &mut Vec<u8>) {
-    for &byte in text {
-        if matches!(byte, 0..=8 | 10..=31 | 127) {
-            out.push(b'%');
-            out.extend(to_hex(&[byte]));
-        } else if flags.escape {
-            escaped(byte, out);
-        } else {
-            out.push(byte);
-        }
-    }
+    encoded(text, b'%', |byte| matches!(byte, 0..=8 | 10..=31 | 127), flags, out);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn special_bytes_are_replaced_at_the_start_in_a_row_and_at_the_end() {
+        let flags = Flags { escape: true, ..Flags::default() };
+        let input = b"\"a]\\\nbc#";
+        let mut out = [Vec::new(), Vec::new(), Vec::new()];
+        text(Some(input), flags, &mut out[0]);
+        message(input, Unsafe::Line, flags, &mut out[1]);
+        header(input, flags, &mut out[2]);
+        let expected = ["\\\"a\\]\\\\\nbc#", r"#22a\]\\#0Abc#23", r#"\"a\]\\%0Abc#"#];
+        assert_eq!(out, expected.map(str::as_bytes));
+    }
 
     #[test]
     fn numbers_and_addresses_are_as_the_library_writes_them() {

@@ -1,9 +1,10 @@
 //! Format items with the `json` flag, and their names: `%(status:sint)ST`.
 
+use std::cell::Cell;
 use std::io::Write as _;
 
 use super::alias::Alias;
-use super::encode::decimal;
+use super::encode::{decimal, replacing};
 use super::{Flags, Part};
 use crate::inputs::Inputs;
 use crate::value::{Type, Value};
@@ -57,9 +58,19 @@ pub(super) fn value(found: Option<Value<'_>>, flags: Flags, out: &mut Vec<u8>) {
 /// Writes an alias.
 pub(super) fn alias(alias: Alias, inputs: &Inputs<'_>, flags: Flags, out: &mut Vec<u8>) {
     // With quotes, texts differ from numbers, and what is missing from `-`.
-    let start = out.len();
-    alias.write(inputs, Flags { quote: true, escape: false, ..flags }, out);
-    let written = out.split_off(start);
+    thread_local! {
+        static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    }
+    // Taken, not borrowed: `%ID` renders another format.
+    let mut written = BUFFER.take();
+    written.clear();
+    alias.write(inputs, Flags { quote: true, escape: false, ..flags }, &mut written);
+    convert(alias, &written, flags, out);
+    BUFFER.set(written);
+}
+
+/// Turns what an alias has written with quotes into JSON.
+fn convert(alias: Alias, written: &[u8], flags: Flags, out: &mut Vec<u8>) {
     if written.is_empty() {
         return out.extend_from_slice(b"null");
     }
@@ -71,8 +82,8 @@ pub(super) fn alias(alias: Alias, inputs: &Inputs<'_>, flags: Flags, out: &mut V
         }
         return out.push(b']');
     }
-    let number = std::str::from_utf8(&written).ok().and_then(|text| text.parse().ok());
-    match (&written[..], number.filter(|_| !(flags.hex && alias.has_hex()))) {
+    let number = std::str::from_utf8(written).ok().and_then(|text| text.parse().ok());
+    match (written, number.filter(|_| !(flags.hex && alias.has_hex()))) {
         (_, Some(number)) => value(Some(Value::Int(number)), flags, out),
         ([b'"', text @ .., b'"'] | text, None) => string(text, flags, out),
     }
@@ -81,14 +92,21 @@ pub(super) fn alias(alias: Alias, inputs: &Inputs<'_>, flags: Flags, out: &mut V
 /// A string of printable ASCII; with `utf8` also of what is printable beyond it.
 fn string(text: &[u8], flags: Flags, out: &mut Vec<u8>) {
     out.push(b'"');
-    for chunk in text.utf8_chunks() {
-        match flags.utf8 {
-            true => chunk.valid().chars().for_each(|it| character(it, it >= '\u{a0}', out)),
-            false => chunk.valid().bytes().for_each(|it| character(it.into(), false, out)),
+    if flags.utf8 && !text.is_ascii() {
+        for chunk in text.utf8_chunks() {
+            chunk.valid().chars().for_each(|it| character(it, it >= '\u{a0}', out));
+            bytes(chunk.invalid(), out);
         }
-        chunk.invalid().iter().for_each(|byte| character((*byte).into(), false, out));
+    } else {
+        bytes(text, out);
     }
     out.push(b'"');
+}
+
+/// Writes each byte as one character.
+fn bytes(text: &[u8], out: &mut Vec<u8>) {
+    let is_special = |byte| matches!(byte, ..b' ' | b'"' | b'\\' | 0x7f..);
+    replacing(text, out, is_special, |byte, out| character(byte.into(), false, out));
 }
 
 fn character(character: char, as_it_is: bool, out: &mut Vec<u8>) {
