@@ -104,9 +104,14 @@ pub(crate) fn memory(subject: &Subject) -> Result<Vec<f64>, LabError> {
 
 /// Proportional set size of a process, in bytes.
 pub(crate) fn pss(pid: i32) -> f64 {
+    memory_total(pid, "Pss:")
+}
+
+/// A line of the process's `smaps_rollup`, in bytes.
+pub(crate) fn memory_total(pid: i32, name: &str) -> f64 {
     let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
     text.lines()
-        .find_map(|line| line.strip_prefix("Pss:"))
+        .find_map(|line| line.strip_prefix(name))
         .and_then(|rest| rest.split_whitespace().next()?.parse::<f64>().ok())
         .map_or(0.0, |kibibytes| kibibytes * 1024.0)
 }

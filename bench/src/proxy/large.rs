@@ -1,10 +1,10 @@
 //! Large configurations, each at a usual size and at ten times that: start, memory, and changes at
 //! run time.
 
+mod nameserver;
 mod trial;
 
 use std::fs;
-use std::net::Ipv4Addr;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use super::config::{Config, HTTP};
 use super::peers::SMALL;
 use super::peers::client::{Clients, Exchange, Load};
 use super::report::{self, HAPROXY, STANDFAST, TARGET, Table};
-use super::stage::{HOST, Placement, Stage, run, wait_for};
+use super::stage::{HOST, Stage, run, wait_for};
 use super::{Group, Result};
 use crate::table::{Unit, median};
 use trial::{Figure, Trial, expect_match, matches, rule};
@@ -34,7 +34,7 @@ pub(super) const GROUP: Group = Group {
         ("Ratio", 5),
         ("At a tenth", 10),
         TARGET,
-        ("Longest waits", 17),
+        ("Longest waits", 24),
     ],
     workloads: || WORKLOADS.iter().map(|it| it.name).collect(),
     measure,
@@ -285,29 +285,10 @@ fn queue(trial: &mut Trial<'_>) -> Result<()> {
 /// Each backend gets four servers from SRV records, which it queries again every second.
 fn dns(trial: &mut Trial<'_>) -> Result<()> {
     const WINDOW: Duration = Duration::from_secs(3);
-    let (stage, size) = (trial.stage, trial.size);
-    let records = |index| {
-        let (backend, address) = (index / 4, Ipv4Addr::from(0x7f01_0000 + index as u32));
-        format!(
-            "srv-host=_http._tcp.b{backend}.test,h{index}.test,8000,0,256
-host-record=h{index}.test,{address}\n"
-        )
-    };
-    fs::write("dnsmasq.conf", repeat(0..4 * size, records))?;
-    let nameserver = stage.start_listener("dnsmasq", |port| {
-        let mut command = stage.command("dnsmasq", Placement::BothCpus);
-        command.args(["--no-daemon", "--no-resolv", "--no-hosts", "--local=/test/"]);
-        command.args(["--conf-file=dnsmasq.conf", &format!("--port={port}")]);
-        Ok(command)
-    })?;
-
-    let global = &format!(
-        "resolvers dns
-  nameserver local 127.0.0.1:{}
-  timeout resolve 1s
-  accepted_payload_size 4096",
-        nameserver.port
-    );
+    let size = trial.size;
+    nameserver::start()?;
+    let global =
+        &format!("resolvers dns\n  nameserver local {}\n  timeout resolve 1s", nameserver::ADDRESS);
     let backend = |index| {
         format!(
             "backend b{index}
@@ -319,9 +300,10 @@ host-record=h{index}.test,{address}\n"
     let _profiler = trial.profile(&proxy, "dns")?;
     thread::sleep(WINDOW);
     let cpu_time = proxy.cpu_time()?;
-    wait_for("the addresses of all servers", || {
-        Ok(proxy.command("show servers state")?.matches(" 127.1.").count() == 4 * size)
-    })?;
+    let resolved = proxy.command("show servers state")?.matches(" 127.1.").count();
+    if resolved != size * usize::from(nameserver::RECORDS) {
+        return Err(format!("{resolved} servers of {size} backends have an address").into());
+    }
     trial.record("CPU in the first 3 s", Unit::Time, cpu_time);
     let before = proxy.cpu_time()?;
     thread::sleep(WINDOW);

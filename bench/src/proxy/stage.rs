@@ -25,6 +25,7 @@ use nix::unistd::Pid;
 
 use super::peers::server::Servers;
 use super::{Error, Options, Result, rig};
+use crate::cost::memory_total;
 
 /// The longest wait for a program to start or to respond.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -301,9 +302,9 @@ impl Proxy {
         Ok(Duration::from(clock_getcpuclockid(self.pid())?.now()?).as_secs_f64())
     }
 
-    /// The proportional set size, in bytes.
+    /// The proportional set size in bytes, without mapped files, which depend on the page cache.
     pub(super) fn memory(&self) -> f64 {
-        crate::cost::pss(self.pid().as_raw())
+        ["Pss_Anon:", "Pss_Shmem:"].iter().map(|name| memory_total(self.pid().as_raw(), name)).sum()
     }
 
     /// Sends a line to the runtime API, and returns the response without empty lines.
