@@ -641,7 +641,8 @@ fn check_mapped_backends(
     if let Some(default) = lookup.default.filter(|it| is_missing(it)) {
         context.findings.push(warning("the default value of this map", default).at(span, ""));
     }
-    if !lookup.map.entries().iter().filter_map(|entry| entry.value()).any(|it| is_missing(&it)) {
+    let mut values = lookup.map.entries().filter_map(|entry| entry.value());
+    if !values.any(|it| is_missing(&raw::show(it.as_bytes()))) {
         return;
     }
     // Entries do not keep their line numbers.

@@ -37,7 +37,7 @@ fn lists_and_maps_keep_their_first_entry() {
     ] {
         for bytes in windows_forms(text) {
             let config = with_file(line, bytes).config.unwrap();
-            let keys = config.lists[0].entries().into_iter().map(|entry| entry.key.clone());
+            let keys = config.lists[0].entries().map(|entry| entry.key.to_string());
             assert_eq!(keys.collect::<Vec<_>>(), ["köln.example", "b"]);
         }
     }

@@ -654,7 +654,7 @@ fn a_list_entry_ends_at_a_carriage_return() {
         .with("a.cfg", "backend a\n acl a path -f list\n")
         .with("list", "/a\r # note\n/b\r \n");
     let config = load(&["a.cfg".into()], &Options::default(), &environment).config.unwrap();
-    let keys = config.lists[0].entries().into_iter().map(|entry| entry.key.clone());
+    let keys = config.lists[0].entries().map(|entry| entry.key.to_string());
     assert_eq!(keys.collect::<Vec<_>>(), ["/a", "/b"]);
 }
 

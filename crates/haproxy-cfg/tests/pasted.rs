@@ -41,7 +41,7 @@ fn fixed(loaded: &Loaded, finding: &Finding) -> String {
 fn patterns(loaded: &Loaded) -> Vec<Vec<String>> {
     assert_eq!(loaded.verdict(), Verdict::Valid, "{}", loaded.lines(1));
     let lists = loaded.config.iter().flat_map(|it| it.lists.iter());
-    let keys = lists.map(|list| list.entries().iter().map(|it| it.key.clone()).collect());
+    let keys = lists.map(|list| list.entries().map(|it| it.key.to_string()).collect());
     keys.filter(|keys: &Vec<String>| !keys.is_empty()).collect()
 }
 

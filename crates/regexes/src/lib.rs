@@ -12,6 +12,7 @@
 //! searches the body first, then the headers and body together.
 #![forbid(unsafe_code)]
 
+mod outline;
 mod run;
 mod scan;
 mod translate;
@@ -24,6 +25,7 @@ use std::sync::OnceLock;
 use fancy_regex::{BytesMode, Expr, RegexBuilder, RegexInput};
 use serde::{Deserialize, Serialize};
 
+pub use outline::{Literals, Outline};
 use run::Run;
 use scan::{Scanner, Starts};
 use translate::{Options, Translated, translate};
@@ -432,6 +434,22 @@ fn compile(
         .ignore_whitespace(options.extended)
         .backtrack_limit(steps)
         .build()
+}
+
+/// The syntax tree of a translated pattern. `None`: it is invalid, or it matches characters instead of bytes.
+fn parse_bytes(pattern: &str, options: Options) -> Option<Expr> {
+    if options.utf {
+        return None;
+    }
+    let flags = [
+        (options.caseless, "(?i)"),
+        (options.multiline, "(?m)"),
+        (options.dotall, "(?s)"),
+        (options.extended, "(?x)"),
+    ];
+    let flags: String = flags.iter().filter_map(|&(on, flag)| on.then_some(flag)).collect();
+    // `parse_tree` would read `\xE9` as a character, not as a byte.
+    Some(Expr::parse_tree_with_flags(&(flags + pattern), 0).ok()?.expr)
 }
 
 /// The highest group that a condition asks for: `(?(1)yes|no)`. fancy-regex panics in a search if there is no such

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use fancy_regex::{Assertion, Expr, LookAround};
 
 use crate::translate::Options;
-use crate::{TooManySteps, compile};
+use crate::{TooManySteps, compile, parse_bytes};
 
 /// The greatest automaton, in parts of the pattern with their repetitions written out.
 const MOST_PARTS: usize = 20_000;
@@ -54,21 +54,10 @@ type Anchor = fn(Option<&u8>, Option<&u8>) -> bool;
 impl Scanner {
     /// `None`: the pattern, which is in the words of fancy-regex, needs backtracking or is too large.
     pub(super) fn new(pattern: &str, options: Options) -> Option<Self> {
-        if options.utf {
-            return None;
-        }
-        let flags = [
-            (options.caseless, "(?i)"),
-            (options.multiline, "(?m)"),
-            (options.dotall, "(?s)"),
-            (options.extended, "(?x)"),
-        ];
-        let flags: String = flags.iter().filter_map(|&(on, flag)| on.then_some(flag)).collect();
-        // `parse_tree` would read `\xE9` as a character, not as a byte.
-        let tree = Expr::parse_tree_with_flags(&(flags + pattern), 0).ok()?;
+        let tree = parse_bytes(pattern, options)?;
         let scanner = Self { states: vec![State::Matched], passes: Vec::new(), widened: 0 };
         let mut builder = Builder { scanner, classes: HashMap::new(), parts_left: MOST_PARTS };
-        builder.pass(&tree.expr, Direction::Backward)?;
+        builder.pass(&tree, Direction::Backward)?;
         Some(builder.scanner)
     }
 

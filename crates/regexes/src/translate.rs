@@ -202,14 +202,16 @@ impl<'a> Translator<'a> {
         } else if self.options.utf && !c.is_ascii() {
             self.out.push_str(&format!("\\x{{{:X}}}", u32::from(c)));
         } else {
-            for byte in c.to_string().bytes() {
+            for byte in c.encode_utf8(&mut [0; 4]).bytes() {
                 self.byte(byte);
             }
         }
     }
 
     fn byte(&mut self, byte: u8) {
-        self.out.push_str(&format!("\\x{byte:02X}"));
+        let digits = [byte >> 4, byte & 15].map(|it| b"0123456789ABCDEF"[usize::from(it)]);
+        self.out.push_str("\\x");
+        self.out.extend(digits.map(char::from));
     }
 
     /// A character by its number.

@@ -661,7 +661,7 @@ impl<'a> Compiler<'a> {
         let about = format!("pattern loaded from file '{path}' used by {kind}");
         let file = Some(path.to_owned());
         // One at a time: there may be millions.
-        let patterns = lines.clone().map(|it| (it.key().to_owned(), it.value().map(str::to_owned)));
+        let patterns = lines.clone().map(|it| (it.key(), it.value()));
         let mut list = Reference::new(None, file.clone(), about.clone(), is_map, patterns);
         // Few files have names of hosts. The index of all others is made here, and the ACL finds it.
         let has_names = resolve && !list.has_only_addresses();

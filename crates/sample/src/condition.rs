@@ -279,7 +279,7 @@ impl Test {
             });
             let pattern = match self.patterns.method() {
                 Method::Found | Method::Bool => None,
-                _ => self.patterns.find(&value, |entry| entry.key.clone()).ok().flatten(),
+                _ => self.patterns.find(&value, |entry| entry.key.to_string()).ok().flatten(),
             };
             let matches = matches(&value);
             acl_trace.borrow_mut().push(AclTrace {

@@ -53,6 +53,9 @@ pub fn show(text: &[u8]) -> Cow<'_, [u8]> {
 
 /// The text with `\xE0` for such bytes, as regular expressions name them.
 pub fn escaped(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_owned();
+    }
     let mut after_backslash = false;
     let one = |character: char| {
         let backslash = if after_backslash { "" } else { "\\" };

@@ -16,7 +16,7 @@ fn relative_paths_use_the_default_path_of_their_line() {
         .with("/c/other", "");
     let loaded = load(&["/a/cfg".into(), "/b/cfg".into()], &Options::default(), &environment);
     let config = loaded.config.as_ref().unwrap_or_else(|| panic!("{}", loaded.lines(1)));
-    assert_eq!(config.lists[0].entries()[0].key, "/a");
+    assert_eq!(config.lists[0].entries().next().unwrap().key, "/a");
 }
 
 #[test]

@@ -292,7 +292,7 @@ pub(crate) fn look_up<'a>(
 ) -> Result<Option<Value<'a>>, TooManySteps> {
     let Some(Arg::Map(patterns, kind)) = args.first() else { return Ok(None) };
     Ok(match patterns.find(&value, crate::pattern::Entry::value)?.flatten() {
-        Some(found) => mapped(&found, *kind).map(Value::into_owned),
+        Some(found) => mapped(&crate::raw::show(found.as_bytes()), *kind).map(Value::into_owned),
         None => match args.get(1) {
             Some(Arg::Text(default)) => mapped(default, *kind),
             _ => None,
@@ -312,7 +312,7 @@ fn look_up_groups<'a>(value: Value<'a>, args: &'a [Arg], inputs: &Inputs<'a>) ->
     let Some(Arg::Map(patterns, _)) = args.first() else { return None };
     let text = value.bytes();
     let found = patterns.find_regex(&text, |regex, entry| {
-        regex.replace_all_of(&text, &entry.value().unwrap_or_default())
+        regex.replace_all_of(&text, &crate::raw::show(entry.value().unwrap_or_default().as_bytes()))
     });
     match inputs.checked(found.and_then(Option::transpose))?.flatten() {
         Some(found) => Some(Value::Text(Cow::Owned(found))),

@@ -1,27 +1,33 @@
 //! Pattern matching: match methods, lists, files and maps.
 
-mod entries;
+mod entry;
 pub mod file;
 mod index;
 mod net;
-mod parts;
+mod networks;
+mod numbers;
 mod recent;
 mod reference;
 mod regex;
+mod regex_list;
+mod substrings;
+mod table;
 #[cfg(test)]
 mod tests;
+mod trie;
+mod view;
 
 use std::borrow::Cow;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
-pub use entries::Which;
+pub use entry::{Entry, Which};
 pub use net::Net;
 pub(crate) use net::{mask4, mask6};
 pub use reference::Reference;
-use reference::View;
 pub(crate) use reference::path_in;
 pub use regex::Regex;
 pub use regexes::TooManySteps;
+use view::View;
 
 use crate::value::{Type, Value};
 
@@ -102,31 +108,6 @@ impl Method {
     }
 }
 
-/// An entry of a list or a map.
-#[derive(Debug)]
-pub struct Entry {
-    /// Its number in its list.
-    pub id: u64,
-    /// The pattern as it was written.
-    pub key: String,
-    value: Option<RwLock<Arc<[u8]>>>,
-}
-
-impl Entry {
-    /// What a map says to it.
-    pub fn value(&self) -> Option<Arc<[u8]>> {
-        let value = self.value.as_ref()?.read().unwrap_or_else(PoisonError::into_inner);
-        Some(Arc::clone(&value))
-    }
-
-    fn set(&self, new: &str) {
-        if let Some(value) = &self.value {
-            *value.write().unwrap_or_else(PoisonError::into_inner) =
-                crate::raw::show(new.as_bytes()).into();
-        }
-    }
-}
-
 /// Patterns of one method from one or more lists. Copies share them.
 #[derive(Clone, Debug)]
 pub struct Patterns {
@@ -140,7 +121,7 @@ impl Patterns {
     /// # Errors
     /// The method cannot use one of them.
     pub fn new(method: Method, ignore_case: bool, patterns: &[&str]) -> Result<Self, String> {
-        let patterns = patterns.iter().map(|pattern| ((*pattern).to_owned(), None));
+        let patterns = patterns.iter().map(|pattern| (*pattern, None));
         let list = Arc::new(Reference::new(None, None, String::new(), false, patterns));
         Self::of_lists(method, ignore_case, vec![list]).map_err(|(_, _, error)| error)
     }
@@ -197,7 +178,10 @@ impl Patterns {
         look: impl Fn(&Entry) -> T,
     ) -> Result<Option<T>, TooManySteps> {
         let find = |value: &Value<'_>| {
-            self.lists.iter().find_map(|(_, it)| it.find(value, &look).transpose())
+            self.lists.iter().find_map(|(_, view)| {
+                view.read(|index| index.find(value).map(|found| found.map(|it| look(it))))
+                    .transpose()
+            })
         };
         let wanted = self.method.wants();
         let found = if value.kind() == wanted {
@@ -214,6 +198,9 @@ impl Patterns {
         text: &[u8],
         look: impl Fn(&Regex, &Entry) -> T,
     ) -> Result<Option<T>, TooManySteps> {
-        self.lists.iter().find_map(|(_, view)| view.find_regex(text, &look).transpose()).transpose()
+        let find = |index: &index::Index| {
+            Ok(index.find_regex(text)?.map(|(regex, entry)| look(regex, entry)))
+        };
+        self.lists.iter().find_map(|(_, view)| view.read(find).transpose()).transpose()
     }
 }

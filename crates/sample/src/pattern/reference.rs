@@ -1,17 +1,19 @@
 //! Pattern lists and maps that the runtime API and rules (`add-acl`, `set-map`) can modify while the proxy runs.
 
-use std::hash::BuildHasherDefault;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use regexes::TooManySteps;
-use rustc_hash::FxHasher;
-
-use super::entries::{Entries, Which};
-use super::index::Index;
-use super::{Entry, Method, Regex};
+use super::Method;
+use super::entry::{Entries, Entry, Which};
+use super::index::{Comparison, Pattern};
+use super::table::Origin;
+use super::view::View;
 use crate::convert::mapped;
+use crate::raw;
 use crate::value::{Type, Value};
+
+/// [`Reference::entries`] copies this many while it holds the lock.
+const PAGE: usize = 256;
 
 /// One list: a file, or the patterns of an `acl` line. All who name the same file share it.
 #[derive(Debug)]
@@ -28,92 +30,39 @@ pub struct Reference {
     pub digest: u64,
     /// An ACL reads it: it is no map, or one that `-M -f` names.
     is_acl: AtomicBool,
+    /// Rules take this lock on traffic threads, so no work that grows with the list is done while it is held.
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     entries: Entries,
-    next: u64,
+    /// The highest id so far.
+    last_id: u64,
     views: Vec<Arc<View>>,
+    /// Finds entries by their keys, if none of `views` can.
+    keys: Option<Arc<View>>,
     /// What converters make of its values.
     kinds: Vec<Type>,
 }
 
-/// A list as one matching method sees it.
-#[derive(Debug)]
-pub(super) struct View {
-    pub(super) method: Method,
-    fold: bool,
-    /// As it was read. Nobody waits for a lock while nothing has been changed.
-    first: Index<BuildHasherDefault<FxHasher>>,
-    changed: AtomicBool,
-    /// After a change. Clients can choose its keys (`set-map`, `add-acl`), so its hash is keyed.
-    now: RwLock<Index>,
-}
-
-impl View {
-    /// Gives the matching pattern to `look`.
-    pub(super) fn find<T>(
-        &self,
-        value: &Value<'_>,
-        look: impl FnOnce(&Entry) -> T,
-    ) -> Result<Option<T>, TooManySteps> {
-        if !self.changed.load(Ordering::Acquire) {
-            return Ok(self.first.find(self.method, self.fold, value)?.map(|entry| look(entry)));
-        }
-        let now = self.now.read().unwrap_or_else(PoisonError::into_inner);
-        Ok(now.find(self.method, self.fold, value)?.map(|entry| look(entry)))
-    }
-
-    /// The same with the regular expression that matches.
-    pub(super) fn find_regex<T>(
-        &self,
-        text: &[u8],
-        look: impl FnOnce(&Regex, &Entry) -> T,
-    ) -> Result<Option<T>, TooManySteps> {
-        if !self.changed.load(Ordering::Acquire) {
-            return Ok(self.first.find_regex(text)?.map(|(regex, entry)| look(regex, entry)));
-        }
-        let now = self.now.read().unwrap_or_else(PoisonError::into_inner);
-        Ok(now.find_regex(text)?.map(|(regex, entry)| look(regex, entry)))
-    }
-
-    fn change<T>(&self, change: impl FnOnce(&mut Index) -> T) -> T {
-        let mut now = self.now.write().unwrap_or_else(PoisonError::into_inner);
-        if !self.changed.load(Ordering::Acquire) {
-            *now = self.first.keyed();
-        }
-        let result = change(&mut now);
-        now.settle();
-        self.changed.store(true, Ordering::Release);
-        result
-    }
-
-    /// Returns the index that it had, if it was changed before: the caller drops that, when nobody waits for it.
-    fn replace(&self, index: Index) -> Index {
-        let mut now = self.now.write().unwrap_or_else(PoisonError::into_inner);
-        self.changed.store(true, Ordering::Release);
-        std::mem::replace(&mut now, index)
-    }
-}
-
 impl Reference {
     /// A list with these patterns; those of a map have values.
-    pub fn new(
+    pub fn new<S: AsRef<str>>(
         number: Option<u32>,
         file: Option<String>,
         about: String,
         is_map: bool,
-        patterns: impl IntoIterator<Item = (String, Option<String>)>,
+        patterns: impl IntoIterator<Item = (S, Option<S>)>,
     ) -> Self {
-        let mut state = State::default();
         let mut digest = 0;
-        for (key, value) in patterns {
-            let entry = state.entry(key, value);
+        let entries = (1..).zip(patterns).map(|(id, (key, value))| {
+            let entry = Entry::new(id, key.as_ref(), value.as_ref().map(S::as_ref));
             digest = digest_with(digest, &entry);
-            state.entries.push(entry);
-        }
+            (id, entry)
+        });
+        let entries: Entries = entries.collect();
+        let state = State { last_id: entries.len() as u64, entries, ..State::default() };
         let number = number.map(OnceLock::from).unwrap_or_default();
         let is_acl = AtomicBool::new(!is_map);
         Self { number, file, about, is_map, digest, is_acl, state: Mutex::new(state) }
@@ -151,13 +100,18 @@ impl Reference {
     /// method cannot use, by its place.
     pub(super) fn view(&self, method: Method, fold: bool) -> Result<Arc<View>, (usize, String)> {
         let mut state = self.state();
-        if let Some(view) = state.views.iter().find(|it| it.method == method && it.fold == fold) {
+        let comparison = Comparison { method, fold };
+        if let Some(view) = state.views.iter().find(|it| it.comparison == comparison) {
             return Ok(Arc::clone(view));
         }
-        let first = Index::of(method, fold, state.entries.all())?;
-        let changed = AtomicBool::new(false);
-        let view = Arc::new(View { method, fold, first, changed, now: RwLock::default() });
+        let view = Arc::new(View::new(comparison, &state.entries)?);
         state.views.push(Arc::clone(&view));
+        if comparison.finds_keys() {
+            state.keys = None;
+        } else if state.entries.len() > PAGE {
+            // For a long list this is too slow to leave to the first request that changes it.
+            state.key_view();
+        }
         Ok(view)
     }
 
@@ -167,8 +121,11 @@ impl Reference {
         if state.kinds.contains(&kind) {
             return Ok(());
         }
-        for (place, entry) in state.entries.all().iter().enumerate() {
-            if let Some(value) = entry.value().filter(|it| mapped(it, kind).is_none()) {
+        for (place, entry) in state.entries.values().enumerate() {
+            if let Some(value) =
+                entry.value().filter(|it| mapped(&raw::show(it.as_bytes()), kind).is_none())
+            {
+                let value = raw::show(value.as_bytes());
                 return Err((place, String::from_utf8_lossy(&value).into_owned()));
             }
         }
@@ -183,26 +140,39 @@ impl Reference {
 
     /// [`Self::digest`] of the entries that it has now.
     pub fn present_digest(&self) -> u64 {
-        self.entries().iter().fold(0, |digest, entry| digest_with(digest, entry))
+        self.entries().fold(0, |digest, entry| digest_with(digest, &entry))
     }
 
-    /// All entries, in order.
-    pub fn entries(&self) -> Vec<Arc<Entry>> {
-        self.state().entries.all().to_vec()
+    /// The number of entries.
+    pub fn entry_count(&self) -> usize {
+        self.state().entries.len()
+    }
+
+    /// The entries that it has now, in order. One that is removed in the meantime may be left out.
+    pub fn entries(&self) -> impl Iterator<Item = Arc<Entry>> {
+        let (mut next, last) = (0, self.state().last_id);
+        let pages = std::iter::from_fn(move || {
+            let state = self.state();
+            let page = state.entries.range(next..last + 1).take(PAGE);
+            let page: Vec<_> = page.map(|(_, entry)| Arc::clone(entry)).collect();
+            next = page.last()?.id + 1;
+            Some(page)
+        });
+        pages.flatten()
     }
 
     /// What a text finds (`get acl`, `get map`), for each method that uses the list: the method, whether
     /// it ignores case, and the entry.
     pub fn look(&self, text: &str) -> Vec<(Method, bool, Option<Arc<Entry>>)> {
-        let text = crate::raw::show(text.as_bytes());
-        let State { entries, views, .. } = &mut *self.state();
-        let views = views.iter().map(|view| {
+        let text = raw::show(text.as_bytes());
+        let views = self.state().views.clone();
+        let found = views.iter().map(|view| {
+            let Comparison { method, fold } = view.comparison;
             let value = Value::text(&text);
-            let found = value.view_as(view.method.wants());
-            let id = found.and_then(|value| view.find(&value, |entry| entry.id).ok()?);
-            (view.method, view.fold, id.and_then(|id| entries.find(Which::Id(id)).pop()))
+            let value = value.view_as(method.wants());
+            (method, fold, value.and_then(|it| view.read(|index| index.find(&it).ok()?.cloned())))
         });
-        views.collect()
+        found.collect()
     }
 
     /// Adds an entry (`add acl`, `add map`).
@@ -213,12 +183,12 @@ impl Reference {
         self.state().add(key, value)
     }
 
-    /// Whether a pattern could be added.
+    /// Makes an entry for a later [`Self::replace`], without adding it.
     ///
     /// # Errors
-    /// A method that uses the list cannot use it.
-    pub fn check(&self, key: &str) -> Result<(), String> {
-        self.state().check(&Arc::new(Entry { id: 0, key: key.to_owned(), value: None }))
+    /// A method or a converter that uses the list cannot use it.
+    pub fn prepare(&self, key: &str, value: Option<&str>) -> Result<Arc<Entry>, String> {
+        self.state().prepare(key, value).map(|(entry, _)| entry)
     }
 
     /// Whether an entry could have this value.
@@ -236,7 +206,7 @@ impl Reference {
     /// A method that uses the list cannot use the pattern.
     pub fn ensure(&self, key: &str, value: Option<&str>) -> Result<(), String> {
         let mut state = self.state();
-        let known = state.entries.find(Which::Key(key));
+        let known = state.find(Which::Key(key));
         if known.is_empty() {
             // Each entry of a map has a value that `set-map` can change.
             return state.add(key, value.or(self.is_map.then_some("")));
@@ -256,54 +226,51 @@ impl Reference {
     /// Removes entries; returns how many there were (`del acl`).
     pub fn remove(&self, which: Which<'_>) -> usize {
         let mut state = self.state();
-        let gone = state.entries.find(which);
-        if gone.is_empty() {
-            return 0;
-        }
-        gone.iter().for_each(|entry| state.entries.remove(entry));
-        for view in &state.views {
-            view.change(|index| {
-                for entry in &gone {
-                    index.remove(view.method, view.fold, entry);
-                }
-            });
+        let gone = state.find(which);
+        for entry in &gone {
+            for view in state.all_views() {
+                view.change(&state.entries, |index| index.remove(entry));
+            }
+            state.entries.remove(&entry.id);
         }
         gone.len()
     }
 
     /// Gives another value to entries; returns how many there are (`set map`).
     pub fn set(&self, value: &str, which: Which<'_>) -> usize {
-        let found = self.state().entries.find(which);
+        let found = self.state().find(which);
         found.iter().for_each(|entry| entry.set(value));
         found.len()
     }
 
-    /// Replaces all entries at once (`commit acl`, `clear acl`).
+    /// Replaces all entries at once with ones from [`Self::prepare`] (`commit acl`, `clear acl`). The calling thread
+    /// builds the new indexes and frees the old ones, while other threads continue to use the list.
     ///
     /// # Errors
     /// A method that uses the list cannot use one of the patterns: nothing has changed.
-    pub fn replace(
-        &self,
-        patterns: impl IntoIterator<Item = (String, Option<String>)>,
-    ) -> Result<(), String> {
+    pub fn replace(&self, entries: Vec<Arc<Entry>>) -> Result<(), String> {
+        let mut entries: Entries = entries.into_iter().map(|entry| (entry.id, entry)).collect();
+        let views: Vec<_> = {
+            let mut state = self.state();
+            // A rule must not add this view between here and the switch.
+            state.key_view();
+            state.all_views().cloned().collect()
+        };
+        let new = views.iter().map(|view| view.build(&entries)).collect::<Result<Vec<_>, _>>()?;
         let mut state = self.state();
-        let entries: Vec<_> =
-            patterns.into_iter().map(|(key, value)| state.entry(key, value)).collect();
-        let mut made = Vec::with_capacity(state.views.len());
-        for view in &state.views {
-            made.push(Index::of(view.method, view.fold, &entries).map_err(|(_, error)| error)?);
-        }
-        for (view, index) in state.views.iter().zip(made) {
-            drop(view.replace(index));
-        }
-        state.entries = Entries::new(entries);
+        let old: Vec<_> = views.iter().zip(new).map(|(view, new)| view.replace(new)).collect();
+        std::mem::swap(&mut state.entries, &mut entries);
+        drop(state);
+        drop((old, entries));
         Ok(())
     }
 }
 
 /// The digest of a list that has one more entry.
 fn digest_with(digest: u64, entry: &Entry) -> u64 {
-    digest.wrapping_add(balance::hash::digest((&entry.key, entry.value())))
+    let value = entry.value();
+    let value = value.as_ref().map(|it| raw::show(it.as_bytes()));
+    digest.wrapping_add(balance::hash::digest((entry.key.as_str(), value)))
 }
 
 /// The path in the name of a list: `file@` says that it is one, `opt@` that the file may be missing.
@@ -313,30 +280,54 @@ pub(crate) fn path_in(name: &str) -> &str {
 
 impl State {
     fn add(&mut self, key: &str, value: Option<&str>) -> Result<(), String> {
-        let entry = self.entry(key.to_owned(), value.map(str::to_owned));
-        // Nobody is to have half of it.
-        self.check(&entry)?;
-        self.check_value(value)?;
-        for view in &self.views {
-            view.change(|index| index.add(view.method, view.fold, &entry))?;
+        let (entry, patterns) = self.prepare(key, value)?;
+        for (view, pattern) in self.all_views().zip(patterns) {
+            view.change(&self.entries, |index| index.insert(pattern, &entry, Origin::Added));
         }
-        self.entries.push(entry);
+        self.entries.insert(entry.id, entry);
         Ok(())
     }
 
-    fn check(&self, entry: &Arc<Entry>) -> Result<(), String> {
-        self.views.iter().try_for_each(|view| <Index>::default().add(view.method, view.fold, entry))
+    /// A new entry, and its pattern for each of [`Self::all_views`].
+    fn prepare<'a>(
+        &mut self,
+        key: &'a str,
+        value: Option<&str>,
+    ) -> Result<(Arc<Entry>, Vec<Pattern<'a>>), String> {
+        self.last_id += 1;
+        // A list that starts short may become long.
+        self.key_view();
+        let patterns = self.all_views().map(|view| view.comparison.parse(key));
+        let patterns = patterns.collect::<Result<_, _>>()?;
+        self.check_value(value)?;
+        Ok((Entry::new(self.last_id, key, value), patterns))
+    }
+
+    fn find(&mut self, which: Which<'_>) -> Vec<Arc<Entry>> {
+        match which {
+            Which::Id(id) => self.entries.get(&id).cloned().into_iter().collect(),
+            Which::Key(key) => {
+                self.key_view().map_or_else(Vec::new, |view| view.read(|index| index.with_key(key)))
+            }
+        }
+    }
+
+    /// The view that finds entries by their keys. It is created if there is none.
+    fn key_view(&mut self) -> Option<&Arc<View>> {
+        let found = self.views.iter().find(|view| view.comparison.finds_keys());
+        if found.is_none() && self.keys.is_none() {
+            self.keys = View::new(Comparison::EXACT, &self.entries).ok().map(Arc::new);
+        }
+        found.or(self.keys.as_ref())
+    }
+
+    fn all_views(&self) -> impl Iterator<Item = &Arc<View>> {
+        self.views.iter().chain(&self.keys)
     }
 
     fn check_value(&self, value: Option<&str>) -> Result<(), String> {
         let is_bad =
             |it: &&str| self.kinds.iter().any(|kind| mapped(it.as_bytes(), *kind).is_none());
         value.filter(is_bad).map_or(Ok(()), |value| Err(format!("unable to parse '{value}'")))
-    }
-
-    fn entry(&mut self, key: String, value: Option<String>) -> Arc<Entry> {
-        self.next += 1;
-        let value = value.map(|value| RwLock::new(crate::raw::show(value.as_bytes()).into()));
-        Arc::new(Entry { id: self.next, key, value })
     }
 }

@@ -1,26 +1,29 @@
 //! Regular expressions in rules: matching, and substitution with capture groups.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use regexes::{Expression, Groups, Pattern, TooManySteps};
+use regexes::{Expression, Groups, Literals, Pattern, TooManySteps};
 
-/// A compiled regular expression. Copies share it.
+/// A valid regular expression. Copies share it.
 #[derive(Clone)]
-pub struct Regex {
-    text: Arc<str>,
-    compiled: Arc<Expression>,
+pub struct Regex(Arc<Shared>);
+
+struct Shared {
+    text: Box<str>,
+    ignore_case: bool,
+    compiled: OnceLock<Option<Box<Expression>>>,
 }
 
 impl fmt::Debug for Regex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Regex").field(&self.text).finish()
+        f.debug_tuple("Regex").field(&self.0.text).finish()
     }
 }
 
 impl PartialEq for Regex {
     fn eq(&self, other: &Self) -> bool {
-        self.text == other.text
+        self.0.text == other.0.text
     }
 }
 
@@ -30,17 +33,47 @@ impl Regex {
     /// # Errors
     /// What is wrong with it.
     pub fn new(text: &str, ignore_case: bool) -> Result<Self, String> {
-        let options = if ignore_case { vec!["caseless".to_owned()] } else { Vec::new() };
-        let pattern = Pattern { text: crate::raw::escaped(text), options, ..Pattern::default() };
-        match Expression::for_requests(&pattern) {
-            Ok(compiled) => Ok(Self { text: text.into(), compiled: Arc::new(compiled) }),
+        match Expression::for_requests(&pattern(text, ignore_case)) {
+            Ok(compiled) => Ok(Self::with(text, ignore_case, Some(Box::new(compiled)).into())),
             Err(error) => Err(format!("regex '{text}' is invalid: {error}")),
         }
     }
 
+    /// Like [`Self::new`], but an expression that is certainly valid is compiled on first use. Also returns
+    /// [`regexes::Outline::required`].
+    pub(super) fn deferred(text: &str, ignore_case: bool) -> Result<(Self, Vec<Literals>), String> {
+        let outline = regexes::Outline::of(&pattern(text, ignore_case));
+        let regex = match outline.is_valid {
+            true => Self::with(text, ignore_case, OnceLock::new()),
+            false => Self::new(text, ignore_case)?,
+        };
+        Ok((regex, outline.required))
+    }
+
+    fn with(text: &str, ignore_case: bool, compiled: OnceLock<Option<Box<Expression>>>) -> Self {
+        Self(Arc::new(Shared { text: text.into(), ignore_case, compiled }))
+    }
+
+    /// Compiles it now, if that was deferred.
+    pub(super) fn compile(&self) -> Option<&Expression> {
+        let Shared { text, ignore_case, compiled } = &*self.0;
+        let compile = || Expression::for_requests(&pattern(text, *ignore_case)).ok().map(Box::new);
+        compiled.get_or_init(compile).as_deref()
+    }
+
+    /// If a deferred compilation should fail, each search is an error, so that no rule is silently bypassed.
+    fn compiled(&self) -> Result<&Expression, TooManySteps> {
+        self.compile().ok_or(TooManySteps)
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_compiled(&self) -> bool {
+        self.0.compiled.get().is_some()
+    }
+
     /// As it was written.
     pub fn as_str(&self) -> &str {
-        &self.text
+        &self.0.text
     }
 
     /// Whether it matches somewhere.
@@ -48,7 +81,7 @@ impl Regex {
     /// # Errors
     /// The search gave up.
     pub fn is_match(&self, text: &[u8]) -> Result<bool, TooManySteps> {
-        self.compiled.matches(text)
+        self.compiled()?.matches(text)
     }
 
     /// Where its groups lie in a text, the whole match first. `None`: it does not match.
@@ -56,7 +89,7 @@ impl Regex {
     /// # Errors
     /// The search gave up.
     pub fn groups(&self, text: &[u8]) -> Result<Option<Groups>, TooManySteps> {
-        self.compiled.groups(text, 0)
+        self.compiled()?.groups(text, 0)
     }
 
     /// `template` with the groups of the match in place of `\0` to `\9`, as a new value for the whole
@@ -83,7 +116,7 @@ impl Regex {
         all: bool,
     ) -> Result<Vec<u8>, TooManySteps> {
         let mut out = Vec::with_capacity(text.len() + template.len());
-        let (mut search, mut at) = (self.compiled.search(text), 0);
+        let (mut search, mut at) = (self.compiled()?.search(text), 0);
         while at <= text.len() {
             let Some(groups) = search.groups(at)? else { break };
             let Some(Some(whole)) = groups.first().cloned() else { break };
@@ -102,6 +135,11 @@ impl Regex {
         out.extend_from_slice(text.get(at..).unwrap_or_default());
         Ok(out)
     }
+}
+
+fn pattern(text: &str, ignore_case: bool) -> Pattern {
+    let options = if ignore_case { vec!["caseless".to_owned()] } else { Vec::new() };
+    Pattern { text: crate::raw::escaped(text), options, ..Pattern::default() }
 }
 
 /// Puts groups into a template: `\1`, `\xHH`, and any other character after a backslash as it is.

@@ -216,7 +216,7 @@ fn lists_have_haproxys_numbers() {
     compiler.acl("late", &["path", "-u", "4", "/late"]).expect("an ACL");
     compiler.number_lists();
     let numbers: Vec<_> =
-        compiler.lists().iter().map(|list| (list.id(), list.entries().len())).collect();
+        compiler.lists().iter().map(|list| (list.id(), list.entry_count())).collect();
     let expected = [(0, 1), (1, 0), (3, 1), (2, 1), (5, 1), (4, 1)];
     assert_eq!(numbers, expected.map(|(number, length)| (Some(number), length)));
 }

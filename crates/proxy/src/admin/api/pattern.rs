@@ -6,13 +6,12 @@ use std::sync::{Arc, Mutex, Weak};
 
 use haproxy_cfg::model::Config;
 use proxy_io::lock::lock;
-use sample::pattern::{Method, Reference, Which};
-use sample::raw;
+use sample::pattern::{Entry, Method, Reference, Which};
 
 use super::command::{Call, CommandResult};
 
-/// Keys, with values in maps.
-type Pairs = Vec<(String, Option<String>)>;
+/// After a list with this many entries is freed, its memory is returned to the kernel.
+const LARGE: usize = 50_000;
 
 /// Versions that are being prepared (`prepare map`), of all lists.
 #[derive(Debug, Default)]
@@ -27,7 +26,7 @@ struct Versions {
     /// The active version. `next` is the most recently prepared one.
     current: u32,
     next: u32,
-    drafts: Vec<(u32, Pairs)>,
+    drafts: Vec<(u32, Vec<Arc<Entry>>)>,
 }
 
 impl Versions {
@@ -39,7 +38,7 @@ impl Versions {
             // Nothing was prepared since the last reload.
             return self.next;
         }
-        self.drafts.iter().rfind(|(_, pairs)| !pairs.is_empty()).map_or(0, |(number, _)| *number)
+        self.drafts.iter().rfind(|(_, draft)| !draft.is_empty()).map_or(0, |(number, _)| *number)
     }
 }
 
@@ -148,7 +147,7 @@ fn show(call: &Call<'_>, map: bool) -> CommandResult {
                 .process
                 .extension::<Drafts>()
                 .with(list, |it| (it.current, it.next));
-            let (file, count) = (list.file.as_deref().unwrap_or_default(), list.entries().len());
+            let (file, count) = (list.file.as_deref().unwrap_or_default(), list.entry_count());
             // Writing to a string cannot fail.
             let _ = writeln!(
                 out,
@@ -161,25 +160,18 @@ fn show(call: &Call<'_>, map: bool) -> CommandResult {
         return Ok(out);
     }
     let named = find(call, map)?;
-    let mut line = |id: u64, key: &str, value: Option<&str>| {
-        let _ = match value {
+    let mut line = |entry: &Entry| {
+        let Entry { id, key, .. } = entry;
+        let _ = match entry.value() {
             Some(value) => writeln!(out, "{id:#x} {key} {value}"),
             None => writeln!(out, "{id:#x} {key}"),
         };
     };
     match named.version {
-        None => {
-            for entry in named.list.entries() {
-                let value = entry.value();
-                let value = value.as_deref().map(raw::hide);
-                line(entry.id, &entry.key, value.as_deref());
-            }
-        }
+        None => named.list.entries().for_each(|entry| line(&entry)),
         Some(version) => named.drafts.with(&named.list, |it| {
-            let draft = it.drafts.iter().find(|(number, _)| *number == version);
-            for (id, (key, value)) in (1..).zip(draft.map_or(&[][..], |(_, pairs)| pairs)) {
-                line(id, key, value.as_deref());
-            }
+            let draft = it.drafts.iter().filter(|(number, _)| *number == version);
+            draft.flat_map(|(_, entries)| entries).for_each(|entry| line(entry));
         }),
     }
     Ok(out)
@@ -204,37 +196,36 @@ fn add(call: &Call<'_>, map: bool) -> CommandResult {
     }
     // As in HAProxy, the entries before a key without a value are added.
     let mut incomplete = None;
-    let pairs: Pairs = match (call.payload, named.words) {
+    let pairs: Vec<(&str, Option<&str>)> = match (call.payload, named.words) {
         (Some(payload), []) => payload
             .lines()
             .map(str::trim_ascii)
             .filter(|line| !line.is_empty())
             .map_while(|line| match line.split_once([' ', '\t']) {
-                _ if !map => Some((line.to_owned(), None)),
-                Some((key, value)) => Some((key.to_owned(), Some(value.trim_ascii().to_owned()))),
+                _ if !map => Some((line, None)),
+                Some((key, value)) => Some((key, Some(value.trim_ascii()))),
                 None => {
                     incomplete = Some(format!("Missing value for key '{line}'.\n"));
                     None
                 }
             })
             .collect(),
-        (None, [key, value, ..]) if map => vec![(key.clone(), Some(value.clone()))],
-        (None, [key, ..]) if !map => vec![(key.clone(), None)],
+        (None, [key, value, ..]) if map => vec![(key, Some(value))],
+        (None, [key, ..]) if !map => vec![(key, None)],
         _ => return Err(usage().to_owned()),
     };
     let errors: Vec<String> = match named.version {
         None => {
-            let added = pairs.iter().map(|(key, value)| named.list.add(key, value.as_deref()));
+            let added = pairs.into_iter().map(|(key, value)| named.list.add(key, value));
             added.filter_map(Result::err).collect()
         }
         Some(version) => named.drafts.with(&named.list, |it| {
             let found = it.drafts.iter_mut().find(|(number, _)| *number == version);
             let (_, draft) = found.ok_or("Version number out of range.\n")?;
             // One invalid pattern would prevent the commit of the whole version.
-            let added = pairs.into_iter().map(|it| {
-                named.list.check(&it.0)?;
-                named.list.check_value(it.1.as_deref()).map(|()| draft.push(it))
-            });
+            let added = pairs
+                .into_iter()
+                .map(|(key, value)| named.list.prepare(key, value).map(|entry| draft.push(entry)));
             Ok::<_, &str>(added.filter_map(Result::err).collect())
         })?,
     };
@@ -266,16 +257,27 @@ fn clear(call: &Call<'_>, map: bool) -> CommandResult {
         return Err(format!("Missing {} identifier.\n", if map { "map" } else { "ACL" }));
     }
     match find(call, map) {
-        Ok(ListArgument { list, version: None, .. }) => list.replace([]).map(|()| String::new()),
+        Ok(ListArgument { list, version: None, .. }) => {
+            replace(&list, Vec::new()).map(|()| String::new())
+        }
         Ok(ListArgument { list, version: Some(version), drafts, .. }) => {
             drafts.with(&list, |it| {
                 let draft = it.drafts.iter_mut().find(|(number, _)| *number == version);
-                draft.into_iter().for_each(|(_, pairs)| pairs.clear());
+                draft.into_iter().for_each(|(_, entries)| *entries = Vec::new());
             });
             Ok(String::new())
         }
         Err(message) => Err(message),
     }
+}
+
+fn replace(list: &Reference, entries: Vec<Arc<Entry>>) -> Result<(), String> {
+    let freed = list.entry_count();
+    list.replace(entries)?;
+    if freed >= LARGE {
+        sys::memory::give_back();
+    }
+    Ok(())
 }
 
 fn prepare(call: &Call<'_>, map: bool) -> CommandResult {
@@ -305,12 +307,12 @@ fn commit(call: &Call<'_>, map: bool) -> CommandResult {
     };
     let draft = drafts.with(&list, |it| {
         let at = it.drafts.iter().position(|(number, _)| Some(*number) == version)?;
-        Some(it.drafts[at].clone())
+        Some(it.drafts.remove(at))
     });
-    let Some((version, pairs)) = draft else {
+    let Some((version, entries)) = draft else {
         return Err("Version number out of range.\n".to_owned());
     };
-    match list.replace(pairs) {
+    match replace(&list, entries) {
         Ok(()) => {
             drafts.with(&list, |it| {
                 it.current = version;
@@ -341,7 +343,6 @@ fn get(call: &Call<'_>, map: bool) -> CommandResult {
             None => write!(out, "no"),
             Some(entry) if map => {
                 let value = entry.value().unwrap_or_default();
-                let value = raw::hide(&value);
                 write!(
                     out,
                     "yes, idx={index}, key=\"{}\", value=\"{value}\", type=\"str\"",
