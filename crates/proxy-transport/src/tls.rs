@@ -14,6 +14,7 @@ pub(crate) mod quic;
 mod quirks;
 pub(crate) mod read;
 pub mod sessions;
+mod shared_map;
 mod signature;
 mod turn;
 mod unfinished;
@@ -24,7 +25,7 @@ use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr as _;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 
 use haproxy_cfg::model::bind::{Certificate, PemFile, Verify};
@@ -55,7 +56,7 @@ use self::watch::Secrets;
 pub use x509::verify::{certificates, has_signed, has_signed_response};
 
 pub use self::choice::Acceptor;
-pub use self::choice::{is_default, served_names, single_certificate};
+pub use self::choice::{default_test, served_names, single_certificate};
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(cipher::provider);
 
@@ -116,7 +117,14 @@ fn cached_key(certificate: &Certificate) -> Result<Arc<CertifiedKey>, String> {
 
 /// Drops the cached certificates, CAs and client verifiers that are no longer in use.
 pub fn forget_unused() {
-    lock(&IN_USE).retain(|_, it| it.strong_count() > 0);
+    // An unused entry holds no key, so they may accumulate until a pass over all entries pays off.
+    static NEXT_PASS: AtomicUsize = AtomicUsize::new(0);
+    let mut in_use = lock(&IN_USE);
+    if in_use.len() >= NEXT_PASS.load(Ordering::Relaxed) {
+        in_use.retain(|_, it| it.strong_count() > 0);
+        NEXT_PASS.store(in_use.len() + in_use.len() / 4, Ordering::Relaxed);
+    }
+    drop(in_use);
     lock(&TRUSTED).retain(|it| Arc::strong_count(it) > 1);
     choice::forget_unused();
 }

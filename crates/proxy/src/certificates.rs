@@ -3,6 +3,7 @@
 pub(crate) mod ocsp;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::path::Path;
 use std::sync::{Arc, MutexGuard};
 
@@ -110,16 +111,16 @@ impl Kind {
     }
 }
 
-fn visit_server_tls(tls: &ServerTls, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+fn visit_server_tls(tls: &ServerTls, kind: Kind, found: &mut impl FnMut(&Path, &Arc<[u8]>)) {
     let mut file = |file: &Option<PemFile>| {
         if let Some(file) = file {
-            found(&file.path, &file.pem);
+            found(Path::new(&*file.path), &file.pem);
         }
     };
     let own = tls.certificates.iter().filter_map(|it| it.settings.as_ref());
     match kind {
         Kind::Certificate => {
-            tls.certificates.iter().for_each(|it| found(&it.path.to_string_lossy(), &it.pem));
+            tls.certificates.iter().for_each(|it| found(&it.path, &it.pem));
         }
         Kind::CaFile => {
             file(&tls.ca_file);
@@ -133,11 +134,11 @@ fn visit_server_tls(tls: &ServerTls, kind: Kind, found: &mut impl FnMut(&str, &A
     }
 }
 
-fn visit_client_tls(tls: &ClientTls, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+fn visit_client_tls(tls: &ClientTls, kind: Kind, found: &mut impl FnMut(&Path, &Arc<[u8]>)) {
     let file = match kind {
         Kind::Certificate => {
             if let Some(it) = &tls.certificate {
-                found(&it.path.to_string_lossy(), &it.pem);
+                found(&it.path, &it.pem);
             }
             return;
         }
@@ -145,37 +146,57 @@ fn visit_client_tls(tls: &ClientTls, kind: Kind, found: &mut impl FnMut(&str, &A
         Kind::CrlFile => &tls.crl_file,
     };
     if let Some(file) = file {
-        found(&file.path, &file.pem);
+        found(Path::new(&*file.path), &file.pem);
     }
 }
 
-fn visit_proxy(proxy: &Proxy, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+fn visit_proxy(proxy: &Proxy, kind: Kind, found: &mut impl FnMut(&Path, &Arc<[u8]>)) {
     let binds = proxy.binds.iter().filter_map(|bind| bind.tls.as_deref());
     binds.for_each(|tls| visit_server_tls(tls, kind, found));
     let servers = proxy.servers.iter().filter_map(|server| server.tls.as_deref());
     servers.for_each(|tls| visit_client_tls(tls, kind, found));
 }
 
-fn visit_peers(section: &Peers, kind: Kind, found: &mut impl FnMut(&str, &Arc<[u8]>)) {
+fn visit_peers(section: &Peers, kind: Kind, found: &mut impl FnMut(&Path, &Arc<[u8]>)) {
     let binds = section.binds.iter().filter_map(|bind| bind.tls.as_deref());
     binds.for_each(|tls| visit_server_tls(tls, kind, found));
     let peers = section.peers.iter().filter_map(|peer| peer.tls.as_deref());
     peers.for_each(|tls| visit_client_tls(tls, kind, found));
 }
 
+/// Whether API clients know this file as `name`. This is cheap enough to repeat for thousands of certificates.
+pub(crate) fn is_named(path: &Path, name: &str) -> bool {
+    path.as_os_str() == name || !name.is_ascii() && path.to_string_lossy() == name
+}
+
 /// Files that the configuration uses.
 pub(crate) fn used(config: &Config, kind: Kind) -> BTreeMap<String, Arc<[u8]>> {
     let mut all = BTreeMap::new();
-    let mut found = |path: &str, pem: &Arc<[u8]>| {
-        all.insert(path.to_owned(), Arc::clone(pem));
-    };
+    visit_config(config, kind, |path, pem| {
+        all.insert(path.to_string_lossy().into_owned(), Arc::clone(pem));
+    });
+    all
+}
+
+/// One of the files that the configuration uses.
+pub(crate) fn find_used(config: &Config, kind: Kind, name: &str) -> Option<Arc<[u8]>> {
+    let mut found = None;
+    visit_config(config, kind, |path, pem| {
+        if is_named(path, name) {
+            found = Some(Arc::clone(pem));
+        }
+    });
+    found
+}
+
+fn visit_config(config: &Config, kind: Kind, mut found: impl FnMut(&Path, &Arc<[u8]>)) {
     let defaults = match kind {
         Kind::Certificate => None,
         Kind::CaFile => Some(&config.default_files.ca_files),
         Kind::CrlFile => Some(&config.default_files.crl_files),
     };
     for (path, pem) in defaults.into_iter().flatten() {
-        found(path, pem);
+        found(Path::new(&**path), pem);
     }
     config.peers.iter().for_each(|section| visit_peers(section, kind, &mut found));
     let forwards = config.forwards.iter().flat_map(|section| &section.binds);
@@ -187,7 +208,6 @@ pub(crate) fn used(config: &Config, kind: Kind) -> BTreeMap<String, Arc<[u8]>> {
         .filter_map(|it| it.tls.as_deref())
         .for_each(|tls| visit_client_tls(tls, kind, &mut found));
     config.proxies.iter().for_each(|proxy| visit_proxy(proxy, kind, &mut found));
-    all
 }
 
 /// The revocation lists that a configuration uses.
@@ -203,23 +223,39 @@ pub fn revocation_lists(config: &Config) -> Vec<LoadedList> {
     all
 }
 
-/// An in-memory file system for parsing a line from an API client. It holds only the files that are already loaded.
-pub(crate) fn memory_files(config: &Config, stores: &mut PemStores) -> Memory {
-    let mut files = Memory::new();
+/// An in-memory file system for parsing these words from an API client. It holds the loaded CA and CRL files, and the
+/// loaded certificates that they may name.
+pub(crate) fn memory_files<'a>(
+    config: &Config,
+    stores: &mut PemStores,
+    words: impl Iterator<Item = &'a str>,
+) -> Memory {
+    let names = words.filter_map(|word| Path::new(word).file_name());
+    let names: Vec<_> = names.map(OsStr::as_encoded_bytes).collect();
+    let mut named = BTreeMap::new();
     for kind in KINDS {
-        let unused = stores.of(kind).unused.clone();
-        for (path, pem) in unused.into_iter().chain(used(config, kind)) {
-            files = files.with(path, &*pem);
-        }
+        let mut found = |path: &Path, pem: &Arc<[u8]>| {
+            let bytes = path.as_os_str().as_encoded_bytes();
+            let is_named = || !bytes.is_ascii() || names.iter().any(|name| bytes.ends_with(name));
+            if kind != Kind::Certificate || is_named() {
+                named.insert(path.to_string_lossy().into_owned(), Arc::clone(pem));
+            }
+        };
+        stores.of(kind).unused.iter().for_each(|(path, pem)| found(Path::new(path), pem));
+        visit_config(config, kind, &mut found);
     }
-    files
+    named.into_iter().fold(Memory::new(), |files, (path, pem)| files.with(path, &*pem))
 }
 
-/// The current content of a certificate. [`memory_files`] cannot provide it if the same path is also a `ca-file`,
-/// because the two are replaced independently.
-pub(crate) fn current(config: &Config, stores: &mut PemStores, path: &str) -> Option<Arc<[u8]>> {
-    let pem = used(config, Kind::Certificate).remove(path);
-    pem.or_else(|| stores.of(Kind::Certificate).unused.get(path).cloned())
+/// The current content of a file, whether the configuration uses it or not. [`memory_files`] cannot provide it if the
+/// same path is both a certificate and a `ca-file`, because the two are replaced independently.
+pub(crate) fn current(
+    config: &Config,
+    store: &PemStore,
+    kind: Kind,
+    name: &str,
+) -> Option<Arc<[u8]>> {
+    find_used(config, kind, name).or_else(|| store.unused.get(name).cloned())
 }
 
 /// A `global` section with `crt-base` and `ca-base`, so that paths in an API client's line resolve as in the
@@ -237,7 +273,7 @@ pub(crate) fn keep_server_files(server: &Server, stores: &mut PemStores) {
     let Some(tls) = &server.tls else { return };
     for kind in KINDS {
         visit_client_tls(tls, kind, &mut |path, pem| {
-            stores.of(kind).unused.insert(path.to_owned(), Arc::clone(pem));
+            stores.of(kind).unused.insert(path.to_string_lossy().into_owned(), Arc::clone(pem));
         });
     }
 }
@@ -261,16 +297,15 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
         }
     };
     let certificate = |it: &mut Certificate| {
-        if it.path.to_string_lossy() == path {
+        if is_named(&it.path, path) {
             it.pem = Arc::clone(pem);
         }
     };
     let replace_in_bind = |tls: &mut ServerTls| {
         match kind {
             Kind::Certificate => {
-                let named =
-                    tls.certificates.iter_mut().filter(|it| it.path.to_string_lossy() == path);
-                named.map(Arc::make_mut).for_each(certificate);
+                let named = tls.certificates.iter_mut().filter(|it| is_named(&it.path, path));
+                return named.map(Arc::make_mut).for_each(certificate);
             }
             Kind::CaFile => {
                 file(&mut tls.ca_file);
@@ -312,7 +347,7 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
     let mut count = 0;
     for proxy in &mut config.proxies {
         let before = count;
-        visit_proxy(proxy, kind, &mut |found, _| count += usize::from(found == path));
+        visit_proxy(proxy, kind, &mut |found, _| count += usize::from(is_named(found, path)));
         if count == before {
             continue;
         }
@@ -324,7 +359,7 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
             .for_each(replace_in_server);
     }
     for section in &mut config.peers {
-        visit_peers(section, kind, &mut |found, _| count += usize::from(found == path));
+        visit_peers(section, kind, &mut |found, _| count += usize::from(is_named(found, path)));
         section
             .binds
             .iter_mut()
@@ -338,12 +373,12 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
     }
     let forwards = config.forwards.iter_mut().flat_map(|section| &mut section.binds);
     for tls in forwards.filter_map(|bind| bind.tls.as_deref_mut()) {
-        visit_server_tls(tls, kind, &mut |found, _| count += usize::from(found == path));
+        visit_server_tls(tls, kind, &mut |found, _| count += usize::from(is_named(found, path)));
         replace_in_bind(tls);
     }
     let rings = config.rings.iter_mut().flat_map(|ring| &mut ring.servers);
     for tls in rings.filter_map(|server| server.tls.as_deref_mut()) {
-        visit_client_tls(tls, kind, &mut |found, _| count += usize::from(found == path));
+        visit_client_tls(tls, kind, &mut |found, _| count += usize::from(is_named(found, path)));
         replace_in_server(tls);
     }
     count

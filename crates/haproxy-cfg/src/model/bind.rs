@@ -200,6 +200,25 @@ pub struct ServerTls {
 }
 
 impl ServerTls {
+    /// A copy of all other settings. Its cost does not depend on the number of certificates.
+    #[must_use]
+    pub fn without_certificates(&self) -> Self {
+        Self {
+            certificates: Vec::new(),
+            lists: self.lists.clone(),
+            alpn: self.alpn.clone(),
+            ca_file: self.ca_file.clone(),
+            ca_verify_file: self.ca_verify_file.clone(),
+            ca_sign_file: self.ca_sign_file.clone(),
+            crl_file: self.crl_file.clone(),
+            ignored_errors: self.ignored_errors.clone(),
+            ignored_ca_errors: self.ignored_ca_errors.clone(),
+            versions: self.versions.clone(),
+            ticket_keys: self.ticket_keys.clone(),
+            ..*self
+        }
+    }
+
     /// The names of the certificate lists, possibly with duplicates. The lists of `ssl-f-use` are never empty.
     pub fn list_names(&self) -> impl Iterator<Item = &str> {
         let filled = self.certificates.iter().filter_map(|it| it.list_entry.as_ref());

@@ -17,14 +17,19 @@ use x509::ocsp;
 
 use super::clients::ClientVerifier;
 use super::issue::Issuer;
+use super::shared_map::SharedMap;
 use super::signature::{Allowed, signs_in_tls13};
 use super::{cached_key, cipher, naming_file, parse_certified_key, sessions};
 
 /// The TLS settings of a `bind` line with `ssl`.
 #[derive(Debug)]
 pub struct Acceptor {
-    /// Certificates by exact name or `*.example.com`. Several for one name differ in their key type.
-    names: HashMap<String, Vec<Arc<Choice>>>,
+    /// Certificates by exact name or `*.example.com`. Several for one name differ in their key type, and are in the
+    /// order of their ranks.
+    names: SharedMap<Arc<str>, Vec<Arc<Choice>>>,
+    /// The rank of each of [`ServerTls::certificates`]. Ranks ascend, and stay the same when other lines are removed.
+    ranks: Vec<u64>,
+    by_rank: SharedMap<u64, Arc<Choice>>,
     /// The certificates for all other names; unused with `strict-sni`.
     default: Vec<Arc<Choice>>,
     /// `strict-sni`: the default is never served, but generated certificates use its settings.
@@ -50,6 +55,10 @@ pub(super) struct Choice {
     /// Its name for the runtime API.
     name: Option<Arc<str>>,
     pub(super) key: Arc<CertifiedKey>,
+    /// See [`Acceptor::ranks`].
+    rank: u64,
+    /// The names that it serves.
+    names: Vec<Arc<str>>,
     /// Names that it must not serve, although a wildcard matches.
     excluded: Vec<String>,
     /// It is a placeholder that no client trusts: the CA has not issued the certificate yet.
@@ -174,17 +183,19 @@ pub fn served_names(certificate: &Certificate, own: &[u8]) -> (Vec<String>, Vec<
     (names, excluded.map(str::to_ascii_lowercase).collect())
 }
 
-/// Whether the certificate at this index of a line serves clients without a known name, unless `strict-sni` is set.
-pub fn is_default(tls: &ServerTls, index: usize) -> bool {
+/// A test for whether the certificate at an index of a line serves clients without a known name, unless `strict-sni` is
+/// set.
+pub fn default_test(tls: &ServerTls) -> impl Fn(usize) -> bool {
     // If `site.pem.rsa` is a default, so is `site.pem.ecdsa`.
     let bundle = |path: &Path| {
         let kind = path.extension()?.to_str()?;
         matches!(kind, "rsa" | "ecdsa" | "dsa").then(|| path.with_extension(""))
     };
-    let (first, it) = (&tls.certificates[0], &tls.certificates[index]);
-    index == 0
-        || it.is_default
-        || bundle(&it.path).is_some_and(|own| Some(own) == bundle(&first.path))
+    let first = tls.certificates.first().and_then(|first| bundle(&first.path));
+    move |index| {
+        let it = &tls.certificates[index];
+        index == 0 || it.is_default || first.is_some() && bundle(&it.path) == first
+    }
 }
 
 impl Acceptor {
@@ -193,23 +204,49 @@ impl Acceptor {
     /// # Errors
     /// A certificate, key or list cannot be used; the text says which.
     pub fn new(tls: &ServerTls) -> Result<Self, String> {
+        Self::build(None, tls)
+    }
+
+    /// Like [`Self::new`]. `previous` is an acceptor with its settings: if only certificates differ, the new one shares
+    /// the unchanged ones with it.
+    ///
+    /// # Errors
+    /// A certificate, key or list cannot be used; the text says which.
+    pub fn after(
+        previous: Option<(&Arc<Self>, &ServerTls)>,
+        tls: &ServerTls,
+    ) -> Result<Arc<Self>, String> {
+        match previous {
+            Some((same, old)) if old == tls => Ok(Arc::clone(same)),
+            _ => Self::build(previous.map(|(it, old)| (&**it, old)), tls).map(Arc::new),
+        }
+    }
+
+    fn build(previous: Option<(&Self, &ServerTls)>, tls: &ServerTls) -> Result<Self, String> {
         let common = base(tls)?;
-        let without_certificate = Arc::new(common.0.clone());
-        let captured = tls.capture_size;
-        let record = (1..16384).contains(&tls.max_record).then(|| tls.max_record.max(32) as u16);
         let issuer = tls
             .ca_sign_file
             .as_ref()
             .map(|file| Issuer::new(&file.pem).map_err(|error| format!("{}: {error}", file.path)));
-        let issuer = issuer.transpose()?;
-        let (names, default) = (HashMap::new(), Vec::new());
-        let strict = tls.strict_sni;
-        let mut all =
-            Self { names, default, strict, without_certificate, issuer, captured, record };
         // Each line with options copies this. A list may have thousands, most of them with the same ones.
-        let line = ServerTls { certificates: Vec::new(), ..tls.clone() };
+        let line = tls.without_certificates();
+        let previous = previous.filter(|(_, old)| old.without_certificates() == line);
+        let mut all = Self {
+            names: previous.map_or_else(SharedMap::new, |(it, _)| it.names.clone()),
+            ranks: Vec::with_capacity(tls.certificates.len()),
+            by_rank: previous.map_or_else(SharedMap::new, |(it, _)| it.by_rank.clone()),
+            default: Vec::new(),
+            strict: tls.strict_sni,
+            without_certificate: Arc::new(common.0.clone()),
+            issuer: issuer.transpose()?,
+            captured: tls.capture_size,
+            record: (1..16384).contains(&tls.max_record).then(|| tls.max_record.max(32) as u16),
+        };
+        let (ranks, certificates) =
+            previous.map_or((&[][..], &[][..]), |(it, old)| (&it.ranks, &old.certificates));
         let mut bases = HashMap::<_, (&Arc<CrtListOptions>, Base)>::new();
-        for (index, certificate) in tls.certificates.iter().enumerate() {
+        for index in all.keep_unchanged(ranks, certificates, &tls.certificates) {
+            let certificate = &tls.certificates[index];
             let named = |error: String| format!("{}: {error}", certificate.path.display());
             let settings = match &certificate.settings {
                 None => common.clone(),
@@ -221,39 +258,78 @@ impl Acceptor {
                     bases[&words].1.clone()
                 }
             };
-            all.add(certificate, settings, is_default(tls, index)).map_err(named)?;
+            all.add(certificate, settings, all.ranks[index]).map_err(named)?;
         }
-        if tls.certificates.is_empty() && !strict {
+        if tls.certificates.is_empty() && !all.strict {
             return Err("no certificate: add 'crt'".to_owned());
         }
+        let is_default = default_test(tls);
+        let defaults = (0..all.ranks.len()).filter(|index| is_default(*index));
+        all.default =
+            defaults.filter_map(|index| all.by_rank.get(&all.ranks[index])).cloned().collect();
         Ok(all)
     }
 
-    fn add(
+    /// Sets the ranks of `new`, and removes those of `old` that it does not have. Returns the indexes of the
+    /// certificates to add. Any two lists give a correct result; replaced, removed or appended lines give a short one.
+    fn keep_unchanged(
         &mut self,
-        certificate: &Certificate,
-        settings: Base,
-        is_default: bool,
-    ) -> Result<(), String> {
+        old_ranks: &[u64],
+        old: &[Arc<Certificate>],
+        new: &[Arc<Certificate>],
+    ) -> Vec<usize> {
+        let mut missing = Vec::new();
+        for (index, (certificate, &rank)) in old.iter().zip(old_ranks).enumerate() {
+            let next = self.ranks.len();
+            if new.get(next).is_some_and(|it| Arc::ptr_eq(it, certificate)) {
+                self.ranks.push(rank);
+                continue;
+            }
+            self.remove(rank);
+            if new.len() - next >= old.len() - index {
+                missing.push(next);
+                self.ranks.push(rank);
+            }
+        }
+        let appended = self.ranks.len()..new.len();
+        self.ranks.extend((old_ranks.last().map_or(0, |last| last + 1)..).take(appended.len()));
+        missing.extend(appended);
+        missing
+    }
+
+    fn add(&mut self, certificate: &Certificate, settings: Base, rank: u64) -> Result<(), String> {
         let (mut config, verifier, signatures) = settings;
         let key = signatures.limit(cached_key(certificate)?);
-        let own: Arc<[u8]> = key.cert.first().map_or(&[][..], |der| der).into();
-        let (names, mut excluded) = served_names(certificate, &own);
+        let der: Arc<[u8]> = key.cert.first().map_or(&[][..], |der| der).into();
+        let (names, mut excluded) = served_names(certificate, &der);
         // `!` limits only wildcards: a name that the line spells out keeps its settings, such as `verify`.
         excluded.retain(|name| !names.contains(name));
         config.cert_resolver =
             Arc::new(FixedCertificate::new(&key, certificate.ocsp_response.as_deref()));
         let (config, is_temporary) = (Arc::new(config), certificate.pem.is_empty());
         let name = Some(Arc::from(certificate.path.to_string_lossy()));
+        let names = names.iter().map(|name| name.as_str().into()).collect();
         let choice =
-            Arc::new(Choice { config, verifier, der: own, name, key, excluded, is_temporary });
-        for name in names {
-            self.names.entry(name).or_default().push(Arc::clone(&choice));
+            Choice { config, verifier, der, name, key, rank, names, excluded, is_temporary };
+        let choice = Arc::new(choice);
+        for name in &choice.names {
+            let list = self.names.shard_mut(name).entry(Arc::clone(name)).or_default();
+            list.insert(list.partition_point(|it| it.rank < rank), Arc::clone(&choice));
         }
-        if is_default {
-            self.default.push(choice);
-        }
+        self.by_rank.shard_mut(&rank).insert(rank, choice);
         Ok(())
+    }
+
+    fn remove(&mut self, rank: u64) {
+        let Some(choice) = self.by_rank.shard_mut(&rank).remove(&rank) else { return };
+        for name in &choice.names {
+            let shard = self.names.shard_mut(name);
+            let Some(list) = shard.get_mut(name) else { continue };
+            list.retain(|it| it.rank != rank);
+            if list.is_empty() {
+                shard.remove(name);
+            }
+        }
     }
 
     /// Selects the certificate for a client that requests this name. `None`: there is none.
@@ -263,9 +339,9 @@ impl Acceptor {
         name: Option<&str>,
     ) -> Option<Arc<Choice>> {
         let name = name.unwrap_or_default().to_ascii_lowercase();
-        let wildcard = || self.names.get(&format!("*.{}", name.split_once('.')?.1));
+        let wildcard = || self.names.get(&*format!("*.{}", name.split_once('.')?.1));
         let fits = |choice: &&Arc<Choice>| !choice.excluded.contains(&name);
-        let own = [self.names.get(&name), wildcard()];
+        let own = [self.names.get(&*name), wildcard()];
         // Certificates are generated only for host names.
         let issuer = self.issuer.as_ref().filter(|_| hello.server_name().is_some());
         if let Some(issuer) = issuer
@@ -353,6 +429,8 @@ impl Choice {
             verifier,
             der: own,
             name: None,
+            rank: self.rank,
+            names: Vec::new(),
             key,
             excluded: Vec::new(),
             is_temporary: false,
@@ -405,8 +483,52 @@ mod tests {
         let config =
             haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
         let acceptor = Acceptor::new(config.proxies[0].binds[0].tls.as_ref().unwrap()).unwrap();
-        let of = |name: &str| acceptor.names[name][0].config.crypto_provider();
+        let of = |name: &str| acceptor.names.get(name).unwrap()[0].config.crypto_provider();
         assert!(Arc::ptr_eq(of("a"), of("c")) && !Arc::ptr_eq(of("a"), of("b")));
+    }
+
+    #[test]
+    fn an_update_equals_a_rebuild_and_shares_unchanged_certificates() {
+        let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap();
+        let here = Memory::new()
+            .with("/pem", temporary(&key, &[Subject::Host("a".to_owned())], 0).unwrap())
+            .with("/cfg", "frontend f\n bind :443 ssl crt /pem strict-sni\n");
+        let config =
+            haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
+        let mut tls = config.proxies[0].binds[0].tls.as_deref().unwrap().clone();
+        let (model, mut acceptor) =
+            (Arc::clone(&tls.certificates[0]), Acceptor::after(None, &tls).unwrap());
+        let served = |acceptor: &Acceptor| {
+            let lists = ["a", "b", "c"].map(|name| acceptor.names.get(name));
+            let paths = |list: &Vec<Arc<Choice>>| list.iter().map(|it| it.name.clone()).collect();
+            let lists = lists.into_iter().chain([Some(&acceptor.default)]);
+            lists.map(|list| list.map(paths)).collect::<Vec<Option<Vec<_>>>>()
+        };
+        let mut random = fastrand::Rng::with_seed(1);
+        for step in 0..300 {
+            let names = (0..2).filter_map(|_| random.choice(["a", "b", "c"]).map(str::to_owned));
+            let (names, path) = (names.collect(), format!("/{step}").into());
+            let line = Arc::new(Certificate { path, names, ..Certificate::clone(&model) });
+            let mut next = tls.clone();
+            let (lines, at) = (&mut next.certificates, random.usize(..=tls.certificates.len()));
+            let change = if at == lines.len() { 0 } else { random.u8(..5) };
+            match change {
+                0 => lines.push(line),
+                1 => lines[at] = line,
+                2 | 3 => drop(lines.remove(at)),
+                _ => lines.insert(at, line),
+            }
+            let updated = Acceptor::after(Some((&acceptor, &tls)), &next).unwrap();
+            assert_eq!(served(&updated), served(&Acceptor::new(&next).unwrap()), "{step}");
+            let is_new = |rank: &&u64| {
+                let [old, new] =
+                    [&acceptor, &updated].map(|it| it.by_rank.get(*rank).map(Arc::as_ptr));
+                old != new
+            };
+            let built = updated.ranks.iter().filter(is_new).count();
+            assert!(change == 4 || built == usize::from(change < 2), "{step}");
+            (acceptor, tls) = (updated, next);
+        }
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! The OCSP responses that are stapled to the certificates of the running configuration.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use haproxy_cfg::model::Config;
@@ -8,6 +7,8 @@ use haproxy_cfg::model::bind::Certificate;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use x509::ocsp::Response;
+
+use super::is_named;
 
 /// The certificates of all `bind` lines of proxies.
 pub(crate) fn certificates(config: &Config) -> impl Iterator<Item = &Certificate> {
@@ -17,7 +18,7 @@ pub(crate) fn certificates(config: &Config) -> impl Iterator<Item = &Certificate
 
 /// The OCSP response for the certificate at `path`.
 pub(crate) fn of_file(config: &Config, path: &str) -> Option<Arc<[u8]>> {
-    certificates(config).find(|it| it.path == Path::new(path))?.ocsp_response.clone()
+    certificates(config).find(|it| is_named(&it.path, path))?.ocsp_response.clone()
 }
 
 /// The key of a response: its certificate ID in hexadecimal.

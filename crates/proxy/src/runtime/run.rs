@@ -80,6 +80,8 @@ struct Shared {
     generation: RwLock<Arc<Generation>>,
     process: Arc<Process>,
     listeners: Mutex<Listeners>,
+    /// Those of the active generation. A command changes few certificates, and shares the others with these.
+    bind_states: Mutex<BindStates>,
     workers: Arc<[Worker]>,
     /// Held while the configuration changes: reloads and commands come from several threads.
     changing: Mutex<()>,
@@ -114,8 +116,14 @@ impl Proxy {
         process.memory_limit_mb.store(options.memory.unwrap_or(0), Ordering::Relaxed);
         restore::restore_settings(&mut config, options.states.as_deref());
         let config = Arc::new(config);
-        let pending = pending_sockets(&config, &listeners, process.extension::<SocketCounters>())
-            .map_err(StartError)?;
+        let bind_states = bind_states(&config, &[]).map_err(StartError)?;
+        let pending = pending_sockets(
+            &config,
+            &bind_states,
+            &listeners,
+            process.extension::<SocketCounters>(),
+        )
+        .map_err(StartError)?;
         let generation =
             Arc::new(Generation::new(Arc::clone(&config), Arc::clone(&process), None, 1));
         restore::restore(&generation, options.states.as_deref());
@@ -133,6 +141,7 @@ impl Proxy {
             generation: RwLock::new(Arc::clone(&generation)),
             process,
             listeners: Mutex::new(listeners),
+            bind_states: Mutex::new(bind_states),
             workers: workers.into(),
             changing: Mutex::default(),
             retired: Mutex::default(),
@@ -414,8 +423,16 @@ impl Shared {
         // Reuse the known sockets, so that their accept tasks continue.
         let listeners = listeners.as_known(&lock(&self.listeners));
         // Everything that can be refused comes before the first change.
-        let pending =
-            pending_sockets(&config, &listeners, self.process.extension::<SocketCounters>())?;
+        let mut previous = lock(&self.bind_states);
+        let states = bind_states(&config, if cause == Cause::Command { &previous } else { &[] })?;
+        let pending = pending_sockets(
+            &config,
+            &states,
+            &listeners,
+            self.process.extension::<SocketCounters>(),
+        )?;
+        *previous = states;
+        drop(previous);
         let before = self.generation();
         let generation = Arc::new(before.next(config, cause, maxconn));
         let other = |scripts: &Arc<lua::Scripts>| {
@@ -639,13 +656,19 @@ impl PendingSocket {
 /// # Errors
 /// The first unusable setting.
 pub fn check(config: &Config) -> Result<(), String> {
-    let checked = bind_states(config).map(drop);
+    let checked = bind_states(config, &[]).map(drop);
     tls::forget_unused();
     checked
 }
 
-/// Builds the state of each `bind` line, TLS included, with the index of its proxy.
-fn bind_states(config: &Config) -> Result<Vec<(usize, Arc<BindState>)>, String> {
+/// The state of each `bind` line, with the index of its proxy.
+type BindStates = Vec<(usize, Arc<BindState>)>;
+
+/// Builds the state of each `bind` line, TLS included. What has not changed is taken from `previous`.
+fn bind_states(
+    config: &Config,
+    previous: &[(usize, Arc<BindState>)],
+) -> Result<BindStates, String> {
     check_sections(config)?;
     let mut all = Vec::new();
     for (place, proxy) in config.proxies.iter().enumerate().filter(|(_, proxy)| !proxy.disabled) {
@@ -662,12 +685,14 @@ fn bind_states(config: &Config) -> Result<Vec<(usize, Arc<BindState>)>, String> 
             }
         }
         for bind in &proxy.binds {
-            let tls = bind.tls.as_ref().map(|settings| tls::Acceptor::new(settings)).transpose();
+            let old = previous.get(all.len());
+            let old = old.and_then(|(_, old)| old.tls.as_ref().zip(old.bind.tls.as_deref()));
+            let tls =
+                bind.tls.as_deref().map(|settings| tls::Acceptor::after(old, settings)).transpose();
             let tls = tls.map_err(|error| {
                 format!("proxy {}: bind: {error}{}", proxy.name, location_suffix(config, bind.span))
             })?;
-            let (bind, tls) = (bind.clone(), tls.map(Arc::new));
-            all.push((place, Arc::new(BindState { bind, tls })));
+            all.push((place, Arc::new(BindState { bind: bind.clone(), tls })));
         }
     }
     Ok(all)
@@ -716,6 +741,7 @@ fn check_sections(config: &Config) -> Result<(), String> {
 /// Finds the socket of each address of each `bind` line.
 fn pending_sockets(
     config: &Config,
+    bind_states: &BindStates,
     listeners: &Listeners,
     counters: &SocketCounters,
 ) -> Result<Vec<PendingSocket>, String> {
@@ -726,14 +752,14 @@ fn pending_sockets(
     let mut left = listeners.clone();
     let mut pending: Vec<PendingSocket> = Vec::new();
     let mut counter = counters.allocator();
-    for (proxy_index, bind_state) in bind_states(config)? {
+    for &(proxy_index, ref bind_state) in bind_states {
         for endpoint in &bind_state.bind.endpoints {
             let found = left.take(endpoint, &bind_state.bind.network);
             let Some(Listener { socket, .. }) = found else {
                 let name = &config.proxies[proxy_index].name;
                 return Err(format!("proxy {name}: no listening socket for {}", address(endpoint)));
             };
-            let bind_state = Arc::clone(&bind_state);
+            let bind_state = Arc::clone(bind_state);
             let connections = counter(&bind_state.bind, endpoint);
             let number = pending
                 .last()

@@ -11,7 +11,8 @@ use haproxy_cfg::{HaproxyLevel, Options};
 
 use super::command::{Call, CommandResult};
 use crate::certificates::{
-    Kind, PemStores, base_directives, current, keep_crt_list_files, memory_files, ocsp, used,
+    Kind, PemStores, base_directives, current, find_used, is_named, keep_crt_list_files,
+    memory_files, ocsp,
 };
 
 /// The names of all lists.
@@ -20,29 +21,45 @@ fn lists(config: &Config) -> BTreeSet<&str> {
     binds.filter_map(|bind| bind.tls.as_deref()).flat_map(ServerTls::list_names).collect()
 }
 
-/// All lines of lists, each with its certificate, in order.
-fn lines(config: &Config) -> Vec<(&Arc<CrtListEntry>, &Certificate)> {
+fn exists(config: &Config, list: &str) -> bool {
     let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
-    let all = binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates);
-    let all = all.filter_map(|it| Some((it.list_entry.as_ref()?, &**it)));
-    // Several `bind` lines may have the same list.
+    binds.filter_map(|bind| bind.tls.as_deref()).any(|tls| has_list(tls, list))
+}
+
+fn has_list(tls: &ServerTls, list: &str) -> bool {
+    tls.list_names().any(|name| name == list)
+}
+
+/// The lines of a list, each with its certificate, in order. They repeat for each `bind` line that has the list.
+fn lines<'a>(
+    config: &'a Config,
+    list: &str,
+) -> impl Iterator<Item = (&'a Arc<CrtListEntry>, &'a Certificate)> {
+    let all = ocsp::certificates(config).filter_map(|it| Some((it.list_entry.as_ref()?, it)));
+    all.filter(move |(listed, _)| *listed.list == *list)
+}
+
+/// Removes the repetitions from [`lines`].
+fn distinct<'a>(
+    lines: impl Iterator<Item = (&'a Arc<CrtListEntry>, &'a Certificate)>,
+) -> impl Iterator<Item = (&'a Arc<CrtListEntry>, &'a Certificate)> {
     let mut seen = HashSet::new();
-    all.filter(|&(listed, it)| seen.insert((&listed.list, listed.line, &it.path))).collect()
+    lines.filter(move |&(listed, it)| seen.insert((listed.line, &it.path)))
 }
 
 /// `show ssl crt-list [-n] [<list>]`
 pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
     let numbered = call.word(0) == "-n";
     let name = call.word(usize::from(numbered)).trim_end_matches('/');
-    let (lists, lines) = (lists(&call.generation.config), lines(&call.generation.config));
+    let config = &call.generation.config;
     let mut out = String::new();
     if name.is_empty() {
-        lists.iter().for_each(|list| {
+        lists(config).iter().for_each(|list| {
             let _ = writeln!(out, "{list}");
         });
         return Ok(out);
     }
-    for (listed, certificate) in lines.iter().filter(|(listed, _)| *listed.list == *name) {
+    for (listed, certificate) in distinct(lines(config, name)) {
         let _ = write!(out, "{}", certificate.path.display());
         if numbered {
             let _ = write!(out, ":{}", listed.line);
@@ -55,7 +72,7 @@ pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
         });
         out.push('\n');
     }
-    match lists.contains(name) {
+    match exists(config, name) {
         true => Ok(format!("# {name}\n{out}")),
         false => Err("didn't find the specified filename\n".to_owned()),
     }
@@ -74,19 +91,18 @@ pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
         return fails("only one line of payload is supported!".to_owned());
     }
     let config = &call.generation.config;
-    if !lists(config).contains(list) {
+    if !exists(config, list) {
         return fails(format!("crt-list '{list}' does not exist!"));
     }
-    let known = lines(config);
-    let last = known.iter().filter(|it| *it.0.list == *list).map(|it| it.0.line).max().unwrap_or(0);
+    let last = lines(config, list).map(|it| it.0.line).max().unwrap_or(0);
     let path = haproxy_cfg::resolve_path(config.global.crt_base.as_ref(), name);
     let shown = path.to_string_lossy().into_owned();
     let is_folder = path.parent() == Some(Path::new(list));
-    if is_folder && known.iter().any(|it| *it.0.list == *list && it.1.path == path) {
+    if is_folder && lines(config, list).any(|it| it.1.path == path) {
         return fails("file already exists in this directory!".to_owned());
     }
     let mut stores = PemStores::lock(&call.generation.process);
-    let Some(pem) = current(config, &mut stores, &shown) else {
+    let Some(pem) = current(config, stores.of(Kind::Certificate), Kind::Certificate, &shown) else {
         return fails(format!("certificate '{shown}' does not exist!"));
     };
     if pem.is_empty() {
@@ -96,7 +112,8 @@ pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
     let config_path = PathBuf::from("runtime API");
     let text =
         base_directives(&config.global) + "frontend f\n    bind :1 ssl crt-list runtime-API-line\n";
-    let library = memory_files(config, &mut stores);
+    let words = line.split(|c: char| c.is_whitespace() || matches!(c, '[' | ']'));
+    let library = memory_files(config, &mut stores, words);
     let here = library.with(&config_path, text).with("runtime-API-line", line);
     let options = Options { written_for: Some(config.global.written_for), ..Options::default() };
     let loaded = haproxy_cfg::load(&[config_path], &options, &here);
@@ -138,12 +155,12 @@ pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
 
 /// `ocsp-update` belongs to the certificate: a new line need not repeat the setting of its `crt-store`.
 fn ocsp_update_of(config: &Config, path: &str) -> Option<bool> {
-    ocsp::certificates(config).filter(|it| it.path == Path::new(path)).find_map(|it| it.ocsp_update)
+    ocsp::certificates(config).filter(|it| is_named(&it.path, path)).find_map(|it| it.ocsp_update)
 }
 
 /// Changes the certificates of all `bind` lines with this list.
 fn change(config: &mut Config, list: &str, mut change: impl FnMut(&mut Vec<Arc<Certificate>>)) {
-    let has = |tls: &ServerTls| tls.list_names().any(|name| name == list);
+    let has = |tls: &ServerTls| has_list(tls, list);
     for proxy in &mut config.proxies {
         if !proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).any(has) {
             continue;
@@ -164,19 +181,16 @@ pub(super) fn delete(call: &mut Call<'_>) -> CommandResult {
     let numbered = name.rsplit_once(':').and_then(|(path, line)| Some((path, line.parse().ok()?)));
     let (path, line) = numbered.map_or((name, None), |(path, line): (_, u32)| (path, Some(line)));
     let config = &call.generation.config;
-    let known = lines(config);
-    if !lists(config).contains(list) {
+    if !exists(config, list) {
         return fails(format!("crt-list '{list}' does not exist!"));
     }
-    let is_it = |it: &Certificate| it.path.to_string_lossy() == path;
-    let of_list = known.iter().filter(|it| *it.0.list == *list && is_it(it.1));
-    let line_numbers: Vec<u32> = of_list.map(|it| it.0.line).collect();
+    let is_it = |it: &Certificate| is_named(&it.path, path);
+    let found: Vec<_> = distinct(lines(config, list).filter(|it| is_it(it.1))).collect();
+    let line_numbers: Vec<u32> = found.iter().map(|it| it.0.line).collect();
     if line_numbers.is_empty() {
-        let exists = used(config, Kind::Certificate).contains_key(path)
-            || PemStores::lock(&call.generation.process)
-                .of(Kind::Certificate)
-                .unused
-                .contains_key(path);
+        let mut stores = PemStores::lock(&call.generation.process);
+        let exists =
+            current(config, stores.of(Kind::Certificate), Kind::Certificate, path).is_some();
         return fails(match exists {
             true => format!("certificate '{path}' can't be found in crt-list '{list}'!"),
             false => format!("certificate '{path}' does not exist!"),
@@ -214,15 +228,15 @@ pub(super) fn delete(call: &mut Call<'_>) -> CommandResult {
              frontends:\n{names}"
         ));
     }
-    if let Some((_, line)) = known.iter().find(|it| *it.0.list == *list && it.0.line == line_number)
-    {
+    let removed = found.iter().find(|it| it.0.line == line_number).map(|it| it.1);
+    if let Some(line) = removed {
         keep_crt_list_files(line, &mut PemStores::lock(&call.generation.process));
     }
-    let pem = used(config, Kind::Certificate).remove(path);
+    let pem = removed.map(|line| Arc::clone(&line.pem));
     let mut still_used = false;
     let removed = call.proxy.modify_config(&mut |config| {
         change(config, list, |certificates| certificates.retain(|it| !is_removed(it)));
-        still_used = used(config, Kind::Certificate).contains_key(path);
+        still_used = find_used(config, Kind::Certificate, path).is_some();
     });
     if let Err(error) = removed {
         return fails(error);

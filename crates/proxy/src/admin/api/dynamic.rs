@@ -52,7 +52,11 @@ pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
         // Collecting the files of all lines is slow, and only these options name a file.
         let names_file = |word: &String| word == "crt" || word.ends_with("-file");
         let mut files = match words.iter().any(names_file) {
-            true => certificates::memory_files(&call.generation.config, &mut stores),
+            true => certificates::memory_files(
+                &call.generation.config,
+                &mut stores,
+                words.iter().map(String::as_str),
+            ),
             false => Memory::new(),
         };
         // The configuration may not reference the system CAs. In a `chroot`, only the files of other lines are
@@ -70,7 +74,8 @@ pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
         let mut server = parse_server_line(&proxy.config, name, words, files, &config.global)?;
         if let Some(own) = server.tls.as_mut().and_then(|tls| tls.certificate.as_mut()) {
             let path = own.path.to_string_lossy().into_owned();
-            if let Some(pem) = certificates::current(config, &mut stores, &path) {
+            let kind = certificates::Kind::Certificate;
+            if let Some(pem) = certificates::current(config, stores.of(kind), kind, &path) {
                 own.pem = pem;
             }
         }

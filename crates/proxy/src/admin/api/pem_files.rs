@@ -11,7 +11,9 @@ use x509::tidy_pem;
 
 use super::command::{Call, CommandResult};
 use crate::acme::stapling::Stapling;
-use crate::certificates::{Draft, Kind, Labels, PemStores, ocsp, replace, used};
+use crate::certificates::{
+    Draft, Kind, Labels, PemStores, current, find_used, is_named, ocsp, replace, used,
+};
 
 /// `new ssl cert` and its siblings
 pub(super) fn new(call: &mut Call<'_>, kind: Kind) -> CommandResult {
@@ -22,7 +24,7 @@ pub(super) fn new(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     }
     let mut stores = PemStores::lock(&call.generation.process);
     let store = stores.of(kind);
-    if store.unused.contains_key(&name) || used(&call.generation.config, kind).contains_key(&name) {
+    if current(&call.generation.config, store, kind, &name).is_some() {
         let plain = if kind == Kind::Certificate { "Certificate" } else { plain };
         return Err(format!("{plain} '{name}' already exists!\n"));
     }
@@ -46,16 +48,16 @@ pub(super) fn set(call: &mut Call<'_>, kind: Kind) -> CommandResult {
     let fails = |why: &str| Err(format!("{why}\nCan't update {name}!\n"));
     let mut stores = PemStores::lock(&call.generation.process);
     let store = stores.of(kind);
-    let known = used(&call.generation.config, kind);
-    let find = |name: &str| known.get(name).or_else(|| store.unused.get(name)).cloned();
+    let config = &call.generation.config;
+    let find = |name: &str| current(config, store, kind, name);
     let find_companion = || {
         let (stem, part) = name.rsplit_once('.').filter(|_| kind == Kind::Certificate)?;
-        let mut paths = known.keys().chain(store.unused.keys()).map(String::as_str);
-        let path = match find(stem) {
-            Some(_) => stem,
-            None => paths.find(|path| Path::new(path).with_extension("") == *stem)?,
-        };
-        matches!(part, "key" | "ocsp" | "issuer").then_some((path.to_owned(), find(path)?, part))
+        let path = find(stem).map(|_| stem.to_owned()).or_else(|| {
+            let mut paths = used(config, kind).into_keys().chain(store.unused.keys().cloned());
+            paths.find(|path| Path::new(path).with_extension("") == *stem)
+        })?;
+        let pem = find(&path)?;
+        matches!(part, "key" | "ocsp" | "issuer").then_some((path, pem, part))
     };
     let whole = find(&name).map(|pem| (name.clone(), pem, ""));
     let Some((path, before, part)) = whole.or_else(find_companion) else {
@@ -117,9 +119,8 @@ pub(super) fn add_ca_certificates(call: &mut Call<'_>) -> CommandResult {
     let before = {
         let mut stores = PemStores::lock(&call.generation.process);
         let store = stores.of(kind);
-        let known = used(&call.generation.config, kind);
-        let drafted = store.drafts.get(name).map(|draft| &draft.pem);
-        drafted.or(known.get(name)).or(store.unused.get(name)).cloned().unwrap_or_default()
+        let drafted = store.drafts.get(name).map(|draft| Arc::clone(&draft.pem));
+        drafted.or_else(|| current(&call.generation.config, store, kind, name)).unwrap_or_default()
     };
     let all = format!("{}\n{more}", String::from_utf8_lossy(&before));
     let (words, proxy, generation) = (call.words, call.proxy, Arc::clone(&call.generation));
@@ -170,14 +171,14 @@ pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> CommandResult {
         }
     }
     let mut count = 0;
-    if used(&call.generation.config, kind).contains_key(&name) {
+    if find_used(&call.generation.config, kind, &name).is_some() {
         let changed = call.proxy.modify_config(&mut |config| {
             count = replace(config, kind, &name, pem);
             if kind == Kind::Certificate {
                 // A response that is still valid for the certificate is only replaced by another valid one.
                 let is_it = |it: &Certificate| {
                     let serves = |der: &[u8]| ocsp::is_usable_for(der, it);
-                    it.path.to_string_lossy() == name
+                    is_named(&it.path, &name)
                         && (response.as_deref().is_some_and(serves)
                             || !it.ocsp_response.as_deref().is_some_and(serves))
                 };
@@ -222,7 +223,7 @@ pub(super) fn delete(call: &mut Call<'_>, kind: Kind) -> CommandResult {
         return Err(format!("'del ssl {command}' expects a {article} name\n"));
     }
     let mut stores = PemStores::lock(&call.generation.process);
-    if used(&call.generation.config, kind).contains_key(name) {
+    if find_used(&call.generation.config, kind, name).is_some() {
         let what = format!("{plain} '{name}' in use, can't be deleted!");
         return Err(format!("Can't remove the {plain}: {what}\n\n"));
     }
