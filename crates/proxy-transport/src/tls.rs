@@ -56,7 +56,7 @@ use self::watch::Secrets;
 pub use x509::verify::{certificates, has_signed, has_signed_response};
 
 pub use self::choice::Acceptor;
-pub use self::choice::{default_test, served_names, single_certificate};
+pub use self::choice::{defaults, served_names, single_certificate};
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(cipher::provider);
 

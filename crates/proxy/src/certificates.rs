@@ -3,13 +3,12 @@
 pub(crate) mod ocsp;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
 use std::path::Path;
 use std::sync::{Arc, MutexGuard};
 
 use haproxy_cfg::Memory;
-use haproxy_cfg::model::bind::{Certificate, CrtListOptions, PemFile, ServerTls};
-use haproxy_cfg::model::section::Peers;
+use haproxy_cfg::model::bind::{Bind, Certificate, PemFile, ServerTls};
+use haproxy_cfg::model::certificates::Selection;
 use haproxy_cfg::model::server::{ClientTls, Server};
 use haproxy_cfg::model::{Config, Global, Proxy};
 use proxy_core::state::Process;
@@ -111,103 +110,98 @@ impl Kind {
     }
 }
 
-fn visit_server_tls(tls: &ServerTls, kind: Kind, found: &mut impl FnMut(&Path, &Arc<[u8]>)) {
-    let mut file = |file: &Option<PemFile>| {
-        if let Some(file) = file {
-            found(Path::new(&*file.path), &file.pem);
-        }
-    };
-    let own = tls.certificates.iter().filter_map(|it| it.settings.as_ref());
-    match kind {
-        Kind::Certificate => {
-            tls.certificates.iter().for_each(|it| found(&it.path, &it.pem));
-        }
-        Kind::CaFile => {
-            file(&tls.ca_file);
-            file(&tls.ca_verify_file);
-            own.flat_map(|own| [&own.ca_file, &own.ca_verify_file]).for_each(file);
-        }
-        Kind::CrlFile => {
-            file(&tls.crl_file);
-            own.for_each(|own| file(&own.crl_file));
-        }
-    }
+/// Calls `found` for each use of the files of one kind, or only of the one with this name.
+struct Visitor<'a, F> {
+    kind: Kind,
+    name: Option<&'a str>,
+    found: F,
 }
 
-fn visit_client_tls(tls: &ClientTls, kind: Kind, found: &mut impl FnMut(&Path, &Arc<[u8]>)) {
-    let file = match kind {
-        Kind::Certificate => {
-            if let Some(it) = &tls.certificate {
-                found(&it.path, &it.pem);
+impl<F: FnMut(&str, &Arc<[u8]>)> Visitor<'_, F> {
+    fn config(&mut self, config: &Config) {
+        let defaults = match self.kind {
+            Kind::Certificate => None,
+            Kind::CaFile => Some(&config.default_files.ca_files),
+            Kind::CrlFile => Some(&config.default_files.crl_files),
+        };
+        defaults.into_iter().flatten().for_each(|(path, pem)| self.file(path, pem));
+        self.lines(config);
+    }
+
+    /// All `bind`, `server` and `peer` lines.
+    fn lines(&mut self, config: &Config) {
+        for section in &config.peers {
+            self.binds(&section.binds);
+            section
+                .peers
+                .iter()
+                .filter_map(|it| it.tls.as_deref())
+                .for_each(|tls| self.client(tls));
+        }
+        config.forwards.iter().for_each(|section| self.binds(&section.binds));
+        let rings = config.rings.iter().flat_map(|ring| &ring.servers);
+        rings.filter_map(|it| it.tls.as_deref()).for_each(|tls| self.client(tls));
+        config.proxies.iter().for_each(|proxy| self.proxy(proxy));
+    }
+
+    fn proxy(&mut self, proxy: &Proxy) {
+        self.binds(&proxy.binds);
+        proxy.servers.iter().filter_map(|it| it.tls.as_deref()).for_each(|tls| self.client(tls));
+    }
+
+    fn binds(&mut self, binds: &[Bind]) {
+        for tls in binds.iter().filter_map(|bind| bind.tls.as_deref()) {
+            if self.kind == Kind::Certificate {
+                let selected =
+                    tls.certificates.select(self.name.map_or(Selection::All, Selection::Named));
+                selected.into_iter().for_each(|(_, it)| self.certificate(it));
+                continue;
             }
-            return;
+            self.trust([&tls.ca_file, &tls.ca_verify_file], &tls.crl_file);
+            let lines = tls.certificates.select(Selection::WithOptions);
+            for own in lines.into_iter().filter_map(|(_, it)| it.settings.as_ref()) {
+                self.trust([&own.ca_file, &own.ca_verify_file], &own.crl_file);
+            }
         }
-        Kind::CaFile => &tls.ca_file,
-        Kind::CrlFile => &tls.crl_file,
-    };
-    if let Some(file) = file {
-        found(Path::new(&*file.path), &file.pem);
     }
-}
 
-fn visit_proxy(proxy: &Proxy, kind: Kind, found: &mut impl FnMut(&Path, &Arc<[u8]>)) {
-    let binds = proxy.binds.iter().filter_map(|bind| bind.tls.as_deref());
-    binds.for_each(|tls| visit_server_tls(tls, kind, found));
-    let servers = proxy.servers.iter().filter_map(|server| server.tls.as_deref());
-    servers.for_each(|tls| visit_client_tls(tls, kind, found));
-}
+    fn client(&mut self, tls: &ClientTls) {
+        match self.kind {
+            Kind::Certificate => tls.certificate.iter().for_each(|it| self.certificate(it)),
+            _ => self.trust([&tls.ca_file, &None], &tls.crl_file),
+        }
+    }
 
-fn visit_peers(section: &Peers, kind: Kind, found: &mut impl FnMut(&Path, &Arc<[u8]>)) {
-    let binds = section.binds.iter().filter_map(|bind| bind.tls.as_deref());
-    binds.for_each(|tls| visit_server_tls(tls, kind, found));
-    let peers = section.peers.iter().filter_map(|peer| peer.tls.as_deref());
-    peers.for_each(|tls| visit_client_tls(tls, kind, found));
-}
+    fn certificate(&mut self, certificate: &Certificate) {
+        self.file(&certificate.path.to_string_lossy(), &certificate.pem);
+    }
 
-/// Whether API clients know this file as `name`. This is cheap enough to repeat for thousands of certificates.
-pub(crate) fn is_named(path: &Path, name: &str) -> bool {
-    path.as_os_str() == name || !name.is_ascii() && path.to_string_lossy() == name
+    fn trust(&mut self, ca_files: [&Option<PemFile>; 2], crl_file: &Option<PemFile>) {
+        let files = if self.kind == Kind::CaFile { ca_files } else { [crl_file, &None] };
+        files.into_iter().flatten().for_each(|file| self.file(&file.path, &file.pem));
+    }
+
+    fn file(&mut self, path: &str, pem: &Arc<[u8]>) {
+        if self.name.is_none_or(|name| name == path) {
+            (self.found)(path, pem);
+        }
+    }
 }
 
 /// Files that the configuration uses.
 pub(crate) fn used(config: &Config, kind: Kind) -> BTreeMap<String, Arc<[u8]>> {
     let mut all = BTreeMap::new();
-    visit_config(config, kind, |path, pem| {
-        all.insert(path.to_string_lossy().into_owned(), Arc::clone(pem));
-    });
+    let found = |path: &str, pem: &Arc<[u8]>| drop(all.insert(path.to_owned(), Arc::clone(pem)));
+    Visitor { kind, name: None, found }.config(config);
     all
 }
 
 /// One of the files that the configuration uses.
 pub(crate) fn find_used(config: &Config, kind: Kind, name: &str) -> Option<Arc<[u8]>> {
-    let mut found = None;
-    visit_config(config, kind, |path, pem| {
-        if is_named(path, name) {
-            found = Some(Arc::clone(pem));
-        }
-    });
-    found
-}
-
-fn visit_config(config: &Config, kind: Kind, mut found: impl FnMut(&Path, &Arc<[u8]>)) {
-    let defaults = match kind {
-        Kind::Certificate => None,
-        Kind::CaFile => Some(&config.default_files.ca_files),
-        Kind::CrlFile => Some(&config.default_files.crl_files),
-    };
-    for (path, pem) in defaults.into_iter().flatten() {
-        found(Path::new(&**path), pem);
-    }
-    config.peers.iter().for_each(|section| visit_peers(section, kind, &mut found));
-    let forwards = config.forwards.iter().flat_map(|section| &section.binds);
-    forwards
-        .filter_map(|bind| bind.tls.as_deref())
-        .for_each(|tls| visit_server_tls(tls, kind, &mut found));
-    let rings = config.rings.iter().flat_map(|ring| &ring.servers);
-    rings
-        .filter_map(|it| it.tls.as_deref())
-        .for_each(|tls| visit_client_tls(tls, kind, &mut found));
-    config.proxies.iter().for_each(|proxy| visit_proxy(proxy, kind, &mut found));
+    let mut last = None;
+    let found = |_: &str, pem: &Arc<[u8]>| last = Some(Arc::clone(pem));
+    Visitor { kind, name: Some(name), found }.config(config);
+    last
 }
 
 /// The revocation lists that a configuration uses.
@@ -224,27 +218,27 @@ pub fn revocation_lists(config: &Config) -> Vec<LoadedList> {
 }
 
 /// An in-memory file system for parsing these words from an API client. It holds the loaded CA and CRL files, and the
-/// loaded certificates that they may name.
+/// loaded certificates that they name.
 pub(crate) fn memory_files<'a>(
     config: &Config,
     stores: &mut PemStores,
     words: impl Iterator<Item = &'a str>,
 ) -> Memory {
-    let names = words.filter_map(|word| Path::new(word).file_name());
-    let names: Vec<_> = names.map(OsStr::as_encoded_bytes).collect();
-    let mut named = BTreeMap::new();
-    for kind in KINDS {
-        let mut found = |path: &Path, pem: &Arc<[u8]>| {
-            let bytes = path.as_os_str().as_encoded_bytes();
-            let is_named = || !bytes.is_ascii() || names.iter().any(|name| bytes.ends_with(name));
-            if kind != Kind::Certificate || is_named() {
-                named.insert(path.to_string_lossy().into_owned(), Arc::clone(pem));
-            }
-        };
-        stores.of(kind).unused.iter().for_each(|(path, pem)| found(Path::new(path), pem));
-        visit_config(config, kind, &mut found);
+    let mut files = Memory::new();
+    for word in words {
+        let path = haproxy_cfg::resolve_path(config.global.crt_base.as_ref(), word);
+        let (kind, name) = (Kind::Certificate, path.to_string_lossy());
+        if let Some(pem) = current(config, stores.of(kind), kind, &name) {
+            files = files.with(&path, &*pem);
+        }
     }
-    named.into_iter().fold(Memory::new(), |files, (path, pem)| files.with(path, &*pem))
+    for kind in [Kind::CaFile, Kind::CrlFile] {
+        let unused = stores.of(kind).unused.clone();
+        for (path, pem) in unused.into_iter().chain(used(config, kind)) {
+            files = files.with(path, &*pem);
+        }
+    }
+    files
 }
 
 /// The current content of a file, whether the configuration uses it or not. [`memory_files`] cannot provide it if the
@@ -272,9 +266,10 @@ pub(crate) fn base_directives(global: &Global) -> String {
 pub(crate) fn keep_server_files(server: &Server, stores: &mut PemStores) {
     let Some(tls) = &server.tls else { return };
     for kind in KINDS {
-        visit_client_tls(tls, kind, &mut |path, pem| {
-            stores.of(kind).unused.insert(path.to_string_lossy().into_owned(), Arc::clone(pem));
-        });
+        let unused = &mut stores.of(kind).unused;
+        let found =
+            |path: &str, pem: &Arc<[u8]>| drop(unused.insert(path.to_owned(), Arc::clone(pem)));
+        Visitor { kind, name: None, found }.client(tls);
     }
 }
 
@@ -297,39 +292,31 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
         }
     };
     let certificate = |it: &mut Certificate| {
-        if is_named(&it.path, path) {
+        if it.path.to_string_lossy() == path {
             it.pem = Arc::clone(pem);
         }
+    };
+    let replace_in_options = |line: &Certificate| {
+        let old = line.settings.as_deref()?;
+        let mut named = [&old.ca_file, &old.ca_verify_file, &old.crl_file].into_iter().flatten();
+        let mut own = named.any(|file| *file.path == *path).then(|| old.clone())?;
+        match kind {
+            Kind::CrlFile => file(&mut own.crl_file),
+            _ => [&mut own.ca_file, &mut own.ca_verify_file].into_iter().for_each(file),
+        }
+        Some(Certificate { settings: Some(Arc::new(own)), ..line.clone() })
     };
     let replace_in_bind = |tls: &mut ServerTls| {
         match kind {
             Kind::Certificate => {
-                let named = tls.certificates.iter_mut().filter(|it| is_named(&it.path, path));
-                return named.map(Arc::make_mut).for_each(certificate);
+                let new =
+                    |old: &Certificate| Some(Certificate { pem: Arc::clone(pem), ..old.clone() });
+                return tls.certificates.replace(Selection::Named(path), new);
             }
-            Kind::CaFile => {
-                file(&mut tls.ca_file);
-                file(&mut tls.ca_verify_file);
-            }
+            Kind::CaFile => [&mut tls.ca_file, &mut tls.ca_verify_file].into_iter().for_each(file),
             Kind::CrlFile => file(&mut tls.crl_file),
         }
-        let names_it = |own: &CrtListOptions| {
-            let named = [&own.ca_file, &own.ca_verify_file, &own.crl_file];
-            named.into_iter().flatten().any(|file| *file.path == *path)
-        };
-        let lines =
-            tls.certificates.iter_mut().filter(|it| it.settings.as_deref().is_some_and(names_it));
-        for own in lines.filter_map(|it| Arc::make_mut(it).settings.as_mut()) {
-            match kind {
-                Kind::Certificate => {}
-                Kind::CaFile => {
-                    let own = Arc::make_mut(own);
-                    file(&mut own.ca_file);
-                    file(&mut own.ca_verify_file);
-                }
-                Kind::CrlFile => file(&mut Arc::make_mut(own).crl_file),
-            }
-        }
+        tls.certificates.replace(Selection::WithOptions, replace_in_options);
     };
     let replace_in_server = |tls: &mut ClientTls| match kind {
         Kind::Certificate => tls.certificate.iter_mut().for_each(certificate),
@@ -345,10 +332,12 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
         *default = Arc::clone(pem);
     }
     let mut count = 0;
+    Visitor { kind, name: Some(path), found: |_: &str, _: &Arc<[u8]>| count += 1 }.lines(config);
     for proxy in &mut config.proxies {
-        let before = count;
-        visit_proxy(proxy, kind, &mut |found, _| count += usize::from(is_named(found, path)));
-        if count == before {
+        let mut is_used = false;
+        Visitor { kind, name: Some(path), found: |_: &str, _: &Arc<[u8]>| is_used = true }
+            .proxy(proxy);
+        if !is_used {
             continue;
         }
         let proxy = Arc::make_mut(proxy);
@@ -359,7 +348,6 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
             .for_each(replace_in_server);
     }
     for section in &mut config.peers {
-        visit_peers(section, kind, &mut |found, _| count += usize::from(is_named(found, path)));
         section
             .binds
             .iter_mut()
@@ -373,12 +361,10 @@ pub(crate) fn replace(config: &mut Config, kind: Kind, path: &str, pem: &Arc<[u8
     }
     let forwards = config.forwards.iter_mut().flat_map(|section| &mut section.binds);
     for tls in forwards.filter_map(|bind| bind.tls.as_deref_mut()) {
-        visit_server_tls(tls, kind, &mut |found, _| count += usize::from(is_named(found, path)));
         replace_in_bind(tls);
     }
     let rings = config.rings.iter_mut().flat_map(|ring| &mut ring.servers);
     for tls in rings.filter_map(|server| server.tls.as_deref_mut()) {
-        visit_client_tls(tls, kind, &mut |found, _| count += usize::from(is_named(found, path)));
         replace_in_server(tls);
     }
     count
@@ -408,9 +394,9 @@ pub(crate) fn install(proxy: &dyn Running, file: &Path, pem: &str) -> Result<(),
         let names: BTreeSet<_> = in_use(config, file).map(name).collect();
         for name in &names {
             replace(config, Kind::Certificate, name, &pem);
+            // The old OCSP response does not apply to the new certificate.
+            ocsp::replace(config, name, None, |_| true);
         }
-        // The old OCSP response does not apply to the new certificate.
-        ocsp::replace(config, None, |it| names.contains(&name(it)));
     })
 }
 
@@ -451,9 +437,12 @@ mod tests {
         let old = haproxy_cfg::load(&["/cfg".into()], &Options::default(), &here).config.unwrap();
         let mut new = old.clone();
         replace(&mut new, Kind::Certificate, "/a", &Arc::from(*b"new"));
-        ocsp::replace(&mut new, None, |it| it.path == Path::new("/a"));
+        ocsp::replace(&mut new, "/a", None, |_| true);
         let [old, new] =
             [&old, &new].map(|it| &it.proxies[0].binds[0].tls.as_ref().unwrap().certificates);
         assert!(old[0] != new[0] && Arc::ptr_eq(&old[1], &new[1]));
+        let indexes = |selection| Vec::from_iter(new.select(selection).iter().map(|it| it.0));
+        assert_eq!([Selection::Named("/a"), Selection::WithOptions].map(indexes), [[0], [1]]);
+        assert_eq!(["/list", "/other"].map(|list| new.last_line(list)), [2, 0]);
     }
 }

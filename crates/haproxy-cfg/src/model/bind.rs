@@ -10,6 +10,7 @@ use findings::source::Span;
 
 use super::Config;
 use super::acme::AcmeCertificate;
+use super::certificates::{CertificateList, Selection};
 pub use crate::acme::AcmeOptions;
 use crate::value::Choice;
 
@@ -160,7 +161,7 @@ impl Choice for Level {
 pub struct ServerTls {
     /// The loaded certificates, in the order of `crt` and `crt-list`. They are shared because each
     /// runtime command creates another configuration, which lives as long as its clients.
-    pub certificates: Vec<Arc<Certificate>>,
+    pub certificates: CertificateList,
     /// The name of each `crt-list` and directory, including empty ones, because the runtime API can add to them.
     pub lists: Vec<Arc<str>>,
     /// `strict-sni`
@@ -204,7 +205,7 @@ impl ServerTls {
     #[must_use]
     pub fn without_certificates(&self) -> Self {
         Self {
-            certificates: Vec::new(),
+            certificates: CertificateList::default(),
             lists: self.lists.clone(),
             alpn: self.alpn.clone(),
             ca_file: self.ca_file.clone(),
@@ -257,7 +258,7 @@ impl ServerTls {
         // Thousands of lines may name the same large file, so compare each file once.
         let mut files = BTreeMap::new();
         let (mut verification, mut negotiation) = (Vec::new(), Vec::new());
-        for it in certificates {
+        for (_, it) in certificates.select(Selection::WithOptions) {
             let Some(CrtListOptions {
                 verify,
                 ca_file,
@@ -404,7 +405,7 @@ impl CrtListOptions {
         let mut versions = self.versions.clone();
         versions.fill(&line.versions);
         ServerTls {
-            certificates: Vec::new(),
+            certificates: CertificateList::default(),
             lists: Vec::new(),
             ca_sign_file: None,
             alpn: self.alpn.clone().unwrap_or_else(|| line.alpn.clone()),

@@ -6,6 +6,7 @@
 //! | `global` | `global` |
 //! | `frontend`, `backend`, `listen` | `proxy` |
 //! | `bind` lines | `bind` |
+//! | the certificates of a `bind` line | `certificates` |
 //! | `server` lines | `server` |
 //! | health checks | `check` |
 //! | ACME certificates | `acme` |
@@ -20,6 +21,7 @@
 pub mod acme;
 pub mod action;
 pub mod bind;
+pub mod certificates;
 pub mod check;
 pub mod fcgi;
 pub mod global;

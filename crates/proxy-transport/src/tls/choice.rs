@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 
 use haproxy_cfg::model::bind::{Certificate, CrtListOptions, ServerTls, Verify};
+use haproxy_cfg::model::certificates::Selection;
 use proxy_io::lock::lock;
 use rustls::pki_types::UnixTime;
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -183,19 +184,20 @@ pub fn served_names(certificate: &Certificate, own: &[u8]) -> (Vec<String>, Vec<
     (names, excluded.map(str::to_ascii_lowercase).collect())
 }
 
-/// A test for whether the certificate at an index of a line serves clients without a known name, unless `strict-sni` is
-/// set.
-pub fn default_test(tls: &ServerTls) -> impl Fn(usize) -> bool {
+/// The ascending indexes of the certificates that serve clients without a known name, unless `strict-sni` is set.
+pub fn defaults(tls: &ServerTls) -> Vec<usize> {
     // If `site.pem.rsa` is a default, so is `site.pem.ecdsa`.
     let bundle = |path: &Path| {
         let kind = path.extension()?.to_str()?;
         matches!(kind, "rsa" | "ecdsa" | "dsa").then(|| path.with_extension(""))
     };
-    let first = tls.certificates.first().and_then(|first| bundle(&first.path));
-    move |index| {
-        let it = &tls.certificates[index];
-        index == 0 || it.is_default || first.is_some() && bundle(&it.path) == first
-    }
+    let Some(first) = tls.certificates.first() else { return Vec::new() };
+    let first = bundle(&first.path);
+    let candidates = if first.is_some() { Selection::All } else { Selection::MarkedDefault };
+    let others = tls.certificates.select(candidates).into_iter();
+    let others =
+        others.filter(|(index, it)| *index > 0 && (it.is_default || bundle(&it.path) == first));
+    std::iter::once(0).chain(others.map(|(index, _)| index)).collect()
 }
 
 impl Acceptor {
@@ -243,7 +245,7 @@ impl Acceptor {
             record: (1..16384).contains(&tls.max_record).then(|| tls.max_record.max(32) as u16),
         };
         let (ranks, certificates) =
-            previous.map_or((&[][..], &[][..]), |(it, old)| (&it.ranks, &old.certificates));
+            previous.map_or((&[][..], &[][..]), |(it, old)| (&it.ranks, &*old.certificates));
         let mut bases = HashMap::<_, (&Arc<CrtListOptions>, Base)>::new();
         for index in all.keep_unchanged(ranks, certificates, &tls.certificates) {
             let certificate = &tls.certificates[index];
@@ -263,8 +265,7 @@ impl Acceptor {
         if tls.certificates.is_empty() && !all.strict {
             return Err("no certificate: add 'crt'".to_owned());
         }
-        let is_default = default_test(tls);
-        let defaults = (0..all.ranks.len()).filter(|index| is_default(*index));
+        let defaults = defaults(tls).into_iter();
         all.default =
             defaults.filter_map(|index| all.by_rank.get(&all.ranks[index])).cloned().collect();
         Ok(all)
@@ -509,8 +510,8 @@ mod tests {
             let names = (0..2).filter_map(|_| random.choice(["a", "b", "c"]).map(str::to_owned));
             let (names, path) = (names.collect(), format!("/{step}").into());
             let line = Arc::new(Certificate { path, names, ..Certificate::clone(&model) });
-            let mut next = tls.clone();
-            let (lines, at) = (&mut next.certificates, random.usize(..=tls.certificates.len()));
+            let (lines, at) =
+                (&mut tls.certificates.to_vec(), random.usize(..=tls.certificates.len()));
             let change = if at == lines.len() { 0 } else { random.u8(..5) };
             match change {
                 0 => lines.push(line),
@@ -518,6 +519,8 @@ mod tests {
                 2 | 3 => drop(lines.remove(at)),
                 _ => lines.insert(at, line),
             }
+            let mut next = tls.without_certificates();
+            next.certificates.extend(lines.drain(..));
             let updated = Acceptor::after(Some((&acceptor, &tls)), &next).unwrap();
             assert_eq!(served(&updated), served(&Acceptor::new(&next).unwrap()), "{step}");
             let is_new = |rank: &&u64| {

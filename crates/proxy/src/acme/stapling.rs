@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Certificate;
+use haproxy_cfg::model::certificates::Selection;
 use haproxy_cfg::model::global::OcspUpdate;
 use http::{Head, Version, h1};
 use proxy_core::state::Generation;
@@ -139,7 +140,9 @@ pub(crate) enum MissingInput {
 
 /// Whether any certificate's response is updated periodically, or can be by a command.
 pub(crate) fn is_needed(config: &Config) -> bool {
-    ocsp::certificates(config).any(|it| can_update_on_demand(config, it))
+    let candidates =
+        if config.global.tls.ocsp.on_by_default { Selection::All } else { Selection::WithOcsp };
+    ocsp::selected(config, candidates).any(|it| can_update_on_demand(config, it))
 }
 
 /// Whether `update ssl ocsp-response` accepts this certificate.

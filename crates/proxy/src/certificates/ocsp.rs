@@ -4,21 +4,29 @@ use std::sync::Arc;
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Certificate;
+use haproxy_cfg::model::certificates::Selection;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use x509::ocsp::Response;
 
-use super::is_named;
-
 /// The certificates of all `bind` lines of proxies.
 pub(crate) fn certificates(config: &Config) -> impl Iterator<Item = &Certificate> {
+    selected(config, Selection::All)
+}
+
+/// Some of the certificates of all `bind` lines of proxies.
+pub(crate) fn selected<'a>(
+    config: &'a Config,
+    selection: Selection<'_>,
+) -> impl Iterator<Item = &'a Certificate> {
     let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
-    binds.filter_map(|bind| bind.tls.as_ref()).flat_map(|tls| &tls.certificates).map(|it| &**it)
+    let lists = binds.filter_map(|bind| Some(&bind.tls.as_ref()?.certificates));
+    lists.flat_map(move |list| list.select(selection)).map(|(_, it)| it)
 }
 
 /// The OCSP response for the certificate at `path`.
 pub(crate) fn of_file(config: &Config, path: &str) -> Option<Arc<[u8]>> {
-    certificates(config).find(|it| is_named(&it.path, path))?.ocsp_response.clone()
+    selected(config, Selection::Named(path)).next()?.ocsp_response.clone()
 }
 
 /// The key of a response: its certificate ID in hexadecimal.
@@ -48,13 +56,14 @@ pub(crate) fn read(text: &str) -> Option<Arc<[u8]>> {
     Response::parse(&der).is_some().then(|| der.into())
 }
 
-/// Replaces or removes the response of the certificates that `which` selects.
+/// Replaces or removes the response of the certificates at `path` that `which` selects.
 pub(crate) fn replace(
     config: &mut Config,
+    path: &str,
     response: Option<&Arc<[u8]>>,
     which: impl Fn(&Certificate) -> bool,
 ) {
-    replace_each(config, |it| which(it).then(|| response.cloned()));
+    replace_selected(config, Selection::Named(path), |it| which(it).then(|| response.cloned()));
 }
 
 /// Replaces or removes the response of each certificate for which `replacement` returns `Some`.
@@ -62,16 +71,26 @@ pub(crate) fn replace_each(
     config: &mut Config,
     replacement: impl Fn(&Certificate) -> Option<Option<Arc<[u8]>>>,
 ) {
+    replace_selected(config, Selection::All, replacement);
+}
+
+fn replace_selected(
+    config: &mut Config,
+    selection: Selection<'_>,
+    replacement: impl Fn(&Certificate) -> Option<Option<Arc<[u8]>>>,
+) {
     for proxy in &mut config.proxies {
-        let mut tls = proxy.binds.iter().filter_map(|bind| bind.tls.as_ref());
-        if !tls.any(|tls| tls.certificates.iter().any(|it| replacement(it).is_some())) {
+        let tls = proxy.binds.iter().filter_map(|bind| bind.tls.as_ref());
+        if !tls
+            .flat_map(|tls| tls.certificates.select(selection))
+            .any(|(_, it)| replacement(it).is_some())
+        {
             continue;
         }
-        let binds = Arc::make_mut(proxy).binds.iter_mut().filter_map(|bind| bind.tls.as_mut());
-        for it in binds.flat_map(|tls| &mut tls.certificates) {
-            if let Some(response) = replacement(it) {
-                Arc::make_mut(it).ocsp_response = response;
-            }
+        for tls in Arc::make_mut(proxy).binds.iter_mut().filter_map(|bind| bind.tls.as_mut()) {
+            tls.certificates.replace(selection, |old| {
+                Some(Certificate { ocsp_response: replacement(old)?, ..old.clone() })
+            });
         }
     }
 }

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use haproxy_cfg::model::bind::{Certificate, CrtListEntry, ServerTls};
+use haproxy_cfg::model::certificates::{CertificateList, Selection};
 use haproxy_cfg::model::{Config, Proxy};
 use haproxy_cfg::{HaproxyLevel, Options};
 
 use super::command::{Call, CommandResult};
 use crate::certificates::{
-    Kind, PemStores, base_directives, current, find_used, is_named, keep_crt_list_files,
-    memory_files, ocsp,
+    Kind, PemStores, base_directives, current, find_used, keep_crt_list_files, memory_files, ocsp,
 };
 
 /// The names of all lists.
@@ -30,21 +30,18 @@ fn has_list(tls: &ServerTls, list: &str) -> bool {
     tls.list_names().any(|name| name == list)
 }
 
-/// The lines of a list, each with its certificate, in order. They repeat for each `bind` line that has the list.
+/// The selected lines of a list, each with its certificate, in order.
 fn lines<'a>(
     config: &'a Config,
     list: &str,
-) -> impl Iterator<Item = (&'a Arc<CrtListEntry>, &'a Certificate)> {
-    let all = ocsp::certificates(config).filter_map(|it| Some((it.list_entry.as_ref()?, it)));
-    all.filter(move |(listed, _)| *listed.list == *list)
-}
-
-/// Removes the repetitions from [`lines`].
-fn distinct<'a>(
-    lines: impl Iterator<Item = (&'a Arc<CrtListEntry>, &'a Certificate)>,
-) -> impl Iterator<Item = (&'a Arc<CrtListEntry>, &'a Certificate)> {
+    selection: Selection<'_>,
+) -> Vec<(&'a Arc<CrtListEntry>, &'a Certificate)> {
+    let all =
+        ocsp::selected(config, selection).filter_map(|it| Some((it.list_entry.as_ref()?, it)));
+    // Several `bind` lines may have the same list.
     let mut seen = HashSet::new();
-    lines.filter(move |&(listed, it)| seen.insert((listed.line, &it.path)))
+    all.filter(|&(listed, it)| *listed.list == *list && seen.insert((listed.line, &it.path)))
+        .collect()
 }
 
 /// `show ssl crt-list [-n] [<list>]`
@@ -59,7 +56,7 @@ pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
         });
         return Ok(out);
     }
-    for (listed, certificate) in distinct(lines(config, name)) {
+    for (listed, certificate) in lines(config, name, Selection::All) {
         let _ = write!(out, "{}", certificate.path.display());
         if numbered {
             let _ = write!(out, ":{}", listed.line);
@@ -94,11 +91,15 @@ pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
     if !exists(config, list) {
         return fails(format!("crt-list '{list}' does not exist!"));
     }
-    let last = lines(config, list).map(|it| it.0.line).max().unwrap_or(0);
+    let binds = config.proxies.iter().flat_map(|proxy| &proxy.binds);
+    let last = binds
+        .filter_map(|bind| Some(bind.tls.as_ref()?.certificates.last_line(list)))
+        .max()
+        .unwrap_or(0);
     let path = haproxy_cfg::resolve_path(config.global.crt_base.as_ref(), name);
     let shown = path.to_string_lossy().into_owned();
     let is_folder = path.parent() == Some(Path::new(list));
-    if is_folder && lines(config, list).any(|it| it.1.path == path) {
+    if is_folder && !lines(config, list, Selection::Named(&shown)).is_empty() {
         return fails("file already exists in this directory!".to_owned());
     }
     let mut stores = PemStores::lock(&call.generation.process);
@@ -146,7 +147,7 @@ pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
         new.managed = Some(Arc::clone(managed));
     }
     let new = Arc::new(new);
-    let mut add = |config: &mut Config| change(config, list, |all| all.push(Arc::clone(&new)));
+    let mut add = |config: &mut Config| change(config, list, |all| all.extend([Arc::clone(&new)]));
     if let Err(error) = call.proxy.modify_config(&mut add) {
         return fails(error);
     }
@@ -155,11 +156,11 @@ pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
 
 /// `ocsp-update` belongs to the certificate: a new line need not repeat the setting of its `crt-store`.
 fn ocsp_update_of(config: &Config, path: &str) -> Option<bool> {
-    ocsp::certificates(config).filter(|it| is_named(&it.path, path)).find_map(|it| it.ocsp_update)
+    ocsp::selected(config, Selection::Named(path)).find_map(|it| it.ocsp_update)
 }
 
 /// Changes the certificates of all `bind` lines with this list.
-fn change(config: &mut Config, list: &str, mut change: impl FnMut(&mut Vec<Arc<Certificate>>)) {
+fn change(config: &mut Config, list: &str, mut change: impl FnMut(&mut CertificateList)) {
     let has = |tls: &ServerTls| has_list(tls, list);
     for proxy in &mut config.proxies {
         if !proxy.binds.iter().filter_map(|bind| bind.tls.as_deref()).any(has) {
@@ -184,8 +185,7 @@ pub(super) fn delete(call: &mut Call<'_>) -> CommandResult {
     if !exists(config, list) {
         return fails(format!("crt-list '{list}' does not exist!"));
     }
-    let is_it = |it: &Certificate| is_named(&it.path, path);
-    let found: Vec<_> = distinct(lines(config, list).filter(|it| is_it(it.1))).collect();
+    let found = lines(config, list, Selection::Named(path));
     let line_numbers: Vec<u32> = found.iter().map(|it| it.0.line).collect();
     if line_numbers.is_empty() {
         let mut stores = PemStores::lock(&call.generation.process);
@@ -211,14 +211,15 @@ pub(super) fn delete(call: &mut Call<'_>) -> CommandResult {
         }
         line => line.unwrap_or(line_numbers[0]),
     };
-    let is_removed = |it: &Arc<Certificate>| {
-        is_it(it)
+    let is_removed = |it: &Certificate| {
+        it.path.to_string_lossy() == path
             && it.list_entry.as_ref().is_some_and(|it| *it.list == *list && it.line == line_number)
     };
     let is_default = |proxy: &&Arc<Proxy>| {
         let mut lines = proxy.binds.iter().filter_map(|bind| bind.tls.as_ref());
         // With strict-sni there is no default.
-        lines.any(|tls| !tls.strict_sni && tls.certificates.first().is_some_and(is_removed))
+        lines
+            .any(|tls| !tls.strict_sni && tls.certificates.first().is_some_and(|it| is_removed(it)))
     };
     let fronts: Vec<_> = config.proxies.iter().filter(is_default).collect();
     if !fronts.is_empty() {
@@ -235,7 +236,9 @@ pub(super) fn delete(call: &mut Call<'_>) -> CommandResult {
     let pem = removed.map(|line| Arc::clone(&line.pem));
     let mut still_used = false;
     let removed = call.proxy.modify_config(&mut |config| {
-        change(config, list, |certificates| certificates.retain(|it| !is_removed(it)));
+        change(config, list, |certificates| {
+            certificates.remove(Selection::Named(path), is_removed)
+        });
         still_used = find_used(config, Kind::Certificate, path).is_some();
     });
     if let Err(error) = removed {

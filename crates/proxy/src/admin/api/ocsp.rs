@@ -10,7 +10,7 @@ use x509::ocsp::Response;
 use super::command::{Call, CommandResult};
 use super::pem_show::date;
 use crate::acme::stapling::{self, Outcome, Stapling, Update, UpdateStats};
-use crate::certificates::ocsp::{certificates, key, matches_certificate, replace, upper_hex};
+use crate::certificates::ocsp::{certificates, key, matches_certificate, replace_each, upper_hex};
 use crate::certificates::{Kind, PemStores};
 
 /// `set ssl ocsp-response <base64>`, or a payload
@@ -51,7 +51,9 @@ pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
     if let Some(flaw) = flaw {
         return Err(format!("OCSP single response: {flaw}.\n"));
     }
-    let changed = call.proxy.modify_config(&mut |config| replace(config, Some(&shared), is_it));
+    let changed = call.proxy.modify_config(&mut |config| {
+        replace_each(config, |it| is_it(it).then(|| Some(Arc::clone(&shared))))
+    });
     changed.map_err(|error| error + "\n")?;
     store.responses.extend(unused);
     Ok("OCSP Response updated!\n".to_owned())

@@ -12,7 +12,7 @@ use x509::tidy_pem;
 use super::command::{Call, CommandResult};
 use crate::acme::stapling::Stapling;
 use crate::certificates::{
-    Draft, Kind, Labels, PemStores, current, find_used, is_named, ocsp, replace, used,
+    Draft, Kind, Labels, PemStores, current, find_used, ocsp, replace, used,
 };
 
 /// `new ssl cert` and its siblings
@@ -178,11 +178,10 @@ pub(super) fn commit(call: &mut Call<'_>, kind: Kind) -> CommandResult {
                 // A response that is still valid for the certificate is only replaced by another valid one.
                 let is_it = |it: &Certificate| {
                     let serves = |der: &[u8]| ocsp::is_usable_for(der, it);
-                    is_named(&it.path, &name)
-                        && (response.as_deref().is_some_and(serves)
-                            || !it.ocsp_response.as_deref().is_some_and(serves))
+                    response.as_deref().is_some_and(serves)
+                        || !it.ocsp_response.as_deref().is_some_and(serves)
                 };
-                ocsp::replace(config, response.as_ref(), is_it);
+                ocsp::replace(config, &name, response.as_ref(), is_it);
             }
         });
         if let Err(error) = changed {

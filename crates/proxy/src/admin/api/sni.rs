@@ -54,7 +54,7 @@ pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
 
 /// Writes the rows of a `bind` line. With `expired_at` (Unix time), only for certificates that have expired by then.
 fn rows(out: &mut String, line: &str, settings: &ServerTls, expired_at: Option<i64>) {
-    let is_default = tls::default_test(settings);
+    let defaults = tls::defaults(settings);
     for (place, certificate) in settings.certificates.iter().enumerate() {
         // An ACME certificate may not have been issued yet.
         let chain = tls::certificates(&certificate.pem).unwrap_or_default();
@@ -66,7 +66,7 @@ fn rows(out: &mut String, line: &str, settings: &ServerTls, expired_at: Option<i
         let (names, excluded) = tls::served_names(certificate, der);
         let mut names: BTreeSet<_> =
             names.iter().map(String::as_str).filter(|it| *it != "*").collect();
-        if is_default(place) && !settings.strict_sni {
+        if defaults.binary_search(&place).is_ok() && !settings.strict_sni {
             names.insert("*");
         }
         let excluded = excluded.iter().map(|name| format!("!{name}")).collect::<Vec<_>>().join(" ");
