@@ -84,7 +84,7 @@ impl MarkingRules {
 impl Balancer {
     /// Marks the packets that the current configuration wants to be marked.
     pub(crate) fn set_marks(&mut self) {
-        let plans = self.core.plans().filter_map(|plan| plan.marking.as_ref());
+        let plans = self.core.plans().filter_map(|plan| plan.marking.as_deref());
         let mut wanted = Marks { packets: plans.flat_map(|it| &it.packets).copied().collect() };
         let services = self.core.plans().flat_map(|plan| &plan.services);
         spare_ports(&mut wanted, services.map(|(key, _)| key));

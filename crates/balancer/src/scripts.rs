@@ -84,6 +84,6 @@ pub(crate) fn worker_config(
 fn tracked(plan: &Plan, name: &str) -> bool {
     let servers = plan.virtual_servers.iter().flat_map(|vs| &vs.servers);
     servers
-        .flat_map(|server| &server.checks)
+        .flat_map(|server| server.checks.iter())
         .any(|check| matches!(&check.checker.kind, CheckerKind::File(file) if *file.file == *name))
 }

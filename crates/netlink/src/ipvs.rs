@@ -39,7 +39,7 @@ pub use service::{
     Granularity, NotAService, Persistence, Protocol, SCHEDULERS, SchedulerFlags, Service,
     ServiceKey, ServiceState,
 };
-pub use table::{Entry, Table};
+pub use table::{Endpoint, Entry, Table};
 
 use crate::KernelError;
 

@@ -184,7 +184,7 @@ impl Fixture {
             SocketAddr::V4(address) => address.ip().octets()[3],
             SocketAddr::V6(_) => 0,
         };
-        entry.destinations().map(|(address, it)| (host(address), it.weight)).collect()
+        entry.destinations().map(|(address, it)| (host(&address), it.weight)).collect()
     }
 }
 
@@ -428,7 +428,7 @@ fn scope_and_flow_label_are_not_part_of_an_address() {
     let plain = socket("[2001:db8::1]:80");
     let (found, entry) = kernel.contents().services().next().unwrap();
     assert_eq!(*found, ServiceKey::address(netlink::ipvs::Protocol::Tcp, plain));
-    assert_eq!(entry.destinations().map(|it| *it.0).collect::<Vec<_>>(), [plain]);
+    assert_eq!(entry.destinations().map(|it| it.0).collect::<Vec<_>>(), [plain]);
     assert!(table.destination(&key, &SocketAddr::V6(scoped)).is_some());
 }
 

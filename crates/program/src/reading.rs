@@ -2,11 +2,14 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use findings::files::{FileSystem, ReadError};
 use findings::source::{SourceFile, SourceMap};
 use findings::{Public, Severity, render};
+use flate2::Compression;
+use flate2::bufread::{DeflateDecoder, DeflateEncoder};
 use keepalived_conf::diagnostic::{Class, Code, Diagnostic, Language, is_limit};
 use keepalived_conf::files::{PlainFiles, read_main};
 use keepalived_conf::model::Model;
@@ -32,6 +35,42 @@ pub(crate) struct Text {
 impl Text {
     pub(crate) fn of(read: &Read) -> Self {
         Self { files: files(&read.sources), matches: read.matches.clone(), seed: Some(read.seed) }
+    }
+}
+
+/// A [`Text`] that is kept for the lifetime of a configuration. The contents of its files are compressed: they are
+/// rarely needed, and may have megabytes.
+#[derive(Debug, Default)]
+pub(crate) struct PackedText {
+    /// Its files are empty.
+    outline: Text,
+    contents: Vec<Box<[u8]>>,
+    /// The total length of the files, in bytes.
+    pub(crate) length: usize,
+}
+
+impl PackedText {
+    pub(crate) fn of(read: &Read) -> Self {
+        let mut outline = Text::of(read);
+        let length = outline.files.iter().map(|file| file.text.len()).sum();
+        let pack = |file: &mut ConfigurationFile| {
+            let (text, mut packed) = (std::mem::take(&mut file.text), Vec::new());
+            // Reading from memory cannot fail.
+            let _ =
+                DeflateEncoder::new(text.as_bytes(), Compression::fast()).read_to_end(&mut packed);
+            packed.into()
+        };
+        let contents = outline.files.iter_mut().map(pack).collect();
+        Self { outline, contents, length }
+    }
+
+    pub(crate) fn unpack(&self) -> Text {
+        let mut text = self.outline.clone();
+        for (file, packed) in text.files.iter_mut().zip(&self.contents) {
+            // The data is our own.
+            let _ = DeflateDecoder::new(&**packed).read_to_string(&mut file.text);
+        }
+        text
     }
 }
 

@@ -40,8 +40,9 @@ impl Core {
         }
         let mut keys = std::mem::take(&mut self.orphans);
         for v in std::mem::take(&mut self.dirty) {
-            let services = self.virtual_servers.get(v).map(|vs| &vs.plan.services);
-            keys.extend(services.into_iter().flatten().map(|(key, _)| *key));
+            let Some(vs) = self.virtual_servers.get_mut(v) else { continue };
+            vs.dns.free_if_empty();
+            keys.extend(vs.plan.services.iter().map(|(key, _)| *key));
         }
         let mut changed = false;
         for key in keys {
@@ -83,18 +84,18 @@ impl Core {
         if self.stopped {
             return None;
         }
-        let owners = self.owners.get(key)?;
-        let first = self.virtual_servers.get(*owners.first()?)?;
+        let owners = self.owners_of(key).filter_map(|v| self.virtual_servers.get(v));
+        let first = owners.clone().next()?;
         let (_, service) = first.plan.services.iter().find(|(candidate, _)| candidate == key)?;
         let mut entry = Entry::with_capacity(service.clone(), first.servers.len());
         // Another group may have had this mark before the start, and its servers may still be there.
         entry.exclusive = first.plan.marking.is_some() && !self.awaits_results(first);
-        for vs in owners.iter().filter_map(|v| self.virtual_servers.get(*v)) {
+        for vs in owners {
             // A sorry server that is unreachable for this service does not replace the servers that
             // are up.
             let reaches =
                 |sorry: &&SorryPlan| destination(key, sorry.address, sorry.forwarding).is_some();
-            let sorry = vs.plan.sorry.as_ref().filter(reaches);
+            let sorry = vs.plan.sorry.as_deref().filter(reaches);
             let active = sorry.is_some() && vs.is_sorry();
             // After a start the servers of an earlier daemon serve on, until the checks have decided the quorum.
             let is_open = active && vs.may_start_up();
@@ -105,9 +106,9 @@ impl Core {
                 let undecided =
                     server.may_get_clients() && (server.is_undecided() || is_open && server.alive);
                 let forwarding = vs.plan_of(server).settings.model.forwarding;
-                let place = destination(key, server.address, forwarding);
+                let place = destination(key, server.address(), forwarding);
                 // Written for another port: a twin decides that is written for this one, has failed or was given less.
-                let stands_in = place.filter(|it| it.port() != server.address.port());
+                let stands_in = place.filter(|it| it.port() != server.address().port());
                 if stands_in.is_some_and(|it| written.contains(&it)) {
                     continue;
                 }
@@ -117,15 +118,15 @@ impl Core {
                     continue;
                 }
                 match vs.destination(server, active) {
-                    Some(wanted) => add(&mut entry, key, server.address, wanted),
+                    Some(wanted) => add(&mut entry, key, server.address(), wanted),
                     None if undecided => {}
-                    None => leave_out(&mut entry, key, server.address, forwarding),
+                    None => leave_out(&mut entry, key, server.address(), forwarding),
                 }
                 if undecided && let Some(address) = place {
                     entry.leave_undecided(address);
                 }
             }
-            for (address, leaving) in &vs.leaving {
+            for (address, leaving) in &vs.dns.leaving {
                 add(&mut entry, key, *address, Destination::new(leaving.forwarding, 0));
             }
             keep_replaced(&mut entry, key, vs);
@@ -154,7 +155,7 @@ impl Core {
 fn written(vs: &VirtualServer, key: &ServiceKey) -> BTreeSet<SocketAddr> {
     let own = |server: &RealServer| {
         let forwarding = vs.plan_of(server).settings.model.forwarding;
-        destination(key, server.address, forwarding).filter(|it| *it == server.address)
+        destination(key, server.address(), forwarding).filter(|it| *it == server.address())
     };
     vs.servers.iter().filter_map(own).collect()
 }
@@ -167,7 +168,7 @@ fn limits(vs: &VirtualServer, key: &ServiceKey) -> BTreeMap<SocketAddr, Share> {
         let plan = vs.plan_of(server);
         let is_changed = if server.alive { server.added(plan) != 0 } else { server.told_down };
         if (is_changed || server.order.is_some())
-            && let Some(place) = destination(key, server.address, plan.settings.model.forwarding)
+            && let Some(place) = destination(key, server.address(), plan.settings.model.forwarding)
         {
             let share = share(vs, server);
             limits.entry(place).and_modify(|least| *least = share.min(*least)).or_insert(share);
@@ -194,11 +195,11 @@ fn share(vs: &VirtualServer, server: &RealServer) -> Share {
 
 /// While a new name is looked up and nobody else serves, the servers that it replaces stay as the kernel has them.
 fn keep_replaced(entry: &mut Entry, key: &ServiceKey, vs: &VirtualServer) {
-    if vs.replaced.is_empty() || vs.weight() > 0 {
+    if vs.dns.replaced.is_empty() || vs.weight() > 0 {
         return;
     }
-    for (server, forwarding) in &vs.replaced {
-        if vs.servers.iter().all(|it| it.address != *server)
+    for (server, forwarding) in &vs.dns.replaced {
+        if vs.servers.iter().all(|it| it.address() != *server)
             && let Some(address) = destination(key, *server, *forwarding)
         {
             entry.leave_undecided(address);

@@ -39,8 +39,8 @@ pub struct Core {
     pub(super) lookups: BTreeMap<Lookup, QueryState>,
     /// This host's addresses.
     pub(super) addresses: HashSet<IpAddr>,
-    /// The virtual servers of each service, in configuration order.
-    pub(super) owners: HashMap<ServiceKey, Vec<usize>>,
+    /// Each service with each of its virtual servers, sorted.
+    owners: Vec<(ServiceKey, usize)>,
     pub(super) desired: Table,
     /// Virtual servers whose services may have changed.
     pub(super) dirty: BTreeSet<usize>,
@@ -88,7 +88,7 @@ impl Core {
             memory: Memory::default(),
             lookups: BTreeMap::new(),
             addresses: HashSet::new(),
-            owners: HashMap::new(),
+            owners: Vec::new(),
             desired: Table::new(),
             dirty: BTreeSet::new(),
             orphans: BTreeSet::new(),
@@ -175,12 +175,12 @@ impl Core {
         for vs in &self.virtual_servers {
             let draining = vs.servers.iter().filter(|server| server.is_draining());
             let draining = draining
-                .map(|server| (server.address, vs.plan_of(server).settings.model.forwarding));
-            let leaving = vs.leaving.iter().map(|(address, it)| (*address, it.forwarding));
+                .map(|server| (server.address(), vs.plan_of(server).settings.model.forwarding));
+            let leaving = vs.dns.leaving.iter().map(|(address, it)| (*address, it.forwarding));
             for (server, forwarding) in draining.chain(leaving) {
                 // A twin that is written for that port keeps its clients.
                 let is_twins =
-                    |at: SocketAddr| at != server && vs.servers.iter().any(|it| it.address == at);
+                    |at: SocketAddr| at != server && vs.servers.iter().any(|it| it.address() == at);
                 let place = |key: &ServiceKey| {
                     Some((*key, destination(key, server, forwarding).filter(|at| !is_twins(*at))?))
                 };
@@ -239,15 +239,21 @@ impl Core {
         self.checks.clear();
         self.deadlines.clear();
         for (v, vs) in self.virtual_servers.iter().enumerate() {
-            for (key, _) in &vs.plan.services {
-                self.owners.entry(*key).or_default().push(v);
-            }
+            self.owners.extend(vs.plan.services.iter().map(|(key, _)| (*key, v)));
             for server in &vs.servers {
-                self.checks.extend(server.checks.iter().map(|ck| (ck.id, (v, server.address))));
+                self.checks.extend(server.checks.iter().map(|ck| (ck.id, (v, server.address()))));
                 let deadline = server.order.as_ref().and_then(|order| order.deadline());
-                self.deadlines.extend(deadline.map(|at| (at, v, server.address)));
+                self.deadlines.extend(deadline.map(|at| (at, v, server.address())));
             }
         }
+        self.owners.sort_unstable();
+        self.owners.shrink_to_fit();
+    }
+
+    /// The virtual servers of a service, in configuration order.
+    pub(super) fn owners_of(&self, key: &ServiceKey) -> impl Iterator<Item = usize> + Clone {
+        let from = &self.owners[self.owners.partition_point(|(other, _)| other < key)..];
+        from.iter().take_while(move |(other, _)| other == key).map(|(_, v)| *v)
     }
 
     /// Creates a server and starts its checks. No notification is sent, except with
@@ -257,10 +263,10 @@ impl Core {
         v: usize,
         plan: u32,
         address: SocketAddr,
-        answer_weight: Option<u32>,
+        answer_weight: Option<u16>,
     ) -> RealServer {
         let vs = &self.virtual_servers[v];
-        let checks = vs.plan.servers[plan as usize].checks.clone();
+        let checks = vs.plan.servers[plan as usize].checks.to_vec();
         let mut started = Vec::with_capacity(checks.len());
         for check in checks {
             let known = self.memory.recall(address, check.question);
@@ -268,7 +274,7 @@ impl Core {
         }
         let mut server = RealServer {
             plan,
-            address,
+            endpoint: address.into(),
             answer_weight,
             alive: false,
             told_down: false,
@@ -353,7 +359,7 @@ impl Core {
     fn check_result(&mut self, id: CheckId, result: CheckResult) {
         let Some(&(v, address)) = self.checks.get(&id) else { return };
         let vs = &mut self.virtual_servers[v];
-        let Some(s) = vs.servers.iter().position(|server| server.address == address) else {
+        let Some(s) = vs.servers.iter().position(|server| server.address() == address) else {
             return;
         };
         let Some(c) = vs.servers[s].checks.iter().position(|check| check.id == id) else {
@@ -602,8 +608,10 @@ impl Core {
             service: vs.plan.key.clone(),
             service_name: vs.plan.name.clone(),
             service_label: vs.plan.label.clone(),
-            server: server
-                .map(|server| Server { address: server.address, name: vs.name_of(server).into() }),
+            server: server.map(|server| Server {
+                address: server.address(),
+                name: vs.name_of(server).into(),
+            }),
             kind,
             notice,
         })));
@@ -649,15 +657,20 @@ impl Core {
         for vs in &self.virtual_servers {
             let mut seen = HashSet::new();
             for server in &vs.servers {
-                assert!(seen.insert(server.address), "{} is there twice", server.address);
-                assert_eq!(server.alive, server.checks_pass(), "{} by its checks", server.address);
+                assert!(seen.insert(server.address()), "{} is there twice", server.address());
+                assert_eq!(
+                    server.alive,
+                    server.checks_pass(),
+                    "{} by its checks",
+                    server.address()
+                );
                 let wanted = vs.destination(server, vs.is_sorry());
                 assert!(
                     server.alive
                         || server.is_last_resort
                         || wanted.is_none_or(|wanted| wanted.weight == 0),
                     "{} is down and weighs something",
-                    server.address
+                    server.address()
                 );
             }
             let have = vs.weight();
@@ -675,12 +688,11 @@ impl Core {
             self.dirty.is_empty() && self.orphans.is_empty(),
             "something is not brought up to date"
         );
-        for (key, owners) in &self.owners {
-            assert!(!owners.is_empty());
+        for (key, _) in &self.owners {
             assert_eq!(self.desired.get(key), self.entry(key).as_ref(), "{key}");
         }
         for (key, _) in self.desired.services() {
-            assert!(self.owners.contains_key(key), "{key} belongs to nobody");
+            assert!(self.owners_of(key).next().is_some(), "{key} belongs to nobody");
         }
     }
 }

@@ -49,12 +49,14 @@ impl Core {
         let mut found = false;
         for v in places {
             let vs = &mut self.virtual_servers[v];
-            match vs.servers.iter().position(|rs| rs.address == server) {
+            match vs.servers.iter().position(|rs| rs.address() == server) {
                 Some(s) => {
                     self.carry_out(v, s, order);
                     found = true;
                 }
-                None if order == OperatorCommand::Enable && vs.parked.remove(&server).is_some() => {
+                None if order == OperatorCommand::Enable
+                    && vs.dns.parked.remove(&server).is_some() =>
+                {
                     self.unsaved.insert(v);
                     found = true;
                 }
@@ -77,7 +79,9 @@ impl Core {
     pub fn extend_to_name(&mut self, service: &VsKey, address: SocketAddr) {
         for v in self.places(service) {
             let vs = &mut self.virtual_servers[v];
-            let Some(server) = vs.servers.iter().find(|rs| rs.address == address) else { continue };
+            let Some(server) = vs.servers.iter().find(|rs| rs.address() == address) else {
+                continue;
+            };
             let order = match server.ordered() {
                 Some(OverrideKind::Draining { .. } | OverrideKind::Drained) => {
                     OverrideKind::Drained
@@ -88,7 +92,7 @@ impl Core {
             let plan = vs.plan_of(server);
             if plan.lookup.is_some() {
                 let name = plan.key.clone();
-                vs.names_out.insert(name, Override { order, since: self.now });
+                vs.dns.names_out.insert(name, Override { order, since: self.now });
                 self.unsaved.insert(v);
             }
         }
@@ -99,7 +103,7 @@ impl Core {
         self.now = now;
         let mut found = false;
         for v in self.places(service) {
-            let names_out = &mut self.virtual_servers[v].names_out;
+            let names_out = &mut self.virtual_servers[v].dns.names_out;
             let before = names_out.len();
             names_out.retain(|key, _| key.to_string() != name);
             if names_out.len() < before {
@@ -113,7 +117,7 @@ impl Core {
 
     /// The addresses that have an override, and that no name of the virtual server stands for at present.
     pub fn parked(&self, service: &VsKey) -> Vec<SocketAddr> {
-        let parked = |v: usize| self.virtual_servers[v].parked.keys().copied();
+        let parked = |v: usize| self.virtual_servers[v].dns.parked.keys().copied();
         self.places(service).into_iter().flat_map(parked).collect()
     }
 
@@ -130,9 +134,9 @@ impl Core {
         let server = &mut vs.servers[s];
         let plan = &plan.servers[server.block()];
         if matches!(order, OperatorCommand::Enable | OperatorCommand::Weight(_)) {
-            vs.names_out.remove(&plan.key);
+            vs.dns.names_out.remove(&plan.key);
         }
-        let address = server.address;
+        let address = server.address();
         let before = server.weight(plan);
         let configured = server.configured(plan);
         let earlier = server.order.as_deref().copied();
@@ -206,16 +210,18 @@ impl Core {
         for v in self.places(service) {
             let vs = &mut self.virtual_servers[v];
             let closes = matches!(vs.plan.protocol, Some(Protocol::Tcp | Protocol::Sctp));
-            if let Some(leaving) = vs.leaving.get_mut(&address) {
+            if let Some(leaving) = vs.dns.leaving.get_mut(&address) {
                 let quiet = closed_for(&mut leaving.quiet, closes && active == 0, now);
                 let late = now.saturating_sub(leaving.since) >= FAREWELL;
                 if active.saturating_add(inactive) == 0 || quiet >= CLOSING || late {
-                    vs.leaving.remove(&address);
+                    vs.dns.leaving.remove(&address);
                     self.touch(v);
                 }
                 continue;
             }
-            let Some(s) = vs.servers.iter().position(|rs| rs.address == address) else { continue };
+            let Some(s) = vs.servers.iter().position(|rs| rs.address() == address) else {
+                continue;
+            };
             let Some(Override { order: OverrideKind::Draining { open, quiet, .. }, .. }) =
                 vs.servers[s].order.as_deref_mut()
             else {
@@ -239,7 +245,9 @@ impl Core {
             }
             self.deadlines.pop_first();
             let Some(vs) = self.virtual_servers.get(v) else { continue };
-            let Some(s) = vs.servers.iter().position(|rs| rs.address == address) else { continue };
+            let Some(s) = vs.servers.iter().position(|rs| rs.address() == address) else {
+                continue;
+            };
             if let Some(OverrideKind::Draining { open, .. }) = vs.servers[s].ordered() {
                 self.end_drain(v, s, open.unwrap_or(0));
             }
@@ -255,7 +263,7 @@ impl Core {
             server.order = None;
             return;
         };
-        let address = server.address;
+        let address = server.address();
         if let Some(deadline) = order.deadline() {
             self.deadlines.remove(&(deadline, v, address));
         }

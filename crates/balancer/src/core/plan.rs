@@ -49,7 +49,7 @@ pub struct VsPlan {
     /// Its kernel services, in configuration order.
     pub services: Vec<(ServiceKey, ipvs::Service)>,
     /// With `nftables_ipvs`: how packets get to the services of a group.
-    pub marking: Option<Marking>,
+    pub marking: Option<Box<Marking>>,
     /// The protocol of its servers in logs.
     pub protocol: Option<Protocol>,
     /// `quorum_up`
@@ -57,7 +57,7 @@ pub struct VsPlan {
     /// `quorum_down`
     pub quorum_down: Option<ScriptId>,
     /// `sorry_server`
-    pub sorry: Option<SorryPlan>,
+    pub sorry: Option<Box<SorryPlan>>,
     /// `ha_suspend`: checks run only while one of these address ranges is on this host.
     pub suspend_without: Option<Vec<(IpAddr, IpAddr)>>,
     /// Its real servers.
@@ -107,7 +107,7 @@ pub struct RsPlan {
     /// Other settings, shared with similar servers.
     pub settings: Arc<RsSettings>,
     /// Its checks, shared with similar servers.
-    pub checks: Box<[Arc<CheckPlan>]>,
+    pub checks: Arc<Vec<Arc<CheckPlan>>>,
 }
 
 /// Settings that the servers of a virtual server usually share.
@@ -259,7 +259,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
             _ => Arc::clone(&name),
         };
         let (keys, marking) = match self.marked(&server, &key, &name) {
-            Some((keys, marking)) => (keys, Some(marking)),
+            Some((keys, marking)) => (keys, Some(Box::new(marking))),
             None => (self.kernel_keys(&server, transport, &name), None),
         };
         // A group member without a port: the kernel needs persistence for it. As in Keepalived, all
@@ -298,7 +298,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
             }
         }
         let sorry = server.sorry_server.as_ref().map(|sorry| sorry_plan(sorry, &server, protocol));
-        let sorry = sorry.filter(|sorry| self.fits(sorry, &services, &name));
+        let sorry = sorry.filter(|sorry| self.fits(sorry, &services, &name)).map(Box::new);
         let quorum_up = self.resolve(server.quorum_up.as_deref());
         let quorum_down = self.resolve(server.quorum_down.as_deref());
         VsPlan {
@@ -460,7 +460,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
             weight: weight.unwrap_or(1).min(MOST_WEIGHT),
             weight_open: weight.is_none(),
             settings: shared(settings, before.map(|before| &before.settings)),
-            checks: checks.into_boxed_slice(),
+            checks: shared(checks, before.map(|before| &before.checks)),
         }
     }
 

@@ -38,7 +38,8 @@ impl Core {
         if !awaited {
             vs.servers.iter_mut().for_each(|server| server.is_new = false);
         }
-        let relieved = !awaited && !std::mem::take(&mut vs.replaced).is_empty();
+        let relieved = !awaited && !std::mem::take(&mut vs.dns.replaced).is_empty();
+        vs.dns.free_if_empty();
         if gained {
             vs.up = true;
             vs.starting = false;
@@ -73,7 +74,7 @@ impl Core {
         let now = self.now;
         let vs = &mut self.virtual_servers[v];
         vs.since = now;
-        vs.cause = text::quorum_cause(&needed, up);
+        vs.cause = text::quorum_cause(&needed, up).as_str().into();
         self.event(v, None, kind, Some(notice));
     }
 

@@ -95,7 +95,7 @@ impl Core {
     fn remember(&mut self, v: usize) {
         for server in &self.virtual_servers[v].servers {
             for check in &server.checks {
-                self.memory.keep(server.address, check.into());
+                self.memory.keep(server.address(), check.into());
             }
         }
     }
@@ -129,8 +129,8 @@ impl Core {
                 s += 1;
             } else {
                 if new.named && server.alive {
-                    let (address, forwarding) = (server.address, block.settings.model.forwarding);
-                    self.virtual_servers[v].replaced.insert(address, forwarding);
+                    let (address, forwarding) = (server.address(), block.settings.model.forwarding);
+                    self.virtual_servers[v].dns.replaced.insert(address, forwarding);
                 }
                 self.tell_dropped(v, s);
                 self.remove_server(v, s, false);
@@ -169,8 +169,8 @@ impl Core {
             self.tell_conflict(v, s, configured);
         }
         if !new.named {
-            self.virtual_servers[v].leaving.clear();
-            self.virtual_servers[v].absent.clear();
+            self.virtual_servers[v].dns.leaving.clear();
+            self.virtual_servers[v].dns.absent.clear();
         }
         self.start_lookups(v);
         self.populate(v, true, None);
@@ -183,9 +183,9 @@ impl Core {
         let vs = &mut self.virtual_servers[v];
         let all = Arc::clone(&vs.plan);
         let block = &all.servers[vs.servers[s].block()];
-        let wanted = block.checks.clone();
+        let wanted = block.checks.to_vec();
         let server = &mut vs.servers[s];
-        let (alive, address) = (server.alive, server.address);
+        let (alive, address) = (server.alive, server.address());
         let mut old = std::mem::take(&mut server.checks).into_vec();
         let mut checks = Vec::with_capacity(wanted.len());
         for plan in wanted {
@@ -254,10 +254,10 @@ impl Core {
 
     /// Ends the overrides of DNS names that are not `kept`, and reports those that no server reports.
     fn drop_names_out(&mut self, v: usize, kept: &HashSet<&RsKey>) {
-        for (key, order) in std::mem::take(&mut self.virtual_servers[v].names_out) {
+        for (key, order) in std::mem::take(&mut self.virtual_servers[v].dns.names_out) {
             let vs = &mut self.virtual_servers[v];
             if kept.contains(&key) {
-                vs.names_out.insert(key, order);
+                vs.dns.names_out.insert(key, order);
             } else if vs.servers.iter().all(|server| vs.plan_of(server).key != key) {
                 let (name, order) = (key.to_string(), order.words());
                 self.event(v, None, EventKind::NameOverrideDropped { name, order }, None);

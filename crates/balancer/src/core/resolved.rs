@@ -19,7 +19,7 @@ use super::plan::RsPlan;
 use super::save::SavedService;
 use super::server::{Leaving, OverrideKind, RealServer};
 
-/// Maximum number of addresses in [`VirtualServer::absent`](super::server::VirtualServer::absent).
+/// Maximum number of addresses in [`DnsState::absent`](super::server::DnsState::absent)(super::server::VirtualServer::absent).
 const MOST_ABSENT: usize = 512;
 
 /// The state of a DNS query.
@@ -138,7 +138,7 @@ impl Core {
         &self,
         v: usize,
         saved: Option<&SavedService>,
-    ) -> Vec<(u32, SocketAddr, Option<u32>)> {
+    ) -> Vec<(u32, SocketAddr, Option<u16>)> {
         let vs = &self.virtual_servers[v];
         let plan = &vs.plan;
         let blocks = || (0_u32..).zip(&plan.servers);
@@ -159,12 +159,12 @@ impl Core {
                 let port = if server.key.port == 0 { answer.port } else { None };
                 let address = SocketAddr::new(answer.ip, port.unwrap_or(server.key.port));
                 if claimed.insert(address) {
-                    wanted.push((p, address, answer.weight.map(u32::from)));
+                    wanted.push((p, address, answer.weight));
                 }
             }
         }
         let draining = vs.servers.iter().filter(|server| server.is_draining());
-        let draining = draining.map(|server| (server.plan, server.address, server.answer_weight));
+        let draining = draining.map(|server| (server.plan, server.address(), server.answer_weight));
         let earlier = saved.into_iter().flat_map(SavedService::draining_by_name);
         let earlier = earlier.filter_map(|(key, address)| {
             blocks().find(|(_, server)| server.key == *key).map(|(p, _)| (p, address, None))
@@ -192,7 +192,7 @@ impl Core {
         }
         let old = std::mem::take(&mut self.virtual_servers[v].servers);
         let mut old: HashMap<_, _> =
-            old.into_iter().map(|server| ((server.plan, server.address), server)).collect();
+            old.into_iter().map(|server| ((server.plan, server.address()), server)).collect();
         let mut heavier = Vec::new();
         let mut fresh = Vec::new();
         let mut servers: Vec<RealServer> = Vec::with_capacity(wanted.len());
@@ -210,7 +210,7 @@ impl Core {
                 None => match self.restored(v, p, address, weight, saved) {
                     Some(server) => server,
                     None => {
-                        let absent = &mut self.virtual_servers[v].absent;
+                        let absent = &mut self.virtual_servers[v].dns.absent;
                         let place = absent.iter().position(|(it, _)| *it == address);
                         let told_down = place.is_some();
                         let failed = place.and_then(|place| absent.remove(place));
@@ -220,9 +220,9 @@ impl Core {
                         server.told_down = told_down;
                         server.is_new = !told_down;
                         let vs = &mut self.virtual_servers[v];
-                        vs.leaving.remove(&address);
-                        let parked = vs.parked.remove(&address);
-                        let of_name = vs.names_out.get(&vs.plan_of(&server).key).copied();
+                        vs.dns.leaving.remove(&address);
+                        let parked = vs.dns.parked.remove(&address);
+                        let of_name = vs.dns.names_out.get(&vs.plan_of(&server).key).copied();
                         let ordered = saved.and_then(|saved| saved.order_for(address));
                         server.order = ordered.or(of_name).or(parked).map(Box::new);
                         fresh.push(servers.len());
@@ -247,17 +247,17 @@ impl Core {
     }
 
     /// Removes servers that are no longer desired, and reports changed names.
-    fn depopulate(&mut self, v: usize, running: bool, wanted: &[(u32, SocketAddr, Option<u32>)]) {
+    fn depopulate(&mut self, v: usize, running: bool, wanted: &[(u32, SocketAddr, Option<u16>)]) {
         let keep: HashSet<_> = wanted.iter().map(|(p, address, _)| (*p, *address)).collect();
         let mut changes: BTreeMap<u32, (Vec<SocketAddr>, Vec<SocketAddr>)> = BTreeMap::new();
         let servers = &self.virtual_servers[v].servers;
         let gone =
-            |(s, rs): (usize, &RealServer)| (!keep.contains(&(rs.plan, rs.address))).then_some(s);
+            |(s, rs): (usize, &RealServer)| (!keep.contains(&(rs.plan, rs.address()))).then_some(s);
         let gone: Vec<_> = servers.iter().enumerate().filter_map(gone).collect();
         for &s in &gone {
-            changes.entry(servers[s].plan).or_default().1.push(servers[s].address);
+            changes.entry(servers[s].plan).or_default().1.push(servers[s].address());
         }
-        let had: HashSet<_> = servers.iter().map(|rs| (rs.plan, rs.address)).collect();
+        let had: HashSet<_> = servers.iter().map(|rs| (rs.plan, rs.address())).collect();
         for (p, address, _) in wanted {
             if !had.contains(&(*p, *address)) {
                 changes.entry(*p).or_default().0.push(*address);
@@ -345,28 +345,29 @@ impl Core {
         };
         if by_name && alive && serves(&server) && self.virtual_servers[v].plan.may_leave() {
             let leaving = Leaving { forwarding, since: self.now.mono, quiet: None };
-            self.virtual_servers[v].leaving.insert(server.address, leaving);
+            self.virtual_servers[v].dns.leaving.insert(server.address(), leaving);
         }
         if by_name && (alive || server.told_down) {
-            let absent = &mut self.virtual_servers[v].absent;
-            absent.retain(|(address, _)| *address != server.address);
+            let absent = &mut self.virtual_servers[v].dns.absent;
+            absent.retain(|(address, _)| *address != server.address());
             if absent.len() == MOST_ABSENT {
                 absent.pop_front();
             }
             let failed = server.checks.iter().filter(|check| !check.up);
-            absent.push_back((server.address, failed.map(Into::into).collect()));
+            absent.push_back((server.address(), failed.map(Into::into).collect()));
         }
-        for check in server.checks {
+        for check in &server.checks {
             self.stop_check(check.id);
         }
-        if let Some(order) = server.order {
+        if let Some(order) = &server.order {
             if let Some(deadline) = order.deadline() {
-                self.deadlines.remove(&(deadline, v, server.address));
+                self.deadlines.remove(&(deadline, v, server.address()));
             }
             let vs = &mut self.virtual_servers[v];
             // An order for the name stays with the name: another machine may get this address.
-            if by_name && !vs.names_out.contains_key(&vs.plan.servers[server.plan as usize].key) {
-                vs.parked.insert(server.address, *order);
+            if by_name && !vs.dns.names_out.contains_key(&vs.plan.servers[server.plan as usize].key)
+            {
+                vs.dns.parked.insert(server.address(), **order);
             }
         }
         self.touch(v);

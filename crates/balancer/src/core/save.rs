@@ -32,9 +32,9 @@ pub struct SavedService {
     parked: Vec<(SocketAddr, Part<Override>)>,
     names: Vec<(Lookup, Vec<Answer>)>,
     leaving: Vec<(SocketAddr, Part<Leaving>)>,
-    /// [`VirtualServer::absent`]
+    /// [`DnsState::absent`](super::server::DnsState::absent)
     absent: Vec<(SocketAddr, Vec<Part<SavedCheck>>)>,
-    /// [`VirtualServer::names_out`]
+    /// [`DnsState::names_out`](super::server::DnsState::names_out)
     names_out: Vec<(RsKey, Part<Override>)>,
 }
 
@@ -209,13 +209,23 @@ impl Core {
             up: vs.up,
             begun: vs.begun,
             since: vs.since,
-            cause: vs.cause.clone(),
+            cause: vs.cause.to_string(),
             servers: vs.servers.iter().map(|server| Part(saved_server(vs, server))).collect(),
-            parked: vs.parked.iter().map(|(address, order)| (*address, Part(*order))).collect(),
+            parked: vs.dns.parked.iter().map(|(address, order)| (*address, Part(*order))).collect(),
             names: lookups.filter_map(known).collect(),
-            leaving: vs.leaving.iter().map(|(address, it)| (*address, Part(*it))).collect(),
-            absent: vs.absent.iter().map(|(address, failed)| (*address, parts(failed))).collect(),
-            names_out: vs.names_out.iter().map(|(name, it)| (name.clone(), Part(*it))).collect(),
+            leaving: vs.dns.leaving.iter().map(|(address, it)| (*address, Part(*it))).collect(),
+            absent: vs
+                .dns
+                .absent
+                .iter()
+                .map(|(address, failed)| (*address, parts(failed)))
+                .collect(),
+            names_out: vs
+                .dns
+                .names_out
+                .iter()
+                .map(|(name, it)| (name.clone(), Part(*it)))
+                .collect(),
         }
     }
 
@@ -231,14 +241,14 @@ impl Core {
         vs.begun = saved.begun;
         vs.starting = !saved.up;
         vs.since = saved.since;
-        vs.cause.clone_from(&saved.cause);
-        vs.parked = saved.parked.iter().map(|(address, order)| (*address, order.0)).collect();
-        vs.leaving = saved.leaving.iter().map(|(address, it)| (*address, it.0)).collect();
+        vs.cause = saved.cause.as_str().into();
+        vs.dns.parked = saved.parked.iter().map(|(address, order)| (*address, order.0)).collect();
+        vs.dns.leaving = saved.leaving.iter().map(|(address, it)| (*address, it.0)).collect();
         let checks = |failed: &[Part<SavedCheck>]| failed.iter().map(|it| it.0.clone()).collect();
-        vs.absent = saved.absent.iter().map(|(address, it)| (*address, checks(it))).collect();
+        vs.dns.absent = saved.absent.iter().map(|(address, it)| (*address, checks(it))).collect();
         let is_written = |name: &RsKey| vs.plan.servers.iter().any(|server| server.key == *name);
         let names_out = saved.names_out.iter().filter(|(name, _)| is_written(name));
-        vs.names_out = names_out.map(|(name, order)| (name.clone(), order.0)).collect();
+        vs.dns.names_out = names_out.map(|(name, order)| (name.clone(), order.0)).collect();
         if vs.is_sorry() {
             vs.shown_sorry = vs.plan.sorry.as_ref().map(|s| (s.name.clone(), s.inhibit));
         }
@@ -251,7 +261,7 @@ impl Core {
         v: usize,
         p: u32,
         address: SocketAddr,
-        weight: Option<u32>,
+        weight: Option<u16>,
         saved: Option<&SavedService>,
     ) -> Option<RealServer> {
         let saved = saved?;
@@ -272,7 +282,7 @@ impl Core {
         }
         Some(RealServer {
             plan: p,
-            address,
+            endpoint: address.into(),
             answer_weight: weight,
             alive,
             told_down: earlier.told_down,
@@ -288,7 +298,7 @@ impl Core {
 fn saved_server(vs: &VirtualServer, server: &RealServer) -> SavedServer {
     let block = vs.plan_of(server).key.clone();
     SavedServer {
-        address: Some(server.address).filter(|address| written(&block) != Some(*address)),
+        address: Some(server.address()).filter(|address| written(&block) != Some(*address)),
         block,
         told_down: server.told_down,
         since: Some(server.change.since).filter(|since| *since != vs.since),

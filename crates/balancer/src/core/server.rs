@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
 use checkers::CheckId;
 use keepalived_conf::model::checker::CheckerKind;
-use netlink::ipvs::{Destination, Forwarding};
+use netlink::ipvs::{Destination, Endpoint, Forwarding};
 use probe::Weight;
 use serde::{Deserialize, Serialize};
 
@@ -33,9 +34,15 @@ pub(super) struct VirtualServer {
     /// When its state last changed.
     pub(super) since: Now,
     /// Why.
-    pub(super) cause: String,
+    pub(super) cause: Box<str>,
     /// Its servers, in configuration order; those of one name together.
     pub(super) servers: Vec<RealServer>,
+    pub(super) dns: LazyDnsState,
+}
+
+/// The state of a virtual server that concerns real servers with DNS names.
+#[derive(Debug)]
+pub(super) struct DnsState {
     /// Overrides for addresses that a name currently does not resolve to.
     pub(super) parked: BTreeMap<SocketAddr, Override>,
     /// Names that are drained or disabled as a whole, with the override for addresses that they get later.
@@ -47,6 +54,48 @@ pub(super) struct VirtualServer {
     /// Failed checks of servers that were reported as down because their name stopped resolving to them, or before;
     /// the oldest first. Successes are not kept: nobody checks these servers.
     pub(super) absent: VecDeque<(SocketAddr, Vec<SavedCheck>)>,
+}
+
+impl DnsState {
+    const fn new() -> Self {
+        Self {
+            parked: BTreeMap::new(),
+            names_out: BTreeMap::new(),
+            leaving: BTreeMap::new(),
+            replaced: BTreeMap::new(),
+            absent: VecDeque::new(),
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        let Self { parked, names_out, leaving, replaced, absent } = self;
+        parked.len() + names_out.len() + leaving.len() + replaced.len() + absent.len() == 0
+    }
+}
+
+/// A [`DnsState`] that is allocated when it is first changed. Most virtual servers have no names.
+#[derive(Debug, Default)]
+pub(super) struct LazyDnsState(Option<Box<DnsState>>);
+
+impl LazyDnsState {
+    pub(super) fn free_if_empty(&mut self) {
+        self.0.take_if(|state| state.is_empty());
+    }
+}
+
+impl Deref for LazyDnsState {
+    type Target = DnsState;
+
+    fn deref(&self) -> &DnsState {
+        static EMPTY: DnsState = DnsState::new();
+        self.0.as_deref().unwrap_or(&EMPTY)
+    }
+}
+
+impl DerefMut for LazyDnsState {
+    fn deref_mut(&mut self) -> &mut DnsState {
+        self.0.get_or_insert_with(|| Box::new(DnsState::new()))
+    }
 }
 
 /// A server that gets no new clients.
@@ -64,9 +113,9 @@ pub(super) struct Leaving {
 pub(super) struct RealServer {
     /// Index of its block in [`VsPlan::servers`].
     pub(super) plan: u32,
-    pub(super) address: SocketAddr,
+    pub(super) endpoint: Endpoint,
     /// The weight of its SRV record.
-    pub(super) answer_weight: Option<u32>,
+    pub(super) answer_weight: Option<u16>,
     /// Whether it is up: every check succeeds.
     pub(super) alive: bool,
     /// Whether it was reported as down.
@@ -155,13 +204,9 @@ impl VirtualServer {
             shown_sorry: None,
             suspended: false,
             since: now,
-            cause: String::new(),
+            cause: Box::default(),
             servers: Vec::new(),
-            parked: BTreeMap::new(),
-            names_out: BTreeMap::new(),
-            leaving: BTreeMap::new(),
-            replaced: BTreeMap::new(),
-            absent: VecDeque::new(),
+            dns: LazyDnsState::default(),
         }
     }
 
@@ -172,7 +217,7 @@ impl VirtualServer {
 
     /// Its name in logs: `[10.0.0.2]:tcp:80`.
     pub(super) fn name_of(&self, server: &RealServer) -> String {
-        server_name(server.address, self.plan.protocol)
+        server_name(server.address(), self.plan.protocol)
     }
 
     /// The total weight of the servers that are up.
@@ -266,6 +311,10 @@ impl VirtualServer {
 }
 
 impl RealServer {
+    pub(super) fn address(&self) -> SocketAddr {
+        self.endpoint.into()
+    }
+
     /// Index of its block in [`VsPlan::servers`].
     pub(super) fn block(&self) -> usize {
         self.plan as usize
@@ -295,7 +344,7 @@ impl RealServer {
     /// there it means the lowest weight, not none.
     pub(super) fn configured(&self, plan: &RsPlan) -> u32 {
         match self.answer_weight {
-            Some(weight) if plan.weight_open => weight.max(1),
+            Some(weight) if plan.weight_open => weight.max(1).into(),
             _ => plan.weight,
         }
     }

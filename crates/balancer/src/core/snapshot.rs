@@ -81,7 +81,7 @@ impl Core {
                 (true, false) => out::Health::Down,
             },
             since: stamp(vs.since),
-            cause: vs.cause.clone(),
+            cause: vs.cause.to_string(),
             weight: vs.weight(),
             quorum: plan.model.quorum,
             hysteresis: plan.model.hysteresis,
@@ -104,7 +104,7 @@ impl Core {
         for (p, plan) in vs.plan.servers.iter().enumerate() {
             let mut found = vs.servers.iter().filter(|server| server.block() == p).peekable();
             if found.peek().is_none() && plan.lookup.is_some() {
-                let order = vs.names_out.get(&plan.key);
+                let order = vs.dns.names_out.get(&plan.key);
                 list.push(out::RealServer {
                     name: plan.key.to_string(),
                     found_by: Some(plan.key.to_string()),
@@ -169,7 +169,7 @@ fn real_server(
     let failed = server.told_down || server.checks.iter().any(|ck| ck.has_run && !ck.up);
     let mut shown = out::RealServer {
         name: vs.name_of(server),
-        address: Some(server.address),
+        address: Some(server.address()),
         found_by: plan.lookup.as_ref().map(|_| plan.key.to_string()),
         state: match server.alive {
             true if known => out::Health::Up,
@@ -185,12 +185,12 @@ fn real_server(
         },
         order: server.ordered().map(|order| shown_order(order, now)),
         ordered: server.order.as_ref().map(|order| stamp(order.since)),
-        ordered_by_name: server.order.is_some() && vs.names_out.contains_key(&plan.key),
+        ordered_by_name: server.order.is_some() && vs.dns.names_out.contains_key(&plan.key),
         set: wanted.is_some(),
         checks: server.checks.iter().map(|ck| check(vs, ck, details)).collect(),
         ..block(vs, server.block())
     };
-    details.server(&places(&vs.plan, server.address, plan.settings.model.forwarding), &mut shown);
+    details.server(&places(&vs.plan, server.address(), plan.settings.model.forwarding), &mut shown);
     shown
 }
 

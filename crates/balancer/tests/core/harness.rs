@@ -146,7 +146,7 @@ impl Harness {
             if let Some(entry) = wanted {
                 let service = self.kernel.insert(key, entry.service.clone());
                 for (address, destination) in entry.destinations() {
-                    service.insert(*address, *destination);
+                    service.insert(address, *destination);
                 }
                 entry.excluded().iter().for_each(|address| service.exclude(*address));
                 entry.undecided().iter().for_each(|address| service.leave_undecided(*address));

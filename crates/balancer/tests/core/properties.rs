@@ -225,7 +225,7 @@ impl Onlooker {
                 };
                 assert_eq!(weight, expected, "sorry server of {}", plan.name);
                 let entry = harness.kernel.get(key).expect("it is in the table");
-                let others = entry.destinations().filter(|(address, _)| **address != sorry.address);
+                let others = entry.destinations().filter(|(address, _)| *address != sorry.address);
                 let weight: u64 = others.map(|(_, there)| u64::from(there.weight)).sum();
                 assert!(up != Some(&false) || weight == 0, "{} has a sorry server", plan.name);
             }

@@ -79,11 +79,11 @@ pub fn drift(set: &Table, found: &Table, held: &HeldServices) -> Vec<Drift> {
             all.push(Drift::ServiceChanged { key: *key, set, found });
         }
         for (address, set) in ours.destinations() {
-            match now.get(address) {
-                None => all.push(Drift::DestinationRemoved { key: *key, address: *address }),
+            match now.get(&address) {
+                None => all.push(Drift::DestinationRemoved { key: *key, address }),
                 Some(found) if found != set => all.push(Drift::DestinationChanged {
                     key: *key,
-                    address: *address,
+                    address,
                     set: *set,
                     found: *found,
                 }),
@@ -91,8 +91,8 @@ pub fn drift(set: &Table, found: &Table, held: &HeldServices) -> Vec<Drift> {
             }
         }
         for (address, found) in now.destinations() {
-            if ours.get(address).is_none() {
-                all.push(Drift::DestinationAdded { key: *key, address: *address, found: *found });
+            if ours.get(&address).is_none() {
+                all.push(Drift::DestinationAdded { key: *key, address, found: *found });
             }
         }
     }

@@ -311,11 +311,11 @@ impl IpvsKernel for FakeIpvs {
     fn destinations(&mut self, key: &ServiceKey) -> Result<Vec<DestinationState>, KernelError> {
         self.question()?;
         let Some(entry) = self.table.get(key) else { return Ok(Vec::new()) };
-        let state = |(address, destination): (&SocketAddr, &Destination)| {
-            let at = (*key, *address);
+        let state = |(address, destination): (SocketAddr, &Destination)| {
+            let at = (*key, address);
             let (active, inactive, persistent) =
                 self.connections.get(&at).copied().unwrap_or_default();
-            let (service, address, destination) = (*key, *address, *destination);
+            let (service, destination) = (*key, *destination);
             DestinationState {
                 service,
                 address,

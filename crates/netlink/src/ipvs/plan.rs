@@ -253,34 +253,34 @@ impl Plan {
         if found.service != wanted.service {
             self.requests.push(Request::SetService(*key, wanted.service.clone()));
         }
-        self.add(key, wanted.in_order().filter(|(address, _)| found.get(address).is_none()));
+        self.add(key, wanted.in_order().filter(|(address, _)| found.get(&address).is_none()));
         let changed = || {
             wanted.destinations().filter(|(address, destination)| {
-                found.get(address).is_some_and(|found| found != *destination)
+                found.get(&address).is_some_and(|found| found != *destination)
             })
         };
         for zero in [false, true] {
             let now = changed().filter(|(_, destination)| (destination.weight == 0) == zero);
-            let set = now.map(|(address, it)| Request::SetDestination(*key, *address, *it));
+            let set = now.map(|(address, it)| Request::SetDestination(*key, address, *it));
             self.requests.extend(set);
         }
         let mut stay = BTreeSet::new();
         for (address, destination) in found.destinations() {
-            if wanted.get(address).is_some() {
+            if wanted.get(&address).is_some() {
                 continue;
             }
             let keep = match held {
-                _ if wanted.excludes(address) => false,
-                Some(tolerated) => tolerated.contains(address),
+                _ if wanted.excludes(&address) => false,
+                Some(tolerated) => tolerated.contains(&address),
                 None => {
-                    self.strays.push((*key, *address, *destination));
+                    self.strays.push((*key, address, *destination));
                     strays == UnknownDestinations::Keep
                 }
             };
             if keep {
-                stay.insert(*address);
+                stay.insert(address);
             } else {
-                self.requests.push(Request::DelDestination(*key, *address));
+                self.requests.push(Request::DelDestination(*key, address));
             }
         }
         if held.is_none() {
@@ -301,9 +301,9 @@ impl Plan {
     fn add<'a>(
         &mut self,
         key: &ServiceKey,
-        destinations: impl Iterator<Item = (&'a SocketAddr, &'a Destination)>,
+        destinations: impl Iterator<Item = (SocketAddr, &'a Destination)>,
     ) {
-        let new = destinations.map(|(address, it)| Request::NewDestination(*key, *address, *it));
+        let new = destinations.map(|(address, it)| Request::NewDestination(*key, address, *it));
         self.requests.extend(new);
     }
 }

@@ -1,7 +1,7 @@
 //! Services and their destinations, without counters: the current or desired state.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::{Destination, DestinationState, Request, Service, ServiceKey, ServiceState};
@@ -22,17 +22,40 @@ pub struct Entry {
     /// Settings.
     pub service: Service,
     /// Sorted by address: for about ten entries this is faster and smaller than a tree.
-    destinations: Vec<(SocketAddr, Destination)>,
-    /// See [`Entry::exclude`].
-    excluded: Vec<SocketAddr>,
+    destinations: Vec<(Endpoint, Destination)>,
     /// All destinations are excluded that are neither wanted nor undecided.
     pub exclusive: bool,
+    /// Most services have none.
+    marked: Option<Box<Marked>>,
+}
+
+/// The addresses that an [`Entry`] treats specially.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Marked {
+    /// See [`Entry::exclude`].
+    excluded: Vec<SocketAddr>,
     /// See [`Entry::leave_undecided`].
     undecided: Vec<SocketAddr>,
     /// See [`Entry::hold_back`].
     held_back: Vec<SocketAddr>,
     /// See [`Entry::put_next`].
     order: Vec<SocketAddr>,
+}
+
+/// An address and a port, without the scope and the flow label that make a [`SocketAddr`] larger. IPVS has neither.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Endpoint(IpAddr, u16);
+
+impl From<SocketAddr> for Endpoint {
+    fn from(address: SocketAddr) -> Self {
+        Self(address.ip(), address.port())
+    }
+}
+
+impl From<Endpoint> for SocketAddr {
+    fn from(Endpoint(ip, port): Endpoint) -> Self {
+        Self::new(ip, port)
+    }
 }
 
 impl PartialEq for Entry {
@@ -52,101 +75,94 @@ impl Entry {
     #[must_use]
     pub fn with_capacity(service: Service, destinations: usize) -> Self {
         let destinations = Vec::with_capacity(destinations);
-        Self {
-            service,
-            destinations,
-            excluded: Vec::new(),
-            exclusive: false,
-            undecided: Vec::new(),
-            held_back: Vec::new(),
-            order: Vec::new(),
-        }
+        Self { service, destinations, exclusive: false, marked: None }
     }
 
     /// Registers a destination that is known and not wanted now. If it is there when the service is
     /// taken over, it is removed, and not kept as somebody else's.
     pub fn exclude(&mut self, address: SocketAddr) {
-        self.excluded.push(plain(address));
+        self.marked.get_or_insert_default().excluded.push(plain(address));
     }
 
     /// What is excluded.
     #[must_use]
     pub fn excluded(&self) -> &[SocketAddr] {
-        &self.excluded
+        self.marked.as_ref().map_or(&[], |it| &it.excluded)
     }
 
     /// Whether a destination must not stay.
     #[must_use]
     pub fn excludes(&self, address: &SocketAddr) -> bool {
         let address = &plain(*address);
-        let foreign = self.exclusive && !self.undecided.contains(address);
-        (foreign || self.excluded.contains(address)) && self.get(address).is_none()
+        let foreign = self.exclusive && !self.undecided().contains(address);
+        (foreign || self.excluded().contains(address)) && self.get(address).is_none()
     }
 
     /// Registers a destination that is missing or has weight 0 only because nothing is known of it yet. If the
     /// kernel has it with another weight, that stays.
     pub fn leave_undecided(&mut self, address: SocketAddr) {
-        self.undecided.push(plain(address));
+        self.marked.get_or_insert_default().undecided.push(plain(address));
     }
 
     /// What is undecided.
     #[must_use]
     pub fn undecided(&self) -> &[SocketAddr] {
-        &self.undecided
+        self.marked.as_ref().map_or(&[], |it| &it.undecided)
     }
 
     /// Registers a destination that is wanted only in place of the undecided ones. While the kernel sends
     /// clients to one of those, it stays as the kernel has it.
     pub fn hold_back(&mut self, address: SocketAddr) {
-        self.held_back.push(plain(address));
+        self.marked.get_or_insert_default().held_back.push(plain(address));
     }
 
     /// What is held back.
     #[must_use]
     pub fn held_back(&self) -> &[SocketAddr] {
-        &self.held_back
+        self.marked.as_ref().map_or(&[], |it| &it.held_back)
     }
 
     /// Adds a destination, or replaces its settings.
     pub fn insert(&mut self, address: SocketAddr, destination: Destination) {
-        let address = plain(address);
-        match self.place(&address) {
+        match self.place(address) {
             Ok(place) => self.destinations[place].1 = destination,
-            Err(place) => self.destinations.insert(place, (address, destination)),
+            Err(place) => self.destinations.insert(place, (address.into(), destination)),
         }
     }
 
     /// Registers a destination that the kernel is to get after those that were registered before. Some
     /// schedulers share clients out by that order. Either all destinations are registered, each once, or none.
     pub fn put_next(&mut self, address: SocketAddr) {
-        self.order.push(plain(address));
+        self.marked.get_or_insert_default().order.push(plain(address));
     }
 
     /// The destinations in the order in which the kernel is to get them.
-    pub fn in_order(&self) -> impl Iterator<Item = (&SocketAddr, &Destination)> {
-        let registered = self.order.iter().filter_map(|at| Some((at, self.get(at)?)));
-        registered.chain(self.destinations().filter(|_| self.order.is_empty()))
+    pub fn in_order(&self) -> impl Iterator<Item = (SocketAddr, &Destination)> {
+        let order = self.marked.as_ref().map_or(&[][..], |it| &it.order);
+        let registered = order.iter().filter_map(|at| Some((*at, self.get(at)?)));
+        registered.chain(self.destinations().filter(|_| order.is_empty()))
     }
 
     /// Takes a destination out.
     pub fn remove(&mut self, address: &SocketAddr) -> Option<Destination> {
-        let place = self.place(&plain(*address)).ok()?;
+        let place = self.place(*address).ok()?;
         Some(self.destinations.remove(place).1)
     }
 
     /// A destination.
     #[must_use]
     pub fn get(&self, address: &SocketAddr) -> Option<&Destination> {
-        let place = self.place(&plain(*address)).ok()?;
+        let place = self.place(*address).ok()?;
         Some(&self.destinations[place].1)
     }
 
     /// The destinations, by address.
-    pub fn destinations(&self) -> impl ExactSizeIterator<Item = (&SocketAddr, &Destination)> {
-        self.destinations.iter().map(|(address, destination)| (address, destination))
+    pub fn destinations(&self) -> impl ExactSizeIterator<Item = (SocketAddr, &Destination)> {
+        self.destinations.iter().map(|(address, destination)| ((*address).into(), destination))
     }
 
-    fn place(&self, address: &SocketAddr) -> Result<usize, usize> {
+    fn place(&self, address: SocketAddr) -> Result<usize, usize> {
+        let address = &Endpoint::from(address);
         // Sorted input is appended.
         if self.destinations.last().is_none_or(|(last, _)| last < address) {
             return Err(self.destinations.len());

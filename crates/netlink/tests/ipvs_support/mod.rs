@@ -234,12 +234,12 @@ fn reached(fresh: &Table, before: &Table, held: &HeldServices, desired: &Table) 
         assert_eq!(entry.service, wanted.service, "{key}");
         let (_, stay) = held.services().find(|(ours, _)| *ours == key).expect("it is ours");
         for (address, destination) in wanted.destinations() {
-            assert_eq!(entry.get(address), Some(destination), "{key} {address}");
+            assert_eq!(entry.get(&address), Some(destination), "{key} {address}");
         }
         for (address, destination) in entry.destinations() {
-            if wanted.get(address).is_none() {
-                assert!(stay.contains(address), "{key}: {address} is not wanted");
-                assert_eq!(before.destination(key, address), Some(destination), "{key} {address}");
+            if wanted.get(&address).is_none() {
+                assert!(stay.contains(&address), "{key}: {address} is not wanted");
+                assert_eq!(before.destination(key, &address), Some(destination), "{key} {address}");
             }
         }
     }

@@ -23,7 +23,7 @@ use super::Supervisor;
 use super::kind::Kind;
 use crate::difference::Difference;
 use crate::plan;
-use crate::reading::{self, Read, Text, files};
+use crate::reading::{self, PackedText, Read, Text, files};
 
 /// Texts up to this length in bytes are always compared.
 const COMPARED: usize = 1 << 20;
@@ -44,7 +44,7 @@ pub(super) struct Orders {
     /// They wait for the end of this reload.
     served: Vec<Requester>,
     /// The text of the current configuration.
-    running: Text,
+    running: PackedText,
     difference: Difference,
     /// The finding for which this reload is refused, with its configuration values.
     pub(super) error: Option<String>,
@@ -58,17 +58,17 @@ pub(super) struct Orders {
 
 impl Orders {
     pub(super) fn new(read: &Read) -> Self {
-        Self { running: Text::of(read), ..Self::default() }
+        Self { running: PackedText::of(read), ..Self::default() }
     }
 
     /// The text of the current configuration.
-    pub(super) fn running(&self) -> &Text {
-        &self.running
+    pub(super) fn running(&self) -> Text {
+        self.running.unpack()
     }
 
     /// Whether these files have the text of the current configuration.
     pub(super) fn has_text_of(&self, sources: &SourceMap) -> bool {
-        self.running.files == files(sources)
+        self.running().files == files(sources)
     }
 
     /// A reload starts: who asked for it waits for the end.
@@ -82,14 +82,13 @@ impl Orders {
 
     /// A new text was read. A very long one is compared only if somebody waits.
     pub(super) fn compare(&mut self, sources: &SourceMap) {
-        let length: usize = self.running.files.iter().map(|file| file.text.len()).sum();
-        if !self.served.is_empty() || length <= COMPARED {
+        if !self.served.is_empty() || self.running.length <= COMPARED {
             self.difference = self.difference_to(sources);
         }
     }
 
     fn difference_to(&self, sources: &SourceMap) -> Difference {
-        Difference::new::<Keepalived>(&self.running.files, &files(sources))
+        Difference::new::<Keepalived>(&self.running().files, &files(sources))
     }
 
     /// The first changed lines, for the journal.
@@ -99,7 +98,7 @@ impl Orders {
 
     /// Sets the text of the current configuration.
     pub(super) fn runs(&mut self, read: &Read) {
-        self.running = Text::of(read);
+        self.running = PackedText::of(read);
         self.is_accepted = true;
     }
 
@@ -175,7 +174,7 @@ impl Supervisor {
             }
             SupervisorRequest::Daemon => self.answer(asker, &self.state()),
             SupervisorRequest::Configuration => {
-                let mut files = self.orders.running.files.clone();
+                let mut files = self.orders.running().files;
                 files.iter_mut().for_each(|it| it.text = whole::<Keepalived>(&it.text));
                 let (generation, text) = (self.generation, text(&files));
                 let (config_id, proxies) = (self.options.config_id.clone(), Vec::new());
@@ -302,7 +301,7 @@ impl Supervisor {
             return Err(reason);
         }
         if !verdict.difference.is_empty()
-            && let Some(running) = reading::read_again(self.orders.running.clone(), &self.options)
+            && let Some(running) = reading::read_again(self.orders.running(), &self.options)
         {
             verdict.settings = plan::settings(&running.model, &read.model);
         }

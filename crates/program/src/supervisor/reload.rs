@@ -400,7 +400,8 @@ impl Supervisor {
         let stamp = SystemTime::now()
             .duration_since(SystemTime::UNIX_EPOCH)
             .map_or(0, |since| since.as_secs());
-        let Some((main, included)) = self.orders.running().files.split_first() else { return };
+        let files = self.orders.running().files;
+        let Some((main, included)) = files.split_first() else { return };
         // If it cannot be made, writing into it says why.
         let _ = sys::fsafe::make_directory(directory, 0o700);
         let write = |ending: &str, text: &[u8]| {

@@ -281,7 +281,7 @@ impl Supervisor {
         log::info!("Upgrading to {}", program.display());
         self.interrupt();
         let configuration =
-            upgrade::seal("standfast-configuration", Format::Handover, self.orders.running());
+            upgrade::seal("standfast-configuration", Format::Handover, &self.orders.running());
         let configuration = match configuration {
             Ok(file) => file,
             Err(error) => return error.to_string(),
@@ -373,6 +373,9 @@ mod tests {
         assert_eq!(text.files[0].text, fixture("configuration/keepalived.conf"));
         let read = reading::read_again(text, &Options::default()).unwrap();
         assert_eq!((read.refusal(), read.model.vrrp[0].name.text.as_str()), (None, "WEB"));
-        assert_eq!(json!(Text::of(&read)), serde_json::from_str::<Value>(&configuration).unwrap());
+        assert_eq!(
+            json!(reading::PackedText::of(&read).unpack()),
+            serde_json::from_str::<Value>(&configuration).unwrap()
+        );
     }
 }
