@@ -38,7 +38,7 @@ type Result<T> = std::result::Result<T, Error>;
 #[derive(Parser)]
 #[command(name = "standfast-bench proxy")]
 struct Options {
-    /// Groups or workloads; `tls*` selects all that start with `tls` [default: all]
+    /// Groups or workloads; `tls*` selects all that start with `tls`. Without names, everything runs
     names: Vec<String>,
     /// List the groups and workloads
     #[arg(long)]

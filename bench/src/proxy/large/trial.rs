@@ -150,7 +150,7 @@ fn probe(mut client: Client, is_done: &AtomicBool) -> Result<Duration> {
     Ok(longest)
 }
 
-/// A rule whose condition [`matches`] can observe.
+/// A rule whose condition [`matches()`] can observe.
 pub(super) fn rule(condition: &str) -> String {
     format!("http-request return content-type text/plain string {MATCH} if {{ {condition} }}")
 }
