@@ -1,18 +1,60 @@
 //! Makes the sockets of a frontend refuse connections, and accept them again.
 
+use std::collections::HashMap;
 use std::net::Shutdown;
-use std::sync::Mutex;
+use std::os::fd::OwnedFd;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 
 use haproxy_cfg::model::bind::{Bind, Endpoint};
 use proxy_core::state::{Generation, ProxyState};
 use proxy_io::lock::lock;
-use proxy_transport::listen::Listeners;
 use socket2::{Protocol, SockRef};
 
 /// Held while sockets start or stop listening. A thread applies a new configuration asynchronously, and must not undo a
 /// command that arrives in the meantime.
 pub(crate) static SWITCHING: Mutex<()> = Mutex::new(());
+
+/// The listening sockets by the name of their frontend. An extension of the process.
+#[derive(Debug, Default)]
+struct FrontendSockets(Mutex<HashMap<Arc<str>, Vec<FrontendSocket>>>);
+
+/// A listening socket of a frontend.
+#[derive(Clone, Debug)]
+pub(crate) struct FrontendSocket {
+    socket: Arc<OwnedFd>,
+    is_ip: bool,
+    /// The length of its accept queue.
+    queue: i32,
+}
+
+/// Records which sockets the frontends have from now on, each with its address and its `bind` line.
+pub(crate) fn set_sockets<'a>(
+    generation: &Generation,
+    sockets: impl Iterator<Item = (&'a ProxyState, &'a Arc<OwnedFd>, &'a Endpoint, &'a Bind)>,
+) {
+    let mut all: HashMap<_, Vec<_>> = HashMap::new();
+    for (front, socket, endpoint, bind) in sockets {
+        all.entry(Arc::clone(&front.config.name)).or_default().push(FrontendSocket {
+            socket: Arc::clone(socket),
+            is_ip: matches!(endpoint, Endpoint::Ip(_)),
+            queue: queue(bind, front, generation),
+        });
+    }
+    *lock(&generation.process.extension::<FrontendSockets>().0) = all;
+}
+
+/// The sockets of a proxy. A backend has none, even if a frontend has its name.
+pub(crate) fn sockets_of(front: &ProxyState, generation: &Generation) -> Vec<FrontendSocket> {
+    let all = lock(&generation.process.extension::<FrontendSockets>().0);
+    let own = all.get(&front.config.name).filter(|_| front.config.kind.is_frontend());
+    own.cloned().unwrap_or_default()
+}
+
+fn queue(bind: &Bind, front: &ProxyState, generation: &Generation) -> i32 {
+    let backlog = proxy_transport::listen::backlog(bind, &front.config, &generation.config);
+    proxy_transport::listen::queue(bind, backlog)
+}
 
 pub(crate) fn listen(
     socket: &SockRef<'_>,
@@ -20,9 +62,12 @@ pub(crate) fn listen(
     front: &ProxyState,
     generation: &Generation,
 ) {
-    let backlog = proxy_transport::listen::backlog(bind, &front.config, &generation.config);
+    start_listening(socket, queue(bind, front, generation));
+}
+
+fn start_listening(socket: &SockRef<'_>, queue: i32) {
     // If this fails, the next `accept` reports it.
-    let _ = sys::accept::listen_again(socket, proxy_transport::listen::queue(bind, backlog));
+    let _ = sys::accept::listen_again(socket, queue);
 }
 
 /// Stops listening. The caller holds [`SWITCHING`]. A socket that is shut down while not listening keeps that flag and
@@ -36,12 +81,7 @@ pub(crate) fn stop_listening(socket: &SockRef<'_>) {
 
 /// Makes the kernel refuse connections to a frontend, or accept them again. Returns `false` if the frontend was already
 /// in that state.
-pub(crate) fn pause(
-    front: &ProxyState,
-    generation: &Generation,
-    listeners: &Listeners,
-    pause: bool,
-) -> bool {
+pub(crate) fn pause(front: &ProxyState, generation: &Generation, pause: bool) -> bool {
     let _guard = lock(&SWITCHING);
     if front.paused.load(Ordering::Relaxed) == pause {
         return false;
@@ -50,13 +90,12 @@ pub(crate) fn pause(
     if pause {
         front.paused.store(true, Ordering::Relaxed);
     }
-    for (listener, bind) in listeners.of(&front.config, &generation.config) {
+    // Other processes share these sockets, so closing them is not enough. A Unix socket could never listen again.
+    for listener in sockets_of(front, generation).iter().filter(|it| it.is_ip) {
         let socket = SockRef::from(&*listener.socket);
-        match listener.endpoint {
-            // Other processes share this socket, so closing it is not enough. A Unix socket could never listen again.
-            Endpoint::Ip(_) if pause => stop_listening(&socket),
-            Endpoint::Ip(_) => listen(&socket, bind, front, generation),
-            _ => {}
+        match pause {
+            true => stop_listening(&socket),
+            false => start_listening(&socket, listener.queue),
         }
     }
     front.paused.store(pause, Ordering::Relaxed);
@@ -66,10 +105,10 @@ pub(crate) fn pause(
 /// Stops listening for a frontend that was shut down, until the next reload. This also covers processes that share its
 /// sockets (the master) and threads that have yet to apply an earlier configuration. All arguments date from before the
 /// shutdown.
-pub(crate) fn shut_down(front: &ProxyState, generation: &Generation, listeners: &Listeners) {
+pub(crate) fn shut_down(front: &ProxyState, sockets: &[FrontendSocket]) {
     let _guard = lock(&SWITCHING);
     front.paused.store(true, Ordering::Relaxed);
-    for (listener, _) in listeners.of(&front.config, &generation.config) {
+    for listener in sockets {
         let socket = SockRef::from(&*listener.socket);
         // Sockets of other protocols could never listen again.
         if socket.protocol().is_ok_and(|it| it == Some(Protocol::TCP)) {

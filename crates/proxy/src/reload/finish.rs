@@ -6,17 +6,16 @@ use balance::health::{Cause, Change};
 use balance::select::Usable;
 use proxy_core::state::{Generation, ServerState};
 use proxy_io::lock::lock;
-use proxy_transport::listen::Listeners;
 
 use crate::pause;
 
 /// Resets what generations have to share, such as the state of listening sockets, and journals the servers that the
 /// reload has brought back.
-pub(crate) fn finish(generation: &Generation, before: &Generation, listeners: &Listeners) {
+pub(crate) fn finish(generation: &Generation, before: &Generation) {
     let process = &generation.process;
     process.maxconn.store(process.hard_maxconn.load(Ordering::Relaxed), Ordering::Relaxed);
     for proxy in &generation.proxies {
-        if pause::pause(proxy, generation, listeners, false) {
+        if pause::pause(proxy, generation, false) {
             generation.log_pause(proxy, false);
             process.events.report_pause(proxy, false);
         }

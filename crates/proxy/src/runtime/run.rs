@@ -127,7 +127,9 @@ impl Proxy {
         let generation =
             Arc::new(Generation::new(Arc::clone(&config), Arc::clone(&process), None, 1));
         restore::restore(&generation, options.states.as_deref());
-        let bound_sockets = pending.into_iter().filter_map(|it| it.attach(&generation)).collect();
+        let bound_sockets: Vec<_> =
+            pending.into_iter().filter_map(|it| it.attach(&generation)).collect();
+        index_sockets(&generation, &bound_sockets);
         process.logger.configure(&config);
         generation.configure_process();
         process.logger.use_backends(&generation, None);
@@ -250,6 +252,7 @@ impl Proxy {
         let generation = shared.generation();
         // Each worker must be the last owner of its sockets.
         *lock(&shared.listeners) = Listeners::default();
+        index_sockets(&generation, &[]);
         shared.listen(&generation, Vec::new());
         drop(guard);
         if let Some(peers) = &*lock(&shared.peers) {
@@ -337,10 +340,9 @@ impl Proxy {
 
     /// Pauses or resumes all listeners, so that another process can try to bind their addresses.
     pub fn pause(&self, pause: bool) {
-        let listeners = lock(&self.0.listeners).clone();
         let generation = self.generation();
         for front in &generation.proxies {
-            pause::pause(front, &generation, &listeners, pause);
+            pause::pause(front, &generation, pause);
         }
         self.0.process.extension::<Watchers>().notify();
     }
@@ -439,16 +441,18 @@ impl Shared {
             before.config.global.scripts.as_ref().is_none_or(|old| !Arc::ptr_eq(old, scripts))
         };
         let has_scripts = generation.config.global.scripts.as_ref().is_some_and(other);
-        let bound_sockets = pending.into_iter().filter_map(|it| it.attach(&generation)).collect();
+        let bound_sockets: Vec<_> =
+            pending.into_iter().filter_map(|it| it.attach(&generation)).collect();
         // A command must not reset what other commands have set.
         if cause != Cause::Command {
             generation.configure_process();
         }
         self.process.logger.configure(&generation.config);
+        index_sockets(&generation, &bound_sockets);
         *self.generation.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&generation);
         self.process.activity.carry_over(&before, &generation);
         if cause == Cause::Reload {
-            crate::reload::finish::finish(&generation, &before, &listeners);
+            crate::reload::finish::finish(&generation, &before);
         }
         *lock(&self.listeners) = listeners;
         // Commands already use the new generation, but requests do not yet.
@@ -596,6 +600,14 @@ impl Shared {
             }
         }
     }
+}
+
+/// Lets commands find the sockets of a frontend.
+fn index_sockets(generation: &Generation, sockets: &[BoundSocket]) {
+    let all = sockets
+        .iter()
+        .map(|it| (&*it.front, &it.socket, &it.listening.endpoint, &it.bind_state.bind));
+    pause::set_sockets(generation, all);
 }
 
 /// The proxy as the runtime API sees it.

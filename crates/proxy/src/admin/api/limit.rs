@@ -52,13 +52,12 @@ fn frontend(call: &Call<'_>) -> Result<Arc<ProxyState>, String> {
 
 /// `disable frontend` and `enable frontend`
 pub(super) fn pause(call: &Call<'_>, paused: bool) -> CommandResult {
-    let listeners = call.proxy.listeners();
     match frontend(call) {
         Ok(frontend) if frontend.config.binds.is_empty() => {
             let action = if paused { "disable" } else { "enable" };
             Err(format!("Frontend was previously shut down, cannot {action}.\n"))
         }
-        Ok(frontend) if !pause::pause(&frontend, &call.generation, &listeners, paused) => {
+        Ok(frontend) if !pause::pause(&frontend, &call.generation, paused) => {
             let state = if paused { "disabled" } else { "enabled" };
             Ok(format!("All sockets are already {state}.\n"))
         }
@@ -79,7 +78,8 @@ pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> CommandResult {
             Err("Frontend was already shut down.\n".to_owned())
         }
         Ok(frontend) => {
-            let (name, listeners) = (&frontend.config.name, call.proxy.listeners());
+            let (name, sockets) =
+                (&frontend.config.name, pause::sockets_of(&frontend, &call.generation));
             let closed = call.proxy.modify_config(&mut |config| {
                 let all = config.proxies.iter_mut();
                 for proxy in all.filter(|it| it.kind.is_frontend() && it.name == *name) {
@@ -89,7 +89,7 @@ pub(super) fn shutdown_frontend(call: &mut Call<'_>) -> CommandResult {
                 }
             });
             closed.map_err(|error| error + "\n")?;
-            pause::shut_down(&frontend, &call.generation, &listeners);
+            pause::shut_down(&frontend, &sockets);
             call.generation.process.events.report_shutdown(&frontend);
             Ok(String::new())
         }
