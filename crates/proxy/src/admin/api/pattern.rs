@@ -160,18 +160,19 @@ fn show(call: &Call<'_>, map: bool) -> CommandResult {
         return Ok(out);
     }
     let named = find(call, map)?;
-    let mut line = |entry: &Entry| {
-        let Entry { id, key, .. } = entry;
+    let mut line = |id: u64, entry: &Entry| {
+        let key = &entry.key;
         let _ = match entry.value() {
             Some(value) => writeln!(out, "{id:#x} {key} {value}"),
             None => writeln!(out, "{id:#x} {key}"),
         };
     };
     match named.version {
-        None => named.list.entries().for_each(|entry| line(&entry)),
+        None => named.list.entries().for_each(|entry| line(entry.id, &entry)),
         Some(version) => named.drafts.with(&named.list, |it| {
             let draft = it.drafts.iter().filter(|(number, _)| *number == version);
-            draft.flat_map(|(_, entries)| entries).for_each(|entry| line(entry));
+            let entries = draft.flat_map(|(_, entries)| entries);
+            (1..).zip(entries).for_each(|(id, entry)| line(id, entry));
         }),
     }
     Ok(out)
