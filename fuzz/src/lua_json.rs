@@ -41,7 +41,7 @@ pub fn run(data: &[u8]) {
     let has_pair = data.windows(3).any(|it| it.eq_ignore_ascii_case(br"\ud"));
     for name in ["cjson", "json.decode"] {
         let mut run = SCRIPTS.with(|it| it.begin(Kind::Converter, name, 0)).unwrap();
-        let args = vec!["converter".into(), name.into(), data.into()];
+        let args = vec![data.into()];
         match (run.go(&mut Installed, &mut None, args), &wanted) {
             (Step::Done(values), Some(wanted)) if name == "cjson" || !has_pair => {
                 assert!(is_same(&values[0], wanted, 8), "{name}: {values:?} for {wanted}");

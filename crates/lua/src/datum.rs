@@ -1,6 +1,7 @@
 //! Values passed between a script and the proxy.
 
 use std::any::Any;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// A value.
@@ -21,6 +22,37 @@ pub enum Datum {
     Table(Vec<(Datum, Datum)>),
     /// Something of the proxy's that a script can only keep and give back.
     Handle(Handle),
+    /// Becomes a table in the script. Scripts do not return it.
+    Headers(Box<Headers>),
+}
+
+/// The headers of a message. A script gets a table by name, in which each header's values are indexed from 0.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Headers {
+    /// Names and values, without separators.
+    text: Vec<u8>,
+    /// For each header, the lengths of its name and its value.
+    lengths: Vec<(usize, usize)>,
+}
+
+impl Headers {
+    /// Copies names and values.
+    pub fn new<'a>(all: impl Iterator<Item = (&'a [u8], &'a [u8])>) -> Self {
+        let mut headers = Self { text: Vec::with_capacity(512), lengths: Vec::with_capacity(16) };
+        for (name, value) in all {
+            headers.text.extend_from_slice(name);
+            headers.text.extend_from_slice(value);
+            headers.lengths.push((name.len(), value.len()));
+        }
+        headers
+    }
+
+    /// Names and values, in the order of the message.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.lengths.iter().scan(&self.text[..], |rest, &(name, value)| {
+            Some((rest.split_off(..name)?, rest.split_off(..value)?))
+        })
+    }
 }
 
 /// A share in something. That of a script ends when its garbage is collected.
@@ -41,11 +73,24 @@ impl Datum {
 
     /// As text; numbers as they are written. `None`: it has none.
     pub fn text(&self) -> Option<Vec<u8>> {
+        self.as_text().map(Cow::into_owned)
+    }
+
+    /// As [`Self::text`], without a copy.
+    pub fn into_text(self) -> Option<Vec<u8>> {
         match self {
-            Self::Text(text) => Some(text.clone()),
-            Self::Int(number) => Some(number.to_string().into_bytes()),
-            Self::Number(number) => Some(number.to_string().into_bytes()),
-            Self::Nil | Self::Bool(_) | Self::Table(_) | Self::Handle(_) => None,
+            Self::Text(text) => Some(text),
+            other => other.text(),
+        }
+    }
+
+    /// As [`Self::text`], borrowed.
+    pub fn as_text(&self) -> Option<Cow<'_, [u8]>> {
+        match self {
+            Self::Text(text) => Some(Cow::Borrowed(text)),
+            Self::Int(number) => Some(number.to_string().into_bytes().into()),
+            Self::Number(number) => Some(number.to_string().into_bytes().into()),
+            Self::Nil | Self::Bool(_) | Self::Table(_) | Self::Handle(_) | Self::Headers(_) => None,
         }
     }
 
@@ -59,7 +104,7 @@ impl Datum {
                 // So Lua writes a number that came from JSON or from a division.
                 text.strip_suffix(".0").unwrap_or(text).parse().ok()
             }
-            Self::Nil | Self::Bool(_) | Self::Table(_) | Self::Handle(_) => None,
+            Self::Nil | Self::Bool(_) | Self::Table(_) | Self::Handle(_) | Self::Headers(_) => None,
         }
     }
 
@@ -128,14 +173,34 @@ impl<T: Into<Datum>> From<Option<T>> for Datum {
 
 #[cfg(feature = "engine")]
 mod engine {
-    use mlua::{FromLua, IntoLua, Lua, Result, Value};
+    use mlua::{Either, FromLua, IntoLua, Lua, Result, Table, Value, Variadic};
 
-    use super::{Datum, Handle};
+    use super::{Datum, Handle, Headers};
 
     /// Tables in tables, at most: a table may contain itself.
     const DEEPEST: u32 = 8;
 
     impl Datum {
+        pub(crate) fn from_value(value: Value) -> Self {
+            Self::of(value, DEEPEST)
+        }
+
+        /// The arguments or results of a Lua function.
+        pub(crate) fn arguments(all: Vec<Self>) -> Variadic<Either<String, Self>> {
+            all.into_iter().map(Self::pushable).collect()
+        }
+
+        /// `mlua` pushes a `String` directly, but first creates a counted reference for any other text.
+        fn pushable(self) -> Either<String, Self> {
+            match self {
+                Self::Text(text) => match String::from_utf8(text) {
+                    Ok(text) => Either::Left(text),
+                    Err(binary) => Either::Right(Self::Text(binary.into_bytes())),
+                },
+                other => Either::Right(other),
+            }
+        }
+
         fn of(value: Value, left: u32) -> Self {
             match value {
                 Value::Boolean(yes) => Self::Bool(yes),
@@ -157,9 +222,29 @@ mod engine {
         }
     }
 
+    /// As [`Datum::pushable`], for borrowed text.
+    fn pushable(text: &[u8]) -> Either<&str, Datum> {
+        str::from_utf8(text).map_or_else(|_| Either::Right(text.into()), Either::Left)
+    }
+
+    impl Headers {
+        fn to_table(&self, lua: &Lua) -> Result<Table> {
+            let mut sorted: Vec<_> = Vec::with_capacity(self.lengths.len());
+            sorted.extend(self.iter());
+            // The sort only groups equal names. It is stable, so their values keep their order.
+            sorted.sort_by_key(|(name, _)| (name.len(), *name));
+            let table = lua.create_table_with_capacity(0, sorted.len())?;
+            for same in sorted.chunk_by(|one, other| one.0 == other.0) {
+                let values = same.iter().map(|(_, value)| pushable(value)).enumerate();
+                table.raw_set(pushable(same[0].0), lua.create_table_from(values)?)?;
+            }
+            Ok(table)
+        }
+    }
+
     impl FromLua for Datum {
         fn from_lua(value: Value, _: &Lua) -> Result<Self> {
-            Ok(Self::of(value, DEEPEST))
+            Ok(Self::from_value(value))
         }
     }
 
@@ -171,7 +256,12 @@ mod engine {
                 Self::Int(number) => Value::Integer(number),
                 Self::Number(number) => Value::Number(number),
                 Self::Text(text) => Value::String(lua.create_string(text)?),
-                Self::Table(all) => Value::Table(lua.create_table_from(all)?),
+                Self::Table(all) => {
+                    let all =
+                        all.into_iter().map(|(key, value)| (key.pushable(), value.pushable()));
+                    Value::Table(lua.create_table_from(all)?)
+                }
+                Self::Headers(headers) => Value::Table(headers.to_table(lua)?),
                 Self::Handle(handle) => Value::UserData(lua.create_any_userdata(handle)?),
             })
         }

@@ -1,6 +1,5 @@
 //! Interpreter states, their loaded scripts, and running functions.
 
-use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -8,14 +7,18 @@ use std::time::Instant;
 
 use mlua::{
     ChunkMode, IntoLuaMulti as _, Lua, LuaOptions, MultiValue, StdLib, Table, Thread, Value,
-    Variadic,
 };
+use rustc_hash::FxHashMap;
 
 use crate::pattern::{self, Length, Search};
-use crate::{Datum, Filter, Function, Host, Kind, Settings, Step, helper};
+use crate::{Datum, Filter, Function, Host, Kind, Settings};
 
+mod bridge;
+mod run;
 mod turn;
 mod watch;
+use bridge::Frame;
+pub use run::Run;
 pub use turn::Driven;
 use turn::Turn;
 use watch::Watch;
@@ -24,7 +27,7 @@ use watch::Watch;
 const CLASS: &str = "(HAProxy ";
 /// The globals that each chunk of [`CLASSES`] keeps as locals: scripts use such names for variables of their own.
 const STANDARD: &str = "assert, collectgarbage, coroutine, error, getmetatable, io, ipairs, math, next, \
-    package, pairs, select, setmetatable, string, table, tonumber, tostring, type";
+    package, pairs, rawset, select, setmetatable, string, table, tonumber, tostring, type";
 /// The classes that scripts see, in this order.
 const CLASSES: &[(&str, &str)] = &[
     ("base", include_str!("script/base.lua")),
@@ -39,27 +42,6 @@ const CLASSES: &[(&str, &str)] = &[
     ("proxy", include_str!("script/proxy.lua")),
     ("filter", include_str!("script/filter.lua")),
 ];
-
-thread_local! {
-    /// This thread runs a script: what that looks at must not run another one.
-    static RUNS: Cell<bool> = const { Cell::new(false) };
-}
-
-/// As long as it lives, this thread runs a script.
-struct Running;
-
-impl Running {
-    fn begin() -> Option<Self> {
-        // Not `then_some`: the one that it drops would clear the flag.
-        if RUNS.replace(true) { None } else { Some(Self) }
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        RUNS.set(false);
-    }
-}
 
 /// What a script's `__gc` asks while no script runs.
 struct NoHost;
@@ -84,6 +66,8 @@ pub struct Scripts {
     /// And the lines `filter` that it reads then.
     lines: Mutex<Vec<(String, Vec<String>)>>,
     functions: Vec<Function>,
+    /// For each [`Kind`], the indexes into `functions` by name.
+    by_name: [FxHashMap<Arc<str>, usize>; KINDS.len()],
     /// Each of them that runs has a share.
     calls: Arc<()>,
 }
@@ -95,7 +79,10 @@ struct State {
     lua: Lua,
     /// What the classes and we know of each other.
     inner: Table,
-    busy: Mutex<()>,
+    /// `inner.enter`, where the coroutines of registered functions start.
+    entry: mlua::Function,
+    /// Locked by the thread that is in the interpreter. It holds finished coroutines for reuse.
+    busy: Mutex<Vec<Thread>>,
     /// Values that nobody outside holds any more, until somebody is in the interpreter again.
     dropped: Dropped,
     watch: Arc<Watch>,
@@ -116,24 +103,24 @@ pub struct Kept {
     dropped: Dropped,
 }
 
-impl Drop for Kept {
-    fn drop(&mut self) {
-        lock(&self.dropped).push(std::mem::replace(&mut self.value, Value::Nil));
+impl Kept {
+    /// Whether the value is one of the interpreter that has this list.
+    fn belongs_to(&self, dropped: &Dropped) -> bool {
+        Arc::ptr_eq(&self.dropped, dropped)
+    }
+
+    /// The value, for a caller that is in its interpreter.
+    fn take(mut self) -> Value {
+        std::mem::take(&mut self.value)
     }
 }
 
-/// A function that runs.
-#[derive(Debug)]
-pub struct Run {
-    state: Arc<State>,
-    thread: Kept,
-    /// How long it may compute, and how long yet.
-    limit: Option<std::time::Duration>,
-    left: Option<std::time::Duration>,
-    /// How many coroutines of its own it is in.
-    nested: i32,
-    may_wait: bool,
-    _call: Option<Arc<()>>,
+impl Drop for Kept {
+    fn drop(&mut self) {
+        if !self.value.is_nil() {
+            lock(&self.dropped).push(std::mem::take(&mut self.value));
+        }
+    }
 }
 
 impl Scripts {
@@ -164,6 +151,9 @@ impl Scripts {
             let same = |it: &Function| it.kind == function.kind && it.name == function.name;
             self.functions.retain(|it| !same(it));
             self.functions.push(function);
+        }
+        for (index, function) in self.functions.iter().enumerate() {
+            self.by_name[function.kind as usize].insert(Arc::clone(&function.name), index);
         }
         if !shared {
             self.files.push((name.to_owned(), text.to_vec(), arguments.to_vec()));
@@ -223,9 +213,7 @@ impl Scripts {
     /// Begins a filter for a stream. The first [`Run::go`] gets its number, and whether it is HTTP; then each wait
     /// ends with the next thing that happens.
     pub fn filter(&self, filter: &Filter, thread: u32) -> Option<Run> {
-        let state = self.state(self.find(Kind::Filter, &filter.name)?.shared, thread)?;
-        let thread = state.coroutine("filter", &filter.name)?;
-        Some(state.run(thread, self.settings.session, false))
+        self.prepare(Kind::Filter, &filter.name, thread)
     }
 
     /// Whether one has opened a file or run a command by itself: with fewer rights it would not load in the same way.
@@ -243,7 +231,7 @@ impl Scripts {
 
     /// The function of this name.
     pub fn find(&self, kind: Kind, name: &str) -> Option<&Function> {
-        self.functions.iter().find(|it| it.kind == kind && *it.name == *name)
+        self.functions.get(*self.by_name[kind as usize].get(name)?)
     }
 
     /// Tasks that were registered and do not run yet.
@@ -253,38 +241,42 @@ impl Scripts {
             let functions: Vec<mlua::Function> = state.take("tasks").unwrap_or_default();
             runs.extend(functions.into_iter().filter_map(|function| {
                 let thread = state.lua.create_thread(function).ok()?;
-                Some(state.run(thread, self.settings.task, true))
+                Some(Run::task(state, thread, self.settings.task))
             }));
         }
         runs
     }
 
     /// Begins a function on a thread, counted from 0. Fetches and converters cannot wait. The first
-    /// [`Run::go`] gets its arguments: first the kind and the name.
+    /// [`Run::go`] gets its arguments.
     pub fn begin(&self, kind: Kind, name: &str, thread: u32) -> Option<Run> {
-        if RUNS.get() {
+        if bridge::is_running() {
             // What a script looks at asks for another one: that would wait for itself.
             return None;
         }
-        let state = self.state(self.find(kind, name)?.shared, thread)?;
-        let thread = state.coroutine("enter", name)?;
+        self.prepare(kind, name, thread)
+    }
+
+    fn prepare(&self, kind: Kind, name: &str, thread: u32) -> Option<Run> {
+        let function = self.find(kind, name)?;
+        let state = self.state(function.shared, thread)?;
         let (limit, may_wait) = match kind {
             Kind::Action => (self.settings.session, true),
             Kind::Fetch | Kind::Converter | Kind::Filter => (self.settings.session, false),
             Kind::Service | Kind::Command => (self.settings.service, true),
         };
-        let call = may_wait.then(|| self.expect_call());
-        Some(Run { _call: call, ..state.run(thread, limit, may_wait) })
+        let mut run = Run::function(state, (kind, Arc::clone(&function.name)), limit, may_wait);
+        run.call.guard = may_wait.then(|| self.expect_call());
+        Some(run)
     }
 
     /// Collects all garbage: the [`crate::Handle`]s that no script has any more are dropped.
     pub fn collect(&self) {
         for state in self.states() {
             // A script's `__gc` that fails has nobody to tell.
-            let _ = state.enter(&Turn::new(state), &mut NoHost, || {
+            let _ = state.enter(&Turn::new(state), &mut NoHost, &mut Frame::default(), || {
                 let until = self.settings.session.map(|limit| Instant::now() + limit);
                 state.watch.begin(until, false, 0);
-                state.inner.raw_set("own", Value::Nil)?;
                 state.lua.gc_collect()
             });
         }
@@ -318,78 +310,9 @@ impl Scripts {
     }
 }
 
-impl Run {
-    /// It is not stopped to give others their turn: nobody would go on with it.
-    pub fn hurry(&mut self) {
-        self.may_wait = false;
-    }
-
-    /// It may compute as long as at its beginning.
-    pub fn renew(&mut self) {
-        self.left = self.limit;
-    }
-
-    /// Runs until it is over, waits, or has computed long enough. `own`: what the script keeps with the
-    /// request.
-    pub fn go(&mut self, host: &mut dyn Host, own: &mut Option<Kept>, answers: Vec<Datum>) -> Step {
-        let state = Arc::clone(&self.state);
-        self.step(&Turn::new(&state), host, own, answers)
-    }
-
-    fn step(
-        &mut self,
-        turn: &Turn<'_>,
-        host: &mut dyn Host,
-        own: &mut Option<Kept>,
-        answers: Vec<Datum>,
-    ) -> Step {
-        let Self { state, thread, left, nested, may_wait, .. } = self;
-        let Value::Thread(thread) = &thread.value else { return Step::Done(Vec::new()) };
-        let result = state.enter(turn, host, || {
-            let began = Instant::now();
-            state.watch.begin(left.map(|left| began + left), *may_wait, *nested);
-            let same = |kept: &&Kept| Arc::ptr_eq(&kept.dropped, &state.dropped);
-            let before = own.as_ref().filter(same).map_or(Value::Nil, |kept| kept.value.clone());
-            state.inner.raw_set("own", before)?;
-            state.inner.raw_set("ending", Value::Nil)?;
-            state.inner.raw_set("was_slower", Value::Nil)?;
-            let answers = answers.into_iter().collect::<Variadic<_>>();
-            let results = thread.resume::<MultiValue>(answers);
-            *nested = state.watch.nested();
-            *left = left.map(|left| left.saturating_sub(began.elapsed()));
-            *own = match state.inner.raw_get("own")? {
-                // What another interpreter keeps is not this one's to forget.
-                Value::Nil => own.take().filter(|kept| !same(&kept)),
-                value => Some(Kept { value, dropped: Arc::clone(&state.dropped) }),
-            };
-            let (results, is_over) = match state.inner.raw_get::<Option<Vec<Value>>>("ending")? {
-                Some(ending) => (MultiValue::from_vec(ending), false),
-                None => (results?, thread.status() != mlua::ThreadStatus::Resumable),
-            };
-            let mut results = results.into_iter();
-            let datum = |value| state.lua.unpack(value).unwrap_or_default();
-            if is_over {
-                return Ok(Step::Done(results.map(datum).collect()));
-            }
-            let wait: Table = state.inner.raw_get("wait")?;
-            Ok(match (results.next(), results.next()) {
-                (Some(Value::Table(mark)), Some(what)) if mark == wait => {
-                    let what = datum(what).text().unwrap_or_default();
-                    Step::Wait(
-                        String::from_utf8_lossy(&what).into_owned(),
-                        results.map(datum).collect(),
-                    )
-                }
-                _ => Step::Yield,
-            })
-        });
-        result.unwrap_or_else(Step::Failed)
-    }
-}
-
 impl State {
     fn new(number: u32, settings: &Settings) -> Result<Arc<Self>, String> {
-        let watch = Arc::new(Watch::default());
+        let (watch, dropped) = (Arc::new(Watch::default()), Dropped::default());
         let make = || {
             let lua = Lua::new_with(StdLib::ALL_SAFE, LuaOptions::default())?;
             if settings.memory > 0 {
@@ -404,12 +327,13 @@ impl State {
             inner.raw_set("machine", std::env::consts::ARCH)?;
             inner.raw_set("only_in_c", crate::ONLY_IN_C)?;
             inner.raw_set("null", Value::NULL)?;
-            // Each run has another host. Who stopped just before a call must not call the one before.
-            let now = inner.clone();
-            let ask = move |_: &Lua, args: MultiValue| {
-                now.raw_get::<mlua::Function>("host")?.call::<MultiValue>(args)
-            };
-            inner.raw_set("ask", lua.create_function(ask)?)?;
+            bridge::install(&lua, &inner, &dropped)?;
+            let seen = Arc::clone(&watch);
+            let blame = lua.create_function(move |_, ()| {
+                seen.blame_json();
+                Ok(())
+            })?;
+            inner.raw_set("blame_json", blame)?;
             let seen = Arc::clone(&watch);
             inner.raw_set("expired", lua.create_function(move |_, ()| Ok(seen.is_expired()))?)?;
             let seen = Arc::clone(&watch);
@@ -451,21 +375,11 @@ impl State {
             if settings.closed.contains(&"package") {
                 lua.globals().raw_set("require", Value::Nil)?;
             }
-            Ok((lua, inner))
+            let entry = inner.raw_get("enter")?;
+            Ok((lua, inner, entry))
         };
-        let (lua, inner) = make().map_err(|error| describe(&error))?;
-        let (busy, dropped) = (Mutex::default(), Dropped::default());
-        Ok(Arc::new(Self { number, lua, inner, busy, dropped, watch }))
-    }
-
-    /// A coroutine for the script's function `name`, which begins at `entry` of our classes.
-    fn coroutine(&self, entry: &str, name: &str) -> Option<Thread> {
-        let _busy = lock(&self.busy);
-        // What earlier requests have left may take all of `tune.lua.maxmem`.
-        self.release_dropped();
-        let entry = self.inner.raw_set("own", Value::Nil).and_then(|()| self.inner.raw_get(entry));
-        let made = entry.and_then(|entry: mlua::Function| self.lua.create_thread(entry));
-        made.inspect_err(|error| log::error!("Lua function '{name}': {}.", describe(error))).ok()
+        let (lua, inner, entry) = make().map_err(|error| describe(&error))?;
+        Ok(Arc::new(Self { number, lua, inner, entry, busy: Mutex::default(), dropped, watch }))
     }
 
     /// Leaves to the collector what nobody outside holds. The caller has `busy`.
@@ -474,15 +388,8 @@ impl State {
         drop(forgotten);
     }
 
-    fn run(
-        self: &Arc<Self>,
-        thread: Thread,
-        limit: Option<std::time::Duration>,
-        wait: bool,
-    ) -> Run {
-        let thread = Kept { value: Value::Thread(thread), dropped: Arc::clone(&self.dropped) };
-        let state = Arc::clone(self);
-        Run { state, thread, limit, left: limit, nested: 0, may_wait: wait, _call: None }
+    fn keep(&self, thread: Thread) -> Kept {
+        Kept { value: Value::Thread(thread), dropped: Arc::clone(&self.dropped) }
     }
 
     /// Does something in the interpreter, where `host` answers.
@@ -490,41 +397,30 @@ impl State {
         &self,
         turn: &Turn<'_>,
         host: &mut dyn Host,
+        frame: &mut Frame,
         run: impl FnOnce() -> mlua::Result<R>,
     ) -> Result<R, String> {
-        let Some(_running) = Running::begin() else {
+        if bridge::is_running() {
             return Err("a script cannot run within another one".to_owned());
-        };
+        }
         turn.take();
+        // What earlier requests have left may take all of `tune.lua.maxmem`.
         self.release_dropped();
-        let host = RefCell::new(host);
-        let result = self.lua.scope(|scope| {
-            let call = scope.create_function(|_, (name, args): (String, Variadic<Datum>)| {
-                let mut host = host.borrow_mut();
-                let answer = helper::call(&name, &args);
-                Ok(match answer.unwrap_or_else(|| host.call(&name, args.into())) {
-                    Ok(answer) => {
-                        let answer = std::iter::once(Datum::Bool(true)).chain(answer);
-                        answer.collect::<Variadic<_>>()
-                    }
-                    Err(why) => [Datum::Bool(false), why.into()].into_iter().collect(),
-                })
-            })?;
-            self.inner.raw_set("host", call)?;
-            run()
-        });
-        result.map_err(|error| {
-            let what = match self.watch.is_expired() {
-                true if self.inner.raw_get("was_slower").unwrap_or(false) => format!(
-                    "runtime error: execution timeout in the built-in 'cjson' (the faster module {}){}",
-                    crate::ONLY_IN_C,
-                    trace(&error.to_string())
-                ),
-                true => format!("runtime error: execution timeout{}", trace(&error.to_string())),
-                false => describe(&error),
-            };
-            format!("[state-id {}] {what}", self.number)
-        })
+        bridge::serve(host, frame, run).map_err(|error| self.failure(&error))
+    }
+
+    /// The message for the error that has just ended a script.
+    fn failure(&self, error: &mlua::Error) -> String {
+        let what = match self.watch.is_expired() {
+            true if self.watch.is_json_to_blame() => format!(
+                "runtime error: execution timeout in the built-in 'cjson' (the faster module {}){}",
+                crate::ONLY_IN_C,
+                trace(&error.to_string())
+            ),
+            true => format!("runtime error: execution timeout{}", trace(&error.to_string())),
+            false => describe(error),
+        };
+        format!("[state-id {}] {what}", self.number)
     }
 
     fn load(
@@ -534,7 +430,7 @@ impl State {
         arguments: &[String],
         host: &mut dyn Host,
     ) -> Result<(), String> {
-        let refusal = self.enter(&Turn::new(self), host, || {
+        let refusal = self.enter(&Turn::new(self), host, &mut Frame::default(), || {
             self.watch.begin(None, false, 0);
             let arguments = arguments.iter().map(String::as_str);
             chunk(&self.lua, text, name).call::<()>(arguments.collect::<mlua::Variadic<_>>())?;
@@ -549,7 +445,7 @@ impl State {
     }
 
     fn configure(&self, name: &str, args: &[String], host: &mut dyn Host) -> Result<i64, String> {
-        self.enter(&Turn::new(self), host, || {
+        self.enter(&Turn::new(self), host, &mut Frame::default(), || {
             self.watch.begin(None, false, 0);
             self.inner.raw_get::<mlua::Function>("configure")?.call((name, args))
         })
@@ -557,7 +453,7 @@ impl State {
 
     fn initialize(&self, host: &mut dyn Host) -> Result<(), String> {
         for function in self.take("inits")? {
-            self.enter(&Turn::new(self), host, || {
+            self.enter(&Turn::new(self), host, &mut Frame::default(), || {
                 self.watch.begin(None, false, 0);
                 function.call::<()>(())
             })?;

@@ -30,7 +30,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use datum::{Datum, Handle};
+pub use datum::{Datum, Handle, Headers};
 pub use engine::{Driven, Kept, Run, Scripts};
 
 /// Whether the program was built with the interpreter.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Datum, Host, Kept, Kind, Run, Scripts, Settings, Step};
+use super::{Datum, Headers, Host, Kept, Kind, Run, Scripts, Settings, Step};
 
 /// Answers `echo`, and has a few modules.
 struct Echo;
@@ -20,6 +20,11 @@ impl Host for Echo {
                 let parts = ["servers", "listeners"].map(|it| (it.into(), Datum::list([])));
                 let proxy = [&parts[..], &[("name".into(), "web".into())]].concat();
                 Ok(vec![Datum::list([Datum::Table(proxy)]), Datum::Int(1)])
+            }
+            ("headers", _) => {
+                let all: [(&[u8], &[u8]); 4] =
+                    [(b"b", b"2"), (b"aa", b""), (b"c", b"\xff"), (b"b", b"1")];
+                Ok(vec![Datum::Headers(Box::new(Headers::new(all.into_iter())))])
             }
             ("is full", _) => Ok(vec![false.into()]),
             _ => Err(format!("no {name} here")),
@@ -48,7 +53,7 @@ fn run(scripts: &Scripts, name: &str) -> (Step, usize) {
     let name = &format!("http-req {name}");
     let mut run: Run = scripts.begin(Kind::Action, name, 0).unwrap();
     let mut own: Option<Kept> = None;
-    let mut answers = vec!["action".into(), name.as_str().into(), true.into()];
+    let mut answers = vec![true.into()];
     for steps in 0.. {
         answers = match run.go(&mut Echo, &mut own, answers) {
             Step::Wait(_, args) => args,
@@ -132,7 +137,7 @@ fn modules_come_from_the_host_and_each_thread_has_its_own_globals() {
     scripts.initialize(2, &mut Echo).unwrap();
     let count = |thread| {
         let mut run = scripts.begin(Kind::Action, "http-req count", thread).unwrap();
-        run.go(&mut Echo, &mut None, vec!["action".into(), "http-req count".into(), true.into()])
+        run.go(&mut Echo, &mut None, vec![true.into()])
     };
     assert_eq!(count(0), Step::Done(vec!["found11".into()]));
     assert_eq!(count(0), Step::Done(vec!["found21".into()]));
@@ -200,10 +205,76 @@ fn what_a_script_keeps_comes_back() {
     let mut own = None;
     for expected in 1..4 {
         let mut run = scripts.begin(Kind::Action, "http-req keep", 0).unwrap();
-        let step =
-            run.go(&mut Echo, &mut own, vec!["action".into(), "http-req keep".into(), true.into()]);
+        let step = run.go(&mut Echo, &mut own, vec![true.into()]);
         assert_eq!(step, Step::Done(vec![Datum::Int(expected)]));
     }
+}
+
+#[test]
+fn a_request_sees_nothing_that_an_earlier_one_has_stored() {
+    let scripts = load(
+        "local by_coroutine = {}
+        core.register_action('store', { 'http-req' }, function(txn)
+            local seen = txn.mark or txn.http.mark or txn.req.mark or txn.res.mark or txn:get_priv()
+            txn.mark, txn.http.mark, txn.req.mark, txn.res.mark = 1, 2, 3, 4
+            txn:set_priv(5)
+            return seen, txn.http.mark + txn.req.mark + txn.res.mark
+        end)
+        core.register_action('keyed', { 'http-req' }, function()
+            local seen = by_coroutine[coroutine.running()]
+            by_coroutine[coroutine.running()] = true
+            core.msleep(1)
+            return seen
+        end)",
+    );
+    for _ in 0..3 {
+        assert_eq!(run(&scripts, "store").0, Step::Done(vec![Datum::Nil, Datum::Int(9)]));
+        assert_eq!(run(&scripts, "keyed").0, Step::Done(vec![Datum::Nil]));
+    }
+}
+
+#[test]
+fn a_call_allocates_only_its_transaction() {
+    let scripts = load(
+        "collectgarbage('stop')
+        core.register_action('used', { 'http-req' }, function(txn)
+            txn:Info('x')
+            return math.tointeger(collectgarbage('count') * 1024)
+        end)",
+    );
+    let used = || match run(&scripts, "used").0 {
+        Step::Done(values) => values[0].int().unwrap(),
+        step => panic!("{step:?}"),
+    };
+    let [_, before, after] = [used(), used(), used()];
+    assert!(after - before <= 64, "{} bytes", after - before);
+}
+
+#[test]
+fn pairs_lists_all_members_of_a_transaction() {
+    let scripts = load(
+        "core.register_action('list', { 'http-req' }, function(txn)
+            local names = {}
+            for name in pairs(txn) do names[#names + 1] = name end
+            table.sort(names)
+            return table.concat(names, ' ')
+        end)",
+    );
+    assert_eq!(run(&scripts, "list").0, Step::Done(vec!["c f http req res sc sf".into()]));
+}
+
+#[test]
+fn the_values_of_a_header_keep_their_order() {
+    let scripts = load(
+        "core.register_action('read', { 'http-req' }, function(txn)
+            local all = txn.http:req_get_headers()
+            return all.b[0] .. all.b[1] .. all.aa[0] .. all.c[0], all.b[2], all.c[1]
+        end)",
+    );
+    assert_eq!(
+        run(&scripts, "read").0,
+        Step::Done(vec![b"21\xff"[..].into(), Datum::Nil, Datum::Nil])
+    );
 }
 
 #[test]
@@ -293,7 +364,7 @@ fn nobody_sees_the_list_of_proxies_while_another_script_makes_it() {
         let mut scripts = Scripts::new(Settings { forced_yield: 1, ..Settings::default() });
         scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
         let mut first = scripts.begin(Kind::Action, "http-req finds", 0).unwrap();
-        let mut answers = vec!["action".into(), "http-req finds".into(), true.into()];
+        let mut answers = vec![true.into()];
         let mut step = || first.go(&mut Echo, &mut None, std::mem::take(&mut answers));
         if !(0..steps).all(|_| step() == Step::Yield) {
             return;

@@ -1,20 +1,23 @@
 //! Exclusive access to an interpreter. Scripts keep per-request data in global variables, and rely on HAProxy not
 //! running another request until they wait.
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::{Arc, MutexGuard};
+use std::sync::MutexGuard;
 
+use mlua::Thread;
+
+use super::run::Call;
 use super::{Kept, Run, State, lock};
 use crate::{Datum, Host, Step};
 
 /// The turn of one script, once it is taken.
 #[derive(Debug)]
 pub(super) struct Turn<'s> {
-    state: &'s State,
-    taken: RefCell<Option<MutexGuard<'s, ()>>>,
+    pub(super) state: &'s State,
+    taken: RefCell<Option<MutexGuard<'s, Vec<Thread>>>>,
 }
 
 impl<'s> Turn<'s> {
@@ -24,25 +27,32 @@ impl<'s> Turn<'s> {
 
     /// Waits for it, unless it goes on.
     pub(super) fn take(&self) {
-        self.taken.borrow_mut().get_or_insert_with(|| {
-            let taken = lock(&self.state.busy);
-            self.state.watch.begin_turn();
-            taken
-        });
+        drop(self.idle_coroutines());
+    }
+
+    /// Takes the turn, and returns the interpreter's finished coroutines.
+    pub(super) fn idle_coroutines(&self) -> RefMut<'_, Vec<Thread>> {
+        RefMut::map(self.taken.borrow_mut(), |taken| {
+            &mut **taken.get_or_insert_with(|| {
+                let taken = lock(&self.state.busy);
+                self.state.watch.begin_turn();
+                taken
+            })
+        })
     }
 }
 
 /// A function that stays in its interpreter over waits that are answered at once.
 #[derive(Debug)]
 pub struct Driven<'s> {
-    run: Run,
+    call: Call,
     turn: Rc<Turn<'s>>,
 }
 
 impl Driven<'_> {
     /// As [`Run::go`].
     pub fn go(&mut self, host: &mut dyn Host, own: &mut Option<Kept>, answers: Vec<Datum>) -> Step {
-        self.run.step(&self.turn, host, own, answers)
+        self.call.step(&self.turn, host, own, answers)
     }
 }
 
@@ -50,9 +60,9 @@ impl Run {
     /// Hands it to `driver`, which runs it and answers its waits. Other scripts get in only while the driver is
     /// pending, so the driver itself must run none.
     pub async fn drive<T>(self, driver: impl AsyncFnOnce(Driven<'_>) -> T) -> T {
-        let state = Arc::clone(&self.state);
+        let Self { state, call } = self;
         let turn = Rc::new(Turn::new(&state));
-        let mut driving = pin!(driver(Driven { run: self, turn: Rc::clone(&turn) }));
+        let mut driving = pin!(driver(Driven { call, turn: Rc::clone(&turn) }));
         poll_fn(|context| {
             let polled = driving.as_mut().poll(context);
             turn.taken.replace(None);

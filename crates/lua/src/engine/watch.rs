@@ -20,6 +20,8 @@ pub(super) struct Watch {
     /// Its time is over then.
     until: Mutex<Option<Instant>>,
     expired: AtomicBool,
+    /// Its time ran out in the built-in JSON code.
+    in_json: AtomicBool,
     /// It may stop for others.
     may_yield: AtomicBool,
     /// The looks at it in this turn, by their [`WEIGHT`]. The count of instructions goes on over a wait: the first
@@ -58,6 +60,7 @@ impl Watch {
     pub(super) fn begin(&self, until: Option<Instant>, may_yield: bool, nested: i32) {
         *self.until.lock().unwrap_or_else(PoisonError::into_inner) = until;
         self.expired.store(false, Ordering::Relaxed);
+        self.in_json.store(false, Ordering::Relaxed);
         self.may_yield.store(may_yield, Ordering::Relaxed);
         self.nested.store(nested, Ordering::Relaxed);
     }
@@ -80,6 +83,15 @@ impl Watch {
     /// Its time was over.
     pub(super) fn is_expired(&self) -> bool {
         self.expired.load(Ordering::Relaxed)
+    }
+
+    /// Records that the time ran out in the built-in JSON code.
+    pub(super) fn blame_json(&self) {
+        self.in_json.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_json_to_blame(&self) -> bool {
+        self.in_json.load(Ordering::Relaxed)
     }
 
     /// It enters a coroutine of its own, or leaves it.

@@ -1,12 +1,13 @@
 -- The classes `AppletHTTP` and `AppletTCP`: services that answer in a server's place, and commands.
 local inner = ...
-local await = inner.await
+local await, unpack, number_type = inner.await, table.unpack, math.type
 
-local HTTP, http = inner.class("AppletHTTP")
-local TCP, tcp = inner.class("AppletTCP")
+local HTTP, _, http_meta = inner.class("AppletHTTP")
+local TCP, tcp, tcp_meta = inner.class("AppletTCP")
+inner.common(HTTP, http_meta)
+inner.common(TCP, tcp_meta)
 
 for _, class in ipairs { HTTP, TCP } do
-    inner.common(class)
     function class:receive(size) return await("receive", size) end
     function class:getline() return await("line") end
 end
@@ -15,7 +16,9 @@ end
 -- error, or the answer would look whole without that part.
 local function text_of(value, at, name)
     local kind = type(value)
-    if kind == "string" or kind == "number" then return tostring(value) end
+    -- The proxy writes an integer as Lua does, and faster.
+    if kind == "string" or kind == "number" and number_type(value) == "integer" then return value end
+    if kind == "number" then return tostring(value) end
     error(("bad argument #%d to '%s' (string expected, got %s)"):format(at, name, kind), 3)
 end
 
@@ -29,7 +32,9 @@ function HTTP:set_status(status, reason)
 end
 
 function HTTP:add_header(name, value)
-    table.insert(self.response.headers, { text_of(name, 1, "add_header"), text_of(value, 2, "add_header") })
+    local response = self.response
+    local count = #response
+    response[count + 1], response[count + 2] = text_of(name, 1, "add_header"), text_of(value, 2, "add_header")
     return true
 end
 
@@ -37,7 +42,7 @@ function HTTP:start_response()
     local response = self.response
     if response.begun then error("the response has already started", 2) end
     response.begun = true
-    await("head", response.status, response.reason, response.headers)
+    await("head", response.status, response.reason, unpack(response))
 end
 
 function HTTP:send(text)
@@ -45,16 +50,14 @@ function HTTP:send(text)
     return await("send", text_of(text, 1, "send"))
 end
 
-function inner.begin.service(func, mode, about)
-    local applet = about or {}
-    for name, part in pairs(inner.parts) do applet[name] = part end
-    if mode == "tcp" then return func(tcp(applet)) end
-    applet.response = { status = 200, headers = {} }
-    return func(http(applet))
+-- A service in mode tcp gets no arguments.
+function inner.begin.service(func, method, version, path, qs, length, headers)
+    if not method then return func(tcp {}) end
+    -- The list part of `response` has the names and values of the headers. The `nil`s reserve room for four.
+    local response = { nil, nil, nil, nil, nil, nil, nil, nil, status = 200, reason = false, begun = false }
+    return func(setmetatable({
+        method = method, version = version, path = path, qs = qs, length = length, headers = headers, response = response,
+    }, http_meta))
 end
 
-function inner.begin.command(func, ...)
-    local applet = {}
-    for name, part in pairs(inner.parts) do applet[name] = part end
-    return func(tcp(applet), ...)
-end
+function inner.begin.command(func, ...) return func(tcp {}, ...) end

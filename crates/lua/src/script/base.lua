@@ -2,6 +2,7 @@
 local inner = ...
 local raw = {
     pcall = pcall, xpcall = xpcall, resume = coroutine.resume, yield = coroutine.yield, searchpath = package.searchpath,
+    running = coroutine.running,
 }
 
 inner.functions = { action = {}, fetch = {}, converter = {}, service = {}, command = {}, filter = {} }
@@ -10,28 +11,44 @@ inner.inits, inner.tasks = {}, {}
 -- How functions of each kind are called.
 inner.begin = {}
 -- What is yielded with it is for the proxy.
-inner.wait = {}
+local WAIT, yield, expired = inner.wait, raw.yield, inner.expired
 
-local function checked(ok, ...)
-    if ok then return ... end
+local function checked(status, ...)
+    if status ~= false then return ... end
     error((...), 2)
 end
 
+-- The proxy's functions by name, each created at its first use.
+local host = setmetatable({}, { __index = function(known, name)
+    known[name] = inner.bind(name)
+    return known[name]
+end })
+
 -- Asks the proxy, which answers at once.
 function inner.call(name, ...)
-    return checked(inner.ask(name, ...))
+    return checked(host[name](...))
+end
+
+-- A method that asks the proxy, with the arguments given here and then its own. It has one result at most.
+function inner.method(name, ...)
+    local ask = inner.bind(name, ...)
+    return function(_, ...)
+        local status, result = ask(...)
+        if status then return result end
+        if status == false then error(result, 2) end
+    end
 end
 
 -- Stops until the proxy has the answer.
-function inner.await(name, ...)
-    return raw.yield(inner.wait, name, ...)
+function inner.await(...)
+    return yield(WAIT, ...)
 end
 
 -- Ends the function that the proxy has called. What `string.gsub` or `table.sort` calls cannot stop: it leaves by an
 -- error, and the proxy finds here what it meant.
 function inner.finish(...)
     if coroutine.isyieldable() then return inner.await(...) end
-    inner.ending = { inner.wait, ... }
+    inner.set_ending(WAIT, ...)
     error("done", 0)
 end
 
@@ -40,16 +57,16 @@ function inner.enter(kind, name, ...)
     return inner.begin[kind](inner.functions[kind][name].func, ...)
 end
 
--- A class: its objects have its functions, and say what they are.
+-- A class: its objects have its functions, and say what they are. Returns the class, a constructor and the metatable.
 function inner.class(name)
     local class = {}
     local meta = { __index = class, __tostring = function() return "HAProxy class " .. name end }
-    return class, function(object) return setmetatable(object, meta) end
+    return class, function(object) return setmetatable(object, meta) end, meta
 end
 
 -- Whose time is over cannot go on by catching that.
 local function in_time(...)
-    if inner.expired() then error("execution timeout", 0) end
+    if expired() then error("execution timeout", 0) end
     return ...
 end
 
@@ -58,7 +75,7 @@ function xpcall(...) return in_time(raw.xpcall(...)) end
 
 -- Waits in a coroutine of the script's own are those of the script.
 local function relay(thread, ok, ...)
-    if ok and (...) == inner.wait then
+    if ok and (...) == WAIT then
         return relay(thread, raw.resume(thread, raw.yield(...)))
     end
     inner.nest(-1)
@@ -68,6 +85,15 @@ end
 function coroutine.resume(thread, ...)
     inner.nest(1)
     return relay(thread, raw.resume(thread, ...))
+end
+
+-- Whether the proxy does not run yet: files and init functions run in the main thread.
+function inner.is_starting() return (select(2, raw.running())) end
+
+-- A coroutine that a script has seen is not reused for another request.
+function coroutine.running()
+    inner.expose()
+    return raw.running()
 end
 
 local function unwrapped(ok, ...)

@@ -80,8 +80,7 @@ function core.set_nice() end
 
 -- As in HAProxy it does nothing before the proxy runs.
 function core.done(value)
-    local _, is_starting = coroutine.running()
-    if not is_starting then inner.finish("done", value) end
+    if not inner.is_starting() then inner.finish("done", value) end
 end
 
 function core.now()

@@ -44,7 +44,7 @@ function HTTPMessage:get_headers() return call("headers", self.channel.response)
 function HTTPMessage:get_stline() return call("start line", self.channel.response) end
 for _, change in ipairs { "add", "set", "del" } do
     HTTPMessage[change .. "_header"] = function(self, name, value)
-        return call("change header", self.channel.response, change, name, value)
+        return call(change .. " header", self.channel.response, name, value)
     end
 end
 function HTTPMessage:rep_header(name, regex, replace)
@@ -80,7 +80,7 @@ end
 
 -- The life of a filter. Each wait ends with the next thing that happens; the proxy gets what came of the last one:
 -- how the function ended, its value, which data are wanted, what goes on now, and what is left.
-function inner.filter(number, is_http)
+function inner.begin.filter(_, number, is_http)
     local class, txn = inner.lines[number], inner.txn(is_http)
     wanted = { [false] = false, [true] = false }
     local own = wanted

@@ -266,7 +266,7 @@ local function cjson(failed)
             inner.nest(-nesting)
             if inner.expired() then
                 -- The message names the cause: in C it might have been in time.
-                inner.was_slower = true
+                inner.blame_json()
                 error("execution timeout", 0)
             end
             if ok then return result end

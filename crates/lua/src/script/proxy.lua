@@ -108,8 +108,7 @@ end
 local postponed = 0
 
 local function order(...)
-    local _, is_starting = coroutine.running()
-    if not is_starting then return call("order", ...) end
+    if not inner.is_starting() then return call("order", ...) end
     -- Only what runs before the proxy does has no coroutine. Its orders are the first tasks.
     local words = table.pack(...)
     postponed = postponed + 1

@@ -1,6 +1,6 @@
 -- The class `TXN`, and what it consists of: fetches, converters, the messages.
 local inner = ...
-local call, await = inner.call, inner.await
+local call, await, method = inner.call, inner.await, inner.method
 
 -- A converter whose argument is 0 or 1 takes truth values too; as in HAProxy both are 0.
 -- Not so the others: `false` must not become a key or a name.
@@ -18,7 +18,7 @@ local function found(class, kind, as_text)
     meta.__index = setmetatable(known, { __index = function(_, name)
         local real = call("name of " .. kind, name)
         if not real then return nil end
-        local func = function(_, ...) return call(kind, as_text, real, ...) end
+        local func = method(kind, as_text, real)
         if real == "url_dec" then func = with_flag(func) end
         known[name] = func
         return func
@@ -26,7 +26,7 @@ local function found(class, kind, as_text)
     return setmetatable({}, meta)
 end
 
-inner.parts = {
+local parts = {
     f = found("Fetches", "fetch", false),
     sf = found("Fetches", "fetch", true),
     c = found("Converters", "converter", false),
@@ -35,14 +35,12 @@ inner.parts = {
 
 -- HTTP --------------------------------------------------------------------------------------------
 
-local HTTP, http = inner.class("HTTP")
+local HTTP, _, http_meta = inner.class("HTTP")
 
 for side, response in pairs { req = false, res = true } do
-    HTTP[side .. "_get_headers"] = function() return call("headers", response) end
+    HTTP[side .. "_get_headers"] = method("headers", response)
     for _, change in ipairs { "add", "set", "del" } do
-        HTTP[side .. "_" .. change .. "_header"] = function(_, name, value)
-            return call("change header", response, change, name, value)
-        end
+        HTTP[side .. "_" .. change .. "_header"] = method(change .. " header", response)
     end
     HTTP[side .. "_rep_header"] = function(_, name, regex, replace)
         return call("replace header", response, name, regex, replace, false)
@@ -52,8 +50,9 @@ for side, response in pairs { req = false, res = true } do
     end
 end
 for _, part in ipairs { "method", "path", "query", "uri" } do
+    local operation = "set " .. part
     HTTP["req_set_" .. part] = function(_, value)
-        call("set " .. part, value)
+        call(operation, value)
         return true
     end
 end
@@ -61,12 +60,18 @@ function HTTP:res_set_status(status, reason) return call("set status", status, r
 
 -- What connections and services have in common --------------------------------------------------------
 
-function inner.common(class)
-    function class:set_priv(value) inner.own = value end
-    function class:get_priv() return inner.own end
-    function class:set_var(name, value, known) return call("set variable", name, value, known) end
-    function class:unset_var(name) return call("unset variable", name) end
-    function class:get_var(name) return call("variable", name) end
+-- `pairs` also lists the members that an object inherits, or creates at their first use.
+local MEMBERS = { "f", "sf", "c", "sc", "http", "req", "res" }
+local function all_members(object)
+    for _, name in ipairs(MEMBERS) do rawset(object, name, object[name]) end
+    return next, object, nil
+end
+
+function inner.common(class, meta)
+    for name, part in pairs(parts) do class[name] = part end
+    meta.__pairs = all_members
+    class.set_priv, class.get_priv = inner.set_priv, inner.get_priv
+    class.set_var, class.unset_var, class.get_var = method("set variable"), method("unset variable"), method("variable")
 end
 
 -- Channel -----------------------------------------------------------------------------------------
@@ -200,8 +205,8 @@ end
 
 -- TXN ---------------------------------------------------------------------------------------------
 
-local TXN, txn = inner.class("TXN")
-inner.common(TXN)
+local TXN, _, txn_meta = inner.class("TXN")
+inner.common(TXN, txn_meta)
 
 function TXN:log(level, text) return call("log", level, text, true) end
 function TXN:deflog(text) return call("log", core.info, text, true) end
@@ -231,18 +236,30 @@ function TXN:done(fields)
     if type(fields) == "table" then inner.finish("reply", fields) else inner.finish("close") end
 end
 
-local function begin(is_http)
-    local parts = inner.parts
-    return txn {
-        f = parts.f, sf = parts.sf, c = parts.c, sc = parts.sc,
-        http = is_http and http {} or nil,
-        req = channel { response = false }, res = channel { response = true },
-    }
+-- The metatable of a transaction. It gets its own channels and `http` when a script first uses them.
+local function transaction(is_http)
+    local meta = { __tostring = txn_meta.__tostring, __pairs = txn_meta.__pairs }
+    function meta.__index(self, key)
+        local member = TXN[key]
+        if member then return member end
+        if key == "http" and is_http then
+            member = setmetatable({}, http_meta)
+        elseif key == "req" or key == "res" then
+            member = channel { response = key == "res" }
+        else
+            return nil
+        end
+        self[key] = member
+        return member
+    end
+    return meta
 end
 
-inner.txn = begin
-function inner.begin.action(func, is_http, ...) return func(begin(is_http), ...) end
-function inner.begin.fetch(func, is_http, ...) return func(begin(is_http), ...) end
+local transactions = { [false] = transaction(false), [true] = transaction(true) }
+
+function inner.txn(is_http) return setmetatable({}, transactions[is_http]) end
+function inner.begin.action(func, is_http, ...) return func(setmetatable({}, transactions[is_http]), ...) end
+inner.begin.fetch = inner.begin.action
 function inner.begin.converter(func, ...) return func(...) end
 
 -- What an action may return.
@@ -255,12 +272,12 @@ function act.wake_time(first, second) return call("wake time", second or first) 
 local map
 Map, map = inner.class("Map")
 local METHODS = { "int", "ip", "str", "beg", "sub", "dir", "dom", "end", "reg" }
-for number, method in ipairs(METHODS) do
-    Map["_" .. method], Map[method] = number, number
+for number, name in ipairs(METHODS) do
+    Map["_" .. name], Map[name] = number, number
 end
 
-function Map.new(file, method)
-    local name = METHODS[method or Map._str]
+function Map.new(file, number)
+    local name = METHODS[number or Map._str]
     call("load map", file, name)
     return map { file = file, method = name }
 end

@@ -4,6 +4,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `host` | the calls with which scripts read and change the proxy's state |
+//! | `compiled` | caches of the expressions that scripts use |
 //! | `table` | stick tables as scripts see them |
 //! | `action` | `http-request lua.name` and the other actions |
 //! | `filter` | `filter lua.name`: inspects and changes messages in transit |
@@ -17,6 +18,7 @@
 pub(crate) mod action;
 mod client;
 pub mod command;
+mod compiled;
 pub(crate) mod filter;
 mod host;
 pub(crate) mod service;
@@ -42,7 +44,7 @@ use crate::txn::Transaction;
 use crate::txn::verdict::{self, Verdict};
 
 pub(crate) use self::client::configure;
-pub use self::host::purge_old_expressions;
+pub use self::compiled::purge_old_expressions;
 
 /// Runs a fetch or a converter, which cannot wait.
 pub(crate) fn evaluate(
@@ -51,20 +53,19 @@ pub(crate) fn evaluate(
     inputs: &Inputs<'_>,
 ) -> Option<Value<'static>> {
     let scripts = generation.config.global.scripts.as_ref()?;
-    let (kind, word, what) = match call.input {
-        Some(_) => (Kind::Converter, "converter", "Lua converter"),
-        None => (Kind::Fetch, "fetch", "Lua sample-fetch"),
+    let (kind, what) = match call.input {
+        Some(_) => (Kind::Converter, "Lua converter"),
+        None => (Kind::Fetch, "Lua sample-fetch"),
     };
     let Some(mut run) = scripts.begin(kind, call.name, current_number()) else {
         inputs.record.rule_error.set(Some(RuleError::Script));
         return None;
     };
     let first = match call.input {
-        Some(value) => Datum::from(&*value.into_bytes()),
+        Some(value) => Datum::Text(value.into_bytes().into_owned()),
         None => Datum::Bool(inputs.record.http),
     };
-    let args = [word.into(), call.name.into(), first].into_iter();
-    let args = args.chain(call.args.into_iter().map(Datum::from)).collect();
+    let args = std::iter::once(first).chain(call.args.into_iter().map(Datum::from)).collect();
     let mut priv_value = take_priv(inputs);
     let mut context = ScriptContext::new(generation, Subject::Expression(inputs));
     // Once a server is connected, the inspected data is the response.
@@ -148,7 +149,7 @@ fn log_error(generation: &Generation, text: &str) {
 /// Converts a Lua value for expressions. As in HAProxy, `nil` is false.
 fn to_value(datum: Datum) -> Value<'static> {
     match datum {
-        Datum::Nil | Datum::Table(_) | Datum::Handle(_) => Value::Bool(false),
+        Datum::Nil | Datum::Table(_) | Datum::Handle(_) | Datum::Headers(_) => Value::Bool(false),
         Datum::Bool(yes) => Value::Bool(yes),
         Datum::Int(number) => Value::Int(number),
         Datum::Number(number) => Value::Int(number as i64),

@@ -3,7 +3,6 @@
 use std::future::poll_fn;
 use std::io;
 use std::ops::ControlFlow;
-use std::pin::pin;
 
 use haproxy_cfg::model::action::Action;
 use http::Version;
@@ -127,7 +126,7 @@ async fn run_to_verdict(
 ) -> Verdict<'static> {
     let Action::Script { name, arguments, proxy } = action else { return Verdict::Continue };
     loop {
-        let Some(scripts) = txn.generation.config.global.scripts.clone() else {
+        let Some(scripts) = txn.generation.config.global.scripts.as_ref() else {
             return Verdict::Continue;
         };
         let Some(run) = scripts.begin(Kind::Action, name, current_number()) else {
@@ -202,7 +201,7 @@ pub(crate) fn run_without_waiting(
         return Verdict::Continue;
     };
     run.hurry();
-    let args = initial_args(name, arguments, txn);
+    let args = initial_args(arguments, txn);
     let mut priv_value = take_priv(&txn.plain_inputs());
     let mut context = ScriptContext::new(&generation, Subject::Rule(txn, received));
     context.of_response = true;
@@ -227,10 +226,9 @@ pub(crate) fn run_without_waiting(
 }
 
 /// The arguments with which a run starts.
-fn initial_args(name: &str, arguments: &[String], txn: &Transaction) -> Vec<Datum> {
-    let mut args: Vec<Datum> = vec!["action".into(), name.into(), txn.record.http.into()];
-    args.extend(arguments.iter().map(|text| Datum::from(&*sample::raw::show(text.as_bytes()))));
-    args
+fn initial_args(arguments: &[String], txn: &Transaction) -> Vec<Datum> {
+    let arguments = arguments.iter().map(|text| Datum::from(&*sample::raw::show(text.as_bytes())));
+    std::iter::once(txn.record.http.into()).chain(arguments).collect()
 }
 
 /// How a run ended.
@@ -268,7 +266,7 @@ async fn drive_action(
     inspection: &mut Inspection<'_>,
 ) -> Outcome {
     let mut waits = Waits::default();
-    let mut resume_args = initial_args(name, arguments, txn);
+    let mut resume_args = initial_args(arguments, txn);
     loop {
         // The head of a request may have arrived while the script waited.
         if txn.inspect_state == InspectState::Unparsed
@@ -300,7 +298,7 @@ async fn drive_action(
                 _ if txn.skip_in_dry_run() => return Outcome::Code(0),
                 _ => {
                     let deadline = inspection.deadline.unwrap_or(clock::NEVER);
-                    let waiting = pin!(waits.perform(&what, &values));
+                    let waiting = waits.perform(&what, &values);
                     let waiting = inspection.read_during(waiting, (txn, received), changes);
                     match timer.within(deadline, waiting).await {
                         Ok(result) => result,
@@ -338,10 +336,10 @@ pub(super) fn start_response(
     reason: Option<&Datum>,
 ) {
     let (status, reason) = match u16::try_from(status.and_then(Datum::int).unwrap_or(200)) {
-        Ok(status @ 200..=599) => (status, reason.and_then(Datum::text)),
+        Ok(status @ 200..=599) => (status, reason.and_then(Datum::as_text)),
         _ => (500, None),
     };
-    let reason = reason.unwrap_or_else(|| http::reason(status).as_bytes().to_vec());
+    let reason = reason.unwrap_or_else(|| http::reason(status).as_bytes().into());
     head.begin_response(status, &reason, Version::Http11);
 }
 

@@ -37,9 +37,7 @@ pub async fn run(generation: &Arc<Generation>, name: &str, words: &[String]) -> 
         return String::new();
     };
     let (mut waits, mut priv_value, mut out) = (Waits::default(), None, Vec::new());
-    let typed = words.iter().map(|word| word.as_str().into());
-    let mut resume_args: Vec<Datum> =
-        ["command".into(), name.into()].into_iter().chain(typed).collect();
+    let mut resume_args: Vec<Datum> = words.iter().map(|word| word.as_str().into()).collect();
     let variables = RefCell::default();
     while out.len() < MAX_READ {
         let step = generation.without_connection(&variables, |inputs| {

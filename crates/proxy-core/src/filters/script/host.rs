@@ -1,18 +1,18 @@
 //! The calls with which scripts read and change the proxy's state.
 
+use std::borrow::Cow;
 use std::cell::RefCell;
-use std::collections::HashMap;
 use std::sync::atomic::Ordering;
 
 use http::Head;
-use lua::{Datum, Host};
+use lua::{Datum, Headers, Host};
 use proxy_io::lock::lock;
 use sample::inputs::Inputs;
-use sample::pattern::Regex;
 use sample::variables::{Name, Scope};
-use sample::{Compiler, Expression, Files, NoFiles, Value};
+use sample::{Expression, Value};
 
 use super::action::ChannelChanges;
+use super::compiled::{self, Source};
 use super::task::Tasks;
 use super::{ScriptState, table, to_datum, to_value};
 use crate::state::Generation;
@@ -20,22 +20,11 @@ use crate::state::control::ControlPlane;
 use crate::txn::Transaction;
 use crate::txn::conditions::Received;
 
-/// How many compiled expressions each thread caches.
-const MAX_CACHED_EXPRESSIONS: usize = 1024;
-/// The maximum size of a public key file, in bytes.
-const MAX_KEY_FILE_SIZE: u64 = 65536;
-/// Scripts load no more keys than this: a token that chooses the path can spell it in many ways.
-const MAX_KEYS: usize = 4096;
 /// The error for a task that uses the `txn` of an action.
 const NO_REQUEST: &str =
     "a task cannot access a request: read the values that it needs before 'register_task'";
 
 type CallResult = Result<Vec<Datum>, String>;
-
-thread_local! {
-    /// The expressions that scripts have used, by generation, proxy and text.
-    static COMPILED: RefCell<HashMap<(u64, String, String), Expression>> = RefCell::default();
-}
 
 /// The context in which a script runs.
 pub(super) struct ScriptContext<'s> {
@@ -78,17 +67,15 @@ pub(super) enum Subject<'s> {
 pub(super) struct Args(pub(super) Vec<Datum>);
 
 impl Args {
-    fn text(&self, at: usize) -> Result<String, String> {
-        self.bytes(at).map(|text| String::from_utf8_lossy(&text).into_owned())
+    fn text(&self, at: usize) -> Result<Cow<'_, str>, String> {
+        Ok(match self.bytes(at)? {
+            Cow::Borrowed(text) => String::from_utf8_lossy(text),
+            Cow::Owned(number) => String::from_utf8_lossy(&number).into_owned().into(),
+        })
     }
 
-    /// The argument as a configuration word, which preserves every byte.
-    fn word(&self, at: usize) -> Result<String, String> {
-        self.bytes(at).map(|text| sample::raw::hide(&text))
-    }
-
-    fn bytes(&self, at: usize) -> Result<Vec<u8>, String> {
-        let text = self.0.get(at).and_then(Datum::text);
+    fn bytes(&self, at: usize) -> Result<Cow<'_, [u8]>, String> {
+        let text = self.0.get(at).and_then(Datum::as_text);
         text.ok_or_else(|| format!("bad argument #{}: string expected", at + 1))
     }
 
@@ -101,19 +88,14 @@ impl Args {
         self.0.get(at).is_some_and(Datum::is_true)
     }
 
-    /// Formats the arguments, from the name at `from` on, as a call of a fetch or a converter: `name("a","b")`.
-    fn call(&self, from: usize) -> Result<String, String> {
-        let mut text = self.text(from)?;
-        let given = self.0.iter().rposition(|it| *it != Datum::Nil).map_or(0, |last| last + 1);
-        if given > from + 1 {
-            let quoted = (from + 1..given).map(|at| {
-                let text = if self.0[at] == Datum::Nil { String::new() } else { self.word(at)? };
-                Ok(quoted(&text))
-            });
-            let quoted = quoted.collect::<Result<Vec<_>, String>>()?;
-            text.push_str(&format!("({})", quoted.join(",")));
-        }
-        Ok(text)
+    /// Moves an argument out, and leaves `nil`.
+    fn take(&mut self, at: usize) -> Datum {
+        self.0.get_mut(at).map(std::mem::take).unwrap_or_default()
+    }
+
+    /// The arguments from `at` on.
+    fn rest(&self, at: usize) -> &[Datum] {
+        self.0.get(at..).unwrap_or_default()
     }
 }
 
@@ -181,18 +163,18 @@ impl Host for ScriptContext<'_> {
             | "start line" => match &mut self.subject {
                 Subject::Detached if name == "converter" => {
                     self.generation.without_connection(&RefCell::default(), |inputs| {
-                        inspect(self.generation, self.proxy, inputs, name, &args)
+                        inspect(self.generation, self.proxy, inputs, name, args)
                     })
                 }
                 Subject::Detached => Err(NO_REQUEST.to_owned()),
                 Subject::Expression(inputs) => {
-                    inspect(self.generation, self.proxy, inputs, name, &args)
+                    inspect(self.generation, self.proxy, inputs, name, args)
                 }
                 Subject::Rule(txn, received) => {
                     let mut inputs = received.inputs(txn);
                     inputs.payload.data =
                         self.changes.edited.as_deref().unwrap_or(inputs.payload.data);
-                    inspect(self.generation, self.proxy, &inputs, name, &args)
+                    inspect(self.generation, self.proxy, &inputs, name, args)
                 }
             },
             _ => match &mut self.subject {
@@ -302,7 +284,8 @@ impl ScriptContext<'_> {
 
     /// Runs a runtime API command. Returns its error message, if any.
     fn run_command(&self, args: &Args, payload: Option<&str>) -> CallResult {
-        let words = (0..args.0.len()).map(|at| args.text(at)).collect::<Result<Vec<_>, _>>()?;
+        let words = (0..args.0.len()).map(|at| args.text(at).map(Cow::into_owned));
+        let words = words.collect::<Result<Vec<_>, _>>()?;
         let output =
             self.control()?.run_command(self.generation, &words, payload).ok_or(NOT_RUNNING)?;
         let output = output.trim();
@@ -315,71 +298,15 @@ impl ScriptContext<'_> {
 
     /// Loads a map file for a matching method.
     fn map(&self, args: &Args) -> Result<Expression, String> {
-        let text = format!("str(),map_{}({})", args.text(1)?, quoted(&args.text(0)?));
-        compiled(self.generation, "", text)
+        let (file, method) = (args.text(0)?, args.text(1)?);
+        let args = &[Datum::from(&*file)];
+        Source { proxy: "", prefix: "str(),map_", name: &method, args }.expression(self.generation)
     }
 }
 
 /// A Lua table with string keys.
 fn string_table<K: AsRef<str>>(all: impl IntoIterator<Item = (K, Datum)>) -> Datum {
     Datum::Table(all.into_iter().map(|(key, value)| (key.as_ref().into(), value)).collect())
-}
-
-fn quoted(text: &str) -> String {
-    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
-}
-
-/// What scripts' expressions can read: the environment, and no files except the keys of `jwt_verify`.
-struct ScriptFiles<'a> {
-    generation: &'a Generation,
-    reads_key: bool,
-}
-
-impl Files for ScriptFiles<'_> {
-    fn read(&self, path: &str) -> Result<String, String> {
-        // A token may have chosen the path.
-        let is_small = |file: std::fs::Metadata| (1..=MAX_KEY_FILE_SIZE).contains(&file.len());
-        if self.reads_key && std::fs::metadata(path).is_ok_and(is_small) {
-            let text = sys::fsafe::read_text(path.as_ref()).map_err(|error| error.to_string())?;
-            return Ok(String::from_utf8_lossy(&text).into_owned());
-        }
-        NoFiles.read(path)
-    }
-
-    fn environment(&self, name: &str) -> Option<String> {
-        self.generation.environment_variable(name)
-    }
-}
-
-/// An expression that a script uses, compiled at its first use.
-fn compiled(generation: &Generation, proxy: &str, text: String) -> Result<Expression, String> {
-    let key = (generation.id, proxy.to_owned(), text);
-    if let Some(known) = COMPILED.with_borrow(|all| all.get(&key).cloned()) {
-        return Ok(known);
-    }
-    let config = &generation.config;
-    let reads_key = key.2.starts_with("str(),jwt_verify(") && config.public_keys.count() < MAX_KEYS;
-    let outside = ScriptFiles { generation, reads_key };
-    let mut compiler = Compiler::new(&outside, config.users.clone())
-        .with_lists(config.lists.to_vec())
-        .with_keys(config.public_keys.clone());
-    compiler.begin(proxy);
-    let made = compiler.expression(&key.2).map_err(|error| error.message)?;
-    purge_old_expressions(generation);
-    COMPILED.with_borrow_mut(|all| {
-        if all.len() >= MAX_CACHED_EXPRESSIONS {
-            all.clear();
-        }
-        all.insert(key, made.clone());
-    });
-    Ok(made)
-}
-
-/// Drops this thread's cached expressions of earlier generations, which keep their maps and lists alive.
-pub fn purge_old_expressions(generation: &Generation) {
-    COMPILED.with_borrow_mut(|all| {
-        all.retain(|(generation_id, ..), _| *generation_id >= generation.id);
-    });
 }
 
 /// A value for scripts, by `tune.lua.bool-sample-conversion`.
@@ -396,7 +323,7 @@ fn inspect(
     proxy: Option<&str>,
     inputs: &Inputs<'_>,
     name: &str,
-    args: &Args,
+    mut args: Args,
 ) -> CallResult {
     let proxy = proxy.or(inputs.backend).unwrap_or(inputs.frontend);
     let found = |found: Option<Value<'_>>, as_text: bool| match found {
@@ -407,15 +334,15 @@ fn inspect(
     };
     Ok(vec![match name {
         "fetch" => {
-            let expression = compiled(generation, proxy, args.call(1)?)?;
-            found(expression.eval(inputs).value(), args.flag(0))
+            let source = Source { proxy, prefix: "", name: &args.text(1)?, args: args.rest(2) };
+            found(source.expression(generation)?.eval(inputs).value(), args.flag(0))
         }
         "converter" => {
             // The input value is between the converter's name and its arguments.
-            let mut call = Args(args.0.clone());
-            let input = if call.0.len() > 2 { call.0.remove(2) } else { Datum::Nil };
-            let expression = compiled(generation, proxy, format!("str(),{}", call.call(1)?))?;
-            found(expression.convert(to_value(input), inputs), args.flag(0))
+            let input = to_value(args.take(2));
+            let source =
+                Source { proxy, prefix: "str(),", name: &args.text(1)?, args: args.rest(3) };
+            found(source.expression(generation)?.convert(input, inputs), args.flag(0))
         }
         "variable" => {
             let Some(name) = Name::parse(&args.text(0)?) else { return Ok(vec![Datum::Nil]) };
@@ -426,8 +353,7 @@ fn inspect(
             found(value, false)
         }
         "set variable" | "unset variable" => {
-            let given = || to_value(args.0.get(1).cloned().unwrap_or(Datum::Nil));
-            let new = (name == "set variable").then(given);
+            let new = (name == "set variable").then(|| to_value(args.take(1)));
             let Some(name) = Name::parse(&args.text(0)?) else {
                 return Ok(vec![Datum::Bool(false)]);
             };
@@ -482,17 +408,7 @@ fn start_line(head: &Head) -> Datum {
 
 /// All headers by name, with their values indexed from 0.
 pub(super) fn headers(head: &Head) -> Datum {
-    let mut all: Vec<(Datum, Vec<(Datum, Datum)>)> = Vec::new();
-    for (name, value) in head.fields() {
-        let name = Datum::from(name);
-        let at = all.iter().position(|(known, _)| *known == name).unwrap_or_else(|| {
-            all.push((name, Vec::new()));
-            all.len() - 1
-        });
-        let values = &mut all[at].1;
-        values.push((Datum::Int(values.len() as i64), value.into()));
-    }
-    Datum::Table(all.into_iter().map(|(name, values)| (name, Datum::Table(values))).collect())
+    Datum::Headers(Box::new(Headers::new(head.fields())))
 }
 
 /// Applies a script's change to the transaction.
@@ -513,7 +429,7 @@ pub(super) fn apply_change(txn: &mut Transaction, name: &str, args: &Args) -> Re
                 Ok(status @ 100..=999) => (status, args.text(1).ok()),
                 _ => (500, None),
             };
-            let reason = reason.unwrap_or_else(|| http::reason(status).to_owned());
+            let reason = reason.unwrap_or_else(|| http::reason(status).into());
             txn.response.set_status(status, reason.as_bytes());
         }
         "set log level" => txn.overrides.log_level = Some(u8::try_from(args.int(0)?).ok()),
@@ -525,14 +441,14 @@ pub(super) fn apply_change(txn: &mut Transaction, name: &str, args: &Args) -> Re
         "set priority offset" => {
             txn.overrides.priority.1 = args.int(0)?.clamp(-524_287, 524_287) as i32;
         }
-        "change header" | "replace header" => {
+        "add header" | "set header" | "del header" | "replace header" => {
             let response = args.flag(0);
             let head = if response { &mut txn.response } else { &mut txn.request };
             if response && head.status() == 0 {
                 return Err("there is no response yet".to_owned());
             }
             if name == "replace header" {
-                let regex = Regex::new(&args.word(2)?, false)?;
+                let regex = compiled::regex(&args.bytes(2)?)?;
                 let (header, with) = (args.bytes(1)?, args.bytes(3)?);
                 return haproxy_cfg::model::action::replace_headers(
                     head,
@@ -543,12 +459,12 @@ pub(super) fn apply_change(txn: &mut Transaction, name: &str, args: &Args) -> Re
                 )
                 .map_err(|error| error.to_string());
             }
-            let header = args.bytes(2)?;
-            match &*args.text(1)? {
-                "add" => head.add(&header, &args.bytes(3)?),
+            let header = args.bytes(1)?;
+            match name {
+                "add header" => head.add(&header, &args.bytes(2)?),
                 // Without a value the script fails, but a response is still forwarded: it must not keep the sender's
                 // value.
-                "set" => match args.bytes(3) {
+                "set header" => match args.bytes(2) {
                     Ok(value) => head.set(&header, &value),
                     Err(why) => {
                         head.remove(&header);

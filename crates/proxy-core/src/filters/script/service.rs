@@ -9,6 +9,7 @@ use std::sync::Arc;
 use http::h1::{self, Body, Framing, write_chunk_size};
 use http::{Head, Version};
 use lua::{Datum, Driven, Kept, Kind, Run, Step};
+use proxy_io::buffer::Text;
 use proxy_io::clock;
 use proxy_io::socket::Socket;
 use proxy_io::thread::current_number;
@@ -29,6 +30,8 @@ use crate::txn::{Transaction, local_response};
 
 /// The bytes that can be buffered to or from a script.
 const PIPE_CAPACITY: usize = 64 << 10;
+/// See [`Applet::out`].
+const FLUSH_SIZE: usize = 16 << 10;
 
 /// The service of a request. An extension of the transaction.
 #[derive(Debug)]
@@ -84,7 +87,7 @@ pub(crate) fn start(txn: &mut Transaction) -> Option<Box<ServerConnection>> {
     let (generation, front) = (Arc::clone(&txn.generation), Arc::clone(&txn.front));
     let mut own = Transaction::new(generation, front, txn.client.clone(), txn.record.http);
     own.back.clone_from(&txn.back);
-    own.request = txn.request.clone();
+    (own.request, own.response) = (txn.request.clone(), Head::spare());
     // Generate the unique ID now, or the script and the log would each generate their own.
     let _ = txn.plain_inputs().unique_id();
     own.record.unique_id.clone_from(&txn.record.unique_id);
@@ -93,17 +96,18 @@ pub(crate) fn start(txn: &mut Transaction) -> Option<Box<ServerConnection>> {
     let mut priv_value = Rc::default();
     ScriptState::edit(&txn.plain_inputs(), |private| priv_value = Rc::clone(&private.priv_value));
     let shared_variables = SharedVariables::default();
-    let applet = Applet {
+    let applet = Box::new(Applet {
         name: Arc::clone(&name),
         side: Side::new(Transport::Plain(theirs)),
         body: Body::new(Framing::UntilClose),
         ready: Vec::new(),
+        out: Text::default(),
         txn: own,
         http,
         response: ResponseState::NotStarted,
         variables: Rc::clone(&shared_variables),
         priv_value,
-    };
+    });
     let task = tokio::task::spawn_local(applet.serve(run));
     txn.record.server = Some(format!("<lua.{name}>").into());
     if let Some(service) = txn.extensions.get_mut::<Service>() {
@@ -142,6 +146,8 @@ struct Applet {
     /// The parser of the request body. `ready` holds data that the script has not read yet.
     body: Body,
     ready: Vec<u8>,
+    /// Output that is collected until the script waits, or until there is [`FLUSH_SIZE`] of it.
+    out: Text,
     txn: Transaction,
     http: bool,
     response: ResponseState,
@@ -151,12 +157,14 @@ struct Applet {
 }
 
 impl Applet {
-    async fn serve(mut self, run: Run) {
+    async fn serve(mut self: Box<Self>, run: Run) {
         // Ignore errors: the client has gone, and needs no response.
         let _ = run.drive(async |run| self.run_script(run).await).await;
+        let may_send_more = !self.body.is_done() || self.txn.request.method() == b"CONNECT";
+        std::mem::take(&mut self.txn.response).give_back();
         let Side { transport, input, .. } = &mut self.side;
         // Discard what the script has not read: a client that is disconnected while it sends may miss the response.
-        if transport.close().await.is_ok() && self.http {
+        if transport.close().await.is_ok() && self.http && may_send_more {
             input.clear();
             while let Ok(1..) = input.fill(transport).await {
                 input.clear();
@@ -166,10 +174,7 @@ impl Applet {
 
     async fn run_script(&mut self, mut run: Driven<'_>) -> io::Result<()> {
         let mode = if self.http { "http" } else { "tcp" };
-        let mut resume_args: Vec<Datum> = vec!["service".into(), (&*self.name).into(), mode.into()];
-        if self.http {
-            resume_args.push(self.read_request_head().await?);
-        }
+        let mut resume_args = if self.http { self.read_request_head().await? } else { Vec::new() };
         let mut waits = Waits::default();
         loop {
             let generation = Arc::clone(&self.txn.generation);
@@ -177,8 +182,13 @@ impl Applet {
             let mut own = self.priv_value.take();
             let step = run.go(&mut ScriptContext::new(&generation, subject), &mut own, resume_args);
             self.priv_value.set(own);
-            self.variables.replace(Some(self.txn.variables.borrow().clone()));
-            resume_args = match waits.observe(step) {
+            let step = waits.observe(step);
+            let is_output =
+                matches!(&step, Step::Wait(what, _) if what == "head" || what == "send");
+            if !is_output {
+                self.flush().await?;
+            }
+            resume_args = match step {
                 Step::Done(_) => break,
                 Step::Failed(why) => {
                     log_error(
@@ -197,7 +207,7 @@ impl Applet {
                 }
                 Step::Wait(what, values) => match &*what {
                     "done" | "close" | "reply" => break,
-                    "head" => self.start_response(&values).await?,
+                    "head" => self.start_response(&values),
                     "send" => self.send(&values).await?,
                     "receive" => {
                         let size = values.first().and_then(Datum::int);
@@ -212,23 +222,32 @@ impl Applet {
         match self.response {
             ResponseState::NotStarted if self.http => {
                 let body = local_response::page(&mut self.txn.response, 500);
-                let mut out = Vec::new();
-                h1::write_head(&self.txn.response, &mut out);
-                out.extend_from_slice(&body);
-                self.side.transport.send(&out).await?;
+                h1::write_head(&self.txn.response, &mut self.out);
+                self.out.extend_from_slice(&body);
+                self.flush().await
             }
-            ResponseState::Chunked => self.side.transport.send(b"0\r\n\r\n").await?,
-            _ => {}
+            ResponseState::Chunked => self.side.transport.send(b"0\r\n\r\n").await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Passes the script's variables and output to the session.
+    async fn flush(&mut self) -> io::Result<()> {
+        self.variables.replace(Some(self.txn.variables.borrow().clone()));
+        if !self.out.is_empty() {
+            self.side.transport.send(&self.out).await?;
+            self.out.clear();
         }
         Ok(())
     }
 
-    /// Consumes the head of the request, and returns the fields of the `AppletHTTP` object.
-    async fn read_request_head(&mut self) -> io::Result<Datum> {
-        let mut head = Head::default();
+    /// Consumes the head of the request, and returns the fields of the `AppletHTTP` object, as `applet.lua` takes them.
+    async fn read_request_head(&mut self) -> io::Result<Vec<Datum>> {
+        // Only the framing is needed, so the head goes into a buffer that is still unused.
+        let head = &mut self.txn.response;
         let limits = h1::Limits { head: usize::MAX, fields: usize::MAX };
         let framing = loop {
-            match h1::parse_request(self.side.input.bytes(), &mut head, &limits, true) {
+            match h1::parse_request(self.side.input.bytes(), head, &limits, true) {
                 Ok(Some(parsed)) => {
                     self.side.input.consume(parsed.length);
                     if parsed.expects_continue {
@@ -240,6 +259,7 @@ impl Applet {
                 _ => return Err(io::ErrorKind::InvalidData.into()),
             }
         };
+        head.clear();
         self.body = Body::new(framing);
         let request = &self.txn.request;
         let length = match framing {
@@ -247,25 +267,22 @@ impl Applet {
             // As in HAProxy, the length received so far: scripts do not read a body whose length is 0.
             _ => framing::payload(self.side.input.bytes(), framing).len() as i64,
         };
-        let version = request.version().name();
-        Ok(Datum::Table(vec![
-            ("method".into(), request.method().into()),
-            ("version".into(), version.into()),
-            ("path".into(), request.path().into()),
-            ("qs".into(), request.query().unwrap_or_default().into()),
-            ("length".into(), length.into()),
-            ("headers".into(), headers(request)),
-        ]))
+        Ok(vec![
+            request.method().into(),
+            request.version().name().into(),
+            request.path().into(),
+            request.query().unwrap_or_default().into(),
+            length.into(),
+            headers(request),
+        ])
     }
 
     /// `start_response`
-    async fn start_response(&mut self, values: &[Datum]) -> io::Result<Vec<Datum>> {
+    fn start_response(&mut self, values: &[Datum]) -> Vec<Datum> {
         let head = &mut self.txn.response;
         start_response(head, values.first(), values.get(1));
-        for (_, header) in values.get(2).map(Datum::entries).unwrap_or_default() {
-            if let [(_, name), (_, value)] = header.entries() {
-                head.add(&name.text().unwrap_or_default(), &value.text().unwrap_or_default());
-            }
+        for [name, value] in values.get(2..).unwrap_or_default().as_chunks().0 {
+            head.add(&name.as_text().unwrap_or_default(), &value.as_text().unwrap_or_default());
         }
         let bodiless = crate::txn::headers::is_bodiless(head.status());
         let is_http10 = self.txn.request.version() == Version::Http10;
@@ -278,22 +295,24 @@ impl Applet {
                 ResponseState::Chunked
             }
         };
-        let mut out = Vec::new();
-        h1::write_head(head, &mut out);
-        self.side.transport.send(&out).await?;
-        Ok(Vec::new())
+        h1::write_head(head, &mut self.out);
+        Vec::new()
     }
 
     async fn send(&mut self, values: &[Datum]) -> io::Result<Vec<Datum>> {
-        let text = values.first().and_then(Datum::text).unwrap_or_default();
-        if self.response == ResponseState::Chunked && !text.is_empty() {
-            let mut out = Vec::with_capacity(text.len() + 16);
-            write_chunk_size(text.len() as u64, &mut out);
-            out.extend_from_slice(&text);
-            out.extend_from_slice(b"\r\n");
-            self.side.transport.send(&out).await?;
+        let text = values.first().and_then(Datum::as_text).unwrap_or_default();
+        let is_chunk = self.response == ResponseState::Chunked && !text.is_empty();
+        if is_chunk {
+            write_chunk_size(text.len() as u64, &mut self.out);
+        }
+        if self.out.len() + text.len() < FLUSH_SIZE {
+            self.out.extend_from_slice(&text);
         } else {
+            self.flush().await?;
             self.side.transport.send(&text).await?;
+        }
+        if is_chunk {
+            self.out.extend_from_slice(b"\r\n");
         }
         Ok(vec![Datum::Int(text.len() as i64)])
     }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -45,8 +46,17 @@ impl Waits {
         step
     }
 
-    /// Performs the operation that the script waits for, and returns its results.
-    pub(super) async fn perform(&mut self, what: &str, args: &[Datum]) -> Vec<Datum> {
+    /// Performs the operation that the script waits for, and returns its results. The future is large, and boxed so
+    /// that scripts that never wait do not pay for it.
+    pub(super) fn perform(
+        &mut self,
+        what: &str,
+        args: &[Datum],
+    ) -> Pin<Box<impl Future<Output = Vec<Datum>>>> {
+        Box::pin(self.dispatch(what, args))
+    }
+
+    async fn dispatch(&mut self, what: &str, args: &[Datum]) -> Vec<Datum> {
         let int = |at: usize| args.get(at).and_then(Datum::int);
         match what {
             "sleep" => {

@@ -1,0 +1,162 @@
+//! A running function and its coroutine.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mlua::{MultiValue, Thread, ThreadStatus, Value};
+
+use super::bridge::{Frame, WAIT};
+use super::{Kept, State, Turn, word};
+use crate::{Datum, Host, Kind, Step};
+
+/// How many finished coroutines an interpreter keeps for later calls.
+const MAX_IDLE_COROUTINES: usize = 16;
+
+/// A function that runs.
+#[derive(Debug)]
+pub struct Run {
+    pub(super) state: Arc<State>,
+    pub(super) call: Call,
+}
+
+/// A [`Run`] without its interpreter.
+#[derive(Debug)]
+pub(super) struct Call {
+    /// The registered function, until it has started.
+    entry: Option<(Kind, Arc<str>)>,
+    /// The coroutine, between two steps.
+    suspended: Option<Kept>,
+    /// How long it may compute in all, and how much of that is left.
+    limit: Option<Duration>,
+    left: Option<Duration>,
+    /// How many coroutines of its own it is in.
+    nested: i32,
+    may_wait: bool,
+    /// See [`Frame::is_exposed`]. Scripts use a coroutine as the key for per-request data, so it is not reused then.
+    is_exposed: bool,
+    /// The guard of [`super::Scripts::expect_call`].
+    pub(super) guard: Option<Arc<()>>,
+}
+
+impl Run {
+    /// Prepares the call of a registered function. It gets a coroutine in its first step.
+    pub(super) fn function(
+        state: &Arc<State>,
+        entry: (Kind, Arc<str>),
+        limit: Option<Duration>,
+        may_wait: bool,
+    ) -> Self {
+        let call = Call { entry: Some(entry), ..Call::new(limit, may_wait) };
+        Self { state: Arc::clone(state), call }
+    }
+
+    pub(super) fn task(state: &Arc<State>, thread: Thread, limit: Option<Duration>) -> Self {
+        let call = Call { suspended: Some(state.keep(thread)), ..Call::new(limit, true) };
+        Self { state: Arc::clone(state), call }
+    }
+
+    /// It is not stopped to give others their turn: nobody would go on with it.
+    pub fn hurry(&mut self) {
+        self.call.may_wait = false;
+    }
+
+    /// It may compute as long as at its beginning.
+    pub fn renew(&mut self) {
+        self.call.left = self.call.limit;
+    }
+
+    /// Runs until it is over, waits, or has computed long enough. `own`: what the script keeps with the
+    /// request.
+    pub fn go(&mut self, host: &mut dyn Host, own: &mut Option<Kept>, answers: Vec<Datum>) -> Step {
+        self.call.step(&Turn::new(&self.state), host, own, answers)
+    }
+}
+
+impl Call {
+    fn new(limit: Option<Duration>, may_wait: bool) -> Self {
+        Self {
+            entry: None,
+            suspended: None,
+            limit,
+            left: limit,
+            nested: 0,
+            may_wait,
+            is_exposed: false,
+            guard: None,
+        }
+    }
+
+    pub(super) fn step(
+        &mut self,
+        turn: &Turn<'_>,
+        host: &mut dyn Host,
+        own: &mut Option<Kept>,
+        answers: Vec<Datum>,
+    ) -> Step {
+        let state = turn.state;
+        let mut frame = Frame { own: own.take(), ..Frame::default() };
+        let resumed = state.enter(turn, host, &mut frame, || self.resume(turn, answers));
+        *own = frame.own;
+        self.is_exposed |= frame.is_exposed;
+        let (thread, results) = match resumed {
+            Ok(resumed) => resumed,
+            Err(why) => return Step::Failed(why),
+        };
+        let status = thread.status();
+        let step = match frame.ending.map_or(results, Ok) {
+            Err(error) => Step::Failed(state.failure(&error)),
+            Ok(results) => to_step(results, status),
+        };
+        match status {
+            ThreadStatus::Resumable => self.suspended = Some(state.keep(thread)),
+            ThreadStatus::Finished if !self.is_exposed => {
+                let mut idle = turn.idle_coroutines();
+                if idle.len() < MAX_IDLE_COROUTINES {
+                    idle.push(thread);
+                }
+            }
+            _ => {}
+        }
+        step
+    }
+
+    /// Starts or resumes the coroutine. Returns it, and what it has returned, yielded or thrown.
+    fn resume(
+        &mut self,
+        turn: &Turn<'_>,
+        answers: Vec<Datum>,
+    ) -> mlua::Result<(Thread, mlua::Result<MultiValue>)> {
+        let (state, began) = (turn.state, Instant::now());
+        state.watch.begin(self.left.map(|left| began + left), self.may_wait, self.nested);
+        let answers = Datum::arguments(answers);
+        let (results, thread) = match (self.entry.take(), self.suspended.take().map(Kept::take)) {
+            (Some((kind, name)), _) => {
+                let idle = turn.idle_coroutines().pop();
+                let thread = match idle {
+                    Some(thread) => thread.reset(state.entry.clone()).map(|()| thread)?,
+                    None => state.lua.create_thread(state.entry.clone())?,
+                };
+                (thread.resume((word(kind), &*name, answers)), thread)
+            }
+            (None, Some(Value::Thread(thread))) => (thread.resume(answers), thread),
+            (None, _) => return Err(mlua::Error::CoroutineUnresumable),
+        };
+        self.nested = state.watch.nested();
+        self.left = self.left.map(|left| left.saturating_sub(began.elapsed()));
+        Ok((thread, results))
+    }
+}
+
+/// Interprets the values with which a coroutine has stopped.
+fn to_step(results: MultiValue, status: ThreadStatus) -> Step {
+    let is_wait = matches!(results.front(), Some(Value::LightUserData(mark)) if *mark == WAIT);
+    let mut values = results.into_iter().map(Datum::from_value);
+    if is_wait {
+        let what = values.nth(1).and_then(Datum::into_text).unwrap_or_default();
+        Step::Wait(String::from_utf8(what).unwrap_or_default(), values.collect())
+    } else if status == ThreadStatus::Resumable {
+        Step::Yield
+    } else {
+        Step::Done(values.collect())
+    }
+}
