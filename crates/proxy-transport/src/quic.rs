@@ -36,10 +36,10 @@ use crate::tls::TlsGuard;
 
 pub use self::shutdown::close_all;
 
-/// The most datagrams in one system call (GSO).
-const MAX_GSO_SEGMENTS: usize = 10;
-/// How many send calls are made before yielding to other tasks.
-const MAX_SENDS: usize = 8;
+/// The most bytes in one system call (GSO): the kernel treats them as one UDP payload.
+const MAX_GSO_LENGTH: usize = 65000;
+/// How many bytes are sent before yielding to other tasks. A short send counts as a full datagram.
+const MAX_BURST: usize = 2 * MAX_GSO_LENGTH;
 /// How many datagrams are processed before yielding to other tasks.
 const MAX_RECEIVES: usize = 128;
 /// The delay before a send that would have blocked is retried.
@@ -180,8 +180,7 @@ impl Connection {
     }
 
     /// Pings a client that waits for a response. It may send nothing for long, and would hit the QUIC idle timeout.
-    pub(crate) fn keep_alive(&mut self, waits: bool) {
-        let now = Instant::now();
+    fn keep_alive(&mut self, waits: bool, now: Instant) {
         if waits && self.ping.is_some_and(|at| at <= now) {
             self.inner.ping();
             self.ping = None;
@@ -200,9 +199,10 @@ impl Connection {
         }
     }
 
-    /// Sends pending datagrams, and sets the timer.
-    pub(crate) fn transmit(&mut self, context: &mut Context<'_>) {
+    /// Sends pending datagrams, and sets the timer. `waits`: the client waits for a response.
+    pub(crate) fn transmit(&mut self, waits: bool, context: &mut Context<'_>) {
         let now = Instant::now();
+        self.keep_alive(waits, now);
         if !self.is_mute() {
             self.offer_last_streams();
             OUT.with_borrow_mut(|out| self.send_all(now, out, context));
@@ -218,7 +218,8 @@ impl Connection {
         if let Some(at) = self.inner.poll_timeout().into_iter().chain(own).min() {
             let (sleep, _) = match &mut self.timer {
                 Some(timer) => {
-                    if timer.1 != at || timer.0.is_elapsed() {
+                    // Nearly every packet moves the deadline. Waking too early now and then is cheaper.
+                    if at < timer.1 || timer.0.is_elapsed() {
                         timer.0.as_mut().reset(at.into());
                         timer.1 = at;
                     }
@@ -246,10 +247,13 @@ impl Connection {
             }
             self.unsent = None;
         }
-        let segments = self.udp.state.max_gso_segments().min(MAX_GSO_SEGMENTS);
-        for _ in 0..MAX_SENDS {
+        let mtu = usize::from(self.inner.current_mtu());
+        let segments = self.udp.state.max_gso_segments().min(MAX_GSO_LENGTH / mtu);
+        let mut burst = 0;
+        while burst < MAX_BURST {
             out.clear();
             let Some(transmit) = self.inner.poll_transmit(now, segments, out) else { return };
+            burst += transmit.size.max(mtu);
             // After any other error the datagram is dropped, as it could be in transit.
             if would_block(self.udp.send(&transmit, out)) {
                 self.unsent = Some((transmit, out.clone()));
@@ -279,7 +283,7 @@ impl Connection {
     pub async fn handshake(&mut self) -> io::Result<Box<inputs::Tls>> {
         poll_fn(|context| {
             self.receive(context);
-            self.transmit(context);
+            self.transmit(false, context);
             match self.inner.is_handshaking() {
                 true => Poll::Pending,
                 false => Poll::Ready(()),

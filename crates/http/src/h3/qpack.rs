@@ -106,6 +106,27 @@ const KNOWN: [(&str, &str); 99] = [
     ("x-frame-options", "sameorigin"),
 ];
 
+/// For each length of a name, the indexes into [`KNOWN`] as a bit set.
+const BY_LENGTH: [u128; 33] = {
+    let (mut sets, mut index) = ([0; 33], 0);
+    while index < KNOWN.len() {
+        sets[KNOWN[index].0.len()] |= 1 << index;
+        index += 1;
+    }
+    sets
+};
+
+/// The entries of [`KNOWN`] with this name, and their indexes.
+fn entries(name: &[u8]) -> impl Iterator<Item = (usize, (&'static str, &'static str))> {
+    let mut set = BY_LENGTH.get(name.len()).copied().unwrap_or(0);
+    let candidates = std::iter::from_fn(move || {
+        let index = set.trailing_zeros() as usize;
+        set &= set.wrapping_sub(1);
+        Some((index, *KNOWN.get(index)?))
+    });
+    candidates.filter(move |(_, known)| known.0.as_bytes() == name)
+}
+
 /// Writes what stands before all fields: they need no table.
 pub(super) fn begin(out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 0]);
@@ -113,7 +134,7 @@ pub(super) fn begin(out: &mut Vec<u8>) {
 
 /// Writes one field.
 pub(super) fn write(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
-    let mut same = (0..).zip(&KNOWN).filter(|(_, known)| known.0.as_bytes() == name).peekable();
+    let mut same = entries(name).peekable();
     match same.peek().map(|(number, _)| *number) {
         Some(first) => {
             if let Some((number, _)) = same.find(|(_, known)| known.1.as_bytes() == value) {
@@ -195,6 +216,14 @@ mod tests {
         }
         assert_eq!(lines(&out).unwrap(), ":status=200|:status=418|vary=origin|x-own=a b|etag=");
         assert_eq!(out[2], 0xc0 | 25, "a known value is a number");
+    }
+
+    #[test]
+    fn the_index_finds_what_a_linear_search_finds() {
+        for name in KNOWN.iter().map(|known| known.0).chain(["", "x-own", &"x".repeat(33)]) {
+            let expected = KNOWN.into_iter().enumerate().filter(|(_, known)| known.0 == name);
+            assert!(entries(name.as_bytes()).eq(expected), "{name}");
+        }
     }
 
     #[test]

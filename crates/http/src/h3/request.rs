@@ -176,7 +176,7 @@ impl Request {
     /// It is none.
     pub fn settle(&mut self, reader: &mut Reader) -> Result<(), Failure> {
         let Some(block) = self.block.take() else { return Ok(()) };
-        let mut head = Head::default();
+        let mut head = Head::spare();
         let read = match &block {
             Some(block) => {
                 reader.read(block)?;

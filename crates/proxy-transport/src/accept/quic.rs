@@ -40,6 +40,8 @@ use crate::transport::Transport;
 const MAX_QUEUED: usize = 4096;
 /// How many datagrams, or GRO groups of them, one system call receives.
 const BATCH: usize = 8;
+/// How many batches are received before yielding to other tasks.
+const MAX_READS: usize = 8;
 /// The maximum length of a GRO group.
 const MAX_GRO_LENGTH: usize = 65536;
 /// How many unidirectional streams a client may open. HTTP/3 defines three.
@@ -93,7 +95,7 @@ fn register(udp: &SharedSocket) -> io::Result<Readable> {
     Readable::new(&udp.socket)
 }
 
-/// Reads some datagrams. `false`: there are none.
+/// Reads some datagrams. `false`: there are no more for now.
 fn read(waiting: &Readable, udp: &SharedSocket, mut take: impl FnMut(&RecvMeta, &[u8])) -> bool {
     RECEIVE_BUFFER.with_borrow_mut(|capacity| {
         capacity.resize(BATCH * MAX_GRO_LENGTH, 0);
@@ -101,13 +103,17 @@ fn read(waiting: &Readable, udp: &SharedSocket, mut take: impl FnMut(&RecvMeta, 
         let mut parts = capacity.chunks_exact_mut(MAX_GRO_LENGTH);
         let mut parts: [_; BATCH] =
             std::array::from_fn(|_| IoSliceMut::new(parts.next().unwrap_or_default()));
-        let read = || udp.state.recv((&udp.socket).into(), &mut parts, &mut metas);
+        let mut count = 0;
         // An error belongs to one datagram.
-        let Ok(count) = waiting.try_read(read) else { return false };
+        let read = waiting.try_read(|| {
+            count = udp.state.recv((&udp.socket).into(), &mut parts, &mut metas)?;
+            // A short batch has emptied the socket: no system call needs to confirm that.
+            if count < BATCH { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(()) }
+        });
         for (meta, part) in metas.iter().zip(capacity.chunks_exact(MAX_GRO_LENGTH)).take(count) {
             take(meta, &part[..meta.len]);
         }
-        true
+        read.is_ok()
     })
 }
 
@@ -310,12 +316,11 @@ impl Socket {
             }
             // After a failover the first datagrams belong to connections that no longer exist.
             self.refresh();
-            for _ in 0..8 {
-                if !read(waiting, &udp, |meta, bytes| self.handle_datagrams(meta, bytes)) {
-                    break;
-                }
+            if (0..MAX_READS)
+                .all(|_| read(waiting, &udp, |meta, bytes| self.handle_datagrams(meta, bytes)))
+            {
+                tokio::task::yield_now().await;
             }
-            tokio::task::yield_now().await;
         }
     }
 

@@ -8,10 +8,12 @@ mod unwanted;
 
 use std::task::Context;
 
+use bytes::Bytes;
 use http::Head;
 use http::h1::Parsed;
 use http::h2::{Pace, Read, Reason, Settings, WAITED};
 use http::h3::{self, Code, Failure, Peer, Reader, Request, Seen};
+use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
 use quinn_proto::{Dir, Event, ReadError, Side, StreamEvent, StreamId, VarInt, WriteError};
 use sample::inputs::TransportInfo;
@@ -40,7 +42,7 @@ struct Exchange {
     /// The request head has arrived.
     has_head: bool,
     /// Output that the connection had no room for.
-    out: Vec<u8>,
+    out: Bytes,
     /// Its position among the streams that wait for room.
     turn: u64,
     offered: Option<Millis>,
@@ -58,6 +60,17 @@ struct Exchange {
     due: Millis,
     /// It had no head at the previous periodic check.
     old: bool,
+}
+
+impl Exchange {
+    /// Moves `out` to QUIC. After [`WriteError::Blocked`], an event reports when there is room for the rest.
+    fn hand_over(&mut self, connection: &mut quinn_proto::Connection) -> Result<(), WriteError> {
+        let mut stream = connection.send_stream(stream(self.id));
+        while !self.out.is_empty() {
+            stream.write_chunks(std::slice::from_mut(&mut self.out))?;
+        }
+        Ok(())
+    }
 }
 
 #[derive(Debug)]
@@ -131,7 +144,12 @@ impl Client {
 
     /// Receives and sends as much as possible. Returns whether the client was active: it used a stream, accepted
     /// pending output or, without open streams, sent any packet.
+    ///
+    /// The caller calls again after each request that it [accepts](Self::accept), so the work waits for the last one.
     pub(crate) fn drive(&mut self, context: &mut Context<'_>) -> bool {
+        if self.has_request() {
+            return false;
+        }
         let received = self.connection.receive(context);
         if self.connection.is_closing && !self.ended {
             self.mark_ended();
@@ -162,11 +180,17 @@ impl Client {
         if self.seen.leaving && self.is_quiet() {
             self.fail(Code::NoError);
         }
-        self.wants_write = false;
-        let waits = self.streams() > 0 && !self.ended;
-        self.connection.keep_alive(waits);
-        self.connection.transmit(context);
+        if !self.has_request() {
+            self.wants_write = false;
+            let waits = !self.ended && self.exchanges.iter().any(|it| it.has_head);
+            self.connection.transmit(waits, context);
+        }
         moved
+    }
+
+    /// Whether [`Self::accept`] returns a request at once.
+    fn has_request(&self) -> bool {
+        self.unaccepted.first().is_some_and(|id| !self.is_reset(*id))
     }
 
     /// Whether no request is open and the client has received everything. Our control stream stays open.
@@ -356,7 +380,7 @@ impl Client {
                         user: User::default(),
                         request: Request::default(),
                         has_head: false,
-                        out: Vec::new(),
+                        out: Bytes::new(),
                         turn: 0,
                         offered: None,
                         refused: false,
@@ -476,7 +500,7 @@ impl Client {
                 false => self.flood_count.saturating_sub(RESET_COST),
             };
         }
-        (exchange.reset, exchange.out) = (true, Vec::new());
+        (exchange.reset, exchange.out) = (true, Bytes::new());
         let (id, is_unused) = (exchange.id, !exchange.has_head || exchange.is_released);
         self.changed.push(id);
         self.reset_stream(id, Code::RequestCancelled);
@@ -575,12 +599,13 @@ impl Client {
 
     /// Calls `notify` for each stream that has changed. Its flag is `true` if the stream was reset.
     pub(crate) fn for_each_changed(&mut self, mut notify: impl FnMut(&mut User, bool)) {
-        for id in std::mem::take(&mut self.changed) {
+        for &id in &self.changed {
             if let Some(at) = self.index(id) {
                 let exchange = &mut self.exchanges[at];
                 notify(&mut exchange.user, exchange.reset);
             }
         }
+        self.changed.clear();
     }
 
     pub(crate) fn has_head(&self, id: u32) -> bool {
@@ -651,50 +676,48 @@ impl Client {
         if head.status() >= 200 {
             self.exchanges[at].due = 0;
         }
-        let mut out = Vec::with_capacity(512);
+        let mut out = Text::default();
         h3::write_response(head, &mut out);
         self.exchanges[at].refused = head.status() >= 300;
-        self.write(at, &out, ends);
+        self.write(at, [&out, b""], ends);
     }
 
     pub(crate) fn send_trailers(&mut self, id: u32, lines: &[u8]) {
         let Some(at) = self.sendable_index(id) else { return };
         let mut out = Vec::new();
         h3::write_trailers(lines, &mut out);
-        self.write(at, &out, true);
+        self.write(at, [&out, b""], true);
     }
 
     /// Sends data.
     pub(crate) fn send(&mut self, id: u32, data: &[u8], ends: bool) {
         let Some(at) = self.sendable_index(id) else { return };
         self.flood_count = self.flood_count.saturating_sub(1);
+        let mut header = Text::default();
         if !data.is_empty() {
-            let mut out = Vec::with_capacity(16);
-            h3::write_data(data.len(), &mut out);
-            self.write(at, &out, false);
+            h3::write_data(data.len(), &mut header);
         }
-        self.write(at, data, ends);
+        self.write(at, [&header, data], ends);
     }
 
-    /// Sends as much as there is room for, and queues the rest.
-    fn write(&mut self, at: usize, bytes: &[u8], ends: bool) {
+    /// Sends as much as there is room for, and queues the rest. The parts are copied once, into a buffer that QUIC keeps
+    /// until the client has acknowledged it.
+    fn write(&mut self, at: usize, parts: [&[u8]; 2], ends: bool) {
         let exchange = &mut self.exchanges[at];
         exchange.is_response_complete |= ends;
         if ends && exchange.is_truncated {
             self.changed.push(exchange.id);
         }
-        let mut sent = 0;
-        if exchange.out.is_empty() {
-            let mut stream = self.connection.inner.send_stream(stream(exchange.id));
-            while sent < bytes.len()
-                && let Ok(more) = stream.write(&bytes[sent..])
-            {
-                sent += more;
-            }
+        let is_waiting = !exchange.out.is_empty();
+        if parts.iter().any(|part| !part.is_empty()) {
+            exchange.out = [&exchange.out[..], parts[0], parts[1]].concat().into();
+        }
+        if !is_waiting {
+            // A stream that the client has stopped is cancelled by its event.
+            let _ = exchange.hand_over(&mut self.connection.inner);
             self.turns += 1;
             exchange.turn = self.turns;
         }
-        exchange.out.extend_from_slice(&bytes[sent..]);
         self.wants_write = true;
         self.finish(at);
     }
@@ -720,21 +743,17 @@ impl Client {
     /// Sends the queued output.
     fn flush(&mut self, at: usize) {
         let exchange = &mut self.exchanges[at];
-        let mut stream = self.connection.inner.send_stream(stream(exchange.id));
-        let mut sent = 0;
-        while sent < exchange.out.len() {
-            match stream.write(&exchange.out[sent..]) {
-                Ok(more) => sent += more,
-                Err(WriteError::Blocked) => break,
-                Err(_) => return self.cancel(at),
-            }
+        let queued = exchange.out.len();
+        if !matches!(
+            exchange.hand_over(&mut self.connection.inner),
+            Ok(()) | Err(WriteError::Blocked)
+        ) {
+            return self.cancel(at);
         }
-        exchange.out.drain(..sent);
         if exchange.out.is_empty() {
-            exchange.out = Vec::new();
             self.changed.push(exchange.id);
         }
-        self.wants_write |= sent > 0;
+        self.wants_write |= exchange.out.len() < queued;
         self.finish(at);
     }
 
@@ -754,7 +773,7 @@ impl Client {
     pub(crate) fn reset(&mut self, id: u32, reason: Reason) {
         let Some(at) = self.index(id).filter(|at| !self.exchanges[*at].reset) else { return };
         self.exchanges[at].reset = true;
-        self.exchanges[at].out = Vec::new();
+        self.exchanges[at].out = Bytes::new();
         self.changed.push(id);
         self.reset_stream(id, reason.into());
     }
