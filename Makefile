@@ -40,12 +40,7 @@ bare: ## `make test` in a new Debian 12 that has only Rust, git and make
 	@tools/bare .ci/run
 
 build: ## Build the release binary: target/release/standfast; PGO=1 builds twice, for a faster proxy
-ifeq ($(PGO),1)
-	@tools/deps pgo
-	tools/pgo/build $(SYMBOLS)
-else
-	$(RELEASE)
-endif
+	$(if $(filter 1,$(PGO)),tools/deps pgo && tools/pgo/build $(SYMBOLS),$(RELEASE))
 	$(call SPLIT,release)
 
 demo: ## See failures with your own eyes: two nodes with virtual IP and proxy, web servers, a client, one minute
@@ -180,6 +175,9 @@ bench-balancing: ## The same for load balancing, on a kernel with IPVS (minutes)
 fuzz: ## Fuzz every parser of outside bytes for EACH=60 seconds, from where the last run ended
 	@tools/deps fuzz
 	tools/fuzz $(EACH)
+
+# Packages are optimised by a profile wherever the machine can make one. `PGO=0` builds only once.
+deb container: PGO ?= $(shell tools/pgo/build --check 2>/dev/null && echo 1)
 
 deb: build ## Debian packages in target/deb
 	@packaging/deb/build

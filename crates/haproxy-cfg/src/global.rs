@@ -36,6 +36,7 @@ const CIPHERS: &str = "only ECDHE with AES-GCM or ChaCha20-Poly1305; other ciphe
 /// One row for each keyword.
 pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("daemon", ON, |it| &mut it.daemon),
+    field("nosplice", ON, |it| &mut it.no_splice),
     key("master-worker", "[no-exit-on-failure]", ANY, |_, it: &mut Global, args| {
         it.master_worker = args.on();
         it.no_exit_on_failure = args.flag("no-exit-on-failure");
@@ -512,7 +513,6 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
 pub(crate) static WITHOUT_EFFECT: &[Keyword<Global>] = &[
     done(
         &[
-            "nosplice",
             "noktls",
             "nopoll",
             "noevports",

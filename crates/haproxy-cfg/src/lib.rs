@@ -133,6 +133,8 @@ pub struct Options {
     pub no_server_verify: bool,
     /// `-dR`: like `noreuseport`.
     pub no_reuse_port: bool,
+    /// `-dS`: as `nosplice`.
+    pub no_splice: bool,
     /// `-dG`: like `nogetaddrinfo`.
     pub ipv4_first: bool,
     /// `-4`: like `dns-accept-family ipv4` after the last line.

@@ -97,6 +97,7 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     })
     .negatable(),
     field_in("option tcp-smart-accept", FRONT, SWITCH, |it| &mut it.proxy.options.smart_accept),
+    field_in("option tcp-smart-connect", BACK, SWITCH, |it| &mut it.proxy.options.smart_connect),
     // ---- headers ------------------------------------------------------------------------------
     key("option forwardfor", FORWARDED, ALL, |context, draft, args| {
         draft.proxy.options.forwarded_for = forwarded(context, args, "x-forwarded-for")?;
@@ -200,10 +201,9 @@ pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     // ---- accepted, but without effect ---------------------------------------------------------
     ignored(&["option log-steps"], ALL).because(reason::LOG_PROFILE),
     ignored(&["option use-small-buffers"], ALL).because("it tunes HAProxy's memory management"),
-    ignored(&["option splice-auto", "option splice-request", "option splice-response"], ALL)
-        .because("kernel splicing is not used"),
-    ignored(&["option tcp-smart-connect"], BACK)
-        .because("the last ACK of the TCP handshake is not delayed"),
+    done(&["option splice-auto", "option splice-request", "option splice-response"], ALL)
+        .negatable()
+        .note("long transfers are always spliced, unless `nosplice` is set"),
 ];
 
 /// The parameters of `option forwarded`.

@@ -1,5 +1,7 @@
 //! Parsing and findings of haproxy.cfg.
 
+#[path = "language/addresses.rs"]
+mod addresses;
 #[path = "language/no_effect.rs"]
 mod no_effect;
 #[path = "language/numbers.rs"]

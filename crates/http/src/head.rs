@@ -59,6 +59,36 @@ struct Field {
     value: TextRange,
 }
 
+impl Field {
+    /// Whether it has this name, in any case. Most names differ in length, and most callers write lower case.
+    #[inline]
+    fn is_named(self, name: &[u8], text: &[u8]) -> bool {
+        (self.name.end - self.name.start) as usize == name.len() && {
+            let own = &text[self.name.start as usize..][..name.len()];
+            own == name || own.eq_ignore_ascii_case(name)
+        }
+    }
+}
+
+/// Converts a part of `text` to lower case. A block of fixed size takes a few vector instructions, and holds most names.
+#[inline]
+fn make_lowercase(text: &mut [u8], part: Range<usize>) {
+    const BLOCK: usize = 16;
+    /// Any number of case bits, followed by zeros.
+    const CASE_BITS: &[u8] = [[0x20; BLOCK], [0; BLOCK]].as_flattened();
+    let length = part.end - part.start;
+    match text[part.start..].first_chunk_mut::<BLOCK>() {
+        Some(block) if length <= BLOCK => {
+            let mut lower = *block;
+            for (byte, bit) in lower.iter_mut().zip(&CASE_BITS[BLOCK - length..][..BLOCK]) {
+                *byte |= bit & u8::from(byte.is_ascii_uppercase()).wrapping_neg();
+            }
+            *block = lower;
+        }
+        _ => text[part].make_ascii_lowercase(),
+    }
+}
+
 /// So many heads that nobody needs any more a thread keeps for the next messages.
 const SPARE: usize = 256;
 
@@ -171,6 +201,7 @@ impl Head {
         TextRange::new(start..self.text.len())
     }
 
+    #[inline]
     fn at(&self, place: TextRange) -> &[u8] {
         &self.text[place.range()]
     }
@@ -194,10 +225,11 @@ impl Head {
     pub(crate) fn take_text(&mut self, text: &[u8], folded: bool) {
         self.text.clear();
         self.text.extend_from_slice(text);
+        let text = &mut self.text[..];
         for field in &self.fields {
-            self.text[field.name.range()].make_ascii_lowercase();
+            make_lowercase(text, field.name.range());
             if folded {
-                for byte in &mut self.text[field.value.range()] {
+                for byte in &mut text[field.value.range()] {
                     if matches!(byte, b'\r' | b'\n') {
                         *byte = b' ';
                     }
@@ -216,6 +248,7 @@ impl Head {
     }
 
     /// Adds text that ends no line, made of these parts; returns where it stands.
+    #[inline]
     pub(crate) fn put_parts(&mut self, parts: &[&[u8]]) -> Range<usize> {
         let start = self.text.len();
         parts.iter().for_each(|part| self.text.extend_from_slice(part));
@@ -240,13 +273,15 @@ impl Head {
         for &Field { name, value } in &self.fields {
             let (between, end) = (name.end as usize, value.end as usize);
             let untouched = name.end + 2 == value.start
-                && self.text[between..].starts_with(b": ")
-                && self.text[end..].starts_with(b"\r\n");
+                && self.text.get(between..between + 2) == Some(b": ")
+                && self.text.get(end..end + 2) == Some(b"\r\n");
             if untouched && piece.end == name.start as usize {
                 piece.end = end + 2;
                 continue;
             }
-            out.extend_from_slice(&self.text[piece]);
+            if !piece.is_empty() {
+                out.extend_from_slice(&self.text[piece]);
+            }
             piece = 0..0;
             match untouched {
                 true => piece = name.start as usize..end + 2,
@@ -373,7 +408,9 @@ impl Head {
             0 => self.method().len() + self.target().len(),
             _ => 3 + self.reason().len(),
         };
-        let lengths = |field: &Field| field.name.range().len() + field.value.range().len();
+        let lengths = |Field { name, value }: &Field| {
+            (name.end - name.start + value.end - value.start) as usize
+        };
         let fields: usize = self.fields.iter().map(lengths).sum();
         21 + "HTTP/1.1".len() + line + fields
     }
@@ -384,18 +421,21 @@ impl Head {
     }
 
     /// The values of all fields of that name (in any case), each as it stands.
+    #[inline]
     pub fn all<'a>(&'a self, name: &'a [u8]) -> impl DoubleEndedIterator<Item = &'a [u8]> {
-        self.fields()
-            .filter(move |(found, _)| found.eq_ignore_ascii_case(name))
-            .map(|(_, value)| value)
+        let named = self.fields.iter().filter(move |field| field.is_named(name, &self.text));
+        named.map(|field| self.at(field.value))
     }
 
     /// The first field of that name, in any case.
+    #[inline]
     pub fn get(&self, name: &[u8]) -> Option<&[u8]> {
-        self.fields().find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+        let field = self.fields.iter().find(|field| field.is_named(name, &self.text))?;
+        Some(self.at(field.value))
     }
 
     /// Whether a field of that name is there.
+    #[inline]
     pub fn has(&self, name: &[u8]) -> bool {
         self.get(name).is_some()
     }
@@ -409,10 +449,10 @@ impl Head {
         // In a line, as most fields come: it can be written in one piece.
         self.text.reserve(name.len() + value.len() + ": \r\n".len());
         let name = self.put(name);
-        self.text[name.range()].make_ascii_lowercase();
         self.text.extend_from_slice(b": ");
         let value = self.put(value);
         self.text.extend_from_slice(b"\r\n");
+        make_lowercase(&mut self.text, name.range());
         self.fields.push(Field { name, value });
     }
 
@@ -424,7 +464,9 @@ impl Head {
 
     /// Removes all fields of that name; returns how many there were.
     pub fn remove(&mut self, name: &[u8]) -> usize {
-        self.retain(|found, _| !found.eq_ignore_ascii_case(name))
+        let before = self.fields.len();
+        self.fields.retain(|field| !field.is_named(name, &self.text));
+        before - self.fields.len()
     }
 
     /// Keeps the fields of which `keep` says so; returns how many went.
@@ -455,6 +497,18 @@ pub(crate) fn write_field(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_capitals_of_a_part_become_lower_case() {
+        for byte in 0..=u8::MAX {
+            for part in (0..3).flat_map(|start| (start..=20).map(move |end| start..end)) {
+                let (mut text, mut expected) = ([byte; 20], [byte; 20]);
+                expected[part.clone()].make_ascii_lowercase();
+                make_lowercase(&mut text, part);
+                assert_eq!(text, expected);
+            }
+        }
+    }
 
     #[test]
     fn no_edit_ends_a_line() {

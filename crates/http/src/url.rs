@@ -17,7 +17,7 @@ pub fn path_and_query(target: &[u8]) -> &[u8] {
     }
     let Some(scheme) = scheme_end(target) else { return b"" };
     let rest = &target[scheme + 3..];
-    rest.iter().position(|&byte| matches!(byte, b'/' | b'?')).map_or(b"", |at| &rest[at..])
+    memchr::memchr2(b'/', b'?', rest).map_or(b"", |at| &rest[at..])
 }
 
 /// The path of a request's target, without the query.

@@ -201,7 +201,7 @@ async fn run_session(generation: Arc<Generation>, query: &DryRunRequest) -> DryR
         destination: Some(query.destination),
         listener: bind.id.unwrap_or(1),
         listener_name: bind.name.as_deref().map(|name| Arc::new(name.to_owned())),
-        tls: query.tls.clone().map(Box::new),
+        tls: query.tls.clone().map(Arc::new),
         ..Connection::default()
     };
     let http = front.config.mode == Mode::Http;

@@ -15,7 +15,14 @@ use crate::txn::verdict::Verdict;
 ///
 /// # Errors
 /// The evaluation has failed: see [`script::check_rule_error`].
+#[inline]
 pub(crate) fn unless_rule_failed(txn: &mut Transaction) -> Result<(), Abort> {
+    let may_have_failed =
+        txn.record.rule_error.get().is_some() || txn.script_data.get_mut().is_some();
+    if may_have_failed { abort_on_rule_error(txn) } else { Ok(()) }
+}
+
+fn abort_on_rule_error(txn: &mut Transaction) -> Result<(), Abort> {
     let of_response = txn.response.status() != 0;
     let Some(Verdict::Respond { body, .. }) = script::check_rule_error(txn, of_response, None)
     else {

@@ -125,7 +125,7 @@ impl Session {
     }
 
     /// Creates a session that is ready now.
-    #[inline]
+    #[inline(always)] // So that it is built in its box.
     pub(crate) fn new(
         txn: Transaction,
         client: Side,

@@ -23,6 +23,7 @@ use std::sync::atomic::AtomicU64;
 
 use balance::stick::Table;
 use haproxy_cfg::model::Proxy;
+use haproxy_cfg::model::proxy::Capture;
 use http::Head;
 use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
@@ -506,7 +507,7 @@ impl SessionState {
     }
 
     /// Creates an empty transaction for the connection's next request. Its times count from `accepted`.
-    #[inline]
+    #[inline(always)] // So that it is built in its box.
     pub fn into_transaction(self, http: bool, accepted: Millis) -> Transaction {
         let Self { generation, front, client, handle, rule_state: added } = self;
         let SessionRuleState { variables, tracked, marks } =
@@ -527,8 +528,8 @@ impl SessionState {
             variables: RefCell::new(variables),
             tracked,
             record,
-            captured_request: vec![None; front.config.captured_request.len()],
-            captured_response: vec![None; front.config.captured_response.len()],
+            captured_request: empty_slots(&front.config.captured_request),
+            captured_response: empty_slots(&front.config.captured_response),
             is_first_request: false,
             malformed: false,
             handle,
@@ -551,6 +552,12 @@ impl SessionState {
             front,
         }
     }
+}
+
+/// One empty slot for each capture.
+#[inline]
+fn empty_slots(captures: &[Capture]) -> Vec<Option<Vec<u8>>> {
+    captures.iter().map(|_| None).collect()
 }
 
 /// The frontend's `unique-id-format`, not evaluated yet.

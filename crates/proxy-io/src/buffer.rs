@@ -1,14 +1,13 @@
 //! I/O buffers. They belong to the thread and are lent to a connection only while it has data, so an idle connection
 //! holds none. The most recently used buffer, which is still in the CPU cache, is reused first.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::ops::{Deref, DerefMut};
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker, ready};
-use std::thread::LocalKey;
 
 use tokio::io::ReadBuf;
 use tokio::task::coop::unconstrained;
@@ -16,7 +15,7 @@ use tokio::task::coop::unconstrained;
 use crate::{memory, thread};
 
 /// The default capacity of a buffer. More would not speed up long bodies.
-const CAPACITY: usize = 65536;
+pub(crate) const CAPACITY: usize = 65536;
 /// The upper limit of a buffer's capacity.
 const MAX_CAPACITY: usize = 64 << 20;
 /// The capacity that `tune.bufsize` asks for: a head must fit. A [small](Buffer::keep_small) buffer has exactly this.
@@ -27,28 +26,25 @@ const MAX_SPARES: usize = 256;
 const MAX_SPARE_TEXT: usize = 16384;
 
 thread_local! {
-    static BUFFERS: Spares<Box<[u8]>> = const { RefCell::new(Vec::new()) };
-    static SMALL_BUFFERS: Spares<Box<[u8]>> = const { RefCell::new(Vec::new()) };
-    static TEXTS: Spares<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    /// Large buffers, and small ones.
+    static BUFFERS: RefCell<[Vec<Box<[u8]>>; 2]> = const { RefCell::new([Vec::new(), Vec::new()]) };
+    static TEXTS: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
+    static LARGE_TEXT: Cell<Option<Vec<u8>>> = const { Cell::new(None) };
 }
 
-type Spares<T> = RefCell<Vec<T>>;
-
-fn recycle<T>(spares: &'static LocalKey<Spares<T>>, spare: T) {
-    // The spare lists are gone while a thread exits.
-    let _ = spares.try_with(|spares| {
-        let mut spares = spares.borrow_mut();
-        if spares.len() < MAX_SPARES {
-            spares.push(spare);
-        }
-    });
+/// Keeps a spare, unless there are enough.
+#[inline]
+fn recycle<T>(spares: &mut Vec<T>, spare: T) {
+    if spares.len() < MAX_SPARES {
+        spares.push(spare);
+    }
 }
 
 /// Frees this thread's unused buffers.
 pub fn free_spares() {
-    BUFFERS.with_borrow_mut(Vec::clear);
-    SMALL_BUFFERS.with_borrow_mut(Vec::clear);
+    BUFFERS.take();
     TEXTS.with_borrow_mut(Vec::clear);
+    LARGE_TEXT.set(None);
 }
 
 /// Decides whether a read gets a buffer while memory is short. Health checks, peers and the runtime API always do.
@@ -61,16 +57,25 @@ fn admit_read() -> io::Result<()> {
     Ok(())
 }
 
-/// The list of unused buffers of this size.
-fn spares(room: usize) -> &'static LocalKey<Spares<Box<[u8]>>> {
-    if room < CAPACITY { &SMALL_BUFFERS } else { &BUFFERS }
+/// Calls `operation` with this thread's unused buffers of this size, unless the thread is exiting.
+#[inline]
+fn with_spares<T>(room: usize, operation: impl FnOnce(&mut Vec<Box<[u8]>>) -> T) -> Option<T> {
+    BUFFERS.try_with(|both| operation(&mut both.borrow_mut()[usize::from(room < CAPACITY)])).ok()
 }
 
 /// A short text: a head to be sent, a line for the log.
 #[derive(Debug)]
 pub struct Text(Vec<u8>);
 
+impl Text {
+    /// An empty text with the capacity of a [`Buffer`].
+    pub(crate) fn large() -> Self {
+        Self(LARGE_TEXT.take().unwrap_or_else(|| Vec::with_capacity(CAPACITY)))
+    }
+}
+
 impl Default for Text {
+    #[inline]
     fn default() -> Self {
         Self(TEXTS.with_borrow_mut(Vec::pop).unwrap_or_default())
     }
@@ -103,10 +108,15 @@ impl DerefMut for Text {
 }
 
 impl Drop for Text {
+    #[inline]
     fn drop(&mut self) {
-        if (1..=MAX_SPARE_TEXT).contains(&self.0.capacity()) {
-            self.0.clear();
-            recycle(&TEXTS, std::mem::take(&mut self.0));
+        let mut text = std::mem::take(&mut self.0);
+        text.clear();
+        match text.capacity() {
+            // The spares are gone while a thread exits.
+            1..=MAX_SPARE_TEXT => drop(TEXTS.try_with(|it| recycle(&mut it.borrow_mut(), text))),
+            CAPACITY => drop(LARGE_TEXT.try_with(|spare| spare.set(Some(text)))),
+            _ => {}
         }
     }
 }
@@ -142,11 +152,13 @@ impl Buffer {
     }
 
     /// The unconsumed bytes.
+    #[inline]
     pub fn bytes(&self) -> &[u8] {
         &self.data[self.start..self.end]
     }
 
     /// Whether it has no bytes.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.start == self.end
     }
@@ -162,6 +174,7 @@ impl Buffer {
     }
 
     /// Discards the first `length` bytes, and releases the memory if none are left.
+    #[inline]
     pub fn consume(&mut self, length: usize) {
         self.start += length;
         debug_assert!(self.start <= self.end);
@@ -181,11 +194,12 @@ impl Buffer {
         }
     }
 
+    #[inline]
     fn allocate(&mut self) {
         if self.data.is_empty() {
             let wanted = BUFSIZE.load(Ordering::Relaxed);
             let room = if self.is_small { wanted } else { wanted.max(CAPACITY) };
-            let spare = spares(room).with_borrow_mut(Vec::pop).filter(|spare| spare.len() == room);
+            let spare = with_spares(room, Vec::pop).flatten().filter(|spare| spare.len() == room);
             self.data = spare.unwrap_or_else(|| vec![0; room].into());
         }
     }
@@ -195,19 +209,32 @@ impl Buffer {
         self.consume(self.end - self.start);
     }
 
+    #[inline]
     fn release(&mut self) {
         self.start = 0;
         self.end = 0;
         if !self.data.is_empty() {
-            recycle(spares(self.data.len()), std::mem::take(&mut self.data));
+            let data = std::mem::take(&mut self.data);
+            with_spares(data.len(), |spares| recycle(spares, data));
         }
     }
 
     /// Reads once. Returns 0 at the end of the stream, or if there is no room ([`Self::is_full`]).
+    #[inline]
     pub fn poll_fill(
         &mut self,
         context: &mut Context<'_>,
         stream: &mut impl Source,
+    ) -> Poll<io::Result<usize>> {
+        self.poll_fill_up_to(context, stream, usize::MAX)
+    }
+
+    /// Like [`Self::poll_fill`], but reads at most `limit` bytes.
+    pub fn poll_fill_up_to(
+        &mut self,
+        context: &mut Context<'_>,
+        stream: &mut impl Source,
+        limit: usize,
     ) -> Poll<io::Result<usize>> {
         if memory::is_short() && self.data.is_empty() {
             admit_read()?;
@@ -219,7 +246,8 @@ impl Buffer {
             self.end -= self.start;
             self.start = 0;
         }
-        let mut room = ReadBuf::new(&mut self.data[self.end..]);
+        let length = limit.min(room - self.end);
+        let mut room = ReadBuf::new(&mut self.data[self.end..][..length]);
         let read = stream.poll_read_into(context, &mut room);
         let length = room.filled().len();
         self.end += length;
@@ -247,6 +275,7 @@ impl Buffer {
 }
 
 impl Drop for Buffer {
+    #[inline]
     fn drop(&mut self) {
         self.release();
     }

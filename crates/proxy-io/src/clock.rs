@@ -73,6 +73,7 @@ pub fn instant(at: Millis) -> Instant {
 }
 
 /// The time of the last [`tick`].
+#[inline]
 pub fn now() -> Millis {
     NOW.load(Ordering::Relaxed)
 }
@@ -95,6 +96,7 @@ pub fn date(at: Millis) -> SystemTime {
 }
 
 /// A timeout in milliseconds, or [`NEVER`] if there is none.
+#[inline]
 pub fn span(timeout: Option<Duration>) -> Millis {
     timeout.map_or(NEVER, |it| it.as_millis() as Millis)
 }

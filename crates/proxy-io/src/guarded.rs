@@ -6,7 +6,8 @@ use std::task::{Context, Poll};
 use pin_project_lite::pin_project;
 
 use crate::profile::{self, Work};
-use crate::{outbox, thread};
+use crate::tcp::outbox;
+use crate::thread;
 
 pin_project! {
     /// The future of [`guarded`].

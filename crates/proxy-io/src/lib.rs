@@ -12,7 +12,7 @@
 //! | `memory` | the memory budget |
 //! | `buffer` | input buffers and short texts, lent by the thread |
 //! | `timer` | timeouts, and their cancellation |
-//! | `outbox` | TCP connections, whose short writes are batched |
+//! | `tcp` | TCP connections, whose short reads and writes are batched |
 //! | `udp` | UDP flows and sockets |
 //! | `socket` | a byte stream of any kind |
 //! | `guarded` | contains a panic to its connection |
@@ -30,12 +30,12 @@ pub mod guarded;
 pub mod hosts;
 pub mod lock;
 pub mod memory;
-pub mod outbox;
 pub mod profile;
 pub mod reserve;
 pub mod runtime;
 pub mod simulation;
 pub mod socket;
+pub mod tcp;
 pub mod thread;
 pub mod timer;
 pub mod udp;

@@ -1,9 +1,8 @@
 //! A byte stream of any kind: TCP, a Unix socket, a UDP flow, or memory.
 
-mod fresh;
-
 use std::fmt;
-use std::io::{self, IoSlice, Read as _};
+use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::Path;
 use std::pin::Pin;
@@ -13,8 +12,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
-use self::fresh::Fresh;
-use crate::outbox::Tcp;
+use crate::tcp::Tcp;
 use crate::udp::{ServerSocket, UdpFlow};
 
 /// A socket.
@@ -52,14 +50,27 @@ impl Reader {
         Self { prefix, body, suffix, at: 0 }
     }
 
+    /// The unread bytes of the first part that has any.
+    fn next_part(&self) -> &[u8] {
+        let mut at = self.at;
+        for part in [&self.prefix[..], (*self.body).as_ref(), self.suffix] {
+            if at < part.len() {
+                return &part[at..];
+            }
+            at -= part.len();
+        }
+        &[]
+    }
+
     /// Reads as much as fits, and nothing at the end.
     fn read(&mut self, buffer: &mut ReadBuf<'_>) {
-        let mut before = self.at;
-        for part in [&self.prefix[..], (*self.body).as_ref(), self.suffix] {
-            let rest = &part[before.min(part.len())..];
-            before = before.saturating_sub(part.len());
-            let length = rest.len().min(buffer.remaining());
-            buffer.put_slice(&rest[..length]);
+        loop {
+            let part = self.next_part();
+            let length = part.len().min(buffer.remaining());
+            if length == 0 {
+                return;
+            }
+            buffer.put_slice(&part[..length]);
             self.at += length;
         }
     }
@@ -79,7 +90,6 @@ impl From<Kind> for Socket {
 
 #[derive(Debug)]
 enum Kind {
-    Fresh(Fresh),
     Tcp(Tcp),
     Unix(Box<UnixStream>),
     /// Datagrams of a client.
@@ -92,20 +102,20 @@ enum Kind {
     Memory(Box<Reader>),
     /// Never receives data or closes. For the proxy's own requests, which have no client.
     Silent,
-    /// The socket has failed, or could not be registered with the event loop.
+    /// The socket has failed.
     Disconnected,
 }
 
-/// From a newly accepted, non-blocking connection.
+/// From a non-blocking connection.
 impl From<std::net::TcpStream> for Socket {
     fn from(stream: std::net::TcpStream) -> Self {
-        Kind::Fresh(stream.into()).into()
+        Tcp::from(stream).into()
     }
 }
 
 impl From<TcpStream> for Socket {
     fn from(stream: TcpStream) -> Self {
-        stream.into_std().and_then(Tcp::new).map_or(Kind::Disconnected, Kind::Tcp).into()
+        stream.into_std().map_or_else(|_| Self::disconnected(), Self::from)
     }
 }
 
@@ -172,17 +182,83 @@ impl Socket {
         Kind::Silent.into()
     }
 
-    /// Whether it is a TCP connection outside the event loop, with no bytes pushed back. A read that finds nothing would
-    /// register it.
+    /// Whether it is a TCP connection outside the event loop. A read that finds nothing would register it.
     pub fn is_fresh(&self) -> bool {
-        matches!(self, Self { kind: Kind::Fresh(_), kept: None })
+        matches!(&self.kind, Kind::Tcp(stream) if !stream.is_registered())
     }
 
-    /// Corks a TCP connection outside the event loop, which needs no system call. Returns `false` for any other socket.
-    pub fn cork_if_fresh(&mut self) -> bool {
-        let Kind::Fresh(fresh) = &mut self.kind else { return false };
-        fresh.cork();
+    /// Makes the kernel send only full packets until the shutdown. Returns `false` unless it is a TCP connection.
+    pub fn cork(&mut self) -> bool {
+        let Kind::Tcp(stream) = &mut self.kind else { return false };
+        stream.cork();
         true
+    }
+
+    /// Reads what a new TCP connection has received already, for a task that is about to start.
+    pub fn read_ahead(&self) {
+        if let Kind::Tcp(stream) = &self.kind {
+            stream.read_ahead();
+        }
+    }
+
+    /// Announces that the next reads will take up to `length` bytes in small pieces.
+    pub fn expect_reads(&mut self, length: usize) {
+        if let Kind::Tcp(stream) = &mut self.kind {
+            stream.expect_reads(length);
+        }
+    }
+
+    /// Whether the process holds bytes that the next read will return.
+    pub fn has_buffered(&self) -> bool {
+        self.has_pushed_back() || matches!(&self.kind, Kind::Tcp(stream) if stream.has_buffered())
+    }
+
+    fn has_pushed_back(&self) -> bool {
+        self.kept.as_ref().is_some_and(|kept| !kept.pushed_back.is_empty())
+    }
+
+    /// Whether the next read is known to find a clean end of the stream.
+    pub fn is_at_end(&self) -> bool {
+        matches!(self, Self { kind: Kind::Tcp(stream), kept: None } if stream.is_at_end())
+    }
+
+    /// What a read would find, according to the kernel rather than the event loop: data (`true`) or the end of the stream.
+    /// `None`: it has no socket of its own.
+    pub fn peek(&self) -> Option<io::Result<bool>> {
+        Some(match &self.kind {
+            _ if self.has_pushed_back() => Ok(true),
+            Kind::Tcp(stream) => stream.peek(),
+            _ => self.options()?.peek(&mut [MaybeUninit::uninit()]).map(|length| length > 0),
+        })
+    }
+
+    /// Announces a [`Self::splice`] into this socket, which will share a packet with the writes before it. If it moves
+    /// nothing, those must be flushed.
+    pub fn expect_splice(&mut self) {
+        if let Kind::Tcp(stream) = &mut self.kind {
+            stream.expect_splice();
+        }
+    }
+
+    /// Forwards up to `limit` bytes to `to` without a buffer, where that is possible and cheaper, and returns their number.
+    /// It does not wait. 0: use a read, which also reports an end or an error.
+    pub fn splice(&mut self, to: &mut Self, limit: u64) -> usize {
+        match (self, to) {
+            (
+                Self { kind: Kind::Tcp(from), kept: None },
+                Self { kind: Kind::Tcp(to), kept: None },
+            ) => from.splice(to, limit),
+            (
+                Self { kind: Kind::Memory(from), kept: None },
+                Self { kind: Kind::Tcp(to), kept: None },
+            ) => {
+                let part = from.next_part();
+                let sent = to.splice_from(&part[..limit.min(part.len() as u64) as usize]);
+                from.at += sent;
+                sent
+            }
+            _ => 0,
+        }
     }
 
     /// Waits until the kernel has all that was written.
@@ -202,7 +278,6 @@ impl Socket {
     /// The OS socket, for setting options. `None` if there is none, or it is shared.
     pub fn options(&self) -> Option<socket2::SockRef<'_>> {
         Some(match &self.kind {
-            Kind::Fresh(fresh) => (&fresh.stream).into(),
             Kind::Tcp(stream) => stream.socket(),
             Kind::Unix(stream) => (&**stream).into(),
             Kind::UdpServer(outlet) => (&*outlet.socket).into(),
@@ -217,27 +292,6 @@ impl Socket {
         })
     }
 
-    /// Tries an operation on a socket that is outside the event loop, and registers the socket if it would block.
-    /// `None`: the socket is in the event loop.
-    fn try_unregistered<T>(
-        &mut self,
-        operation: impl FnMut(&mut Fresh) -> io::Result<T>,
-    ) -> Option<io::Result<T>> {
-        let Kind::Fresh(fresh) = &mut self.kind else { return None };
-        if let Some(done) = fresh.attempt(operation) {
-            return Some(done);
-        }
-        if let Kind::Fresh(Fresh { stream, .. }) =
-            std::mem::replace(&mut self.kind, Kind::Disconnected)
-        {
-            match Tcp::new(stream) {
-                Ok(stream) => self.kind = Kind::Tcp(stream),
-                Err(error) => return Some(Err(error)),
-            }
-        }
-        None
-    }
-
     /// Moves the socket from another thread's event loop to this one's.
     pub fn move_to_this_thread(&mut self) -> io::Result<()> {
         match &mut self.kind {
@@ -246,8 +300,7 @@ impl Socket {
                 let own = stream.as_fd().try_clone_to_owned()?;
                 **stream = UnixStream::from_std(own.into())?;
             }
-            Kind::Fresh(..)
-            | Kind::UdpClient(_)
+            Kind::UdpClient(_)
             | Kind::UdpServer(_)
             | Kind::Pipe(_)
             | Kind::Memory(_)
@@ -285,9 +338,6 @@ impl Socket {
         context: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if let Some(written) = self.try_unregistered(|fresh| fresh.send(parts)) {
-            return Poll::Ready(written);
-        }
         match &mut self.kind {
             Kind::Tcp(stream) => stream.poll_write(context, parts),
             Kind::Unix(stream) => Pin::new(stream).poll_write_vectored(context, parts),
@@ -299,9 +349,7 @@ impl Socket {
                 let sent = outlet.socket.poll_send(context, &datagram);
                 self.disconnect_on_error(sent)
             }
-            Kind::Fresh(..) | Kind::Memory(_) | Kind::Silent | Kind::Disconnected => {
-                not_connected()
-            }
+            Kind::Memory(_) | Kind::Silent | Kind::Disconnected => not_connected(),
         }
     }
 
@@ -329,11 +377,6 @@ impl Socket {
             }
             return Poll::Ready(Ok(()));
         }
-        if let Some(read) =
-            self.try_unregistered(|fresh| fresh.stream.read(buffer.initialize_unfilled()))
-        {
-            return Poll::Ready(read.map(|length| buffer.advance(length)));
-        }
         match &mut self.kind {
             Kind::Tcp(stream) => stream.poll_read(context, buffer),
             Kind::Unix(stream) => Pin::new(stream).poll_read(context, buffer),
@@ -356,7 +399,7 @@ impl Socket {
                 Poll::Ready(Ok(()))
             }
             Kind::Silent => Poll::Pending,
-            Kind::Fresh(..) | Kind::Disconnected => not_connected(),
+            Kind::Disconnected => not_connected(),
         }
     }
 }
@@ -371,9 +414,6 @@ impl AsyncWrite for Socket {
         if this.is_capturing() {
             return Pin::new(this).poll_write_vectored(context, &[IoSlice::new(bytes)]);
         }
-        if let Some(written) = this.try_unregistered(|fresh| fresh.send(&[IoSlice::new(bytes)])) {
-            return Poll::Ready(written);
-        }
         match &mut this.kind {
             Kind::Tcp(stream) => stream.poll_write(context, &[IoSlice::new(bytes)]),
             Kind::Unix(stream) => Pin::new(stream).poll_write(context, bytes),
@@ -383,9 +423,7 @@ impl AsyncWrite for Socket {
                 let sent = outlet.socket.poll_send(context, bytes);
                 this.disconnect_on_error(sent)
             }
-            Kind::Fresh(..) | Kind::Memory(_) | Kind::Silent | Kind::Disconnected => {
-                not_connected()
-            }
+            Kind::Memory(_) | Kind::Silent | Kind::Disconnected => not_connected(),
         }
     }
 
@@ -412,12 +450,14 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Kind::Tcp(stream) = &mut self.get_mut().kind {
+            stream.flush();
+        }
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().kind {
-            Kind::Fresh(fresh) => Poll::Ready(fresh.stream.shutdown(std::net::Shutdown::Write)),
             Kind::Tcp(stream) => stream.poll_shutdown(context),
             Kind::Unix(stream) => Pin::new(stream).poll_shutdown(context),
             Kind::Pipe(stream) => Pin::new(stream).poll_shutdown(context),

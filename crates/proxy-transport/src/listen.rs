@@ -64,7 +64,7 @@ impl Listener {
             return Ok((proxy_io::socket::Socket::from_unix(socket.into())?, None));
         };
         let _ = socket.set_tcp_nodelay(true);
-        Ok((proxy_io::outbox::Tcp::new(socket.into())?.into(), Some(from)))
+        Ok((std::net::TcpStream::from(socket).into(), Some(from)))
     }
 
     /// Applies a changed `mode`, `user` or `group`. If the previous line is unknown, the file stays as it is.

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker, ready};
 use http::h1::Framing;
 use proxy_io::buffer::Buffer;
 use proxy_io::clock::{self, Millis};
+use proxy_io::tcp::MIN_SPLICE;
 
 use crate::framing;
 use crate::transport::Transport;
@@ -99,6 +100,17 @@ impl Side {
         !self.input.is_empty()
     }
 
+    /// Whether input has arrived that can be forwarded at once. It makes no system call.
+    pub fn has_buffered(&self) -> bool {
+        !self.input.is_empty()
+            || matches!(&self.transport, Transport::Plain(it) if it.has_buffered())
+    }
+
+    /// Whether a clean end of the stream is known to follow the input.
+    pub fn is_at_end(&self) -> bool {
+        !self.failed && matches!(&self.transport, Transport::Plain(it) if it.is_at_end())
+    }
+
     /// Reads the data that arrived with a stream's head, which is delivered separately, so that both leave in one
     /// packet.
     pub fn take_from_stream(&mut self, context: &mut Context<'_>) {
@@ -126,10 +138,18 @@ impl Side {
         true
     }
 
-    /// Waits for more of a response. 0: the end of the input.
-    pub fn poll_response(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
+    /// Waits for more of a response head. 0: the end of the input. For a `client` that may get the body by `splice`, little
+    /// of it is read with the head.
+    pub fn poll_response(
+        &mut self,
+        context: &mut Context<'_>,
+        client: &Self,
+    ) -> Poll<std::io::Result<usize>> {
         match &self.transport {
             Transport::Multiplexed(stream) => stream.poll_head(context),
+            Transport::Plain(_) if matches!(client.transport, Transport::Plain(_)) => {
+                self.input.poll_fill_up_to(context, &mut self.transport, MIN_SPLICE)
+            }
             _ => self.input.poll_fill(context, &mut self.transport),
         }
     }

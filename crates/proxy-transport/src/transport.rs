@@ -2,7 +2,6 @@
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
-use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
@@ -93,6 +92,14 @@ impl Transport {
         }
     }
 
+    fn socket_mut(&mut self) -> Option<&mut Socket> {
+        match self {
+            Self::Plain(socket) => Some(socket),
+            Self::Tls(stream, _) => Some(stream.get_mut().0),
+            _ => None,
+        }
+    }
+
     /// The socket underneath, for setting options, if it is this connection's own.
     pub fn options(&self) -> Option<socket2::SockRef<'_>> {
         self.socket()?.options()
@@ -135,10 +142,11 @@ impl Transport {
         }
     }
 
-    /// Flushes the data that TLS has buffered.
+    /// Flushes the data that TLS has buffered, or that waits for a `splice`.
     pub fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
-            Self::Plain(_) | Self::Multiplexed(_) => Poll::Ready(Ok(())),
+            Self::Plain(socket) => Pin::new(socket).poll_flush(context),
+            Self::Multiplexed(_) => Poll::Ready(Ok(())),
             #[cfg(feature = "http3")]
             Self::Quic(_) => Poll::Ready(Ok(())),
             Self::Tls(stream, _) => Pin::new(stream).poll_flush(context),
@@ -194,12 +202,22 @@ impl Transport {
 
     /// Makes the kernel send only full packets until [`Self::uncork`]. `false`: the connection is not TCP.
     pub fn cork(&mut self) -> bool {
-        if let Self::Plain(socket) = self
-            && socket.cork_if_fresh()
-        {
-            return true;
+        self.socket_mut().is_some_and(Socket::cork)
+    }
+
+    /// Acknowledges what has arrived now. A peer with Nagle's algorithm holds the rest of its message back until then.
+    pub fn acknowledge(&self) {
+        if let Some(socket) = self.options() {
+            let _ = socket.set_tcp_quickack(true);
         }
-        self.options().is_some_and(|socket| socket.set_tcp_cork(true).is_ok())
+    }
+
+    /// The two sockets, if neither changes the bytes.
+    pub fn both_plain<'a>(&'a mut self, other: &'a mut Self) -> Option<[&'a mut Socket; 2]> {
+        match (self, other) {
+            (Self::Plain(one), Self::Plain(other)) => Some([one, other]),
+            _ => None,
+        }
     }
 
     /// Sends the rest together with the FIN; with TLS, [`Self::close`] does so after `close_notify`. Dropping the
@@ -216,16 +234,9 @@ impl Transport {
     /// It cannot be moved, or registered with this event loop.
     pub fn move_to_this_thread(&mut self) -> io::Result<()> {
         match self {
-            Self::Plain(socket) => socket.move_to_this_thread(),
             // The driver keeps serving it from its own thread.
             Self::Multiplexed(stream) if stream.is_waiting() => Ok(()),
-            Self::Multiplexed(_) => Err(io::ErrorKind::Unsupported.into()),
-            #[cfg(feature = "http3")]
-            Self::Quic(_) => Err(io::ErrorKind::Unsupported.into()),
-            Self::Tls(stream, _) => match stream.as_mut() {
-                TlsStream::Client(stream) => stream.get_mut().0.move_to_this_thread(),
-                TlsStream::Server(stream) => stream.get_mut().0.move_to_this_thread(),
-            },
+            _ => self.socket_mut().ok_or(io::ErrorKind::Unsupported)?.move_to_this_thread(),
         }
     }
 
@@ -235,27 +246,26 @@ impl Transport {
         if let Self::Multiplexed(stream) = self {
             return stream.is_waiting();
         }
-        let Some(socket) = self.options() else { return false };
-        let peeked = socket.peek(&mut [MaybeUninit::uninit()]);
-        peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+        matches!(self.peek(), Some(Err(error)) if error.kind() == io::ErrorKind::WouldBlock)
     }
 
-    /// Whether it is plain TCP outside the event loop, with no bytes pushed back. A read that finds nothing would
-    /// register it.
+    fn peek(&self) -> Option<io::Result<bool>> {
+        self.socket()?.peek()
+    }
+
+    /// Whether it is plain TCP outside the event loop. A read that finds nothing would register it.
     pub fn is_fresh(&self) -> bool {
         matches!(self, Self::Plain(socket) if socket.is_fresh())
     }
 
     /// Whether the socket has unread data, according to the kernel rather than the event loop.
     pub fn has_unread(&self) -> bool {
-        let peek = |socket: socket2::SockRef<'_>| socket.peek(&mut [MaybeUninit::uninit()]);
-        self.options().is_some_and(|socket| matches!(peek(socket), Ok(1..)))
+        matches!(self.peek(), Some(Ok(true)))
     }
 
     /// Whether the peer has closed, and all its data has been read.
     pub fn is_closed_by_peer(&self) -> bool {
-        let peek = |socket: socket2::SockRef<'_>| socket.peek(&mut [MaybeUninit::uninit()]);
-        self.options().is_none_or(|socket| matches!(peek(socket), Ok(0)))
+        matches!(self.peek(), None | Some(Ok(false)))
     }
 
     /// Whether the client's address is known not to be spoofed.
@@ -285,6 +295,8 @@ impl Transport {
         if let Self::Quic(connection) = self {
             connection.mute();
         }
+        // The peer would retransmit what is not acknowledged, and get a reset.
+        self.acknowledge();
         if let Some(socket) = self.options() {
             // A socket under repair is closed without a packet. That takes CAP_NET_ADMIN; without it, the
             // next router drops the reset.

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use haproxy_cfg::model::bind::{Bind, Endpoint};
+use haproxy_cfg::model::proxy::Mode;
 use proxy_core::state::{Generation, ProxyState};
 use proxy_io::lock::lock;
 use socket2::{Protocol, SockRef};
@@ -24,8 +25,7 @@ struct FrontendSockets(Mutex<HashMap<Arc<str>, Vec<FrontendSocket>>>);
 pub(crate) struct FrontendSocket {
     socket: Arc<OwnedFd>,
     is_ip: bool,
-    /// The length of its accept queue.
-    queue: i32,
+    options: ListenOptions,
 }
 
 /// Records which sockets the frontends have from now on, each with its address and its `bind` line.
@@ -38,7 +38,7 @@ pub(crate) fn set_sockets<'a>(
         all.entry(Arc::clone(&front.config.name)).or_default().push(FrontendSocket {
             socket: Arc::clone(socket),
             is_ip: matches!(endpoint, Endpoint::Ip(_)),
-            queue: queue(bind, front, generation),
+            options: ListenOptions::new(bind, front, generation),
         });
     }
     *lock(&generation.process.extension::<FrontendSockets>().0) = all;
@@ -51,9 +51,31 @@ pub(crate) fn sockets_of(front: &ProxyState, generation: &Generation) -> Vec<Fro
     own.cloned().unwrap_or_default()
 }
 
-fn queue(bind: &Bind, front: &ProxyState, generation: &Generation) -> i32 {
-    let backlog = proxy_transport::listen::backlog(bind, &front.config, &generation.config);
-    proxy_transport::listen::queue(bind, backlog)
+/// How a socket listens.
+#[derive(Clone, Copy, Debug)]
+struct ListenOptions {
+    /// The length of its accept queue.
+    queue: i32,
+    /// Its connections leave the ACK of a request to the response (`option tcp-smart-accept`).
+    delays_acks: bool,
+}
+
+impl ListenOptions {
+    fn new(bind: &Bind, front: &ProxyState, generation: &Generation) -> Self {
+        let backlog = proxy_transport::listen::backlog(bind, &front.config, &generation.config);
+        let is_plain_http = front.config.mode == Mode::Http && bind.tls.is_none();
+        Self {
+            queue: proxy_transport::listen::queue(bind, backlog),
+            delays_acks: front.config.options.smart_accept.unwrap_or(is_plain_http),
+        }
+    }
+
+    fn listen(self, socket: &SockRef<'_>) {
+        // If this fails, the next `accept` reports it.
+        let _ = sys::accept::listen_again(socket, self.queue);
+        // Connections inherit this, but `listen` resets it.
+        let _ = socket.set_tcp_quickack(!self.delays_acks);
+    }
 }
 
 pub(crate) fn listen(
@@ -62,12 +84,7 @@ pub(crate) fn listen(
     front: &ProxyState,
     generation: &Generation,
 ) {
-    start_listening(socket, queue(bind, front, generation));
-}
-
-fn start_listening(socket: &SockRef<'_>, queue: i32) {
-    // If this fails, the next `accept` reports it.
-    let _ = sys::accept::listen_again(socket, queue);
+    ListenOptions::new(bind, front, generation).listen(socket);
 }
 
 /// Stops listening. The caller holds [`SWITCHING`]. A socket that is shut down while not listening keeps that flag and
@@ -95,7 +112,7 @@ pub(crate) fn pause(front: &ProxyState, generation: &Generation, pause: bool) ->
         let socket = SockRef::from(&*listener.socket);
         match pause {
             true => stop_listening(&socket),
-            false => start_listening(&socket, listener.queue),
+            false => listener.options.listen(&socket),
         }
     }
     front.paused.store(pause, Ordering::Relaxed);

@@ -303,10 +303,12 @@ impl<'a> Compiler<'a> {
     /// # Errors
     /// What is wrong with it, and where.
     pub fn format(&mut self, text: &str, makes: Makes) -> Result<Format> {
-        Format::parse(text, makes, &mut |text| {
+        let format = Format::parse(text, makes, &mut |text| {
             let parsed = self.parse(text, false)?;
             Ok((parsed.program.into(), parsed.end))
-        })
+        })?;
+        self.needs |= format.needs();
+        Ok(format)
     }
 
     /// Adds a line to a named ACL: `words` are what follows the name.

@@ -13,7 +13,7 @@ use crate::value::{Found, Type, Value};
 bitflags::bitflags! {
     /// What an expression looks at. Where that is not there, it finds nothing.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-    pub struct Needs: u16 {
+    pub struct Needs: u32 {
         /// The head of the request.
         const REQUEST = 1;
         /// The head of the response.
@@ -46,6 +46,10 @@ bitflags::bitflags! {
         const SCRIPT = 1 << 14;
         /// The path of the request.
         const PATH = 1 << 15;
+        /// The source address of the connection to the server.
+        const SERVER_SOURCE = 1 << 16;
+        /// The address that the client connected to, from before NAT.
+        const DESTINATION = 1 << 17;
         /// A head that may have to be looked for in a stream.
         const HEAD = Self::REQUEST.bits() | Self::MESSAGE.bits();
     }

@@ -196,8 +196,8 @@ pub struct Connection {
     pub listener_name: Option<Arc<String>>,
     /// A PROXY protocol header was received.
     pub proxied: bool,
-    /// Its TLS session.
-    pub tls: Option<Box<Tls>>,
+    /// Its TLS session. The streams of a connection share it.
+    pub tls: Option<Arc<Tls>>,
     /// Number of the error that ended its handshake, 0 if none did (`fc_err`).
     pub error: u8,
     /// Likewise, OpenSSL's number for what TLS found wrong (`ssl_fc_err`).

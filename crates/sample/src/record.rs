@@ -156,6 +156,7 @@ impl Record {
     }
 
     /// Nothing has happened yet.
+    #[inline]
     pub fn new(frontend: Arc<str>, accepted: SystemTime, http: bool) -> Self {
         Self {
             client: None,

@@ -266,8 +266,11 @@ impl Variables {
     }
 
     /// Forgets all variables of a scope, at its end.
+    #[inline]
     pub fn end(&mut self, scope: Scope) {
-        self.list.retain(|(found, _)| found.scope != scope);
+        if !self.list.is_empty() {
+            self.list.retain(|(found, _)| found.scope != scope);
+        }
     }
 }
 

@@ -3,36 +3,57 @@
 
 use std::io;
 use std::net::TcpStream;
-use std::ops::Deref;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
+use std::sync::OnceLock;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// A TCP connection in the event loop. Unlike with tokio's `TcpStream`, urgent data is reported too.
+/// A TCP connection that can join the event loop. Unlike with tokio's `TcpStream`, urgent data is reported too.
 #[derive(Debug)]
-pub struct Connection(AsyncFd<TcpStream>);
+pub struct Connection {
+    // Dropped before the stream is closed.
+    watched: OnceLock<AsyncFd<RawFd>>,
+    stream: TcpStream,
+}
 
 impl Connection {
-    /// Registers a socket that does not block. Must be called in a tokio runtime with I/O.
+    /// Wraps a socket that does not block.
+    #[must_use]
+    pub fn new(stream: TcpStream) -> Self {
+        Self { watched: OnceLock::new(), stream }
+    }
+
+    /// The socket.
+    #[inline]
+    pub fn stream(&self) -> &TcpStream {
+        &self.stream
+    }
+
+    /// Its registration, if it has joined the event loop.
+    #[inline]
+    pub fn watched(&self) -> Option<&AsyncFd<RawFd>> {
+        self.watched.get()
+    }
+
+    /// Its registration. The first call must be made in a tokio runtime with I/O.
     ///
     /// # Errors
     /// The event loop cannot take it.
-    pub fn new(stream: TcpStream) -> io::Result<Self> {
-        let interest = Interest::READABLE | Interest::WRITABLE | Interest::PRIORITY;
-        // SAFETY: the stream owns its descriptor, and cannot be replaced: only shared references are given out.
-        let watched = unsafe { AsyncFd::register_with_interest(stream, interest) };
-        Ok(Self(watched.map_err(io::Error::from)?))
+    #[inline]
+    pub fn watch(&self) -> io::Result<&AsyncFd<RawFd>> {
+        self.watched().map_or_else(|| self.register(), Ok)
     }
-}
 
-impl Deref for Connection {
-    type Target = AsyncFd<TcpStream>;
-
-    fn deref(&self) -> &Self::Target {
-        &self.0
+    fn register(&self) -> io::Result<&AsyncFd<RawFd>> {
+        let interest = Interest::READABLE | Interest::WRITABLE | Interest::PRIORITY;
+        // SAFETY: the stream owns the descriptor and outlives the registration. Neither can be replaced: only shared
+        // references are given out.
+        let watched = unsafe { AsyncFd::register_with_interest(self.stream.as_raw_fd(), interest) };
+        let watched = watched.map_err(io::Error::from)?;
+        Ok(self.watched.get_or_init(|| watched))
     }
 }
 

@@ -18,6 +18,8 @@ use crate::value::Choice;
 pub struct Global {
     /// `daemon`
     pub daemon: bool,
+    /// `nosplice`
+    pub no_splice: bool,
     /// `master-worker`
     pub master_worker: bool,
     /// `master-worker no-exit-on-failure`: the master keeps running when a `program` fails.

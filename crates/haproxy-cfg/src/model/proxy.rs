@@ -227,6 +227,22 @@ impl Proxy {
             .fold(self.balance.needs, |all, needs| all | needs)
     }
 
+    /// Whether a setting other than an expression reads the address that the client connected to.
+    pub(crate) fn reads_destination(&self) -> bool {
+        let logs_connections = self.logs.format.is_none() && !self.logs.targets.is_empty();
+        let dispatches_there = match &self.dispatch {
+            Some(Dispatch::Address(address)) => address.follows_destination(),
+            Some(Dispatch::Transparent) => true,
+            None => false,
+        };
+        logs_connections && self.kind.is_frontend()
+            || dispatches_there
+            || self.options.original_to.is_some()
+            || self.options.forwarded.is_some()
+            || self.application.is_some()
+            || self.servers.iter().any(|server| server.reads_destination())
+    }
+
     /// Whether the proxy is useful without `server` lines, because it connects elsewhere or responds by itself.
     pub fn works_without_servers(&self) -> bool {
         let responds = |rule: &Rule| {
@@ -489,8 +505,10 @@ pub struct Options {
     pub probes_client: TcpProbes,
     /// `srvtcpka-cnt`, `-idle`, `-intvl`
     pub probes_server: TcpProbes,
-    /// `option tcp-smart-accept`
-    pub smart_accept: bool,
+    /// `option tcp-smart-accept`. `None`: on for HTTP without TLS.
+    pub smart_accept: Option<bool>,
+    /// `option tcp-smart-connect`. `None`: on.
+    pub smart_connect: Option<bool>,
     /// `option socket-stats`
     pub socket_stats: bool,
     /// `option contstats`

@@ -128,12 +128,21 @@ pub struct Server {
 }
 
 impl Server {
-    /// The inputs that the expressions of the `server` line read.
+    /// The inputs that the `server` line reads.
     pub fn needs(&self) -> Needs {
         let sni = self.tls.iter().filter_map(|tls| tls.sni.as_ref());
         let names = sni.chain(&self.auto_sni).chain(&self.pool_name).map(Expression::needs);
         let values = self.send_proxy.iter().flat_map(|it| &it.values).map(|(_, it)| it.needs());
-        names.chain(values).fold(Needs::empty(), Needs::union)
+        let mut needs = names.chain(values).fold(Needs::empty(), Needs::union);
+        if self.reads_destination() {
+            needs |= Needs::DESTINATION;
+        }
+        needs
+    }
+
+    /// Whether its connections depend on the address that the client connected to.
+    pub(crate) fn reads_destination(&self) -> bool {
+        self.send_proxy.is_some() || self.address.follows_destination()
     }
 
     /// Whether checks use TLS, unless a `connect` step overrides it. A check with its own address
@@ -235,6 +244,18 @@ pub enum Port {
     Fixed(u16),
     /// An offset (`+100`) from the client's original destination port; 0 if no port is configured.
     Offset(i32),
+}
+
+impl Address {
+    /// Whether its host or port is taken from the address that the client connected to.
+    pub(crate) fn follows_destination(&self) -> bool {
+        match self.host {
+            Host::Unix(_) | Host::Abstract(_) => false,
+            Host::OriginalDestination => true,
+            Host::Ip(ip) if ip.is_unspecified() => true,
+            Host::Ip(_) | Host::Name(..) => !matches!(self.port, Port::Fixed(1..)),
+        }
+    }
 }
 
 impl Default for Port {

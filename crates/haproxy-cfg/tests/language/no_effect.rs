@@ -43,7 +43,7 @@ fn a_restriction_that_is_not_enforced_is_an_error() {
 #[test]
 fn settings_that_always_apply_give_no_warning() {
     let loaded = read(&format!(
-        "global\n ssl-security-level 2\n nosplice\n no busy-polling\n tune.lua.openlibs all\n\
+        "global\n ssl-security-level 2\n noktls\n no busy-polling\n tune.lua.openlibs all\n\
          ssl-default-bind-options ssl-min-ver TLSv1.2 no-sslv3\n{TIMEOUTS}\n\
          backend a\n server s 192.0.2.1:1 no-renegotiate"
     ));
@@ -55,7 +55,7 @@ fn each_line_without_effect_is_a_warning_that_zero_warning_does_not_count() {
     let loaded = read(&format!(
         "global\n zero-warning\n tune.ssl.default-dh-param 2048\n ssl-security-level 1\n\
          ssl-default-bind-options ssl-min-ver TLSv1.0\n stats socket 127.0.0.1:9 mode 600\n{TIMEOUTS}\n\
-         listen a\n option splice-auto\n bind mptcp@:1\n\
+         listen a\n option use-small-buffers\n bind mptcp@:1\n\
          server s mptcp4@192.0.2.1:1 ssl verify none ssl-min-ver TLSv1.1 curves P-256:X448 proto spop"
     ));
     let expected = [
@@ -63,7 +63,7 @@ fn each_line_without_effect_is_a_warning_that_zero_warning_does_not_count() {
         (4, "ssl-security-level 1"),
         (5, "ssl-min-ver TLSv1.0"),
         (6, "mode, user or group of a socket without a file"),
-        (12, "option splice-auto"),
+        (12, "option use-small-buffers"),
         (13, "mptcp@"),
         (14, "mptcp@"),
         (14, "ssl-min-ver TLSv1.1"),

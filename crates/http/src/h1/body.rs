@@ -111,6 +111,7 @@ impl Body {
     }
 
     /// Whether all of it has come. A body that lasts until the sender closes is never done.
+    #[inline]
     pub fn is_done(&self) -> bool {
         self.state == State::Done
     }
@@ -132,6 +133,7 @@ impl Body {
 
     /// How many bytes of data come before anything else does: these may pass unseen (`splice`),
     /// then [`Self::passed`] is told. `u64::MAX`: all until the sender closes.
+    #[inline]
     pub fn plain(&self) -> u64 {
         match self.state {
             State::Length(left) | State::Data(left) => left,
@@ -141,6 +143,7 @@ impl Body {
     }
 
     /// So many bytes of what [`Self::plain`] promised have passed.
+    #[inline]
     pub fn passed(&mut self, count: u64) {
         self.state = match self.state {
             State::Length(left) if left <= count => State::Done,
@@ -158,6 +161,7 @@ impl Body {
     /// # Errors
     ///
     /// The chunks are broken: nobody knows where the body ends, so the connection must close.
+    #[inline]
     pub fn advance(&mut self, input: &[u8]) -> Result<Piece, Malformed> {
         if input.is_empty() {
             return Ok(Piece::default());
@@ -192,6 +196,7 @@ impl Body {
         }
     }
 
+    #[inline]
     fn data(&mut self, input: &[u8], start: usize) -> Piece {
         let here = (input.len() - start) as u64;
         let length = self.plain().min(here);
@@ -201,6 +206,7 @@ impl Body {
     }
 
     /// Data, and the line end after it if it is there as it should be.
+    #[inline]
     fn chunk_data(&mut self, input: &[u8], start: usize) -> Piece {
         let mut piece = self.data(input, start);
         if self.state == State::End && input[piece.consumed..].starts_with(b"\r\n") {
@@ -210,6 +216,7 @@ impl Body {
         piece
     }
 
+    #[inline]
     fn size(&mut self, input: &[u8]) -> Result<Piece, Malformed> {
         let Some(length) = self.line(input)? else {
             // A sender that announces chunks and makes none may never end the line. Its begin tells enough.
@@ -245,6 +252,7 @@ impl Body {
     }
 
     /// Where the line ends in `input`. A line that does not end yet, or began earlier, is in `held`.
+    #[inline]
     fn line(&mut self, input: &[u8]) -> Result<Option<usize>, Malformed> {
         let end = input.iter().position(|&byte| byte == b'\n');
         let length = end.map_or(input.len(), |end| end + 1);
@@ -294,22 +302,30 @@ impl Body {
 }
 
 /// The size in a line, and whether the line is nothing but that size.
+#[inline]
 fn size_line(line: &[u8]) -> Result<(u64, bool), Malformed> {
-    let text = line.strip_suffix(b"\n").unwrap_or(line);
-    let text = text.strip_suffix(b"\r").unwrap_or(text);
-    let digits = text.iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
-    if digits == 0 {
-        return Err(Malformed::new("a chunk without a size", 0));
-    }
-    let mut size = 0_u64;
-    for &digit in &text[..digits] {
-        size = size << 4 | u64::from((digit as char).to_digit(16).unwrap_or(0));
+    let (mut size, mut digits) = (0_u64, 0);
+    for digit in line.iter().map_while(|&byte| char::from(byte).to_digit(16)) {
+        (size, digits) = (size << 4 | u64::from(digit), digits + 1);
         if size >= LARGEST {
             return Err(Malformed::new("the chunk size is too large", 0));
         }
     }
+    if digits == 0 {
+        return Err(Malformed::new("a chunk without a size", 0));
+    }
+    let is_plain = line[digits..] == *b"\r\n";
+    if !is_plain {
+        check_after_size(line, digits)?;
+    }
+    Ok((size, is_plain && digits <= 16))
+}
+
+/// Checks what follows the digits of a size line, which may be incomplete.
+fn check_after_size(line: &[u8], digits: usize) -> Result<(), Malformed> {
+    let text = line.strip_suffix(b"\n").unwrap_or(line);
+    let text = text.strip_suffix(b"\r").unwrap_or(text);
     let rest = list::trim(&text[digits..]);
-    let plain = digits == text.len() && digits <= 16;
     if !(rest.is_empty() || rest[0] == b';') || text.contains(&b'\r') {
         return Err(Malformed::new("unexpected characters after the chunk size", digits));
     }
@@ -317,7 +333,7 @@ fn size_line(line: &[u8]) -> Result<(u64, bool), Malformed> {
     if line[text.len()..] == *b"\n" {
         return Err(Malformed::new(BARE_LINE_FEED, text.len()));
     }
-    Ok((size, plain))
+    Ok(())
 }
 
 /// Checks the trailers and writes them anew, without those that would change the message's border or

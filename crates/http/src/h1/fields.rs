@@ -291,7 +291,7 @@ fn trailers(value: &[u8]) -> Change {
 
 /// `close` and `keep-alive` are between two neighbours: they end here, other words go on.
 fn connection(value: &[u8], said: &mut FramingHeaders) -> Change {
-    if value.eq_ignore_ascii_case(b"keep-alive") {
+    if value == b"keep-alive" {
         said.keep_alive = true;
         return Change::Remove;
     }

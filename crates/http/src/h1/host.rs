@@ -35,8 +35,11 @@ pub fn has_formless_target(request: &Head) -> bool {
 
 /// Whether rules and servers may take different parts of this for the host: it is a list, or has something that ends a name.
 pub(super) fn is_ambiguous(host: &[u8]) -> bool {
-    host.iter()
-        .any(|byte| matches!(byte, 0..=b' ' | 0x7f | b',' | b'/' | b'?' | b'#' | b'@' | b'\\'))
+    const IS_AMBIGUOUS: [bool; 256] = byte_class!(|byte| matches!(
+        byte,
+        0..=b' ' | 0x7f | b',' | b'/' | b'?' | b'#' | b'@' | b'\\'
+    ));
+    host.iter().any(|&byte| IS_AMBIGUOUS[usize::from(byte)])
 }
 
 pub(super) const AMBIGUOUS: &str =

@@ -78,11 +78,13 @@ impl Reader<'_> {
         self.input.get(self.at).copied().ok_or(Stop::More)
     }
 
+    #[cold]
     fn bad<T>(&self, what: &'static str) -> Step<T> {
         Err(Stop::Bad(Malformed::new(what, self.at)))
     }
 
     /// Goes on while `belongs` holds; there is a byte after it.
+    #[inline(always)]
     fn run(&mut self, belongs: impl Fn(u8) -> bool) -> Step<Range<usize>> {
         let start = self.at;
         match self.input[start..].iter().position(|&byte| !belongs(byte)) {
@@ -94,11 +96,27 @@ impl Reader<'_> {
         }
     }
 
+    /// Like [`Self::run`], with one check for the end of the input in eight bytes.
+    #[inline(always)]
+    fn long_run(&mut self, belongs: impl Fn(u8) -> bool) -> Step<Range<usize>> {
+        let start = self.at;
+        for block in self.input[start..].as_chunks::<8>().0 {
+            if let Some(length) = block.iter().position(|&byte| !belongs(byte)) {
+                self.at += length;
+                return Ok(start..self.at);
+            }
+            self.at += block.len();
+        }
+        Ok(start..self.run(belongs)?.end)
+    }
+
+    #[inline(always)]
     fn spaces(&mut self) -> Step<Range<usize>> {
         self.run(|byte| matches!(byte, b' ' | b'\t'))
     }
 
     /// CR LF, or LF alone, which goes on as CR LF.
+    #[inline(always)]
     fn line_end(&mut self) -> Step<()> {
         if self.peek()? == b'\r' {
             self.at += 1;
@@ -133,10 +151,12 @@ impl Reader<'_> {
         }
         self.spaces()?;
         let lenient = self.lenient;
-        let target = self.run(|byte| match byte {
-            b'#' | 0x7f.. => lenient,
-            _ => byte > b' ',
-        })?;
+        const IS_PLAIN: [bool; 256] =
+            byte_class!(|byte| matches!(byte, b'!'..=b'~') && byte != b'#');
+        let mut target = self.long_run(|byte| IS_PLAIN[usize::from(byte)])?;
+        if lenient {
+            target.end = self.run(|byte| byte > b' ')?.end;
+        }
         match self.peek()? {
             b' ' | b'\t' => {}
             b'\r' | b'\n'
@@ -264,25 +284,12 @@ impl Reader<'_> {
     /// might find a `Transfer-Encoding` in it. Space before the colon goes, but where it hides how long a body is.
     /// The `Content-Length` of a response is the exception: it cannot overrule another field, and devices write it so.
     /// `None`: the field is left out, for a space inside its name.
+    #[inline(always)]
     fn name(&mut self) -> Step<Option<Range<usize>>> {
-        let mut name = self.run(is_token)?;
-        if self.lenient {
-            let rest = self.run(|byte| byte > b' ' && byte != b':' && byte != 0x7f)?;
-            name.end = rest.end;
-            let text = &self.input[name.clone()];
-            let is_length = text.eq_ignore_ascii_case(b"content-length");
-            let hides = is_length && !self.lenient_response
-                || text.eq_ignore_ascii_case(b"transfer-encoding");
-            if !(name.is_empty() || hides) {
-                let is_spaced = !self.spaces()?.is_empty() && self.peek()? != b':';
-                if is_spaced && !is_length {
-                    self.run(|byte| byte >= b' ' && byte != b':')?;
-                    if self.peek()? == b':' {
-                        self.at += 1;
-                        return Ok(None);
-                    }
-                }
-            }
+        let mut name = self.long_run(is_token)?;
+        if self.lenient && self.peek()? != b':' {
+            let Some(end) = self.odd_name(name.start)? else { return Ok(None) };
+            name.end = end;
         }
         match self.peek()? {
             b':' if name.is_empty() => self.bad("a header without a name"),
@@ -297,8 +304,31 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads the rest of a name that began at `start` and is not a token before a colon. Returns its end. `None`: the field
+    /// is left out.
+    #[cold]
+    fn odd_name(&mut self, start: usize) -> Step<Option<usize>> {
+        let end = self.run(|byte| byte > b' ' && byte != b':' && byte != 0x7f)?.end;
+        let text = &self.input[start..end];
+        let is_length = text.eq_ignore_ascii_case(b"content-length");
+        let hides =
+            is_length && !self.lenient_response || text.eq_ignore_ascii_case(b"transfer-encoding");
+        if !(text.is_empty() || hides) {
+            let is_spaced = !self.spaces()?.is_empty() && self.peek()? != b':';
+            if is_spaced && !is_length {
+                self.run(|byte| byte >= b' ' && byte != b':')?;
+                if self.peek()? == b':' {
+                    self.at += 1;
+                    return Ok(None);
+                }
+            }
+        }
+        Ok(Some(end))
+    }
+
     /// A value without the space around it. A line that begins with a space goes on with the value
     /// of the line before it.
+    #[inline(always)]
     fn value(&mut self) -> Step<Range<usize>> {
         self.spaces()?;
         let mut value = self.at..self.at;
@@ -329,29 +359,10 @@ impl Reader<'_> {
 /// The longest name of a field, in any version. HAProxy has the same limit; some servers count in a byte.
 pub(crate) const LONGEST_NAME: usize = 255;
 
-/// Where the first CR, LF or NUL stands from `start` on. Eight bytes at a time: values are most of
-/// a head.
+/// The index of the first CR, LF or NUL from `start` on, or else the length.
+#[inline]
 pub(crate) fn text_end(input: &[u8], start: usize) -> usize {
-    const ONES: u64 = 0x0101_0101_0101_0101;
-    let mut at = start;
-    while let Some((eight, _)) = input[at..].split_first_chunk::<8>() {
-        let word = u64::from_le_bytes(*eight);
-        // The high bit of each byte that is below 0x20; the lowest such mark is exact.
-        let marks = word.wrapping_sub(ONES * 0x20) & !word & (ONES * 0x80);
-        if marks == 0 {
-            at += 8;
-            continue;
-        }
-        at += marks.trailing_zeros() as usize / 8;
-        if matches!(input[at], b'\r' | b'\n' | 0) {
-            return at;
-        }
-        at += 1;
-    }
-    input[at..]
-        .iter()
-        .position(|byte| matches!(byte, b'\r' | b'\n' | 0))
-        .map_or(input.len(), |more| at + more)
+    memchr::memchr3(b'\r', b'\n', 0, &input[start..]).map_or(input.len(), |length| start + length)
 }
 
 /// Whether a byte may stand in a method or the name of a field.
@@ -359,18 +370,5 @@ pub(crate) const fn is_token(byte: u8) -> bool {
     TOKEN[byte as usize]
 }
 
-const TOKEN: [bool; 256] = {
-    let mut table = [false; 256];
-    let mut byte = 0;
-    while byte < 256 {
-        table[byte] = (byte as u8).is_ascii_alphanumeric();
-        byte += 1;
-    }
-    let others = b"!#$%&'*+-.^_`|~";
-    let mut index = 0;
-    while index < others.len() {
-        table[others[index] as usize] = true;
-        index += 1;
-    }
-    table
-};
+const TOKEN: [bool; 256] = byte_class!(|byte| byte.is_ascii_alphanumeric()
+    || matches!(byte, b'!' | b'#'..=b'\'' | b'*' | b'+' | b'-' | b'.' | b'^'..=b'`' | b'|' | b'~'));

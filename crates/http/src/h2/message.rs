@@ -64,14 +64,7 @@ fn is_token(text: &[u8]) -> bool {
 
 /// A token in lower case, not too long.
 fn is_name(text: &[u8]) -> bool {
-    const FITS: [bool; 256] = {
-        let (mut table, mut byte) = ([false; 256], 0);
-        while byte < table.len() {
-            table[byte] = h1::is_token(byte as u8) && !(byte as u8).is_ascii_uppercase();
-            byte += 1;
-        }
-        table
-    };
+    const FITS: [bool; 256] = byte_class!(|byte| h1::is_token(byte) && !byte.is_ascii_uppercase());
     // Nearly all names fit: to look at every byte is faster than to decide after each.
     (1..=h1::LONGEST_NAME).contains(&text.len())
         && text.iter().fold(true, |fits, &byte| fits & FITS[usize::from(byte)])
@@ -80,18 +73,18 @@ fn is_name(text: &[u8]) -> bool {
 /// A host with or without a port. No user, no list, nothing that could end it.
 fn is_authority(text: &[u8]) -> bool {
     // Most of what a token may hold, and a little more. Envoy may send the name of a cluster: `outbound|80||a.example`.
-    let fits = |byte: u8| match byte {
+    const FITS: [bool; 256] = byte_class!(|byte| match byte {
         b'(' | b')' | b';' | b'=' | b':' | b'[' | b']' => true,
         b'#' | b'^' | b'`' => false,
         _ => h1::is_token(byte),
-    };
-    text.iter().all(|&byte| fits(byte))
+    });
+    text.iter().all(|&byte| FITS[usize::from(byte)])
 }
 
 /// A client of gRPC that was given several addresses names them all. Only the first one goes on: of a list, rules and
 /// servers might take different parts.
 fn first_of_addresses<'a>(authority: &'a [u8], fields: &Fields) -> &'a [u8] {
-    let Some(comma) = authority.iter().position(|&byte| byte == b',') else { return authority };
+    let Some(comma) = memchr::memchr(b',', authority) else { return authority };
     let is_grpc = fields
         .iter()
         .any(|(name, value)| name == b"content-type" && value.starts_with(b"application/grpc"));
@@ -107,8 +100,9 @@ fn is_scheme(text: &[u8]) -> bool {
 /// A path with its query, or the `*` of `OPTIONS`. Spaces and line ends would end it in HTTP/1, and what
 /// follows a `#` is not for servers.
 fn is_path(text: &[u8]) -> bool {
+    const FITS: [bool; 256] = byte_class!(|byte| byte > b' ' && !matches!(byte, b'#' | 0x7f));
     (text.first() == Some(&b'/') || text == b"*")
-        && !text.iter().any(|&byte| byte <= b' ' || matches!(byte, b'#' | 0x7f))
+        && text.iter().all(|&byte| FITS[usize::from(byte)])
 }
 
 /// Fields that say something about a connection of HTTP/1.
@@ -128,7 +122,8 @@ fn is_forbidden(name: &[u8], value: &[u8]) -> bool {
 /// one field: HTTP/1 has no more.
 fn place(fields: &Fields, head: &mut Head, skip_host: bool) -> Result<(), Flaw> {
     let text = fields.text();
-    let mut cookies: Vec<Range<usize>> = Vec::new();
+    // The line of the cookies, at the end of the head's text.
+    let mut cookies: Option<Range<usize>> = None;
     for (name, value) in fields.places() {
         let (word, whole) = (&text[name.clone()], &text[value.clone()]);
         if word.first() == Some(&b':') {
@@ -143,13 +138,16 @@ fn place(fields: &Fields, head: &mut Head, skip_host: bool) -> Result<(), Flaw> 
         match word {
             b"te" if head.status() == 0 && trimmed != b"trailers" => return Err(Broken),
             b"host" if skip_host => {}
-            b"cookie" if head.status() == 0 => cookies.push(value),
+            b"cookie" if head.status() == 0 => match &mut cookies {
+                Some(line) => line.end = head.put_parts(&[b"; ", trimmed]).end,
+                None => cookies = Some(head.put_parts(&[b"cookie: ", trimmed])),
+            },
             _ => head.place_field(name, value),
         }
     }
-    if !cookies.is_empty() {
-        let cookies: Vec<_> = cookies.into_iter().map(|cookie| &text[cookie]).collect();
-        head.add(b"cookie", &cookies.join(&b"; "[..]));
+    if let Some(Range { start, end }) = cookies {
+        head.put_parts(&[b"\r\n"]);
+        head.place_field(start..start + "cookie".len(), start + "cookie: ".len()..end);
     }
     Ok(())
 }

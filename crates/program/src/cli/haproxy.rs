@@ -73,6 +73,8 @@ pub(crate) struct Options {
     pub(crate) trusts_servers: bool,
     /// `-dR`: as `noreuseport`.
     pub(crate) own_ports: bool,
+    /// `-dS`: as `nosplice`.
+    pub(crate) no_splice: bool,
     /// `-dG`: as `nogetaddrinfo`.
     pub(crate) ipv4_first: bool,
     /// `-4`: as `dns-accept-family ipv4`.
@@ -114,6 +116,7 @@ pub(crate) fn parse(args: &[String]) -> Result<Action, Usage> {
             "dW" => options.zero_warning = true,
             "dV" => options.trusts_servers = true,
             "dR" => options.own_ports = true,
+            "dS" => options.no_splice = true,
             "dG" => options.ipv4_first = true,
             "4" => options.only_ipv4 = true,
             "sf" | "st" => {

@@ -21,6 +21,7 @@ Usage : haproxy [-f <cfgfile|cfgdir>]* [ -vdVD ] [ -n <maxconn> ] [ -p <pidfile>
         -N limits the connections of proxies without 'maxconn'
         -4 resolves names to IPv4 addresses only
         -dR is 'noreuseport' ; -dG is 'nogetaddrinfo' ; -dV is 'ssl-server-verify none'
+        -dS is 'nosplice'
         -L sets the local peer name (default: the host name)
         -p writes the pid to this file
         -dr starts even if a server's name does not resolve
@@ -30,7 +31,7 @@ Usage : haproxy [-f <cfgfile|cfgdir>]* [ -vdVD ] [ -n <maxconn> ] [ -p <pidfile>
         -S <bind>[,<bind options>...] listens for master CLI commands
         --keepalived-conf <file> lists virtual IPs that may be bound while absent
                                  (default: /etc/keepalived/keepalived.conf)
-        -de -dp -dS -dL -dM -dD are accepted and have no effect.
+        -de -dp -dL -dM -dD are accepted and have no effect.
 
 ";
 

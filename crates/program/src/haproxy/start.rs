@@ -177,6 +177,7 @@ pub(super) fn load(
         proxy_maxconn: options.proxy_maxconn,
         no_server_verify: options.trusts_servers,
         no_reuse_port: options.own_ports,
+        no_splice: options.no_splice,
         ipv4_first: options.ipv4_first,
         only_ipv4: options.only_ipv4,
         written_for: None,

@@ -9,6 +9,8 @@ use std::task::{Context, Poll, ready};
 use http::h1::{Body, Framing};
 use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
+use proxy_io::socket::Socket;
+use proxy_io::tcp::MIN_SPLICE;
 use proxy_transport::side::Side;
 
 use super::bandwidth::BandwidthLimiter;
@@ -53,6 +55,10 @@ pub(crate) struct Flow {
     pub discards_body: bool,
     /// Only the data of the chunks is forwarded. Not supported with a compressor or a body filter.
     pub unchunks: bool,
+    /// Data may bypass the process. `nosplice` forbids that.
+    pub may_splice: bool,
+    /// The last transfer was long enough for `splice` to pay.
+    is_bulk: bool,
     /// The body's data bytes so far.
     pub data: u64,
     state: State,
@@ -147,6 +153,8 @@ impl Flow {
             ends_request: false,
             discards_body: false,
             unchunks: false,
+            may_splice: false,
+            is_bulk: false,
             data: 0,
             state: State::Reading,
             timed_out: false,
@@ -334,9 +342,57 @@ impl Flow {
         Ok(())
     }
 
+    /// The sockets of both sides, if nothing needs to see the data between them.
+    fn unseen_path<'a>(&self, from: &'a mut Side, to: &'a mut Side) -> Option<[&'a mut Socket; 2]> {
+        let is_seen = self.filter.is_some()
+            || self.compressor.is_some()
+            || self.limiter.is_some()
+            || self.replay_buffer.is_some()
+            || !self.copies.is_empty();
+        let is_allowed = self.may_splice && !is_seen && !self.discards_body;
+        from.transport.both_plain(&mut to.transport).filter(|_| is_allowed)
+    }
+
+    /// Lets the head leave together with as much of its body as has arrived.
+    fn gather_body(&mut self, context: &mut Context<'_>, from: &mut Side, to: &mut Side) {
+        let received = from.input.bytes().len();
+        if received < MIN_SPLICE / 2 {
+            return from.take_from_stream(context);
+        }
+        if self.body.plain() >= (received + 2 * MIN_SPLICE) as u64
+            && let Some([_, sink]) = self.unseen_path(from, to)
+        {
+            sink.expect_splice();
+            self.is_bulk = true;
+        } else if received <= MIN_SPLICE && !from.input.is_full() {
+            let read = from.input.poll_fill(context, &mut from.transport);
+            from.failed |= matches!(read, Poll::Ready(Err(_)));
+        }
+    }
+
+    /// Forwards more of a long transfer without reading it, if possible. Returns the number of bytes.
+    fn splice(&mut self, context: &mut Context<'_>, from: &mut Side, to: &mut Side) -> usize {
+        if !self.is_bulk || !from.input.is_empty() {
+            return 0;
+        }
+        let path = self.unseen_path(from, to);
+        let length = path.map_or(0, |[source, sink]| source.splice(sink, self.body.plain()));
+        if length == 0 {
+            let _ = to.transport.poll_flush(context);
+        } else {
+            self.is_bulk = length >= MIN_SPLICE;
+            self.body.passed(length as u64);
+            self.data += length as u64;
+            to.note_write();
+        }
+        length
+    }
+
     /// Completes the cache entries before the client has the whole body: it may request the object again at once.
     fn finish_copies(&mut self) {
-        self.copies.drain(..).for_each(CacheWriter::finish);
+        if !self.copies.is_empty() {
+            self.copies.drain(..).for_each(CacheWriter::finish);
+        }
     }
 
     /// Ends a body that is delimited by the source's close.
@@ -379,18 +435,20 @@ impl Flow {
     }
 
     /// Forwards as much as possible. After a failure, it forwards nothing and returns the same error.
+    #[inline]
     fn poll(
         &mut self,
         context: &mut Context<'_>,
         from: &mut Side,
         to: &mut Side,
     ) -> Poll<Result<(), Fault>> {
-        if self.fault.is_none() {
+        if self.fault.is_none() && self.state != State::Done {
             self.fault = ready!(self.advance(context, from, to)).err();
         }
         Poll::Ready(self.fault.map_or(Ok(()), Err))
     }
 
+    #[inline(never)]
     fn advance(
         &mut self,
         context: &mut Context<'_>,
@@ -399,7 +457,7 @@ impl Flow {
     ) -> Poll<Result<(), Fault>> {
         let mut bytes_read = 0;
         if !self.head.is_empty() && !self.body.is_done() {
-            from.take_from_stream(context);
+            self.gather_body(context, from, to);
         }
         while self.state != State::Done {
             let sends = self.passthrough > 0 || self.written < self.head.len();
@@ -435,6 +493,11 @@ impl Flow {
             let head = &self.head[self.written..];
             if !head.is_empty() || self.passthrough > 0 {
                 let body = &from.input.bytes()[..self.passthrough];
+                let is_all = body.len() == from.input.bytes().len();
+                if self.tunnel && !self.ends_by_reset && is_all && from.is_at_end() {
+                    // The last bytes share their packet with the FIN.
+                    to.transport.cork();
+                }
                 let Poll::Ready(sent) = to.transport.poll_send(context, head, body) else {
                     if self.state == State::Reading {
                         // The destination's timeout starts only now, however long there was nothing to send.
@@ -446,6 +509,7 @@ impl Flow {
                 let sent = sent.map_err(|_| Fault::Sink)?;
                 to.note_write();
                 let of_head = sent.min(head.len());
+                self.is_bulk = sent >= MIN_SPLICE || self.is_bulk && of_head > 0;
                 if let Some(buffer) = &mut self.replay_buffer {
                     buffer.sent.extend_from_slice(&head[..of_head]);
                     buffer.sent.extend_from_slice(&body[..sent - of_head]);
@@ -497,7 +561,10 @@ impl Flow {
                     let _ = pin!(tokio::task::yield_now()).poll(context);
                     Poll::Pending
                 }
-                false => from.input.poll_fill(context, &mut from.transport),
+                false => match self.splice(context, from, to) {
+                    0 => from.input.poll_fill(context, &mut from.transport),
+                    length => Poll::Ready(Ok(length)),
+                },
             };
             match more {
                 Poll::Pending => {

@@ -11,6 +11,7 @@ use http::Head;
 use http::h1::{Framing, write_chunk_size};
 use proxy_io::clock;
 use proxy_io::socket::Reader;
+use proxy_io::tcp::MIN_SPLICE;
 use proxy_transport::side::Side;
 use proxy_transport::transport::Transport;
 
@@ -228,7 +229,7 @@ pub(crate) fn cached_response(
     if framing != Framing::None {
         // Buffer the start of the body, so that it is sent together with the head.
         let mut context = Context::from_waker(Waker::noop());
-        let _ = side.input.poll_fill(&mut context, &mut side.transport);
+        let _ = side.input.poll_fill_up_to(&mut context, &mut side.transport, MIN_SPLICE);
     }
     Some((side, framing))
 }

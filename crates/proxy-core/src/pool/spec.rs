@@ -70,6 +70,10 @@ pub struct ConnectSpec {
     pub stderr: Option<Arc<dyn Stderr>>,
     /// An expression needs details of the TLS handshake.
     pub captures_handshake: bool,
+    /// An expression or a log needs the connection's source address.
+    pub records_source: bool,
+    /// A request or the client's first bytes are ready to be sent.
+    pub speaks_first: bool,
     /// The id of the generation that requested the connection.
     pub generation_id: u64,
 }
@@ -145,12 +149,14 @@ impl PartialEq for ConnectSpec {
             hello,
             protocol,
             captures_handshake,
+            records_source,
             // A FastCGI server is a different `owner` after each reload.
             stderr: _,
             // The other fields decide whether the connection suits a later generation.
             generation_id: _,
-            // This matters only while connecting.
+            // These matter only while connecting.
             timeout: _,
+            speaks_first: _,
         } = self;
         // `memcmp` with AVX-512 is very slow for empty vectors, whose pointers lead to no page.
         let no_header = header.is_empty() && other.header.is_empty();
@@ -173,6 +179,7 @@ impl PartialEq for ConnectSpec {
             && *hello == other.hello
             && *protocol == other.protocol
             && *captures_handshake == other.captures_handshake
+            && *records_source == other.records_source
     }
 }
 

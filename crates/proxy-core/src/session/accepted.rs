@@ -1,6 +1,7 @@
 //! An accepted connection that has no session yet, and the guard that counts it until it closes.
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -39,20 +40,24 @@ pub struct Accepted {
 /// A client's socket before a worker thread has taken it over.
 #[derive(Debug)]
 pub enum AcceptedSocket {
-    /// A TCP or Unix socket that was just accepted.
-    Socket(socket2::Socket),
-    /// A connection that needs no registration with an event loop: a UDP flow, QUIC, or memory.
+    /// A Unix socket, which must be registered with the event loop of its thread.
+    Unix(OwnedFd),
+    /// Any other connection.
     Ready(Transport),
 }
 
 impl AcceptedSocket {
-    /// Takes the socket over on this thread. A client without an address uses a Unix socket.
-    pub(crate) fn into_transport(self, has_address: bool) -> io::Result<Transport> {
+    /// Reads what the client has sent already. This is cheaper for a batch of new connections than in each one's task.
+    pub(crate) fn read_ahead(&self) {
+        if let Self::Ready(Transport::Plain(socket)) = self {
+            socket.read_ahead();
+        }
+    }
+
+    /// Takes the socket over on this thread.
+    pub(crate) fn into_transport(self) -> io::Result<Transport> {
         Ok(match self {
-            Self::Socket(socket) if has_address => {
-                Transport::Plain(std::net::TcpStream::from(socket).into())
-            }
-            Self::Socket(socket) => Transport::Plain(Socket::from_unix(socket.into())?),
+            Self::Unix(socket) => Transport::Plain(Socket::from_unix(socket)?),
             Self::Ready(stream) => stream,
         })
     }

@@ -47,6 +47,7 @@ pub fn spawn(incoming: Box<(Accepted, ConnectionGuard)>) {
 /// Serves a connection until it ends.
 fn serve(incoming: Box<(Accepted, ConnectionGuard)>) -> impl Future<Output = ()> {
     let (accepted, guard) = *incoming;
+    accepted.socket.read_ahead();
     let accepted = Box::new(accepted);
     ClientTask { future: guarded(ConnectionState::busy(|| start(accepted)).run()), guard }
 }
@@ -79,7 +80,7 @@ async fn establish_session(accepted: Box<Accepted>) -> Option<Box<Session>> {
     } = *accepted;
     // From here on the rate limits count the client as a session, or not at all.
     drop((arriving, expected));
-    let stream = socket.into_transport(connection.source.is_some()).ok()?;
+    let stream = socket.into_transport().ok()?;
     let http = front.config.mode == Mode::Http;
     let mut txn = Transaction::new(generation, front, connection, http);
     txn.handle = Some(handle);

@@ -50,10 +50,6 @@ pub(crate) async fn establish(
     let mut timer = Timer::for_session(txn.handle.clone());
     txn.record.tls = bind_state.tls.is_some();
 
-    if let Some(socket) = stream.options().filter(|_| config.options.smart_accept) {
-        let _ = socket.set_tcp_quickack(false);
-    }
-
     let timeout = config.timeouts.handshake.or(config.timeouts.client);
     let deadline = clock::now().saturating_add(clock::span(timeout));
     // A QUIC client's address may be spoofed until the handshake is complete.
@@ -180,7 +176,7 @@ async fn negotiate_tls(
                 true => txn.count_front(|counters| &counters.tls[1]),
                 false => process.key_rate.count(),
             }
-            txn.client.tls = Some(session);
+            txn.client.tls = Some(session.into());
             #[cfg(feature = "http3")]
             if let Transport::Quic(connection) = &stream
                 && txn.generation.config.needs.contains(Needs::SOCKET)
@@ -205,7 +201,7 @@ async fn negotiate_tls(
                 // The flaw is in the chain, not in the client's own certificate.
                 txn.client.error = 30;
             }
-            txn.client.tls = tls_info;
+            txn.client.tls = tls_info.map(Arc::from);
             let why = txn.client.error_text();
             let explained = hint.map(|hint| format!("{why} ({hint})"));
             let why = explained.as_deref().unwrap_or(why);
@@ -278,6 +274,9 @@ impl ExpectedHeaders {
                 origin.namespace = found.namespace;
                 origin.options = Some(found.options.into());
             }
+        }
+        if self.proxy || self.netscaler.is_some() {
+            stream.acknowledge();
         }
         Ok(())
     }

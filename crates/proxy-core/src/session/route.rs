@@ -178,6 +178,8 @@ impl Session {
     /// Gives both directions their `option contstats` meters and bandwidth limits. Rules of the response may limit what the
     /// client still sends, as over a WebSocket.
     pub(super) fn attach_meters(&mut self, up: &mut Flow, down: &mut Flow) {
+        let may_splice = !self.txn.generation.config.global.no_splice;
+        (up.may_splice, down.may_splice) = (may_splice, may_splice);
         up.meter = Meter::new(&self.txn, false);
         if let Some(mut later) = BandwidthLimiter::take(&mut self.txn, false) {
             up.limiter.get_or_insert_default().append(&mut later);

@@ -25,7 +25,7 @@ pub(crate) fn keeps_alive(head: &Head) -> bool {
 /// Removes `close` and `keep-alive` from `Connection`, and leaves its other tokens in place.
 fn clean_connection(head: &mut Head) {
     // The parser has already removed the peer's own connection options.
-    if !head.fields().any(|(name, _)| name == b"connection") {
+    if !head.has(b"connection") {
         return;
     }
     for index in 0..head.len() {
@@ -154,14 +154,18 @@ pub(crate) fn is_bodiless(status: u16) -> bool {
 /// the rest of the body would then be taken for the next message.
 pub(crate) fn set_framing(head: &mut Head, framing: Framing) {
     let (mut right, mut wrong) = (0, 0);
-    for (name, value) in head.fields() {
-        match (name, framing) {
-            (b"content-length", Framing::Length(length)) if is_number(value, length) => right += 1,
-            (b"transfer-encoding", Framing::Chunked) if value == b"chunked" => right += 1,
+    for value in head.all(b"content-length") {
+        match framing {
+            Framing::Length(length) if is_number(value, length) => right += 1,
             // A request may have `Content-Length: 0`; a 204 may not.
-            (b"content-length", Framing::None) if head.status() == 0 && is_number(value, 0) => {}
-            (b"content-length" | b"transfer-encoding", _) => wrong += 1,
-            _ => {}
+            Framing::None if head.status() == 0 && is_number(value, 0) => {}
+            _ => wrong += 1,
+        }
+    }
+    for value in head.all(b"transfer-encoding") {
+        match framing {
+            Framing::Chunked if value == b"chunked" => right += 1,
+            _ => wrong += 1,
         }
     }
     let wanted = usize::from(matches!(framing, Framing::Length(_) | Framing::Chunked));

@@ -11,7 +11,7 @@ use sample::variables::Scope;
 use sample::{Condition, Needs};
 
 use super::conditions::{Received, holds};
-use super::{Transaction, unique_id};
+use super::{Transaction, empty_slots, unique_id};
 use crate::state::{Generation, ProxyState};
 
 impl Transaction {
@@ -27,8 +27,8 @@ impl Transaction {
         if let Some(socket) = front.listeners.iter().find(|it| it.id == self.client.listener) {
             self.client.listener_name.clone_from(&socket.name);
         }
-        self.captured_request = vec![None; front.config.captured_request.len()];
-        self.captured_response = vec![None; front.config.captured_response.len()];
+        self.captured_request = empty_slots(&front.config.captured_request);
+        self.captured_response = empty_slots(&front.config.captured_response);
         if !matches!(self.record.unique_id.get_mut(), UniqueId::Made(_)) {
             self.record.unique_id = unique_id(&front);
         }
@@ -120,7 +120,7 @@ fn has_same_connection_settings(before: &Config, now: &Config) -> bool {
         |config: &Config| proxy_transport::mux::settings(&config.global.tune, Role::Server);
     before.global.tune.buffer == now.global.tune.buffer
         && settings(before) == settings(now)
-        && before.needs.contains(now.needs & (Needs::SOCKET | Needs::KEYS))
+        && before.needs.contains(now.needs & (Needs::SOCKET | Needs::KEYS | Needs::DESTINATION))
 }
 
 /// Whether `tcp-request connection` or `session` rules would reject this connection if it arrived now. Runs no action.

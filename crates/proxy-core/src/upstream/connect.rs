@@ -16,8 +16,8 @@ use haproxy_cfg::model::proxy::{Mode, Reuse};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpBindAddressNoPort;
 use proxy_io::clock::{self, Millis};
-use proxy_io::outbox::Tcp;
 use proxy_io::socket::Socket;
+use proxy_io::tcp::Tcp;
 use proxy_io::thread::current_number;
 use proxy_io::udp::ServerSocket;
 use proxy_transport::mux::{Codec, Greeting};
@@ -124,6 +124,10 @@ pub(crate) fn linger_stream(
     handle.set_target(back, slot.as_ref().map(|slot| &**slot.server()));
     let mut timer = Timer::for_session(Some(Arc::clone(&handle)));
     let listed = SessionRegistration::new(Arc::clone(process), handle);
+    // The server's sessions may have been shut down since the client got its response.
+    if txn.cancellation().is_some() {
+        return;
+    }
     let awaited = StopBlocker::new(process);
     tokio::task::spawn_local(async move {
         let Transport::Multiplexed(stream) = &connection.side.transport else { return };
@@ -259,7 +263,7 @@ async fn establish(
             ConnectAddress::Ip(to) => Some(to),
             ConnectAddress::Unix(_) => None,
         },
-        tls: session,
+        tls: session.map(Arc::from),
         transport: stream.options().and_then(|socket| generation.socket_id(&socket)),
         ..Connection::default()
     });
@@ -333,7 +337,7 @@ pub(crate) fn set_socket_options(
     Ok(())
 }
 
-/// Connects a socket, and returns it with its local address.
+/// Connects a socket, and returns it with its local address, if that is needed.
 async fn open(
     spec: &ConnectSpec,
     generation: &Generation,
@@ -357,8 +361,12 @@ async fn open(
     }
     let next = spec.via.unwrap_or(to);
     let mut tries = PortTries::new(spec.from, spec.last_port);
+    let speaks_first =
+        spec.speaks_first || spec.tls.is_some() || !spec.header.is_empty() || next != to;
+    let is_smart = speaks_first && back.config.options.smart_connect != Some(false);
     let stream = loop {
-        match Tcp::connect(tcp_socket(spec, generation, back, server, to)?, next).await {
+        let socket = tcp_socket(spec, generation, back, server, to)?;
+        match Tcp::connect(socket, next, is_smart).await {
             // Servers share a port range, so only this error shows that the port is already connected to this server.
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable && tries.again() => {}
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
@@ -372,7 +380,8 @@ async fn open(
             made => break made?,
         }
     };
-    let local = stream.socket().local_addr().ok().and_then(|it| it.as_socket());
+    let local =
+        spec.records_source.then(|| stream.socket().local_addr().ok()?.as_socket()).flatten();
     let mut stream = Socket::from(stream);
     if next != to {
         socks::connect(&mut stream, to).await?;

@@ -286,9 +286,10 @@ impl Dispatch<'_> {
     /// Opens a new connection, or joins one that is being opened.
     async fn open(
         &mut self,
-        spec: ConnectSpec,
+        mut spec: ConnectSpec,
         slot: Option<&Slot>,
     ) -> Result<Result<Box<ServerConnection>, Failure>, Abort> {
+        spec.speaks_first |= self.client.has_buffered();
         // For the log line, in case the connection fails.
         self.txn.record.server_address = spec.to.ip();
         let client = self.txn.connect_abort_policy(self.back).map(|gone| (&mut *self.client, gone));

@@ -66,6 +66,8 @@ impl ConnectSpec {
             protocol: Protocol::Plain,
             stderr: None,
             captures_handshake: txn.generation.config.needs.contains(Needs::KEYS),
+            records_source: txn.generation.config.needs.contains(Needs::SERVER_SOURCE),
+            speaks_first: txn.record.http,
             generation_id: txn.generation.id,
         };
         let own = server.and_then(|server| server.config.source.as_ref());

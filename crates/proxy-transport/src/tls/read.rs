@@ -16,6 +16,8 @@ pub(crate) fn poll(
     context: &mut Context<'_>,
     room: &mut ReadBuf<'_>,
 ) -> Poll<io::Result<()>> {
+    // rustls reads a few kilobytes at a time.
+    stream.get_mut().0.expect_reads(room.remaining());
     let had_output = stream.get_ref().1.wants_write();
     match Pin::new(&mut *stream).poll_read(context, room) {
         // Many peers close without `close_notify`. The message's own framing reveals a truncation.

@@ -30,6 +30,7 @@ use proxy_transport::accept::{Addresses, BindState, CurrentFrontend, Frontend, i
 use proxy_transport::listen::retry_until_listening;
 use proxy_transport::transport::Transport;
 use proxy_transport::{sockopt, tls};
+use sample::Needs;
 use sample::inputs::{Connection, TransportInfo};
 use socket2::SockRef;
 use sys::accept::Choice;
@@ -335,7 +336,7 @@ fn dispatch_to_worker(
         return Ok(());
     }
     let destination = match source {
-        Some(source) => original_destination(&context.bound, &client, source)?,
+        Some(source) => destination(context, &client, source)?,
         None => None,
     };
     let id = context.generation.socket_id(&client);
@@ -344,18 +345,25 @@ fn dispatch_to_worker(
         .process
         .descriptor_reserve
         .note_allocated(client.as_raw_fd(), &context.generation);
-    admit(context, AcceptedSocket::Socket(client), (source, destination), id);
+    let socket = match source {
+        Some(_) => {
+            AcceptedSocket::Ready(Transport::Plain(std::net::TcpStream::from(client).into()))
+        }
+        None => AcceptedSocket::Unix(client.into()),
+    };
+    admit(context, socket, (source, destination), id);
     Ok(())
 }
 
-/// The address that a client connected to, even if the local firewall redirected the connection.
-fn original_destination(
-    bound: &BoundSocket,
+/// The address that a client connected to. If the configuration reads it, that is the one from before `REDIRECT` or `DNAT`.
+fn destination(
+    ListenerContext { bound, generation, .. }: &ListenerContext,
     client: &socket2::Socket,
     source: SocketAddr,
 ) -> io::Result<Option<SocketAddr>> {
-    // The address before `REDIRECT` or `DNAT`. As in HAProxy, IPv6 sockets are not queried.
+    // As in HAProxy, IPv6 sockets are not queried.
     if source.is_ipv4()
+        && generation.config.needs.contains(Needs::DESTINATION)
         && let Ok(original) = client.original_dst_v4()
     {
         return Ok(original.as_socket());

@@ -375,7 +375,7 @@ impl Proxy {
         let process = &self.0.process;
         process.stop_blockers.load(Ordering::Relaxed) == 0
             && process.connections.load(Ordering::Relaxed) == 0
-            && proxy_io::outbox::is_idle()
+            && proxy_io::tcp::outbox::is_idle()
             && !process.logger.has_foreign_senders()
             && !process.extension::<PeersStats>().handing_over.load(Ordering::Relaxed)
     }

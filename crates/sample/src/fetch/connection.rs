@@ -40,24 +40,26 @@ macro_rules! time {
     };
 }
 
+const DESTINATION: Needs = CLIENT.union(Needs::DESTINATION);
+
 pub(super) static ROWS: &[Row] = &[
     Row::new(&["src"], Address, |inputs, _| ip(inputs.client.source)).needs(CLIENT),
     Row::new(&["src_port"], Int, |inputs, _| port(inputs.client.source)).needs(CLIENT),
-    Row::new(&["dst"], Address, |inputs, _| ip(inputs.client.destination)).needs(CLIENT),
-    Row::new(&["dst_port"], Int, |inputs, _| port(inputs.client.destination)).needs(CLIENT),
+    Row::new(&["dst"], Address, |inputs, _| ip(inputs.client.destination)).needs(DESTINATION),
+    Row::new(&["dst_port"], Int, |inputs, _| port(inputs.client.destination)).needs(DESTINATION),
     Row::new(&["src_is_local"], Bool, |inputs, _| local(inputs, inputs.client.source))
         .needs(CLIENT),
     Row::new(&["dst_is_local"], Bool, |inputs, _| local(inputs, inputs.client.destination))
-        .needs(CLIENT),
+        .needs(DESTINATION),
     // The connection's own ends, whatever a PROXY header or a later rule says.
     Row::new(&["fc_src"], Address, |inputs, _| ip(inputs.client.ends().0)).needs(CLIENT),
     Row::new(&["fc_src_port"], Int, |inputs, _| port(inputs.client.ends().0)).needs(CLIENT),
-    Row::new(&["fc_dst"], Address, |inputs, _| ip(inputs.client.ends().1)).needs(CLIENT),
-    Row::new(&["fc_dst_port"], Int, |inputs, _| port(inputs.client.ends().1)).needs(CLIENT),
+    Row::new(&["fc_dst"], Address, |inputs, _| ip(inputs.client.ends().1)).needs(DESTINATION),
+    Row::new(&["fc_dst_port"], Int, |inputs, _| port(inputs.client.ends().1)).needs(DESTINATION),
     Row::new(&["fc_src_is_local"], Bool, |inputs, _| local(inputs, inputs.client.ends().0))
         .needs(CLIENT),
     Row::new(&["fc_dst_is_local"], Bool, |inputs, _| local(inputs, inputs.client.ends().1))
-        .needs(CLIENT),
+        .needs(DESTINATION),
     Row::new(&["fc_pp_authority"], Text, |inputs, _| {
         told(inputs.client, |origin| origin.authority.as_deref())
     })
@@ -73,9 +75,9 @@ pub(super) static ROWS: &[Row] = &[
     .needs(CLIENT)
     .each(|inputs, args, visit| options(inputs.client, args.int(0)).any(visit)),
     Row::new(&["bc_src"], Address, |inputs, _| ip(server(inputs).and_then(|it| it.source)))
-        .needs(SERVER),
+        .needs(SERVER.union(Needs::SERVER_SOURCE)),
     Row::new(&["bc_src_port"], Int, |inputs, _| port(server(inputs).and_then(|it| it.source)))
-        .needs(SERVER),
+        .needs(SERVER.union(Needs::SERVER_SOURCE)),
     Row::new(&["bc_dst"], Address, |inputs, _| ip(asked(inputs))).needs(SERVER),
     Row::new(&["bc_dst_port"], Int, |inputs, _| port(asked(inputs))).needs(SERVER),
     Row::new(&["fc_rcvd_proxy"], Bool, |inputs, _| Value::Bool(inputs.client.proxied).into())

@@ -149,6 +149,8 @@ impl Format {
         self.0.parts.iter().fold(Needs::empty(), |needs, part| match part {
             Part::Expression(expression, _) => needs | expression.needs(),
             Part::Alias(Alias::UniqueId, _) => needs | Needs::SCRIPT,
+            Part::Alias(Alias::FrontendIp | Alias::FrontendPort, _) => needs | Needs::DESTINATION,
+            Part::Alias(Alias::BackendIp | Alias::BackendPort, _) => needs | Needs::SERVER_SOURCE,
             _ => needs,
         })
     }

@@ -153,7 +153,7 @@ impl Exchange<'_> {
                 Poll::Ready(Err(halt)) => return Poll::Ready(Err(halt)),
                 _ => {}
             }
-            match self.server.poll_response(context) {
+            match self.server.poll_response(context, self.client) {
                 // A partial head does not restart the timeout: the whole head must arrive in time.
                 Poll::Ready(Ok(length)) => return Poll::Ready(Ok(length)),
                 Poll::Ready(Err(_)) => return Poll::Ready(Err(Halt::ServerAbort)),

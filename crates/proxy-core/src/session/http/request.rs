@@ -154,8 +154,7 @@ impl Session {
         if parsed.framing != Framing::None
             && !framing::is_complete(self.client.input.bytes(), parsed.framing)
         {
-            // The client may hold the body back until the head is acknowledged (Nagle), and the kernel delays that ACK.
-            let _ = self.client.transport.options().map(|socket| socket.set_tcp_quickack(true));
+            self.client.transport.acknowledge();
         }
         Some(self.init_request(&parsed))
     }
@@ -164,7 +163,7 @@ impl Session {
     fn init_request(&mut self, parsed: &Parsed) -> RequestState {
         let is_current = self.txn.migrate();
         let version = self.txn.generation.config.global.written_for;
-        if http::url::implies_root(&self.txn.request) && version.is_at_least(3, 0) {
+        if version.is_at_least(3, 0) && http::url::implies_root(&self.txn.request) {
             let target = [self.txn.request.target(), b"/"].concat();
             self.txn.request.set_target(&target);
         }
@@ -225,7 +224,7 @@ impl Session {
                         self.txn.record.request = (clock::now() - started) as i64;
                         return Some(parsed);
                     }
-                    Ok(None) if !self.client.input.is_full() => {}
+                    Ok(None) if !self.client.input.is_full() => self.client.transport.acknowledge(),
                     Ok(None) => return Box::pin(self.reject_malformed(b"PR", 400)).await,
                     Err(_) if self.detect_http2_preface() => return None,
                     Err(malformed) => {

@@ -245,6 +245,7 @@ impl Session {
             back.config.options.drop_request_trailers || auth::drops_trailers(&self.txn),
         );
         up.limiter = BandwidthLimiter::take(&mut self.txn, false);
+        up.may_splice = !self.txn.generation.config.global.no_splice;
         if unchunked == Some(0) {
             filter::filter_end(&mut self.txn, false, &[])?;
         } else if !is_bodiless {
