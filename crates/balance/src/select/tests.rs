@@ -749,7 +749,7 @@ fn adding_and_deleting_single_servers_selects_like_a_rebuilt_pool() {
                         }
                     }
                     _ => {
-                        given.extend(freed.and_then(|it| pool.give_back(it, START)).map(|it| it.1))
+                        given.extend(freed.and_then(|it| pool.give_back(it, START)).map(|it| it.1));
                     }
                 }
                 given.extend(std::iter::from_fn(|| pool.next(START)).map(|(_, server)| server));

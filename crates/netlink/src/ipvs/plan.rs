@@ -253,10 +253,10 @@ impl Plan {
         if found.service != wanted.service {
             self.requests.push(Request::SetService(*key, wanted.service.clone()));
         }
-        self.add(key, wanted.in_order().filter(|(address, _)| found.get(&address).is_none()));
+        self.add(key, wanted.in_order().filter(|(address, _)| found.get(address).is_none()));
         let changed = || {
             wanted.destinations().filter(|(address, destination)| {
-                found.get(&address).is_some_and(|found| found != *destination)
+                found.get(address).is_some_and(|found| found != *destination)
             })
         };
         for zero in [false, true] {

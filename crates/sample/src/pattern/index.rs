@@ -191,7 +191,7 @@ impl Index {
             Store::Substrings(all) => self.normalized(text, |text| {
                 let mut found = None;
                 all.search(text, |bucket| {
-                    found = earliest(found.into_iter().chain(bucket.first()))
+                    found = earliest(found.into_iter().chain(bucket.first()));
                 });
                 found
             }),

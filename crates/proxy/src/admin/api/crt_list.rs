@@ -237,7 +237,7 @@ pub(super) fn delete(call: &mut Call<'_>) -> CommandResult {
     let mut still_used = false;
     let removed = call.proxy.modify_config(&mut |config| {
         change(config, list, |certificates| {
-            certificates.remove(Selection::Named(path), is_removed)
+            certificates.remove(Selection::Named(path), is_removed);
         });
         still_used = find_used(config, Kind::Certificate, path).is_some();
     });

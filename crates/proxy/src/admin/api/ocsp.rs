@@ -52,7 +52,7 @@ pub(super) fn set(call: &mut Call<'_>) -> CommandResult {
         return Err(format!("OCSP single response: {flaw}.\n"));
     }
     let changed = call.proxy.modify_config(&mut |config| {
-        replace_each(config, |it| is_it(it).then(|| Some(Arc::clone(&shared))))
+        replace_each(config, |it| is_it(it).then(|| Some(Arc::clone(&shared))));
     });
     changed.map_err(|error| error + "\n")?;
     store.responses.extend(unused);
