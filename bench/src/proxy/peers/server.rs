@@ -55,7 +55,7 @@ impl Servers {
         thread::spawn(move || match listen(log) {
             Ok(runtime) => {
                 let _ = report.send(Ok(()));
-                runtime.block_on(std::future::pending());
+                runtime.block_on(std::future::pending::<()>());
             }
             Err(error) => drop(report.send(Err(error))),
         });
