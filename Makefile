@@ -68,7 +68,7 @@ shellcheck: ## Lint the shell scripts
 	@grep -rnIE -m 1 '^#!.*\b(ba)?sh\b' .ci examples packaging tests tools --exclude-dir=fixtures | sed -n 's/:1:#!.*//p' | xargs shellcheck
 
 rig: ## Compile the C programs of the proxy's benchmark; warnings are errors
-	@$(MAKE) --no-print-directory -C bench/rig OUT=$(abspath $(TARGET))/rig
+	@$(MAKE) --no-print-directory -C bench/rig OUT=$(abspath $(TARGET))/bench-rig
 
 clippy: ## Lints; warnings are errors
 	$(CARGO) clippy --workspace --all-targets $(LINT) -- -D warnings

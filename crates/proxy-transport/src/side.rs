@@ -120,6 +120,22 @@ impl Side {
         }
     }
 
+    /// Reads more of a body of which little was read with its head, as far as it has arrived.
+    pub fn top_up(&mut self, context: &mut Context<'_>) {
+        if self.input.bytes().len() <= MIN_SPLICE && !self.input.is_full() {
+            let read = self.input.poll_fill(context, &mut self.transport);
+            self.failed |= matches!(read, Poll::Ready(Err(_)));
+        }
+    }
+
+    /// Reads what has arrived of a response's body, for rules that inspect it without waiting.
+    pub fn read_arrived_body(&mut self) {
+        match self.transport {
+            Transport::Plain(_) => self.top_up(&mut Context::from_waker(Waker::noop())),
+            _ => self.take_from_stream_now(),
+        }
+    }
+
     /// Like [`Self::take_from_stream`], for rules that inspect a body without waiting for it.
     pub fn take_from_stream_now(&mut self) {
         self.take_from_stream(&mut Context::from_waker(Waker::noop()));

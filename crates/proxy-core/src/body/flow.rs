@@ -364,9 +364,8 @@ impl Flow {
         {
             sink.expect_splice();
             self.is_bulk = true;
-        } else if received <= MIN_SPLICE && !from.input.is_full() {
-            let read = from.input.poll_fill(context, &mut from.transport);
-            from.failed |= matches!(read, Poll::Ready(Err(_)));
+        } else {
+            from.top_up(context);
         }
     }
 

@@ -48,13 +48,17 @@ impl Inbox {
     /// Moves bytes to `buffer`, as many as fit. Returns whether there were any.
     #[inline]
     fn take_into(&mut self, buffer: &mut ReadBuf<'_>) -> bool {
-        let Some(bytes) = &self.bytes else { return false };
+        let Some(bytes) = &mut self.bytes else { return false };
         let rest = &bytes[self.taken as usize..];
         let length = rest.len().min(buffer.remaining());
         buffer.put_slice(&rest[..length]);
         self.taken += length as u32;
         if length == rest.len() {
             (self.bytes, self.taken) = (None, 0);
+        } else if self.taken as usize >= CAPACITY {
+            // The reader may keep its part for long.
+            *bytes = rest[length..].to_vec().into();
+            self.taken = 0;
         }
         true
     }

@@ -43,7 +43,7 @@ impl Session {
         );
         let reads_body = txn.generation.config.needs.contains(Needs::BODY);
         if reads_body && incoming.framing != Framing::None {
-            incoming.server.take_from_stream_now();
+            incoming.server.read_arrived_body();
         }
 
         for phase in &back.phases.response {

@@ -55,7 +55,7 @@ pub(super) fn add(call: &mut Call<'_>) -> CommandResult {
             true => certificates::memory_files(
                 &call.generation.config,
                 &mut stores,
-                words.iter().map(String::as_str),
+                words.windows(2).filter(|pair| pair[0] == "crt").map(|pair| pair[1].as_str()),
             ),
             false => Memory::new(),
         };
