@@ -714,7 +714,7 @@ fn a_ring_that_follows_other_servers_is_like_a_new_one() {
     }
 }
 
-/// One pool is told only of the server that comes or goes, the other rebuilds its selection each time.
+/// One pool is updated for each added or removed server; the other rebuilds its selection each time.
 #[test]
 fn adding_and_deleting_single_servers_selects_like_a_rebuilt_pool() {
     use Algorithm::{First, Hash, LeastConnections, Random, RoundRobin, StaticRoundRobin};

@@ -55,7 +55,7 @@ impl Run {
         Self { state: Arc::clone(state), call }
     }
 
-    /// It is not stopped to give others their turn: nobody would go on with it.
+    /// It does not yield to other tasks, because no caller would resume it.
     pub fn hurry(&mut self) {
         self.call.may_wait = false;
     }
