@@ -37,7 +37,7 @@ use tokio::time::sleep;
 
 use self::progress::Progress;
 pub use self::progress::remove_progress;
-pub use self::published::Published;
+pub use self::published::{Published, configuration_id};
 use self::request::Failure;
 use crate::Pace;
 

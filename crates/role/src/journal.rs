@@ -14,31 +14,35 @@
 //! Only proxies, as after `-sf`, and the writers of the override store may share a file. They write one at a time, and
 //! each continues the other's numbering.
 
+mod delivery;
 mod file;
 mod limits;
 mod outages;
+mod relay;
 
 use std::cell::Cell;
 use std::fmt;
 use std::io;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use notify::webhook::{Post, Published, WebhookConfig, Webhooks, remove_progress};
+use notify::webhook::{Published, WebhookConfig};
 use status::control::Reason;
 use status::format::Format;
-use status::journal::{DIED, Entry, OVERRIDES, PROXY, STOPPED, STOPPING, What, check_version};
+use status::journal::{self, APPLY, DIED, Entry, OVERRIDES, PROXY, STOPPED, STOPPING, What};
 use status::{Record, Severity, Timestamp};
 use vrrp::{Recorded, Step};
 
+use self::delivery::Delivery;
 use self::file::{FileWriter, Turn};
 use self::limits::{Admission, Limits};
 use self::outages::Outages;
+use self::relay::Relay;
 use crate::{Frame, timestamp};
 
 /// Maximum number of queued entries. Further ones are lost, and counted.
@@ -49,8 +53,8 @@ const BATCH: usize = 256 << 10;
 const STACK: usize = 256 << 10;
 /// Maximum time for the last lines at the end.
 const LAST_LINES: Duration = Duration::from_secs(1);
-/// How soon webhooks that the daemon has dropped get no more retries of a proxy's, and those that did not start are tried again.
-const FOLLOW: Duration = Duration::from_secs(5);
+/// With webhooks: how often the journals of commands and the daemon's settings are checked, and a failed start is retried.
+const FOLLOW: Duration = Duration::from_secs(1);
 
 /// The routers that an event is about.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,6 +93,7 @@ enum Item {
     /// Finding them out may wait for the disk.
     Webhooks(Box<dyn FnOnce() -> io::Result<Option<WebhookConfig>> + Send>),
     Follow(Box<Published>),
+    Relay(Box<Relay>),
 }
 
 /// What all entries of a process have in common.
@@ -162,6 +167,15 @@ impl Journal {
         self.put(Item::Follow(Box::new(published)));
     }
 
+    /// The webhooks also get the events of `standfast apply`, and of `standfast server` with this store of overrides.
+    /// `configuration` is the keepalived.conf that names them. Call it after [`Journal::call_webhooks`].
+    pub fn relay_commands(&self, store: Option<&Path>, configuration: &Path) {
+        let applied = journal::path(&journal::directory(), APPLY, "");
+        for path in store.map(|it| it.with_extension("journal")).into_iter().chain([applied]) {
+            self.put(Item::Relay(Box::new(Relay::new(path, configuration))));
+        }
+    }
+
     fn put(&self, item: Item) {
         // The first failure is in the log.
         let _ = self.ensure_thread();
@@ -195,8 +209,10 @@ impl Frame {
             is_first: self.launch.restarts == 0 && !self.launch.release && !self.launch.continues,
             earlier: self.records.all(),
         };
-        self.journal = Some(Journal::start(origin));
-        self.set_up_webhooks(webhooks);
+        let journal = self.journal.insert(Journal::start(origin));
+        journal.call_webhooks(move || Ok(webhooks));
+        let store = self.launch.options.override_store.as_ref().map(|it| it.0.as_path());
+        journal.relay_commands(store, &self.launch.config_file);
         self.tell_start();
     }
 
@@ -340,9 +356,8 @@ struct Writer {
     text: Vec<u8>,
     /// The text has the whole state of the virtual routers.
     has_state: bool,
-    webhooks: Option<Webhooks>,
-    /// The settings of webhooks that could not be started.
-    unstarted: Option<WebhookConfig>,
+    delivery: Delivery,
+    relays: Vec<Relay>,
     published: Option<Published>,
     lost: Arc<AtomicU64>,
     is_new_file: Arc<AtomicBool>,
@@ -359,8 +374,8 @@ impl Writer {
             number: last.as_ref().map_or(0, |last| last.number),
             text: Vec::new(),
             has_state: false,
-            webhooks: None,
-            unstarted: None,
+            delivery: Delivery::new(origin.path.clone(), origin.path.with_extension("webhooks")),
+            relays: Vec::new(),
             published: None,
             lost,
             is_new_file,
@@ -403,9 +418,8 @@ impl Writer {
 
     fn run(mut self, items: &Receiver<Item>) {
         loop {
-            let follows = self.published.is_some() && self.webhooks.is_some();
-            let look = (follows || self.unstarted.is_some()).then_some(FOLLOW);
-            let first = match self.keeper.retry_in(Instant::now()).or(look) {
+            let follow = self.delivery.config().map(|_| FOLLOW);
+            let first = match self.keeper.retry_in(Instant::now()).into_iter().chain(follow).min() {
                 None => items.recv().map_err(|_| RecvTimeoutError::Disconnected),
                 Some(pause) => items.recv_timeout(pause),
             };
@@ -415,9 +429,7 @@ impl Writer {
                 let config = published.config();
                 self.set_webhooks(config);
             }
-            if let Some(config) = self.unstarted.clone() {
-                self.start_webhooks(config);
-            }
+            self.start_webhooks();
             match first {
                 Ok(item) => self.take(item),
                 Err(RecvTimeoutError::Timeout) => {}
@@ -429,11 +441,12 @@ impl Writer {
                 self.take(item);
             }
             self.flush();
+            self.relays.iter_mut().for_each(|relay| relay.poll(self.delivery.config()));
         }
         self.flush();
-        if let Some(webhooks) = self.webhooks.take() {
-            webhooks.end(LAST_LINES / 2);
-        }
+        let deadline = Instant::now() + LAST_LINES / 2;
+        self.relays.into_iter().for_each(|relay| relay.end(deadline));
+        self.delivery.end(deadline);
     }
 
     /// Waits for other writers of this file, and learns how far they have counted.
@@ -487,6 +500,10 @@ impl Writer {
                 self.put(&self.entry(0, up, Routers::default(), 0, What::Input(input)));
             }
             Item::Follow(published) => self.published = Some(*published),
+            Item::Relay(mut relay) => {
+                relay.poll(self.delivery.config());
+                self.relays.push(*relay);
+            }
             Item::Webhooks(config) => {
                 // Finding them out may take long, and nobody shall wait for a turn meanwhile.
                 if self.turn.is_some() {
@@ -498,46 +515,19 @@ impl Writer {
     }
 
     fn set_webhooks(&mut self, config: io::Result<Option<WebhookConfig>>) {
-        match (config, &self.webhooks) {
-            (Ok(Some(config)), Some(webhooks)) => webhooks.reload(config),
-            (Ok(Some(config)), None) => self.start_webhooks(config),
-            (Ok(None), _) => {
-                (self.webhooks, self.unstarted) = (None, None);
-                // A URL that comes back is a new one.
-                if let Some(path) = self.progress() {
-                    remove_progress(&path);
-                }
-            }
-            (Err(error), _) => log::warn!("webhooks stay unchanged: {error}"),
+        match config {
+            Ok(config) => self.delivery.configure(config),
+            Err(error) => log::warn!("webhooks stay unchanged: {error}"),
         }
+        self.start_webhooks();
     }
 
-    /// Starts the webhooks with the events that an earlier process could not deliver.
-    fn start_webhooks(&mut self, config: WebhookConfig) {
-        self.take_turn();
-        self.flush();
-        // Where this fails, so does the writing of the journal, which says why.
-        let _ = file::make_directory(&self.origin.path);
-        match Webhooks::start(config.clone(), self.progress(), self.number) {
-            Ok((webhooks, delivered)) => {
-                let unsent = file::events_after(&self.origin.path, delivered);
-                let posts = unsent.iter().filter_map(|entry| self.post(entry));
-                posts.for_each(|post| webhooks.post(post));
-                (self.webhooks, self.unstarted) = (Some(webhooks), None);
-            }
-            Err(error) => {
-                if self.unstarted.replace(config).is_none() {
-                    log::error!("webhooks cannot be called yet: {error}");
-                }
-            }
+    fn start_webhooks(&mut self) {
+        if self.delivery.needs_start() {
+            self.take_turn();
+            self.flush();
+            self.delivery.start(self.number);
         }
-    }
-
-    /// The file that keeps how far each webhook is. Its numbers are those of the journal, so it is left alone while that has a
-    /// later format version.
-    fn progress(&self) -> Option<PathBuf> {
-        let journal = &self.origin.path;
-        check_version(journal).is_ok().then(|| journal.with_extension("webhooks"))
     }
 
     fn write(&mut self, record: Record, up: Timestamp, routers: Routers, repeated: u64) {
@@ -545,27 +535,7 @@ impl Writer {
         self.number += 1;
         let entry = self.entry(self.number, up, routers, repeated, What::Event(record));
         self.put(&entry);
-        if let Some(webhooks) = &self.webhooks
-            && let Some(post) = self.post(&entry)
-        {
-            webhooks.post(post);
-        }
-    }
-
-    /// What webhooks are told: everything but what only explains other events.
-    fn post(&self, entry: &Entry) -> Option<Post> {
-        let event = entry.event().filter(|event| !event.is_detail())?;
-        let Origin { path, role, .. } = &self.origin;
-        // Several proxies on a machine have the same role.
-        let of = path.file_stem().and_then(|name| name.to_str()).filter(|_| role == PROXY);
-        // Nodes may have one name, and a number comes again where the file was lost.
-        let (node, number, time) = (&entry.node, entry.number, event.time.micros);
-        Some(Post {
-            number,
-            id: format!("{node}-{}-{number}-{time}", of.unwrap_or(role)),
-            at: Duration::from_micros(event.time.micros),
-            body: serde_json::to_vec(entry).ok()?,
-        })
+        self.delivery.post(&entry);
     }
 
     fn entry(&self, number: u64, up: Timestamp, of: Routers, repeated: u64, what: What) -> Entry {

@@ -10,6 +10,12 @@ use status::proxy::DIRECTORY;
 
 use super::{Settings, WebhookConfig, digest};
 
+/// Identifies a keepalived.conf in the names of files that belong to its webhooks.
+pub fn configuration_id(path: &Path) -> String {
+    let whole = std::path::absolute(path).unwrap_or_else(|_| path.into());
+    digest(whole.as_os_str().as_encoded_bytes())
+}
+
 /// The file, and what it said last.
 #[derive(Debug)]
 pub struct Published {
@@ -20,8 +26,7 @@ pub struct Published {
 impl Published {
     /// That of the daemon which reads this keepalived.conf. What it says now is no news.
     pub fn of(configuration: &Path) -> Self {
-        let whole = std::path::absolute(configuration).unwrap_or_else(|_| configuration.into());
-        let name = format!("webhooks-{}", digest(whole.as_os_str().as_encoded_bytes()));
+        let name = format!("webhooks-{}", configuration_id(configuration));
         let path = Path::new(DIRECTORY).join(name);
         Self { seen: sys::fsafe::read(&path).ok(), path }
     }

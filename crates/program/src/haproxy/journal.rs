@@ -9,6 +9,7 @@
 use std::path::{Path, PathBuf};
 
 use haproxy_cfg::HaProxy;
+use notify::webhook::Published;
 use role::journal::{Journal, Origin, event};
 use status::daemon::ConfigurationFile;
 use status::journal::{DIED, PROXY, STOPPED, STOPPING, directory, path};
@@ -16,7 +17,7 @@ use status::{Record as Event, Severity, Timestamp};
 use sys::signals::Signal;
 
 use super::record::Record;
-use super::virtual_ips::{published_webhooks, webhooks};
+use super::virtual_ips::{keepalived_conf, webhooks};
 use crate::cli::haproxy::Options;
 use crate::difference::Difference;
 
@@ -80,14 +81,16 @@ impl ProxyJournal {
             earlier: Vec::new(),
         };
         let writer = Journal::start(origin);
-        writer.follow_webhooks(published_webhooks(options));
+        let configuration = keepalived_conf(options);
+        writer.follow_webhooks(Published::of(&configuration));
+        Self::load_webhooks(&writer, options);
+        let store = group::Store::of_proxies().ok();
+        writer.relay_commands(store.as_ref().map(group::Store::path), &configuration);
         self.writer = Some(writer);
-        self.load_webhooks(options);
     }
 
     /// Sends events to the webhooks in keepalived.conf, as the failover daemon does.
-    fn load_webhooks(&self, options: &Options) {
-        let Some(writer) = &self.writer else { return };
+    fn load_webhooks(writer: &Journal, options: &Options) {
         let options = options.clone();
         // The journal's thread has too small a stack for reading a configuration.
         writer.call_webhooks(move || {
@@ -130,7 +133,7 @@ impl ProxyJournal {
         let after = after.configuration(&options.files);
         let compare = || Difference::new::<HaProxy>(before, &after).changes;
         self.changes = sys::panics::contained(compare).unwrap_or_default();
-        self.load_webhooks(options);
+        self.writer.iter().for_each(|writer| Self::load_webhooks(writer, options));
     }
 
     /// Records the worker's death. `cause` describes its exit status or signal.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use findings::files::ReadError;
 use keepalived_conf::model::Model;
-use notify::webhook::{Published, WebhookConfig};
+use notify::webhook::WebhookConfig;
 use proxy::listen::BindError;
 
 use crate::cli::haproxy::Options;
@@ -87,7 +87,7 @@ pub(super) fn webhooks(options: &Options) -> Option<WebhookConfig> {
     WebhookConfig::of(&model.global.webhooks)
 }
 
-/// Where the failover daemon publishes the webhooks that it has activated since the file was read.
-pub(super) fn published_webhooks(options: &Options) -> Published {
-    Published::of(&VirtualIps::new(options).path)
+/// The keepalived.conf that names the webhooks.
+pub(super) fn keepalived_conf(options: &Options) -> PathBuf {
+    VirtualIps::new(options).path
 }

@@ -19,9 +19,17 @@ pub(super) struct Turn(Option<File>);
 impl Turn {
     /// Waits for it. Where there can be no lock, events are written without one.
     pub(super) fn take(journal: &Path) -> Self {
-        let path = journal.with_extension("lock");
-        let file = make_directory(&path).and_then(|()| sys::fsafe::append(&path, 0o600));
-        Self(file.ok().filter(|file| file.lock().is_ok()))
+        Self(Self::open(journal).filter(|file| file.lock().is_ok()))
+    }
+
+    /// `None` if another process has it, or if there can be no lock.
+    pub(super) fn try_take(file: &Path) -> Option<Self> {
+        Self::open(file).filter(|file| file.try_lock().is_ok()).map(|file| Self(Some(file)))
+    }
+
+    fn open(beside: &Path) -> Option<File> {
+        let path = beside.with_extension("lock");
+        make_directory(&path).and_then(|()| sys::fsafe::append(&path, 0o600)).ok()
     }
 }
 

@@ -167,7 +167,7 @@ fn events_of_nodes_with_one_name_have_their_own_ids() {
         let record = Record { time: Timestamp::from_micros(micros), ..record("transition", "x") };
         let what = What::Event(record);
         let entry = writer.entry(4, Timestamp::default(), Routers::default(), 0, what);
-        writer.post(&entry).unwrap().id
+        writer.delivery.request(&entry).unwrap().id
     };
     assert_eq!(id(1), id(1));
     assert_ne!(id(1), id(2));

@@ -18,6 +18,8 @@ pub(crate) const TESTS: &[Test] = &[
     ("two_nodes_have_one_timeline", nodes),
     ("a_daemon_that_is_killed_is_told_by_the_next_one", killed),
     ("a_webhook_gets_what_happened_while_it_was_away", webhook),
+    ("the_daemon_posts_the_events_of_commands", |stage| commands(stage, true)),
+    ("a_proxy_without_a_daemon_posts_the_events_of_commands", |stage| commands(stage, false)),
     ("webhooks_and_mail_that_got_no_thread_are_tried_again", late_alerts),
     ("files_of_a_later_format_version_are_reported_and_unchanged", later_format),
     ("a_journal_that_got_no_thread_is_tried_again", late_journal),
@@ -160,6 +162,44 @@ fn webhook(stage: &mut Stage) {
     assert!(kinds.contains(&"transition".to_owned()) && kinds.contains(&"stopped".to_owned()));
     assert!(numbers.windows(2).all(|pair| pair[0] < pair[1]), "{numbers:?}");
     assert_eq!(stage.stop(), 0);
+}
+
+fn commands(stage: &mut Stage, has_daemon: bool) {
+    const PROXY: &str = "listen web\n bind :80\n server a 127.0.0.1:81\n server b 127.0.0.1:82\n";
+    let global = "global_defs {\n webhook http://127.0.0.1:8080/\n webhook_secret /run/secret\n}\n";
+    stage.write("/run/secret", "a secret\n");
+    stage.write("/run/haproxy.cfg", PROXY);
+    stage.write(CONFIG_PATH, global);
+    let events = receive(stage, 8080);
+    let next = |kind: &str| {
+        let mut all = std::iter::from_fn(|| events.recv_timeout(LIMIT).ok());
+        let mut entry = all.find(|it| it["event"]["kind"] == kind).expect("an event");
+        (entry["role"].take(), entry["event"]["message"].take())
+    };
+    let expect_order =
+        |role: &str, message: &str| assert_eq!(next("order"), (role.into(), message.into()));
+    // The daemon and the proxy could both deliver, but only one does.
+    let words = ["-W", "-f", "/run/haproxy.cfg", "--keepalived-conf", CONFIG_PATH];
+    if has_daemon {
+        stage.start(&format!("{global}{CONFIG}"));
+        next("started");
+    }
+    let _proxy = Reaped(stage.spawn("haproxy", &words, &[]));
+    next("started");
+    wait_until(LIMIT, || {
+        stage.run("standfast", &["server", "list"]).status.success().then_some(())
+    });
+
+    told(stage, &["server", "disable", "web/a"]);
+    expect_order("overrides", "command: disable web/a");
+    stage.write("/run/lib/haproxy.cfg", &format!("{PROXY} maxconn 50\n"));
+    told(stage, &["apply", "/run/lib/haproxy.cfg", "--yes", "--watch", "0"]);
+    expect_order("apply", "command: apply of version 1 (/run/haproxy.cfg)");
+    // The numbers of a deleted journal start again.
+    std::fs::remove_file(stage.lab.node(1).outside("/run/lib/overrides.journal"))
+        .expect("a journal");
+    told(stage, &["server", "enable", "web/a"]);
+    expect_order("overrides", "command: enable web/a");
 }
 
 fn later_format(stage: &mut Stage) {

@@ -1,0 +1,112 @@
+//! Posts the events of one journal to the webhooks.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use notify::webhook::{Post, WebhookConfig, Webhooks, remove_progress};
+use status::journal::{Entry, PROXY, check_version};
+
+use super::file;
+
+/// The webhooks of a journal.
+pub(super) struct Delivery {
+    journal: PathBuf,
+    /// The file that records how far each webhook is.
+    progress: PathBuf,
+    config: Option<WebhookConfig>,
+    webhooks: Option<Webhooks>,
+    /// The number of the last event that `webhooks` has got.
+    posted: u64,
+    /// The last start failed, which was logged.
+    has_failed: bool,
+}
+
+impl Delivery {
+    pub(super) fn new(journal: PathBuf, progress: PathBuf) -> Self {
+        Self { journal, progress, config: None, webhooks: None, posted: 0, has_failed: false }
+    }
+
+    pub(super) fn config(&self) -> Option<&WebhookConfig> {
+        self.config.as_ref()
+    }
+
+    /// Applies new settings. The first ones take effect with [`Self::start`].
+    pub(super) fn configure(&mut self, config: Option<WebhookConfig>) {
+        match (&config, &self.webhooks) {
+            (Some(config), Some(webhooks)) => webhooks.reload(config.clone()),
+            (Some(_), None) => {}
+            (None, _) => {
+                (self.webhooks, self.has_failed) = (None, false);
+                // A URL that comes back is a new one.
+                if let Some(path) = self.usable_progress() {
+                    remove_progress(&path);
+                }
+            }
+        }
+        self.config = config;
+    }
+
+    /// Whether webhooks are configured, but not started.
+    pub(super) fn needs_start(&self) -> bool {
+        self.config.is_some() && self.webhooks.is_none()
+    }
+
+    /// Starts the webhooks with the events that an earlier process could not deliver. A new URL gets the events after
+    /// number `last`.
+    pub(super) fn start(&mut self, last: u64) {
+        let Some(config) = self.config.clone() else { return };
+        self.webhooks = None;
+        // Where this fails, so does the writing of the journal, which logs why.
+        let _ = file::make_directory(&self.journal);
+        match Webhooks::start(config, self.usable_progress(), last) {
+            Ok((webhooks, delivered)) => {
+                (self.webhooks, self.posted, self.has_failed) = (Some(webhooks), delivered, false);
+                file::events_after(&self.journal, delivered).iter().for_each(|it| self.post(it));
+            }
+            Err(error) => {
+                if !std::mem::replace(&mut self.has_failed, true) {
+                    log::error!("webhooks cannot be called yet: {error}");
+                }
+            }
+        }
+    }
+
+    /// Queues an event, unless it is queued already.
+    pub(super) fn post(&mut self, entry: &Entry) {
+        if let Some(webhooks) = &self.webhooks
+            && entry.number > self.posted
+            && let Some(post) = self.request(entry)
+        {
+            self.posted = entry.number;
+            webhooks.post(post);
+        }
+    }
+
+    /// Delivers what is queued until `deadline`. The next process delivers the rest.
+    pub(super) fn end(self, deadline: Instant) {
+        if let Some(webhooks) = self.webhooks {
+            webhooks.end(deadline.saturating_duration_since(Instant::now()));
+        }
+    }
+
+    /// What webhooks get: every event but those that only explain others.
+    pub(super) fn request(&self, entry: &Entry) -> Option<Post> {
+        let event = entry.event().filter(|event| !event.is_detail())?;
+        // Several proxies on a machine have the same role.
+        let file = self.journal.file_stem().and_then(|name| name.to_str());
+        let source = file.filter(|_| entry.role == PROXY).unwrap_or(&entry.role);
+        // Nodes may have one name, and a number comes again where the file was lost.
+        let (node, number, time) = (&entry.node, entry.number, event.time.micros);
+        Some(Post {
+            number,
+            id: format!("{node}-{source}-{number}-{time}"),
+            at: Duration::from_micros(time),
+            body: serde_json::to_vec(entry).ok()?,
+        })
+    }
+
+    /// The progress has the numbers of the journal, so it is left alone while that has a later format version.
+    fn usable_progress(&self) -> Option<PathBuf> {
+        check_version(&self.journal).is_ok().then(|| self.progress.clone())
+    }
+}
