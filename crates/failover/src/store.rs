@@ -452,6 +452,21 @@ mod tests {
     }
 
     #[test]
+    fn a_drain_of_release_0_2_0_is_read() {
+        let mut file = tempfile::tempfile().unwrap();
+        let stored = include_bytes!("../../../tests/fixtures/release-0.2.0/failover.state");
+        io::Write::write_all(&mut file, stored).unwrap();
+        let (_, raw) = role::Store::open(file.try_clone().unwrap()).unwrap();
+        let (store, found) = Store::open(file).unwrap();
+        let routers: Vec<_> = found.routers.iter().map(|it| (&*it.name, it.state)).collect();
+        assert_eq!(routers, [("WEB", State::Backup)]);
+        let drain = &json!(store.kept.drains)["drains"][0];
+        assert_eq!(drain["endpoints"][0]["ip"], "198.51.100.100");
+        assert_eq!(drain["progress"]["successor"], "198.51.100.12");
+        assert_eq!(json!([store.kept]), all::<Value>(&raw, KEPT).collect::<Value>());
+    }
+
+    #[test]
     fn format_1_is_read() {
         let mut file = tempfile::tempfile().unwrap();
         let stored =

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use standfast_group::Store;
 use standfast_group::set::describe;
+use status::overrides::Action;
 
 use crate::support::{DRAIN, record};
 
@@ -61,6 +62,25 @@ fn a_step_of_the_clock_keeps_the_remaining_time() {
     file["booted"] = (file["booted"].as_f64().unwrap() - 3600.0).into();
     std::fs::write(store.path(), file.to_string()).unwrap();
     assert_eq!(until.until(store.list().unwrap()[0].until.unwrap()).round(), 3600.0);
+}
+
+#[test]
+fn the_store_of_release_0_2_0_is_read() {
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/release-0.2.0");
+    let set = store(Path::new(fixture)).read().unwrap();
+    let mut list: Vec<_> = set.records().collect();
+    list.sort_by_key(|it| it.at);
+    let found = list.iter().map(|it| (describe(it), it.node.as_str(), it.local));
+    let expected = [
+        ("weight 5 for db/a", "lb1", false),
+        ("drain db/b", "lb2", false),
+        ("disable db/c", "lb1", true),
+        ("enable db/d", "lb1", false),
+    ];
+    let expected = expected.map(|(text, node, local)| (text.to_owned(), node, local));
+    assert_eq!(found.collect::<Vec<_>>(), expected);
+    let Action::Drain { deadline: Some(deadline) } = list[1].action else { panic!("{list:?}") };
+    assert_eq!(list[1].at.until(deadline).round(), 3600.0);
 }
 
 #[test]

@@ -244,6 +244,8 @@ fn failed(path: &Path, error: &io::Error) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
 
     fn filled(root: &Path, states: impl IntoIterator<Item = State>) -> (Store, Change) {
@@ -272,14 +274,30 @@ mod tests {
     }
 
     #[test]
-    fn format_1_is_read() {
+    fn versions_of_release_0_2_0_are_read() {
+        // The store refuses a directory that others can write, as they may in a checkout.
         let root = tempfile::tempdir().unwrap();
-        let (store, change) = filled(root.path(), [State::Applied]);
-        let json = r#"{"format":1,"number":1,"id":"a","by":"root on lb1","others":["lb2"],"files":
-            [{"path":"/etc/a.map","service":"proxy","mode":420,"old":null,"new":"0-new-a.map"}]}"#;
-        fs::write(root.path().join("apply/1-applied/version.json"), json).unwrap();
-        assert_eq!(store.history().unwrap()[0].header.others, ["lb2"]);
-        assert_eq!(store.change(1).unwrap(), change);
+        let fixture = "/../../tests/fixtures/release-0.2.0/state/apply/.";
+        let mut copy = std::process::Command::new("cp");
+        copy.arg("-r").arg(env!("CARGO_MANIFEST_DIR").to_owned() + fixture).arg(root.path());
+        assert!(copy.status().unwrap().success());
+        fs::set_permissions(root.path(), fs::Permissions::from_mode(0o700)).unwrap();
+        let store = Store::at(root.path().to_owned());
+
+        let history = store.history().unwrap();
+        let versions = history.iter().map(|it| (it.header.number, it.state, &*it.header.by));
+        let expected = [(1, State::Applied), (2, State::Undone), (3, State::Unfinished)];
+        assert!(versions.eq(expected.map(|(number, state)| (number, state, "root on lb1"))));
+        let [old, new] =
+            ["old", "new"].map(|it| Some(format!("198.51.100.21 {it}\n").into_bytes().into()));
+        let map = Entry { kind: Kind::Proxy, old, new, mode: 0o644 };
+        assert_eq!(
+            store.change(1).unwrap(),
+            Change([("/etc/haproxy/sites.map".into(), map)].into())
+        );
+        assert_eq!(store.unfinished().unwrap(), [store.change(3).unwrap()]);
+        let stored = fs::read(root.path().join("3-unfinished").join(BASELINE)).unwrap();
+        assert_eq!(serde_json::to_vec(&store.unfinished_baseline().unwrap()).unwrap(), stored);
     }
 
     #[test]
