@@ -151,7 +151,7 @@ monitoring: ## Alert rules and dashboard, with a real Prometheus
 	$(PROGRAM)
 	@tools/monitoring
 
-upgrade-test: deps ## A live upgrade of a pair under traffic, from release 0.1.0 to this build
+upgrade-test: deps ## A live upgrade of a pair under traffic, from each release to this build
 	$(PROGRAM)
 	@tools/upgrade-test
 

@@ -1,11 +1,11 @@
-//! A live upgrade of a pair from the released version to the current build, under traffic.
+//! A live upgrade of a pair from each release to the current build, under traffic.
 //!
 //! ```text
 //!   client ──► 198.51.100.100 ──► n1 (master) or n2 (backup) ──► n3: web, echo and webhook servers
 //! ```
 //!
-//! `make upgrade-test` runs it. `STANDFAST_RELEASED_BIN` names the released binary, which `tools/upgrade-test`
-//! builds.
+//! `make upgrade-test` runs it. `STANDFAST_RELEASES` names a directory with `VERSION/standfast` for each release,
+//! which `tools/upgrade-test` builds.
 
 mod node;
 mod servers;
@@ -24,12 +24,18 @@ use lab::Lab;
 use lab::cluster::Cluster;
 use lab::journal::wait_until;
 use lab::subject::Subject;
-use libtest_mimic::{Arguments, Trial};
+use libtest_mimic::{Arguments, Failed, Trial};
 use serde_json::Value;
 
 use crate::node::{Binary, Entries, Node, by_role};
 use crate::servers::{WebServer, Webhooks};
 use crate::traffic::Traffic;
+
+/// Brings a pair into the state that only its release can have.
+type Prepare = fn(&Pair);
+
+const RELEASES: [(&str, Prepare); 2] =
+    [("0.1.0", Pair::wait_bfd), ("0.2.0", Pair::apply_and_override)];
 
 /// The bound of every wait.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -93,23 +99,31 @@ fn main() -> ExitCode {
         eprintln!("upgrade: {error}");
         return ExitCode::FAILURE;
     }
-    let trial = Trial::test("a_pair_is_upgraded_under_traffic", || {
-        let released = std::env::var_os("STANDFAST_RELEASED_BIN")
-            .and_then(|path| Subject::standfast_at(path.as_ref()))
-            .ok_or("STANDFAST_RELEASED_BIN names no Standfast binary; run `make upgrade-test`")?;
-        let current =
-            Subject::standfast().ok_or("Standfast is not built; run `make upgrade-test`")?;
-        if fs::read(&released.program)? == fs::read(&current.program)? {
-            return Err("the released binary and the current one are identical".into());
-        }
-        let pair = Pair::start(&released)?;
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| pair.run(&current.program))) {
-            pair.print_logs();
-            resume_unwind(panic);
-        }
-        Ok(())
+    let trials = RELEASES.map(|(version, prepare)| {
+        let name = format!("a_pair_of_release_{version}_is_upgraded_under_traffic");
+        Trial::test(name, move || upgrade(version, prepare))
     });
-    libtest_mimic::run(&Arguments::from_args(), vec![trial]).exit_code()
+    libtest_mimic::run(&Arguments::from_args(), trials.into()).exit_code()
+}
+
+fn upgrade(version: &str, prepare: Prepare) -> Result<(), Failed> {
+    let released = std::env::var_os("STANDFAST_RELEASES")
+        .and_then(|it| Subject::standfast_at(&Path::new(&it).join(version).join("standfast")))
+        .ok_or("STANDFAST_RELEASES lacks this release; run `make upgrade-test`")?;
+    let current = Subject::standfast().ok_or("Standfast is not built; run `make upgrade-test`")?;
+    if fs::read(&released.program)? == fs::read(&current.program)? {
+        return Err("the released binary and the current one are identical".into());
+    }
+    let pair = Pair::start(&released)?;
+    let run = || {
+        prepare(&pair);
+        pair.run(&current.program);
+    };
+    if let Err(panic) = catch_unwind(AssertUnwindSafe(run)) {
+        pair.print_logs();
+        resume_unwind(panic);
+    }
+    Ok(())
 }
 
 /// Two nodes that were started with the released version, and their servers.
@@ -145,11 +159,25 @@ impl Pair {
             cluster.start(number, &daemon, &config)?;
             cluster.wait_holder(1, VIP, Duration::ZERO)?;
         }
-        // The released version uses BFD by default. This is the last event of its start.
-        let backup = cluster.program(2, "keepalived")?;
-        let watching = backup.wait_line("is watched by BFD", Duration::ZERO, LIMIT);
-        watching.ok_or_else(|| cluster.late("n2 has a BFD session with n1"))?;
         Ok(Self { cluster, released, web, webhooks })
+    }
+
+    /// Release 0.1.0 uses BFD by default. The session is the last event of its start.
+    fn wait_bfd(&self) {
+        let watching = self.nodes()[1].daemon.wait_line("is watched by BFD", Duration::ZERO, LIMIT);
+        assert!(watching.is_some(), "n2 has no BFD session with n1");
+    }
+
+    /// Release 0.2.0 stores applied versions and overrides. Both add and disable a server that must get no request.
+    fn apply_and_override(&self) {
+        WebServer::start(self.lab().node(3), 8004, "parked");
+        let parked = HAPROXY_CFG.replace("listen", "    server parked 198.51.100.3:8004\nlisten");
+        for node in self.nodes() {
+            let path = &node.proxy.subject().config;
+            node.machine.write(path, &parked).expect("the file is written");
+            node.standfast(&format!("apply {path} --yes --watch 0"));
+            node.standfast("server disable app/parked");
+        }
     }
 
     fn run(&self, current: &Path) {

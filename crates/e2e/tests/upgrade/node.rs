@@ -84,15 +84,18 @@ impl<'a> Node<'a> {
         output.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// The events of its journals, as the installed binary reads them.
+    /// The events of its services, as the installed binary reads them.
     pub(crate) fn timeline(&self) -> Entries {
         let lines = self.standfast("timeline --json");
-        by_role(lines.lines().map(|line| {
+        let mut roles = by_role(lines.lines().map(|line| {
             let mut entry: Map<String, Value> = serde_json::from_str(line).expect("a JSON object");
-            // The released version omits the format version, which means 1.
+            // Release 0.1.0 omits the format version, which means 1.
             entry.entry("format").or_insert(1.into());
             Value::Object(entry)
-        }))
+        }));
+        // No release has posted the events of commands.
+        roles.retain(|role, _| !["apply", "overrides"].contains(&role.as_str()));
+        roles
     }
 
     /// Waits until the proxy logs `text` after `since`.
