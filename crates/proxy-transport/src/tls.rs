@@ -25,7 +25,6 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
-use std::str::FromStr as _;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 
@@ -36,11 +35,10 @@ use proxy_io::socket::Socket;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{
     ClientSessionMemoryCache, ClientSessionStore as _, ResolvesClientCert, Resumption,
-    Tls12Resumption, verify_server_name,
+    Tls12Resumption,
 };
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, ProtocolVersion, SignatureScheme,
@@ -756,21 +754,15 @@ impl ServerCertVerifier for Verifier {
             return Err(verify::error(failure.code));
         }
         let called = Some(server_name).filter(|name| **name != unnamed()).map(ServerName::to_str);
-        match called.as_deref().or(self.host.as_deref()) {
-            Some(name) if certificate.hosts().iter().any(|host| covers(host, name)) => {
-                Ok(ServerCertVerified::assertion())
-            }
-            Some(name) => match IpAddr::from_str(name).ok() {
-                // IP addresses are a separate type of alternative name.
-                Some(address) if !address.is_unspecified() => {
-                    ParsedCertificate::try_from(end_entity)
-                        .and_then(|parsed| verify_server_name(&parsed, &address.into()))
-                        .map_err(|_| CertificateError::NotValidForName)?;
-                    Ok(ServerCertVerified::assertion())
-                }
-                _ => Err(CertificateError::NotValidForName.into()),
-            },
-            None => Ok(ServerCertVerified::assertion()),
+        let is_certified = |name: &str| {
+            certificate.certified_hosts().iter().any(|host| covers(host, name))
+                || name.parse().is_ok_and(|address: IpAddr| {
+                    !address.is_unspecified() && certificate.has_address(address)
+                })
+        };
+        match called.as_deref().or(self.host.as_deref()).is_none_or(is_certified) {
+            true => Ok(ServerCertVerified::assertion()),
+            false => Err(CertificateError::NotValidForName.into()),
         }
     }
 

@@ -120,7 +120,14 @@ impl<'a> Certificate<'a> {
         Some(modulus.len() * 8 - unused)
     }
 
-    /// The DNS names, then the common names: HAProxy matches hosts against both.
+    /// The names for which a client may accept it from a server: its DNS names or, only if it has none, its common
+    /// names (RFC 6125, section 6.4.4). A CA's name constraints cover no others.
+    pub fn certified_hosts(&self) -> Vec<String> {
+        let hosts = self.alternative_hosts();
+        if hosts.is_empty() { self.hosts() } else { hosts }
+    }
+
+    /// The DNS names, then the common names: a listener selects its certificate by both.
     pub fn hosts(&self) -> Vec<String> {
         let mut hosts = self.alternative_hosts();
         let common = self.subject.common_names().into_iter();

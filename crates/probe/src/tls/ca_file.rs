@@ -39,15 +39,11 @@ fn covers(pattern: &str, host: &str) -> bool {
     !domain.unwrap_or(pattern).contains('*') && verify::covers(pattern, host)
 }
 
-/// The common name counts only where no alternative name is that of a host (RFC 6125, section 6.4.4).
 fn check_name(
     certificate: &Certificate<'_>,
     name: &ServerName<'_>,
 ) -> Result<(), CertificateError> {
-    let mut presented = certificate.alternative_hosts();
-    if presented.is_empty() {
-        presented = certificate.hosts();
-    }
+    let mut presented = certificate.certified_hosts();
     let has_it = match name {
         ServerName::IpAddress(address) => certificate.has_address((*address).into()),
         host => presented.iter().any(|it| covers(it, host.to_str().trim_end_matches('.'))),
