@@ -67,6 +67,7 @@ macro_rules! changes {
 changes! {
     Conditions, (2, 7), "`version_atleast` and `version_before` compare with a later version", [];
     TableShard, (2, 7), "`show table` prints `shard=0`", [];
+    ActivityLevel, (2, 7), "`show activity` needs `level operator`", [];
     Http2ByDefault, (2, 8), "`bind … ssl` without `alpn` offers HTTP/2", [];
     ShortCheckTimeout, (2, 8), "`timeout check` also applies if it is shorter than `inter`", [Starts(&["timeout", "check"])];
     ClientTimeoutInCalls, (2, 8), "`timeout client` ends a paused HTTP/2 request even if `timeout server` is 0", [Starts(&["timeout", "server", "0"])];
@@ -111,6 +112,7 @@ changes! {
     AbortedBody, (3, 4), "a request that its client aborts while rules wait for the body is logged with status 400, not -1", [];
     ProxyIds, (3, 4), "automatic proxy ids always start at 2, and a proxy with `id` does not use one up", [];
     StaticBalanceResponse, (3, 4), "`add server` names the backend when it refuses a static `balance` algorithm", [];
+    AdminLevel, (3, 4), "all runtime API commands on ACLs, maps, OCSP responses and ticket keys need `level admin`", [];
 }
 
 impl Change {

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use Level::{Admin, Operator, User};
 use balance::health::Order;
 use certificates::Kind;
+use haproxy_cfg::Change::{self, ActivityLevel, AdminLevel};
+use haproxy_cfg::Version;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Level;
 use proxy_core::state::Generation;
@@ -54,10 +56,12 @@ pub(super) const DENIED: &str = "Permission denied\n";
 type Run = fn(&mut Call<'_>) -> CommandResult;
 
 /// One command.
-struct CommandSpec {
-    words: &'static str,
-    /// The minimum privilege level.
+pub(super) struct CommandSpec {
+    pub(super) words: &'static str,
+    /// The minimum privilege level. A handler may require more for some arguments.
     level: Level,
+    /// The higher level that later HAProxy versions require.
+    raised: Option<(Change, Level)>,
     run: Run,
     /// The arguments, as help shows them.
     usage: &'static str,
@@ -71,14 +75,25 @@ const fn command(
     usage: &'static str,
     description: &'static str,
 ) -> CommandSpec {
-    CommandSpec { words, level, run, usage, description }
+    CommandSpec { words, level, raised: None, run, usage, description }
+}
+
+impl CommandSpec {
+    const fn since(self, change: Change, level: Level) -> Self {
+        Self { raised: Some((change, level)), ..self }
+    }
+
+    fn level_in(&self, version: Version) -> Level {
+        let raised = self.raised.filter(|(change, _)| version.has(*change));
+        raised.map_or(self.level, |(_, level)| level)
+    }
 }
 
 #[rustfmt::skip]
 static COMMANDS: &[CommandSpec] = &[
-    command("add acl", Operator, pattern::add_acl, "[@<ver>] <acl> <pattern>", "add a pattern to a list"),
+    command("add acl", Operator, pattern::add_acl, "[@<ver>] <acl> <pattern>", "add a pattern to a list").since(AdminLevel, Admin),
     command("add backend", Admin, backend::add, "<name> from <defaults> [opts]*", "add an unpublished backend; options: mode, guid"),
-    command("add map", Operator, pattern::add_map, "[@<ver>] <map> <key> <val>", "add a key and its value, or the lines of a payload"),
+    command("add map", Operator, pattern::add_map, "[@<ver>] <map> <key> <val>", "add a key and its value, or the lines of a payload").since(AdminLevel, Admin),
     command("abort ssl ca-file", Admin, |call| pem_files::abort(call, Kind::CaFile), "<cafile>", "discard the staged CA file"),
     command("abort ssl cert", Admin, |call| pem_files::abort(call, Kind::Certificate), "<certfile>", "discard the staged certificate"),
     command("abort ssl crl-file", Admin, |call| pem_files::abort(call, Kind::CrlFile), "<crlfile>", "discard the staged revocation list"),
@@ -107,22 +122,22 @@ static COMMANDS: &[CommandSpec] = &[
     command("show ssl cert", Operator, |call| pem_show::show(call, Kind::Certificate), "[<certfile>]", "list the loaded certificates, or show one"),
     command("show ssl crl-file", Operator, |call| pem_show::show(call, Kind::CrlFile), "[<crlfile[:<index>>]]", "list the loaded revocation lists, or show one"),
     command("show ssl crt-list", Admin, crt_list::show, "[-n] [<list>]", "list the crt-lists, or show one"),
-    command("set ssl ocsp-response", Operator, ocsp::set, "<resp|payload>", "staple this response (DER in base64)"),
-    command("show ssl ocsp-response", User, ocsp::show, "[[text|base64] id]", "list the ids of the stapled responses, or show one"),
-    command("show ssl ocsp-updates", User, ocsp::show_updates, "", "show the update schedule and last result of each response"),
-    command("update ssl ocsp-response", Operator, ocsp::update, "<certfile>", "request a new OCSP response from the CA now"),
-    command("set ssl tls-key", Operator, ticket_keys::set, "[id|file] <key>", "add a new session ticket key"),
-    command("show tls-keys", User, ticket_keys::show, "[id|*]", "list the ticket key files, or show their keys"),
+    command("set ssl ocsp-response", Operator, ocsp::set, "<resp|payload>", "staple this response (DER in base64)").since(AdminLevel, Admin),
+    command("show ssl ocsp-response", User, ocsp::show, "[[text|base64] id]", "list the ids of the stapled responses, or show one").since(AdminLevel, Admin),
+    command("show ssl ocsp-updates", User, ocsp::show_updates, "", "show the update schedule and last result of each response").since(AdminLevel, Admin),
+    command("update ssl ocsp-response", Operator, ocsp::update, "<certfile>", "request a new OCSP response from the CA now").since(AdminLevel, Admin),
+    command("set ssl tls-key", Operator, ticket_keys::set, "[id|file] <key>", "add a new session ticket key").since(AdminLevel, Admin),
+    command("show tls-keys", User, ticket_keys::show, "[id|*]", "list the ticket key files, or show their keys").since(AdminLevel, Admin),
     command("add server", Admin, dynamic::add, "<bk>/<srv>", "add a server to a backend, in maintenance mode"),
-    command("clear acl", Operator, pattern::clear_acl, "[@<ver>] <acl>", "empty a list"),
+    command("clear acl", Operator, pattern::clear_acl, "[@<ver>] <acl>", "empty a list").since(AdminLevel, Admin),
     command("clear counters", Operator, limit::clear_counters, "[all]", "reset the maximum values, or all counters with 'all'"),
-    command("clear map", Operator, pattern::clear_map, "[@<ver>] <map>", "empty a map"),
+    command("clear map", Operator, pattern::clear_map, "[@<ver>] <map>", "empty a map").since(AdminLevel, Admin),
     command("clear table", Operator, table::clear, "<table> [<filter>]*", "delete all entries, or those that match"),
-    command("commit acl", Operator, pattern::commit_acl, "@<ver> <acl>", "activate a prepared list"),
-    command("commit map", Operator, pattern::commit_map, "@<ver> <map>", "activate a prepared map"),
-    command("del acl", Operator, pattern::delete_acl, "<acl> [<key>|#<ref>]", "remove a pattern from a list"),
+    command("commit acl", Operator, pattern::commit_acl, "@<ver> <acl>", "activate a prepared list").since(AdminLevel, Admin),
+    command("commit map", Operator, pattern::commit_map, "@<ver> <map>", "activate a prepared map").since(AdminLevel, Admin),
+    command("del acl", Operator, pattern::delete_acl, "<acl> [<key>|#<ref>]", "remove a pattern from a list").since(AdminLevel, Admin),
     command("del backend", Admin, backend::delete, "<backend>", "remove an unpublished backend without servers"),
-    command("del map", Operator, pattern::delete_map, "<map> [<key>|#<ref>]", "remove a key from a map"),
+    command("del map", Operator, pattern::delete_map, "<map> [<key>|#<ref>]", "remove a key from a map").since(AdminLevel, Admin),
     command("del server", Admin, dynamic::delete, "<bk>/<srv>", "remove a server from its backend"),
     command("disable agent", Admin, |call| server::apply_command(call, Order::Agent(false)), "", "disable a server's agent checks"),
     command("disable dynamic-cookie backend", Admin, cookie::disable, "<bk>", "stop generating cookies from server addresses"),
@@ -137,16 +152,16 @@ static COMMANDS: &[CommandSpec] = &[
     command("enable frontend", Admin, |call| limit::pause(call, false), "<frontend>", "resume accepting clients"),
     command("enable health", Admin, server::enable_health, "", "enable a server's health checks"),
     command("enable server", Admin, |call| server::apply_command(call, Order::Ready), " (DEPRECATED)", "the same as 'set server ... state ready'"),
-    command("get acl", User, pattern::get_acl, "<acl> <value>", "match a value against a list"),
-    command("get map", User, pattern::get_map, "<acl> <value>", "look up a value in a map"),
+    command("get acl", User, pattern::get_acl, "<acl> <value>", "match a value against a list").since(AdminLevel, Admin),
+    command("get map", User, pattern::get_map, "<acl> <value>", "look up a value in a map").since(AdminLevel, Admin),
     command("get var", Operator, variable::get, "<name>", "show the value of a proc. variable"),
     command("get weight", User, server::weight, "<bk>/<srv>", "show a server's current and configured weight"),
     command("operator", Operator, |call| lower_level(call, Operator), "", "lower this connection's level to operator"),
-    command("prepare acl", Operator, pattern::prepare_acl, "<acl>", "create a list that replaces this one on 'commit acl'"),
-    command("prepare map", Operator, pattern::prepare_map, "<acl>", "create a map that replaces this one on 'commit map'"),
+    command("prepare acl", Operator, pattern::prepare_acl, "<acl>", "create a list that replaces this one on 'commit acl'").since(AdminLevel, Admin),
+    command("prepare map", Operator, pattern::prepare_map, "<acl>", "create a map that replaces this one on 'commit map'").since(AdminLevel, Admin),
     command("publish backend", Admin, |call| backend::publish(call, true), "<backend>", "let frontends select a backend"),
     command("set dynamic-cookie-key backend", Admin, cookie::set_key, "<bk> <k>", "change the secret for dynamic cookies"),
-    command("set map", Operator, pattern::set_map, "<map> [<key>|#<ref>] <value>", "change the value of a key"),
+    command("set map", Operator, pattern::set_map, "<map> [<key>|#<ref>] <value>", "change the value of a key").since(AdminLevel, Admin),
     command("set maxconn frontend", Admin, limit::maxconn_frontend, "<frontend> <value>", "set a frontend's connection limit"),
     command("set maxconn global", Admin, limit::maxconn_global, "<value>", "set the process-wide connection limit"),
     command("set maxconn server", Admin, server::set_maxconn, "<bk>/<srv>", "set a server's connection limit"),
@@ -157,8 +172,8 @@ static COMMANDS: &[CommandSpec] = &[
     command("set table", Operator, table::set, "<table> key <k> [data.* <v>]*", "store values under a key"),
     command("set timeout", User, limit::timeout, "[cli] <delay>", "set this connection's idle timeout"),
     command("set weight", Admin, server::set_weight, "<bk>/<srv>  (DEPRECATED)", "the same as 'set server ... weight'"),
-    command("show acl", User, pattern::show_acl, "[@<ver>] <acl>]", "list the ACLs, or show the patterns of one"),
-    command("show activity", User, process::activity, "[-1|0|<thread>]", "show per-thread counters"),
+    command("show acl", User, pattern::show_acl, "[@<ver>] <acl>]", "list the ACLs, or show the patterns of one").since(AdminLevel, Admin),
+    command("show activity", User, process::activity, "[-1|0|<thread>]", "show per-thread counters").since(ActivityLevel, Operator),
     command("show backend", User, show::backends, "", "list the backends"),
     command("show cache", Admin, show::caches, "", "show the cache contents"),
     command("show cli level", User, show::level, "", "show this connection's privilege level"),
@@ -169,10 +184,10 @@ static COMMANDS: &[CommandSpec] = &[
     command("show fd", Operator, process::descriptors, "[num]", "list the open file descriptors"),
     command("show info", User, show::info, "[desc|json|typed|float]*", "show the version, limits and counters of the process"),
     command("show libs", Operator, process::libraries, "", "list the loaded shared libraries"),
-    command("show map", User, pattern::show_map, "[@ver] [map]", "list the maps, or show the entries of one"),
+    command("show map", User, pattern::show_map, "[@ver] [map]", "list the maps, or show the entries of one").since(AdminLevel, Admin),
     command("show peers", User, peers::peers, "[dict|-] [section]", "show peer sessions and their shared tables"),
     command("show pools", User, process::memory, "", "show memory usage"),
-    command("show profiling", Operator, process::profiling, "[<what>|<#lines>|byaddr]*", "show the profiling status"),
+    command("show profiling", Admin, process::profiling, "[<what>|<#lines>|byaddr]*", "show the profiling status"),
     command("show resolvers", User, process::resolvers, "[id]", "show statistics for each nameserver"),
     command("show schema json", User, show::schema, "", "show the JSON schema of 'show stat json'"),
     command("show servers conn", User, show::connections, "[<backend>]", "show the used and idle connections of each server"),
@@ -236,6 +251,11 @@ static RESTRICTED: &[CommandSpec] = &[command(
 /// Commands that end every help listing.
 const ALWAYS: [&str; 3] = ["help", "prompt", "quit"];
 
+/// Every command that can be run.
+pub(super) fn all() -> impl Iterator<Item = &'static CommandSpec> {
+    COMMANDS.iter().chain(RESTRICTED).chain(UNLISTED)
+}
+
 /// Runs a command and returns its response.
 pub(super) fn run(
     words: &[String],
@@ -251,8 +271,7 @@ pub(super) fn run(
                 .enumerate()
                 .all(|(at, word)| words.get(at).is_some_and(|it| it == word))
     };
-    let mut all = COMMANDS.iter().chain(RESTRICTED).chain(UNLISTED);
-    let Some(command) = all.find(|command| is_match(command.words)) else {
+    let Some(command) = all().find(|command| is_match(command.words)) else {
         if let Some((name, reason)) = INAPPLICABLE.iter().find(|(name, _)| is_match(name)) {
             let text = format!("'{name}' is not available in Standfast: {reason}.\n");
             return session.severity.prefix(Some(3), text);
@@ -266,7 +285,7 @@ pub(super) fn run(
         return session.severity.prefix(Some(6), format!("{text}:\n{list}"));
     };
     let keyword_count = command.words.split(' ').count();
-    let response = if session.level < command.level {
+    let response = if session.level < command.level_in(proxy.generation().config.global.version) {
         Err(DENIED.to_owned())
     } else if !session.experimental && RESTRICTED.iter().any(|it| it.words == command.words) {
         Err("This command is restricted to experimental mode only.\n".to_owned())

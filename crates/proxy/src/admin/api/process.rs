@@ -5,11 +5,12 @@ use std::fmt::Write as _;
 use std::os::fd::AsRawFd as _;
 use std::sync::atomic::Ordering::Relaxed;
 
+use haproxy_cfg::model::bind::Level;
 use proxy_core::state::Generation;
 use proxy_core::state::log::level;
 use proxy_transport::listen::address;
 
-use super::command::{Call, CommandResult};
+use super::command::{Call, CommandResult, DENIED};
 use crate::admin::stats::name_servers;
 
 /// `show profiling`
@@ -136,6 +137,7 @@ const NO_SUCH_SOURCE: &str =
 pub(super) fn show_trace(call: &mut Call<'_>) -> CommandResult {
     match call.word(0) {
         "" => Ok(NO_SOURCES.to_owned()),
+        _ if call.session.level < Level::Operator => Err(DENIED.to_owned()),
         _ => Err(NO_SUCH_SOURCE.to_owned()),
     }
 }

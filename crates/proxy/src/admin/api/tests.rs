@@ -349,6 +349,77 @@ fn name_servers_have_statistics_too() {
     assert!(run("show resolvers r").contains("\n  snd_error:   0\n  valid:       0\n"));
 }
 
+/// Commands with the level that they need in files for HAProxy 2.6, for 2.7 to 3.3, and for later versions.
+const LEVELS: &[([Level; 3], &str)] = {
+    use Level::{Admin, Operator, User};
+    &[
+        (
+            [User; 3],
+            "dump stats-file, echo, get weight, help, prompt, quit, set anon off, set severity-output, \
+             set timeout, show anon, show backend, show cli level, show cli sockets, show events, \
+             show info, show peers, show pools, show resolvers, show schema json, show servers conn, \
+             show servers state, show ssl providers, show ssl sni, show stat, show table, show table st, \
+             show tasks, show threads, show trace, show version, user",
+        ),
+        ([User, Operator, Operator], "show activity"),
+        (
+            [User, User, Admin],
+            "get acl, get map, show acl, show map, show ssl ocsp-response, show ssl ocsp-updates, \
+             show tls-keys",
+        ),
+        (
+            [Operator; 3],
+            "clear counters, clear table, get var, operator, set table, show env, show errors, \
+             show events ring, show fd, show libs, show quic, show sess, show ssl ca-file, show ssl cert, \
+             show ssl crl-file, show ssl jwt, show startup-logs, show table st key 192.0.2.1, \
+             show table st ptr 0x1, show trace h2, trace",
+        ),
+        (
+            [Operator, Operator, Admin],
+            "add acl, add map, clear acl, clear map, commit acl, commit map, del acl, del map, \
+             prepare acl, prepare map, set map, set ssl ocsp-response, set ssl tls-key, show tls-keys *, \
+             update ssl ocsp-response",
+        ),
+        (
+            [Admin; 3],
+            "abort ssl ca-file, abort ssl cert, abort ssl crl-file, acme challenge_ready, acme renew, \
+             acme status, add backend, add server, add ssl ca-file, add ssl crt-list, add ssl ech, \
+             add ssl jwt, clear counters all, commit ssl ca-file, commit ssl cert, commit ssl crl-file, \
+             debug dev log, del backend, del server, del ssl ca-file, del ssl cert, del ssl crl-file, \
+             del ssl crt-list, del ssl jwt, disable agent, disable dynamic-cookie backend, \
+             disable frontend, disable health, disable server, dump ssl cert, enable agent, \
+             enable dynamic-cookie backend, enable frontend, enable health, enable server, \
+             experimental-mode, expert-mode, new ssl ca-file, new ssl cert, new ssl crl-file, \
+             publish backend, set dynamic-cookie-key backend, set maxconn frontend, set maxconn global, \
+             set maxconn server, set profiling, set rate-limit, set server, set ssl ca-file, set ssl cert, \
+             set ssl crl-file, set ssl ech, set var, set weight, show cache, show profiling, \
+             show ssl crt-list, show ssl ech, shutdown frontend, shutdown session, \
+             shutdown sessions server, unpublish backend, wait",
+        ),
+    ]
+};
+
+#[test]
+fn every_command_needs_its_level_in_the_version_in_effect() {
+    let commands =
+        LEVELS.iter().flat_map(|(levels, all)| all.split(", ").map(move |it| (it, levels)));
+    let commands = commands.filter(|(line, _)| cfg!(feature = "http3") || *line != "show quic");
+    for words in command::all().map(|it| it.words) {
+        assert!(commands.clone().any(|(line, _)| line == words), "'{words}' is not in LEVELS");
+    }
+    for (version, column) in [("2.6", 0), ("2.7", 1), ("3.3", 1), ("3.4", 2), ("3.5", 2)] {
+        let proxy = proxy(&format!(
+            "global\n setenv STANDFAST_HAPROXY_VERSION {version}\nbackend st\n stick-table type ip size 9\n"
+        ));
+        for (line, levels) in commands.clone() {
+            for level in [Level::User, Level::Operator, Level::Admin] {
+                let is_denied = run_command(&proxy, level, line) == command::DENIED;
+                assert_eq!(is_denied, level < levels[column], "{version} {level:?} {line}");
+            }
+        }
+    }
+}
+
 #[test]
 fn privilege_levels_are_enforced() {
     let proxy = proxy(OBJECTS);
