@@ -21,6 +21,7 @@ use haproxy_cfg::model::server::Server;
 use haproxy_cfg::model::stick::StickTable;
 use haproxy_cfg::model::{Config, Proxy, SharedList};
 use proxy_io::lock::lock;
+use proxy_transport::accept::BindState;
 
 use self::reload::{Reload, kept_tables};
 use self::server::{carry_over_server, member};
@@ -62,6 +63,13 @@ impl Generation {
         generation_id: u64,
     ) -> Self {
         Self::build(config, process, before, generation_id, false, None)
+    }
+
+    /// Sets the state of its `bind` lines. Later generations keep that until it is set again.
+    #[must_use]
+    pub fn with_binds<'a>(self, binds: impl Iterator<Item = &'a Arc<BindState>>) -> Self {
+        let binds = binds.filter(|it| it.tls.as_ref().is_some_and(|tls| tls.verifies_by_name()));
+        Self { verifying_binds: binds.cloned().collect(), ..self }
     }
 
     /// Closes the idle connections of servers and SPOE engines that `other` does not have, and empties such caches: one
@@ -245,6 +253,7 @@ impl Generation {
             features,
             call_script: script::evaluate,
             tunnel_ends: OnceLock::new(),
+            verifying_binds: before.map_or_else(Arc::default, |it| Arc::clone(&it.verifying_binds)),
             replaced_by: Arc::default(),
             variables: Arc::default(),
             trackers: Trackers::of(&config.proxies),

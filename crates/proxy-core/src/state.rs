@@ -43,6 +43,7 @@ use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::memory;
 use proxy_io::socket::Socket;
+use proxy_transport::accept::BindState;
 use sample::inputs::{Call, Inputs};
 use sample::{Value, raw, xxh32, xxh64};
 
@@ -87,6 +88,8 @@ pub struct Generation {
     pub replaced_by: Arc<OnceLock<u64>>,
     /// Variables of scope `proc`. Commands keep them; after a reload only earlier requests see the old ones.
     pub variables: Arc<Mutex<sample::variables::Variables>>,
+    /// The `bind` lines that verify client certificates differently for different names.
+    pub(crate) verifying_binds: Arc<[Arc<BindState>]>,
     /// The optional features that any of its proxies uses.
     pub(crate) features: Features,
     /// Runs a Lua fetch or converter for an expression.

@@ -1,9 +1,24 @@
 //! Parses the unencrypted ClientHello and ServerHello from the connection's bytes, for values that the TLS library
 //! does not expose.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::LazyLock;
+
+/// The host that an SNI name or a `Host` header stands for: in lower case, without port, brackets or trailing dot.
+pub fn host_name(name: &str) -> Cow<'_, str> {
+    let has_port = |(host, port): &(&str, &str)| {
+        port.bytes().all(|it| it.is_ascii_digit()) && (host.ends_with(']') || !host.contains(':'))
+    };
+    let host = name.rsplit_once(':').filter(has_port).map_or(name, |(host, _)| host);
+    let address = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+    let host = address.unwrap_or(host).trim_end_matches('.');
+    match host.bytes().any(|it| it.is_ascii_uppercase()) {
+        true => host.to_ascii_lowercase().into(),
+        false => host.into(),
+    }
+}
 
 /// The first message of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -339,6 +354,21 @@ mod tests {
         let mut hello = whole.clone();
         hello.cut(100);
         assert_eq!(hello, whole);
+    }
+
+    #[test]
+    fn a_host_name_has_no_case_port_or_trailing_dot() {
+        for (name, host) in [
+            ("A.Example.:8443", "a.example"),
+            ("a.example:", "a.example"),
+            ("a.example..", "a.example"),
+            ("[2001:DB8::1]:443", "2001:db8::1"),
+            ("[2001:db8::1]", "2001:db8::1"),
+            ("2001:db8::1", "2001:db8::1"),
+            ("a.example:b.example", "a.example:b.example"),
+        ] {
+            assert_eq!(host_name(name), host);
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
 
 use balance::Time;
@@ -386,6 +386,9 @@ pub struct Verified {
 pub trait Authorities: fmt::Debug + Send + Sync {
     /// The name of the one with which the chain of a client's certificates ends, in DER.
     fn root(&self, chain: &[Vec<u8>]) -> Option<Vec<u8>>;
+
+    /// Whether a client's chain is valid, without ignoring any error.
+    fn is_valid(&self, chain: &[Vec<u8>]) -> bool;
 }
 
 /// The authorities of one session. Its root is looked for when an expression asks, and once: that checks signatures.
@@ -393,20 +396,40 @@ pub trait Authorities: fmt::Debug + Send + Sync {
 pub struct Trust {
     authorities: Arc<dyn Authorities>,
     root: OnceLock<Option<Vec<u8>>>,
+    /// The results of [`Tls::is_trusted_by`] for other CAs.
+    others: Mutex<Vec<(Weak<dyn Authorities>, bool)>>,
 }
 
 impl Trust {
     /// Nobody has asked yet.
     pub fn new(authorities: Arc<dyn Authorities>) -> Self {
-        Self { authorities, root: OnceLock::new() }
+        Self { authorities, root: OnceLock::new(), others: Mutex::default() }
     }
 }
 
 impl Tls {
     /// `ssl_c_r_dn`: the name of the authority in `ca-file` that the other side's certificate leads to, in DER.
     pub fn root(&self) -> Option<&[u8]> {
-        let Trust { authorities, root } = self.trust.as_deref()?;
+        let Trust { authorities, root, .. } = self.trust.as_deref()?;
         root.get_or_init(|| authorities.root(&self.peer)).as_deref()
+    }
+
+    /// Whether the client's certificate passes these CAs. Unless they verified it in the handshake, it must have no
+    /// error at all: rules see only the errors of the handshake. Signatures are checked once for each session.
+    pub fn is_trusted_by(&self, cas: &Arc<dyn Authorities>) -> bool {
+        let Some(trust) = &self.trust else { return false };
+        if Arc::ptr_eq(&trust.authorities, cas) {
+            return true;
+        }
+        let cas_id = Arc::downgrade(cas);
+        let mut others = trust.others.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, is_valid)) = others.iter().find(|(known, _)| known.ptr_eq(&cas_id)) {
+            return *is_valid;
+        }
+        let is_valid = cas.is_valid(&self.peer);
+        others.retain(|(known, _)| known.strong_count() > 0);
+        others.push((cas_id, is_valid));
+        is_valid
     }
 }
 

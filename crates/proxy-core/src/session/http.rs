@@ -3,7 +3,7 @@
 //! | phase | module | early response | timeouts | termination states |
 //! |---|---|---|---|---|
 //! | 1. read the head | `request` | 400, 408 | `http-request`, `http-keep-alive`, `client` | `CR` `cR` `PR` |
-//! | 2. frontend rules | `route` | rules, statistics, `redirect` | `inspect-delay`, `tarpit` | `PR` `PT` `LR` |
+//! | 2. frontend rules | `route` | 421, rules, statistics, `redirect` | `inspect-delay`, `tarpit` | `PR` `PT` `LR` |
 //! | 3. choose the backend, run its rules | `route` | as in 2 | as in 2 | as in 2 |
 //! | 4. connect to a server | `send` | 503 | `queue`, `connect` | `sQ` `SC` `sC` `RC` |
 //! | 5. send, read the response head | `send` | 502, 504 | `server`, `client` for the body | `SH` `sH` `PH` `cD` |
@@ -14,6 +14,7 @@
 //! `subrequest` implements `auth-request`.
 
 mod forward;
+mod misdirected;
 mod reply;
 pub(crate) mod request;
 pub(crate) mod response;

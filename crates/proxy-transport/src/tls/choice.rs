@@ -2,6 +2,7 @@
 //! `crt-list`.
 
 use std::collections::HashMap;
+use std::net::Ipv6Addr;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex, Weak};
@@ -10,9 +11,11 @@ use haproxy_cfg::model::bind::{Certificate, CrtListOptions, ServerTls, Verify};
 use haproxy_cfg::model::certificates::Selection;
 use proxy_io::lock::lock;
 use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier as _;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ServerConfig, SignatureAlgorithm, SupportedCipherSuite};
+use sample::handshake::host_name;
 use sample::inputs;
 use x509::ocsp;
 
@@ -39,6 +42,10 @@ pub struct Acceptor {
     strict: bool,
     /// For clients that match no certificate. rustls sends them an alert.
     without_certificate: Arc<ServerConfig>,
+    /// The verifier of the `bind` line itself.
+    verifier: Option<Arc<ClientVerifier>>,
+    /// See [`Self::verifies_by_name`].
+    verifies_by_name: bool,
     /// `generate-certificates`: issues certificates for names that have none.
     issuer: Option<Issuer>,
     /// `tune.ssl.capture-buffer-size`: how many bytes of a client's offer are kept.
@@ -111,6 +118,19 @@ impl Offer for ClientHello<'_> {
             && provider.kx_groups.iter().any(|it| groups.unwrap_or_default().contains(&it.name()))
             && key.choose_scheme(self.signature_schemes()).is_some()
             && suites.any(|it| self.cipher_suites().contains(&it.suite()) && fits(it))
+    }
+}
+
+/// The offer of a client that supports every certificate.
+struct FullOffer;
+
+impl Offer for FullOffer {
+    fn has_host_name(&self) -> bool {
+        true
+    }
+
+    fn supports(&self, _: &Choice) -> bool {
+        true
     }
 }
 
@@ -293,6 +313,8 @@ impl Acceptor {
             default: Vec::new(),
             strict: tls.strict_sni,
             without_certificate: Arc::new(common.0.clone()),
+            verifier: common.1.clone(),
+            verifies_by_name: false,
             issuer: issuer.transpose()?,
             captured: tls.capture_size,
             record: (1..16384).contains(&tls.max_record).then(|| tls.max_record.max(32) as u16),
@@ -321,7 +343,17 @@ impl Acceptor {
         let defaults = defaults(tls).into_iter();
         all.default =
             defaults.filter_map(|index| all.by_rank.get(&all.ranks[index])).cloned().collect();
+        all.verifies_by_name = all.has_different_verifiers(tls);
         Ok(all)
+    }
+
+    fn has_different_verifiers(&self, tls: &ServerTls) -> bool {
+        let with_options = tls.certificates.select(Selection::WithOptions);
+        let inherited = (with_options.len() < tls.certificates.len()).then_some(&self.verifier);
+        let lines = with_options.iter().filter_map(|(at, _)| self.by_rank.get(&self.ranks[*at]));
+        let all = lines.map(|it| &it.verifier).chain(inherited);
+        let mut all = all.map(|verifier| verifier.as_ref().map(Arc::as_ptr));
+        all.next().is_some_and(|first| all.any(|it| it != first))
     }
 
     /// Sets the ranks of `new`, and removes those of `old` that it does not have. Returns the indexes of the
@@ -355,7 +387,8 @@ impl Acceptor {
         let (mut config, verifier, signatures, line) = settings;
         let key = signatures.limit(cached_key(certificate)?);
         let der: Arc<[u8]> = key.cert.first().map_or(&[][..], |der| der).into();
-        let (names, mut excluded) = served_names(certificate, &der);
+        let (mut names, mut excluded) = served_names(certificate, &der);
+        names.iter_mut().chain(&mut excluded).for_each(|it| *it = host_name(it).into_owned());
         // `!` limits only wildcards: a name that the line spells out keeps its settings, such as `verify`.
         excluded.retain(|name| !names.contains(name));
         let resolver = Arc::new(FixedCertificate::new(&key, certificate.ocsp_response.as_deref()));
@@ -408,20 +441,17 @@ impl Acceptor {
 
     /// Selects the certificate for a client that requests this name. `None`: there is none.
     pub(super) fn choose(&self, hello: &impl Offer, name: Option<&str>) -> Option<Found> {
-        let name = name.unwrap_or_default().to_ascii_lowercase();
-        let wildcard = || self.names.get(&*format!("*.{}", name.split_once('.')?.1));
-        let fits = |choice: &&Arc<Choice>| !choice.excluded.contains(&name);
-        let own = [self.names.get(&*name), wildcard()];
+        let name = host_name(name.unwrap_or_default());
+        let own = self.lines_for(&name);
         // Certificates are generated only for host names.
         let issuer = self.issuer.as_ref().filter(|_| hello.has_host_name());
         if let Some(issuer) = issuer
-            && !own.iter().flatten().any(|list| list.iter().any(|choice| fits(&choice)))
+            && own.clone().all(|mut lines| lines.next().is_none())
         {
             let choice =
                 issuer.choice(&name, self.default.first()?, sys::clock::unix_now().as_secs())?;
             return Some(Found { is_supported: hello.supports(&choice), choice });
         }
-        let own = own.into_iter().flatten().map(|list| list.iter().filter(fits));
         let Some(found) = best(own.clone().map(Iterator::collect), hello) else {
             let default = (!self.strict).then(|| self.default.iter().collect());
             return best(default.into_iter(), hello);
@@ -436,6 +466,41 @@ impl Acceptor {
             return Some(Found { is_supported: hello.supports(&choice), choice });
         }
         Some(found)
+    }
+
+    /// The lines that spell out this [`host_name`], then those whose wildcard matches it.
+    fn lines_for(
+        &self,
+        name: &str,
+    ) -> impl Iterator<Item = impl Iterator<Item = &Arc<Choice>>> + Clone {
+        let wildcard = || self.names.get(&*format!("*.{}", name.split_once('.')?.1));
+        let fits = move |choice: &&Arc<Choice>| !choice.excluded.iter().any(|it| it == name);
+        let lists = [self.names.get(name), wildcard()].into_iter().flatten();
+        lists.map(move |list| list.iter().filter(fits))
+    }
+
+    /// Whether its lines verify client certificates differently. Otherwise every handshake has proved enough for every
+    /// host.
+    pub fn verifies_by_name(&self) -> bool {
+        self.verifies_by_name
+    }
+
+    /// Whether the certificate of a session, or the lack of one, passes the line that `host` would select as SNI.
+    pub fn admits(&self, session: &inputs::Tls, host: &str) -> bool {
+        let name = host_name(host);
+        // Servers may read `admin.example.com:x` as any line's name.
+        if name.contains(':') && name.parse::<Ipv6Addr>().is_err() {
+            return false;
+        }
+        let has_default = !self.strict || self.issuer.is_some();
+        let found = best(self.lines_for(&name).map(Iterator::collect), &FullOffer).or_else(|| {
+            best(has_default.then(|| self.default.iter().collect()).into_iter(), &FullOffer)
+        });
+        match found.as_ref().map_or(&self.verifier, |it| &it.choice.verifier) {
+            None => true,
+            Some(verifier) if session.peer.is_empty() => !verifier.client_auth_mandatory(),
+            Some(verifier) => session.is_trusted_by(&(Arc::clone(verifier) as _)),
+        }
     }
 
     /// The settings of what [`Self::choose`] has found, for one handshake.

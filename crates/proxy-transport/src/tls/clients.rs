@@ -101,6 +101,12 @@ impl Authorities for ClientVerifier {
     fn root(&self, chain: &[Vec<u8>]) -> Option<Vec<u8>> {
         self.chain_verifier.root(chain, Purpose::Client, UnixTime::now())
     }
+
+    fn is_valid(&self, chain: &[Vec<u8>]) -> bool {
+        let Some((leaf, sent)) = chain.split_first() else { return false };
+        let sent: Vec<_> = sent.iter().map(|der| CertificateDer::from(&der[..])).collect();
+        self.errors(leaf, &sent, UnixTime::now()).is_empty()
+    }
 }
 
 impl ClientCertVerifier for ClientVerifier {

@@ -134,8 +134,8 @@ impl Proxy {
             process.extension::<SocketCounters>(),
         )
         .map_err(StartError)?;
-        let generation =
-            Arc::new(Generation::new(Arc::clone(&config), Arc::clone(&process), None, 1));
+        let generation = Generation::new(Arc::clone(&config), Arc::clone(&process), None, 1);
+        let generation = Arc::new(generation.with_binds(bind_states.iter().map(|(_, it)| it)));
         restore::restore(&generation, options.states.as_deref());
         stats::file::preload(&generation, None);
         let bound_sockets: Vec<_> =
@@ -496,10 +496,11 @@ impl Shared {
             &listeners,
             self.process.extension::<SocketCounters>(),
         )?;
-        *previous = states;
+        previous.clone_from(&states);
         drop(previous);
         let before = self.generation();
-        let generation = Arc::new(before.next(config, cause, maxconn));
+        let generation = before.next(config, cause, maxconn);
+        let generation = Arc::new(generation.with_binds(states.iter().map(|(_, it)| it)));
         let other = |scripts: &Arc<lua::Scripts>| {
             before.config.global.scripts.as_ref().is_none_or(|old| !Arc::ptr_eq(old, scripts))
         };

@@ -16,6 +16,7 @@ use rustc_hash::FxHashMap;
 
 use crate::args::{Arg, Kind};
 use crate::expression::Needs;
+use crate::handshake::host_name;
 use crate::inputs::Inputs;
 use crate::script;
 use crate::value::{Found, Type, Value};
@@ -222,6 +223,13 @@ impl Source {
 /// A number of any size as a value.
 fn number(number: impl Into<u64>) -> Value<'static> {
     Value::Int(i64::try_from(number.into()).unwrap_or(i64::MAX))
+}
+
+/// Lets an ACL match an SNI name by its [`host_name`], so that no other spelling evades a rule. The name as sent counts
+/// too, because rules compare it with `Host`.
+fn each_sni_form<'a>(sent: &'a [u8], visit: &mut dyn FnMut(Value<'a>) -> bool) -> bool {
+    let host = str::from_utf8(sent).ok().map(host_name).filter(|host| host.as_bytes() != sent);
+    host.is_some_and(|host| visit(owned(host.into_owned()))) || visit(Value::text(sent))
 }
 
 /// Text that has to be made.

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use super::{Row, number};
+use super::{Row, each_sni_form, number};
 use crate::args::{Arg, Args, Kind};
 use crate::expression::Needs;
 use crate::inputs::{Bytes, Inputs};
@@ -67,15 +67,12 @@ pub(super) static ROWS: &[Row] = &[
         }
     })
     .needs(PAYLOAD),
-    Row::new(&["req.ssl_sni", "req_ssl_sni"], Text, |inputs, _| {
-        hello(inputs, |hello| {
-            // A list of names; the first is that of a host.
-            let names = extension(hello, 0)?;
-            let length = usize::from(u16::from_be_bytes([*names.get(3)?, *names.get(4)?]));
-            (names[2] == 0).then(|| names.get(5..5 + length).map(Value::text))?
+    Row::new(&["req.ssl_sni", "req_ssl_sni"], Text, |inputs, _| sni(inputs))
+        .each(|inputs, _, visit| {
+            let Found::Value(Value::Text(Cow::Borrowed(name))) = sni(inputs) else { return false };
+            each_sni_form(name, visit)
         })
-    })
-    .needs(PAYLOAD),
+        .needs(PAYLOAD),
     Row::new(&["req.ssl_alpn"], Text, |inputs, _| {
         hello(inputs, |hello| protocols(hello).next().map(Value::text))
     })
@@ -272,6 +269,16 @@ fn is_http<'a>(inputs: &Inputs<'a>, _: &'a [Arg]) -> Found<'a> {
         Ok(None) => open(inputs.payload),
         Err(_) => Value::Bool(false).into(),
     }
+}
+
+/// The SNI name in the client's hello.
+fn sni<'a>(inputs: &Inputs<'a>) -> Found<'a> {
+    hello(inputs, |hello| {
+        // A list of names; the first is that of a host.
+        let names = extension(hello, 0)?;
+        let length = usize::from(u16::from_be_bytes([*names.get(3)?, *names.get(4)?]));
+        (names[2] == 0).then(|| names.get(5..5 + length).map(Value::text))?
+    })
 }
 
 /// Reads the ClientHello at the beginning of the stream, from its type on.

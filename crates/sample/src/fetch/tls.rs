@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use x509::Certificate;
 
-use super::{Row, number, owned};
+use super::{Row, each_sni_form, number, owned};
 use crate::args::{Arg, Args, Kind};
 use crate::convert::digest::sha1;
 use crate::expression::Needs;
@@ -196,6 +196,10 @@ static REST: [Row; 18] = [
     .needs(TLS),
     Row::new(&["ssl_fc_sni"], Text, |inputs, _| {
         client(inputs).and_then(|it| it.sni.as_deref()).map(|it| Value::text(it.as_bytes())).into()
+    })
+    .each(|inputs, _, visit| {
+        let name = client(inputs).and_then(|it| it.sni.as_deref());
+        name.is_some_and(|name| each_sni_form(name.as_bytes(), visit))
     })
     .needs(TLS),
     Row::new(&["ssl_bc_sni"], Text, |inputs, _| {

@@ -121,6 +121,7 @@ fn what_may_still_come_is_waited_for() {
         let payload = Bytes { data, complete };
         condition.holds(&Inputs { request: None, payload, ..stage.inputs() })
     };
+    let odd_name = hello("WWW.example.com.:443");
     let hello = hello("www.example.com");
     let in_odd_record = [&[22, 4], &hello[2..]].concat();
     for (condition, data, early, late) in [
@@ -136,6 +137,8 @@ fn what_may_still_come_is_waited_for() {
         ("{ req.ssl_hello_type 1 }", &hello[..30], Holds::NotYet, Holds::No),
         ("{ req.ssl_hello_type 1 }", b"GET / HTTP/1.1\r\n\r\n", Holds::No, Holds::No),
         ("{ req.ssl_sni -i WWW.example.com }", &hello, Holds::Yes, Holds::Yes),
+        ("{ req.ssl_sni www.example.com }", &odd_name, Holds::Yes, Holds::Yes),
+        ("{ req.ssl_sni -m end :443 }", &odd_name, Holds::Yes, Holds::Yes),
         ("{ req.ssl_sni -i www.example.org }", &hello, Holds::No, Holds::No),
         ("{ req.ssl_sni www.example.com }", &in_odd_record, Holds::Yes, Holds::Yes),
         ("{ req.ssl_sni www.example.com }", &in_odd_record[..3], Holds::NotYet, Holds::No),

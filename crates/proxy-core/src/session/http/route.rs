@@ -14,6 +14,7 @@ use proxy_transport::framing;
 use proxy_transport::sockopt::Disconnect;
 use sample::inputs::{Bytes, Waiting};
 
+use super::misdirected;
 use super::request::RequestState;
 use crate::filters::spoe::{self, Agents};
 use crate::filters::{cache, reports, unless_rule_failed};
@@ -37,10 +38,10 @@ impl Session {
         state: &mut RequestState,
     ) -> Result<(Arc<ProxyState>, Option<CountedSession>), Abort> {
         if spoe::is_too_large(&self.txn) {
-            self.txn.count_request();
-            self.txn.count_front(|counters| &counters.request_errors);
-            self.txn.set_termination(b"PR");
-            return Err(self.txn.error(400));
+            return Err(self.refuse_before_rules(400));
+        }
+        if misdirected::is_misdirected(&self.txn) {
+            return Err(self.refuse_before_rules(421));
         }
         if self.txn.generation.features.has_acme {
             self.acme_challenge().await?;
@@ -71,6 +72,13 @@ impl Session {
         cache::admit_to_cache(&mut self.txn, &back.config);
         self.prepare_request(&front, &back, persist);
         Ok((back, counted))
+    }
+
+    fn refuse_before_rules(&mut self, status: u16) -> Abort {
+        self.txn.count_request();
+        self.txn.count_front(|counters| &counters.request_errors);
+        self.txn.set_termination(b"PR");
+        self.txn.error(status)
     }
 
     /// Aborts a request that passed a proxy's phases although it was cancelled or an expression failed.
