@@ -11,6 +11,7 @@ use proxy_io::{clock, simulation};
 use proxy_transport::accept::BindState;
 use proxy_transport::transport::Transport;
 use sample::inputs::Connection;
+use standfast_proxy_core::build::Cause;
 use standfast_proxy_core::session::{self, Accepted, AcceptedSocket, ConnectionGuard};
 use standfast_proxy_core::state::{CountedSession, Counters, Dialer, Generation, Process};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -18,6 +19,9 @@ use tokio::sync::mpsc;
 
 const GET: &str = "GET / HTTP/1.1\r\nhost: a\r\n\r\n";
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const GOAWAY: u8 = 7;
 
 /// Refuses the first `refusals` connections, and gives the test the server's end of each later one.
 #[derive(Debug)]
@@ -134,6 +138,59 @@ fn keep_alive_reuses_both_connections_until_the_timeout() {
 
         expect_close(&mut client).await;
         assert_eq!(clock::now() - start, 5000);
+    });
+}
+
+/// The type, stream and payload of the next HTTP/2 frame that concerns a request.
+async fn next_frame(socket: &mut Socket) -> (u8, u8, Vec<u8>) {
+    for _ in 0..10 {
+        let mut head = [0; 9];
+        socket.read_exact(&mut head).await.unwrap();
+        let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
+        socket.read_exact(&mut payload).await.unwrap();
+        if matches!(head[3], HEADERS | RST_STREAM | GOAWAY) {
+            return (head[3], head[8], payload);
+        }
+    }
+    panic!("only other frames");
+}
+
+#[test]
+fn a_banned_http2_client_gets_no_new_stream_after_the_grace() {
+    simulation::run(async {
+        let (mut proxy, start) = (Proxy::new("", 0), clock::now());
+        let get = |stream| [0, 0, 6, HEADERS, 5, 0, 0, 0, stream, 0x82, 0x84, 0x86, 1, 1, b'a'];
+        let mut client = proxy.connect();
+        send(&mut client, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await;
+        client.write_all(&get(1)).await.unwrap();
+        let mut slow = proxy.accept("192.0.2.1:80").await;
+        expect(&mut slow, GET).await;
+
+        let ban = "frontend f\n mode http\n bind :80\n tcp-request connection reject\n";
+        let files = Memory::new().with("h.cfg", ban);
+        let config = haproxy_cfg::load(&["h.cfg".into()], &Options::default(), &files).config;
+        let next = Arc::new(proxy.generation.next(config.unwrap(), Cause::Reload, None));
+        next.process.activate(&next);
+
+        // A request that crosses the GOAWAY is served.
+        client.write_all(&get(3)).await.unwrap();
+        assert_eq!(
+            next_frame(&mut client).await,
+            (GOAWAY, 0, vec![127, 255, 255, 255, 0, 0, 0, 0])
+        );
+        let mut server = proxy.accept("192.0.2.1:80").await;
+        expect(&mut server, GET).await;
+        send(&mut server, OK).await;
+        assert!(matches!(next_frame(&mut client).await, (HEADERS, 3, _)));
+
+        assert_eq!(next_frame(&mut client).await, (GOAWAY, 0, vec![0, 0, 0, 3, 0, 0, 0, 0]));
+        assert_eq!(clock::now() - start, 1000);
+        client.write_all(&get(5)).await.unwrap();
+        let refused_stream = vec![0, 0, 0, 7];
+        assert_eq!(next_frame(&mut client).await, (RST_STREAM, 5, refused_stream));
+
+        send(&mut slow, OK).await;
+        assert!(matches!(next_frame(&mut client).await, (HEADERS, 1, _)));
     });
 }
 

@@ -18,6 +18,8 @@ pub use self::supervisor::Supervision;
 
 /// How often the count of frames that make no progress is reset.
 const FLOOD_INTERVAL: Millis = 10_000;
+/// For how long after `GOAWAY` requests are served that the client may have sent before receiving it.
+const GOAWAY_GRACE: Millis = 1000;
 
 /// The driver of an HTTP/2, HTTP/3 or FastCGI connection.
 #[derive(Debug)]
@@ -30,6 +32,9 @@ pub struct Driver {
     closed: bool,
     /// Set for servers, whose responses count even if they no longer accept writes.
     reads_after_write_error: bool,
+    /// When the grace after [`Self::go_away`] ends.
+    grace_ends: Option<Millis>,
+    refuses_new_streams: bool,
     supervisor: Supervisor,
 }
 
@@ -97,6 +102,8 @@ impl Driver {
             unflushed: false,
             closed: false,
             reads_after_write_error: false,
+            grace_ends: None,
+            refuses_new_streams: false,
             supervisor: Supervisor::default(),
         }
     }
@@ -148,9 +155,21 @@ impl Driver {
         lock(&self.shared).connection.take_malformed()
     }
 
-    /// Asks the peer to open no more streams.
-    pub fn go_away(&self) {
+    /// Asks the client to open no more streams, and starts the grace for those in flight.
+    pub fn go_away(&mut self) {
         lock(&self.shared).connection.shut_down();
+        self.grace_ends.get_or_insert_with(|| clock::now() + GOAWAY_GRACE);
+    }
+
+    /// When [`Self::refuse_new_streams`] is due.
+    pub fn refusal_deadline(&self) -> Millis {
+        self.grace_ends.filter(|_| !self.refuses_new_streams).unwrap_or(clock::NEVER)
+    }
+
+    /// Ends the grace. A client that ignores `GOAWAY` would otherwise keep the rules from before a reload.
+    pub fn refuse_new_streams(&mut self) {
+        self.refuses_new_streams = true;
+        lock(&self.shared).connection.refuse_new_streams();
     }
 
     /// Whether the client needs [`GOAWAY`](Self::go_away) some time before the close. Closing QUIC discards what the
@@ -161,11 +180,7 @@ impl Driver {
 
     /// If such a client was sent `GOAWAY`: until when requests may arrive that it sent before receiving it.
     pub fn notice_ends(&self) -> Option<Millis> {
-        match &lock(&self.shared).connection {
-            Codec::Http2(_) | Codec::FastCgi(..) => None,
-            #[cfg(feature = "http3")]
-            Codec::Http3(client) => client.notice_ends(),
-        }
+        self.grace_ends.filter(|_| self.needs_notice())
     }
 
     /// When an HTTP/3 client last sent data for a request that already has its response. The connection was not idle

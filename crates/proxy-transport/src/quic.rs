@@ -112,8 +112,6 @@ pub struct Connection {
     pub(crate) inner: quinn_proto::Connection,
     pub(crate) handle: ConnectionHandle,
     pub(crate) udp: Arc<SharedSocket>,
-    /// See [`Message::HandOver`].
-    pub(crate) has_dedicated_socket: bool,
     /// Its messages. `queued` is the number of events among them.
     pub(crate) incoming: mpsc::UnboundedReceiver<Message>,
     pub(crate) queued: Arc<AtomicUsize>,
@@ -156,7 +154,7 @@ impl Connection {
                     self.queued.fetch_sub(1, Ordering::Relaxed);
                     self.inner.handle_event(event);
                 }
-                Message::HandOver(Some(own)) => (self.udp, self.has_dedicated_socket) = (own, true),
+                Message::HandOver(Some(own)) => self.udp = own,
                 Message::HandOver(None) => {
                     self.close(Code::NoError as u32);
                     self.is_closing = true;

@@ -355,6 +355,7 @@ async fn answer(mut stream: quinn::RecvStream) -> Result<String, ConnectionError
         Ok(answer) => Ok(match answer.get(7..) {
             Some([0xd9, ..]) => "200".to_owned(),
             Some([0xff, 4, ..]) => "400".to_owned(),
+            Some([0xff, 6, ..]) => "421".to_owned(),
             other => format!("{other:x?}"),
         }),
         Err(quinn::ReadToEndError::Read(ReadError::Reset(code))) => Ok(reason(code)),

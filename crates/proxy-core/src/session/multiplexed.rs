@@ -92,7 +92,7 @@ impl Session {
                     let until = self.idle_deadline(&driver, idle_since, stalled_since, goaway_at);
                     until.max(delivery_deadline).max(driver.notice_ends().unwrap_or(0))
                 });
-                self.timer.poll(context, deadline).map(|_| None)
+                self.timer.poll(context, deadline.min(driver.refusal_deadline())).map(|_| None)
             });
             match event.await {
                 Some(DriverEvent::Opened(id)) => {
@@ -101,6 +101,7 @@ impl Session {
                     }
                 }
                 Some(DriverEvent::Closed) => break,
+                None if driver.refusal_deadline() <= clock::now() => driver.refuse_new_streams(),
                 None if close_deadline.is_some() => break,
                 None if stalled_since.is_none() && self.is_still_delivering(&driver) => {
                     delivery_deadline = clock::now() + CLOSE_GRACE;

@@ -439,7 +439,6 @@ impl Socket {
             inner,
             handle,
             udp: Arc::clone(&self.udp),
-            has_dedicated_socket: false,
             incoming: messages,
             queued: waiting,
             endpoint: self.sender.clone(),

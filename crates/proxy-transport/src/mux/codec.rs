@@ -206,6 +206,16 @@ impl Codec {
         }
     }
 
+    /// Refuses every stream that the client opens from now on, so that it may retry the request elsewhere.
+    pub(crate) fn refuse_new_streams(&mut self) {
+        match self {
+            Self::Http2(it) => it.refuse_new_streams(),
+            Self::FastCgi(..) => {}
+            #[cfg(feature = "http3")]
+            Self::Http3(it) => it.refuse_new_streams(),
+        }
+    }
+
     /// Resets the count of frames that make no progress.
     pub(crate) fn reset_flood_count(&mut self) {
         match self {

@@ -30,8 +30,6 @@ const CHUNK_SIZE: usize = 16384;
 const FLOOD_LIMIT: u32 = 10_000;
 /// A reset stream counts as this many such frames.
 const RESET_COST: u32 = 10;
-/// After this time a client has received `GOAWAY`, and a stopping process has released its socket.
-const GOAWAY_GRACE: Millis = 1000;
 
 /// A request with its response.
 #[derive(Debug)]
@@ -93,8 +91,7 @@ pub struct Client {
     /// How often a stream has begun to wait for room.
     turns: u64,
     last: u32,
-    /// When the first `GOAWAY` was sent.
-    goaway_at: Option<Millis>,
+    has_sent_goaway: bool,
     /// The last stream that will be served.
     limit: Option<u32>,
     ended: bool,
@@ -138,7 +135,7 @@ impl Client {
             writable: Vec::new(),
             turns: 0,
             last: 0,
-            goaway_at: None,
+            has_sent_goaway: false,
             limit: None,
             ended: false,
             wants_write: true,
@@ -301,18 +298,12 @@ impl Client {
         self.exchanges.iter().filter(|exchange| exchange.has_head).count()
     }
 
-    /// Sends `GOAWAY`. Requests that still arrive are served, but see [`Self::set_limit`].
+    /// Sends `GOAWAY`. Requests that still arrive are served, until [`Self::refuse_new_streams`].
     pub(crate) fn shut_down(&mut self) {
-        if self.goaway_at.is_none() && !self.ended {
-            self.goaway_at = Some(clock::now());
+        if !self.has_sent_goaway && !self.ended {
             // The last stream is not known yet (RFC 9114, section 5.2).
             self.go_away((1 << 62) - 4);
         }
-    }
-
-    /// By when the client has received `GOAWAY`, if one was sent.
-    pub(crate) fn notice_ends(&self) -> Option<Millis> {
-        self.goaway_at.map(|since| since + GOAWAY_GRACE)
     }
 
     /// When data last arrived for a request that already has its response.
@@ -320,32 +311,29 @@ impl Client {
         self.unwanted.last_received
     }
 
-    /// Names the last stream to a client that still opens new ones after `GOAWAY`. quic-go does so up to the ID in that
-    /// frame, so while busy it would keep an old generation alive.
-    fn set_limit(&mut self) {
-        let stays = self.notice_ends().is_some_and(|end| end <= clock::now());
-        // Its next connection comes from the same port. Our dedicated socket would hide that from the next process.
-        if !stays || self.limit.is_some() || self.connection.has_dedicated_socket {
-            return;
+    /// Rejects every request whose head has not arrived yet. A busy client is sent the last stream's ID at once: quic-go
+    /// opens streams up to the ID in `GOAWAY`.
+    pub(crate) fn refuse_new_streams(&mut self) {
+        let headless: Vec<_> = self.exchanges.extract_if(.., |it| !it.has_head).collect();
+        for exchange in headless {
+            self.reset_stream(exchange.id, Code::RequestRejected);
         }
-        // This many requests may be in flight, and not every client can retry one.
-        let max_streams = self.connection.inner.max_concurrent_streams(Dir::Bi);
-        let limit = self.last.saturating_add(max_streams as u32);
-        self.limit = Some(limit);
-        self.go_away(u64::from(limit) * 4);
+        if self.limit.replace(self.last).is_none() && !self.ended && self.streams() > 0 {
+            self.go_away(u64::from(self.last) * 4);
+        }
     }
 
     /// Sends `GOAWAY` when the client has opened the last stream that `tune.quic.fe.stream.max-total` allows.
     fn limit_total(&mut self) {
         if self.connection.total_streams == Some(self.last) {
             self.limit = Some(self.last);
-            self.goaway_at.get_or_insert_with(clock::now);
             self.go_away(u64::from(self.last) * 4);
         }
     }
 
     /// Sends `GOAWAY`: no request is served from this QUIC stream ID on.
     fn go_away(&mut self, first: u64) {
+        self.has_sent_goaway = true;
         h3::write_go_away(first, &mut self.control.out);
         self.control.flush(&mut self.connection.inner);
         self.wants_write = true;
@@ -407,7 +395,6 @@ impl Client {
     fn handle_event(&mut self, event: StreamEvent) {
         match event {
             StreamEvent::Opened { dir: Dir::Bi } => {
-                self.set_limit();
                 while let Some(id) = self.connection.inner.streams().accept(Dir::Bi) {
                     // The 32-bit stream numbers are used up.
                     let Ok(id) = u32::try_from(id.index() + 1) else {

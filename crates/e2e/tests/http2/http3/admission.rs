@@ -10,8 +10,8 @@ use quinn::{ConnectionError, Endpoint, TransportErrorCode};
 use tokio::time::timeout;
 
 use super::{
-    Asks, CONFIG, Duration, GET, NOWHERE, POST, answer, client_config, connect, endpoint, fields,
-    play, run, start_with,
+    Asks, CONFIG, Duration, GET, NOWHERE, PEM, POST, answer, client_config, connect, endpoint,
+    fields, play, run, start_with,
 };
 use crate::case::Case;
 use crate::subject::FILES;
@@ -20,6 +20,7 @@ pub(crate) const CASES: &[Case] = &[
     case!(rules_decide_on_the_first_packet).standfast_only(),
     case!(rules_know_the_time_of_a_round_trip).standfast_only(),
     case!(a_busy_client_that_a_reload_rejects_cannot_stay).standfast_only(),
+    case!(a_host_that_needs_a_client_certificate_gets_421).standfast_only(),
     case!(requests_that_outlast_their_streams_have_a_limit).standfast_only(),
     case!(a_connection_serves_no_more_than_its_total_of_requests).standfast_only(),
     case!(glitches_are_counted_and_end_the_connection).standfast_only(),
@@ -107,8 +108,7 @@ fn show_quic_lists_a_connection() {
 }
 
 fn a_busy_client_that_a_reload_rejects_cannot_stay() {
-    let global = "global\n  master-worker\n  tune.quic.frontend.max-streams-bidi 5";
-    let subject = start_with("staying", &format!("{global}{CONFIG}"), NOWHERE);
+    let subject = start_with("staying", &format!("global\n  master-worker{CONFIG}"), NOWHERE);
     run(async {
         let connection = connect(&endpoint(), subject.port).await;
         let (mut upload, its_answer) = connection.open_bi().await.expect("a stream");
@@ -119,18 +119,27 @@ fn a_busy_client_that_a_reload_rejects_cannot_stay() {
         subject.reload("frontend fe", "frontend fe\n  tcp-request connection reject");
         let heard = timeout(Duration::from_secs(10), control.read(&mut room)).await;
         assert!(matches!(heard, Ok(Ok(Some(_)))) && room[0] == 7, "no GOAWAY: {heard:?}");
-        tokio::time::sleep(Duration::from_millis(1500)).await;
-        for expected in ["200", "200", "200", "200", "200", "REQUEST_REJECTED"] {
-            let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
-            let _ = sending.write_all(&fields(&GET)).await;
-            let _ = sending.finish();
-            assert_eq!(answer(hearing).await.ok().as_deref(), Some(expected));
-        }
-        let last = control.read(&mut room).await.ok().flatten().map(|length| &room[..length]);
-        assert!(matches!(last, Some([7, .., 1, 24])), "the seventh stream is not named: {last:?}");
+        let heard = timeout(Duration::from_secs(10), control.read(&mut room)).await;
+        let last = heard.expect("the end of the grace").ok().flatten().map(|end| &room[..end]);
+        assert!(matches!(last, Some([7, .., 1, 4])), "the second stream is not named: {last:?}");
+        let (mut sending, hearing) = connection.open_bi().await.expect("a stream");
+        let _ = sending.write_all(&fields(&GET)).await;
+        let _ = sending.finish();
+        assert_eq!(answer(hearing).await.ok().as_deref(), Some("REQUEST_REJECTED"));
         let _ = upload.finish();
         assert_eq!(answer(its_answer).await.ok().as_deref(), Some("200"));
     });
+}
+
+fn a_host_that_needs_a_client_certificate_gets_421() {
+    let (list, pem) = (format!("{FILES}/misdirected.list"), &*PEM);
+    let lines = format!("{pem}\n{pem} [verify required ca-file {pem}] admin.example\n");
+    fs::write(&list, lines).expect("a file");
+    let config = CONFIG.replace("PORT crt PEM", &format!("PORT crt-list {list}"));
+    let subject = start_with("misdirected", &config, NOWHERE);
+    let admin = fields(&[GET[0], GET[1], GET[2], (":authority", "Admin.example.:443")]);
+    let played = run(async { play(&endpoint(), subject.port, &[Asks(admin, true)]).await });
+    assert_eq!(played, "421 alive");
 }
 
 fn requests_that_outlast_their_streams_have_a_limit() {

@@ -416,6 +416,17 @@ impl<W: Default> Connection<W> {
         self.shut_down();
     }
 
+    /// After [`Self::shut_down`]: refuses every stream that the client opens from now on. A busy client is sent the
+    /// last stream's ID at once (RFC 9113, section 6.8), an idle one when the connection ends.
+    pub fn refuse_new_streams(&mut self) {
+        if !self.ended && self.last < self.last_admitted {
+            self.last_admitted = self.last;
+            if !self.streams.is_empty() {
+                self.go_away(self.last, Reason::NoError);
+            }
+        }
+    }
+
     /// Sends a `PING`. `false`: the previous one was not acknowledged, and none is sent.
     pub fn ping(&mut self) -> bool {
         if std::mem::replace(&mut self.awaits_pong, true) {
