@@ -172,19 +172,83 @@ impl<T: Into<Datum>> From<Option<T>> for Datum {
 }
 
 #[cfg(feature = "engine")]
-mod engine {
-    use mlua::{Either, FromLua, IntoLua, Lua, Result, Table, Value, Variadic};
+pub(crate) mod engine {
+    use mlua::{Either, Error, IntoLua, Lua, Result, Table, Value, Variadic};
 
     use super::{Datum, Handle, Headers};
 
     /// Tables in tables, at most: a table may contain itself.
     const DEEPEST: u32 = 8;
+    /// The largest copy in bytes, without its longest string. A table can hold another table, or one string, many times
+    /// over, and each occurrence is copied.
+    const MAX_SIZE: usize = 4 << 20;
+    pub(crate) const TOO_LARGE: &str = "a value is too large to pass to the proxy (over 4 MiB)";
+    /// What each key and each value counts, beside the bytes of a string.
+    const VALUE_SIZE: usize = 32;
 
-    impl Datum {
-        pub(crate) fn from_value(value: Value) -> Self {
-            Self::of(value, DEEPEST)
+    /// Copies the values of one call out of the interpreter, and limits their total size.
+    #[derive(Default)]
+    pub(crate) struct Copier {
+        size: usize,
+        /// The largest single part of `size`. It is exempt, so that a body of any length can be sent.
+        largest: usize,
+    }
+
+    impl Copier {
+        /// Copies all `values` to the end of `copies`.
+        pub(crate) fn append(
+            values: impl IntoIterator<Item = Value>,
+            mut copies: Vec<Datum>,
+        ) -> Result<Vec<Datum>> {
+            let mut copier = Self::default();
+            for value in values {
+                copies.push(copier.copy(value, DEEPEST, 0)?);
+            }
+            Ok(copies)
         }
 
+        /// `name_length`: the length of the value's key. It counts again for each entry of a table, because the name of a
+        /// header is repeated with each of its values.
+        fn copy(&mut self, value: Value, depth_left: u32, name_length: usize) -> Result<Datum> {
+            self.count(VALUE_SIZE)?;
+            Ok(match value {
+                Value::Boolean(yes) => Datum::Bool(yes),
+                Value::Integer(number) => Datum::Int(number),
+                Value::Number(number) => Datum::Number(number),
+                Value::String(text) => {
+                    let text = text.as_bytes();
+                    self.count(text.len())?;
+                    Datum::Text(text.to_vec())
+                }
+                Value::Table(table) if depth_left > 0 => {
+                    let mut entries = Vec::new();
+                    for (key, value) in table.pairs::<Value, Value>().flatten() {
+                        self.count(name_length)?;
+                        let key = self.copy(key, 0, 0)?;
+                        let length = if let Datum::Text(name) = &key { name.len() } else { 0 };
+                        entries.push((key, self.copy(value, depth_left - 1, length)?));
+                    }
+                    Datum::Table(entries)
+                }
+                Value::UserData(data) => {
+                    data.borrow::<Handle>().map_or(Datum::Nil, |it| Datum::Handle(it.clone()))
+                }
+                _ => Datum::Nil,
+            })
+        }
+
+        fn count(&mut self, bytes: usize) -> Result<()> {
+            self.size += bytes;
+            self.largest = self.largest.max(bytes);
+            if self.size - self.largest > MAX_SIZE {
+                Err(Error::runtime(TOO_LARGE))
+            } else {
+                Ok(())
+            }
+        }
+    }
+
+    impl Datum {
         /// The arguments or results of a Lua function.
         pub(crate) fn arguments(all: Vec<Self>) -> Variadic<Either<String, Self>> {
             all.into_iter().map(Self::pushable).collect()
@@ -198,26 +262,6 @@ mod engine {
                     Err(binary) => Either::Right(Self::Text(binary.into_bytes())),
                 },
                 other => Either::Right(other),
-            }
-        }
-
-        fn of(value: Value, left: u32) -> Self {
-            match value {
-                Value::Boolean(yes) => Self::Bool(yes),
-                Value::Integer(number) => Self::Int(number),
-                Value::Number(number) => Self::Number(number),
-                Value::String(text) => Self::Text(text.as_bytes().to_vec()),
-                Value::Table(table) if left > 0 => Self::Table(
-                    table
-                        .pairs::<Value, Value>()
-                        .flatten()
-                        .map(|(key, value)| (Self::of(key, 0), Self::of(value, left - 1)))
-                        .collect(),
-                ),
-                Value::UserData(data) => {
-                    data.borrow::<Handle>().map_or(Self::Nil, |it| Self::Handle(it.clone()))
-                }
-                _ => Self::Nil,
             }
         }
     }
@@ -239,12 +283,6 @@ mod engine {
                 table.raw_set(pushable(same[0].0), lua.create_table_from(values)?)?;
             }
             Ok(table)
-        }
-    }
-
-    impl FromLua for Datum {
-        fn from_lua(value: Value, _: &Lua) -> Result<Self> {
-            Ok(Self::from_value(value))
         }
     }
 

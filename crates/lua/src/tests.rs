@@ -450,3 +450,37 @@ fn closed_libraries_cannot_be_reached() {
     );
     assert_eq!(run(&bare, "bare").0, Step::Done(vec!["ran".into()]));
 }
+
+#[test]
+fn a_value_that_is_too_large_to_copy_is_an_error() {
+    let mut scripts = Scripts::new(Settings { session: None, ..Settings::default() });
+    let text = "
+        local long, shared, strings, values = ('x'):rep(1 << 20), {}, {}, {}
+        for _ = 1, 8 do
+            local outer = {}
+            for at = 1, 100 do outer[at] = shared end
+            shared = outer
+        end
+        for at = 1, 1000 do strings[at], values[at] = long, 'v' end
+        local function refused(...)
+            local ok, why = pcall(...)
+            assert(not ok and why:find('too large to pass to the proxy'), why)
+        end
+        core.register_action('caught', { 'http-req' }, function(txn)
+            refused(txn.set_var, txn, 'txn.a', shared)
+            refused(core.log, core.info, strings)
+            refused(txn.set_var, txn, table.unpack(strings))
+            refused(txn.done, txn, { headers = { [long] = values } })
+            refused(coroutine.wrap(function() core.httpclient():get { url = '', headers = strings } end))
+            core.msleep(1)
+            return #select(2, core.log(core.info, long:rep(8)))
+        end)
+        core.register_action('returned', { 'http-req' }, function() return strings end)
+        core.register_fetches('done', function() core.done(strings) end)";
+    scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
+    assert_eq!(run(&scripts, "caught").0, Step::Done(vec![Datum::Int(8 << 20)]));
+    let mut fetch = scripts.begin(Kind::Fetch, "done", 0).unwrap();
+    for step in [run(&scripts, "returned").0, fetch.go(&mut Echo, &mut None, vec![true.into()])] {
+        assert!(matches!(step, Step::Failed(why) if why.contains("too large to pass")));
+    }
+}

@@ -4,10 +4,11 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use mlua::{LightUserData, Lua, MultiValue, Table, Value, Variadic};
+use mlua::{LightUserData, Lua, MultiValue, Table, Value};
 use scoped_tls_hkt::scoped_thread_local;
 
 use super::{Dropped, Kept};
+use crate::datum::engine::{Copier, TOO_LARGE};
 use crate::{Datum, Host, helper};
 
 /// The first value of a yield that is meant for the proxy. Scripts cannot create it.
@@ -87,14 +88,17 @@ fn with_frame<R>(access: impl FnOnce(&mut Frame) -> R) -> Option<R> {
 
 /// Creates a function for the host call `name`, which puts the `fixed` arguments before its own. It returns `true` and
 /// the results, `nil` if there are none, or `false` and a message.
-fn bind(lua: &Lua, (name, fixed): (String, Variadic<Datum>)) -> mlua::Result<mlua::Function> {
+fn bind(lua: &Lua, (name, fixed): (String, MultiValue)) -> mlua::Result<mlua::Function> {
+    let fixed = Copier::append(fixed, Vec::new())?;
     lua.create_function(move |_, given: MultiValue| {
         let mut args = Vec::with_capacity(fixed.len() + given.len());
         args.extend_from_slice(&fixed);
-        args.extend(given.into_iter().map(Datum::from_value));
-        let results = helper::call(&name, &args).unwrap_or_else(|| match HOST.is_set() {
-            true => HOST.with(|host| host.call(&name, args)),
-            false => Err("no script is running".to_owned()),
+        let args = Copier::append(given, args).map_err(|_| TOO_LARGE.to_owned());
+        let results = args.and_then(|args| {
+            helper::call(&name, &args).unwrap_or_else(|| match HOST.is_set() {
+                true => HOST.with(|host| host.call(&name, args)),
+                false => Err("no script is running".to_owned()),
+            })
         });
         let (status, results) = match results {
             Ok(results) => ((!results.is_empty()).then_some(true), results),

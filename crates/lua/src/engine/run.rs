@@ -7,6 +7,7 @@ use mlua::{MultiValue, Thread, ThreadStatus, Value};
 
 use super::bridge::{Frame, WAIT};
 use super::{Kept, State, Turn, word};
+use crate::datum::engine::{Copier, TOO_LARGE};
 use crate::{Datum, Host, Kind, Step};
 
 /// How many finished coroutines an interpreter keeps for later calls.
@@ -32,6 +33,8 @@ pub(super) struct Call {
     /// How many coroutines of its own it is in.
     nested: i32,
     may_wait: bool,
+    /// The arguments of its wait were too large, so the next step raises an error in it.
+    is_refused: bool,
     /// See [`Frame::is_exposed`]. Scripts use a coroutine as the key for per-request data, so it is not reused then.
     is_exposed: bool,
     /// The guard of [`super::Scripts::expect_call`].
@@ -81,6 +84,7 @@ impl Call {
             left: limit,
             nested: 0,
             may_wait,
+            is_refused: false,
             is_exposed: false,
             guard: None,
         }
@@ -103,9 +107,14 @@ impl Call {
             Err(why) => return Step::Failed(why),
         };
         let status = thread.status();
-        let step = match frame.ending.map_or(results, Ok) {
+        let can_resume = self.may_wait && results.is_ok() && frame.ending.is_none();
+        let step = match frame.ending.map_or(results, Ok).and_then(|it| to_step(it, status)) {
+            Ok(step) => step,
+            Err(_) if status == ThreadStatus::Resumable && can_resume => {
+                self.is_refused = true;
+                Step::Yield
+            }
             Err(error) => Step::Failed(state.failure(&error)),
-            Ok(results) => to_step(results, status),
         };
         match status {
             ThreadStatus::Resumable => self.suspended = Some(state.keep(thread)),
@@ -138,6 +147,9 @@ impl Call {
                 };
                 (thread.resume((word(kind), &*name, answers)), thread)
             }
+            (None, Some(Value::Thread(thread))) if std::mem::take(&mut self.is_refused) => {
+                (thread.resume((WAIT, TOO_LARGE)), thread)
+            }
             (None, Some(Value::Thread(thread))) => (thread.resume(answers), thread),
             (None, _) => return Err(mlua::Error::CoroutineUnresumable),
         };
@@ -148,15 +160,17 @@ impl Call {
 }
 
 /// Interprets the values with which a coroutine has stopped.
-fn to_step(results: MultiValue, status: ThreadStatus) -> Step {
+fn to_step(mut results: MultiValue, status: ThreadStatus) -> mlua::Result<Step> {
     let is_wait = matches!(results.front(), Some(Value::LightUserData(mark)) if *mark == WAIT);
-    let mut values = results.into_iter().map(Datum::from_value);
-    if is_wait {
-        let what = values.nth(1).and_then(Datum::into_text).unwrap_or_default();
-        Step::Wait(String::from_utf8(what).unwrap_or_default(), values.collect())
+    Ok(if is_wait {
+        results.pop_front();
+        let what = results
+            .pop_front()
+            .and_then(|it| it.as_string()?.to_str().ok().map(|it| it.to_owned()));
+        Step::Wait(what.unwrap_or_default(), Copier::append(results, Vec::new())?)
     } else if status == ThreadStatus::Resumable {
         Step::Yield
     } else {
-        Step::Done(values.collect())
-    }
+        Step::Done(Copier::append(results, Vec::new())?)
+    })
 }

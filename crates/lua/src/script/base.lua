@@ -39,9 +39,15 @@ function inner.method(name, ...)
     end
 end
 
+-- The proxy refuses a wait by resuming it with WAIT and a message.
+local function unless_refused(...)
+    if (...) == WAIT then error((select(2, ...)), 0) end
+    return ...
+end
+
 -- Stops until the proxy has the answer.
 function inner.await(...)
-    return yield(WAIT, ...)
+    return unless_refused(yield(WAIT, ...))
 end
 
 -- Ends the function that the proxy has called. What `string.gsub` or `table.sort` calls cannot stop: it leaves by an
