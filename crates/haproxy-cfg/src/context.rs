@@ -131,6 +131,9 @@ pub(crate) struct Context<'a> {
     pub(crate) missing: Needs,
     /// The inputs that the current rule's expressions and condition read.
     pub(crate) rule_needs: Needs,
+    /// What is read by expressions that cannot be evaluated again after a wait: all but the conditions of rules that have
+    /// no side effects.
+    pub(crate) unrepeatable_needs: Needs,
     /// The expressions of the current rule's action.
     pub(crate) rule_expressions: Vec<Expression>,
     /// See [`crate::Loaded::changed_lines`].
@@ -204,6 +207,7 @@ impl<'a> Context<'a> {
             needs_net_admin: false,
             missing: Needs::empty(),
             rule_needs: Needs::empty(),
+            unrepeatable_needs: Needs::empty(),
             rule_expressions: Vec::new(),
             changed: Vec::new(),
             compiler: sample::Compiler::new(files, Vec::new()),
@@ -447,6 +451,7 @@ impl<'a> Context<'a> {
     pub(crate) fn log_format(&mut self, word: &Word, makes: Makes) -> Result<Format, Fault> {
         let compiled = self.compiler.format(&word.text, makes);
         self.record_mentions(word.span);
+        self.unrepeatable_needs |= compiled.as_ref().map_or(Needs::empty(), Format::needs);
         compiled.map_err(|error| Self::fault(std::slice::from_ref(word), error))
     }
 
@@ -459,6 +464,7 @@ impl<'a> Context<'a> {
     /// Records the inputs that an expression reads, and fails if they are unavailable at this stage.
     fn check_available(&mut self, word: &Word, needs: Needs) -> Result<(), Fault> {
         self.rule_needs |= needs;
+        self.unrepeatable_needs |= needs;
         let what = match needs & self.missing {
             missing if missing.contains(Needs::REQUEST) => "request",
             missing if missing.contains(Needs::RESPONSE) => "response",
@@ -472,6 +478,16 @@ impl<'a> Context<'a> {
 
     /// Parses an optional `if …` or `unless …`.
     pub(crate) fn condition(&mut self, args: &mut Args<'_>) -> Result<Option<Condition>, Fault> {
+        let condition = self.rule_condition(args)?;
+        self.unrepeatable_needs |= condition.as_ref().map_or(Needs::empty(), Condition::needs);
+        Ok(condition)
+    }
+
+    /// Like [`Self::condition`], for a rule of a list that can wait.
+    pub(crate) fn rule_condition(
+        &mut self,
+        args: &mut Args<'_>,
+    ) -> Result<Option<Condition>, Fault> {
         if !matches!(args.peek(), Some("if" | "unless")) {
             return Ok(None);
         }
@@ -491,6 +507,9 @@ impl<'a> Context<'a> {
             self.findings.push(Finding::advice(Usage::Never, message).at(word.span, ""));
         }
         self.rule_needs |= compiled.needs();
+        if compiled.needs().contains(Needs::EFFECT) {
+            self.unrepeatable_needs |= compiled.needs();
+        }
         if !compiled.needs().intersects(self.missing) {
             return Ok(Some(compiled));
         }

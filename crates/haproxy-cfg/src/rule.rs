@@ -119,7 +119,7 @@ fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result
     if !matches!(args.peek(), None | Some("if" | "unless")) {
         args.end(|| row.arguments.to_owned())?;
     }
-    let condition = context.condition(args)?;
+    let condition = context.rule_condition(args)?;
     let (needs, expressions) = (context.rule_needs, std::mem::take(&mut context.rule_expressions));
     Ok(action.map(|action| Rule { span: args.span, action, condition, needs, expressions }))
 }

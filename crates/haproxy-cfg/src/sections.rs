@@ -175,6 +175,8 @@ pub(crate) fn configuration(
         Some(_) => sample::Needs::all(),
         None => context.compiler.needs(),
     };
+    config.checks_passwords_early = context.unrepeatable_needs.contains(sample::Needs::PASSWORD)
+        || config.global.scripts.is_some() && !config.users.is_empty();
     if config.proxies.iter().any(|proxy| proxy.reads_destination()) {
         config.needs |= sample::Needs::DESTINATION;
     }

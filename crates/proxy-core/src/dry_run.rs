@@ -137,6 +137,8 @@ impl DryRun {
             // There is no real client to delay.
             proxy.timeouts.tarpit = Some(Duration::ZERO);
         }
+        // Otherwise the trace would show a condition twice.
+        config.checks_passwords_early = true;
         Self(Arc::new(config))
     }
 

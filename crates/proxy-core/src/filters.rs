@@ -2,6 +2,7 @@
 
 pub(crate) mod auth;
 pub(crate) mod cache;
+pub(crate) mod password;
 pub(crate) mod reports;
 pub(crate) mod resolve;
 pub mod script;

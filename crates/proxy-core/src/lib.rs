@@ -11,7 +11,7 @@
 //! | `txn` | one request: what expressions see, conditions, termination states, the access log, its span |
 //! | `upstream` | server selection, retries and connecting |
 //! | `body` | moves bodies and tunnels, with compression and bandwidth limits |
-//! | `filters` | optional features: cache, SPOE, Lua, `auth-request`, `do-resolve`, statistics |
+//! | `filters` | optional features: cache, SPOE, Lua, `auth-request`, `do-resolve`, password hashes, statistics |
 //! | `rules` | evaluates rules and applies their actions |
 //! | `session` | the phases of connections and requests |
 //! | `build` | builds a generation from a configuration and from the previous one |

@@ -13,8 +13,8 @@ use sample::variables::Conditions;
 use sample::{Expression, Found, Holds, Needs, Value};
 
 use crate::body::bandwidth::BandwidthLimiter;
-use crate::filters::cache;
 use crate::filters::script::{action, check_rule_error};
+use crate::filters::{cache, password};
 use crate::state::{count, time};
 use crate::txn::accounting::status_counters;
 use crate::txn::conditions::{Received, set_variable, text};
@@ -48,6 +48,9 @@ pub fn run<'a>(
             return Verdict::Wait;
         }
         let mut holds = evaluate_condition(rule, txn, received, &mut normal_forms);
+        if rule.needs.contains(Needs::PASSWORD) && password::has_interrupted(txn) {
+            return Verdict::Continue;
+        }
         if holds == Holds::Yes || rule.needs.contains(Needs::SCRIPT) {
             // The action, or a Lua fetch, may change the path.
             normal_forms = None;
@@ -91,6 +94,8 @@ pub fn run<'a>(
                     {
                         return Verdict::SendHints;
                     }
+                    // The action may have changed the credentials.
+                    None if password::is_due(txn) => return Verdict::Continue,
                     None => continue,
                 }
             }

@@ -16,12 +16,14 @@
 //! | `route` | runs a proxy's phases, chooses the backend, acquires a server connection |
 //! | `rule_lists` | runs a list of rules and awaits its actions |
 //! | `content` | `tcp-request content` |
+//! | `password` | waits for the hash of a request's password |
 //! | `response_rules` | `tcp-response content` and `http-response` |
 //! | `write` | writes the proxy's own bytes to the client |
 
 mod accepted;
 mod close;
 mod content;
+mod password;
 mod response_rules;
 mod route;
 mod rule_lists;

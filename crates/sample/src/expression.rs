@@ -52,6 +52,8 @@ bitflags::bitflags! {
         const DESTINATION = 1 << 17;
         /// The state of the request's streams and of their connections.
         const STREAM = 1 << 18;
+        /// Whether the request's password is correct.
+        const PASSWORD = 1 << 24;
         /// A head that may have to be looked for in a stream.
         const HEAD = Self::REQUEST.bits() | Self::MESSAGE.bits();
     }

@@ -8,6 +8,7 @@ use std::time::SystemTime;
 
 use crate::format::Format;
 use crate::trace_context::TraceContext;
+use crate::users::Checks;
 
 /// Why a rule could not judge a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +19,8 @@ pub enum RuleError {
     Script,
     /// An SPOE message did not fit into a frame.
     FrameSize,
+    /// A password has not been hashed.
+    Password,
 }
 
 /// The name of a request: made when somebody first asks for it.
@@ -106,6 +109,8 @@ pub struct Record {
     pub trace_context: Option<TraceContext>,
     /// An error that a rule ran into. The proxy takes it, and refuses the request.
     pub rule_error: Cell<Option<RuleError>>,
+    /// The hashes that `http_auth` and `http_auth_group` need.
+    pub password_checks: Checks,
     /// `%rt`: number of the request in this process.
     pub number: u64,
     /// The response had not ended when this was logged (`option logasap`): times and bytes get a `+`.
@@ -199,6 +204,7 @@ impl Record {
             unique_id: RefCell::default(),
             trace_context: None,
             rule_error: Cell::new(None),
+            password_checks: Checks::default(),
             number: 0,
             early: false,
             http,

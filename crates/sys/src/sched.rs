@@ -61,6 +61,14 @@ pub fn set_affinity(processors: &[usize]) -> io::Result<()> {
     Ok(sched_setaffinity(Pid::from_raw(0), &set)?)
 }
 
+/// Gives the calling thread the processors of the main thread, instead of those of the thread that started it.
+///
+/// # Errors
+/// None of them is available any more.
+pub fn reset_affinity() -> io::Result<()> {
+    Ok(sched_setaffinity(Pid::from_raw(0), &sched_getaffinity(Pid::this())?)?)
+}
+
 /// Whether any thread has called [`set_affinity`].
 pub(crate) fn has_set_affinity() -> bool {
     HAS_SET_AFFINITY.load(Ordering::Relaxed)
@@ -194,6 +202,8 @@ mod tests {
             assert_eq!(affinity().unwrap(), all[..1]);
             assert!(set_affinity(&[]).is_err());
             assert!(set_affinity(&[1_000_000]).is_err());
+            reset_affinity().unwrap();
+            assert_eq!(affinity().unwrap(), all);
         });
     }
 

@@ -93,6 +93,9 @@ pub struct Config {
     pub guids: guid::Guids,
     /// `userlist`
     pub users: Vec<Arc<sample::users::UserList>>,
+    /// A request's password is hashed before anything reads the request, because it may be needed where nothing can wait.
+    /// Otherwise it is hashed when the condition of a rule needs it.
+    pub checks_passwords_early: bool,
     /// `resolvers`
     pub resolvers: Vec<section::Resolvers>,
     /// `peers`

@@ -136,6 +136,7 @@ impl Session {
     ) -> Result<Outcome, Abort> {
         let mut index = 0;
         while list.resume(self, &rules[index..])? {
+            self.check_password().await?;
             let visible = list.visible(&self.client.input);
             let received =
                 L::received(Bytes { data: &visible.data, complete: visible.is_complete });
@@ -220,6 +221,7 @@ impl Session {
                 | Verdict::ExpectNetscaler => {}
             }
         }
+        self.check_password().await?;
         self.txn.overrides.waiting = None;
         Ok(Outcome::Passed)
     }

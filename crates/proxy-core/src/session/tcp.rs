@@ -230,6 +230,7 @@ impl Session {
         }
         self.read_first_bytes(front.config.backend_needs()).await;
         self.end_inspection();
+        self.check_password().await?;
         let back = self.choose_backend()?;
         if back.config.mode == Mode::Http
             || !Arc::ptr_eq(&front, &back)
@@ -241,6 +242,7 @@ impl Session {
         }
         self.read_first_bytes(back.config.server_needs()).await;
         self.end_inspection();
+        self.check_password().await?;
         self.txn.payload = self.client.input.bytes().to_vec();
         Ok(Some(back))
     }

@@ -63,7 +63,7 @@ pub enum Verdict<'a> {
     Script(&'a Action),
     /// This service responds.
     Service(&'a Arc<str>),
-    /// Continue with the next rule.
+    /// Resume the list, after hashing the password if that is due.
     Continue,
 }
 
@@ -103,7 +103,12 @@ pub(crate) fn rule_error(
         return None;
     }
     warn_of_error(txn, error, rule.map(|it| it.span));
-    let body = local_response::error(txn, if is_response { 502 } else { 500 });
+    let status = match error {
+        _ if is_response => 502,
+        RuleError::Password => 503,
+        _ => 500,
+    };
+    let body = local_response::error(txn, status);
     // An error in the format of that page changes nothing.
     txn.record.rule_error.set(None);
     Some(Verdict::Respond { body, denied: true })
@@ -118,6 +123,7 @@ fn warn_of_error(txn: &Transaction, error: RuleError, span: Option<Span>) {
         RuleError::FrameSize => {
             "an SPOE message does not fit into a frame, and its agent has no 'option set-on-error'"
         }
+        RuleError::Password => "its password was not hashed, because too many others are waiting",
         // The failure has a log line of its own.
         RuleError::Script => return,
     };

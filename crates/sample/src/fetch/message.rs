@@ -15,12 +15,14 @@ use crate::convert::codes;
 use crate::convert::text::{host_of, port_of};
 use crate::expression::Needs;
 use crate::inputs::Inputs;
+use crate::record::RuleError;
 use crate::value::Type::{Address, Binary, Bool, Int, Method, Text};
 use crate::value::{Found, Value, whole_address};
 
 const REQUEST: Needs = Needs::REQUEST;
 const RESPONSE: Needs = Needs::RESPONSE;
 const MESSAGE: Needs = Needs::MESSAGE;
+const PASSWORD: Needs = Needs::REQUEST.union(Needs::PASSWORD);
 const PATH: Needs = Needs::REQUEST.union(Needs::PATH);
 /// The name of a field and its place: 1 is the first, −1 the last.
 const FIELD: &[Kind] = &[Kind::Field, Kind::Int];
@@ -293,17 +295,20 @@ pub(super) static ROWS: &[Row] = &[
     .each(|inputs, args, visit| body_parameters(inputs, args).map(Value::text).any(visit)),
     // Logins.
     Row::new(&["http_auth"], Bool, |inputs, args| {
-        login(inputs).map(|login| Value::Bool(groups(login, args).is_some())).into()
+        login(inputs).map(|login| Value::Bool(groups(inputs, login, args).is_some())).into()
     })
     .args(1, &[Kind::Users])
-    .needs(REQUEST),
+    .needs(PASSWORD),
     Row::new(&["http_auth_group"], Text, |inputs, args| {
-        login(inputs).and_then(|login| groups(login, args)).map(|(user, _)| owned(user)).into()
+        login(inputs)
+            .and_then(|login| groups(inputs, login, args))
+            .map(|(user, _)| owned(user))
+            .into()
     })
     .args(1, &[Kind::Users])
-    .needs(REQUEST)
+    .needs(PASSWORD)
     .each(|inputs, args, visit| {
-        let found = login(inputs).and_then(|login| groups(login, args));
+        let found = login(inputs).and_then(|login| groups(inputs, login, args));
         found.is_some_and(|(_, groups)| {
             groups.iter().map(|it| Value::text(it.as_bytes())).any(visit)
         })
@@ -648,7 +653,7 @@ fn credentials<'a>(inputs: &Inputs<'a>) -> Option<(&'a [u8], &'a [u8])> {
 }
 
 /// User and password of a `Basic` login.
-fn login(inputs: &Inputs<'_>) -> Option<(Vec<u8>, Vec<u8>)> {
+pub(crate) fn login(inputs: &Inputs<'_>) -> Option<(Vec<u8>, Vec<u8>)> {
     let (kind, text) = credentials(inputs)?;
     if !kind.eq_ignore_ascii_case(b"basic") {
         return None;
@@ -658,9 +663,18 @@ fn login(inputs: &Inputs<'_>) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((text[..colon].to_vec(), text[colon + 1..].to_vec()))
 }
 
-/// User and groups of a login that the list knows.
-fn groups((user, password): (Vec<u8>, Vec<u8>), args: &[Arg]) -> Option<(Vec<u8>, &[String])> {
+/// User and groups of a login that the list knows. Sets [`RuleError::Password`] if the password has not been hashed.
+fn groups<'a>(
+    inputs: &Inputs<'_>,
+    (name, password): (Vec<u8>, Vec<u8>),
+    args: &'a [Arg],
+) -> Option<(Vec<u8>, &'a [String])> {
     let Some(Arg::Users(list)) = args.first() else { return None };
-    let groups = list.check(&user, &password)?;
-    Some((user, groups))
+    let (user, record) = (list.user(&name)?, inputs.record);
+    let is_accepted = user.accepts(&password, &record.password_checks);
+    if is_accepted.is_none() {
+        // This error can be cleared again, so it must not replace another.
+        record.rule_error.set(record.rule_error.get().or(Some(RuleError::Password)));
+    }
+    is_accepted?.then_some((name, &user.groups))
 }

@@ -1,11 +1,13 @@
 //! `userlist`: users with their passwords and groups.
 
+mod check;
 mod crypt;
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
-use crate::convert::digest::sha256;
 use crate::raw::show;
+
+pub use self::check::{Check, Checks};
 
 /// The users of a `userlist` section.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,49 +60,28 @@ impl Password {
             "this host does not support the password's hash method: create a hash with 'openssl passwd -6'".to_owned()
         })
     }
-
-    fn is(&self, password: &[u8]) -> bool {
-        match self {
-            Self::Plain(known) => same(&show(known.as_bytes()), password),
-            Self::Hashed(hash) => hash.is_of(password),
-            Self::None => false,
-        }
-    }
 }
 
-/// A hash of crypt(3). It may take a quarter of a second in which a thread serves nobody, and a client brings its
-/// password with each request: so the right one is hashed only once. A wrong one takes its time.
+/// A hash of crypt(3). A client sends its password with each request, so the correct one is hashed only once.
 #[derive(Clone)]
-pub struct Hash {
+pub struct Hash(Arc<Stored>);
+
+struct Stored {
     text: String,
-    /// A quick digest of the text and the password, once somebody has given that.
+    /// The [`Check::digest`] of the correct password, once a client has sent that.
     proven: OnceLock<Vec<u8>>,
 }
 
 impl Hash {
     /// As it stands in the file.
     pub fn new(text: String) -> Self {
-        Self { text, proven: OnceLock::new() }
-    }
-
-    fn is_of(&self, password: &[u8]) -> bool {
-        let text = self.text.as_bytes();
-        let quick = sha256(&[text, password].concat());
-        if self.proven.get().is_some_and(|proven| same(proven, &quick)) {
-            return true;
-        }
-        let is_right =
-            crypt::crypt(password, &self.text).is_some_and(|made| same(made.as_bytes(), text));
-        if is_right {
-            self.proven.get_or_init(|| quick);
-        }
-        is_right
+        Self(Arc::new(Stored { text, proven: OnceLock::new() }))
     }
 }
 
 impl PartialEq for Hash {
     fn eq(&self, other: &Self) -> bool {
-        self.text == other.text
+        self.0.text == other.0.text
     }
 }
 
@@ -119,9 +100,19 @@ pub(crate) fn same(one: &[u8], other: &[u8]) -> bool {
 }
 
 impl UserList {
-    /// The groups of a user whose password this is.
-    pub fn check(&self, name: &[u8], password: &[u8]) -> Option<&[String]> {
-        let user = self.users.iter().find(|user| *show(user.name.as_bytes()) == *name)?;
-        user.password.is(password).then_some(&user.groups)
+    /// The user with this name.
+    pub(crate) fn user(&self, name: &[u8]) -> Option<&User> {
+        self.users.iter().find(|user| *show(user.name.as_bytes()) == *name)
+    }
+}
+
+impl User {
+    /// Whether this is the user's password. `None`: that takes a hash whose result is not among the request's `checks`.
+    pub(crate) fn accepts(&self, password: &[u8], checks: &Checks) -> Option<bool> {
+        match &self.password {
+            Password::Plain(known) => Some(same(&show(known.as_bytes()), password)),
+            Password::Hashed(hash) => checks.result(&self.name, hash, password),
+            Password::None => Some(false),
+        }
     }
 }

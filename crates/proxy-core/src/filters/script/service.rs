@@ -104,6 +104,7 @@ pub(crate) fn start(txn: &mut Transaction) -> Option<Box<ServerConnection>> {
     // Generate the unique ID now, or the script and the log would each generate their own.
     let _ = txn.plain_inputs().unique_id();
     own.record.unique_id.clone_from(&txn.record.unique_id);
+    own.record.password_checks.clone_from(&txn.record.password_checks);
     own.variables = txn.variables.clone();
     own.tracked = txn.tracked.borrowed_copy();
     let mut priv_value = Rc::default();

@@ -46,6 +46,7 @@ impl Session {
         if self.txn.generation.features.has_acme {
             self.acme_challenge().await?;
         }
+        self.check_password().await?;
 
         let front = Arc::clone(&self.txn.front);
         let is_inspected = std::mem::take(&mut self.txn.inspected);
