@@ -201,6 +201,7 @@ fn too_many_connections(config: &Config, environment: &dyn Environment) -> Optio
 fn unreachable_limit(config: &Config) -> Option<Finding> {
     let (max, span) = config.global.maxconn.zip(config.global.maxconn_span)?;
     let fronts = config.proxies.iter().filter(|it| !it.disabled && it.kind.is_frontend());
+    let fronts = fronts.filter(|it| it.mode != Mode::Udp);
     let (proxy, own) = fronts.filter_map(|it| Some((it, it.maxconn?))).find(|(_, it)| *it > max)?;
     let message = format!(
         "{} '{}' allows {own} connections, but the whole process allows only {max}",

@@ -251,7 +251,7 @@ fn resolve_proxy(
     record_changes(draft, context);
     crate::tracing::resolve(&mut draft.proxy, context, &config.global);
     if draft.proxy.mode == Mode::Udp {
-        resolve_udp(&mut draft.proxy, context);
+        resolve_udp(&mut draft.proxy, config.global.maxconn, context);
     } else {
         check_quic(&mut draft.proxy, config.global.tune.quic.off, context);
     }
@@ -446,7 +446,12 @@ fn may_reach_http(proxy: &Proxy, backends: &Backends) -> bool {
 }
 
 /// `mode udp`: converts the listeners to datagram sockets, and rejects settings that need a connection.
-fn resolve_udp(proxy: &mut Proxy, context: &mut Context<'_>) {
+fn resolve_udp(proxy: &mut Proxy, global_maxconn: Option<u32>, context: &mut Context<'_>) {
+    /// Each session takes a local port, of which Linux has 28,232 by default.
+    const MAX_DEFAULT_SESSIONS: u32 = 10_000;
+    if proxy.kind.is_frontend() && proxy.maxconn.is_none() {
+        proxy.maxconn = Some(global_maxconn.unwrap_or(u32::MAX).min(MAX_DEFAULT_SESSIONS));
+    }
     let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
     let mut refuse = |span, message: &str| {
         let message =

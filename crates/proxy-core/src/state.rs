@@ -23,6 +23,7 @@ pub mod slot;
 pub mod spans;
 pub mod tail;
 mod tunnels;
+pub mod udp_budget;
 pub(crate) mod view;
 
 use std::any::Any;
@@ -189,8 +190,10 @@ pub(crate) fn limit_for(maxconn: Option<u32>) -> u32 {
 pub struct Process {
     /// The active generation and its id.
     current: (AtomicU64, Mutex<Weak<Generation>>),
-    /// The current number of client connections.
+    /// The current number of client connections, without sessions in `mode udp`.
     pub connections: AtomicU32,
+    /// The sessions in `mode udp`.
+    pub udp: udp_budget::UdpSessions,
     /// The connections that are draining after a reload.
     pub draining: crate::state::draining::DrainState,
     /// What a soft stop waits for: listening sockets, runtime API clients that await a response, and streams that their
@@ -288,8 +291,11 @@ impl Process {
     }
 
     /// Counts a client that `tcp-request connection` has accepted. It counts before its handshake, which is the work
-    /// that the limits exist to bound.
-    pub fn count_session(&self, tls: bool) {
+    /// that the limits exist to bound. They do not apply to `mode udp`.
+    pub fn count_session(&self, front: &ProxyState, tls: bool) {
+        if front.config.mode == Mode::Udp {
+            return;
+        }
         self.session_rate.count();
         if tls {
             self.tls_rate.count();

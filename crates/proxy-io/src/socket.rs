@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::tcp::Tcp;
-use crate::udp::{ServerSocket, UdpFlow};
+use crate::udp::{FlowState, ServerSocket, UdpFlow};
 
 /// A socket.
 #[derive(Debug)]
@@ -170,6 +170,11 @@ impl Socket {
     /// The connection failed.
     pub async fn connect_unix(path: impl AsRef<Path>) -> io::Result<Self> {
         UnixStream::connect(path).await.map(Self::from)
+    }
+
+    /// The state of the flow, if this is a UDP client.
+    pub fn udp_flow(&self) -> Option<&std::sync::Arc<FlowState>> {
+        if let Kind::UdpClient(flow) = &self.kind { Some(&flow.state) } else { None }
     }
 
     /// A socket on which every read and write fails.

@@ -6,7 +6,7 @@ use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd as _;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
@@ -26,9 +26,9 @@ const DATAGRAM_OVERHEAD: usize = 64;
 /// The datagrams that one client exchanges with the proxy.
 #[derive(Debug)]
 pub struct UdpFlow {
-    /// The client's datagrams. `queued` is their size in bytes.
+    /// The client's datagrams.
     incoming: mpsc::UnboundedReceiver<Message>,
-    queued: Arc<AtomicUsize>,
+    pub(crate) state: Arc<FlowState>,
     /// The listening socket, which all clients share. It must close when it is no longer read, or the kernel would keep
     /// giving it datagrams that another process could serve.
     socket: Weak<UdpSocket>,
@@ -42,6 +42,27 @@ pub struct UdpFlow {
     /// The flow ends this long after that, and its client moves to the next process. A stopping process runs no health
     /// checks, and would send to a dead server forever.
     response_timeout: Millis,
+}
+
+/// What a flow shares with other threads.
+#[derive(Debug, Default)]
+pub struct FlowState {
+    /// The size of the queued datagrams, in bytes.
+    queued: AtomicUsize,
+    last_active: AtomicU64,
+}
+
+impl FlowState {
+    /// The number of the flow's last datagram in either direction. All flows share one sequence, so it orders them by
+    /// idleness, without ties.
+    pub fn last_active(&self) -> u64 {
+        self.last_active.load(Ordering::Relaxed)
+    }
+
+    fn mark_active(&self) {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        self.last_active.store(NEXT.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
+    }
 }
 
 /// A message from the listener to a flow.
@@ -61,13 +82,13 @@ impl UdpFlow {
         response_timeout: Millis,
     ) -> (Self, FlowSender) {
         let (sender, incoming) = mpsc::unbounded_channel();
-        let queued = Arc::new(AtomicUsize::new(0));
-        let flow_sender = FlowSender { sender, queued: Arc::clone(&queued) };
+        let state = Arc::<FlowState>::default();
+        let flow_sender = FlowSender { sender, state: Arc::clone(&state) };
         let (socket, unanswered) = (Arc::downgrade(socket), Cell::new(None));
         (
             Self {
                 incoming,
-                queued,
+                state,
                 socket,
                 client,
                 local_ip,
@@ -92,7 +113,9 @@ impl UdpFlow {
                     self.dedicated = Some(tokio::net::UdpSocket::from_std(socket)?);
                 }
                 Some(Message::Datagram(datagram)) => {
-                    self.queued.fetch_sub(datagram.len() + DATAGRAM_OVERHEAD, Ordering::Relaxed);
+                    self.state
+                        .queued
+                        .fetch_sub(datagram.len() + DATAGRAM_OVERHEAD, Ordering::Relaxed);
                     buffer.put_slice(&datagram[..datagram.len().min(buffer.remaining())]);
                     return Poll::Ready(Ok(()));
                 }
@@ -106,6 +129,7 @@ impl UdpFlow {
             // client's.
             match ready!(dedicated.poll_recv_from(context, buffer)) {
                 Ok(from) if from == self.client => {
+                    self.state.mark_active();
                     let since = self.unanswered.get().unwrap_or_else(clock::now);
                     self.unanswered.set(Some(since));
                     if clock::now().saturating_sub(since) > self.response_timeout {
@@ -122,6 +146,7 @@ impl UdpFlow {
 
     /// Sends one datagram. If the kernel refuses it, it is dropped, as it could be in transit.
     pub(crate) fn send(&self, parts: &[IoSlice<'_>]) -> usize {
+        self.state.mark_active();
         if let Some(dedicated) = &self.dedicated {
             self.unanswered.set(None);
             let datagram: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
@@ -155,7 +180,7 @@ impl UdpFlow {
 #[derive(Debug)]
 pub struct FlowSender {
     sender: mpsc::UnboundedSender<Message>,
-    queued: Arc<AtomicUsize>,
+    state: Arc<FlowState>,
 }
 
 impl FlowSender {
@@ -171,11 +196,12 @@ impl FlowSender {
 
     /// Queues a datagram, or drops it if the queue is full.
     pub fn send(&self, datagram: &[u8]) {
+        self.state.mark_active();
         let length = datagram.len() + DATAGRAM_OVERHEAD;
-        if self.queued.fetch_add(length, Ordering::Relaxed) + length > MAX_QUEUED_BYTES
+        if self.state.queued.fetch_add(length, Ordering::Relaxed) + length > MAX_QUEUED_BYTES
             || self.sender.send(Message::Datagram(datagram.to_vec())).is_err()
         {
-            self.queued.fetch_sub(length, Ordering::Relaxed);
+            self.state.queued.fetch_sub(length, Ordering::Relaxed);
         }
     }
 }

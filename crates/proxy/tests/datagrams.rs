@@ -1,7 +1,7 @@
 //! `mode udp` between real sockets on loopback.
 
-use std::io::ErrorKind;
-use std::net::UdpSocket;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::{TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -212,6 +212,84 @@ fn reaching_maxconn_is_journalled() {
         client("127.0.0.1", port).send(b"x").expect("sent");
         std::thread::sleep(Duration::from_millis(5));
     }
+}
+
+/// Waits until the first frontend has this many sessions.
+fn wait_for_sessions(proxy: &Proxy, count: u32) {
+    let started = Instant::now();
+    while proxy.generation().proxies[0].front.sessions.load(Ordering::Relaxed) != count {
+        assert!(started.elapsed() < TIMEOUT, "the sessions are not {count}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+#[test]
+fn the_idlest_session_of_any_listener_gives_way_but_not_to_a_rejected_client() {
+    let other_port = testkit::reserve_port();
+    let lines = format!(
+        " maxconn 2\n bind 0.0.0.0:{other_port}\n balance roundrobin\nglobal\n nbthread 2\n"
+    );
+    let (proxy, port) = proxy_with(server("a"), server("b"), "1h", &lines);
+    let started = || proxy.generation().proxies[0].back.connects.load(Ordering::Relaxed);
+    let (busy, idle) = (client("127.0.0.1", port), client("127.0.0.1", other_port));
+    assert_eq!([&busy, &idle, &busy].map(|it| exchange(it, 1).0), ["a", "b", "a"]);
+
+    let new = client("127.0.0.1", port);
+    assert_eq!(exchange(&new, 1).0, "a");
+    wait_for_sessions(&proxy, 2);
+    client("127.0.0.9", port).send(b"x").expect("sent");
+    assert_eq!([&busy, &new].map(|it| exchange(it, 1).0), ["a", "a"]);
+    wait_for_sessions(&proxy, 2);
+    assert_eq!([&busy, &new].map(|it| exchange(it, 1).0), ["a", "a"]);
+    assert_eq!(started(), 3, "only the idle client has lost its session");
+    assert_eq!(exchange(&idle, 1).0, "b");
+    assert_eq!(started(), 4);
+}
+
+#[test]
+fn sessions_use_no_limit_of_the_process() {
+    let web = testkit::reserve_port();
+    let lines = format!(
+        "global\n maxconn 100\n maxconnrate 2\n maxsessrate 2\n\
+         frontend web\n mode http\n bind 127.0.0.1:{web}\n http-request return status 204\n"
+    );
+    let (proxy, port) = proxy_with(server("a"), server("b"), "1h", &lines);
+    let clients: Vec<_> = (0..150).map(|_| client("127.0.0.1", port)).collect();
+    assert!(clients.iter().all(|it| exchange(it, 3).1 == "3"));
+    wait_for_sessions(&proxy, 100);
+    let process = &proxy.generation().process;
+    assert_eq!((process.connection_rate.read(), process.session_rate.read()), (0, 0));
+
+    let mut browser = TcpStream::connect(("127.0.0.1", web)).expect("a connection");
+    browser.set_read_timeout(Some(TIMEOUT)).expect("a time-out");
+    browser.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").expect("sent");
+    let mut response = [0; 12];
+    browser.read_exact(&mut response).expect("a response");
+    assert_eq!(&response, b"HTTP/1.1 204");
+}
+
+#[test]
+fn a_reload_keeps_sessions_in_the_budget_and_can_lower_it() {
+    let (port, at) = (testkit::reserve_port(), server("a"));
+    let load = |maxconn: u32| {
+        let text = format!(
+            "listen dns\n mode udp\n bind 0.0.0.0:{port}\n maxconn {maxconn}\n timeout connect 1s\n \
+             timeout client 1h\n timeout server 1h\n server a 127.0.0.1:{at}\n"
+        );
+        let files = Memory::new().with("/cfg", text.as_bytes());
+        haproxy_cfg::load(&["/cfg".into()], &Options::default(), &files)
+            .config
+            .expect("a configuration")
+    };
+    let listeners = listen::bind(&load(150)).expect("the port is free");
+    let options = run::Options { maxconn: 100, quiet: true, ..run::Options::default() };
+    let proxy = Proxy::start(load(150), options, listeners.clone()).expect("a proxy");
+    let clients: Vec<_> = (0..150).map(|_| client("127.0.0.1", port)).collect();
+    assert!(clients.iter().all(|it| exchange(it, 1).0 == "a"));
+    wait_for_sessions(&proxy, 150);
+    proxy.reload(load(3), listeners, None, Cause::Reload).expect("a reload");
+    assert_eq!(exchange(&client("127.0.0.1", port), 1).0, "a");
+    wait_for_sessions(&proxy, 3);
 }
 
 #[test]

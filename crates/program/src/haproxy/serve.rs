@@ -515,9 +515,11 @@ impl ServingProcess {
             return Err(format!("{}; restart the proxy", start::NO_PRIVILEGE));
         }
         proxy::listen::keep_namespaces(&config)?;
-        let limits = |it: &Global| (it.maxconn, it.descriptors, it.fd_hard_limit);
-        let maxconn = match limits(&self.proxy.generation().config.global) == limits(&config.global)
-        {
+        let limits = |config: &haproxy_cfg::model::Config| {
+            let Global { maxconn, descriptors, fd_hard_limit, .. } = config.global;
+            (maxconn, descriptors, fd_hard_limit, proxy::run::udp_sessions(config))
+        };
+        let maxconn = match limits(&self.proxy.generation().config) == limits(&config) {
             true => None,
             false => Some(start::max_connections(&generation.options, &config)?),
         };

@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use haproxy_cfg::model::proxy::Mode;
 use proxy_io::socket::Socket;
 use proxy_transport::accept::BindState;
 use proxy_transport::transport::Transport;
@@ -86,12 +87,16 @@ impl ConnectionGuard {
     }
 
     /// Frees the connection's `maxconn` slots when a reload leaves it draining, and takes them again once it has
-    /// migrated.
+    /// migrated. A UDP session stays in its frontend's budget.
     #[inline]
     pub(crate) fn update_draining(&mut self) {
-        if self.handle.is_draining(&self.process.draining) != self.is_draining {
+        if self.handle.is_draining(&self.process.draining) != self.is_draining && !self.is_udp() {
             self.toggle_draining();
         }
+    }
+
+    fn is_udp(&self) -> bool {
+        self.handle.front.mode == Mode::Udp
     }
 
     #[cold]
@@ -112,7 +117,8 @@ impl Drop for ConnectionGuard {
         if self.is_draining {
             self.toggle_draining();
         }
-        self.process.connections.fetch_sub(1, Ordering::Relaxed);
+        let open = if self.is_udp() { &self.process.udp.count } else { &self.process.connections };
+        open.fetch_sub(1, Ordering::Relaxed);
         self.socket_count.fetch_sub(1, Ordering::Relaxed);
         self.worker_count.fetch_sub(1, Ordering::Relaxed);
         if let Some(counters) = self.handle.socket_counters() {

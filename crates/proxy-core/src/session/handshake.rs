@@ -91,7 +91,7 @@ pub(crate) async fn establish(
         && preface.netscaler.is_none();
     // All others were counted when they were accepted.
     if !counts_later && !counts_as_session_on_accept(&front, bind_state) {
-        process.count_session(bind_state.tls.is_some());
+        process.count_session(&front, bind_state.tls.is_some());
     }
 
     // Headers of other proxies, then TLS.
@@ -123,7 +123,7 @@ pub(crate) async fn establish(
         }
     }
     if counts_later {
-        process.count_session(false);
+        process.count_session(&front, false);
     }
     // Like every request, the first starts without variables in its own scopes.
     txn.end_request();

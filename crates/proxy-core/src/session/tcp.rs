@@ -33,6 +33,7 @@ const FIRST_BYTES_TIMEOUT: Millis = 10;
 impl Session {
     /// Serves the connection. Returns the session if it switches to HTTP.
     pub(crate) async fn serve_tcp(mut self: Box<Self>) -> Option<Box<Self>> {
+        let _slot = self.take_udp_slot();
         self.txn.assign_number();
         self.txn.log_accept();
         let (mut up, mut down) = (Flow::tunnel(), Flow::tunnel());

@@ -1,14 +1,18 @@
-//! Ends a UDP session whose server is gone, or whose client a reload has banned.
+//! Enters a UDP session in its frontend's budget, and ends one whose server is gone or whose client a reload has banned.
 
 use std::cell::Cell;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
 
 use haproxy_cfg::model::proxy::Mode;
 use proxy_io::clock::{self, Millis, NEVER};
 use proxy_io::timer::Cancellation as _;
+use proxy_transport::transport::Transport;
 
+use super::Session;
 use crate::pool::spec::{ConnectAddress, ConnectSpec};
 use crate::state::ProxyState;
+use crate::state::udp_budget::UdpSlot;
 use crate::state::view::is_reached_from_itself;
 use crate::txn::Transaction;
 use crate::txn::migrate::would_ban;
@@ -16,6 +20,15 @@ use crate::upstream::affinity::Affinity;
 
 /// How often an active session checks its server.
 const CHECK_INTERVAL: Millis = 1000;
+
+impl Session {
+    /// `None`: this is not a UDP session.
+    pub(super) fn take_udp_slot(&self) -> Option<UdpSlot> {
+        let Transport::Plain(socket) = &self.client.transport else { return None };
+        let (flow, txn) = (Arc::clone(socket.udp_flow()?), &self.txn);
+        Some(UdpSlot::take(&txn.generation, &txn.front, txn.handle.clone()?, flow))
+    }
+}
 
 /// Ends a session whose server was removed, is out of service or has a new address, or whose client a reload has
 /// banned. A UDP client is not notified and may keep sending forever, and a removed server has no health checks.

@@ -4,6 +4,7 @@ use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use haproxy_cfg::model::Config;
+use haproxy_cfg::model::proxy::Mode;
 use proxy_io::clock::{self, Millis};
 use proxy_transport::linger;
 
@@ -11,6 +12,17 @@ use super::Generation;
 
 /// Descriptors that a configuration may need beside those of its connections.
 pub fn descriptors(config: &Config) -> u64 {
+    fixed_descriptors(config) + udp_sessions(config)
+}
+
+/// The sum of `maxconn` of all frontends in `mode udp`. Each session has one descriptor.
+pub fn udp_sessions(config: &Config) -> u64 {
+    let udp = config.proxies.iter().filter(|proxy| !proxy.disabled && proxy.mode == Mode::Udp);
+    udp.filter(|proxy| proxy.kind.is_frontend()).filter_map(|it| it.maxconn).map(u64::from).sum()
+}
+
+/// The descriptors of listeners, checks and threads.
+pub(crate) fn fixed_descriptors(config: &Config) -> u64 {
     /// A listening socket, and its copy in the event loop.
     const LISTENER: usize = 2;
     /// An event loop.
@@ -29,8 +41,8 @@ pub fn descriptors(config: &Config) -> u64 {
 /// clients, checks and operators.
 #[derive(Debug, Default)]
 pub struct DescriptorReserve {
-    /// The first descriptor of the reserve, which is the last eighth of the limit.
-    threshold: AtomicU64,
+    /// The descriptor limit of the process. The reserve is its last eighth.
+    limit: AtomicU64,
     /// When idle connections were last closed.
     last_purge: AtomicU64,
 }
@@ -39,10 +51,15 @@ impl DescriptorReserve {
     /// The minimum time between two scans of all servers.
     const PURGE_INTERVAL: Millis = 10;
 
+    /// The descriptor limit of the process, as last read.
+    pub(crate) fn limit(&self) -> u64 {
+        self.limit.load(Ordering::Relaxed)
+    }
+
     /// Reads the descriptor limit of the process again.
     pub(crate) fn update_threshold(&self) {
         let limit = sys::limits::raise_descriptors(0).unwrap_or(u64::MAX);
-        self.threshold.store(limit - limit / 8, Ordering::Relaxed);
+        self.limit.store(limit, Ordering::Relaxed);
         linger::set_descriptor_limit(limit);
     }
 
@@ -50,7 +67,7 @@ impl DescriptorReserve {
     /// descriptor, so all below it are in use.
     pub fn note_allocated(&self, descriptor: RawFd, generation: &Generation) {
         let is_in_reserve =
-            || u64::from(descriptor.unsigned_abs()) >= self.threshold.load(Ordering::Relaxed);
+            || u64::from(descriptor.unsigned_abs()) >= self.limit() - self.limit() / 8;
         if !is_in_reserve()
             || clock::tick() < self.last_purge.load(Ordering::Relaxed) + Self::PURGE_INTERVAL
         {

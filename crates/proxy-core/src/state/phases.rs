@@ -7,6 +7,8 @@ use haproxy_cfg::model::stick::StickKind;
 use haproxy_cfg::model::{Config, Proxy};
 use sample::{Needs, Origin};
 
+use super::descriptors::{fixed_descriptors, udp_sessions};
+
 /// A step between reading a request and selecting its server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestPhase {
@@ -67,7 +69,7 @@ pub(crate) struct Phases {
 }
 
 /// What a whole configuration uses, as far as that adds phases to proxies that do not name it themselves.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Features {
     /// A proxy has `filter spoe`.
     pub(crate) has_agents: bool,
@@ -75,23 +77,29 @@ pub(crate) struct Features {
     pub(crate) reads_bodies: bool,
     /// A CA or another node may ask for the token of an ACME challenge.
     pub(crate) has_acme: bool,
+    /// See [`fixed_descriptors`]. Counted when the files are loaded.
+    pub(crate) fixed_descriptors: u64,
+    /// See [`udp_sessions`].
+    pub(crate) udp_sessions: u64,
 }
 
 impl Features {
     pub(crate) fn of(config: &Config) -> Self {
-        Self::with_agents(config, config.proxies.iter().any(|proxy| !proxy.engines.is_empty()))
+        let loaded = Self {
+            has_agents: config.proxies.iter().any(|proxy| !proxy.engines.is_empty()),
+            fixed_descriptors: fixed_descriptors(config),
+            udp_sessions: udp_sessions(config),
+            ..Self::default()
+        };
+        loaded.amended(config)
     }
 
-    /// The features after a command, which cannot add agents.
+    /// The features after a command, which cannot add agents or frontends.
     pub(crate) fn amended(self, config: &Config) -> Self {
-        Self::with_agents(config, self.has_agents)
-    }
-
-    fn with_agents(config: &Config, has_agents: bool) -> Self {
         Self {
-            has_agents,
             reads_bodies: config.needs.intersects(Needs::BODY | Needs::MAY_CHANGE),
             has_acme: !config.managed.is_empty() || !config.acme_nodes.is_empty(),
+            ..self
         }
     }
 }

@@ -15,13 +15,15 @@ use std::time::Duration;
 
 use haproxy_cfg::model::action::QuicInitialAction;
 use haproxy_cfg::model::bind::Endpoint;
-use haproxy_cfg::model::proxy::TcpProbes;
+use haproxy_cfg::model::proxy::{Mode, TcpProbes};
 use haproxy_cfg::model::{Config, Proxy};
 use proxy_core::session::{
     self, Accepted, AcceptedSocket, ConnectionGuard, counts_as_session_on_accept,
 };
 use proxy_core::state::sessions::LocalEndpoint;
-use proxy_core::state::{CountedSession, Generation, NO_CLIENTS, StopBlocker, count};
+use proxy_core::state::{
+    CountedSession, Generation, NO_CLIENTS, Process, StopBlocker, count, udp_budget,
+};
 use proxy_core::txn::Transaction;
 use proxy_io::lock::lock;
 use proxy_io::reserve::is_exhausted;
@@ -335,9 +337,10 @@ pub(crate) fn free_slots(context: &ListenerContext) -> u32 {
     let is_tls = bound.bind_state.tls.is_some();
     // A datagram that finds no slot is lost.
     let can_wait = !matches!(bound.listening.endpoint, Endpoint::Datagram(_));
+    let is_udp = front.config.mode == Mode::Udp;
     if front.paused.load(Ordering::Relaxed)
         || front.maxconn.load(Ordering::Relaxed) == NO_CLIENTS
-        || process.is_rate_limited(is_tls, can_wait)
+        || !is_udp && process.is_rate_limited(is_tls, can_wait)
         || front.config.session_rate.is_some_and(|max| {
             // Rules may still reject all arriving clients.
             let are_counted = can_wait || counts_as_session_on_accept(front, &bound.bind_state);
@@ -350,10 +353,14 @@ pub(crate) fn free_slots(context: &ListenerContext) -> u32 {
     }
     let max_tls = generation.config.global.max_tls_connections.filter(|_| is_tls);
     let open = process.connections.load(Ordering::Relaxed);
+    let (max_process, max_front) = match is_udp {
+        true => (0, udp_budget::accept_limit(generation, front)),
+        false => (process.effective_maxconn(), front.maxconn.load(Ordering::Relaxed)),
+    };
     [
-        (open, process.effective_maxconn()),
+        (open, max_process),
         (tls::TLS_CONNECTIONS.load(Ordering::Relaxed), max_tls.unwrap_or(0)),
-        (front.front.maxconn_usage(), front.maxconn.load(Ordering::Relaxed)),
+        (front.front.maxconn_usage(), max_front),
         (bound.connections.load(Ordering::Relaxed), bound.bind_state.bind.maxconn.unwrap_or(0)),
     ]
     .into_iter()
@@ -422,17 +429,12 @@ pub(crate) fn admit(
 ) {
     let ListenerContext { bound, generation, workers, .. } = context;
     let process = &generation.process;
-    let open = process.connections.fetch_add(1, Ordering::Relaxed) + 1;
-    if open == process.maxconn.load(Ordering::Relaxed) {
-        count(&process.maxconn_reached);
-    }
     count(&process.connections_total);
-    process.connection_rate.count();
-    let expected = if counts_as_session_on_accept(&bound.front, &bound.bind_state) {
-        process.count_session(bound.bind_state.tls.is_some());
+    let expected = if bound.front.config.mode == Mode::Udp {
+        process.udp.count.fetch_add(1, Ordering::Relaxed);
         [None, None]
     } else {
-        process.expect_session(bound.bind_state.tls.is_some())
+        count_toward_process_limits(process, bound)
     };
     bound.front.front.connection_rate.count();
     count(&bound.front.front.connections_total);
@@ -473,6 +475,21 @@ pub(crate) fn admit(
         session::spawn(arrived);
     } else {
         let _ = worker.commands.send(Command::Serve(arrived));
+    }
+}
+
+/// Counts a client toward the global `maxconn` and rate limits. Returns [`Accepted::expected`].
+fn count_toward_process_limits(process: &Process, bound: &BoundSocket) -> [Option<Arc<()>>; 2] {
+    let open = process.connections.fetch_add(1, Ordering::Relaxed) + 1;
+    if open == process.maxconn.load(Ordering::Relaxed) {
+        count(&process.maxconn_reached);
+    }
+    process.connection_rate.count();
+    if counts_as_session_on_accept(&bound.front, &bound.bind_state) {
+        process.count_session(&bound.front, bound.bind_state.tls.is_some());
+        [None, None]
+    } else {
+        process.expect_session(bound.bind_state.tls.is_some())
     }
 }
 

@@ -42,7 +42,7 @@ use crate::tracing::Exporter;
 use crate::{checks, dns, leaving, pause, peers};
 
 pub use proxy_core::build::Cause;
-pub use proxy_core::state::descriptors::descriptors;
+pub use proxy_core::state::descriptors::{descriptors, udp_sessions};
 
 /// Settings from the command line and the system.
 #[derive(Clone, Debug, Default)]
@@ -437,6 +437,7 @@ impl Proxy {
         let process = &self.0.process;
         process.stop_blockers.load(Ordering::Relaxed) == 0
             && process.connections.load(Ordering::Relaxed) == 0
+            && process.udp.count.load(Ordering::Relaxed) == 0
             && proxy_io::tcp::outbox::is_idle()
             && !process.logger.has_foreign_senders()
             && !process.extension::<PeersStats>().handing_over.load(Ordering::Relaxed)

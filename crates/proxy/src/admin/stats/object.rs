@@ -235,6 +235,10 @@ impl Object<'_> {
                 "STOP"
             }
             Kind::Frontend if is_paused => "PAUSED",
+            // A new UDP client replaces the idlest one.
+            Kind::Frontend if self.proxy.config.mode == Mode::Udp && self.limit() != Some(0) => {
+                "OPEN"
+            }
             Kind::Frontend if is_full() => "FULL",
             Kind::Listener if is_paused => "WAITING",
             Kind::Listener if self.limit() != Some(0) && is_full() => "FULL",
