@@ -17,6 +17,8 @@ pub enum Directive<'a> {
     MaxAge(Option<u64>),
     /// `s-maxage`; likewise.
     SharedMaxAge(Option<u64>),
+    /// `must-revalidate`
+    MustRevalidate,
     /// `max-stale`
     MaxStale,
     /// `min-fresh`
@@ -34,13 +36,14 @@ pub fn directives(head: &Head) -> impl Iterator<Item = Directive<'_>> {
         let is_plain_zero = word[name.len()..] == *b"=0";
         let life = value.and_then(seconds).filter(|it| *it > 0 || is_plain_zero);
         let is_garbled = [name, value.unwrap_or_default()].iter().any(|it| it.contains(&b'"'));
-        let known: [(&[u8], _); 8] = [
+        let known: [(&[u8], _); 9] = [
             (b"public", Directive::Public),
             (b"private", Directive::Private(value)),
             (b"no-cache", Directive::NoCache(value)),
             (b"no-store", Directive::NoStore),
             (b"max-age", Directive::MaxAge(life)),
             (b"s-maxage", Directive::SharedMaxAge(life)),
+            (b"must-revalidate", Directive::MustRevalidate),
             (b"max-stale", Directive::MaxStale),
             (b"min-fresh", Directive::MinFresh),
         ];

@@ -7,7 +7,8 @@ use std::cell::RefCell;
 use std::ops::Range;
 
 use crate::h1::text_end;
-use crate::url;
+use crate::spelling::{self, Names};
+use crate::{list, url};
 
 /// A version of HTTP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -101,6 +102,9 @@ thread_local! {
 pub struct Head {
     text: Vec<u8>,
     fields: Vec<Field>,
+    /// So many bytes of `text` were received. A header whose name lies behind them was added by the proxy.
+    received: u32,
+    claimed: Names,
     version: Version,
     /// Method of a request, reason of a response.
     word: TextRange,
@@ -168,6 +172,8 @@ impl Head {
     pub fn clear(&mut self) {
         self.text.clear();
         self.fields.clear();
+        self.received = 0;
+        self.claimed.clear();
         self.status = 0;
         self.word = TextRange::default();
         self.asked = TextRange::default();
@@ -225,6 +231,7 @@ impl Head {
     pub(crate) fn take_text(&mut self, text: &[u8], folded: bool) {
         self.text.clear();
         self.text.extend_from_slice(text);
+        self.received = text.len() as u32;
         let text = &mut self.text[..];
         for field in &self.fields {
             make_lowercase(text, field.name.range());
@@ -245,6 +252,7 @@ impl Head {
         self.version = version;
         self.text.reserve(lines.len() + more);
         self.text.extend_from_slice(lines);
+        self.received = lines.len() as u32;
     }
 
     /// Adds text that ends no line, made of these parts; returns where it stands.
@@ -475,6 +483,58 @@ impl Head {
         let text = &self.text;
         self.fields.retain(|field| keep(&text[field.name.range()], &text[field.value.range()]));
         before - self.fields.len()
+    }
+
+    /// Makes sure that the server gets this request header as the proxy leaves it: removes the client's other
+    /// [spellings](spelling) of it, and its name from the client's `Connection`, where it would make the next proxy drop
+    /// the header. Whatever sets, changes or deletes a header for the configuration calls this. A response is unchanged.
+    pub fn claim(&mut self, name: &[u8]) {
+        self.claim_all(|other| spelling::is_same(other, name), name);
+    }
+
+    /// Removes the headers whose names match, and [claims](Self::claim) each name that matches with hyphens.
+    pub fn remove_matching(&mut self, mut matches: impl FnMut(&[u8]) -> bool) {
+        self.retain(|name, _| !matches(name));
+        let mut hyphenated = Vec::new();
+        let is_claimed = |name: &[u8]| {
+            hyphenated.clear();
+            hyphenated.extend(spelling::hyphenated(name));
+            matches(&hyphenated)
+        };
+        self.claim_all(is_claimed, b"*");
+    }
+
+    /// The names that the client must not send as trailers either, which some servers merge with the headers. After
+    /// [`Self::remove_matching`] these are all names: its pattern is gone when the trailers arrive.
+    pub fn claimed(&self) -> &Names {
+        &self.claimed
+    }
+
+    /// `own` is the spelling of the configuration, which stays, or `*` for a pattern.
+    fn claim_all(&mut self, mut is_claimed: impl FnMut(&[u8]) -> bool, own: &[u8]) {
+        if self.status != 0 {
+            return;
+        }
+        self.claimed.insert(own);
+        for index in (0..self.fields.len()).rev() {
+            if self.fields[index].name.start >= self.received {
+                continue;
+            }
+            let (name, value) = self.field(index);
+            if is_claimed(name) && !name.eq_ignore_ascii_case(own) {
+                self.remove_at(index);
+            } else if name == b"connection" {
+                // `upgrade` asks for a tunnel, also if a rule has rewritten `Upgrade`.
+                let mut stays =
+                    |word: &[u8]| word.eq_ignore_ascii_case(b"upgrade") || !is_claimed(word);
+                if list::words(value).all(&mut stays) {
+                    continue;
+                }
+                let rest: Vec<_> = list::words(value).filter(|word| stays(word)).collect();
+                let rest = rest.join(&b", "[..]);
+                if rest.is_empty() { self.remove_at(index) } else { self.replace(index, &rest) }
+            }
+        }
     }
 
     /// Gives the field at `index` another value.

@@ -25,6 +25,7 @@ pub mod h3;
 mod head;
 pub mod list;
 mod reason;
+pub mod spelling;
 pub mod url;
 
 pub use head::{Head, Version};

@@ -26,52 +26,105 @@ pub fn path(target: &[u8]) -> &[u8] {
     all.iter().position(|&byte| byte == b'?').map_or(all, |at| &all[..at])
 }
 
-/// The target with its path in normal form (RFC 3986, 6.2.2) and without empty segments; none if it is in that form already.
-/// There may be several, because servers disagree on whether `%2F` is a slash, and on whether `..` removes an empty segment.
-pub fn normal_forms(target: &[u8]) -> Vec<Vec<u8>> {
-    let (path, mut forms) = (path(target), Vec::new());
-    if is_normal(path) {
-        return forms;
+/// The most bytes that all forms of one target may take. It bounds the memory and the time of their checks.
+const FORMS_SIZE: usize = 64 << 10;
+
+/// The other targets that a server may take this one for: with its path in normal form (RFC 3986, 6.2.2) and without empty
+/// segments. There may be several, because servers disagree on whether `%2F` and `\` are slashes, on whether `;` starts
+/// parameters of a segment, and on whether `..` removes an empty segment. `None`: they are too large to check.
+pub fn normal_forms(target: &[u8]) -> Option<Vec<Vec<u8>>> {
+    type Step = fn(&[u8]) -> Vec<u8>;
+    const KEEP: Step = <[u8]>::to_vec;
+    /// A server takes one step of each pair.
+    const CHOICES: [[Step; 2]; 5] = [
+        [KEEP, strip_parameters],
+        [|path| decode(path, is_unreserved), |path| decode(path, is_path_byte)],
+        [KEEP, |path| path.iter().map(|&byte| if byte == b'\\' { b'/' } else { byte }).collect()],
+        [KEEP, strip_parameters],
+        [
+            |path| apply(["path-merge-slashes", "path-strip-dot", "path-strip-dotdot"], path),
+            |path| apply(["path-strip-dot", "path-strip-dotdot", "path-merge-slashes"], path),
+        ],
+    ];
+    fn apply(normalizers: [&str; 3], path: &[u8]) -> Vec<u8> {
+        normalizers
+            .iter()
+            .fold(path.to_vec(), |path, how| normalize(&path, how, true).unwrap_or(path))
     }
-    let start = target.len() - path_and_query(target).len();
-    let apply = |steps: &[&str], path: Option<Vec<u8>>| {
-        steps.iter().try_fold(path?, |path, how| normalize(&path, how, true))
-    };
-    let (merge, dot, dots) = ("path-merge-slashes", "path-strip-dot", "path-strip-dotdot");
-    for decodes_slash in [false, true] {
-        let decoded = escapes(path, false, |out, escape, byte| {
-            match is_unreserved(byte) || decodes_slash && byte == b'/' {
-                true => out.push(byte),
-                false => out.extend(escape.iter().map(u8::to_ascii_uppercase)),
+
+    if is_normal(target) {
+        return Some(Vec::new());
+    }
+    let mut paths = vec![path(target).to_vec()];
+    for steps in CHOICES {
+        for path in std::mem::take(&mut paths) {
+            for next in steps.map(|step| step(&path)) {
+                if !paths.contains(&next) {
+                    paths.push(next);
+                }
             }
-        });
-        let normal =
-            [[merge, dot, dots], [dot, dots, merge]].map(|steps| apply(&steps, decoded.clone()));
-        for normal in normal.into_iter().flatten() {
-            let form = [&target[..start], &normal, &target[start + path.len()..]].concat();
-            if form != target && !forms.contains(&form) {
-                forms.push(form);
+            if paths.len() * target.len() > FORMS_SIZE {
+                return None;
             }
         }
     }
-    forms
+    Some(paths.iter().map(|path| replace_path(target, path)).filter(|it| it != target).collect())
+}
+
+/// The target without the parameters of its path's segments, and otherwise as it is. `None`: it has none.
+pub fn without_parameters(target: &[u8]) -> Option<Vec<u8>> {
+    let path = path(target);
+    let with_semicolons = escapes(path, false, |out, escape, byte| {
+        out.extend_from_slice(if byte == b';' { b";" } else { escape });
+    })?;
+    let stripped = strip_parameters(&with_semicolons);
+    (stripped != path).then(|| replace_path(target, &stripped))
 }
 
 /// Whether the path has a `..` segment in any spelling, and so may leave the directory that it starts with.
 pub fn has_parent_segment(target: &[u8]) -> bool {
-    let decoded = escapes(path(target), false, |out, _, byte| out.push(byte)).unwrap_or_default();
-    decoded.split(|byte| *byte == b'/').any(|segment| segment == b"..")
+    let decoded = decode(path(target), is_path_byte);
+    let mut segments = decoded.split(|byte| matches!(byte, b'/' | b'\\'));
+    segments.any(|segment| matches!(segment, [b'.', b'.'] | [b'.', b'.', b';', ..]))
 }
 
-/// Whether [`normal_forms`] would change nothing.
-fn is_normal(path: &[u8]) -> bool {
+/// Whether the target has no other [forms](normal_forms).
+pub fn is_normal(target: &[u8]) -> bool {
+    let path = path(target);
     !(0..path.len()).any(|at| match path[at..] {
-        [b'/', b'/', ..] | [b'/', b'.'] | [b'/', b'.', b'.'] => true,
+        [b';' | b'\\', ..] | [b'/', b'/', ..] | [b'/', b'.'] | [b'/', b'.', b'.'] => true,
         [b'/', b'.', b'/', ..] | [b'/', b'.', b'.', b'/', ..] => true,
-        [b'%', high, low, ..] => unescaped(high, low)
-            .is_some_and(|byte| is_unreserved(byte) || byte == b'/' || high.max(low) >= b'a'),
+        [b'%', high, low, ..] => {
+            unescaped(high, low).is_some_and(|byte| is_path_byte(byte) || high.max(low) >= b'a')
+        }
         _ => false,
     })
+}
+
+fn replace_path(target: &[u8], new: &[u8]) -> Vec<u8> {
+    let start = target.len() - path_and_query(target).len();
+    [&target[..start], new, &target[start + path(target).len()..]].concat()
+}
+
+/// Cuts each segment at its first `;`, as servlet containers do.
+fn strip_parameters(path: &[u8]) -> Vec<u8> {
+    let segments = path.split(|&byte| byte == b'/');
+    let names = segments.filter_map(|segment| segment.split(|&byte| byte == b';').next());
+    names.collect::<Vec<_>>().join(&b'/')
+}
+
+/// Decodes the escapes of these bytes, and puts the others into upper case.
+fn decode(path: &[u8], decodes: fn(u8) -> bool) -> Vec<u8> {
+    let write = |out: &mut Vec<u8>, escape: &[u8], byte| match decodes(byte) {
+        true => out.push(byte),
+        false => out.extend(escape.iter().map(u8::to_ascii_uppercase)),
+    };
+    escapes(path, false, write).unwrap_or_default()
+}
+
+/// Whether clients also send this byte of a path without an escape.
+fn is_path_byte(byte: u8) -> bool {
+    is_unreserved(byte) || b"/\\!$&'()*+,;=:@".contains(&byte)
 }
 
 fn is_unreserved(byte: u8) -> bool {
@@ -391,13 +444,40 @@ mod tests {
             ("/x/..%2Fadmin", "/admin"),
             ("/a%2Fb/../admin", "/admin /a/admin"),
             ("/./admin//../x", "/x /admin/x"),
+            ("/;x/admin;y=1?a;b", "/admin?a;b"),
+            ("/x/..;/admin", "/admin"),
+            ("/x/..%3b/admin", "/x/..%3B/admin /x/..;/admin /admin"),
+            ("/x\\..\\admin", "/admin"),
+            ("/x/..%5cadmin", "/x/..%5Cadmin /x/..\\admin /admin"),
+            ("/a;b%2Fc", "/a /a;b/c /a/c"),
+            ("/%40admin", "/@admin"),
             ("/", ""),
             ("*", ""),
             ("/.well-known/a..b/.../%20%2561%C3%?//", ""),
         ] {
-            let forms = normal_forms(target.as_bytes()).join(&b' ');
+            let forms = normal_forms(target.as_bytes()).unwrap().join(&b' ');
             assert_eq!(String::from_utf8_lossy(&forms), wanted, "{target}");
-            assert_eq!(is_normal(path(target.as_bytes())), wanted.is_empty(), "{target}");
+            assert_eq!(is_normal(target.as_bytes()), wanted.is_empty(), "{target}");
+        }
+    }
+
+    #[test]
+    fn the_size_of_all_forms_is_bounded() {
+        let forms =
+            |start: &str, length| normal_forms(format!("{start}{}", "x".repeat(length)).as_bytes());
+        let odd = r"/a;b%2Fc/d%3Be/f\g//../";
+        assert!(forms(odd, 1000).is_some_and(|all| (9..=32).contains(&all.len())));
+        assert_eq!(forms(odd, 15_000), None);
+        assert_eq!(forms("/a%2Fb//../", 15_000).map(|all| all.len()), Some(4));
+    }
+
+    #[test]
+    fn parent_segments_are_found_in_every_spelling() {
+        for path in ["/a/..", "/a/..;x/b", "/a/%2e%2e%3b/b", r"/a\..\b", "/a%5C..%2Fb"] {
+            assert!(has_parent_segment(path.as_bytes()), "{path}");
+        }
+        for path in ["/a/...", "/a;../b", "/a..;/b", "/a?/../"] {
+            assert!(!has_parent_segment(path.as_bytes()), "{path}");
         }
     }
 

@@ -138,7 +138,14 @@ fn values_of_fields() {
 fn content_length() {
     for (fields, becomes, length) in [
         ("Content-Length: 3", "content-length: 3", 3),
-        ("Content-Length: 003", "content-length: 003", 3),
+        ("Content-Length: 003", "content-length: 3", 3),
+        ("Content-Length: 03\r\nContent-Length: 3", "content-length: 3", 3),
+        ("Content-Length:\t 3 ", "content-length: 3", 3),
+        (
+            "Content_Length: 9\r\nContent-Length: 3\r\nTransfer.Encoding: chunked",
+            "content-length: 3",
+            3,
+        ),
         ("Content-Length: 3\r\nContent-Length: 3", "content-length: 3", 3),
         ("Content-Length: 3, 3", "content-length: 3", 3),
         (

@@ -209,6 +209,11 @@ pub(crate) struct CacheWriter {
 }
 
 impl CacheWriter {
+    /// The head as `cache-store` saw it. `None`: storing was abandoned.
+    pub(crate) fn head(&self) -> Option<&Head> {
+        self.object.as_ref().map(|object| &object.head)
+    }
+
     /// Sets the body's framing, and thus its length if the server announced one.
     pub(crate) fn set_framing(&mut self, framing: Framing) {
         if let Some(object) = &mut self.object {

@@ -10,7 +10,7 @@ use proxy_io::clock::{self, Millis};
 use proxy_transport::sockopt::Disconnect;
 use sample::inputs::{Inputs, Overrides, Tracked};
 use sample::variables::Conditions;
-use sample::{Expression, Found, Holds, Needs, Value};
+use sample::{Expression, Found, Holds, Needs};
 
 use crate::body::bandwidth::BandwidthLimiter;
 use crate::filters::script::{action, check_rule_error};
@@ -18,8 +18,8 @@ use crate::filters::{cache, password};
 use crate::state::{count, time};
 use crate::txn::accounting::status_counters;
 use crate::txn::conditions::{Received, set_variable, text};
-use crate::txn::verdict::{Verdict, controls_access};
-use crate::txn::{InspectState, Rewriting, Stage, Transaction, local_response, size};
+use crate::txn::verdict::Verdict;
+use crate::txn::{InspectState, Rewriting, Stage, Transaction, local_response, path_forms, size};
 
 /// Runs a list from `index` until a rule has a verdict. Leaves `index` at the rule where the list resumes.
 pub fn run<'a>(
@@ -34,7 +34,7 @@ pub fn run<'a>(
     }
     // Read this first: a rule's local response replaces the server's.
     let is_response = txn.response.status() != 0;
-    let mut normal_forms = None;
+    let mut has_current_forms = false;
     while let Some(rule) = rules.get(*index) {
         let is_awaited = match txn.inspect_state {
             InspectState::Unparsed => rule.needs.intersects(Needs::HEAD),
@@ -47,13 +47,17 @@ pub fn run<'a>(
         if is_awaited {
             return Verdict::Wait;
         }
-        let mut holds = evaluate_condition(rule, txn, received, &mut normal_forms);
+        if !has_current_forms && rule.needs.contains(Needs::PATH) && path_forms::concern(rule) {
+            path_forms::update(txn);
+            has_current_forms = true;
+        }
+        let (mut holds, assignment) = path_forms::evaluate(rule, txn, received);
         if rule.needs.contains(Needs::PASSWORD) && password::has_interrupted(txn) {
             return Verdict::Continue;
         }
         if holds == Holds::Yes || rule.needs.contains(Needs::SCRIPT) {
             // The action, or a Lua fetch, may change the path.
-            normal_forms = None;
+            has_current_forms = false;
         }
         let later = &rules[*index + 1..];
         let action_waits =
@@ -73,10 +77,11 @@ pub fn run<'a>(
                 return Verdict::WaitHere;
             }
             Holds::NotYet => return Verdict::Wait,
-            Holds::No => {}
+            Holds::No => path_forms::assign(txn, rule, assignment),
             Holds::Yes => {
                 *index += 1;
                 let outcome = apply_action(&rule.action, txn, received);
+                path_forms::assign(txn, rule, assignment);
                 let outcome = check_rule_error(txn, is_response, Some(rule)).or(outcome);
                 if let Some(trace) = &txn.trace {
                     let decides = |it: &Verdict<'_>| it.is_final() && !matches!(it, Verdict::Pass);
@@ -104,26 +109,6 @@ pub fn run<'a>(
     }
     *index = rules.len();
     Verdict::Pass
-}
-
-/// Whether a rule applies. If the path is not in normal form, a rule that refuses applies if it matches any form, and a rule
-/// that allows only if it matches all. `forms` keeps the normal forms for the next rule.
-fn evaluate_condition(
-    rule: &Rule,
-    txn: &Transaction,
-    received: Received<'_>,
-    forms: &mut Option<Vec<Vec<u8>>>,
-) -> Holds {
-    let Some(condition) = &rule.condition else { return Holds::Yes };
-    let inputs = received.inputs(txn);
-    if !(controls_access(rule) && rule.needs.contains(Needs::PATH)) {
-        return condition.holds(&inputs);
-    }
-    match &forms.get_or_insert_with(|| http::url::normal_forms(txn.request.target()))[..] {
-        [] => condition.holds(&inputs),
-        forms if matches!(rule.action, Action::Allow) => condition.holds_for_all(&inputs, forms),
-        forms => condition.holds_for_any(&inputs, forms),
-    }
 }
 
 /// Whether a list that starts waiting now restarts afterwards: on more bytes, at the end of input, or at the `deadline`
@@ -265,14 +250,7 @@ fn apply_action<'a>(
         Action::Service(name) => return Some(Verdict::Service(name)),
 
         Action::SetVariable(name, set, when) => {
-            let value = match set {
-                Set::Format(format) => Value::Text(text(format, txn, received).into()),
-                Set::Expression(expression) => match expression.eval(&received.inputs(txn)) {
-                    Found::Value(value) => value.into_owned(),
-                    // The variable stays as it was.
-                    _ => return None,
-                },
-            };
+            let value = path_forms::value_of(set, &received.inputs(txn))?;
             if *when != Conditions::default() && !received.inputs(txn).admits(when, name, &value) {
                 return None;
             }

@@ -10,6 +10,7 @@ pub(crate) mod local_response;
 mod logging;
 pub(crate) mod migrate;
 pub(crate) mod pages;
+pub(crate) mod path_forms;
 mod streams;
 pub(crate) mod termination;
 pub(crate) mod trace;
@@ -393,7 +394,7 @@ impl Transaction {
             backend: self.back.as_ref().map(|back| &*back.config.name),
             server_name: self.server.as_ref().map(|server| &*server.config.name),
             request: Some(&self.request).filter(|request| !request.method().is_empty()),
-            target: None,
+            form: None,
             request_follows: self.inspect_state == InspectState::PartialHead,
             body_follows: matches!(
                 self.inspect_state,

@@ -195,6 +195,19 @@ fn a_banned_http2_client_gets_no_new_stream_after_the_grace() {
 }
 
 #[test]
+fn a_header_that_a_rule_controls_does_not_come_as_a_trailer() {
+    simulation::run(async {
+        let mut proxy = Proxy::new(" http-request del-header X-User", 0);
+        let start =
+            "POST / HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n0\r\n";
+        let mut client = proxy.connect();
+        send(&mut client, &format!("{start}X-User: a\r\nx-sum: 1\r\nx_user: b\r\n\r\n")).await;
+        let mut server = proxy.accept("192.0.2.1:80").await;
+        expect(&mut server, &format!("{start}x-sum: 1\r\n\r\n")).await;
+    });
+}
+
+#[test]
 fn a_refused_connection_is_retried_after_a_second() {
     simulation::run(async {
         let (mut proxy, start) = (Proxy::new(" retries 3", 2), clock::now());

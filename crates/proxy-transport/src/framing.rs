@@ -99,13 +99,13 @@ pub fn consume(input: &mut Buffer, framing: Framing) -> bool {
     complete
 }
 
-/// Whether `digits` is the decimal number `wanted`.
+/// Whether `digits` is the decimal number `wanted`, without leading zeros.
 pub fn is_number(digits: &[u8], wanted: u64) -> bool {
     let number = digits.iter().try_fold(0_u64, |sum, digit| {
         let digit = digit.is_ascii_digit().then(|| u64::from(digit - b'0'))?;
         sum.checked_mul(10)?.checked_add(digit)
     });
-    !digits.is_empty() && number == Some(wanted)
+    !matches!(digits, [] | [b'0', _, ..]) && number == Some(wanted)
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::expression::{Expression, Needs};
 use crate::inputs::{AclTrace, Inputs};
+use crate::path_forms::test_form;
 use crate::pattern::{Method, Patterns};
 use crate::value::Value;
 
@@ -81,52 +82,15 @@ impl PartialEq for Condition {
 impl Condition {
     /// Whether it holds.
     pub fn holds(&self, inputs: &Inputs<'_>) -> Holds {
-        Series::new(inputs).holds(self)
-    }
-
-    /// Whether it holds for any form of the request's target: one of `others`, or the target itself.
-    pub fn holds_for_any(&self, inputs: &Inputs<'_>, others: &[Vec<u8>]) -> Holds {
-        either(self.for_each_form(inputs, others))
-    }
-
-    /// Whether it holds for all these forms.
-    pub fn holds_for_all(&self, inputs: &Inputs<'_>, others: &[Vec<u8>]) -> Holds {
-        !either(self.for_each_form(inputs, others).map(Not::not))
-    }
-
-    /// Only tests of the path are repeated: the others may count something. The target itself comes last, so that
-    /// `path,set-var(…)` leaves what the client sent.
-    ///
-    /// A pattern that matches the target matches its other forms too, unless `..` leads these elsewhere. Otherwise a list
-    /// of allowed paths would refuse its own entries, such as `/queues/%2F/`.
-    fn for_each_form<'a>(
-        &'a self,
-        inputs: &'a Inputs<'a>,
-        others: &'a [Vec<u8>],
-    ) -> impl Iterator<Item = Holds> {
-        let mut known: Vec<(&Test, Holds)> = Vec::new();
-        let leads_elsewhere =
-            inputs.request.is_some_and(|it| http::url::has_parent_segment(it.target()));
-        others.iter().map(|other| Some(&other[..])).chain([None]).map(move |target| {
-            self.evaluate(|test| {
-                if test.expression.needs().contains(Needs::PATH) {
-                    let as_sent = (target.is_some() && !leads_elsewhere).then_some(None);
-                    let test = |target| Series::new(&Inputs { target, ..*inputs }).test(test);
-                    return either([target].into_iter().chain(as_sent).map(test));
-                }
-                if let Some((_, holds)) = known.iter().find(|(it, _)| std::ptr::eq(*it, test)) {
-                    return *holds;
-                }
-                let holds = Series::new(inputs).test(test);
-                known.push((test, holds));
-                holds
-            })
-        })
+        match inputs.form {
+            None => Series::new(inputs).holds(self),
+            Some(_) => self.evaluate(|test| test_form(test, inputs)),
+        }
     }
 
     /// A term is looked at only when those before it hold: it may count something (`sc0_inc_gpc0`). And later rules rely
     /// on the bytes that a term has waited for.
-    fn evaluate<'a>(&'a self, mut test: impl FnMut(&'a Test) -> Holds) -> Holds {
+    pub(crate) fn evaluate<'a>(&'a self, mut test: impl FnMut(&'a Test) -> Holds) -> Holds {
         let mut term = |term: &'a Term| {
             let holds = either(term.acl.tests.iter().map(&mut test));
             if term.negated { !holds } else { holds }
@@ -208,7 +172,7 @@ impl<'i, 'a> Series<'i, 'a> {
         condition.evaluate(|test| self.test(test))
     }
 
-    fn test(&mut self, test: &'a Test) -> Holds {
+    pub(crate) fn test(&mut self, test: &'a Test) -> Holds {
         let needs = test.expression.needs();
         // Only the rules of `inspect-delay` wait for more of a body.
         let grows = needs.contains(Needs::PAYLOAD) || self.inputs.body_follows;
@@ -249,7 +213,7 @@ impl<'i, 'a> Series<'i, 'a> {
 }
 
 /// Whether one of them holds. Those after it are not looked at.
-fn either(all: impl Iterator<Item = Holds>) -> Holds {
+pub(crate) fn either(all: impl Iterator<Item = Holds>) -> Holds {
     let mut result = Holds::No;
     for holds in all {
         match holds {

@@ -9,6 +9,7 @@ use crate::fetch::Source;
 use crate::inputs::Inputs;
 use crate::pattern::{Reference, TooManySteps};
 use crate::value::{Found, Type, Value};
+use crate::variables::Name;
 
 bitflags::bitflags! {
     /// What an expression looks at. Where that is not there, it finds nothing.
@@ -147,14 +148,23 @@ impl Expression {
 
     /// Gives all values to `visit` until it says `true`: conditions look at each field of a name, while
     /// [`Self::eval`] has the last one. `None`: there may be more later.
+    ///
+    /// As in HAProxy, the search ends at a value for which a converter finds nothing, and after a lookup in a stick
+    /// table. Otherwise a client could append an address of an allow list to its own.
     pub(crate) fn any<'a>(
         &'a self,
         inputs: &Inputs<'a>,
         visit: &mut dyn FnMut(Value<'a>) -> bool,
     ) -> Option<bool> {
         let program = &*self.0;
-        let mut visit = |value| program.convert(value, inputs).is_some_and(&mut *visit);
-        program.source.any(inputs, &program.args, &mut visit)
+        let mut is_match = false;
+        let mut ends_search = |value| {
+            let Some(value) = program.convert(value, inputs) else { return true };
+            is_match = visit(value);
+            is_match || program.steps.iter().any(|step| step.converter.reads_table())
+        };
+        program.source.any(inputs, &program.args, &mut ends_search)?;
+        Some(is_match)
     }
 
     /// As it was written.
@@ -187,6 +197,31 @@ impl Expression {
         let looks_up =
             |step: &Step| matches!(step.args.first(), Some(Arg::Map(..) | Arg::Mask4(_)));
         self.0.source.is_client() && self.0.steps.iter().all(looks_up)
+    }
+
+    /// Whether it reads a variable that `selects`, also through `acl()`.
+    pub(crate) fn reads_variable(&self, selects: &dyn Fn(&Name) -> bool) -> bool {
+        let Program { args, steps, .. } = &*self.0;
+        args.iter().chain(steps.iter().flat_map(|step| &step.args)).any(|arg| match arg {
+            Arg::Variable(name) => selects(name),
+            Arg::Condition(condition) => {
+                condition.tests().any(|(it, _)| it.reads_variable(selects))
+            }
+            _ => false,
+        })
+    }
+
+    /// Whether it returns the text of the path, or of a variable that `holds_path`, and not a map's verdict on it.
+    pub(crate) fn returns_path(&self, holds_path: &dyn Fn(&Name) -> bool) -> bool {
+        let Program { source, args, steps, .. } = &*self.0;
+        let is_path = source.needs().contains(Needs::PATH)
+            || matches!(args.first(), Some(Arg::Variable(name)) if holds_path(name));
+        is_path && !steps.iter().any(|step| matches!(step.args.first(), Some(Arg::Map(..))))
+    }
+
+    /// Whether it is a fetch of the path without converters.
+    pub(crate) fn is_plain_path(&self) -> bool {
+        self.0.steps.is_empty() && self.0.source.needs().contains(Needs::PATH)
     }
 
     /// Whether its value is final only when the session has ended.

@@ -15,6 +15,7 @@ use http::Head;
 
 use crate::handshake::ClientHello;
 use crate::origin::LogLine;
+use crate::path_forms::PathForm;
 use crate::pattern::TooManySteps;
 use crate::record::{Record, RuleError, UniqueId};
 use crate::value::Value;
@@ -42,8 +43,8 @@ pub struct Inputs<'a> {
     pub server_name: Option<&'a str>,
     /// The request, as it is after the rules so far.
     pub request: Option<&'a Head>,
-    /// Another form of its target, which the fetches of the path read in its place.
-    pub target: Option<&'a [u8]>,
+    /// Another form of its path, which fetches read in its place.
+    pub form: Option<PathForm<'a>>,
     /// There is no request yet, but the stream may begin with one: what looks at it waits.
     pub request_follows: bool,
     /// Its body, that of its response, or the end of `inspect-delay`, may still be waited for: `wait_end` does so.
@@ -91,7 +92,7 @@ impl Inputs<'_> {
             backend: None,
             server_name: None,
             request: None,
-            target: None,
+            form: None,
             request_follows: false,
             body_follows: false,
             response: None,
@@ -113,6 +114,11 @@ impl Inputs<'_> {
     /// The result of a search. If it gave up, [`Record::rule_error`] is set.
     pub fn checked<T>(&self, result: Result<T, TooManySteps>) -> Option<T> {
         result.inspect_err(|_| self.record.rule_error.set(Some(RuleError::Regex))).ok()
+    }
+
+    /// The value of a variable of any scope.
+    pub fn variable(&self, name: &Name) -> Option<Value<'static>> {
+        crate::fetch::state::variable(self, name)
     }
 
     /// [`Conditions::admit`] for a variable of any scope.

@@ -30,6 +30,7 @@ mod jwt_certificate;
 mod names;
 mod origin;
 mod parse;
+pub mod path_forms;
 pub mod pattern;
 pub mod raw;
 pub mod record;

@@ -21,6 +21,8 @@ pub enum RuleError {
     FrameSize,
     /// A password has not been hashed.
     Password,
+    /// The forms of a path are too large to check.
+    PathForms,
 }
 
 /// The name of a request: made when somebody first asks for it.
@@ -111,6 +113,8 @@ pub struct Record {
     pub rule_error: Cell<Option<RuleError>>,
     /// The hashes that `http_auth` and `http_auth_group` need.
     pub password_checks: Checks,
+    /// A rule has examined who the client is: by a password, a token or an authentication service.
+    pub has_credentials: Cell<bool>,
     /// `%rt`: number of the request in this process.
     pub number: u64,
     /// The response had not ended when this was logged (`option logasap`): times and bytes get a `+`.
@@ -205,6 +209,7 @@ impl Record {
             trace_context: None,
             rule_error: Cell::new(None),
             password_checks: Checks::default(),
+            has_credentials: Cell::new(false),
             number: 0,
             early: false,
             http,

@@ -47,7 +47,12 @@ pub(super) static ROWS: &[Row] = &[
             let Some(names) = decode::<1>(&list) else { return message.fail_rewrite() };
             for [listed] in names {
                 let listed = listed.to_ascii_lowercase();
-                message.head().retain(|name, _| is_protected(name) || !matches(name, &listed));
+                if !is_protected(&listed) {
+                    message.head().claim(&listed);
+                }
+                message
+                    .head()
+                    .remove_matching(|name| !is_protected(name) && matches(name, &listed));
             }
             Ok(())
         })
@@ -81,7 +86,7 @@ fn evaluate(list: &Expression, message: &dyn Message) -> Option<Vec<u8>> {
 }
 
 fn is_protected(name: &[u8]) -> bool {
-    PROTECTED.iter().any(|it| it.eq_ignore_ascii_case(name))
+    PROTECTED.iter().any(|it| http::spelling::is_same(it, name))
 }
 
 /// The entries of a list, each of `N` texts. `None`: the list is truncated, or its last entry is not empty.

@@ -38,6 +38,7 @@ pub(super) static ROWS: &[Row] = &[
         if method == "str" {
             let name = name.text.to_ascii_lowercase();
             return edit(move |message| {
+                message.head().claim(name.as_bytes());
                 message.head().remove(name.as_bytes());
                 Ok(())
             });
@@ -47,8 +48,8 @@ pub(super) static ROWS: &[Row] = &[
         let names = context.patterns(&method, method != "reg", name)?;
         edit(move |message| {
             let mut searched = Ok(());
-            message.head().retain(|name, _| {
-                !names.matches_text(name).inspect_err(|it| searched = Err(*it)).unwrap_or(false)
+            message.head().remove_matching(|name| {
+                names.matches_text(name).inspect_err(|it| searched = Err(*it)).unwrap_or(false)
             });
             message.inputs().checked(searched);
             Ok(())
@@ -78,6 +79,7 @@ pub(crate) fn add(name: String, format: Format) -> Result<Action, Fault> {
 
 /// Adds a header, if there is room for it.
 pub(super) fn append(message: &mut dyn Message, name: &[u8], value: &[u8]) -> Result<(), Refused> {
+    message.head().claim(name);
     if message.has_room(name.len() + value.len() + HEADER_OVERHEAD)? {
         message.head().add(name, value);
         url::follow_host(message.head(), name);
@@ -93,6 +95,7 @@ fn replace(context: &mut Context<'_>, args: &mut Args<'_>, parts: bool) -> Resul
     let format = context.format(args.need(what)?)?;
     edit(move |message| {
         let with = message.text(&format);
+        message.head().claim(name.as_bytes());
         for index in 0..message.head().len() {
             let new = replaced(message.head(), index, name.as_bytes(), &regex, &with, parts);
             let Some((new, more)) = new.transpose().and_then(|it| message.inputs().checked(it))
@@ -121,6 +124,7 @@ pub fn replace_headers(
     with: &[u8],
     parts: bool,
 ) -> Result<(), TooManySteps> {
+    head.claim(name);
     for index in 0..head.len() {
         if let Some((new, _)) = replaced(head, index, name, regex, with, parts)? {
             head.replace(index, &new);

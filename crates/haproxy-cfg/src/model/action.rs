@@ -22,6 +22,25 @@ pub struct Rule {
     pub expressions: Vec<Expression>,
 }
 
+impl Rule {
+    /// Whether the action refuses the request or response.
+    pub fn refuses(&self) -> bool {
+        use Action::{Authenticate, Deny, Reject, Return, SilentDrop, Tarpit};
+        match &self.action {
+            Return(reply) => reply.status >= 400,
+            action => {
+                matches!(action, Deny(_) | Authenticate(_) | Reject | SilentDrop { .. } | Tarpit(_))
+            }
+        }
+    }
+}
+
+/// Whether no request passes these rules: one refuses without a condition, and no `allow` precedes it.
+pub fn refuses_all(rules: &[Rule]) -> bool {
+    let mut reached = rules.iter().take_while(|rule| !matches!(rule.action, Action::Allow));
+    reached.any(|rule| rule.condition.is_none() && rule.refuses())
+}
+
 /// The action of a `quic-initial` rule.
 #[derive(Clone, Debug)]
 pub enum QuicInitialRule {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::ops::Range;
 
 use super::record::write_pair;
-use crate::{Head, Version};
+use crate::{Head, Version, spelling};
 
 /// Where in a path its script and what follows that stand.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +94,10 @@ impl CgiContext<'_> {
             match name {
                 b"content-length" | b"transfer-encoding" => {}
                 b"content-type" => to.add("CONTENT_TYPE", value),
-                _ if self.hidden.iter().any(|hidden| hidden.as_bytes() == name) => {}
+                _ if self
+                    .hidden
+                    .iter()
+                    .any(|hidden| spelling::is_same(hidden.as_bytes(), name)) => {}
                 _ => to.add(&format!("HTTP_{}", named(name)), value),
             }
         }
@@ -253,7 +256,7 @@ mod tests {
             client: Some("192.0.2.1:1000".parse().unwrap()),
             server: Some("[2001:db8::1]:443".parse().unwrap()),
             software: "HAProxy",
-            hidden: &["proxy", "authorization"],
+            hidden: &["proxy", "authorization", "proxy-authorization"],
             ..CgiContext::default()
         }
     }
@@ -302,6 +305,7 @@ mod tests {
             ("content-type", "text/plain"),
             ("content-length", "9"),
             ("proxy", "evil"),
+            ("proxy_authorization", "evil"),
             ("authorization", "Basic x"),
         ] {
             request.add(name.as_bytes(), value.as_bytes());
@@ -323,7 +327,13 @@ mod tests {
         ] {
             assert_eq!(found.get(name).map(String::as_str), Some(value), "{name}");
         }
-        for name in ["HTTP_PROXY", "HTTP_AUTHORIZATION", "HTTP_CONTENT_LENGTH", "HTTPS"] {
+        for name in [
+            "HTTP_PROXY",
+            "HTTP_PROXY_AUTHORIZATION",
+            "HTTP_AUTHORIZATION",
+            "HTTP_CONTENT_LENGTH",
+            "HTTPS",
+        ] {
             assert!(!found.contains_key(name), "{name}");
         }
     }

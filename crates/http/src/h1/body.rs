@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::{Framing, Malformed, lines, tolerant, write_chunk_size};
 use crate::head::write_field;
+use crate::spelling::Names;
 use crate::{Head, list};
 
 /// Bytes of a line with the size of a chunk. More is no chunk but an attack.
@@ -44,8 +45,8 @@ pub struct Body {
     state: State,
     /// The begin of a size line or of the trailers, until the rest comes.
     held: Vec<u8>,
-    /// Its trailers are checked, and do not go on.
-    drops_trailers: bool,
+    /// The trailers that are checked, but not forwarded.
+    dropped_trailers: Names,
     /// See [`Self::tolerant`].
     is_tolerant: bool,
 }
@@ -96,7 +97,7 @@ impl Body {
             Framing::Chunked => State::Size,
             Framing::UntilClose => State::UntilClose,
         };
-        Self { state, held: Vec::new(), drops_trailers: false, is_tolerant: false }
+        Self { state, held: Vec::new(), dropped_trailers: Names::default(), is_tolerant: false }
     }
 
     /// A body that is never forwarded (see [`tolerant`]). Its chunk lines may end with a bare LF and have white space
@@ -105,9 +106,9 @@ impl Body {
         Self { is_tolerant: true, ..Self::new(framing) }
     }
 
-    /// Whether it goes on without its trailers.
-    pub fn drop_trailers(&mut self, drops: bool) {
-        self.drops_trailers = drops;
+    /// Leaves out the trailers with these names.
+    pub fn drop_trailers(&mut self, names: Names) {
+        self.dropped_trailers = names;
     }
 
     /// Whether all of it has come. A body that lasts until the sender closes is never done.
@@ -282,8 +283,8 @@ impl Body {
             }
             let last = self.held.strip_suffix(b"\r\n").or_else(|| self.held.strip_suffix(b"\n"));
             if last.is_some_and(|before| before.is_empty() || before.ends_with(b"\n")) {
-                let checked = trailers(&std::mem::take(&mut self.held))?;
-                let instead = Some(if self.drops_trailers { b"\r\n".to_vec() } else { checked });
+                let instead =
+                    Some(trailers(&std::mem::take(&mut self.held), &self.dropped_trailers)?);
                 self.state = State::Done;
                 return Ok(Piece { consumed, data: 0..0, instead });
             }
@@ -338,12 +339,14 @@ fn check_after_size(line: &[u8], digits: usize) -> Result<(), Malformed> {
 
 /// Checks the trailers and writes them anew, without those that would change the message's border or
 /// its way.
-fn trailers(section: &[u8]) -> Result<Vec<u8>, Malformed> {
+fn trailers(section: &[u8], dropped: &Names) -> Result<Vec<u8>, Malformed> {
     let mut head = Head::spare();
     lines::read_trailers(section, &mut head)?;
     let mut out = Vec::with_capacity(section.len() + 2);
     for (name, value) in head.fields() {
-        if !matches!(name, b"content-length" | b"transfer-encoding" | b"host" | b"connection") {
+        if !matches!(name, b"content-length" | b"transfer-encoding" | b"host" | b"connection")
+            && !dropped.contains(name)
+        {
             write_field(name, value, &mut out);
         }
     }

@@ -2,7 +2,7 @@
 //! interpret them differently.
 
 use super::{Framing, Malformed, Parsed, host};
-use crate::{Head, Version, list};
+use crate::{Head, Version, list, spelling};
 
 /// The length with which both sides of SSTP, the VPN of Windows, begin their tunnel.
 const ENDLESS: u64 = u64::MAX;
@@ -193,6 +193,9 @@ fn read(head: &mut Head, at: usize) -> Result<FramingHeaders, Malformed> {
                 said.expects_continue |= value.eq_ignore_ascii_case(b"100-continue");
                 Change::Keep
             }
+            // A server that reads `Content_Length` as `Content-Length` would end the body elsewhere.
+            _ if spelling::is_same(name, b"content-length") => Change::Remove,
+            _ if spelling::is_same(name, b"transfer-encoding") => Change::Remove,
             _ => Change::Keep,
         };
         match change {
@@ -225,7 +228,8 @@ pub(crate) fn has_valid_length(head: &Head) -> bool {
     head.all(b"content-length").all(|value| content_length(value, &mut said, 0).is_ok())
 }
 
-/// Digits only. The same number may be there several times, and goes on once.
+/// Digits only. The same number may appear several times. It is forwarded once, without leading zeros: some parsers
+/// read those as octal.
 fn content_length(value: &[u8], said: &mut FramingHeaders, at: usize) -> Result<Change, Malformed> {
     let first = said.length.is_none();
     let mut parts = 0;
@@ -241,7 +245,9 @@ fn content_length(value: &[u8], said: &mut FramingHeaders, at: usize) -> Result<
     }
     Ok(match said.length {
         _ if !first => Change::Remove,
-        Some(length) if parts > 1 => Change::Replace(length.to_string().into_bytes()),
+        Some(length) if parts > 1 || matches!(value, [b'0', _, ..]) => {
+            Change::Replace(length.to_string().into_bytes())
+        }
         _ => Change::Keep,
     })
 }

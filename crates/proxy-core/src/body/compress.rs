@@ -137,6 +137,7 @@ pub(crate) fn negotiate(front: &Proxy, back: &Proxy, request: &mut Head) -> Opti
     let accepted = request.all(b"accept-encoding").flat_map(list::words);
     let found = preferred(algorithms, accepted);
     if found.is_some() && settings(front, back).any(|it| it.offload) {
+        request.claim(b"accept-encoding");
         request.remove(b"accept-encoding");
     }
     let identity = || algorithms.contains(&Algorithm::Identity).then_some(Algorithm::Identity);

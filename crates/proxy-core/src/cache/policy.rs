@@ -112,6 +112,12 @@ pub(crate) fn is_public(response: &Head) -> bool {
     directives(response).any(|it| it == Directive::Public)
 }
 
+/// Whether the response may be shared although its request was authenticated (RFC 9111, section 3.5).
+pub(crate) fn allows_sharing(response: &Head) -> bool {
+    use Directive::{MustRevalidate, Public, SharedMaxAge};
+    directives(response).any(|it| matches!(it, Public | SharedMaxAge(_) | MustRevalidate))
+}
+
 /// The age and remaining lifetime of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Freshness {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use balance::hash::digest;
 use haproxy_cfg::model::action::AuthRequest;
-use http::{Head, Version, h1, list, url};
+use http::{Head, Version, h1, list, spelling, url};
 use sample::Value;
 use sample::variables::{Name, Scope};
 
@@ -88,8 +88,6 @@ impl AuthResponse {
 struct Subrequests {
     /// `give`: headers to add to the response, whatever produces it.
     response_headers: Head,
-    /// `take`: servers trust some headers, which the client must not send as trailers.
-    drops_trailers: bool,
     /// A digest of the subrequests so far, each with the status of its response.
     results_digest: u64,
 }
@@ -112,8 +110,6 @@ pub(crate) fn prepare(
         txn.set_termination(b"PR");
         return Err(txn.error(400));
     }
-    txn.extensions.get_or_default::<Subrequests>().drops_trailers |=
-        !service.request_headers.is_empty();
     let generation = Arc::clone(&txn.generation);
     // A dry run sends no subrequest.
     let Some(back) = generation.backend(&service.backend).filter(|_| !txn.skip_in_dry_run()) else {
@@ -135,6 +131,8 @@ pub(crate) fn apply(
 ) -> Result<(), Abort> {
     let status = outcome.as_ref().map_or(0, |it| it.head.status());
     let allowed = (200..300).contains(&status);
+    // Also after a refusal: with `continue`, the service may still have named the user.
+    txn.record.has_credentials.set(true);
     let verdicts = &mut txn.extensions.get_or_default::<Subrequests>().results_digest;
     *verdicts = digest((*verdicts, &service.backend, service.path.text(), status));
     // Clear the variables from an earlier service.
@@ -183,11 +181,6 @@ pub(crate) fn add_given_headers(txn: &mut Transaction) {
             txn.response.add(name, value);
         }
     }
-}
-
-/// Whether the trailers of the request must not be forwarded.
-pub(crate) fn drops_trailers(txn: &Transaction) -> bool {
-    txn.extensions.get::<Subrequests>().is_some_and(|it| it.drops_trailers)
 }
 
 /// A digest of the subrequests so far and their results; 0 without any.
@@ -264,42 +257,31 @@ fn set_client_address(head: &mut Head, source: Option<SocketAddr>, trusts: bool)
     }
 }
 
-/// A header name as many servers see it: they map `x-user`, `x_user` and, with PHP, `x.user` to one variable.
-fn normalized(name: &[u8]) -> impl Iterator<Item = u8> {
-    name.iter()
-        .map(|byte| if matches!(byte, b'_' | b'.') { b'-' } else { byte.to_ascii_lowercase() })
-}
-
 /// Whether `name` is another spelling of a header about a request's origin or target.
 fn is_spoofed_forwarding_header(name: &[u8]) -> bool {
     RESERVED_HEADERS
         .iter()
         .chain(OTHER_FORWARDING_HEADERS)
-        .any(|ours| name != *ours && normalized(name).eq(normalized(ours)))
+        .any(|ours| name != *ours && spelling::is_same(name, ours))
 }
 
 /// Whether `name` matches one of `names`. A trailing `*` matches any suffix.
 fn matches_any(names: &[String], name: &[u8]) -> bool {
-    let name: Vec<u8> = normalized(name).collect();
     names.iter().any(|wanted| match wanted.strip_suffix('*') {
-        Some(prefix) => normalized(prefix.as_bytes()).eq(name.iter().copied().take(prefix.len())),
-        None => normalized(wanted.as_bytes()).eq(name.iter().copied()),
+        Some(prefix) => {
+            name.get(..prefix.len()).is_some_and(|it| spelling::is_same(it, prefix.as_bytes()))
+        }
+        None => spelling::is_same(name, wanted.as_bytes()),
     })
 }
 
 /// Copies these headers from the service's response to the request, and removes those that the client has sent.
 fn copy_to_request(names: &[String], response: &Head, request: &mut Head) {
-    let wanted = |name: &[u8]| matches_any(names, name);
-    request.retain(|name, _| !wanted(name));
-    for index in 0..request.len() {
-        // A later proxy would remove the headers that `Connection` lists.
-        let Some((b"connection", value)) = request.fields().nth(index) else { continue };
-        let named: Vec<_> = list::words(value).filter(|word| wanted(word)).collect();
-        if !named.is_empty() {
-            let rest = list::without(value, &named);
-            request.replace(index, &rest);
-        }
+    if names.is_empty() {
+        return;
     }
+    let wanted = |name: &[u8]| matches_any(names, name);
+    request.remove_matching(wanted);
     for (name, value) in response.fields().filter(|(name, _)| wanted(name)) {
         request.add(name, value);
     }
@@ -311,17 +293,10 @@ mod tests {
 
     #[test]
     fn headers_from_the_service_replace_all_spellings_from_the_client() {
-        let mut request = Head::request(b"GET", b"/", Version::Http11);
-        let sent = [
-            ("x-user", "root"),
-            ("x_user_groups", "all"),
-            ("x.user", "root"),
-            ("connection", "x-user-mail, upgrade"),
-            ("x-other", "1"),
-        ];
-        for (name, value) in sent {
-            request.add(name.as_bytes(), value.as_bytes());
-        }
+        let sent = "GET / HTTP/1.1\r\nx-user: root\r\nx_user_groups: all\r\nx.user: root\r\n\
+                    connection: x-user-mail, upgrade\r\nx-other: 1\r\n\r\n";
+        let mut request = Head::default();
+        h1::parse_request(sent.as_bytes(), &mut request, &h1::Limits::default(), false).unwrap();
         let mut response = Head::response(200, b"OK", Version::Http11);
         response.add(b"x-user-mail", b"a@example.com");
         response.add(b"set-cookie", b"a=b");

@@ -80,7 +80,7 @@ pub(crate) fn look_up(txn: &mut Transaction, name: &str) {
         }
         let [lookups, hits] = counters(txn);
         count(lookups);
-        match cache.find(&key, accepts, None) {
+        match cache.find(&key, accepts, None).filter(|it| may_share(txn, &it.head)) {
             Some(object) => {
                 count(hits);
                 hit = Some(Hit::new(Arc::clone(cache), object, request));
@@ -92,6 +92,24 @@ pub(crate) fn look_up(txn: &mut Transaction, name: &str) {
     let (is_private, copies) = (false, Vec::new());
     let lookup = CacheLookup { key, site, accepts, purpose, hit, guarded, is_private, copies };
     txn.extensions.insert(Box::new(lookup));
+}
+
+/// Whether this request may get this response from a cache, or leave it there. If the proxy has authenticated the client,
+/// the page may be personal, and an anonymous client's page may be the wrong one.
+fn may_share(txn: &Transaction, response: &Head) -> bool {
+    let has_certificate = txn.client.tls.as_ref().is_some_and(|tls| !tls.peer.is_empty());
+    !(has_certificate || txn.record.has_credentials.get()) || policy::allows_sharing(response)
+}
+
+/// Called when a proxy's rules have run: those after `cache-use` may have authenticated the client.
+#[inline]
+pub(crate) fn recheck_hit(txn: &mut Transaction) {
+    let hit = txn.extensions.get::<CacheLookup>().and_then(|lookup| lookup.hit.as_ref());
+    if hit.is_some_and(|hit| !may_share(txn, &hit.object.head))
+        && let Some(lookup) = txn.extensions.get_mut::<CacheLookup>()
+    {
+        lookup.hit = None;
+    }
 }
 
 /// The lookup and hit counters.
@@ -146,7 +164,7 @@ pub(crate) fn admit_to_cache(txn: &mut Transaction, backend: &Proxy) {
     let Some(mut lookup) = txn.extensions.take::<CacheLookup>() else { return };
     let found = lookup.guarded.drain(..).rev().find_map(|(cache, accepts)| {
         let object = cache.find(&lookup.key, accepts, auth_path.as_ref())?;
-        Some(Hit::new(cache, object, &txn.request))
+        may_share(txn, &object.head).then(|| Hit::new(cache, object, &txn.request))
     });
     if found.is_some() {
         let [_, hits] = counters(txn);
@@ -165,6 +183,7 @@ pub(crate) fn is_cached(txn: &Transaction) -> bool {
 pub(crate) fn copies(txn: &mut Transaction, came: Framing, sent: Framing) -> Vec<CacheWriter> {
     let Some(lookup) = txn.extensions.get_mut::<CacheLookup>() else { return Vec::new() };
     let mut copies = std::mem::take(&mut lookup.copies);
+    copies.retain(|copy| copy.head().is_some_and(|head| may_share(txn, head)));
     let front = &txn.front.config;
     if txn.record.compression.is_some() && front.compression.is_some() {
         // As in HAProxy. A site may never have noticed that its personal pages lack `private`.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use haproxy_cfg::model::proxy::{BackendChoice, Mode, Switch};
+use haproxy_cfg::model::proxy::{Mode, Switch};
 use haproxy_cfg::model::spoe::Event;
 use http::h1::Framing;
 use proxy_io::clock::{self, NEVER};
@@ -22,9 +22,9 @@ use crate::pool::connection::ServerConnection;
 use crate::state::phases::RequestPhase;
 use crate::state::slot::Slot;
 use crate::state::{ProxyState, count};
-use crate::txn::Transaction;
-use crate::txn::conditions::{self, Received, text};
+use crate::txn::conditions::{self, Received};
 use crate::txn::termination::Abort;
+use crate::txn::{Transaction, path_forms};
 use crate::upstream::select::{Attempts, Dispatch};
 
 impl Session {
@@ -93,28 +93,25 @@ impl Session {
     /// There is no backend for this request.
     pub(crate) fn choose_backend(&mut self) -> Result<Arc<ProxyState>, Abort> {
         let front = Arc::clone(&self.txn.front);
+        let may_refuse = self.txn.generation.features.has_refusing_backend;
+        if may_refuse {
+            path_forms::update(&mut self.txn);
+        }
         let txn = &self.txn;
         let payload = Bytes { data: self.client.input.bytes(), complete: true };
         let received = Received { payload: Some(payload), ..Received::default() };
         let config = &txn.generation.config;
         let can_select = |index: usize| is_selectable(index, txn, received);
         let take = |switch: &Switch| {
-            let index = match &switch.to {
-                BackendChoice::Known(serial) => config.index_of(*serial),
-                BackendChoice::Named(name) => {
-                    let name = text(name, txn, received);
-                    std::str::from_utf8(&name)
-                        .ok()
-                        .and_then(|name| txn.generation.backend_index(name))
-                }
-            };
+            let index = path_forms::backend_index(&switch.to, txn, &received.inputs(txn));
             index.is_none_or(can_select).then_some(index)
         };
         let lines = &front.config.switching;
         let chosen = conditions::first_applying(lines, |it| &it.when, txn, received, take);
         let default =
             || config.index_of(front.config.default_backend?).filter(|it| can_select(*it));
-        let index = chosen.flatten().or_else(default);
+        let refusing = may_refuse.then(|| path_forms::refusing_backend(txn, received)).flatten();
+        let index = refusing.or(chosen.flatten()).or_else(default);
         unless_rule_failed(&mut self.txn)?;
         let txn = &self.txn;
         // A service of the frontend responds instead of a backend.

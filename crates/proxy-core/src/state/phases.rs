@@ -1,6 +1,7 @@
 //! The phases that a proxy has. They are listed when its generation is built, and a request walks these lists, so a
 //! feature that a proxy does not use costs it nothing.
 
+use haproxy_cfg::model::action::refuses_all;
 use haproxy_cfg::model::proxy::Kind;
 use haproxy_cfg::model::spoe::Event;
 use haproxy_cfg::model::stick::StickKind;
@@ -81,6 +82,8 @@ pub(crate) struct Features {
     pub(crate) fixed_descriptors: u64,
     /// See [`udp_sessions`].
     pub(crate) udp_sessions: u64,
+    /// A backend refuses every request, so `use_backend` can act as an access rule.
+    pub(crate) has_refusing_backend: bool,
 }
 
 impl Features {
@@ -89,6 +92,10 @@ impl Features {
             has_agents: config.proxies.iter().any(|proxy| !proxy.engines.is_empty()),
             fixed_descriptors: fixed_descriptors(config),
             udp_sessions: udp_sessions(config),
+            has_refusing_backend: config
+                .proxies
+                .iter()
+                .any(|proxy| proxy.kind.is_backend() && refuses_all(&proxy.request_rules)),
             ..Self::default()
         };
         loaded.amended(config)

@@ -52,6 +52,7 @@ pub(crate) fn add_header(option: &Forwarded, txn: &mut Transaction) {
     }
     let element = parts.join(";");
     let request = &mut txn.request;
+    request.claim(b"forwarded");
     let last = request.fields().rposition(|(name, _)| name == b"forwarded");
     match last {
         Some(last) if request.all(b"forwarded").all(is_valid) => {

@@ -92,6 +92,7 @@ pub(crate) fn add_forwarding_headers(front: &Proxy, back: &Proxy, txn: &mut Tran
         let both = both.into_iter().flatten();
         let (Some(settings), Some(address)) = (both.clone().next(), address) else { return };
         let name = settings.header.as_bytes();
+        request.claim(name);
         // Unlike in ACLs, a network covers only its own family: the server trusts the header of an excepted client.
         let mut excepted = both.clone().flat_map(|it| &it.except).filter(|net| match net {
             Net::V4 { .. } => address.is_ipv4(),
@@ -154,11 +155,11 @@ pub(crate) fn is_bodiless(status: u16) -> bool {
 /// the rest of the body would then be taken for the next message.
 pub(crate) fn set_framing(head: &mut Head, framing: Framing) {
     let (mut right, mut wrong) = (0, 0);
-    for value in head.all(b"content-length") {
+    for (index, value) in head.all(b"content-length").enumerate() {
         match framing {
             Framing::Length(length) if is_number(value, length) => right += 1,
             // A request may have `Content-Length: 0`; a 204 may not.
-            Framing::None if head.status() == 0 && is_number(value, 0) => {}
+            Framing::None if head.status() == 0 && index == 0 && is_number(value, 0) => {}
             _ => wrong += 1,
         }
     }
@@ -222,8 +223,8 @@ mod tests {
             let fields = head.fields().map(|(name, value)| [name, b":", value].concat());
             String::from_utf8(fields.collect::<Vec<_>>().join(&b' ')).unwrap()
         };
-        let (length, chunked) = (("content-length", "03"), ("transfer-encoding", "chunked"));
-        assert_eq!(framed(&[length, ("a", "b")], Framing::Length(3)), "content-length:03 a:b");
+        let (length, chunked) = (("content-length", "3"), ("transfer-encoding", "chunked"));
+        assert_eq!(framed(&[length, ("a", "b")], Framing::Length(3)), "content-length:3 a:b");
         assert_eq!(
             framed(&[chunked, ("a", "b")], Framing::Chunked),
             "transfer-encoding:chunked a:b"
@@ -238,6 +239,9 @@ mod tests {
         for framing in [Framing::None, Framing::UntilClose] {
             assert_eq!(framed(&[length, chunked, ("a", "b")], framing), "a:b");
         }
-        assert_eq!(framed(&[("content-length", "+3")], Framing::Length(3)), "content-length:3");
+        for odd in ["+3", "03", "3, 3", " 3"] {
+            assert_eq!(framed(&[("content-length", odd)], Framing::Length(3)), "content-length:3");
+        }
+        assert_eq!(framed(&[("content-length", "0"); 2], Framing::None), "");
     }
 }

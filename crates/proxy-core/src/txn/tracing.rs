@@ -72,6 +72,7 @@ impl Transaction {
             self.request
                 .retain(|name, _| name != TRACEPARENT && (keeps_state || name != TRACESTATE));
         }
+        self.request.claim(TRACEPARENT);
         self.request.add(TRACEPARENT, &context.traceparent());
         self.record.trace_context = Some(context);
         if is_sampled {

@@ -124,6 +124,7 @@ fn warn_of_error(txn: &Transaction, error: RuleError, span: Option<Span>) {
             "an SPOE message does not fit into a frame, and its agent has no 'option set-on-error'"
         }
         RuleError::Password => "its password was not hashed, because too many others are waiting",
+        RuleError::PathForms => "its path is long, and servers could read it in too many ways",
         // The failure has a log line of its own.
         RuleError::Script => return,
     };
@@ -140,9 +141,5 @@ fn warn_of_error(txn: &Transaction, error: RuleError, span: Option<Span>) {
 }
 
 pub(crate) fn controls_access(rule: &Rule) -> bool {
-    use Action::{Allow, AuthRequest, Authenticate, Deny, Reject, SilentDrop, Tarpit};
-    matches!(
-        rule.action,
-        Allow | Deny(_) | Authenticate(_) | AuthRequest(_) | Reject | SilentDrop { .. } | Tarpit(_)
-    )
+    rule.refuses() || matches!(rule.action, Action::Allow | Action::AuthRequest(_))
 }

@@ -239,6 +239,7 @@ pub(super) fn verify(
     key: (&[u8], Option<&[u8]>),
     inputs: &Inputs<'_>,
 ) -> i64 {
+    inputs.record.has_credentials.set(true);
     let Some(number) = SIGNATURES.split(' ').position(|name| name.as_bytes() == algorithm) else {
         return -1;
     };

@@ -125,6 +125,11 @@ impl Converter {
         *name != "map_regm" && !name.ends_with("_key")
     }
 
+    /// Whether it looks its input up in a stick table.
+    pub(crate) fn reads_table(self) -> bool {
+        matches!(self, Self::Counter(_) | Self::Row(Row { args: [Kind::Table], .. }))
+    }
+
     pub(crate) fn decides(self) -> bool {
         matches!(self, Self::Row(row) if row.decides)
     }

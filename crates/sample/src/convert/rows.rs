@@ -557,6 +557,7 @@ fn decrypted_token(
     key: &jwe::Key,
     inputs: &Inputs<'_>,
 ) -> Option<Value<'static>> {
+    inputs.record.has_credentials.set(true);
     let plaintext = jwe::decrypt(&token.bytes(), key, inputs.process.jwe_algorithms())?;
     Some(Value::Binary(Cow::Owned(plaintext)))
 }

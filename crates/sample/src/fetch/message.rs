@@ -15,6 +15,7 @@ use crate::convert::codes;
 use crate::convert::text::{host_of, port_of};
 use crate::expression::Needs;
 use crate::inputs::Inputs;
+use crate::path_forms::PathForm;
 use crate::record::RuleError;
 use crate::value::Type::{Address, Binary, Bool, Int, Method, Text};
 use crate::value::{Found, Value, whole_address};
@@ -251,7 +252,11 @@ pub(super) static ROWS: &[Row] = &[
     .args(1, &[Kind::Int]),
     Row::new(&["capture.req.method"], Text, |inputs, _| text(start_line(inputs, 0)).into()),
     Row::new(&["capture.req.uri"], Text, |inputs, _| {
-        let path = inputs.target.or_else(|| start_line(inputs, 1)).map(path_and_query);
+        let path = inputs
+            .form
+            .and_then(PathForm::target)
+            .or_else(|| start_line(inputs, 1))
+            .map(path_and_query);
         text(path.filter(|path| path.first() == Some(&b'/'))).into()
     })
     .needs(Needs::PATH),
@@ -328,7 +333,7 @@ pub(super) static ROWS: &[Row] = &[
         let name = args.text(0);
         let name = if name.is_empty() { inputs.record.login_field() } else { name };
         let value = inputs.request.and_then(|head| head.get(name));
-        let (kind, token) = match value.and_then(split_scheme) {
+        let (kind, token) = match value.and_then(|it| split_scheme(it, inputs)) {
             Some(found) => found,
             None => return Found::Nothing,
         };
@@ -565,7 +570,7 @@ fn one_cookie<'a>(
 
 /// The request's target, in the form that is being judged.
 fn target<'a>(inputs: &Inputs<'a>) -> Option<&'a [u8]> {
-    inputs.target.or_else(|| inputs.request.map(Head::target))
+    inputs.form.and_then(PathForm::target).or_else(|| inputs.request.map(Head::target))
 }
 
 /// The host that a request asks, and its path.
@@ -642,14 +647,16 @@ fn start_line<'a>(inputs: &Inputs<'a>, at: usize) -> Option<&'a [u8]> {
     inputs.record.request_line.as_deref()?.split(|&byte| byte == b' ').nth(at)
 }
 
-fn split_scheme(value: &[u8]) -> Option<(&[u8], &[u8])> {
+/// The scheme and the credentials of a login. Records that a rule has read them.
+fn split_scheme<'a>(value: &'a [u8], inputs: &Inputs<'_>) -> Option<(&'a [u8], &'a [u8])> {
+    inputs.record.has_credentials.set(true);
     let space = value.iter().position(|&byte| byte == b' ')?;
     Some((&value[..space], value[space..].trim_ascii()))
 }
 
 /// Of a list the first: `Basic …, Bearer …` has one login for us and one for the application.
 fn credentials<'a>(inputs: &Inputs<'a>) -> Option<(&'a [u8], &'a [u8])> {
-    split_scheme(values(inputs.request?.get(inputs.record.login_field())?).next()?)
+    split_scheme(values(inputs.request?.get(inputs.record.login_field())?).next()?, inputs)
 }
 
 /// User and password of a `Basic` login.

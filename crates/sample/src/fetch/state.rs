@@ -204,11 +204,16 @@ pub(crate) fn clock(inputs: &Inputs<'_>) -> Time {
 
 /// The value of a variable.
 pub(crate) fn variable(inputs: &Inputs<'_>, name: &Name) -> Option<Value<'static>> {
-    if name.scope == Scope::Process {
+    let value = if name.scope == Scope::Process {
         let all = inputs.process.process_variables().lock();
-        return all.unwrap_or_else(PoisonError::into_inner).get(name).cloned();
+        all.unwrap_or_else(PoisonError::into_inner).get(name).cloned()
+    } else {
+        inputs.variables.borrow().get(name).cloned()
+    };
+    match inputs.form {
+        Some(form) => form.value(name, value),
+        None => value,
     }
-    inputs.variables.borrow().get(name).cloned()
 }
 
 /// The scopes of `dump_all_vars`, in the order of its output.

@@ -163,7 +163,7 @@ impl Stage {
             backend: None,
             server_name: None,
             request: Some(&self.request),
-            target: None,
+            form: None,
             request_follows: false,
             body_follows: false,
             response: None,

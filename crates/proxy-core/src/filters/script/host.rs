@@ -461,6 +461,7 @@ pub(super) fn apply_change(txn: &mut Transaction, name: &str, args: &Args) -> Re
                 .map_err(|error| error.to_string());
             }
             let header = args.bytes(1)?;
+            head.claim(&header);
             match name {
                 "add header" => head.add(&header, &args.bytes(2)?),
                 // Without a value the script fails, but a response is still forwarded: it must not keep the sender's

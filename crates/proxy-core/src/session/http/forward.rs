@@ -390,7 +390,9 @@ impl Session {
             Framing::UntilClose if !omits_body && !up.is_done() => Flow::tunnel(),
             framing => Flow::message(framing),
         };
-        down.body.drop_trailers(self.txn.front.config.options.drop_response_trailers);
+        if self.txn.front.config.options.drop_response_trailers {
+            down.body.drop_trailers(http::spelling::Names::all());
+        }
         down.compressor = compressor.filter(|_| !omits_body);
         (down.discards_body, down.unchunks) = (omits_body, unchunks);
         // A gRPC call is over with its status. Neither grpc-js as a server nor grpc-go as a client need signal that with a reset.

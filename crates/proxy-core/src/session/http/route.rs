@@ -88,6 +88,7 @@ impl Session {
             return Ok(());
         }
         self.check_rules_cancelled()?;
+        cache::recheck_hit(&mut self.txn);
         unless_rule_failed(&mut self.txn)
     }
 
@@ -243,6 +244,7 @@ impl Session {
             // It is made now at the latest, whether it is sent or not.
             let id = self.txn.plain_inputs().unique_id();
             if let Some(header) = header {
+                self.txn.request.claim(header.as_bytes());
                 self.txn.request.add(header.as_bytes(), &id.unwrap_or_default());
             }
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use balance::stick::Data;
 use haproxy_cfg::model::fcgi::Application;
 use http::h1::{self, Framing, Parsed};
+use http::spelling::Names;
 use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
 use proxy_transport::mux::glitches::Penalty;
@@ -18,7 +19,7 @@ use crate::body::bandwidth::BandwidthLimiter;
 use crate::body::compress::BodyCompressor;
 use crate::body::flow::{Exchange, Flow};
 use crate::filters::script::{filter, service};
-use crate::filters::{auth, unless_rule_failed};
+use crate::filters::unless_rule_failed;
 use crate::pool::connection::ServerConnection;
 use crate::pool::spec::{ConnectSpec, Protocol};
 use crate::session::Session;
@@ -253,9 +254,6 @@ impl Session {
 
         let mut up = Flow::message(framing);
         up.compressor = compressor;
-        up.body.drop_trailers(
-            back.config.options.drop_request_trailers || auth::drops_trailers(&self.txn),
-        );
         up.limiter = BandwidthLimiter::take(&mut self.txn, false);
         up.may_splice = !self.txn.generation.config.global.no_splice;
         if unchunked == Some(0) {
@@ -277,6 +275,12 @@ impl Session {
             .build_request_head(connection, back, options)
             .inspect_err(|_| state.body = framing)?;
         state.may_be_processed = true;
+        if framing == Framing::Chunked {
+            up.body.drop_trailers(match back.config.options.drop_request_trailers {
+                true => Names::all(),
+                false => self.txn.request.claimed().clone(),
+            });
+        }
 
         let buffer = self.txn.generation.config.global.tune.buffer;
         let may_retry = retries_responses && attempts.left > 0 && !self.txn.overrides.no_retry;
@@ -546,6 +550,7 @@ impl Session {
             return self.encode_request_head(connection, back, options);
         };
         let name = name.as_bytes();
+        self.txn.request.claim(name);
         let before: Vec<Vec<u8>> = self.txn.request.all(name).map(<[u8]>::to_vec).collect();
         self.txn.request.set(name, server.config.name.as_bytes());
         let head = self.encode_request_head(connection, back, options);
