@@ -67,6 +67,14 @@ impl NodeTokens {
         Self { read: self.read.clone().or_else(|| self.write.clone()), write: None }
     }
 
+    /// The token that gives this access.
+    pub(crate) fn of(&self, access: Access) -> Option<&Secret> {
+        match access {
+            Access::Read => self.read.as_ref(),
+            Access::Write => self.write.as_ref(),
+        }
+    }
+
     /// The most powerful token for which one of `proofs` is valid.
     fn proven(&self, side: &[u8], binding: &[u8], proofs: &[Proof]) -> Option<(Access, &Secret)> {
         [(Access::Write, &self.write), (Access::Read, &self.read)].into_iter().find_map(

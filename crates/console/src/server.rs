@@ -101,15 +101,14 @@ impl SlotGuard {
         access::right(self.client, head, &self.console.tokens.borrow()).ok()
     }
 
-    /// Writes a stream until a reload takes away the right that its request had.
+    /// Serves the client until a reload takes away the right that it had.
     async fn while_allowed(
         &self,
-        had: Option<Right>,
-        head: &Head,
+        is_allowed: impl Fn() -> bool,
         stream: impl Future<Output = io::Result<()>>,
     ) -> io::Result<()> {
         let lost = async {
-            while self.right(head) >= had {
+            while is_allowed() {
                 self.console.new_tokens.notified().await;
             }
         };
@@ -202,7 +201,9 @@ async fn serve_remote(stream: TcpStream, from: IpAddr, mut slot: SlotGuard) -> i
         Opened::Node(stream, access) => {
             slot.client = Client::Node { access };
             slot.set_asks(true);
-            Connection::new(stream, format!("the node at {from}"))
+            let is_allowed = || slot.console.way.borrow().tokens.of(access) == tokens.of(access);
+            let mut connection = Connection::new(stream, format!("the node at {from}"));
+            return slot.while_allowed(is_allowed, connection.serve(&slot)).await;
         }
     };
     connection.serve(&slot).await
@@ -296,6 +297,7 @@ impl Connection {
                 matches!(seat.client, Client::Local { .. }) || request.head.has(b"authorization");
             seat.set_asks(std::mem::take(&mut is_first) || is_known);
             let right = seat.right(&request.head);
+            let is_allowed = || seat.right(&request.head) >= right;
             let reaction = routes::react(console, seat.client, &request).await;
             // One that takes no answer gives way too. Those who follow something have a limit of their own.
             seat.set_asks(!matches!(reaction, Reaction::Response(_)));
@@ -306,12 +308,12 @@ impl Connection {
                 }
                 Reaction::Follow(follower) => {
                     let stream = events::stream(self, console, follower);
-                    seat.while_allowed(right, &request.head, stream).await?;
+                    seat.while_allowed(is_allowed, stream).await?;
                     break;
                 }
                 Reaction::Tail(tail) => {
                     let stream = requests::stream(self, console, *tail);
-                    seat.while_allowed(right, &request.head, stream).await?;
+                    seat.while_allowed(is_allowed, stream).await?;
                     break;
                 }
             }

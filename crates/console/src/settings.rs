@@ -75,7 +75,8 @@ impl Settings {
     #[must_use]
     pub fn with(mut self, known: &Outside) -> Self {
         for token in &mut self.tokens {
-            token.secret = known.key(&token.file).ok().cloned();
+            let is_revoked = known.revoked.contains(&token.file);
+            token.secret = known.key(&token.file).ok().filter(|_| !is_revoked).cloned();
         }
         if let Some(tls) = &mut self.tls {
             tls.pem = known.key(&tls.key_file).cloned().map_err(str::to_owned);

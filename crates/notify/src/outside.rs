@@ -3,7 +3,7 @@
 //! ```text
 //!  model ─► Queries ────► answers()  in a separate process, because a name service may hang
 //!                             │
-//!              before ──► settle()   a failed lookup keeps its last good value
+//!              before ──► settle()   a failed lookup keeps its last good value, but a token is revoked
 //!                             │
 //!                          Outside ─► sent to the roles with the model
 //! ```
@@ -74,7 +74,7 @@ pub struct Unusable {
 pub struct QueryResults {
     /// For the model.
     pub outside: Outside,
-    /// Values that could not be queried and stay as they were: one sentence each.
+    /// Values that could not be queried and stay as they were, and revoked tokens: one sentence each.
     pub kept: Vec<String>,
     /// Checks that cannot be run and keys that cannot be read.
     pub unusable: Vec<Unusable>,
@@ -140,6 +140,13 @@ impl Queries {
             tokens,
             tls,
         }
+    }
+
+    /// Only the queries for tokens of the API.
+    #[must_use]
+    pub fn for_tokens(&self) -> Self {
+        let keys = self.keys.iter().filter(|it| self.keyword_of_token(it).is_some());
+        Self { keys: keys.cloned().collect(), tokens: self.tokens.clone(), ..Self::default() }
     }
 
     /// Whether there are no queries.
@@ -217,7 +224,14 @@ impl Queries {
             };
             let key = match (now.key(path), before.key(path)) {
                 (Err(reason), Ok(last)) => {
-                    kept.push(format!("key {name}: {reason}; keeping the previous key"));
+                    // A lookup that has timed out says nothing about the file.
+                    let is_gone = now.keys.contains_key(path) || before.revoked.contains(path);
+                    if is_gone && self.keyword_of_token(path).is_some() {
+                        outside.revoked.insert(path.clone());
+                        kept.push(format!("key {name}: {reason}; the token is revoked"));
+                    } else {
+                        kept.push(format!("key {name}: {reason}; keeping the previous key"));
+                    }
                     Ok(last.clone())
                 }
                 (found, _) => found.cloned().map_err(str::to_owned),
@@ -545,6 +559,34 @@ mod tests {
         let key = b"\xff\xfe\0\r".repeat(8);
         std::fs::write(file.path(), &key).unwrap();
         assert_eq!(key_in(file.path()).unwrap().bytes(), key);
+    }
+
+    #[test]
+    fn a_token_is_revoked_until_its_file_is_read_again() {
+        let path = PathBuf::from("/token");
+        let mut model = Model::default();
+        model.global.api.token = Some(path.clone());
+        let (present, missing) = (Some(Ok(Secret::new("a"))), Some(Err("it is gone".to_owned())));
+        let timed_out = None;
+        let mut before = Outside::default();
+        for (step, (answer, is_revoked)) in [
+            (&present, false),
+            (&timed_out, false),
+            (&missing, true),
+            (&timed_out, true),
+            (&missing, true),
+            (&present, false),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            let mut now = Outside::default();
+            now.keys.extend(answer.clone().map(|it| (path.clone(), it)));
+            let settled = Queries::of(&model).settle(&now, &before);
+            assert_eq!(settled.outside.revoked.contains(&path), is_revoked, "step {step}");
+            assert!(settled.unusable.is_empty(), "step {step} would refuse the reload");
+            before = settled.outside;
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! The supervisor collects it once per configuration and passes it to the roles with the model. Roles therefore never
 //! block on a name service or a file lookup, and a validated model stays valid when the host changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,10 @@ pub struct Outside {
     /// Keys of `auth_hmac` and tokens of the API by their files, or why there is none. The entry of the API's TLS key
     /// has its certificates too. Not for the balancer.
     pub keys: BTreeMap<PathBuf, Result<Secret, String>>,
+    /// Files that held a token of the API and no longer do. Their last content stays in `keys`, because `auth_hmac` may
+    /// use the same file.
+    #[serde(default)]
+    pub revoked: BTreeSet<PathBuf>,
 }
 
 impl Outside {

@@ -1,7 +1,8 @@
 //! Looks up the users, groups, scripts and keys of a configuration in a separate process. A hung directory service then
 //! delays a reload, but not adverts, signals or the restart of a role.
 //!
-//! A failed query keeps its last good value and is retried with a backoff of up to a minute.
+//! A failed query keeps its last good value and is retried with a backoff of up to a minute. A token of the API is
+//! revoked instead.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -19,6 +20,7 @@ use sys::process::{Child, Command};
 use sys::signals::Signals;
 
 use super::Supervisor;
+use super::kind::Kind;
 use super::orders::Requester;
 use super::startup::{self, PendingSignal};
 use crate::process::{ROLE_WORD, SIGKILL};
@@ -52,6 +54,8 @@ pub(super) struct Query {
     until: u64,
     /// The new configuration that waits for it.
     reload: Option<Box<Read>>,
+    /// Why a reload is refused, if that waits for the tokens.
+    refusal: Option<String>,
     /// Who waits for a dry run, and the result so far.
     rehearsal: Option<(Requester, Verdict)>,
 }
@@ -80,7 +84,7 @@ impl Query {
             return Err(error);
         }
         let until = events.now() + timeout.as_nanos() as u64;
-        Ok(Self { child, answers, questions, until, reload: None, rehearsal: None })
+        Ok(Self { child, answers, questions, until, reload: None, refusal: None, rehearsal: None })
     }
 
     /// Its answers so far. A process that is still running is killed, which may take time.
@@ -262,9 +266,9 @@ impl Known {
         self.queries.as_ref().is_some_and(|queries| queries.child.has_ended())
     }
 
-    /// Whether a new configuration waits for answers.
+    /// Whether a reload waits for answers.
     pub(super) fn delays_reload(&self) -> bool {
-        self.queries.as_ref().is_some_and(|queries| queries.reload.is_some())
+        self.queries.as_ref().is_some_and(|it| it.reload.is_some() || it.refusal.is_some())
     }
 
     /// When [`Supervisor::handle_query_timeouts`] is due.
@@ -298,6 +302,46 @@ impl Supervisor {
                 None
             }
             Err(error) => Some(format!("cannot look up scripts, users and keys: {error}")),
+        }
+    }
+
+    /// Refuses a reload. The tokens of the running configuration are read again first, so that a mistake elsewhere does
+    /// not keep a revoked token valid.
+    pub(super) fn refuse(&mut self, reason: &str) {
+        let questions = self.known.questions.for_tokens();
+        if questions.is_empty() {
+            return self.report_refusal(reason);
+        }
+        self.interrupt();
+        match Query::start(questions, TIMEOUT, &self.events, &mut self.known) {
+            Ok(query) => {
+                self.reloading = Some(u64::MAX);
+                self.known.queries = Some(Query { refusal: Some(reason.to_owned()), ..query });
+            }
+            Err(error) => {
+                log::error!("cannot read the tokens, so they stay valid: {error}");
+                self.report_refusal(reason);
+            }
+        }
+    }
+
+    /// Passes the results of [`Queries::for_tokens`] to the console. Nothing else changes.
+    fn renew_tokens(&mut self, tokens: QueryResults) {
+        for text in tokens.kept {
+            if !self.orders.warnings.contains(&text) {
+                log::warn!("{text}");
+                self.orders.warnings.push(text);
+            }
+        }
+        let before = self.known.outside.clone();
+        self.known.outside.keys.extend(tokens.outside.keys);
+        self.known.outside.revoked = tokens.outside.revoked;
+        let Some(console) = Kind::called("console").filter(|_| self.known.outside != before) else {
+            return;
+        };
+        match self.renew_share(console) {
+            Ok(()) => self.pass_on(console),
+            Err(error) => log::error!("cannot pass the tokens to the API: {error}"),
         }
     }
 
@@ -357,10 +401,14 @@ impl Supervisor {
     pub(super) fn answered(&mut self) {
         let Some(mut queries) = self.known.queries.take() else { return };
         let (questions, reload) = (std::mem::take(&mut queries.questions), queries.reload.take());
-        let rehearsal = queries.rehearsal.take();
+        let (rehearsal, refusal) = (queries.rehearsal.take(), queries.refusal.take());
         let mut found = self.known.end(queries, &self.events);
         if self.stopping {
             return;
+        }
+        if let Some(reason) = refusal {
+            self.renew_tokens(questions.settle(&found, &self.known.outside));
+            return self.report_refusal(&reason);
         }
         if reload.is_none() && rehearsal.is_none() {
             keep_default_user(&mut found, &self.known.outside, &self.known.lacks);
@@ -432,19 +480,20 @@ impl Supervisor {
     fn spread(&mut self) {
         log::info!("missing scripts, users or keys have been found; updating the roles");
         self.settings.renew(&self.known.outside);
-        for role in &mut self.roles {
-            let outside = &self.known.outside;
-            let anew = Mapped::of(&role.configuration).and_then(|bytes| {
-                memfd::sealed_by("standfast-config", |to| {
-                    (role.kind.renew_share)(&bytes, outside, to)
-                })
-            });
-            match anew {
-                Ok(configuration) => role.configuration = configuration,
-                Err(error) => return log::error!("{error}"),
-            }
+        match Kind::all().into_iter().try_for_each(|kind| self.renew_share(kind)) {
+            Ok(()) => self.pass_on_to_all(),
+            Err(error) => log::error!("{error}"),
         }
-        self.pass_on_to_all();
+    }
+
+    /// Puts the current answers into a role's part of the configuration.
+    fn renew_share(&mut self, kind: Kind) -> io::Result<()> {
+        let bytes = Mapped::of(&self.role(kind).configuration)?;
+        let renewed = memfd::sealed_by("standfast-config", |to| {
+            (kind.renew_share)(&bytes, &self.known.outside, to)
+        })?;
+        self.role_mut(kind).configuration = renewed;
+        Ok(())
     }
 }
 

@@ -139,7 +139,7 @@ impl Supervisor {
     }
 
     /// Reports why a reload was refused.
-    pub(super) fn refuse(&mut self, reason: &str) {
+    pub(super) fn report_refusal(&mut self, reason: &str) {
         self.orders.trouble = Some(reason.to_owned());
         if !self.roles.iter().any(Role::runs) {
             log::error!("Reload refused, the running configuration stays active: {reason}");

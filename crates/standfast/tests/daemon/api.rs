@@ -20,6 +20,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("events_go_on_from_a_position", events),
     ("rights_over_tcp", rights),
     ("a_stream_ends_with_its_token", withdrawn_token),
+    ("a_token_without_its_file_is_revoked_by_any_reload", deleted_token),
     ("the_group_finds_out_no_values_of_parameters", group),
     ("a_reload_opens_its_port_to_all_and_back", wider),
     ("a_master_says_so_while_the_balancer_hangs", hung),
@@ -347,6 +348,46 @@ fn withdrawn_token(stage: &mut Stage) {
     let noted = stage.reload(&CONFIG.replace(" 51", " 999"));
     stage.wait_line_since("Reload refused", noted);
     while next_event(&mut kept).1["kind"] != "reload-refused" {}
+}
+
+fn deleted_token(stage: &mut Stage) {
+    start_with_tokens(stage);
+    stage.wait_line("Entering MASTER STATE");
+    let connect = |stage: &Stage| {
+        stage.lab.node(1).run(|| TcpStream::connect(("198.51.100.1", 9112))).expect("a port")
+    };
+    let statuses = |stage: &Stage| {
+        [READ_TOKEN, TOKEN, ""].map(|token| {
+            let header = format!("Authorization: Bearer {token}\r\n");
+            let header = if token.is_empty() { "" } else { &header };
+            let head = format!("GET /v1/status HTTP/1.1\r\nConnection: close\r\n{header}\r\n");
+            exchange(connect(stage), &head).0
+        })
+    };
+    let mut stream = connect(stage);
+    stream.set_read_timeout(Some(LIMIT)).expect("a time-out");
+    let head = format!("GET /v1/events HTTP/1.1\r\nAuthorization: Bearer {TOKEN}\r\n\r\n");
+    stream.write_all(head.as_bytes()).expect("a request");
+    let mut lines = BufReader::new(stream).lines();
+    assert_eq!(lines.next().expect("a response").expect("in time"), "HTTP/1.1 200 OK");
+
+    std::fs::remove_file(stage.lab.node(1).outside("/run/token")).expect("it was there");
+    assert_eq!(statuses(stage), [200, 200, 401]);
+    let (status, body) = ask(stage, "POST", "/v1/reload", "");
+    assert!(status == 200 && body.contains("the token is revoked"), "{body}");
+    assert_eq!(statuses(stage), [200, 401, 401]);
+    let deadline = Instant::now() + LIMIT;
+    assert!(lines.all(|line| line.is_ok() && Instant::now() < deadline), "the stream goes on");
+
+    let read_token = stage.lab.node(1).outside("/run/read.token");
+    stage.write(crate::stage::CONFIG_PATH, &CONFIG.replace(" 51", " 999"));
+    for (content, expected) in [("", 401), (READ_TOKEN, 200)] {
+        std::fs::write(&read_token, content).expect("the token's file");
+        let (status, body) = ask(stage, "POST", "/v1/reload", "");
+        assert_ne!(status, 200, "{body}");
+        assert_eq!(statuses(stage), [expected, 401, 401]);
+    }
+    assert_eq!(stage.removals(), 0);
 }
 
 fn group(stage: &mut Stage) {
