@@ -340,7 +340,11 @@ impl KernelState {
         if address.ip.is_ipv6() && !self.held.is_empty() && self.addresses.get(&address).is_none() {
             self.disrupted.insert(Disrupted::Subnets);
         }
+        let relieves_virtual = self.relieves_virtual(&address);
         self.addresses.insert(address.clone());
+        if relieves_virtual {
+            self.claim_virtual_addresses();
+        }
         self.mark_seen(&address);
         self.note_order(&address);
         self.note_dad(&address);

@@ -46,6 +46,11 @@ pub fn take_away(configuration: &File, store: &File, keep_addresses: bool) -> Re
             kernel.sweep(owner);
         }
     }
+    for index in kernel.overtaken() {
+        if let Some(link) = kernel.link_at(index) {
+            devices.promote_secondaries(&link.name);
+        }
+    }
     while kernel.has_work() {
         kernel.flush(Time::ZERO);
     }

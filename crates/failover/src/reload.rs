@@ -80,8 +80,9 @@ impl Role {
         self.carry_out();
         if catches_up {
             self.sweep_routers();
-            self.flush_kernel();
         }
+        self.kernel.claim_virtual_addresses();
+        self.flush_kernel();
         for router in self.routers.ids.clone() {
             if self.engine.holds(router) {
                 self.begin_extra(router);

@@ -71,6 +71,7 @@ fn main() -> ExitCode {
         ("a_static_address_is_a_source", a_static_address_is_a_source),
         ("alerts_are_mailed_to_the_last", mail::alerts_are_mailed_to_the_last),
         ("what_stood_before_is_there_after", kernel::what_stood_before_is_there_after),
+        ("a_first_address_is_a_leftover_too", kernel::a_first_address_is_a_leftover_too),
         ("ipv6_gets_its_address_back", kernel::ipv6_that_was_off_gets_its_address_back),
         ("a_virtual_mac_keeps_ipv6", kernel::a_virtual_mac_keeps_ipv6),
         ("lost_events_leave_no_deaf_socket", kernel::overrun::no_deaf_socket),

@@ -307,11 +307,15 @@ impl KernelState {
 
     /// Removes what an owner that does not hold finds in the kernel: leftovers of an earlier process.
     pub(crate) fn sweep(&mut self, owner: Owner) {
+        self.sweep_where(owner, |_| true);
+    }
+
+    pub(super) fn sweep_where(&mut self, owner: Owner, is_wanted: fn(&Form) -> bool) {
         self.resolve(owner);
         let Some(slot) = self.slots.get(&owner).filter(|slot| !slot.held) else { return };
         let mut found = Vec::new();
         for piece in &slot.pieces {
-            let Some(form) = &piece.form else { continue };
+            let Some(form) = piece.form.as_ref().filter(|it| is_wanted(it)) else { continue };
             let left = match form {
                 Form::Address(a) => {
                     self.addresses.get(a).is_some() && self.must_go(form, &slot.holding)

@@ -125,7 +125,13 @@ impl KernelState {
                 let subnet = subnet(&netlink::Address::new(ifindex, ip, prefix_len))?;
                 (*leaving.get(&subnet)? != ip).then_some(ifindex)
             };
-            self.overtaken.extend(self.held.keys().filter_map(stays));
+            let foreign: Vec<_> = self
+                .addresses
+                .all()
+                .filter(|it| self.is_foreign(it))
+                .map(Key::of_address)
+                .collect();
+            self.overtaken.extend(self.held.keys().chain(&foreign).filter_map(stays));
         }
         std::mem::take(&mut self.overtaken)
     }

@@ -9,7 +9,6 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use keepalived_conf::model::Address;
 use netlink::{Link, LinkFlags, ROUTE_PROTO};
 
 use super::form::{Form, Key};
@@ -73,30 +72,76 @@ impl KernelState {
     }
 
     /// Whether an address that we have not added belongs to the machine: the file lists it as a static one, or the
-    /// machine would be cut off without it, because it is the primary address of the instance's interface.
+    /// machine would be cut off without it, because the instance's interface has no other.
     fn stays(&self, address: &netlink::Address, holding: &Holding) -> bool {
         let interface = holding.interface.as_deref().and_then(|name| self.index_of(name));
-        let is_primary = || match address.ip {
-            IpAddr::V4(_) => self.is_first(address),
-            // IPv6 has no primary address, and a router needs no global one of its own.
-            IpAddr::V6(_) => holding.is_owner && self.is_only_of_its_scope(address),
-        };
-        let statics = self.slots.get(&Owner::Static).map(|slot| &slot.holding.addresses);
-        let is_listed = |it: &Address| {
-            it.ip() == address.ip
-                && it.device().and_then(|name| self.index_of(name)) == Some(address.ifindex)
-        };
-        holding.is_static
-            || interface == Some(address.ifindex) && is_primary()
-            || statics.is_some_and(|all| all.iter().any(is_listed))
+        // A router needs no global IPv6 address of its own.
+        let is_needed =
+            interface == Some(address.ifindex) && (address.ip.is_ipv4() || holding.is_owner);
+        holding.is_static || self.is_listed(address) || is_needed && self.is_only(address)
     }
 
-    /// Whether all IPv6 addresses of this scope on its interface are virtual ones.
-    fn is_only_of_its_scope(&self, address: &netlink::Address) -> bool {
-        let is_alike =
-            |ip: &IpAddr| ip.is_ipv6() && is_link_local(ip) == is_link_local(&address.ip);
-        let all = self.addresses.of(address.ifindex).map(|it| it.ip);
-        all.filter(is_alike).all(|ip| ip == address.ip || self.is_virtual(ip))
+    /// The entries of `static_ipaddress` for an interface. They may not be set yet.
+    fn statics_of(&self, ifindex: u32) -> impl Iterator<Item = &netlink::Address> {
+        let all = self.slots.get(&Owner::Static).into_iter().flat_map(|it| &it.holding.addresses);
+        all.filter(move |it| it.device().and_then(|name| self.index_of(name)) == Some(ifindex))
+            .map(|it| &it.kernel)
+    }
+
+    fn is_listed(&self, address: &netlink::Address) -> bool {
+        self.statics_of(address.ifindex).any(|it| it.ip == address.ip)
+    }
+
+    /// Whether its interface has no address that could take its place. Virtual ones cannot, because they move. If
+    /// there are only virtual ones, the first IPv4 address counts.
+    fn is_only(&self, address: &netlink::Address) -> bool {
+        let is_other = |it: &&netlink::Address| it.ip != address.ip && can_replace(it, address);
+        let is_permanent = |it: &netlink::Address| {
+            let form = Form::Address(it.clone());
+            !self.is_virtual(it.ip)
+                && !self.is_ours(&form)
+                && !self.removals.values().any(|removal| removal.form.same(&form))
+        };
+        (address.ip.is_ipv6() || self.is_first(address))
+            && !self.addresses.of(address.ifindex).filter(is_other).any(is_permanent)
+            && !self.statics_of(address.ifindex).any(|it| is_other(&it))
+    }
+
+    /// Whether a new address arrives where the machine has had nothing but a virtual address so far.
+    pub(super) fn relieves_virtual(&self, new: &netlink::Address) -> bool {
+        let first = || self.addresses.of(new.ifindex).find(|it| can_replace(new, it));
+        !self.virtuals.is_empty()
+            && !self.is_virtual(new.ip)
+            && first().is_some_and(|it| self.is_virtual(it.ip) && !it.is_ours() && self.is_only(it))
+    }
+
+    /// Takes over the virtual addresses that others have set and that are not the machine's own: they are removed now, or
+    /// when their router leaves MASTER.
+    pub(crate) fn claim_virtual_addresses(&mut self) {
+        let (mut idle, mut held) = (Vec::new(), Vec::new());
+        for (&owner, slot) in self.slots.iter().filter(|(it, _)| matches!(it, Owner::Router(_))) {
+            if !slot.held {
+                idle.push(owner);
+                continue;
+            }
+            for (index, piece) in
+                slot.pieces.iter().enumerate().filter(|(_, it)| it.set && !it.ours)
+            {
+                if matches!(&piece.form, Some(form @ Form::Address(_)) if self.must_go(form, &slot.holding))
+                {
+                    held.push((owner, index));
+                }
+            }
+        }
+        for owner in idle {
+            self.sweep_where(owner, |form| matches!(form, Form::Address(_)));
+        }
+        for (owner, index) in held {
+            if let Some(piece) = self.piece_mut(owner, index) {
+                (piece.set, piece.stood_before) = (false, false);
+            }
+            self.ask(owner, index);
+        }
     }
 
     /// The virtual addresses that others have set, with any prefix, while no router holds them. Only where neighbours
@@ -127,14 +172,16 @@ impl KernelState {
     }
 
     fn is_first(&self, address: &netlink::Address) -> bool {
-        let mut there = self.addresses.of(address.ifindex).map(|there| there.ip);
-        address.ip.is_ipv4() && there.find(IpAddr::is_ipv4) == Some(address.ip)
+        let first = self.addresses.of(address.ifindex).find(|it| can_replace(it, address));
+        address.ip.is_ipv4() && first.is_some_and(|it| it.ip == address.ip)
     }
 
     /// Whether a virtual address is the machine's own, and may be the source of adverts: the first IPv4 address of an
-    /// interface, if we have not added it.
+    /// interface, if we have not added it and it is the only or a static one.
     pub(crate) fn is_the_machines(&self, address: &netlink::Address) -> bool {
-        self.is_first(address) && !self.is_ours(&Form::Address(address.clone()))
+        self.is_first(address)
+            && !self.is_ours(&Form::Address(address.clone()))
+            && (self.is_listed(address) || self.is_only(address))
     }
 
     /// Whether an address stood there before an owner held it, or is a static one. It may be away at the moment.
@@ -178,6 +225,16 @@ impl KernelState {
             piece.stood_before = self.marks && stays;
             piece.ours = !piece.stood_before;
             self.unmarked_changed = true;
+        }
+    }
+}
+
+/// Whether the machine can use `other` in place of `address`: it has the same family, and reaches as far.
+fn can_replace(other: &netlink::Address, address: &netlink::Address) -> bool {
+    match address.ip {
+        IpAddr::V4(_) => other.ip.is_ipv4() && other.scope <= address.scope,
+        IpAddr::V6(_) => {
+            other.ip.is_ipv6() && is_link_local(&other.ip) == is_link_local(&address.ip)
         }
     }
 }

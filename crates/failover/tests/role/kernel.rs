@@ -22,7 +22,7 @@ pub(crate) fn what_stood_before_is_there_after() {
     ip("route add default via 198.51.100.254 dev near");
     ip("address add 203.0.113.1/24 dev near");
     ip("rule add from 203.0.113.0/24 table 5 priority 500 protocol static");
-    let text = "static_ipaddress {\n 203.0.113.1/24 dev near\n}
+    let text = "static_ipaddress {\n 198.51.100.1/24 dev near\n 203.0.113.1/24 dev near\n}
 static_rules {\n from 203.0.113.0/24 table 5 priority 500\n}\n"
         .to_owned()
         + &instance(
@@ -48,6 +48,40 @@ static_rules {\n from 203.0.113.0/24 table 5 priority 500\n}\n"
     assert!(!node.has("198.51.100.100"));
     assert!(node.has_route("0.0.0.0/0"));
     assert!(node.kernel.rules().unwrap().iter().any(|rule| rule.priority == Some(500)));
+}
+
+/// The host's network configuration sets the virtual IP first. The kernel would remove the secondary address with it.
+pub(crate) fn a_first_address_is_a_leftover_too() {
+    let (vip, own) = ("198.51.100.100", "198.51.100.1");
+    for name in ["all", "near"] {
+        sys::sysctl::swap(&format!("net/ipv4/conf/{name}/promote_secondaries"), "0").unwrap();
+    }
+    ip("link add side type veth peer name other");
+    // `side` is down, so the instance stays in FAULT.
+    let text = |vip: &str| instance("A", 51, &format!("{vip}/24\n }}\n track_interface {{\n side"));
+    for occasion in ["start", "late address", "reload"] {
+        ip("-4 address flush dev near");
+        ip(&format!("address add {vip}/24 dev near"));
+        ip("route add default via 198.51.100.254 dev near");
+        if occasion != "late address" {
+            ip(&format!("address add {own}/24 dev near"));
+        }
+        let mut node =
+            Node::start(&text(if occasion == "reload" { "198.51.100.101" } else { vip }));
+        node.await_word(&FromRole::Ready);
+        assert_eq!(node.has(vip), occasion != "start", "{occasion}");
+        if occasion == "late address" {
+            ip(&format!("address add {own}/24 dev near"));
+        } else if occasion == "reload" {
+            let file = sys::memfd::sealed("test", &passed(&text(vip))).unwrap();
+            node.order(&ToRole::Reload { generation: 2 }, &[file.as_fd()]);
+        }
+        node.await_address(vip, false);
+        node.order(&ToRole::Stop, &[]);
+        node.await_end();
+        assert!(node.has(own) && !node.was_removed(own), "{occasion}");
+        assert!(node.has_route("0.0.0.0/0"), "{occasion}");
+    }
 }
 
 /// The whole daemon is killed. The next one cannot be MASTER, so another node has the address.

@@ -258,6 +258,7 @@ fn a_router_that_is_the_owner_no_more_gives_its_address_up() {
     bench.other_hand(add(foreign(1, [198, 51, 100, 7])));
     bench.settle(at(1));
     let lines = " virtual_ipaddress {\n 198.51.100.1/24\n 198.51.100.7/24\n }";
+    bench.state.note_virtual([1, 7].map(|last| [198, 51, 100, last].into()).into_iter());
     bench.state.define(A, holding(&format!(" priority 255\n{lines}")));
     bench.state.hold(A);
     bench.settle(at(1));
@@ -437,6 +438,7 @@ fn without_marks_the_state_store_remembers() {
 #[test]
 fn without_marks_or_memory_an_interface_keeps_its_first_address() {
     let mut bench = Bench::with(FakeKernel::with_links(1).without_marks());
+    bench.state.note_virtual([1, 7].map(|last| [198, 51, 100, last].into()).into_iter());
     bench.other_hand(add(foreign(1, [198, 51, 100, 1])));
     bench.other_hand(add(foreign(1, [198, 51, 100, 7])));
     bench.settle(at(1));
@@ -568,6 +570,9 @@ fn play(steps: &[Step], marks: bool, dies: bool) {
     let mut now = at(1);
     let mut wanted = [(0, false), (1, false), (3, false)];
     let mut own_is_there = true;
+    // With other static addresses and not that one, the machine does not depend on it.
+    let mut own_may_go = false;
+    let has_own = |bench: &mut Bench| bench.addresses().contains("198.51.100.1/24@1");
     for (owner, (what, _)) in OWNERS.into_iter().zip(wanted) {
         bench.state.define(owner, holding(HOLDINGS[what]));
     }
@@ -586,6 +591,7 @@ fn play(steps: &[Step], marks: bool, dies: bool) {
             // configuration knew.
             Step::Define(owner, what) if !dies => {
                 wanted[owner].0 = what;
+                own_may_go |= OWNERS[owner] == Owner::Static && what != 0;
                 bench.state.define(OWNERS[owner], holding(HOLDINGS[what]));
             }
             Step::Refuse(count, lost) => {
@@ -646,7 +652,7 @@ fn play(steps: &[Step], marks: bool, dies: bool) {
             Step::Define(..) | Step::Die => {}
         }
         bench.settle(now);
-        assert!(!own_is_there || bench.addresses().contains("198.51.100.1/24@1"), "{step:?}");
+        assert!(!own_is_there || own_may_go || has_own(&mut bench), "{step:?}");
     }
     {
         let mut kernel = bench.kernel.0.borrow_mut();
@@ -660,7 +666,7 @@ fn play(steps: &[Step], marks: bool, dies: bool) {
     assert!(end.since(now) <= Duration::from_secs(31), "{:?}", end.since(now));
     // What a kernel has where nothing ever went wrong.
     let mut ideal = Bench::new();
-    if own_is_there {
+    if own_is_there && (!own_may_go || has_own(&mut bench)) {
         ideal.other_hand(add(own));
     }
     for (owner, (what, held)) in OWNERS.into_iter().zip(wanted) {

@@ -8,6 +8,7 @@ fn an_address_set_by_hand_is_told_with_any_prefix() {
     let mut bench = Bench::new();
     let lines = " virtual_ipaddress {\n 198.51.100.1/24\n 198.51.100.7/24\n 198.51.100.8/24\n }
  virtual_ipaddress_excluded {\n 2001:db8::7/64\n }";
+    bench.state.note_virtual(holding(lines).addresses.iter().map(|it| it.kernel.ip));
     bench.state.define(A, holding(lines));
     for (link, ip, prefix) in [
         (1, "198.51.100.1", 24),
@@ -37,8 +38,68 @@ fn an_address_of_ours_is_no_stray() {
     assert!(bench.state.strays(A).is_empty());
 }
 
+/// Sets addresses as a network manager does. 169.254.0.0/16 gets the scope of the link.
+fn set_by_others(bench: &mut Bench, ips: &[&str]) {
+    for ip in ips {
+        let scope = if ip.starts_with("169.254.") { 253 } else { 0 };
+        let address = Address { proto: 0, scope, ..Address::new(1, ip.parse().unwrap(), 24) };
+        bench.other_hand(Request::AddAddress { address, mode: AddMode::Exclusive });
+    }
+    bench.settle(at(1));
+}
+
 #[test]
-fn an_owner_keeps_only_its_primary_and_static_addresses() {
+fn a_virtual_address_is_the_machines_only_if_it_is_alone_or_static() {
+    let (vip, second, own) = ("198.51.100.7", "198.51.100.8", "198.51.100.1");
+    let cases: [(&[&str], &[&str], &[&str], &str); 8] = [
+        (&[vip], &[], &[vip], vip),
+        (&[vip, own], &[], &[own], own),
+        (&[vip, "203.0.113.1"], &[], &["203.0.113.1"], "203.0.113.1"),
+        (&[vip, second], &[], &[vip], vip),
+        (&[vip, "169.254.0.1"], &[], &[vip, "169.254.0.1"], vip),
+        (&[vip, "2001:db8::1"], &[], &[vip, "2001:db8::1"], vip),
+        (&[vip], &["198.51.100.1/24"], &[own], own),
+        (&[vip, own], &["198.51.100.7/24"], &[vip, own], own),
+    ];
+    for (before, statics, after, source) in cases {
+        for is_owner in [false, true] {
+            let mut bench = Bench::new();
+            set_by_others(&mut bench, before);
+            bench.state.note_virtual([vip, second].map(|it| it.parse().unwrap()).into_iter());
+            bench.state.define(Owner::Static, Holding { is_static: true, ..vips(statics) });
+            let lines = vips(&["198.51.100.7/24", "198.51.100.8/24"]);
+            bench.state.define(A, Holding { is_owner, ..lines });
+            bench.state.hold(Owner::Static);
+            bench.state.sweep(A);
+            bench.settle(at(2));
+            let expected = after.iter().map(|it| format!("{it}/24@1")).collect();
+            assert_eq!(bench.addresses(), expected, "{before:?} {statics:?} {is_owner}");
+            let chosen = Machine::source(&bench.state, "eth0", vrrp::Family::V4);
+            assert_eq!(chosen, source.parse().ok(), "{before:?} {statics:?} {is_owner}");
+        }
+    }
+}
+
+#[test]
+fn a_master_gives_up_its_only_address_once_another_has_come() {
+    for is_owner in [false, true] {
+        let mut bench = Bench::new();
+        set_by_others(&mut bench, &["198.51.100.7"]);
+        bench.state.note_virtual("198.51.100.7".parse().into_iter());
+        bench.state.define(A, Holding { is_owner, ..vips(&["198.51.100.7/24"]) });
+        bench.state.hold(A);
+        bench.settle(at(1));
+        set_by_others(&mut bench, &["198.51.100.1"]);
+        assert_eq!(bench.addresses().len(), 2);
+        bench.state.withdraw(A);
+        assert_eq!(bench.state.overtaken(), [1].into(), "promote_secondaries is needed");
+        bench.settle(at(2));
+        assert_eq!(bench.addresses(), set(&["198.51.100.1/24@1"]), "{is_owner}");
+    }
+}
+
+#[test]
+fn an_owner_keeps_only_its_sole_and_static_addresses() {
     let own = ["198.51.100.1/24", "198.51.100.8/24", "2001:db8::7/64"];
     let all = [own[0], "198.51.100.7/24", own[1], own[2]];
     for (has_other_ipv6, was_master) in [(false, false), (false, true), (true, false), (true, true)]
@@ -67,7 +128,7 @@ fn an_owner_keeps_only_its_primary_and_static_addresses() {
         bench.state.withdraw(Owner::Static);
         bench.settle(at(4));
         let ipv6 = if has_other_ipv6 { "2001:db8::1/64" } else { own[2] };
-        let expected = [own[0], own[1], ipv6].map(|it| format!("{it}@1"));
+        let expected = [own[1], ipv6].map(|it| format!("{it}@1"));
         assert_eq!(bench.addresses(), expected.into(), "{has_other_ipv6} {was_master}");
     }
 }
