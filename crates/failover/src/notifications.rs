@@ -12,6 +12,7 @@ use crate::kernel::Owner;
 use crate::mail::Alerts;
 use crate::plan::{Machine, Plan};
 use crate::role::Role;
+use crate::routers::Routers;
 use crate::scripts::Scripts;
 
 /// So long after it has removed an address a network manager is taken to have finished.
@@ -81,6 +82,25 @@ impl Role {
     pub(crate) fn forget_removed_subjects(&mut self) {
         self.notifications.alerts = Alerts::of(&self.model);
         self.notifications.leaving = HashMap::new();
+    }
+
+    /// After a reload, a script that has to run again is that of the new configuration. `names`: those of the `old`
+    /// routers.
+    pub(crate) fn redefine_scripts(&self, old: &Routers, names: &[String], now: Now) {
+        let snapshot = self.engine.snapshot(now);
+        let instances = snapshot.routers.into_iter().filter_map(|it| {
+            let before = Subject::Instance(names.get(old.place(it.id)?)?.clone());
+            Some((before, vrrp::Subject::Instance, it.name, it.state, it.effective_priority))
+        });
+        let groups = (snapshot.groups.into_iter()).map(|it| {
+            (Subject::Group(it.name.clone()), vrrp::Subject::Group, it.name, it.state, 0)
+        });
+        let all = instances.chain(groups).filter_map(|(before, subject, name, state, priority)| {
+            let kind = NotifyKind::of_state(state)?;
+            let notify = Notify { subject, router: None, name, kind, priority };
+            Some((before, self.notifications.of(&notify, &self.plan).1))
+        });
+        self.frame.redefine_scripts(all.collect());
     }
 
     /// Sends STOP for all instances and groups, before any of them resigns: a script may release what the next

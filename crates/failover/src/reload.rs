@@ -59,6 +59,7 @@ impl Role {
         self.engine.handle(Input::Reload(Box::new(engine_config)), now);
         let old = std::mem::replace(&mut self.routers, Routers::of(&self.engine));
         let has_renamed = self.rename_records(&old, &names);
+        self.redefine_scripts(&old, &names, now);
         if self.routers.ids.len() != count {
             self.record_inputs();
         }

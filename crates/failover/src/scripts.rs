@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use keepalived_conf::model::vrrp::NotifyScripts;
 use keepalived_conf::model::{Model, TrackProcess, Weight};
-use notify::event::{NotifyKind, NotifyScript};
+use notify::event::{NotifyKind, NotifyScript, StateChange};
 use notify::resolve::Resolver;
 use notify::settings::{ProxyTrackerConfig, ScriptCommand, ScriptTrackerConfig, WorkerConfig};
 use status::proxy::Part;
@@ -52,12 +52,7 @@ impl Scripts {
     /// arguments.
     pub(crate) fn of_kind(&self, kind: NotifyKind) -> Vec<NotifyScript> {
         // Changes of priorities are only written to FIFOs.
-        let is_state = !matches!(
-            kind,
-            NotifyKind::MasterPriority(_)
-                | NotifyKind::BackupPriority(_)
-                | NotifyKind::MasterRxLowerPri
-        );
+        let is_state = StateChange::Vrrp(kind).is_state();
         self.commands
             .iter()
             .filter(|(wanted, _)| wanted.map_or(is_state, |wanted| wanted == kind))

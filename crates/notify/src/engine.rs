@@ -1,6 +1,6 @@
 //! The worker's event loop.
 //!
-//! Everything runs on one thread. The parts (`channels`, `delivery`, `jobs`, `trackers`) are
+//! Everything runs on one thread. The parts (`channels`, `delivery`, `jobs`, `overtaking`, `trackers`) are
 //! independent of each other; this file connects them.
 
 use std::os::fd::AsFd;
@@ -20,7 +20,8 @@ use crate::event::{
     DropReason, KnownTrackers, Notification, NotifyKind, Outcome, Report, Run, StateChange, Subject,
 };
 use crate::jobs::{Ended, JobId, Jobs, Limits};
-use crate::settings::{Occasion, ScriptCommand, WorkerConfig};
+use crate::overtaking::{Overtaking, RunId, ScriptRun};
+use crate::settings::{Occasion, WorkerConfig};
 use crate::trackers::{Trackers, script::ScriptTrackers};
 
 /// Time between SIGTERM and SIGKILL for what remains at a stop.
@@ -43,6 +44,7 @@ const LONGEST_SCRIPT: Duration = Duration::from_secs(120);
 pub(crate) enum Command {
     Notify(Notification),
     Reload(Box<WorkerConfig>),
+    Redefine(Vec<(Subject, Notification)>),
     Stop(Duration),
     /// For a proxy that waits.
     HandedOver {
@@ -58,7 +60,7 @@ pub(crate) enum Command {
 #[derive(Clone, Debug)]
 pub(crate) enum Purpose {
     /// A notification script. `awaited`: the next one of the subject follows when it has ended.
-    Notify { subject: Subject, program: PathBuf, awaited: bool },
+    Notify { id: RunId, subject: Subject, program: PathBuf, awaited: bool },
     /// A run of the script tracker with this serial number.
     Tracker(u64),
     /// The reader of the FIFO with this serial number.
@@ -132,7 +134,8 @@ pub(crate) struct Engine {
     bell: Arc<EventFd>,
     outbox: Outbox,
     jobs: Jobs<Purpose>,
-    delivery: Delivery<ScriptCommand>,
+    delivery: Delivery<ScriptRun>,
+    overtaking: Overtaking,
     channels: Channels,
     scripts: ScriptTrackers,
     trackers: Trackers,
@@ -166,6 +169,7 @@ impl Engine {
             outbox,
             jobs: Jobs::new(),
             delivery: Delivery::new(),
+            overtaking: Overtaking::default(),
             channels: Channels::default(),
             scripts: ScriptTrackers::default(),
             trackers: Trackers::default(),
@@ -229,6 +233,7 @@ impl Engine {
                     self.configure(config, &KnownTrackers::new(), Instant::now());
                 }
                 Ok(Command::Reload(_)) => {}
+                Ok(Command::Redefine(subjects)) => self.overtaking.redefine(subjects),
                 Ok(Command::Stop(within)) => self.begin_stop(within),
                 Ok(Command::HandedOver { in_vain }) => {
                     self.trackers.handed_over(in_vain, &mut self.outbox, Instant::now());
@@ -266,19 +271,30 @@ impl Engine {
             self.channels.tell(notification, &mut self.jobs, &mut self.outbox, now);
             self.notified = Some(now);
         }
-        for command in notification.commands() {
-            let most = self.config.limits.queue;
-            if let Some((subject, dropped)) =
-                self.delivery.push(&notification.subject, command, most)
-            {
-                let reason = DropReason::QueueFull;
-                let program = dropped.program;
-                self.outbox.put(Report::ScriptDequeued(subject.clone()));
-                self.outbox.put(Report::ScriptDropped { subject, program, reason });
-            }
+        for run in self.overtaking.notified(notification) {
+            self.enqueue(&notification.subject, run);
         }
         if notification.happening == StateChange::Removed {
             self.delivery.let_finish(&notification.subject, now);
+        }
+    }
+
+    fn enqueue(&mut self, subject: &Subject, run: ScriptRun) {
+        if let Some((subject, run)) = self.delivery.push(subject, run, self.config.limits.queue) {
+            self.drop_script(subject, run, DropReason::QueueFull);
+        }
+    }
+
+    fn drop_script(&mut self, subject: Subject, run: ScriptRun, reason: DropReason) {
+        self.overtaking.cancelled(run.id);
+        self.report_dequeued(&subject, &run);
+        self.outbox.put(Report::ScriptDropped { subject, program: run.command.program, reason });
+    }
+
+    /// The role counts the scripts that it has sent, and a repeat is none of them.
+    fn report_dequeued(&mut self, subject: &Subject, run: &ScriptRun) {
+        if !run.is_repeat {
+            self.outbox.put(Report::ScriptDequeued(subject.clone()));
         }
     }
 
@@ -343,17 +359,17 @@ impl Engine {
         }
         self.short_until = self.short_until.filter(|at| *at > now);
         while self.short_until.is_none()
-            && let Some((subject, command)) = self.delivery.next(self.config.limits.parallel, now)
+            && let Some((subject, run)) = self.delivery.next(self.config.limits.parallel, now)
         {
-            self.start_notification(subject, command, now);
+            self.start_notification(subject, run, now);
         }
     }
 
-    fn start_notification(&mut self, subject: Subject, command: ScriptCommand, now: Instant) {
-        let program = command.program.clone();
+    fn start_notification(&mut self, subject: Subject, run: ScriptRun, now: Instant) {
+        let (id, program) = (run.id, run.command.program.clone());
         // As in Keepalived, no script of VRRP waits for another one: a takeover must not be delayed.
         let awaited = !matches!(subject, Subject::Instance(_) | Subject::Group(_));
-        let purpose = Purpose::Notify { subject: subject.clone(), program, awaited };
+        let purpose = Purpose::Notify { id, subject: subject.clone(), program, awaited };
         let terms = Limits {
             limit: None,
             kill_after: KILL_AFTER,
@@ -361,24 +377,25 @@ impl Engine {
             heard: false,
             may_detach: false,
         };
-        match self.jobs.start(&command, terms, purpose, now) {
+        match self.jobs.start(&run.command, terms, purpose, now) {
             Ok(_) => {
                 if !awaited {
                     self.delivery.finished(&subject);
                 }
-                self.outbox.put(Report::ScriptDequeued(subject));
+                self.report_dequeued(&subject, &run);
             }
             Err(error) if error.obstacle == Obstacle::Shortage => {
                 log::error!("{}; retrying", error.reason);
-                self.delivery.put_back(&subject, command);
+                self.delivery.put_back(&subject, run);
                 self.short_until = Some(now + SHORTAGE);
             }
             Err(error) => {
                 self.delivery.finished(&subject);
-                self.outbox.put(Report::ScriptDequeued(subject.clone()));
+                self.overtaking.cancelled(id);
+                self.report_dequeued(&subject, &run);
                 self.outbox.put(Report::ScriptFinished {
                     subject,
-                    program: command.program,
+                    program: run.command.program,
                     outcome: Outcome::NotStarted(error.reason),
                     took: Duration::ZERO,
                 });
@@ -416,11 +433,11 @@ impl Engine {
     fn end_jobs(&mut self, now: Instant) -> usize {
         let waiting = self.delivery.take_waiting();
         let mut count = waiting.len();
-        for (subject, command) in waiting {
-            let reason = DropReason::Deadline;
-            self.outbox.put(Report::ScriptDequeued(subject.clone()));
-            self.outbox.put(Report::ScriptDropped { subject, program: command.program, reason });
+        for (subject, run) in waiting {
+            self.drop_script(subject, run, DropReason::Deadline);
         }
+        // The scripts that are terminated now must not start others.
+        self.overtaking = Overtaking::default();
         let running: Vec<(JobId, bool)> = self
             .jobs
             .purposes()
@@ -556,10 +573,18 @@ impl Engine {
     fn job_ended(&mut self, ended: Ended<Purpose>, now: Instant) {
         let Ended { purpose, outcome, took, last_line } = ended;
         match purpose {
-            Purpose::Notify { subject, program, awaited } => {
+            Purpose::Notify { id, subject, program, awaited } => {
                 self.notified = Some(now);
                 if awaited {
                     self.delivery.finished(&subject);
+                }
+                for (subject, run) in self.overtaking.ended(id) {
+                    log::info!(
+                        "{subject}: running {} again, because {} for an earlier state ended after it",
+                        run.command.program.display(),
+                        program.display()
+                    );
+                    self.enqueue(&subject, run);
                 }
                 self.outbox.put(Report::ScriptFinished { subject, program, outcome, took });
             }

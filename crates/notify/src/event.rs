@@ -77,6 +77,14 @@ pub enum StateChange {
     Removed,
 }
 
+impl StateChange {
+    /// Whether the subject has entered a state. Changes of priority and unexpected adverts leave it as it is.
+    pub fn is_state(self) -> bool {
+        use NotifyKind::{BackupPriority, MasterPriority, MasterRxLowerPri};
+        !matches!(self, Self::Vrrp(MasterPriority(_) | BackupPriority(_) | MasterRxLowerPri))
+    }
+}
+
 /// A script to run for a notification.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NotifyScript {

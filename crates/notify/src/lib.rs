@@ -24,6 +24,7 @@ mod jobs;
 pub mod mail;
 pub mod oneshot;
 pub mod outside;
+mod overtaking;
 mod pace;
 pub mod resolve;
 pub mod security;

@@ -12,7 +12,7 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 use sys::queue;
 
 use crate::engine::{Command, Engine, Outbox};
-use crate::event::{KnownTrackers, Notification, Report};
+use crate::event::{KnownTrackers, Notification, Report, Subject};
 use crate::settings::WorkerConfig;
 
 /// Stack size; a daemon that locks its memory pays for every page.
@@ -97,6 +97,12 @@ impl Worker {
     /// restart with their current state.
     pub fn reload(&self, config: WorkerConfig) {
         self.send(Command::Reload(Box::new(config)));
+    }
+
+    /// Updates the scripts that run again if one of an earlier state ends late. Each pair has a subject's name before a
+    /// reload, and the notification that its current state would get now.
+    pub fn redefine(&self, subjects: Vec<(Subject, Notification)>) {
+        self.send(Command::Redefine(subjects));
     }
 
     /// Stops the worker: trackers at once, while queued notifications are delivered for at most

@@ -82,6 +82,28 @@ fn no_script_of_an_instance_or_group_waits_for_another() {
 }
 
 #[test]
+fn the_current_state_has_the_last_word() {
+    let patience = Duration::from_millis(50);
+    for subject in [instance("a"), Subject::Group("g".to_owned()), server("v")] {
+        let dir = tempfile::tempdir().unwrap();
+        let (out, go) = (dir.path().join("out"), dir.path().join("go"));
+        let paths = [out.to_str().unwrap(), go.to_str().unwrap()];
+        let harness = with_limits(ScriptLimits { patience, ..ScriptLimits::default() });
+        let slow = shell(r#"until [ -e "$2" ]; do sleep 0.01; done; echo stop >> "$1""#, paths);
+        let quick = shell(r#"echo start >> "$1""#, paths);
+        harness.worker.notify(entered(&subject, NotifyKind::Backup, vec![script(slow)]));
+        harness.worker.notify(entered(&subject, NotifyKind::Master, vec![script(quick)]));
+        assert!(matches!(harness.report(), Report::ScriptFinished { .. }));
+        std::fs::write(&go, "").unwrap();
+        for _ in 0..2 {
+            assert!(matches!(harness.report(), Report::ScriptFinished { .. }));
+        }
+        assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
+        assert_eq!(read(&out), "start\nstop\nstart\n", "{subject}");
+    }
+}
+
+#[test]
 fn a_stop_is_confirmed_after_its_own_scripts() {
     let (harness, a) = (with_limits(ScriptLimits::default()), instance("a"));
     let scripts = ["exec sleep 1000", "true"].map(|text| script(shell(text, [""])));

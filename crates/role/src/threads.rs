@@ -51,6 +51,13 @@ impl Frame {
         }
     }
 
+    /// See [`Worker::redefine`].
+    pub fn redefine_scripts(&self, subjects: Vec<(Subject, Notification)>) {
+        if let Some(worker) = &self.worker {
+            worker.redefine(subjects);
+        }
+    }
+
     /// Sends a notification to scripts and FIFOs.
     pub fn notify(&mut self, notification: Notification) {
         if let Some(worker) = &self.worker {

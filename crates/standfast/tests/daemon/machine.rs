@@ -9,6 +9,7 @@ use crate::Test;
 use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
+    ("an_outlasted_script_runs_again_as_the_reload_defines_it", outlasted_script),
     ("a_script_that_is_away_at_a_reload_is_tracked_on", script),
     ("a_script_that_is_being_written_has_not_failed", written_script),
     ("a_script_that_is_being_replaced_has_not_failed", replaced_script),
@@ -217,6 +218,31 @@ fn stays_for_three_runs(stage: &Stage) {
     let before = runs();
     assert!(wait_until(LIMIT, || (runs() >= before + 3).then_some(())).is_some());
     assert_eq!(stage.removals(), 0);
+}
+
+fn outlasted_script(stage: &mut Stage) {
+    stage.write(
+        "/run/notify.sh",
+        "#!/bin/sh\nuntil [ $4 != BACKUP ] || [ -e /run/go ]; do sleep 0.01; done\n\
+         echo $1 $3 $4 >> /run/states\n",
+    );
+    let config = |word| {
+        CONFIG.replace("priority", &format!("notify \"/run/notify.sh {word}\" root\n priority"))
+    };
+    let await_states = |stage: &Stage, expected: &str| {
+        let states = || stage.lab.read(1, "/run/states");
+        assert!(
+            wait_until(LIMIT, || (states() == expected).then_some(())).is_some(),
+            "{}",
+            states()
+        );
+    };
+    stage.start(&config("old"));
+    await_states(stage, "old A MASTER\n");
+    let since = stage.reload(&config("new").replace("vrrp_instance A", "vrrp_instance B"));
+    stage.wait_line_since("Reload complete", since);
+    stage.write("/run/go", "");
+    await_states(stage, "old A MASTER\nold A BACKUP\nnew B MASTER\n");
 }
 
 fn key(stage: &mut Stage) {
