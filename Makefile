@@ -206,18 +206,23 @@ static: ## A binary that needs no library, for every distribution: target/*-linu
 container: build ## A container image with nothing but the program (podman or docker)
 	@packaging/container/build
 
+# `pidof PATH` and `killall PATH` know a process by its file, so the proxy runs from a copy. No kind of link would do.
+PROXY_FILE = libexec/standfast-proxy/standfast
+
 # Root often has no cargo: what `make build` made is installed as it is.
 install: ## Install under PREFIX=/usr/local (DESTDIR for packagers)
 	@[ -x target/release/standfast ] && [ -x target/release/standfast-lab ] || $(MAKE) build
 	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/sbin target/release/standfast target/release/standfast-lab
-	@for name in keepalived genhash haproxy; do \
-		link=$(DESTDIR)$(PREFIX)/sbin/$$name; \
-		if [ -e $$link ] && [ "$$(readlink $$link)" != standfast ]; then \
-			echo "$$link is another program and stays; link the name $$name to standfast elsewhere"; \
-		else ln -sf standfast $$link || exit 1; fi; done
+	install -D -m 0755 target/release/standfast $(DESTDIR)$(PREFIX)/$(PROXY_FILE)
+	@for pair in keepalived:standfast genhash:standfast haproxy:../$(PROXY_FILE); do \
+		name=$${pair%:*}; file=$${pair#*:}; link=$(DESTDIR)$(PREFIX)/sbin/$$name; \
+		if [ -e $$link ] && [ "$$(basename "$$(readlink $$link)")" != standfast ]; then \
+			echo "$$link is another program and stays; link the name $$name to $(PREFIX)/sbin/$$file elsewhere"; \
+		else ln -sf $$file $$link || exit 1; fi; done
 	for unit in standfast standfast-proxy; do \
 		install -D -m 0644 packaging/$$unit.service \
 			$(DESTDIR)$(PREFIX)/lib/systemd/system/$$unit.service || exit 1; done
+	sed -i 's|@standfast haproxy|@$(PREFIX)/$(PROXY_FILE) haproxy|' $(DESTDIR)$(PREFIX)/lib/systemd/system/standfast-proxy.service
 	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/lib/systemd/system-generators packaging/standfast-generator
 	install -D -m 0644 packaging/dbus/standfast.conf $(DESTDIR)/etc/dbus-1/system.d/standfast.conf
 	packaging/pages target/release/standfast $(DESTDIR)$(PREFIX)/share

@@ -58,6 +58,40 @@ fn nothing_is_said_about_a_good_file() {
 }
 
 #[test]
+fn a_check_that_finds_the_daemon_by_the_path_of_the_proxy_is_named() {
+    struct Linked;
+    impl Environment for Linked {
+        fn script_text(&self, program: &Path) -> Option<String> {
+            let text = match program.to_str()? {
+                "/by-path" => "#!/bin/sh\n[ -n \"$(pidof -s /sbin/haproxy)\" ] || exit 1\n",
+                "/by-name" => "# pidof /sbin/haproxy\npidof haproxy && /sbin/haproxy -c\n",
+                _ => return None,
+            };
+            Some(text.to_owned())
+        }
+
+        fn is_daemon_file(&self, path: &Path) -> bool {
+            path.starts_with("/sbin")
+        }
+    }
+    for (line, is_named) in [
+        ("pidof /sbin/haproxy", true),
+        ("/usr/bin/killall -q -0 /sbin/haproxy-internal", true),
+        ("/bin/sh -c 'pidof /sbin/haproxy>/dev/null'", true),
+        ("/by-path", true),
+        ("/by-name", false),
+        ("pidof /own/haproxy", false),
+        ("pidof /sbin/keepalived", false),
+        ("pgrep -f /sbin/haproxy", false),
+    ] {
+        let script = SCRIPT.replace("/bin/s", &format!("\"{line}\""));
+        let found = found_with(&(script + &instance("track_script {\n s\n }")), &Linked);
+        let names = |it: &String| it.starts_with("check-finds-daemon") && it.contains(line);
+        assert_eq!(found.iter().any(names), is_named, "{line}: {found:?}");
+    }
+}
+
+#[test]
 fn the_lines_for_script_security_change_no_user_and_no_condition() {
     struct WithDefaultUser;
     impl Environment for WithDefaultUser {

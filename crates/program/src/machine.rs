@@ -2,9 +2,9 @@
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read as _};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use keepalived_conf::checks::{Environment, Interface, Script, ScriptFinding, ScriptProblem};
@@ -47,6 +47,21 @@ impl Environment for ThisMachine {
             .chain(resolved.command.as_ref().and_then(|it| missing_interpreter(&it.program)))
             .collect();
         Some(Script { as_root: resolved.runs_as_root(), findings })
+    }
+
+    fn script_text(&self, program: &Path) -> Option<String> {
+        const MAX_BYTES: u64 = 64 << 10;
+        if security::head(program)?.contains(&0) {
+            return None;
+        }
+        let mut bytes = Vec::new();
+        sys::fsafe::open(program).ok()?.take(MAX_BYTES).read_to_end(&mut bytes).ok()?;
+        Some(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    fn is_daemon_file(&self, path: &Path) -> bool {
+        let file = |path: &Path| std::fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+        file(path).is_some_and(|it| Some(it) == file(sys::process::ITSELF.as_ref()))
     }
 
     fn regex(&self, regex: &Pattern) -> Option<String> {

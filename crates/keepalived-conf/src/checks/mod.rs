@@ -98,6 +98,16 @@ pub trait Environment {
         None
     }
 
+    /// The beginning of a program, if it is a text.
+    fn script_text(&self, _program: &Path) -> Option<String> {
+        None
+    }
+
+    /// Whether a path leads to the file from which the VRRP daemon runs.
+    fn is_daemon_file(&self, _path: &Path) -> bool {
+        false
+    }
+
     /// Why a regular expression cannot be used, if it cannot.
     fn regex(&self, _regex: &Pattern) -> Option<String> {
         None

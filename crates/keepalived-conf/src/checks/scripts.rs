@@ -1,5 +1,7 @@
 //! Checks scripts: whether they exist, which user runs them, and shell syntax that no shell will interpret.
 
+use std::path::Path;
+
 use findings::source::Span;
 
 use super::{Script, ScriptProblem, Subject};
@@ -36,6 +38,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
         backslashes(subject, command, found);
         if *used != Use::Notify {
             signals(subject, command, found);
+            proxy_by_path(subject, command, found);
         }
         if program.contains('/') && !program.starts_with('/') {
             Scripts::Relative
@@ -171,7 +174,7 @@ pub fn commands_of(model: &Model) -> impl Iterator<Item = &Command> {
 
 /// `killall -0 PROGRAM` and its kind, run by somebody who may not signal the program.
 fn signals(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
-    let program = command.program().rsplit('/').next().unwrap_or_default();
+    let program = file_name(command.program());
     let asks = matches!(program, "killall" | "pkill" | "kill")
         && command.args().iter().any(|arg| arg == "-0");
     if !asks {
@@ -196,6 +199,33 @@ fn signals(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
             "use `pidof {target}`, which needs no permission, or replace the script with `vrrp_track_process`"
         ))
         .report_to(found);
+}
+
+/// `pidof /usr/sbin/haproxy` and its kind, in the command or its script, where that path is also the VRRP daemon's file.
+fn proxy_by_path(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
+    let written = command.words.join(" ");
+    let text = subject.environment.script_text(command.program().as_ref()).unwrap_or_default();
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let commands = std::iter::once(&*written).chain(lines).flat_map(|it| it.split([';', '|', '&']));
+    let is_daemon = |(_, path): &(&str, &str)| subject.environment.is_daemon_file(Path::new(path));
+    let Some((program, path)) = commands.filter_map(proxy_lookup).find(is_daemon) else { return };
+    Scripts::FindsDaemon
+        .warning(format!("`{program}` finds the VRRP daemon by the path {path}"))
+        .at(command.span, "both names lead to one file, so a dead proxy goes unnoticed")
+        .help(format!("use `track_proxy`, or write `{}` without its directory", file_name(path)))
+        .report_to(found);
+}
+
+/// The program and the path, if a shell command looks for the proxy's processes by their file.
+fn proxy_lookup(command: &str) -> Option<(&str, &str)> {
+    let mut words = command.split(|c: char| c.is_whitespace() || "\"'`()<>".contains(c));
+    let program = words.by_ref().map(file_name).find(|it| matches!(*it, "pidof" | "killall"))?;
+    let path = words.find(|it| it.starts_with('/') && file_name(it).contains("haproxy"))?;
+    Some((program, path))
+}
+
+fn file_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or(path)
 }
 
 /// Every command that would be run.
@@ -287,7 +317,7 @@ fn report(
 
 fn shell_syntax(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
     let program = command.program();
-    let name = program.rsplit('/').next().unwrap_or(program);
+    let name = file_name(program);
     let shell = matches!(name, "sh" | "bash" | "dash" | "ash" | "ksh" | "zsh" | "busybox" | "env");
     if shell && command.args().iter().any(|arg| arg.starts_with('-') && arg.contains('c')) {
         return;

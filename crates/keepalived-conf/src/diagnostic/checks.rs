@@ -85,6 +85,8 @@ findings::family! {
             "Standfast runs the script as the configured user, and Keepalived does not. Versions 2.2 and 2.3 never run a script whose user or group is numeric or is written as USER:GROUP. They also apply `script_user` only to the scripts below it in global_defs: those above it run as keepalived_script, or else as root. Test the script as its user before you migrate the first node.";
         Backslashes = "SF0712" "script-backslashes":
             "Keepalived 2.2.7 and Standfast resolve the backslashes in a command twice, Keepalived 2.3 once. A command that works with 2.2.7 works in Standfast. One that was written for 2.3 loses quotes or backslashes, so a check may fail on all nodes. Put it into a script file before you migrate the first node.";
+        FindsDaemon = "SF0713" "check-finds-daemon":
+            "`pidof PATH` and `killall PATH` find every process that runs the file. If the proxy's path is a link to the file of the VRRP daemon, the check still succeeds after the proxy has died, and the virtual IP stays. Use `track_proxy`, or name the process without a path. The packages, `make install` and the container image give the proxy its own file.";
     }
 }
 

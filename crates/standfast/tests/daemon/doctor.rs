@@ -36,6 +36,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("a_rule_of_iptables_in_another_table", mangle),
     ("the_interface_of_an_address_is_down", device),
     ("a_token_is_not_to_be_written_over", token),
+    ("a_check_by_a_path_that_leads_to_the_daemon_is_named", linked_proxy),
     ("what_an_authority_has_signed_has_expired", expired),
     ("a_healthy_machine", healthy),
 ];
@@ -474,6 +475,16 @@ fn token(stage: &mut Stage) {
     stage.write("/run/token", &"a".repeat(32));
     stage.lab.node(1).command("chmod 644 /run/token").expect("a mode");
     assert!(said().contains("SF0907") && !said().contains("> /run/token"), "{}", said());
+}
+
+fn linked_proxy(stage: &mut Stage) {
+    stage.write("/run/check.sh", "#!/bin/sh\nkillall -0 /run/haproxy\n");
+    stage.write(PATH, &format!("vrrp_script proxy {{\n script /run/check.sh\n}}\n{CONFIG}"));
+    for (file, is_named) in [("/run/lab/standfast", true), ("/bin/true", false)] {
+        stage.lab.node(1).command(&format!("ln -sf {file} /run/haproxy")).expect("a link");
+        let said = text(&stage.run("standfast", &["check", PATH]).stdout);
+        assert_eq!(said.contains("daemon by the path /run/haproxy"), is_named, "{said}");
+    }
 }
 
 fn expired(stage: &mut Stage) {
