@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use netlink::{Link, LinkFlags, ROUTE_PROTO};
+use netlink::{Link, LinkFlags, Network, ROUTE_PROTO};
 
 use super::form::{Form, Key};
 use super::holdings::Slot;
@@ -95,7 +95,16 @@ impl KernelState {
     /// Whether its interface has no address that could take its place. Virtual ones cannot, because they move. If
     /// there are only virtual ones, the first IPv4 address counts.
     fn is_only(&self, address: &netlink::Address) -> bool {
-        let is_other = |it: &&netlink::Address| it.ip != address.ip && can_replace(it, address);
+        // An owner's address is its real one in that subnet. From another, `rp_filter` drops its adverts, and it would
+        // remain a second MASTER.
+        let owners = self.slots.values().filter(|it| it.holding.is_owner);
+        let is_owned = address.ip.is_ipv4()
+            && owners.flat_map(|it| &it.holding.addresses).any(|it| it.ip() == address.ip);
+        let is_other = |it: &&netlink::Address| {
+            it.ip != address.ip
+                && can_replace(it, address)
+                && (!is_owned || Network::new(it.ip, it.prefix_len).contains(&address.ip))
+        };
         let is_permanent = |it: &netlink::Address| {
             let form = Form::Address(it.clone());
             !self.is_virtual(it.ip)

@@ -22,7 +22,7 @@ pub(crate) fn what_stood_before_is_there_after() {
     ip("route add default via 198.51.100.254 dev near");
     ip("address add 203.0.113.1/24 dev near");
     ip("rule add from 203.0.113.0/24 table 5 priority 500 protocol static");
-    let text = "static_ipaddress {\n 198.51.100.1/24 dev near\n 203.0.113.1/24 dev near\n}
+    let text = "static_ipaddress {\n 203.0.113.1/24 dev near\n}
 static_rules {\n from 203.0.113.0/24 table 5 priority 500\n}\n"
         .to_owned()
         + &instance(

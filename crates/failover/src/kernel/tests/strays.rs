@@ -50,8 +50,9 @@ fn set_by_others(bench: &mut Bench, ips: &[&str]) {
 
 #[test]
 fn a_virtual_address_is_the_machines_only_if_it_is_alone_or_static() {
+    type List<'a> = &'a [&'a str];
     let (vip, second, own) = ("198.51.100.7", "198.51.100.8", "198.51.100.1");
-    let cases: [(&[&str], &[&str], &[&str], &str); 8] = [
+    let cases: [(List<'_>, List<'_>, List<'_>, &str); 8] = [
         (&[vip], &[], &[vip], vip),
         (&[vip, own], &[], &[own], own),
         (&[vip, "203.0.113.1"], &[], &["203.0.113.1"], "203.0.113.1"),
@@ -63,6 +64,8 @@ fn a_virtual_address_is_the_machines_only_if_it_is_alone_or_static() {
     ];
     for (before, statics, after, source) in cases {
         for is_owner in [false, true] {
+            let needs_subnet = is_owner && before.contains(&"203.0.113.1");
+            let (after, source) = if needs_subnet { (before, vip) } else { (after, source) };
             let mut bench = Bench::new();
             set_by_others(&mut bench, before);
             bench.state.note_virtual([vip, second].map(|it| it.parse().unwrap()).into_iter());
