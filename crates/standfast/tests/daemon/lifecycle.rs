@@ -527,7 +527,11 @@ fn service_manager(stage: &mut Stage) {
         let mut buffer = [0; 4096];
         // Bounded: the daemon says only so much.
         for _ in 0..100 {
-            let length = socket.recv(&mut buffer).expect(wanted);
+            let length = match socket.recv(&mut buffer) {
+                // The kernel does not restart a call on a socket with a timeout.
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
+                received => received.expect(wanted),
+            };
             if text(&buffer[..length]).lines().any(|line| line == wanted) {
                 return;
             }
