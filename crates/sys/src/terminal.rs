@@ -1,5 +1,7 @@
 //! Terminal access for full-screen programs: window size, key presses, and sanitised text.
 
+use std::borrow::Cow;
+use std::fmt::Write as _;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd as _;
@@ -10,11 +12,39 @@ use crate::ffi::{check, zeroed};
 /// How the terminal was set before somebody changed it.
 static BEFORE: OnceLock<libc::termios> = OnceLock::new();
 
+/// Whether a character commands a terminal instead of being shown: a C0 or C1 control, a line or paragraph separator,
+/// or one that changes the direction of the text.
+pub fn is_control(character: char) -> bool {
+    character.is_control()
+        || matches!(
+            character,
+            '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+        )
+}
+
+/// The text with each control character written as in `\x1b`, except for those of `kept`.
+#[must_use]
+pub fn escaped<'t>(text: &'t str, kept: &[char]) -> Cow<'t, str> {
+    let is_escaped = |character| is_control(character) && !kept.contains(&character);
+    if !text.contains(is_escaped) {
+        return text.into();
+    }
+    let mut out = String::with_capacity(text.len());
+    for character in text.chars() {
+        match is_escaped(character) {
+            // Writing to a string cannot fail.
+            true => _ = write!(out, "\\x{:02x}", u32::from(character)),
+            false => out.push(character),
+        }
+    }
+    out.into()
+}
+
 /// What a server or a script has said, with blanks for control characters. It can neither control a terminal nor add a
 /// line, also where another program shows it.
 #[must_use]
 pub fn one_line(text: &str) -> String {
-    text.replace(char::is_control, " ")
+    text.replace(is_control, " ")
 }
 
 /// Standard input gives keys at once, without an echo; Ctrl-C is a key as well. Reading does not wait. To be

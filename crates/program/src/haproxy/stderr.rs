@@ -56,7 +56,7 @@ pub(super) fn print(text: &str) {
         (_, true) => Duration::ZERO,
         _ => WRITE_TIMEOUT,
     };
-    let text = crate::terminal::harmless(text);
+    let text = sys::terminal::escaped(text, &['\n', '\t']);
     let written = sys::logging::write_within(std::io::stderr(), text.as_bytes(), timeout);
     STALLED.store(!written, Ordering::Relaxed);
 }

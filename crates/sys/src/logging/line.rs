@@ -94,15 +94,7 @@ fn field_name(key: &str) -> String {
 /// Escapes control characters, so that text from a peer or a script cannot imitate another log line
 /// or control a terminal. Line feeds and tabs stay; no line is empty.
 pub(super) fn printable(text: &str) -> String {
-    let harmless = |character: char| !character.is_control() || matches!(character, '\n' | '\t');
-    let mut out = String::with_capacity(text.len());
-    for character in text.trim_end_matches('\n').chars() {
-        if harmless(character) {
-            out.push(character);
-        } else {
-            let _ = write!(out, "\\x{:02x}", u32::from(character));
-        }
-    }
+    let mut out = crate::terminal::escaped(text.trim_end_matches('\n'), &['\n', '\t']).into_owned();
     if out.is_empty() {
         out.push(' ');
     }

@@ -235,7 +235,7 @@ impl ScriptContext<'_> {
     fn log(&self, args: &Args) -> CallResult {
         let (level, text) = (args.int(0)?.clamp(0, 7), args.text(1)?);
         // Scripts log what clients have sent: prevent injected log lines.
-        let text = text.replace(char::is_control, ".");
+        let text = text.replace(sys::terminal::is_control, ".");
         let own = match &self.subject {
             Subject::Rule(txn, _) if args.flag(2) => Some(&txn.front),
             Subject::Expression(inputs) if args.flag(2) => self.generation.proxy(inputs.frontend),

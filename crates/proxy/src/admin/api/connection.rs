@@ -1,6 +1,7 @@
 //! The line protocol of the runtime API: one line per connection, or many after `prompt`; commands separated by `;`;
 //! payloads after `<<`; an empty line after each response.
 
+use std::borrow::Cow;
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -210,7 +211,7 @@ async fn command_loop<S: AsyncRead + AsyncWrite + Unpin>(
                 words if let Some(name) = script => {
                     script::command::run(&proxy.generation(), &name, words).await
                 }
-                words => command::run(words, payload, &mut session, proxy),
+                words => inert(command::run(words, payload, &mut session, proxy)),
             };
             // Each thread uses the old certificates until it has read the new ones from its command queue.
             if matches!(verb, "add" | "commit" | "del" | "set")
@@ -263,6 +264,15 @@ async fn command_loop<S: AsyncRead + AsyncWrite + Unpin>(
     // Give up on a client that neither reads nor closes.
     let _ = tokio::time::timeout(Duration::from_secs(1), drain).await;
     Ok(())
+}
+
+/// A response that cannot control a terminal. Clients and servers have chosen parts of it, such as the keys of a map.
+/// NUL stays, because `show events -0` ends its lines with it.
+pub(super) fn inert(response: String) -> String {
+    match sys::terminal::escaped(&response, &['\n', '\t', '\0']) {
+        Cow::Borrowed(_) => response,
+        Cow::Owned(escaped) => escaped,
+    }
 }
 
 /// The maximum size of a payload, in bytes. As in HAProxy, one that fits in a buffer is always accepted.

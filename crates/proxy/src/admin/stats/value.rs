@@ -48,21 +48,23 @@ pub(super) fn gauge(atomic: &AtomicU32) -> Value {
     of(atomic.load(Relaxed))
 }
 
-/// Text.
+/// Text, which may come from a server: it cannot control a terminal or start another line.
 pub(super) fn text(text: &str) -> Value {
-    Value::Text(text.to_owned())
+    Value::Text(sys::terminal::one_line(text))
 }
 
 impl Value {
-    /// As a cell of CSV: quoted where it must be.
+    /// As a cell of CSV: quoted where it must be. A text that a spreadsheet would run as a formula starts with `'`.
     pub(super) fn csv(&self, out: &mut String) {
         match self {
-            Self::Text(text) if text.contains(['"', ',', '\n', '\r']) => {
-                out.push('"');
-                out.push_str(&text.replace('"', "\"\""));
-                out.push('"');
+            Self::Text(text) => {
+                let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);
+                let mark = if is_formula { "'" } else { "" };
+                match text.contains(['"', ',']) {
+                    true => out.extend(["\"", mark, &text.replace('"', "\"\""), "\""]),
+                    false => out.extend([mark, text]),
+                }
             }
-            Self::Text(text) => out.push_str(text),
             Self::Number(number) => {
                 // Writing to a string cannot fail.
                 let _ = write!(out, "{number}");
@@ -88,6 +90,28 @@ impl fmt::Display for Value {
             Self::None => Ok(()),
             Self::Number(number) => number.fmt(f),
             Self::Text(text) => text.fmt(f),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_cell_is_neither_a_formula_nor_a_command() {
+        for (value, expected) in [
+            (text("=1+1"), "'=1+1"),
+            (text("+1"), "'+1"),
+            (text("-ERR"), "'-ERR"),
+            (text("\t@A1"), "' @A1"),
+            (text("\r=F(\"a\",1)"), r#""' =F(""a"",1)""#),
+            (text("a\x1b[2J\u{9b}\u{202e}\nb=1"), "a [2J   b=1"),
+            (of(-1), "-1"),
+        ] {
+            let mut cell = String::new();
+            value.csv(&mut cell);
+            assert_eq!(cell, expected);
         }
     }
 }
