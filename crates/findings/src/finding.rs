@@ -58,6 +58,8 @@ pub struct Finding<L: Language> {
     pub further: Vec<Suggestion>,
     /// The replacement is a guess: somebody has to look at it first.
     pub is_guess: bool,
+    /// What its sentences quote that is no value, and so may appear in a log: see [`Self::naming`].
+    pub names: Vec<String>,
 }
 
 impl<L: Language> Finding<L> {
@@ -79,6 +81,7 @@ impl<L: Language> Finding<L> {
             suggestion: None,
             further: Vec::new(),
             is_guess: false,
+            names: Vec::new(),
         }
     }
 
@@ -140,6 +143,18 @@ impl<L: Language> Finding<L> {
         self
     }
 
+    /// Declares a text of its sentences to be a name: a path, an address, a section, a user or one of our own words.
+    /// A URL or a login in place of a name is still a value.
+    #[must_use]
+    pub fn naming(mut self, name: impl Into<String>) -> Self {
+        let name = name.into();
+        let has_login = name.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));
+        if !has_login && !name.contains("://") {
+            self.names.push(name);
+        }
+        self
+    }
+
     /// Offers text to put instead of `span`. A second one belongs to the first: both are needed.
     ///
     /// `standfast check --fix` writes it: say with [`Self::unsure`] what nobody would take without a
@@ -160,7 +175,7 @@ impl<L: Language> Finding<L> {
     /// Offers a word that was probably meant.
     #[must_use]
     pub fn suggest_guess(self, span: Span, guess: Guess<'_>) -> Self {
-        let finding = self.suggest(span, guess.word);
+        let finding = self.suggest(span, guess.word).naming(guess.word);
         if guess.is_certain { finding } else { finding.unsure() }
     }
 

@@ -24,4 +24,4 @@ pub mod source;
 pub use code::CodeInfo;
 pub use finding::{Collector, Finding, Label, Severity, Suggestion};
 pub use language::Language;
-pub use public::Public;
+pub use public::{Public, declare_names};

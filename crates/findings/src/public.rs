@@ -1,14 +1,16 @@
 //! Findings for logs, the journal and the API: file, line and message, without configuration values.
 //!
 //! Any value may be a secret, so none is searched for. A word of a message that is in quotes, or that appears on a line
-//! the finding points at, is replaced by `…` unless it is a keyword, a name or an IP address.
+//! the finding points at, is replaced by `…` unless it is known to be no value: a word of the language's tables, an IP
+//! address, or a name. The code that builds a message knows what it quotes, and declares the names: all at once by the
+//! finding's code ([`Language::is_logged_whole`]), or one by one ([`Finding::naming`]).
 
-use std::cell::OnceCell;
+use std::cell::{LazyCell, OnceCell};
 use std::collections::HashSet;
 use std::marker::PhantomData;
 use std::net::{IpAddr, SocketAddr};
 
-use crate::render::located;
+use crate::render::{located, password};
 use crate::source::{SourceMap, Span};
 use crate::{Finding, Language};
 
@@ -40,9 +42,13 @@ impl<'s, L: Language> Public<'s, L> {
         }
     }
 
+    /// The help of a finding, a line of a log for each sentence.
+    pub fn help(&self, finding: &Finding<L>) -> impl Iterator<Item = String> {
+        finding.help.iter().map(|help| format!("   | {}", self.text(finding, help)))
+    }
+
     /// A sentence of a finding without configuration values.
-    #[must_use]
-    pub fn text(&self, finding: &Finding<L>, mut text: &str) -> String {
+    fn text(&self, finding: &Finding<L>, mut text: &str) -> String {
         // Without a place it is about a file of the command line, or about the whole configuration.
         let Some(primary) = &finding.primary else { return text.to_owned() };
         let uses = self.sources.trail(primary.span).map(|step| step.used_at);
@@ -52,8 +58,13 @@ impl<'s, L: Language> Public<'s, L> {
         let is_letter = |c: char| c.is_ascii_lowercase() || "_-.".contains(c);
         let keyword = self.line_at(primary.span).split_whitespace().next();
         let keyword = keyword.filter(|word| word.chars().all(is_letter));
-        let is_public =
-            |word: &str| Some(word) == keyword || L::is_keyword(word) || self.is_name(word);
+        let declared: HashSet<&str> = finding.names.iter().flat_map(|it| words(it)).collect();
+        let password = password(finding, self.sources).unwrap_or_default();
+        let is_name = |word: &str| {
+            (declared.contains(word) || L::is_own_word(word) || self.is_name(word))
+                && words(password).all(|it| it != word)
+        };
+        let is_public = |word: &str| Some(word) == keyword || L::is_keyword(word) || is_name(word);
         let mut out = String::new();
         while !text.is_empty() {
             let (plain, quoted, rest) = split_at_quotes(text);
@@ -61,7 +72,9 @@ impl<'s, L: Language> Public<'s, L> {
                 let is_value = |word| (is_quoted || written.contains(word)) && !is_public(word);
                 for token in part.split_inclusive(' ') {
                     let core = token.trim_matches(|c| " ()[],.:;'`\"".contains(c));
-                    match words(core).any(is_value) && !self.is_name(core) {
+                    // One character alone gives nothing away, and is often the cause.
+                    let is_word = core.chars().nth(1).is_some() || is_quoted && part.contains(' ');
+                    match is_word && words(core).any(is_value) && !is_name(core) {
                         true => out.push_str(&token.replacen(core, "…", 1)),
                         false => out.push_str(token),
                     }
@@ -96,6 +109,15 @@ impl<'s, L: Language> Public<'s, L> {
         word.parse::<IpAddr>().is_ok()
             || word.parse::<SocketAddr>().is_ok()
             || self.names.get_or_init(names).contains(word)
+    }
+}
+
+/// Declares these names for each finding that quotes them, like [`Finding::naming`].
+pub fn declare_names<L: Language>(findings: &mut [Finding<L>], names: &[String]) {
+    let known = LazyCell::new(|| names.iter().flat_map(|it| words(it)).collect::<HashSet<_>>());
+    for Finding { message, help, names, .. } in findings {
+        let quoted = help.iter().chain([&*message]).flat_map(|it| words(it));
+        names.extend(quoted.filter(|it| known.contains(it)).map(str::to_owned));
     }
 }
 

@@ -272,6 +272,17 @@ pub fn whole<L: Language>(text: &str) -> String {
     shown::<L>(text).lines().flat_map(|line| [line, "\n"]).collect()
 }
 
+/// The password on the line that a finding points at.
+pub(crate) fn password<'s, L: Language>(
+    finding: &Finding<L>,
+    sources: &'s SourceMap,
+) -> Option<&'s str> {
+    let span = finding.primary.as_ref()?.span;
+    let file = sources.file(span.file);
+    let line = &file.text()[file.line_range(sources.location(span).line)?];
+    Some(&line[L::password(line)?])
+}
+
 /// A finding that points at a password, with stars where its sentences quote it.
 fn without_password<'f, L: Language>(
     finding: &'f Finding<L>,
@@ -279,12 +290,8 @@ fn without_password<'f, L: Language>(
 ) -> Cow<'f, Finding<L>> {
     // Any sentence may contain a shorter word by chance.
     const SHORTEST: usize = 3;
-    let password = finding.primary.as_ref().and_then(|label| {
-        let file = sources.file(label.span.file);
-        let line = &file.text()[file.line_range(sources.location(label.span).line)?];
-        Some(&line[L::password(line)?])
-    });
-    let Some(password) = password.filter(|_| !L::is_logged_whole(finding.code)) else {
+    let Some(password) = password(finding, sources).filter(|_| !L::is_logged_whole(finding.code))
+    else {
         return Cow::Borrowed(finding);
     };
     let mut shown = finding.clone();

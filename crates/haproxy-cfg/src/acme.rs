@@ -10,7 +10,7 @@ use ::acme::key::{ExternalAccount, Mac};
 use ::acme::{ChallengeKind, Curve, KeyKind, Subject};
 use findings::files::ReadError;
 
-use crate::arguments::{Args, Fault, bad};
+use crate::arguments::{Args, Fault, bad, bad_name};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding, Usage};
 use crate::global::socket;
@@ -337,7 +337,7 @@ pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
                 let plain = name.strip_prefix("*.").unwrap_or(name);
                 let fits = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
                 if !plain.chars().all(fits) || name.len() > 253 {
-                    return Err(bad(
+                    return Err(bad_name(
                         word,
                         format!("'domains' : '{name}' is not a valid host name"),
                     ));
@@ -350,8 +350,9 @@ pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
             let word = args.need("a comma-separated list of addresses")?;
             for text in word.text.trim_matches('"').split(',') {
                 let address = text.trim().parse();
-                let address = address
-                    .map_err(|_| bad(word, format!("'ips' : '{text}' is not an IP address")))?;
+                let address = address.map_err(|_| {
+                    bad_name(word, format!("'ips' : '{text}' is not an IP address"))
+                })?;
                 it.acme().subjects.push(Subject::Address(address));
             }
             Ok(())

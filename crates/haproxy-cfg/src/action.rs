@@ -306,7 +306,7 @@ static SERVICES: &[Row] = &[
             }
             name => {
                 let message = format!("'use-service' : unknown service '{name}'");
-                Err(Box::new(similar(message, word, ["prometheus-exporter"])))
+                Err(Box::new(similar(message, word, ["prometheus-exporter"]).naming(name)))
             }
         }
     }),

@@ -182,12 +182,12 @@ impl<'l> Args<'l> {
                     range.end(),
                     word.text
                 );
-                Err(bad(word, message))
+                Err(Box::new(bad(word, message).naming(digits)))
             }
             Err(_) => {
                 let message =
                     format!("'{}' expects an integer argument (got '{}')", self.keyword, word.text);
-                Err(bad(word, message))
+                Err(Box::new(bad(word, message).naming(digits)))
             }
         }
     }
@@ -240,7 +240,7 @@ impl<'l> Args<'l> {
         let known: Vec<String> = known.iter().map(u16::to_string).collect();
         let known = crate::keyword::listed(&known.iter().map(String::as_str).collect::<Vec<_>>());
         let message = format!("'{}' only supports {known} (got '{number}')", self.keyword);
-        Err(bad(&self.words[at], message))
+        Err(Box::new(bad(&self.words[at], message).naming(known).naming(number.to_string())))
     }
 
     /// Parses a time whose default unit is milliseconds.
@@ -317,7 +317,7 @@ impl<'l> Args<'l> {
     /// The error for a missing argument.
     pub(crate) fn missing(&self, what: &str) -> Fault {
         let message = format!("'{}' expects {what}", self.keyword);
-        Box::new(Finding::error(Usage::Arguments, message).at(self.span, ""))
+        Box::new(Finding::error(Usage::Arguments, message).at(self.span, "").naming(what))
     }
 }
 
@@ -340,6 +340,11 @@ pub(crate) fn unsupported(what: &str, span: Span, why: &str) -> Fault {
 /// The error for an invalid value.
 pub(crate) fn bad(word: &Word, message: impl Into<String>) -> Fault {
     Box::new(Finding::error(Usage::Value, message).at(word.span, ""))
+}
+
+/// Like [`bad`], for a word that is a name, such as an address. Logs quote it.
+pub(crate) fn bad_name(word: &Word, message: impl Into<String>) -> Fault {
+    Box::new(bad(word, message).naming(&word.text))
 }
 
 /// Parses a time, and returns it with the remaining text. The error is the invalid character, or `None` on overflow.

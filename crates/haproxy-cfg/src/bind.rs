@@ -10,7 +10,7 @@ use findings::source::Span;
 use crate::acme;
 use crate::address::{self, Host, Port};
 use crate::algorithms::List;
-use crate::arguments::{Args, Fault, bad, unenforced, unsupported};
+use crate::arguments::{Args, Fault, bad, bad_name, unenforced, unsupported};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
 use crate::inputs;
@@ -288,7 +288,7 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
         if !fault.message.starts_with(&what) {
             fault.message = format!("{what} : {}", fault.message);
         }
-        fault
+        Box::new(fault.naming(&word.text))
     })?;
     let Draft { mut bind, mut ssl, mut tls, curve, generates, ca_sign_file, quic } = draft;
     tls.ca_sign_file = ca_sign_file.map(|file| tls::issuer(context, &file)).transpose()?;
@@ -296,7 +296,7 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
         context.warn_no_effect("tcp-ut with mptcp@", word.span);
     }
     if bind.endpoints.iter().any(|endpoint| matches!(endpoint, Endpoint::Datagram(_))) {
-        let refuse = |why: &str| Err(bad(word, format!("{what} : {why}")));
+        let refuse = |why: &str| Err(bad_name(word, format!("{what} : {why}")));
         if !cfg!(feature = "http3") {
             return refuse("this program was built without HTTP/3 (feature 'http3')");
         }
@@ -317,11 +317,16 @@ pub(crate) fn line(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Bin
         tls.certificates.extend(context.certificates.iter().cloned().map(Arc::new));
         if tls.certificates.is_empty() {
             let message = format!("no SSL certificate specified for {what} (use 'crt')");
+            let finding = |severity| {
+                Finding::new(severity, Usage::Arguments, &message)
+                    .at(word.span, "")
+                    .naming(&word.text)
+            };
             if !tls.strict_sni || generates.is_some() {
-                return Err(Box::new(Finding::error(Usage::Arguments, message).at(word.span, "")));
+                return Err(Box::new(finding(findings::Severity::Error)));
             }
             // With `strict-sni` no default certificate is needed, and the runtime API may add the first one.
-            context.findings.push(Finding::warning(Usage::Arguments, message).at(word.span, ""));
+            context.findings.push(finding(findings::Severity::Warning));
         }
         let has_ca_file = tls.ca_file.is_some() || tls.ca_verify_file.is_some();
         if tls.verify != Verify::None && !has_ca_file {
@@ -409,7 +414,7 @@ fn endpoints(
     bind: &mut Bind,
 ) -> Result<(), Fault> {
     let list = &mut bind.endpoints;
-    let wrong = |message: String| bad(word, format!("'{keyword}' : {message}"));
+    let wrong = |message: String| bad_name(word, format!("'{keyword}' : {message}"));
     let address = address::parse(text, context.environment).map_err(wrong)?;
     if address.foreign.as_deref() == Some("rhttp") {
         return Err(unsupported(keyword, word.span, reason::REVERSE_HTTP));

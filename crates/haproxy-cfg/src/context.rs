@@ -13,7 +13,7 @@ use sample::variables::Scope;
 use sample::{Condition, Expression, Format, Makes, Mention, Needs, pattern, variables};
 
 use crate::action::patterns::Target;
-use crate::arguments::{Args, Fault, bad, no_effect};
+use crate::arguments::{Args, Fault, bad, bad_name, no_effect};
 use crate::certificate_chain::ExtraFiles;
 use crate::crt_store::Stored;
 use crate::diagnostics::{Consistency, Finding, Findings, Usage};
@@ -372,7 +372,7 @@ impl<'a> Context<'a> {
                 .then(|| variables::Name { scope, name: Arc::from(name) })
         });
         named.ok_or_else(|| {
-            bad(word, format!("invalid variable name '{}': it must start with a scope such as 'txn.', 'sess.' or 'req.'", word.text))
+            bad_name(word, format!("invalid variable name '{}': it must start with a scope such as 'txn.', 'sess.' or 'req.'", word.text))
         })
     }
 
@@ -383,7 +383,7 @@ impl<'a> Context<'a> {
             finding = finding.at(word.part(error.at), "");
         }
         finding.help.extend(error.help);
-        Box::new(finding)
+        Box::new(error.names.into_iter().fold(finding, Finding::naming))
     }
 
     /// Loads a map for a script, with this match method.
@@ -533,7 +533,7 @@ impl<'a> Context<'a> {
         if let Some(wrong) = name.text.chars().find(|it| !fits(it)) {
             let message =
                 format!("character '{wrong}' is not permitted in acl name '{}'.", name.text);
-            return Err(bad(name, message));
+            return Err(bad_name(name, message));
         }
         self.compiler.acl(&name.text, words).map_err(|error| {
             let mut fault = Self::fault(words, error);
@@ -600,7 +600,7 @@ impl sample::Files for ExpressionFiles<'_> {
     fn read_key(&self, path: &str) -> Result<Option<Vec<u8>>, String> {
         let path = Path::new(path);
         let _kind = self.0.reading(inputs::Kind::Key);
-        let Ok(bytes) = self.0.read(path) else { return Ok(None) };
+        let Some(bytes) = self.0.read_if_file(path) else { return Ok(None) };
         x509::pem::read(&bytes).map(Some).map_err(|cause| cause.describe(path))
     }
 

@@ -44,7 +44,7 @@ findings::family! {
     }
 }
 findings::family! {
-    /// Inconsistencies between lines or sections.
+    /// Inconsistencies between lines or sections. Their messages are logged whole, so they quote only names.
     Consistency {
         Duplicate = "SH0301" "duplicate": "A name is defined twice.";
         Undefined = "SH0302" "undefined": "The line refers to something that does not exist.";
@@ -63,7 +63,7 @@ findings::family! {
     }
 }
 findings::family! {
-    /// Valid configurations that risk an outage.
+    /// Valid configurations that risk an outage. Their messages are logged whole, so they quote only names.
     Outages {
         SameAddress = "SH0401" "same-address": "Two proxies listen on the same address. Both start, and the kernel assigns each new connection to either one. With a unix socket, only the last proxy gets clients. Usually a line was copied and not edited.";
         Unchecked = "SH0402" "unchecked-server": "A server without `check` keeps receiving its share of traffic when it is down, even if other servers are available.";
@@ -131,6 +131,11 @@ impl findings::Language for HaProxy {
         "default_backend",
         "peers",
         "resolvers",
+        "userlist",
+        "mailers",
+        "cache",
+        "ring",
+        "http-errors",
         "acl",
     ];
 
@@ -142,7 +147,21 @@ impl findings::Language for HaProxy {
         WORDS.contains(word)
     }
 
-    /// These findings quote only keywords or single characters, or text that the file itself asks to log.
+    fn is_own_word(word: &str) -> bool {
+        static WORDS: LazyLock<HashSet<String>> = LazyLock::new(|| {
+            let mut words = HashSet::new();
+            for entry in crate::reference::groups().into_iter().flat_map(|it| it.entries) {
+                // A placeholder such as `<secret>` is nothing that a file has.
+                let syntax = entry.syntax();
+                let parts = syntax.split(|it| " []{}()|,:=@".contains(it));
+                words.extend(parts.filter(|it| !it.contains(['<', '>'])).map(str::to_owned));
+            }
+            words
+        });
+        WORDS.contains(word)
+    }
+
+    /// These findings quote only keywords, names or single characters, or text that the file itself asks to log.
     fn is_logged_whole(code: Code) -> bool {
         matches!(
             code,
@@ -154,7 +173,8 @@ impl findings::Language for HaProxy {
                     | Syntax::OddSpace
                     | Syntax::PastedCharacter
                     | Syntax::EntryEnd
-            )
+            ) | Code::Consistency(_)
+                | Code::Outages(_)
         )
     }
 

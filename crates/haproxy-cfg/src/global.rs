@@ -7,7 +7,7 @@ use std::time::Duration;
 use sample::variables::{Conditions, Name, Scope};
 
 use crate::algorithms::{self, List};
-use crate::arguments::{Args, Fault, bad, no_effect, unenforced};
+use crate::arguments::{Args, Fault, bad, bad_name, no_effect, unenforced};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
 use crate::inputs;
@@ -890,7 +890,7 @@ pub(crate) fn socket(
 ) -> Result<std::net::SocketAddr, Fault> {
     let word = args.need("<address>:<port>")?;
     address::socket(&word.text, default, context.environment)
-        .map_err(|message| bad(word, format!("'{}' : {message}", args.keyword)))
+        .map_err(|message| bad_name(word, format!("'{}' : {message}", args.keyword)))
 }
 
 /// Parses `on` or `off`. Any other value is only a warning, because HAProxy starts with it.

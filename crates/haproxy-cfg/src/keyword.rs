@@ -477,20 +477,24 @@ fn unknown<T>(table: Table<T>, info: SectionInfo<'_>, words: &[Word]) -> Finding
     }
 }
 
-/// The error for an unknown word, with a suggestion if a known word is similar.
+/// The error for an unknown word, with a suggestion if a known word is similar. Then the word is a misspelt name, and
+/// no value.
 pub(crate) fn similar<'a>(
     message: String,
     word: &Word,
     known: impl IntoIterator<Item = &'a str>,
 ) -> Finding {
-    match meant::guess(&word.text, known) {
+    let known: Vec<&str> = known.into_iter().collect();
+    let quoted: Vec<&str> = known.iter().copied().filter(|it| message.contains(it)).collect();
+    let finding = match meant::guess(&word.text, known) {
         Some(close) => {
             let message = format!("{message}; did you mean '{}' maybe ?", close.word);
             let finding = Finding::error(Usage::Unknown, message).at(word.span, "");
-            finding.suggest_guess(word.span, close)
+            finding.suggest_guess(word.span, close).naming(&word.text)
         }
         None => Finding::error(Usage::Unknown, message).at(word.span, ""),
-    }
+    };
+    quoted.into_iter().fold(finding, Finding::naming)
 }
 
 /// Like [`similar`], for user-defined names. The suggestion is uncertain, because the definition may simply be missing.
@@ -499,7 +503,7 @@ pub(crate) fn similar_name<'a>(
     word: &Word,
     known: impl IntoIterator<Item = &'a str>,
 ) -> Finding {
-    similar(message, word, known).unsure()
+    similar(message, word, known).unsure().naming(&word.text)
 }
 
 /// `'a', 'b' and 'c'`

@@ -277,9 +277,9 @@ impl Loaded {
                 None => render::line(finding, &self.sources),
             };
             let _ = writeln!(out, "{label} ({pid}) : config : {line}");
-            for help in &finding.help {
-                let help = public.map_or_else(|| help.clone(), |it| it.text(finding, help));
-                let _ = writeln!(out, "   | {help}");
+            match public {
+                Some(public) => out.extend(public.help(finding).map(|it| it + "\n")),
+                None => out.extend(finding.help.iter().map(|it| format!("   | {it}\n"))),
             }
         }
         for file in self.invalid_files() {

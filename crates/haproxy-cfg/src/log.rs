@@ -4,7 +4,7 @@ use sample::Mention;
 use sample::inputs::USUAL_RING;
 
 use crate::address::{self, Host, Port};
-use crate::arguments::{Args, Fault, bad};
+use crate::arguments::{Args, Fault, bad, bad_name};
 use crate::context::Context;
 use crate::keyword::similar;
 use crate::model::log::{LineFormat, Sink, Target};
@@ -79,7 +79,7 @@ pub(crate) fn line(
 /// A `log` line that names a target.
 pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Target, Fault> {
     let word = args.need("<address> and <facility> as arguments")?;
-    let wrong = |message: String| bad(word, format!("log : {message}"));
+    let wrong = |message: String| bad_name(word, format!("log : {message}"));
     let sink = match word.text.split_once('@') {
         _ if word.text == "stdout" => Sink::Descriptor(1),
         _ if word.text == "stderr" => Sink::Descriptor(2),

@@ -49,6 +49,8 @@ pub(crate) struct Overlay<'a> {
     pub(crate) side_files: SideFiles,
     /// The inventory of those files.
     pub(crate) inputs: Collector,
+    /// The files, users, groups and namespaces that were looked up. Logs may quote them.
+    pub(crate) names: RefCell<Vec<String>>,
     origin: RefCell<Origin>,
     /// The directory of the current configuration file.
     folder: RefCell<PathBuf>,
@@ -67,6 +69,7 @@ impl<'a> Overlay<'a> {
             ipv4_first: Cell::new(false),
             side_files: SideFiles::default(),
             inputs: Collector::default(),
+            names: RefCell::default(),
             origin: RefCell::default(),
             folder: RefCell::default(),
         };
@@ -204,6 +207,25 @@ impl<'a> Overlay<'a> {
         found
     }
 
+    /// Reads a file whose path may be a secret instead, so the path is a name only if the file exists.
+    pub(crate) fn read_if_file(&self, path: &Path) -> Option<Vec<u8>> {
+        // No file has a longer name, and `standfast apply` would quote the path in its error.
+        const NAME_MAX: usize = 255;
+        if path.iter().any(|name| name.len() > NAME_MAX) {
+            return None;
+        }
+        let content = self.read(path);
+        if content.is_err() {
+            self.names.borrow_mut().pop();
+        }
+        content.ok()
+    }
+
+    fn named<'n>(&self, name: &'n str) -> &'n str {
+        self.names.borrow_mut().push(name.to_owned());
+        name
+    }
+
     /// The directory against which relative paths are currently resolved.
     pub(crate) fn base(&self) -> PathBuf {
         match &*self.origin.borrow() {
@@ -218,6 +240,7 @@ impl<'a> Overlay<'a> {
 impl Environment for Overlay<'_> {
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
         let path = self.resolve(path);
+        self.named(&path.to_string_lossy());
         let content = self.outer.read(&path);
         self.inputs.file(&path, &content);
         content
@@ -225,6 +248,7 @@ impl Environment for Overlay<'_> {
 
     /// The returned paths start with `path` as it was given.
     fn folder(&self, path: &Path) -> Option<Vec<PathBuf>> {
+        self.named(&path.to_string_lossy());
         let base = self.base();
         let found = self.outer.folder(&base.join(path))?;
         self.inputs.directory(&base.join(path), &found);
@@ -238,11 +262,11 @@ impl Environment for Overlay<'_> {
     }
 
     fn user(&self, name: &str) -> Option<u32> {
-        self.outer.user(name)
+        self.outer.user(self.named(name))
     }
 
     fn group(&self, name: &str) -> Option<u32> {
-        self.outer.group(name)
+        self.outer.group(self.named(name))
     }
 
     fn addresses(&self, host: &str) -> Vec<IpAddr> {
@@ -266,7 +290,7 @@ impl Environment for Overlay<'_> {
     }
 
     fn has_namespace(&self, name: &str) -> bool {
-        self.outer.has_namespace(name)
+        self.outer.has_namespace(self.named(name))
     }
 
     fn seconds(&self) -> Option<i64> {

@@ -96,6 +96,91 @@ mod tests {
     }
 
     #[test]
+    fn the_log_has_names_and_our_own_words() {
+        let mut masked = String::new();
+        for line in [
+            "errorfile 503 /etc/sorry.http",
+            "errorfile 503 /text",
+            "errorfiles pages",
+            "bind :443 ssl crt \"$DIR/site.pem\"",
+            "bind :443 ssl crt /text",
+            "bind :443 ssl crt-list /certificates",
+            "bind :443 ssl crt-list /missing.lst",
+            "bind :99999",
+            "bind www.example:80",
+            "bind 198.51.100.1",
+            "bind :443 sssl",
+            "server a db.example:80",
+            "server a 198.51.100.1:http",
+            "server a 198.51.100.1:80 check port 99999",
+            "server a 198.51.100.1:80 ssl ca-file /etc/ca.pem",
+            "server a 198.51.100.1:80 ssl",
+            "server a 198.51.100.1:80 ssl verify nome",
+            "server a db.example:80 resolvers dns",
+            "server a 198.51.100.1:80 track other/b",
+            "server a",
+            "source out.example",
+            "log logs.example:514 local0",
+            "log stdout locl0",
+            "default_backend app",
+            "use_backend app if TRUE",
+            "use_backend %[path,map(/etc/hosts.map)]",
+            "http-request deny if { src -f /etc/deny.lst }",
+            "http-request deny if blocked",
+            "http-request deny if { req.cookie(a) -m found }",
+            "http-request deny if { path,lowr -m found }",
+            "http-request deny if { path -m begg /a }",
+            "http-request auth unless { http_auth(admins) }",
+            "http-request cache-use pages",
+            "http-request track-sc0 src table rates",
+            "http-request set-var(user) src",
+            "http-request set-headr a b",
+            "http-request lua.check",
+            "http-request return status 200 content-type text/plain file /etc/page",
+            "http-check expct status 200",
+            "filter spoe engine a config /etc/spoe.conf",
+            "balance roundrobbin",
+            "compression algo gzp",
+            "bind :443 ssl",
+            "acl office src office.example",
+            "mode htttp",
+            "option httplogg",
+            "timeout clent 5s",
+            "stick-table type ip size 1k peers group",
+            "stick-table type ip size 1k store http_req_rat(10s)",
+            "global\n user proxy1",
+            "global\n group proxy1",
+            "global\n lua-load /etc/a.lua",
+            "global\n stats socket /run/a.sock level amin",
+            "global\n ssl-dh-param-file /text",
+            "resolvers dns\n nameserver a ns.example:53",
+            "userlist admins\n user bob groups staff insecure-password x1",
+            "backend a/b",
+            "listen web",
+        ] {
+            let files = crate::Memory::new()
+                .with("/h.cfg", format!("listen web\n mode http\n bind :80\n {line}\n"))
+                .with("/text", "text\n")
+                .with("/certificates", "/etc/a.pem a.example\n")
+                .with_variable("DIR", "/etc/certs");
+            let loaded = crate::load(&["/h.cfg".into()], &crate::Options::default(), &files);
+            let (shown, logged) = (loaded.lines(1), loaded.public_lines(1));
+            if !shown.contains("[ALERT]") || logged != shown {
+                masked += &format!("{line}\n{logged}");
+            }
+        }
+        assert!(masked.is_empty(), "{masked}");
+    }
+
+    #[test]
+    fn a_password_is_not_logged_even_if_it_is_one_of_our_words() {
+        let files = crate::Memory::new().with("/h.cfg", "global\n cluster-secret lower lower\n");
+        let loaded = crate::load(&["/h.cfg".into()], &crate::Options::default(), &files);
+        let logged = loaded.public_lines(1);
+        assert!(logged.contains("unexpected argument '…'"), "{logged}");
+    }
+
+    #[test]
     fn the_log_has_no_configuration_value() {
         for line in [
             "http-request set-header X-A Bearer hunter2",
@@ -109,10 +194,15 @@ mod tests {
             "timeout client hunter2",
             "server s 127.0.0.1:80 hunter2",
             "hunter2",
+            "server s me:hunter2@db.example:80",
+            "server s https://hooks.example/hunter2",
+            "http-request deny if { str(a),jwt_verify(HS256,hunter2)x }",
+            "http-request deny if { src -f /list }",
+            "http-request deny if { path,map_int(/list) -m found }",
         ] {
             let text = format!("listen web\n mode http\n bind :80\n {line}\n");
-            let environment =
-                crate::Memory::new().with("/h.cfg", text).with_variable("SECRET", "hunter2");
+            let files = crate::Memory::new().with("/h.cfg", text).with("/list", "hunter2\n");
+            let environment = files.with_variable("SECRET", "hunter2");
             let loaded = crate::load(&["/h.cfg".into()], &crate::Options::default(), &environment);
             let logged = loaded.public_lines(1);
             assert!(logged.contains("[/h.cfg:4]") && !logged.contains("hunter2"), "{logged}");

@@ -121,6 +121,7 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
     // A line of `defaults` may be reported once for each proxy.
     findings.dedup_by(|next, last| next.code == Usage::NotActedOn.into() && next == last);
     limit_per_line(&mut findings, &sources);
+    findings::declare_names(&mut findings, &environment.names.borrow());
     let wrong = findings.iter().any(|it| it.class == HaproxyLevel::Alert);
     Loaded {
         config: (!wrong).then_some(config),

@@ -527,7 +527,7 @@ pub(crate) fn check_name(name: &Word, section: &str, context: &mut Context<'_>) 
     if let Some(wrong) = crate::invalid_character(&name.text) {
         let message =
             format!("character '{wrong}' is not permitted in '{section}' name '{}'", name.text);
-        let finding = Finding::error(Usage::Value, message).at(name.span, "");
+        let finding = Finding::error(Usage::Value, message).at(name.span, "").naming(&name.text);
         context.findings.push(finding.class(HaproxyLevel::Alert));
     }
 }

@@ -9,7 +9,7 @@ use sample::{Format, Makes};
 use crate::Change;
 use crate::acme::AcmeOptions;
 use crate::address::{self, Host, Port};
-use crate::arguments::{Args, Fault, bad, unsupported};
+use crate::arguments::{Args, Fault, bad, bad_name, unsupported};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding};
 use crate::keyword::{Keyword, Table, field, ignored_option, option, options, reason, similar};
@@ -395,7 +395,7 @@ impl Draft {
         word: &Word,
     ) -> Result<Option<bool>, Fault> {
         let what = format!("'server {}/{}'", context.name, self.server.name);
-        let wrong = |message: String| bad(word, format!("{what} : {message}"));
+        let wrong = |message: String| bad_name(word, format!("{what} : {message}"));
         let address = address::parse(&word.text, context.environment).map_err(wrong)?;
         self.server.is_multipath = address.is_multipath;
         self.server.is_udp = address.foreign.as_ref().is_some_and(|it| it.starts_with("udp"));
@@ -514,7 +514,7 @@ impl Draft {
                      <file>' for your own CA, or 'verify none' on a trusted network"
                         .to_owned(),
                 );
-                return Err(fault);
+                return Err(Box::new(fault.naming("@system-ca")));
             }
             if verifies {
                 tls::check_root_ca(context, word, &[self.tls.ca_file.as_ref()]);
@@ -786,14 +786,15 @@ pub(crate) fn source(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<S
     let word = args
         .need("<addr>[:<port>[-<port>]], and optionally 'usesrc' <addr>, and 'interface' <name>")?;
     let address = address::parse(&word.text, context.environment)
-        .map_err(|message| bad(word, format!("'source' : {message}")))?;
+        .map_err(|message| bad_name(word, format!("'source' : {message}")))?;
     let (port, last_port) = match address.port {
         Port::None => (0, None),
         Port::Range(first, last) => (first, (last > first).then_some(last)),
         Port::Offset(_) => return Err(bad(word, "'source' : a port cannot be an offset here")),
     };
     let ip = address.host.ip(context.environment);
-    let ip = ip.ok_or_else(|| bad(word, format!("'source' : invalid address: '{}'", word.text)))?;
+    let ip =
+        ip.ok_or_else(|| bad_name(word, format!("'source' : invalid address: '{}'", word.text)))?;
     let mut source = Source {
         // As in HAProxy, ports apply only together with an address.
         address: (!ip.is_unspecified()).then_some((ip, port).into()),
@@ -819,7 +820,7 @@ pub(crate) fn source(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<S
                     }
                     None => UseSource::Address(
                         address::socket(text, Some(0), context.environment)
-                            .map_err(|message| bad(word, format!("'usesrc' : {message}")))?,
+                            .map_err(|message| bad_name(word, format!("'usesrc' : {message}")))?,
                     ),
                 },
             });

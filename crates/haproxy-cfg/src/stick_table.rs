@@ -5,7 +5,7 @@ use std::time::Duration;
 use balance::stick::{Data, KeyType, Settings, Store};
 use sample::Needs;
 
-use crate::arguments::{Args, Fault, bad};
+use crate::arguments::{Args, Fault, bad, bad_name};
 use crate::context::Context;
 use crate::diagnostics::{Consistency, Finding};
 use crate::keyword::{listed, similar};
@@ -33,8 +33,13 @@ pub(crate) fn table(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<St
                 // Templates write `store` even if the list is empty.
                 let Some(word) = args.word() else { break };
                 for part in split(&word.text) {
-                    let store = store(&word.with_text(part), &mut args.warnings)
-                        .map_err(|message| bad(word, format!("stick-table: {message}")))?;
+                    let store =
+                        store(&word.with_text(part), &mut args.warnings).map_err(|message| {
+                            let fault = bad_name(word, format!("stick-table: {message}"));
+                            Box::new(
+                                Data::ALL.iter().map(|it| it.word()).fold(*fault, Finding::naming),
+                            )
+                        })?;
                     if settings.store.iter().any(|known| known.data == store.data) {
                         let message =
                             format!("stick-table: store option '{part}' already enabled, ignored");

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use sample::Expression;
 
-use crate::arguments::{Args, Fault, bad};
+use crate::arguments::{Args, Fault, bad_name};
 use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
 use crate::global::{path, socket};
@@ -299,7 +299,7 @@ impl Read for IpAddr {
         }
         address::socket(&word.text, Some(0), context.environment)
             .map(|address| address.ip())
-            .map_err(|message| bad(word, format!("'{}' : {message}", args.keyword)))
+            .map_err(|message| bad_name(word, format!("'{}' : {message}", args.keyword)))
     }
 }
 

@@ -179,6 +179,37 @@ fn the_log_has_no_configuration_value() {
 }
 
 #[test]
+fn the_log_has_names_and_our_own_words() {
+    let mut masked = String::new();
+    for (lines, name) in [
+        ("include /etc/missing.conf", "/etc/missing.conf"),
+        ("state MASTR", "did you mean `MASTER`?"),
+        ("prioritty 1", "did you mean `priority`?"),
+        ("priority 300", "not 300"),
+        ("virtual_ipaddress {\n198.51.100.300/24\n}", "198.51.100.300"),
+        ("virtual_ipaddress {\n198.51.100.1 dve eth0\n}", "`dve`"),
+        ("unicast_src_ip lb1.example", "lb1.example"),
+        ("track_script {\nchk_web\n}", "vrrp_script chk_web"),
+        ("}\nvrrp_sync_group G {\ngroup {\nWEB\n}", "`WEB`"),
+        ("}\nvirtual_server 198.51.100.1 99999 {", "99999"),
+        ("}\nvirtual_server 198.51.100.1 80 {\nreal_server 10.0.0.1 80 {\n}", "100.1 80` has no"),
+        ("}\nvirtual_server 198.51.100.1 80 {\nreal_server 10.0.0.1 http {\n}", "not `http`"),
+    ] {
+        let loaded = load_text(&format!("vrrp_instance A {{\n{lines}\n}}\n"), &Options::default());
+        let findings =
+            [lower(&loaded.tree, &BuiltinNames).diagnostics, loaded.diagnostics].concat();
+        let public = Public::new(&loaded.sources);
+        let logged =
+            findings.iter().flat_map(|it| [public.line(it)].into_iter().chain(public.help(it)));
+        let logged: String = logged.map(|it| it + "\n").collect();
+        if !logged.contains(name) || logged.contains('…') && !logged.contains("{ … }") {
+            masked += &format!("{lines}\n{logged}");
+        }
+    }
+    assert!(masked.is_empty(), "{masked}");
+}
+
+#[test]
 fn a_vertical_tab_is_shown_as_the_space_that_it_is() {
     check(
         "a\x0bb#c\n",

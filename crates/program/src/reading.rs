@@ -331,7 +331,10 @@ pub(crate) fn log_findings(read: &Read) {
         }
         let text = public.line(finding);
         match finding.severity {
-            Severity::Error => log::error!("{text}"),
+            Severity::Error => {
+                log::error!("{text}");
+                public.help(finding).for_each(|help| log::error!("{help}"));
+            }
             Severity::Warning | Severity::Deprecated => log::warn!("{text}"),
             Severity::Advice => log::info!("{text}"),
         }

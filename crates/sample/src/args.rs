@@ -69,6 +69,13 @@ pub(crate) enum Kind {
     Acl,
 }
 
+impl Kind {
+    /// Whether such an argument names something, so that a log may quote it.
+    pub(crate) fn is_name(self) -> bool {
+        matches!(self, Self::Variable | Self::AnyVariable | Self::Server | Self::Users | Self::Acl)
+    }
+}
+
 /// An argument, ready for use.
 #[derive(Clone, Debug)]
 pub(crate) enum Arg {

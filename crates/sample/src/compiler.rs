@@ -407,7 +407,9 @@ impl<'a> Compiler<'a> {
             return Ok(acl);
         }
         let known = self.acls().chain(PREDEFINED.iter().map(|(name, _)| *name));
-        Err(Error::new(0..name.len(), format!("no such ACL : '{name}'")).meant(name, known))
+        Err(Error::new(0..name.len(), format!("no such ACL : '{name}'"))
+            .naming(name)
+            .meant(name, known))
     }
 
     /// One line of an ACL: criterion, options, patterns.
@@ -557,8 +559,13 @@ impl<'a> Compiler<'a> {
             Patterns::of_lists(method, fold, lists).map_err(|(list, entry, error)| {
                 let places = &origins[list];
                 let place = places.get(entry).or(places.first()).copied().unwrap_or(0);
-                let length = words.get(place).map_or(0, |word| word.len());
-                Error::new(0..length, error).in_word(place)
+                let word = words.get(place).copied().unwrap_or_default();
+                let is_host = method == Method::Ip && word.contains(['.', ':']);
+                Error::new(0..word.len(), error).in_word(place).naming(if is_host {
+                    word
+                } else {
+                    ""
+                })
             })?;
         Ok(Test { expression, patterns })
     }
@@ -579,7 +586,7 @@ impl<'a> Compiler<'a> {
         let message = format!("userlist '{}' has no group '{name}'", list.name);
         let mut error = Error::new(0..word.len(), message);
         if name == word {
-            error = error.meant(name, list.groups.iter().map(String::as_str));
+            error = error.naming(name).meant(name, list.groups.iter().map(String::as_str));
         }
         self.refuse_group(error.in_word(place))
     }

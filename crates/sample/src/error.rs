@@ -14,11 +14,13 @@ pub struct Error {
     pub message: String,
     /// What to do about it.
     pub help: Option<String>,
+    /// What the texts quote that is no value: see [`findings::Finding::naming`].
+    pub names: Vec<String>,
 }
 
 impl Error {
     pub(crate) fn new(at: Range<usize>, message: impl Into<String>) -> Self {
-        Self { word: 0, at, message: message.into(), help: None }
+        Self { at, message: message.into(), ..Self::default() }
     }
 
     pub(crate) fn help(mut self, help: impl Into<String>) -> Self {
@@ -26,7 +28,12 @@ impl Error {
         self
     }
 
-    /// "did you mean", if a known word is close.
+    pub(crate) fn naming(mut self, name: &str) -> Self {
+        self.names.push(name.to_owned());
+        self
+    }
+
+    /// "did you mean", if a known word is close. Then `word` is a misspelt name, and no value.
     pub(crate) fn meant<'a>(
         mut self,
         word: &str,
@@ -34,6 +41,7 @@ impl Error {
     ) -> Self {
         if let Some(close) = findings::meant::closest(word, known) {
             self.help = Some(format!("did you mean '{close}'?"));
+            self = self.naming(word).naming(close);
         }
         self
     }

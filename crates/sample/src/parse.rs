@@ -229,6 +229,7 @@ impl Compiler<'_> {
                     at: it.at.clone(),
                     message: format!("{what}: {message}"),
                     help,
+                    names: Vec::from_iter(kind.is_name().then(|| it.text.clone())),
                 })?,
                 None => match kind {
                     Kind::Table | Kind::Proxy => Arg::Name(Arc::clone(&self.proxy)),

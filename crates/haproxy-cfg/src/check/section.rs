@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{CheckKind, OPTIONS, http_check, tcp_check};
-use crate::arguments::{Args, Fault, bad};
+use crate::arguments::{Args, Fault, bad, bad_name};
 use crate::context::Context;
 use crate::keyword::allowed_in::ANY;
 use crate::keyword::{Keyword, SectionInfo, Table, apply, key};
@@ -50,7 +50,7 @@ pub(crate) fn read(section: &Section, context: &mut Context<'_>) {
 pub(crate) fn named(context: &Context<'_>, args: &mut Args<'_>) -> Result<Arc<Checks>, Fault> {
     let word = args.need("a 'healthcheck' section")?;
     let found = context.health_checks.get(&word.text).cloned();
-    found.ok_or_else(|| bad(word, format!("unknown healthcheck section '{}'", word.text)))
+    found.ok_or_else(|| bad_name(word, format!("unknown healthcheck section '{}'", word.text)))
 }
 
 /// The section's keywords, for the reference.

@@ -8,7 +8,7 @@ use super::{Script, ScriptProblem, Subject};
 use crate::diagnostic::{Class, Code, Diagnostics, IntoDiagnostic, Scripts};
 use crate::lexer::script_words;
 use crate::model::checker::CheckerKind;
-use crate::model::{Command, Model};
+use crate::model::{Command, Model, program_name};
 
 /// What becomes of Keepalived when a script cannot be run.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,6 +48,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
                     "depends on the daemon's working directory, which is / for a service",
                 )
                 .help("use the absolute path")
+                .naming(program_name(program))
                 .report_to(found);
         }
         if let Some(script) = subject.environment.script(command, &subject.model.global) {
@@ -68,6 +69,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
                 _ => format!("{count} scripts run as root without script security"),
             })
             .class(Class::ScriptSecurity)
+            .naming(program_name(first.program()))
             .at(first.span, "as root");
         for other in as_root.iter().skip(1).take(3) {
             diagnostic = diagnostic.also(other.span, "as root too");
@@ -309,7 +311,7 @@ fn report(
         if !finding.remedy.is_empty() {
             diagnostic = diagnostic.help(finding.remedy.clone());
         }
-        diagnostic.report_to(found);
+        diagnostic.naming(program_name(command.program())).report_to(found);
         runs &= !stops;
     }
     runs

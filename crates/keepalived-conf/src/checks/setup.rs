@@ -150,10 +150,13 @@ fn tokens(subject: &Subject<'_>, found: &mut Diagnostics) {
                 true => format!("(umask 077; openssl rand -hex 32 > {})", path.display()),
                 false => format!("put the token into a file: `{keyword} /etc/keepalived/FILE`"),
             };
+            // Any other word may be the token itself.
+            let name = path.to_str().filter(|_| path.is_absolute()).unwrap_or_default();
             Setup::UnusableToken
                 .warning(format!("{} contains no valid token: {why}", path.display()))
                 .at(item.arg(0).map_or(item.keyword.span, |word| word.span), "")
                 .help(help)
+                .naming(name)
                 .report_to(found);
         }
     }

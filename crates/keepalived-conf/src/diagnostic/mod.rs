@@ -10,8 +10,10 @@ mod password;
 mod preprocess;
 mod syntax;
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::LazyLock;
 
 pub use checks::{Addresses, Balancing, Election, Names, Scripts, Setup, Wording};
 use findings::Severity;
@@ -19,6 +21,8 @@ pub use language::Language;
 pub use pair::Pair;
 pub use preprocess::Preprocess;
 pub use syntax::Syntax;
+
+use crate::keywords::{Block, Keyword};
 
 /// One finding about a keepalived.conf.
 pub type Diagnostic = findings::Finding<Keepalived>;
@@ -103,9 +107,39 @@ impl findings::Language for Keepalived {
         !crate::keywords::blocks_with(word).is_empty()
     }
 
-    /// These name only a character.
+    fn is_own_word(word: &str) -> bool {
+        static CHOICES: LazyLock<HashSet<String>> = LazyLock::new(|| {
+            let keywords = crate::keywords::blocks().flat_map(Block::keywords);
+            let lists: Vec<_> =
+                keywords.map(Keyword::grammar).filter(|it| it.contains('|')).collect();
+            lists.iter().flat_map(|it| it.split([' ', '|', '[', ']'])).map(str::to_owned).collect()
+        });
+        CHOICES.contains(word)
+    }
+
+    /// These quote only a character, or names: of blocks, interfaces, addresses and files.
     fn is_logged_whole(code: Code) -> bool {
-        matches!(code, Code::Syntax(Syntax::OddSpace | Syntax::PastedCharacter))
+        matches!(
+            code,
+            Code::Syntax(Syntax::OddSpace | Syntax::PastedCharacter)
+                | Code::Preprocess(Preprocess::IncludeMissing | Preprocess::IncludeLoop)
+                | Code::Language(
+                    Language::Conflict
+                        | Language::DefaultUsed
+                        | Language::DefinedLater
+                        | Language::DuplicateEntry
+                        | Language::DuplicateName
+                        | Language::DuplicateVrid
+                        | Language::FamilyMismatch
+                        | Language::Incomplete
+                        | Language::UnknownName
+                )
+                | Code::Names(_)
+                | Code::Election(_)
+                | Code::Addresses(_)
+                | Code::Setup(Setup::NoTrackedDirectory | Setup::UnusableApiCertificate)
+                | Code::Balancing(Balancing::ClientKey | Balancing::CaFile)
+        )
     }
 
     fn password(line: &str) -> Option<Range<usize>> {

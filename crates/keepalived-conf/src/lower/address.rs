@@ -78,6 +78,7 @@ impl Context<'_> {
             Err(NetworkError::Address) => {
                 Language::BadAddress
                     .error(format!("`{}` is not an IP address", &**token))
+                    .naming(token.as_str())
                     .at(token.span, "not an address")
                     .help("the line is ignored; host names are not looked up")
                     .report_to(self);
@@ -209,6 +210,7 @@ impl Context<'_> {
             }
             _ => Language::BadAddress
                 .error(format!("`{}` is not an {family} address for `peer`", &**token))
+                .naming(token.as_str())
                 .at(token.span, "the address is set without a peer")
                 .report_to(self),
         }

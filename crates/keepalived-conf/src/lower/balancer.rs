@@ -39,6 +39,7 @@ impl Context<'_> {
         {
             Language::BadNumber
                 .error(format!("`port` needs a number, not `{}`", &**token))
+                .naming(token.as_str())
                 .at(token.span, format!("{port} is used"))
                 .suggest(token.span, digits)
                 .report_to(self);

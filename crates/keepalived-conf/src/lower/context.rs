@@ -214,6 +214,9 @@ impl<'a> Context<'a> {
             .error(format!("`{what}` must be {min} to {max}, not {}", &**token))
             .at(token.span, "out of range")
             .help("the line is ignored")
+            .naming(what)
+            // Longer rows of digits may be keys.
+            .naming(token.parse::<i32>().map(|it| it.to_string()).unwrap_or_default())
             .report_to(self);
     }
 
@@ -221,7 +224,9 @@ impl<'a> Context<'a> {
         let mut diagnostic = Language::BadNumber
             .error(format!("`{what}` needs a number, not `{}`", &**token))
             .at(token.span, "not a number")
-            .help("the line is ignored");
+            .help("the line is ignored")
+            .naming(what)
+            .naming(if what.ends_with("port") { token.as_str() } else { "" });
         let digits = literal::leading_digits(token);
         let rest = &token[digits.len()..];
         if !digits.is_empty() && rest.starts_with(['#', '!', ';', ',', 's', '%']) {
@@ -400,6 +405,8 @@ impl<'a> Context<'a> {
     pub(crate) fn bad_address(&mut self, token: &Token, what: &str) {
         let mut diagnostic = Language::BadAddress
             .error(format!("`{}` is not an IP address for `{what}`", &**token))
+            .naming(token.as_str())
+            .naming(what)
             .at(token.span, "not an address");
         let stripped = token.trim_end_matches([',', ';', '#', '!']);
         let bare = stripped.split_once('/').map_or(stripped, |(address, _)| address);
@@ -436,6 +443,7 @@ impl<'a> Context<'a> {
                         network.family()
                     ))
                     .at(token.span.part(at, token.len() - at), format!("0 to {limit}"))
+                    .naming(token.as_str())
                     .help(format!("/{} is used", network.prefix))
                     .report_to(self);
                 Some((network, true))
@@ -481,7 +489,8 @@ impl<'a> Context<'a> {
         if let Some(guess) = guess(token.trim_end_matches([',', ';']), known.iter().copied()) {
             diagnostic = diagnostic
                 .help(format!("did you mean `{}`?", guess.word))
-                .suggest_guess(token.span, guess);
+                .suggest_guess(token.span, guess)
+                .naming(token.as_str());
         }
         diagnostic.report_to(self);
     }

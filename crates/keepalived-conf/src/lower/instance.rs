@@ -384,6 +384,7 @@ impl Context<'_> {
         } else if token.contains([':', '/', ' ']) || matches!(token.as_str(), "." | "..") {
             Language::UnknownWord
                 .error(format!("`{}` is not a valid interface name", &**token))
+                .naming(token.as_str())
                 .at(token.span, "the default name is used")
                 .help("a name cannot contain a colon, slash or space")
                 .report_to(self);

@@ -138,7 +138,8 @@ impl Context<'_> {
         } else if let Some(guess) = similar(block(options), token) {
             diagnostic = diagnostic
                 .help(format!("did you mean `{}`?", guess.word))
-                .suggest_guess(token.span, guess);
+                .suggest_guess(token.span, guess)
+                .naming(token.as_str());
         }
         diagnostic.report_to(self);
     }

@@ -319,6 +319,7 @@ impl Context<'_> {
             Err(NetworkError::Address) => {
                 Language::BadAddress
                     .error(format!("`{}` is not a route destination", &**token))
+                    .naming(token.as_str())
                     .at(token.span, "expected IP[/PREFIX] or default")
                     .help("the line is ignored")
                     .report_to(self);

@@ -196,6 +196,7 @@ impl Context<'_> {
             Err(NetworkError::Address) => {
                 Language::BadAddress
                     .error(format!("`{}` is not a network", &**token))
+                    .naming(token.as_str())
                     .at(token.span, "expected IP[/PREFIX]")
                     .help("the line is ignored")
                     .report_to(self);

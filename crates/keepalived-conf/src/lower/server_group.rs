@@ -63,6 +63,7 @@ impl Context<'_> {
         let wrong = |cx: &mut Self, why: &str| {
             Language::BadAddress
                 .error(format!("`{}` is not an address range: {why}", &**token))
+                .naming(token.as_str())
                 .at(token.span, "the line is ignored")
                 .report_to(cx);
             None
