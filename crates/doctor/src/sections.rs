@@ -225,10 +225,15 @@ pub fn first_word(text: &str) -> &str {
     text.split(' ').next().unwrap_or_default()
 }
 
-/// The group of a line.
-pub fn key(text: &str) -> &str {
+/// The keyword of a line, with the name that follows it in lines such as `server`. It has no value.
+pub fn keyword(text: &str) -> &str {
     let text = text.strip_prefix("no ").or_else(|| text.strip_prefix("default ")).unwrap_or(text);
     let words = if TWO_WORDS.contains(&first_word(text)) { 2 } else { 1 };
-    let key = text.match_indices(' ').nth(words - 1).map_or(text, |(at, _)| &text[..at]);
+    text.match_indices(' ').nth(words - 1).map_or(text, |(at, _)| &text[..at])
+}
+
+/// The group of a line.
+pub fn key(text: &str) -> &str {
+    let key = keyword(text);
     FAMILIES.iter().find(|it| it.contains(&key)).map_or(key, |family| family[0])
 }

@@ -236,7 +236,10 @@ fn modern() -> u8 {
             Ok(replayed) => print(&replayed.text).max(u8::from(!replayed.is_same)),
             Err(error) => read(Err(error)),
         },
-        Command::Reload { dry_run, which } => told(client::reload(which.target(), dry_run)),
+        Command::Reload { dry_run, which } => {
+            let presentation = terminal::Presentation::new(cli::standfast::Color::Never, false);
+            told(client::reload(which.target(), dry_run, presentation))
+        }
         Command::Upgrade { which } => told(client::upgrade(which.target())),
         Command::Server { action } => client::server(action),
         Command::Genhash { options } => genhash(&options),

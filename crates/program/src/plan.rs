@@ -27,10 +27,10 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use findings::files::{FileSystem as _, MemoryFiles, RealFiles};
-use findings::render::{Style, group, whole};
+use findings::render::{Style, group, shown, whole};
 use findings::repeated::repeated;
-use findings::source::{SourceFile, SourceMap};
-use findings::{Language, Severity};
+use findings::source::{SourceFile, SourceMap, Span};
+use findings::{Language, Public, Severity};
 use haproxy_cfg::Config;
 use haproxy_cfg::diagnostics::HaProxy;
 use keepalived_conf::Loaded;
@@ -48,7 +48,7 @@ use crate::client::{self, Api, Running};
 use crate::machine::ThisMachine;
 use crate::names::MachineNames;
 use crate::reading;
-use crate::terminal::{self, painted};
+use crate::terminal::{self, Presentation, painted};
 
 /// Exit status when a reload would change something.
 const CHANGES: u8 = 2;
@@ -76,8 +76,14 @@ pub(crate) struct Change {
     kind: Kind,
     /// What it is about: `vrrp_instance VI_1`, `backend api`.
     subject: String,
-    /// What happens, in words.
+    /// What happens, in words. They quote keywords and names, but no values.
     what: String,
+    /// The same for a terminal, if there are values to show.
+    #[serde(skip)]
+    with_values: Option<String>,
+    /// The new line, until [`locate`] has added it to `what`.
+    #[serde(skip)]
+    span: Option<Span>,
     /// Clients may notice it.
     interrupts: bool,
     /// What it does to clients is known. It is not, until `interrupts_if` or `harmless_if` says so.
@@ -95,7 +101,16 @@ enum Kind {
 
 impl Change {
     fn new(kind: Kind, subject: impl Into<String>, what: impl Into<String>) -> Self {
-        Self { kind, subject: subject.into(), what: what.into(), interrupts: false, judged: false }
+        let (subject, what) = (subject.into(), what.into());
+        Self {
+            kind,
+            subject,
+            what,
+            with_values: None,
+            span: None,
+            interrupts: false,
+            judged: false,
+        }
     }
 
     fn added(subject: impl Into<String>, what: impl Into<String>) -> Self {
@@ -108,6 +123,17 @@ impl Change {
 
     fn changed(subject: impl Into<String>, what: impl Into<String>) -> Self {
         Self::new(Kind::Changed, subject, what)
+    }
+
+    /// The same, with this text for a terminal.
+    fn showing(self, with_values: impl Into<String>) -> Self {
+        Self { with_values: Some(with_values.into()), ..self }
+    }
+
+    /// The same, with both texts changed alike.
+    fn reworded(self, reword: impl Fn(&str) -> String) -> Self {
+        let with_values = self.with_values.as_deref().map(&reword);
+        Self { what: reword(&self.what), with_values, ..self }
     }
 
     /// The same, if under this condition clients are known not to notice it.
@@ -123,19 +149,35 @@ impl Change {
         self
     }
 
+    /// One line with values, for a terminal.
     pub(crate) fn line(&self, colour: bool) -> String {
+        self.line_with(self.with_values.as_ref().unwrap_or(&self.what), colour)
+    }
+
+    fn line_with(&self, what: &str, colour: bool) -> String {
         let (sign, number) = match (self.interrupts, self.kind) {
             (true, _) => ("!", 1),
             (_, Kind::Added) => ("+", 2),
             (_, Kind::Removed) => ("-", 3),
             (_, Kind::Changed) => ("~", 3),
         };
-        format!("{} {}: {}\n", painted(sign, number, colour), self.subject, self.what)
+        format!("{} {}: {what}\n", painted(sign, number, colour), self.subject)
+    }
+}
+
+/// Adds file and line to the changes that have a line in `sources`.
+fn locate(changes: &mut [Change], sources: &SourceMap) {
+    for change in changes {
+        if let Some(span) = change.span.take().map(|it| sources.outermost(it)) {
+            let path = sources.file(span.file).path().display();
+            change.what += &format!(" at {path}:{}", sources.location(span).line);
+        }
     }
 }
 
 /// Changes in words, those that clients may notice first; and at last whether there are any of these.
-pub(crate) fn text(changes: &[Change], colour: bool) -> String {
+pub(crate) fn text(changes: &[Change], presentation: Presentation) -> String {
+    let Presentation { colour, values_in_output, .. } = presentation;
     let mut out = String::new();
     let sorted = |interrupts| changes.iter().filter(move |it| it.interrupts == interrupts);
     let (mut counts, mut shown) = (BTreeMap::new(), 0);
@@ -143,7 +185,10 @@ pub(crate) fn text(changes: &[Change], colour: bool) -> String {
         let count: &mut usize = counts.entry(&change.subject).or_default();
         *count += 1;
         if *count <= MAX_PER_SUBJECT && shown < MAX_LINES {
-            out.push_str(&change.line(colour));
+            out += &match values_in_output {
+                true => change.line(colour),
+                false => change.line_with(&change.what, colour),
+            };
             shown += 1;
         }
     }
@@ -176,12 +221,12 @@ pub(crate) fn run(options: &PlanOptions) -> u8 {
     if options.json {
         crate::reserve_output();
     }
-    let colour = terminal::colour(options.color);
+    let presentation = Presentation::new(options.color, options.json);
     let Plan { changes, notes } =
-        match of_files(&options.files, Texts::default(), &options.daemon.api(), colour) {
+        match of_files(&options.files, Texts::default(), &options.daemon.api(), presentation) {
             Ok(plan) => plan,
             Err(Failure::Files(text)) => {
-                eprint!("{text}");
+                terminal::complain(&text.trim_end());
                 return 1;
             }
             Err(Failure::Query(error)) => {
@@ -191,7 +236,7 @@ pub(crate) fn run(options: &PlanOptions) -> u8 {
         };
     let printed = crate::print(&match options.json {
         true => serde_json::to_string_pretty(&changes).unwrap_or_default() + "\n",
-        false => text(&changes, colour) + &notes,
+        false => text(&changes, presentation) + &notes,
     });
     if changes.is_empty() { printed } else { printed.max(CHANGES) }
 }
@@ -213,7 +258,7 @@ pub(crate) fn of_files(
     paths: &[PathBuf],
     texts: Texts,
     api: &Api,
-    colour: bool,
+    presentation: Presentation,
 ) -> Result<Plan, Failure> {
     let mut running = client::running(api);
     if let Ok(Running { status, .. }) = &mut running
@@ -239,7 +284,7 @@ pub(crate) fn of_files(
         return Err(Failure::Files(lines.collect()));
     }
     let mut errors: String =
-        nodes.iter().map(|node| broken(node, running.as_ref().ok(), colour)).collect();
+        nodes.iter().map(|node| broken(node, running.as_ref().ok(), presentation)).collect();
     if !errors.is_empty() {
         errors += "a reload would be refused; run `standfast check` to see all findings\n";
         let has_reloaded = running.as_ref().is_ok_and(|it| it.configuration.generation > 1);
@@ -337,25 +382,31 @@ pub(crate) fn settings(old: &Model, new: &Model) -> Vec<ChangedSettings> {
 }
 
 /// The errors in a node's files for which a reload is refused.
-fn broken(node: &Checked, running: Option<&Running>, colour: bool) -> String {
+fn broken(node: &Checked, running: Option<&Running>, presentation: Presentation) -> String {
     fn errors<L: Language>(
         all: &[findings::Finding<L>],
         known: &[String],
         sources: &SourceMap,
-        colour: bool,
+        presentation: Presentation,
     ) -> String {
         let is_new = |it: &findings::Finding<L>| {
             it.severity == Severity::Error && !known.contains(&it.message)
         };
         let all: Vec<_> = all.iter().filter(|it| is_new(it)).cloned().collect();
-        let style = Style { colour, width: terminal::WIDTH };
+        if !presentation.values_in_errors {
+            let public = Public::new(sources);
+            let lines =
+                all.iter().flat_map(|it| [public.line(it)].into_iter().chain(public.help(it)));
+            return lines.map(|it| it + "\n").collect();
+        }
+        let style = Style { colour: presentation.colour, width: terminal::WIDTH };
         repeated(&all).iter().map(|it| group(it, sources, style) + "\n\n").collect()
     }
     let failover = node.failover.as_ref().map(|it| {
         let known = running.map(|running| known_errors(&running.configuration));
-        errors(&it.findings, &known.unwrap_or_default(), &it.loaded.sources, colour)
+        errors(&it.findings, &known.unwrap_or_default(), &it.loaded.sources, presentation)
     });
-    let proxy = node.proxy.as_ref().map(|it| errors(&it.findings, &[], &it.sources, colour));
+    let proxy = node.proxy.as_ref().map(|it| errors(&it.findings, &[], &it.sources, presentation));
     failover.into_iter().chain(proxy).collect()
 }
 
@@ -420,7 +471,7 @@ fn of_proxy(
                     &CheckEnvironment { texts: &Texts::default(), elsewhere: false },
                 )
             };
-            (proxy, outline(&texts.files), outline(&masked::<HaProxy>(&config.sources)))
+            (proxy, outline(&texts.files), outline(&files(&config.sources, shown::<HaProxy>)))
         }
         _ => {
             let unknown = |why| {
@@ -446,6 +497,7 @@ fn of_proxy(
         changes.extend(proxies::compare(&before, &Reading::new(&new), config, proxy));
     }
     changes.extend(proxies::resolved(&before, config, proxy));
+    locate(&mut changes, &config.sources);
     changes
 }
 
@@ -500,13 +552,14 @@ fn between_files(
     if settings.is_empty() && old.iter().map(|it| &it.text).eq(new.iter().map(|it| &it.text)) {
         return Vec::new();
     }
-    let [(old_tree, old), (new_tree, new)] = [old, new].map(|files| {
-        let tree = load(files, id).map(|(_, it)| it.tree).unwrap_or_default();
+    let [(old_tree, old, _), (new_tree, new, sources)] = [old, new].map(|files| {
+        let (tree, sources) =
+            load(files, id).map(|(_, it)| (it.tree, it.sources)).unwrap_or_default();
         let model = match files.is_empty() {
             true => Model::default(),
             false => keepalived_conf::lower::lower(&tree, &MachineNames::default()).model,
         };
-        (tree, model)
+        (tree, model, sources)
     });
     let mut changes = between(&old, &new, status);
     // What a priority or a weight does depends on the state.
@@ -521,6 +574,7 @@ fn between_files(
         }
     }
     blocks::explain(&mut changes, (&old_tree, &old), (&new_tree, &new));
+    locate(&mut changes, &sources);
     changes
 }
 
@@ -629,14 +683,14 @@ mod tests {
         let said = told(&BEFORE.replace("id 51", "id 52"), State::Backup);
         assert!(said[0].starts_with('!') && said[0].ends_with(UNTIL_ALL), "{said:?}");
         let elsewhere = planned(&BEFORE.replace("100.2\n", "100.2 dev lo\n"), State::Master, 0);
-        assert!(text(&elsewhere, false).ends_with("was not checked\n"));
+        assert!(text(&elsewhere, Presentation::default()).ends_with("was not checked\n"));
     }
 
     #[test]
     fn the_last_advert_of_a_backup_promises_nothing() {
         let lower = BEFORE.replace("priority 100", "priority 90");
         for (heard, end) in [(0, "clients may notice 1 change\n"), (40, "was not checked\n")] {
-            let told = text(&planned(&lower, State::Master, heard), false);
+            let told = text(&planned(&lower, State::Master, heard), Presentation::default());
             assert!(told.ends_with(end), "{told}");
         }
     }
@@ -667,14 +721,14 @@ mod tests {
         assert!(
             told(&BEFORE.replace(" priority", "  # a word\n\tpriority"), State::Master).is_empty()
         );
-        assert_eq!(text(&[], false), "nothing would change\n");
+        assert_eq!(text(&[], Presentation::default()), "nothing would change\n");
     }
 
     #[test]
     fn long_output_is_summarised() {
         let change =
             |index: usize| Change::added(format!("backend {}", index.saturating_sub(30)), "new");
-        let text = text(&(0..1000).map(change).collect::<Vec<_>>(), false);
+        let text = text(&(0..1000).map(change).collect::<Vec<_>>(), Presentation::default());
         assert_eq!((text.lines().count(), text.matches("backend 0:").count()), (102, 20));
         assert!(text.contains("… and 900 more;"), "{text}");
     }
@@ -683,8 +737,8 @@ mod tests {
     fn nothing_is_promised_of_what_is_not_examined() {
         let changes =
             [Change::added("a", "new").harmless_if(true), Change::changed("b", "settings change")];
-        assert!(text(&changes[..1], false).ends_with("nothing is interrupted\n"));
-        assert!(text(&changes, false).ends_with("was not checked\n"));
+        assert!(text(&changes[..1], Presentation::default()).ends_with("nothing is interrupted\n"));
+        assert!(text(&changes, Presentation::default()).ends_with("was not checked\n"));
         let wider = told(&BEFORE.replace("100.2\n", "100.2/24\n"), State::Master);
         assert_eq!(wider, ["~ vrrp_instance A: virtual_ipaddress 198.51.100.2 → 198.51.100.2/24"]);
         let more = told(&BEFORE.replace("100.2\n", "100.2\n 198.51.100.3\n"), State::Master);
@@ -708,7 +762,10 @@ mod tests {
             ("10.0.0.", "10.0.1.", false),
             (" priority", " virtual_ipaddress_excluded {\n 198.51.100.3\n }\n priority", false),
         ] {
-            let said = text(&planned(&BEFORE.replace(from, to), State::Master, 0), false);
+            let said = text(
+                &planned(&BEFORE.replace(from, to), State::Master, 0),
+                Presentation::default(),
+            );
             assert_eq!(said.ends_with("nothing is interrupted\n"), is_promised, "{said}");
         }
     }
@@ -718,21 +775,23 @@ mod tests {
         let file = |text: &str| [ConfigurationFile { path: "/k.conf".into(), text: text.into() }];
         let old = Configuration { files: file(BEFORE).into(), ..Configuration::default() };
         let new = file(&BEFORE.replace("priority 100", "priority 50"));
-        let said = text(&failover(&old, &new, &Status::default()), false);
+        let said = text(&failover(&old, &new, &Status::default()), Presentation::default());
         assert!(said.ends_with("was not checked\n"), "{said}");
     }
 
     #[test]
     fn nothing_is_promised_of_a_new_instance() {
         let new = "vrrp_instance B {\n interface eth0\n virtual_router_id 52\n}\n";
-        let said = text(&planned(&format!("{BEFORE}{new}"), State::Master, 0), false);
+        let said =
+            text(&planned(&format!("{BEFORE}{new}"), State::Master, 0), Presentation::default());
         assert!(said.starts_with("+ vrrp_instance B") && said.ends_with("was not checked\n"));
     }
 
     #[test]
     fn nothing_is_promised_of_a_new_virtual_server() {
         let new = "virtual_server 198.51.100.1 443 {\n real_server 10.0.0.1 443 {\n }\n}\n";
-        let said = text(&planned(&format!("{BEFORE}{new}"), State::Master, 0), false);
+        let said =
+            text(&planned(&format!("{BEFORE}{new}"), State::Master, 0), Presentation::default());
         assert!(said.starts_with("+ virtual_server") && said.ends_with("was not checked\n"));
     }
 

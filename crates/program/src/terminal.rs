@@ -1,17 +1,46 @@
-//! Terminal capabilities: colours and width.
+//! What the standard streams get: colours, width, configuration values, and no control characters.
 
 use std::io::IsTerminal;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde::{Deserialize, Serialize};
 
 use crate::cli::standfast::Color;
 
 /// What people are shown has at most so many columns, and so has what goes to a file or a pipe.
 pub(crate) const WIDTH: usize = 80;
 
+/// Whether this command has chosen colours. If not, any colour in its output is somebody else's.
+static USES_COLOURS: AtomicBool = AtomicBool::new(false);
+
+/// How a command shows configurations. Values go only to a terminal: any of them may be a secret, and all other output
+/// may be stored. The default is for such output, which has file, line and keyword instead.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Presentation {
+    pub(crate) colour: bool,
+    pub(crate) values_in_output: bool,
+    pub(crate) values_in_errors: bool,
+}
+
+impl Presentation {
+    /// For the standard streams of this process.
+    pub(crate) fn new(choice: Color, is_json: bool) -> Self {
+        match is_json {
+            true => Self::default(),
+            false => Self {
+                colour: colour(choice),
+                values_in_output: std::io::stdout().is_terminal(),
+                values_in_errors: std::io::stderr().is_terminal(),
+            },
+        }
+    }
+}
+
 /// Whether standard output gets colours. `NO_COLOR` (<https://no-color.org>) and `TERM=dumb` switch them
 /// off, an option on the command line goes before both.
 pub(crate) fn colour(choice: Color) -> bool {
     match choice {
-        Color::Always => true,
+        Color::Always => chosen(true),
         Color::Never => false,
         Color::Auto => colours(&std::io::stdout()),
     }
@@ -20,7 +49,12 @@ pub(crate) fn colour(choice: Color) -> bool {
 /// Whether a stream gets colours if nobody says anything about it.
 pub(crate) fn colours(stream: &impl IsTerminal) -> bool {
     let says = |name: &str| std::env::var_os(name).unwrap_or_default();
-    stream.is_terminal() && says("NO_COLOR").is_empty() && says("TERM") != "dumb"
+    chosen(stream.is_terminal() && says("NO_COLOR").is_empty() && says("TERM") != "dumb")
+}
+
+fn chosen(colours: bool) -> bool {
+    USES_COLOURS.fetch_or(colours, Ordering::Relaxed);
+    colours
 }
 
 /// Text in lines of at most [`WIDTH`] columns, each behind so many spaces.
@@ -38,13 +72,17 @@ pub(crate) fn painted(text: &str, colour: u8, on: bool) -> String {
 /// The text without control characters, which may come from a server, another node or a file. Line ends, tabs and
 /// the colours that we use stay. The others are written as in JSON, so that a document keeps its meaning.
 pub(crate) fn harmless(text: &str) -> String {
+    without_controls(text, USES_COLOURS.load(Ordering::Relaxed))
+}
+
+fn without_controls(text: &str, keeps_colours: bool) -> String {
     let mut out = String::with_capacity(text.len());
     for (at, character) in text.char_indices() {
         let stays = match character {
             '\n' | '\t' => true,
             '\r' => text[at..].starts_with("\r\n"),
-            '\x1b' => begins_with_colour(&text.as_bytes()[at..]),
-            _ => !character.is_control(),
+            '\x1b' => keeps_colours && begins_with_colour(&text.as_bytes()[at..]),
+            _ => !sys::terminal::is_control(character),
         };
         match stays {
             true => out.push(character),
@@ -73,10 +111,11 @@ mod tests {
     #[test]
     fn only_colours_and_line_ends_reach_the_terminal() {
         let own = painted("ä", 6, true) + "\t\x1b[1m\x1b[91merror\x1b[0m\r\n";
-        assert_eq!(harmless(&own), own);
+        assert_eq!(without_controls(&own, true), own);
+        assert_eq!(without_controls("\x1b[31m", false), r"\u001b[31m");
         assert_eq!(
-            harmless("\x1b]0;a\x07\u{9b}2J\r\x1b[8m\x1b"),
-            r"\u001b]0;a\u0007\u009b2J\u000d\u001b[8m\u001b"
+            without_controls("\x1b]0;a\x07\u{9b}2J\r\x1b[8m\x1b\u{202e}", true),
+            r"\u001b]0;a\u0007\u009b2J\u000d\u001b[8m\u001b\u202e"
         );
     }
 

@@ -34,7 +34,7 @@ use self::report::{Report, Verdict};
 use self::rollout::{Outcome, Policy, Rollout, Step};
 use self::sources::ThisMachine;
 use crate::cli::apply::{ApplyOptions, RolloutOptions};
-use crate::{client, terminal};
+use crate::client;
 
 /// How often files are staged at most. A haproxy.cfg names a `crt-list`, that a certificate, and that has a key.
 const MAX_ROUNDS: usize = 10;
@@ -65,7 +65,7 @@ fn finish(report: Report, result: Result<Ending, String>) -> u8 {
 fn try_apply(options: &ApplyOptions, report: &mut Report) -> Result<Ending, String> {
     let (common, by) = (&options.rollout, operator());
     let sources = sources::read(&options.files)?;
-    let mut nodes = Nodes::connect(&common.nodes, common.daemon.socket())?;
+    let mut nodes = Nodes::connect(common)?;
     let mut histories = nodes.lock(&by)?;
     let completions = rollout::completions(&histories);
     if !completions.is_empty() && !common.dry_run {
@@ -75,7 +75,7 @@ fn try_apply(options: &ApplyOptions, report: &mut Report) -> Result<Ending, Stri
     let labels = nodes.labels();
     report.progress(&format!("checking on {}", labels.join(", ")));
     let placements = stage(&sources, &mut nodes, common, report)?;
-    let requests = (0..labels.len()).map(|it| (it, Request::Review { colour: colour(common) }));
+    let requests = (0..labels.len()).map(|it| (it, Request::Review));
     for (index, response) in nodes.ask(requests.collect())? {
         let Response::Review(review) = response else { return Err(unexpected()) };
         report.add(&labels[index], review, |path| {
@@ -133,11 +133,11 @@ fn try_rollback(
     force: bool,
     report: &mut Report,
 ) -> Result<Ending, String> {
-    let (by, socket) = (operator(), options.daemon.socket());
-    let mut nodes = Nodes::connect(&options.nodes, socket)?;
+    let by = operator();
+    let mut nodes = Nodes::connect(options)?;
     let mut histories = nodes.lock(&by)?;
     if let ([], [only]) = (&options.nodes[..], &histories[..]) {
-        nodes.add(&nodes::others_of_last_change(only), true, socket)?;
+        nodes.add(&nodes::others_of_last_change(only), true, options)?;
         histories = nodes.lock(&by)?;
     }
     let (labels, versions) = (nodes.labels(), rollout::to_undo(&histories));
@@ -146,10 +146,8 @@ fn try_rollback(
     };
     report.version = Some(*number);
     report.progress(&format!("undoing version {number} by {by}"));
-    let colour = colour(options);
-    let requests = versions
-        .iter()
-        .map(|(at, it)| (*at, Request::ReviewUndo { number: it.number, colour, force }));
+    let requests =
+        versions.iter().map(|(at, it)| (*at, Request::ReviewUndo { number: it.number, force }));
     for (index, response) in nodes.ask(requests.collect())? {
         let Response::Review(review) = response else { return Err(unexpected()) };
         report.add(&labels[index], review, |_| None);
@@ -249,10 +247,6 @@ fn confirm(action: &str) -> Result<(), String> {
 
 fn dry_run() -> Ending {
     (Verdict::DryRun, "dry run: the checks passed, and nothing was changed".to_owned())
-}
-
-fn colour(options: &RolloutOptions) -> bool {
-    !options.json && terminal::colour(options.color)
 }
 
 /// Who runs the command, and where.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::path::Path;
 
 use super::connection::{Connection, Route};
 use super::node::machine_id;
 use super::protocol::{Identity, Reply, Request, Response, State, Version};
 use super::rollout::newest;
+use crate::cli::apply::RolloutOptions;
 use crate::reading::host_id;
+use crate::terminal::Presentation;
 
 /// The most nodes that one run can change.
 const MAX_NODES: usize = 64;
@@ -53,17 +54,16 @@ impl Member {
 pub(super) struct Nodes(pub(super) Vec<Member>);
 
 impl Nodes {
-    /// Connects to the named nodes; without names, to this node and those of its `api_node` lines. `socket`: the API of
-    /// this node's daemon.
-    pub(super) fn connect(named: &[String], socket: &Path) -> Result<Self, String> {
+    /// Connects to the named nodes; without names, to this node and those of its `api_node` lines.
+    pub(super) fn connect(options: &RolloutOptions) -> Result<Self, String> {
         let mut nodes = Self::default();
-        if named.is_empty() {
+        if options.nodes.is_empty() {
             let hint = "if this machine is not a node, name the nodes with --nodes";
-            nodes.add(&[host_id()], false, socket).map_err(|it| format!("{it}\n{hint}"))?;
+            nodes.add(&[host_id()], false, options).map_err(|it| format!("{it}\n{hint}"))?;
             let group = nodes.0[0].identity.group.clone();
-            nodes.add(&group, false, socket)?;
+            nodes.add(&group, false, options)?;
         } else {
-            nodes.add(named, true, socket)?;
+            nodes.add(&options.nodes, true, options)?;
         }
         Ok(nodes)
     }
@@ -73,18 +73,20 @@ impl Nodes {
         &mut self,
         names: &[String],
         is_named: bool,
-        socket: &Path,
+        options: &RolloutOptions,
     ) -> Result<(), String> {
         let first = self.0.len();
         if first + names.len() > MAX_NODES {
             return Err(format!("at most {MAX_NODES} nodes can be changed at once"));
         }
+        let (socket, presentation) =
+            (options.daemon.socket(), Presentation::new(options.color, options.json));
         let mut requests = Vec::new();
         for name in names {
             let route = route(name)?;
             let connection = Connection::open(&route).map_err(|it| format!("{name}: {it}"))?;
             let socket = std::path::absolute(socket).ok().filter(|_| route == Route::Local);
-            requests.push((self.0.len(), Request::Identify { socket }));
+            requests.push((self.0.len(), Request::Identify { socket, presentation }));
             let (label, identity) = (name.clone(), Identity::default());
             self.0.push(Member { label, is_named, route, identity, connection });
         }

@@ -17,9 +17,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
 use super::health::Health;
+use crate::terminal::Presentation;
 
 /// The version of this protocol. Both sides must have the same one.
-pub(super) const VERSION: u32 = 1;
+pub(super) const VERSION: u32 = 2;
 /// The longest pause between two lines of the coordinator.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(5);
 /// The limit for all files that one node receives, in bytes.
@@ -40,15 +41,16 @@ pub(super) struct Greeting {
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Request {
     /// Finds the node's services ([`Response::Identity`]). `socket`: the daemon's API, unless it is the default.
-    Identify { socket: Option<PathBuf> },
+    /// `presentation`: how the coordinator shows the node's plans and errors.
+    Identify { socket: Option<PathBuf>, presentation: Presentation },
     /// Locks the node, if it is not locked yet, until the connection ends ([`Response::History`]). `by`: the operator, in words.
     Lock { by: String },
     /// Loads the configuration with these files in place of those on disk ([`Response::Inventory`]). Writes nothing.
     Stage { files: BTreeMap<PathBuf, NewFile> },
     /// Checks the staged files and compares them with those that run ([`Response::Review`]).
-    Review { colour: bool },
+    Review,
     /// Like `Review`, for the files that ran before a version. `force`: even if they have changed since.
-    ReviewUndo { number: u64, colour: bool, force: bool },
+    ReviewUndo { number: u64, force: bool },
     /// Stores the reviewed change as an unfinished version ([`Response::Prepared`]). Changes no live file.
     Prepare { header: Header },
     /// Deletes a version that was prepared and never activated.

@@ -10,10 +10,10 @@ use haproxy_cfg::diagnostics::HaProxy;
 use serde_json::json;
 use status::Timestamp;
 use status::daemon::{History, Status, Verdict};
-use sys::logging::is_journal;
 
 use super::{Api, Error, now, proxies};
 use crate::plan;
+use crate::terminal::Presentation;
 
 /// Each role may need half a minute to apply a configuration.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -91,7 +91,11 @@ fn listening(table: &str, sockets: &HashSet<String>) -> BTreeSet<PathBuf> {
 }
 
 /// Reloads, or only shows what would happen.
-pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
+pub(crate) fn reload(
+    target: Target,
+    dry_run: bool,
+    presentation: Presentation,
+) -> Result<String, Error> {
     let order = json!({ "dry_run": dry_run });
     let api = target.api()?;
     let begun = now();
@@ -102,12 +106,16 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
         },
     )?;
     let mut verdict: Verdict = answer.value(&[200, 422])?;
-    // As `ExecReload=` of a unit.
-    if is_journal(std::io::stdout()) || is_journal(std::io::stderr()) {
+    // They quote no values.
+    let settings = std::mem::take(&mut verdict.settings);
+    let shows_values = match verdict.refused {
+        Some(_) => presentation.values_in_errors,
+        None => presentation.values_in_output,
+    };
+    if !shows_values {
         verdict.withhold();
     }
-    let Verdict { difference, refused, error, incomplete, warnings, settings, generation, .. } =
-        verdict;
+    let Verdict { difference, refused, error, incomplete, warnings, generation, .. } = verdict;
     let refused = error.or(refused);
     let warnings: String = warnings.iter().map(|text| format!("! {text}\n")).collect();
     let of_proxy = if dry_run { plan::of_proxy_reloads(&api) } else { String::new() };
@@ -123,8 +131,8 @@ pub(crate) fn reload(target: Target, dry_run: bool) -> Result<String, Error> {
             Ok(format!("{told}the configuration has not changed\n"))
         }
         (None, true) => {
-            let effects =
-                plan::of_reload(&api, settings).map_or(String::new(), |it| plan::text(&it, false));
+            let changes = plan::of_reload(&api, settings);
+            let effects = changes.map_or(String::new(), |it| plan::text(&it, presentation));
             Ok(format!("{told}{effects}the reload would be accepted\n"))
         }
         (Some(reason), _) if incomplete => {

@@ -177,16 +177,21 @@ impl Invocation {
         }
     }
 
-    /// Loads the configuration as a reload would. This changes the working directory.
+    /// Loads the configuration as a reload would. This changes the working directory. `shows_values`: in the error.
     ///
     /// # Errors
     /// The messages with which a reload would be refused.
-    pub(crate) fn load(&self, environment: &dyn Environment) -> Result<Config, String> {
+    pub(crate) fn load(
+        &self,
+        environment: &dyn Environment,
+        shows_values: bool,
+    ) -> Result<Config, String> {
         std::env::set_current_dir(&self.directory)
             .map_err(|error| format!("{}: {error}", self.directory.display()))?;
         let options = Options { directory: Some(self.directory.clone()), ..self.options.clone() };
         let mut loaded = start::load(&options, environment, 0);
-        let (verdict, lines) = (loaded.verdict(), loaded.lines(std::process::id()));
+        let (verdict, pid) = (loaded.verdict(), std::process::id());
+        let lines = if shows_values { loaded.lines(pid) } else { loaded.public_lines(pid) };
         match loaded.config.take() {
             Some(config) if verdict == Verdict::Valid => {
                 proxy::run::check(&config).map(|()| config)

@@ -54,12 +54,15 @@ pub(crate) fn explain(changes: &mut Vec<Change>, old: (&Tree, &Model), new: (&Tr
         for (key, old, new) in lines::unequal(&old, &new) {
             for difference in lines::differences(old, new, true) {
                 let sizes = [old.len(), new.len()];
+                // The entries of a list are values.
+                let keyword = key.split(' ').take_while(|it| Keepalived::is_keyword(it));
                 let mut change = wording::change(
                     subject,
+                    &keyword.collect::<Vec<_>>().join(" "),
                     &GroupDifference { key, sizes, is_ordered: true, difference },
                 );
                 if within.starts_with("real_server ") {
-                    change.what = format!("{within}: {}", change.what);
+                    change = change.reworded(|what| format!("{within}: {what}"));
                 }
                 found.push(change);
                 explained.insert(scope);

@@ -42,10 +42,7 @@ pub(super) fn compare(
         let Some(content) = content else { continue };
         compared.extend(new.inputs.lists.get(name).map(PathBuf::as_path));
         let kind = if list.is_map { InputKind::Map } else { InputKind::Acl };
-        changes.extend(
-            entries(&content, list)
-                .map(|it| Change::changed(format!("{} {name}", kind.noun()), it)),
-        );
+        changes.extend(entries(&format!("{} {name}", kind.noun()), &content, list));
     }
 
     // A name is the end of its file's path.
@@ -109,9 +106,7 @@ fn certificates(old: &Certificates, new: &Certificates) -> Vec<Change> {
             these.iter().filter(|it| !other.contains(&*it.fingerprint)).map(described).collect()
         };
         let parts = [("added", only(after, before)), ("removed", only(before, after))];
-        changes.extend(
-            counted(["CA", "CAs"], parts).map(|it| Change::changed(format!("CA file {name}"), it)),
-        );
+        changes.extend(summary(&format!("CA file {name}"), counted(["CA", "CAs"], parts)));
     }
     for (name, after) in &new.lists {
         let Some(before) = old.lists.get(name).filter(|it| *it != after) else { continue };
@@ -120,9 +115,10 @@ fn certificates(old: &Certificates, new: &Certificates) -> Vec<Change> {
             these.iter().filter(|it| !other.contains(it)).cloned().collect()
         };
         let parts = [("added", only(after, before)), ("removed", only(before, after))];
-        let what =
-            counted(["line", "lines"], parts).unwrap_or("the order of its lines changes".into());
-        changes.push(Change::changed(format!("crt-list {name}"), what));
+        let subject = format!("crt-list {name}");
+        let reordered = || Change::changed(&subject, "the order of its lines changes");
+        changes
+            .push(summary(&subject, counted(["line", "lines"], parts)).unwrap_or_else(reordered));
     }
     changes
 }
@@ -166,12 +162,12 @@ fn date(seconds: Option<i64>) -> String {
 }
 
 /// How the entries of a list change; `None` if it matches and returns the same.
-fn entries(old: &ListContent, new: &Reference) -> Option<String> {
+fn entries(subject: &str, old: &ListContent, new: &Reference) -> Option<Change> {
     // An ACL only asks whether any entry matches. A map returns the first match, unless it looks keys up.
     let is_ordered = new.is_map
         && new.look("").iter().any(|(method, ..)| !matches!(method, Method::Str | Method::Ip));
     let Some(before) = &old.entries else {
-        return match old.digest == new.digest {
+        let what = match old.digest == new.digest {
             true => {
                 is_ordered.then(|| "the same entries, too many to compare their order".to_owned())
             }
@@ -179,6 +175,7 @@ fn entries(old: &ListContent, new: &Reference) -> Option<String> {
                 Some(format!("its entries change: {} → {} entries", old.count, new.entry_count()))
             }
         };
+        return what.map(|it| Change::changed(subject, it));
     };
     let after: Vec<(String, Option<String>)> =
         new.entries().map(|it| (it.key.to_string(), it.value().map(Into::into))).collect();
@@ -204,8 +201,9 @@ fn entries(old: &ListContent, new: &Reference) -> Option<String> {
     let kept_old = old_keys.iter().filter(|it| new_values.contains_key(*it));
     let mut kept = kept_old.zip(new_keys.iter().filter(|it| old_values.contains_key(*it)));
     let moved = kept.find(|(a, b)| is_ordered && a != b);
-    let moved = moved.map(|(a, b)| format!("the order changes: {b} now comes before {a}"));
-    counted(["entry", "entries"], parts).into_iter().chain(moved).reduce(|a, b| format!("{a}; {b}"))
+    let moved =
+        moved.map(|(a, b)| ("the order changes".into(), format!(": {b} now comes before {a}")));
+    summary(subject, counted(["entry", "entries"], parts).chain(moved))
 }
 
 /// The distinct keys in order, and the value of each key's first entry.
@@ -220,16 +218,24 @@ fn first_values(entries: &[(String, Option<String>)]) -> (Vec<&str>, HashMap<&st
     (keys, values)
 }
 
-/// `2 entries added (a, b); 1 entry removed (c)`. `None` if all parts are empty.
+/// `2 entries added` and ` (a, b)` for each part that is not empty.
 fn counted(
     [one, many]: [&str; 2],
     parts: impl IntoIterator<Item = (&'static str, Vec<String>)>,
-) -> Option<String> {
-    let part = |(verb, items): (&str, Vec<String>)| {
+) -> impl Iterator<Item = (String, String)> {
+    let part = move |(verb, items): (&str, Vec<String>)| {
         let noun = if items.len() == 1 { one } else { many };
-        (!items.is_empty()).then(|| format!("{} {noun} {verb} ({})", items.len(), some(&items)))
+        let examples = format!(" ({})", some(&items));
+        (!items.is_empty()).then(|| (format!("{} {noun} {verb}", items.len()), examples))
     };
-    parts.into_iter().filter_map(part).reduce(|a, b| format!("{a}; {b}"))
+    parts.into_iter().filter_map(part)
+}
+
+/// One change for all `parts`: each is what happens, and the values that follow it on a terminal.
+fn summary(subject: &str, parts: impl Iterator<Item = (String, String)>) -> Option<Change> {
+    let (plain, full): (Vec<_>, Vec<_>) =
+        parts.map(|(what, values)| (what.clone(), what + &values)).unzip();
+    (!plain.is_empty()).then(|| Change::changed(subject, plain.join("; ")).showing(full.join("; ")))
 }
 
 #[cfg(test)]
@@ -281,8 +287,11 @@ mod tests {
     fn a_large_list_is_compared_by_its_digest() {
         let list = Reference::new(None, None, String::new(), false, [("a", None)]);
         let old = |digest| ListContent { count: 300_000, digest, entries: None };
-        assert_eq!(entries(&old(list.digest), &list), None);
-        assert_eq!(entries(&old(0), &list).unwrap(), "its entries change: 300000 → 1 entries");
+        assert_eq!(entries("a", &old(list.digest), &list), None);
+        assert_eq!(
+            entries("a", &old(0), &list).unwrap().what,
+            "its entries change: 300000 → 1 entries"
+        );
     }
 
     #[test]

@@ -173,8 +173,8 @@ pub(super) fn compare(
         }
         settings(head, before, after, &mut changes, &mut inherited);
     }
-    let shared = inherited.into_iter().map(|((what, kind), heads)| {
-        Change::new(kind, "defaults", format!("{what} (in {})", wording::some(heads)))
+    let shared = inherited.into_values().map(|(change, heads)| {
+        change.reworded(|what| format!("{what} (in {})", wording::some(&heads)))
     });
     changes.splice(..0, shared);
     for (head, after) in new.iter().filter(|(head, _)| !old.contains_key(*head)) {
@@ -198,7 +198,7 @@ pub(super) fn compare(
 }
 
 /// Changes of `defaults`, each with the sections that it reaches.
-type Inherited<'h> = BTreeMap<(String, Kind), Vec<&'h str>>;
+type Inherited<'h> = BTreeMap<(Option<String>, Kind), (Change, Vec<&'h str>)>;
 
 /// Reports all lines that differ, except for what [`binds`] and [`servers`] report.
 fn settings<'h>(
@@ -220,12 +220,15 @@ fn settings<'h>(
             _ => matches!(first_word(found.key), "bind" | "server") && found.sizes.contains(&0),
         };
         let [from, to] = found.difference.lines();
+        let keyword = to.or(from).map_or("", |it| doctor::sections::keyword(&it.text));
         if from.is_none_or(|it| old.inherits(it)) && to.is_none_or(|it| new.inherits(it)) {
             // The position of an inherited line differs from section to section.
-            let change = wording::change(head, &GroupDifference { is_ordered: false, ..found });
-            inherited.entry((change.what, change.kind)).or_default().push(head);
+            let found = GroupDifference { is_ordered: false, ..found };
+            let change = wording::change("defaults", keyword, &found);
+            let key = (change.with_values.clone(), change.kind);
+            inherited.entry(key).or_insert((change, Vec::new())).1.push(head);
         } else if !is_reported {
-            changes.push(wording::change(head, &found));
+            changes.push(wording::change(head, keyword, &found));
         }
     }
 }
@@ -351,8 +354,9 @@ fn servers(
         changes.push(Change::removed(head, what).interrupts_if(true));
     }
     for (server, settings) in new.iter().filter(|(it, _)| !old.contains_key(*it)) {
-        let what = format!("server {server} is new: {}", wording::short(settings));
-        changes.push(Change::added(head, what));
+        let what = |settings: &str| format!("server {server} is new: {settings}");
+        let change = Change::added(head, what(address(settings)));
+        changes.push(change.showing(what(&wording::short(settings))));
     }
 }
 
@@ -490,7 +494,8 @@ fn binds(
     }
     for (address, settings) in new.iter().filter(|(it, _)| !old.contains_key(*it)) {
         let what = format!("bind {address} is new: {}", wording::short(settings));
-        let change = Change::added(head, what.trim_end_matches(": "));
+        let change = Change::added(head, format!("bind {address} is new"));
+        let change = change.showing(what.trim_end_matches(": "));
         changes.push(change.harmless_if(is_alone(address, bound)));
     }
 }

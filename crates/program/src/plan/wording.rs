@@ -10,26 +10,36 @@ const LONGEST: usize = 160;
 /// The most names or examples in one line.
 const EXAMPLES: usize = 3;
 
-/// The change for a difference in the lines of `subject`.
-pub(super) fn change(subject: &str, found: &GroupDifference<'_>) -> Change {
+/// The change for a difference in the lines of `subject`. `keyword`: how these lines start, without any value.
+pub(super) fn change(subject: &str, keyword: &str, found: &GroupDifference<'_>) -> Change {
+    let line = if keyword.is_empty() { "a line".to_owned() } else { format!("`{keyword}`") };
+    let change = match found.difference {
+        Difference::Removed(_) => Change::removed(subject, line + " is removed"),
+        Difference::Added(..) => Change::added(subject, line + " is new"),
+        Difference::Changed(..) => Change::changed(subject, line + " changes"),
+        Difference::Reordered(..) => Change::changed(subject, line + " moves"),
+    };
+    let [_, new] = found.difference.lines();
+    Change { span: new.map(|it| it.span), ..change.showing(with_values(found)) }
+}
+
+fn with_values(found: &GroupDifference<'_>) -> String {
     let GroupDifference { key, sizes, is_ordered, difference } = *found;
     match difference {
-        Difference::Removed(line) => {
-            Change::removed(subject, format!("`{}` is removed", short(&line.text)))
-        }
+        Difference::Removed(line) => format!("`{}` is removed", short(&line.text)),
         Difference::Added(line, index) => {
             let mut what = format!("`{}` is new", short(&line.text));
             if is_ordered && sizes[0] > 0 && sizes[1] > 1 {
                 what += &format!(", at position {} of {}", index + 1, sizes[1]);
             }
-            Change::added(subject, what)
+            what
         }
         Difference::Changed(old, new) if old.text == new.text => {
-            Change::changed(subject, format!("`{}`: the hidden value changes", short(&new.text)))
+            format!("`{}`: the hidden value changes", short(&new.text))
         }
         Difference::Changed(old, new) => {
             let value = |text| arguments(key, text).filter(|_| sizes == [1, 1]);
-            let what = match value(&old.text).zip(value(&new.text)) {
+            match value(&old.text).zip(value(&new.text)) {
                 Some((old, new)) => {
                     let [old, new] = around_difference(old, new);
                     let colon = if matches!(first_word(key), "server" | "bind") { ":" } else { "" };
@@ -39,12 +49,11 @@ pub(super) fn change(subject: &str, found: &GroupDifference<'_>) -> Change {
                     let [old, new] = around_difference(&old.text, &new.text);
                     format!("`{old}` → `{new}`")
                 }
-            };
-            Change::changed(subject, what)
+            }
         }
         Difference::Reordered(old, new) => {
             let (old, new) = (short(&old.text), short(&new.text));
-            Change::changed(subject, format!("the order changes: `{new}` now comes before `{old}`"))
+            format!("the order changes: `{new}` now comes before `{old}`")
         }
     }
 }

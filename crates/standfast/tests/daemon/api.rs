@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::Test;
 use crate::openapi::Description;
+use crate::secrets::on_terminal;
 use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
@@ -660,7 +661,7 @@ fn planned_lines(stage: &mut Stage) {
         ("bind :80\n", "bind :80 accept-proxy\n", "`bind :80` → `bind :80 accept-proxy`"),
     ] {
         stage.write("/run/web.cfg", &before.replace(from, to));
-        let told = text(&stage.run("standfast", &["plan", "/run/web.cfg"]).stdout);
+        let (_, told) = on_terminal(stage, "plan /run/web.cfg");
         assert!(told.starts_with("~ listen web: ") && told.contains(expected), "{to}: {told}");
     }
     stage.write("/run/web.cfg", &before.replace("\" }", "\"   } # it's new"));
@@ -698,8 +699,7 @@ fn planned_conditions(stage: &mut Stage) {
         ),
     ] {
         stage.write("/run/web.cfg", &before.replace(from, to));
-        let output = stage.run("standfast", &["plan", "/run/web.cfg"]);
-        let told = text(&output.stdout) + &text(&output.stderr);
+        let (_, told) = on_terminal(stage, "plan /run/web.cfg");
         assert!(told.contains(expected), "{to}: {told}");
     }
 }
@@ -735,10 +735,7 @@ fn planned_files(stage: &mut Stage) {
  maxconn \"$LIMIT\"\n http-request set-header a %[path,map(/run/hosts.map)]\n";
     stage.write("/run/web.cfg", lines);
     let proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/web.cfg"], &[("LIMIT", "7")]));
-    let plan = || {
-        let output = stage.run("standfast", &["plan", "/run/web.cfg"]);
-        (output.status.code(), text(&output.stdout) + &text(&output.stderr))
-    };
+    let plan = || on_terminal(stage, "plan /run/web.cfg");
     let is_clean = || (plan() == (Some(0), "nothing would change\n".to_owned())).then_some(());
     assert!(wait_until(LIMIT, is_clean).is_some(), "{:?}", plan());
 

@@ -8,6 +8,7 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
+use crate::secrets::on_terminal;
 use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, deny, send, text};
 
 pub(crate) const TESTS: &[Test] = &[
@@ -346,11 +347,11 @@ fn command(stage: &mut Stage) {
     let (code, plan) = told(stage, &["plan", CONFIG_PATH]);
     assert!(code == Some(2) && plan.contains("198.51.100.101 is new"), "{plan}");
     stage.write(CONFIG_PATH, &with_other());
-    let (code, difference) = told(stage, &["reload", "--dry-run"]);
+    let (code, difference) = on_terminal(stage, "reload --dry-run");
     assert!(code == Some(0) && difference.contains("\n+ 198.51.100.101/24\n"), "{difference}");
     assert_eq!(stage.lines("Reload complete"), 0);
     assert!(told(stage, &["explain", "198.51.100.100"]).1.starts_with("A is "));
-    let (code, done) = told(stage, &["reload"]);
+    let (code, done) = on_terminal(stage, "reload");
     assert!(code == Some(0) && done.contains("reloaded (generation 2)"), "{done}");
     assert!(done.contains("\n+ 198.51.100.101/24\n"), "{done}");
     assert!(stage.lab.wait_address(1, OTHER, true, Duration::ZERO, LIMIT).is_some());
@@ -405,7 +406,7 @@ fn other_secrets(stage: &mut Stage) {
         ("first-one", "first-onx", "nothing would change"),
     ] {
         stage.write(CONFIG_PATH, &config.replace(from, to));
-        let told = text(&stage.run("standfast", &["reload", "--dry-run"]).stdout);
+        let (_, told) = on_terminal(stage, "reload --dry-run");
         assert_eq!(told.matches(expected).count(), 1, "{told}");
         assert_eq!(told.contains("geheim"), from == "second", "only passwords are masked: {told}");
     }

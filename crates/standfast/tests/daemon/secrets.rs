@@ -1,5 +1,5 @@
 //! Free text is never published: script output, script arguments and configuration values reach only root on the unix
-//! socket.
+//! socket, and commands that compare configurations print values only on a terminal.
 
 use std::io::Read as _;
 use std::net::TcpStream;
@@ -15,6 +15,7 @@ pub(crate) const TESTS: &[Test] = &[
     ("output_and_arguments_of_scripts_reach_only_root", scripts),
     ("values_of_a_reloaded_keepalived_conf_reach_only_root", keepalived_conf),
     ("values_of_a_reloaded_haproxy_cfg_are_not_published", haproxy_cfg),
+    ("plan_apply_and_rollback_print_values_only_on_a_terminal", changes),
     ("free_text_in_old_journals_is_not_served", old_journal),
 ];
 
@@ -39,6 +40,13 @@ fn over_tcp(stage: &Stage, request: &str) -> String {
 fn as_root(stage: &Stage, words: &[&str]) -> String {
     let output = stage.run("standfast", words);
     text(&output.stdout) + &text(&output.stderr)
+}
+
+/// The exit status of `standfast ARGUMENTS` on a terminal, and what that shows. A shell reads the arguments.
+pub(crate) fn on_terminal(stage: &Stage, arguments: &str) -> (Option<i32>, String) {
+    let command = format!("NO_COLOR=1 /run/lab/standfast {arguments}");
+    let output = stage.run("../../usr/bin/script", &["-qec", &command, "/dev/null"]);
+    (output.status.code(), text(&output.stdout).replace("\r\n", "\n"))
 }
 
 #[track_caller]
@@ -84,12 +92,21 @@ fn keepalived_conf(stage: &mut Stage) {
         stage.write(CONFIG_PATH, &format!("{API}{}", CONFIG.replace("priority 200", line)));
     };
     with("notify_stop \"/bin/true Plum7a\"");
-    let done = as_root(stage, &["reload"]);
+    for words in [&["plan", CONFIG_PATH][..], &["reload", "--dry-run"]] {
+        let piped = as_root(stage, words);
+        let expected = format!("`notify_stop` is new at {CONFIG_PATH}:10\n");
+        assert!(piped.contains(&expected) && !piped.contains(SECRET), "{piped}");
+    }
+    let (_, done) = on_terminal(stage, "reload");
     assert!(done.contains("+    notify_stop \"/bin/true Plum7a\"\n"), "{done}");
     assert_not_published(stage, "failover", "+keepalived.conf:10 notify_stop");
 
     with("priority Plum7b");
-    let refused = as_root(stage, &["reload"]);
+    for words in [&["plan", CONFIG_PATH][..], &["reload"], &["apply", CONFIG_PATH, "--yes"]] {
+        let piped = as_root(stage, words);
+        assert!(piped.contains("Line 10) `priority`") && !piped.contains(SECRET), "{piped}");
+    }
+    let (_, refused) = on_terminal(stage, "reload");
     assert!(refused.split_once("refused").is_some_and(|it| it.1.contains("Plum7b")), "{refused}");
     let refused = over_tcp(stage, "POST /v1/reload");
     assert!(refused.contains("+keepalived.conf:10 priority"), "{refused}");
@@ -133,6 +150,58 @@ fn haproxy_cfg(stage: &mut Stage) {
     let mut log = String::new();
     proxy.0.stderr.take().expect("a pipe").read_to_string(&mut log).expect("its log");
     assert!(log.contains("parsing [/run/haproxy.cfg:6]") && !log.contains(SECRET), "{log}");
+}
+
+fn changes(stage: &mut Stage) {
+    start(stage, CONFIG);
+    // A key may be the path of a file, but this one is too long for that.
+    let long = "0".repeat(256);
+    let write = |directory: &str, secret: &str, more: &str| {
+        let text = format!(
+            "global\n nbthread 1\ndefaults\n mode http\n log-format {secret}a\nlisten web\n bind :80\n \
+             http-request deny unless {{ http_auth_bearer,jwt_verify(HS256,{secret}b{long}) 1 }}\n \
+             use_backend web if {{ req.hdr(key),map(/run/keys.map) -m found }}\n \
+             http-response deny if {{ str(a),jwt_verify(HS256,{secret}g) 1 }}\n{more}"
+        );
+        stage.write(&format!("{directory}/haproxy.cfg"), &text);
+        stage.write(&format!("{directory}/keys.map"), &format!("{secret}c {secret}d\n"));
+    };
+    write("/run", "Plum7old", "");
+    let _proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
+    let runs =
+        || (as_root(stage, &["plan", "haproxy.cfg"]) == "nothing would change\n").then_some(());
+    wait_until(LIMIT, runs).expect("the proxy starts");
+    stage.lab.node(1).command("mkdir /run/new").expect("a directory");
+
+    let apply = "apply new/haproxy.cfg new/keys.map";
+    // Each stream counts by itself: the other one is a terminal here.
+    let assert_hidden = |arguments: &str, parts: &[&str]| {
+        let (_, shown) = on_terminal(stage, arguments);
+        let logged = stage.lab.read(1, "/run/log");
+        assert!(parts.iter().all(|it| logged.contains(it)), "{arguments}: {logged}{shown}");
+        assert!(!logged.contains(SECRET), "{arguments}: {logged}");
+    };
+    write("/run/new", "Plum7new", " http-request set-header X-A Bearer Plum7e\n");
+    let refused = ["[/run/haproxy.cfg:11]", "set-header"];
+    assert_hidden(&format!("{apply} --yes 2>log"), &refused);
+    assert_hidden(&format!("{apply} --yes --json >log"), &refused);
+    assert_hidden("plan new/haproxy.cfg 2>log", &["haproxy.cfg:11]"]);
+    assert!(on_terminal(stage, &format!("{apply} --yes >log")).1.contains("Plum7e"));
+
+    write("/run/new", "Plum7new", " server a 127.0.0.1:80 cookie Plum7f disabled\n");
+    let changed = [
+        "`log-format` changes (in listen web) at /run/haproxy.cfg:5",
+        "`http-request` changes at /run/haproxy.cfg:8",
+        "1 entry added; 1 entry removed",
+        "server a is",
+    ];
+    let (_, shown) = on_terminal(stage, &format!("{apply} --dry-run 2>log"));
+    assert!(["a", "b", "c"].iter().all(|it| shown.contains(&format!("Plum7new{it}"))), "{shown}");
+    assert_hidden(&format!("{apply} --dry-run --json >log"), &changed);
+    assert_hidden("plan new/haproxy.cfg >log", &["haproxy.cfg:8"]);
+    assert_hidden(&format!("{apply} --yes --watch 0 --force >log"), &changed);
+    assert_hidden("rollback --yes >log", &changed);
+    assert_not_served(stage);
 }
 
 fn old_journal(stage: &mut Stage) {

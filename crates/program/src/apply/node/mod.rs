@@ -38,6 +38,7 @@ use super::protocol::{
 use crate::check::Texts;
 use crate::client::{self, Api};
 use crate::plan::{self, Failure};
+use crate::terminal::Presentation;
 
 /// The hidden argument, in place of a role's name, that starts this process.
 pub(crate) const NODE_WORD: &str = "apply";
@@ -93,6 +94,7 @@ pub(super) fn machine_id() -> String {
 /// The state of one connection.
 struct Node {
     api: Api,
+    presentation: Presentation,
     store: Store,
     services: Vec<Service>,
     /// The name in the journal.
@@ -113,6 +115,7 @@ impl Node {
         let socket = std::env::var_os("STANDFAST_SOCKET").unwrap_or_else(|| client::SOCKET.into());
         Self {
             api: Api::at(socket),
+            presentation: Presentation::default(),
             store: Store::at(journal::directory().join("apply")),
             services: Vec::new(),
             name: sys::users::host_name(),
@@ -128,7 +131,8 @@ impl Node {
     fn handle(&mut self, request: Request) -> Reply {
         let done = |()| Response::Done;
         match request {
-            Request::Identify { socket } => {
+            Request::Identify { socket, presentation } => {
+                self.presentation = presentation;
                 self.api = socket.map_or_else(|| self.api.clone(), Api::at);
                 self.identify().map(Response::Identity)
             }
@@ -150,9 +154,9 @@ impl Node {
                     self.readings.iter().map(|it| it.inventory.clone()).collect(),
                 ))
             }
-            Request::Review { colour } => self.review(colour).map(Response::Review),
-            Request::ReviewUndo { number, colour, force } => {
-                self.review_undo(number, colour, force).map(Response::Review)
+            Request::Review => self.review().map(Response::Review),
+            Request::ReviewUndo { number, force } => {
+                self.review_undo(number, force).map(Response::Review)
             }
             Request::Prepare { header } => self.prepare(&header),
             Request::Discard { number } => self.store.discard(number).map(done),
@@ -199,10 +203,11 @@ impl Node {
     }
 
     fn read_all(&mut self, files: &Files) {
-        self.readings = self.services.iter().map(|it| it.read(files)).collect();
+        let shows_values = self.presentation.values_in_errors;
+        self.readings = self.services.iter().map(|it| it.read(files, shows_values)).collect();
     }
 
-    fn review(&mut self, colour: bool) -> Result<Review, String> {
+    fn review(&mut self) -> Result<Review, String> {
         let unfinished = self.store.unfinished()?;
         let earlier = |kind| {
             let entries = unfinished.iter().flat_map(|it| &it.0);
@@ -218,7 +223,7 @@ impl Node {
                 continue;
             }
             self.check(index)?;
-            let before = service.read(&service.loaded.files);
+            let before = service.read(&service.loaded.files, false);
             if let Some(need) = reading.unmet.iter().find(|it| !before.unmet.contains(it)) {
                 return Err(format!("the daemon would refuse the configuration: {need}"));
             }
@@ -234,22 +239,22 @@ impl Node {
         }
         let (mut old, mut new) = (Endpoints::new(), Endpoints::new());
         for &index in &affected {
-            old.extend(self.services[index].read(&change.files(Side::Old)).endpoints);
+            old.extend(self.services[index].read(&change.files(Side::Old), false).endpoints);
             new.extend(self.readings[index].endpoints.clone());
         }
         // A reload tolerates errors that the daemon already has, and so does its plan.
         let of_daemon = affected.iter().filter(|it| self.services[**it].kind() == Kind::Daemon);
         for &index in of_daemon {
-            if let Err(Failure::Files(findings)) = self.plan(&[index], colour) {
+            if let Err(Failure::Files(findings)) = self.plan(&[index], self.presentation) {
                 return Err(findings.trim_end().to_owned());
             }
         }
-        let review = self.describe(&change, Side::New, &affected, colour);
+        let review = self.describe(&change, Side::New, &affected);
         self.reviewed = Some((change, old, new));
         Ok(review)
     }
 
-    fn review_undo(&mut self, number: u64, colour: bool, force: bool) -> Result<Review, String> {
+    fn review_undo(&mut self, number: u64, force: bool) -> Result<Review, String> {
         let change = self.store.change(number)?;
         let changed = self.services.iter().find_map(|it| change.changed_since(it.state()));
         if let Some(path) = changed.filter(|_| !force) {
@@ -267,7 +272,7 @@ impl Node {
         let affected: Vec<_> = (0..self.services.len()).filter(is_affected).collect();
         affected.iter().try_for_each(|index| self.check(*index))?;
         change.check_room()?;
-        Ok(self.describe(&change, Side::Old, &affected, colour))
+        Ok(self.describe(&change, Side::Old, &affected))
     }
 
     /// Checks that a service can be reloaded with the staged files.
@@ -277,14 +282,14 @@ impl Node {
         self.services[index].obstacle.clone().or(error).map_or(Ok(()), Err)
     }
 
-    fn plan(&self, services: &[usize], colour: bool) -> Result<plan::Plan, Failure> {
+    fn plan(&self, services: &[usize], presentation: Presentation) -> Result<plan::Plan, Failure> {
         let texts = Texts::default();
         services.iter().for_each(|index| self.readings[*index].share(&texts));
         let paths: Vec<_> = services.iter().flat_map(|it| self.services[*it].paths()).collect();
-        plan::of_files(&paths, texts, &self.api, colour)
+        plan::of_files(&paths, texts, &self.api, presentation)
     }
 
-    fn describe(&self, change: &Change, side: Side, affected: &[usize], colour: bool) -> Review {
+    fn describe(&self, change: &Change, side: Side, affected: &[usize]) -> Review {
         let mut review = Review { files: change.effects(side), ..Review::default() };
         if review.files.is_empty() {
             return review;
@@ -292,12 +297,15 @@ impl Node {
         let (running, stopped): (Vec<usize>, Vec<usize>) =
             affected.iter().partition(|it| self.services[**it].is_running);
         if !running.is_empty() {
-            review.plan = match self.plan(&running, colour) {
+            // Here an error becomes part of the plan.
+            let values_in_errors = self.presentation.values_in_output;
+            let presentation = Presentation { values_in_errors, ..self.presentation };
+            review.plan = match self.plan(&running, presentation) {
                 Ok(plan) => {
                     let changes =
                         plan.changes.iter().filter_map(|it| serde_json::to_value(it).ok());
                     review.changes = changes.collect();
-                    plan::text(&plan.changes, colour)
+                    plan::text(&plan.changes, presentation)
                 }
                 Err(error) => {
                     format!("the plan is not available: {}\n", error.to_string().trim_end())

@@ -19,6 +19,7 @@ use crate::client::{self, Api, Target};
 use crate::haproxy::{Invocation, RunningMaster};
 use crate::names::MachineNames;
 use crate::reading::{self, Text};
+use crate::terminal::Presentation;
 
 const WILDCARDS: [char; 3] = ['*', '?', '['];
 
@@ -179,12 +180,12 @@ impl Service {
         Some(load_daemon(main, config_id.as_deref(), &Overlay::new(files, &Invocation::default())))
     }
 
-    /// Loads its configuration with these files in place of those on disk.
-    pub(super) fn read(&self, files: &Files) -> Reading {
+    /// Loads its configuration with these files in place of those on disk. `shows_values`: in [`Reading::error`].
+    pub(super) fn read(&self, files: &Files, shows_values: bool) -> Reading {
         match &self.program {
             Program::Proxy { invocation, .. } => {
                 let overlay = Overlay::new(files, invocation);
-                let (config, error) = match invocation.load(&overlay) {
+                let (config, error) = match invocation.load(&overlay, shows_values) {
                     Ok(config) => (Some(config), None),
                     Err(error) => (None, Some(error)),
                 };
@@ -247,7 +248,7 @@ impl Service {
 
     /// Whether the daemon would accept its files now. It refuses to track a backend that the proxy does not have yet.
     pub(super) fn is_ready(&self, api: &Api) -> bool {
-        self.kind() == Kind::Daemon && client::reload(Target::Api(api.clone()), true).is_ok()
+        self.kind() == Kind::Daemon && reload_daemon(api, true).is_ok()
     }
 
     /// Reloads it, and waits for the result.
@@ -261,13 +262,16 @@ impl Service {
             ),
             Program::Proxy { master: None, .. } => return Ok(()),
             Program::Daemon { .. } => {
-                let reloaded = client::reload(Target::Api(api.clone()), false);
-                let running = reloaded.and_then(|_| client::running(api));
+                let running = reload_daemon(api, false).and_then(|_| client::running(api));
                 Self::of_daemon(running.map_err(|it| format!("the daemon did not reload: {it}"))?)?
             }
         };
         Ok(())
     }
+}
+
+fn reload_daemon(api: &Api, dry_run: bool) -> Result<String, client::Error> {
+    client::reload(Target::Api(api.clone()), dry_run, Presentation::default())
 }
 
 fn load_daemon(main: &Path, config_id: Option<&str>, overlay: &Overlay<'_>) -> (String, Model) {

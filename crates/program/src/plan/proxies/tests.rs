@@ -318,7 +318,7 @@ fn a_host_name_with_another_address_is_a_change() {
         };
         resolved(&Reading::new(&lines_of(text)), &config, &now)
             .into_iter()
-            .map(|it| it.what)
+            .map(|it| it.with_values.unwrap_or(it.what))
             .collect::<String>()
     };
     assert_eq!(planned("192.0.2.2:80"), "");
