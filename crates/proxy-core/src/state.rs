@@ -43,7 +43,6 @@ use haproxy_cfg::model::{Config, Proxy, SharedList};
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::memory;
-use proxy_io::socket::Socket;
 use proxy_transport::accept::BindState;
 use sample::inputs::{Call, Inputs};
 use sample::{Value, raw, xxh32, xxh64};
@@ -238,8 +237,6 @@ pub struct Process {
     pub logger: crate::state::log::Logger,
     /// `None`: the process has no control plane, as in tests of the request path.
     pub control: Option<&'static dyn ControlPlane>,
-    /// Replaces the kernel for connections to IP addresses, in tests of sessions.
-    pub dialer: Option<Box<dyn Dialer>>,
     /// The state of optional features and of the control plane.
     extensions: SharedExtensions,
 
@@ -259,15 +256,6 @@ pub struct Process {
     pub overrides: overrides::Overrides,
     /// Events for the journal.
     pub events: crate::state::events::Events,
-}
-
-/// Makes connections to servers without the network.
-pub trait Dialer: std::fmt::Debug + Send + Sync {
-    /// Connects to a server.
-    ///
-    /// # Errors
-    /// The server does not accept the connection.
-    fn connect(&self, to: SocketAddr) -> std::io::Result<Socket>;
 }
 
 impl Process {

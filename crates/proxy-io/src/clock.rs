@@ -21,6 +21,8 @@ static EPOCH: AtomicI64 = AtomicI64::new(0);
 
 /// Only [`simulate`] moves the clock.
 static IS_SIMULATED: AtomicBool = AtomicBool::new(false);
+/// [`EPOCH`] in a simulation: a full hour.
+const SIMULATED_EPOCH: i64 = 1_800_000_000_000;
 
 /// The instant from which all times are counted.
 pub fn start() -> Instant {
@@ -32,7 +34,7 @@ pub fn start() -> Instant {
 /// Suspended time (a snapshot of the machine, a frozen container) does not count: data that arrived meanwhile is still
 /// unread, and its senders must not time out.
 pub fn tick() -> Millis {
-    if IS_SIMULATED.load(Ordering::Relaxed) {
+    if is_simulated() {
         return now();
     }
 
@@ -59,7 +61,13 @@ pub fn tick() -> Millis {
 /// Detaches the clock from that of the system, and moves it forward to this time.
 pub(crate) fn simulate(now: Millis) {
     IS_SIMULATED.store(true, Ordering::Relaxed);
+    EPOCH.store(SIMULATED_EPOCH, Ordering::Relaxed);
     NOW.fetch_max(now, Ordering::Relaxed);
+}
+
+/// Whether a simulation has ever run in this process.
+pub(crate) fn is_simulated() -> bool {
+    IS_SIMULATED.load(Ordering::Relaxed)
 }
 
 /// How long the process has been suspended since the start.
@@ -76,6 +84,11 @@ pub fn instant(at: Millis) -> Instant {
 #[inline]
 pub fn now() -> Millis {
     NOW.load(Ordering::Relaxed)
+}
+
+/// The deadline that is `time` away. Reads the clock, because the task may have run for long.
+pub fn after(time: Duration) -> Millis {
+    tick() + time.as_millis().min(NEVER.into()) as Millis
 }
 
 /// [`now`] plus the suspended time, for things that age whether the process runs or not.

@@ -6,9 +6,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
@@ -51,6 +53,25 @@ pub struct Timer<C = Infallible> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Elapsed;
 
+impl From<Elapsed> for io::Error {
+    fn from(_: Elapsed) -> Self {
+        io::ErrorKind::TimedOut.into()
+    }
+}
+
+/// Waits for a future for `time` at most, with a timer of its own.
+///
+/// # Errors
+/// The time has passed.
+pub async fn timeout<T>(time: Duration, operation: impl Future<Output = T>) -> Result<T, Elapsed> {
+    <Timer>::default().within(clock::after(time), operation).await
+}
+
+/// Sleeps for `time`, with a timer of its own.
+pub async fn sleep(time: Duration) {
+    <Timer>::default().until(clock::after(time)).await;
+}
+
 /// The timers of a thread, by firing time.
 #[derive(Debug, Default)]
 struct List {
@@ -85,16 +106,17 @@ impl List {
     }
 }
 
-/// Wakes the tasks of this thread whose timers are due, and never returns.
-async fn dispatch() {
-    // A later runtime on this thread needs a new dispatcher.
-    struct RestoreOnDrop;
-    impl Drop for RestoreOnDrop {
-        fn drop(&mut self) {
-            with_list(|list| list.dispatcher = None);
-        }
+/// Held by the dispatcher's task, even if that never runs: a later runtime on this thread needs a new dispatcher.
+struct DispatcherGuard;
+
+impl Drop for DispatcherGuard {
+    fn drop(&mut self) {
+        with_list(|list| list.dispatcher = None);
     }
-    let _restore = RestoreOnDrop;
+}
+
+/// Wakes the tasks of this thread whose timers are due, and never returns.
+async fn dispatch(_guard: DispatcherGuard) {
     let mut sleep = pin!(sleep_until(Instant::now()));
     poll_fn(|context| {
         loop {
@@ -192,13 +214,15 @@ impl<C: Cancellation> Timer<C> {
                     dispatcher.wake_by_ref();
                     false
                 }
-                dispatcher => dispatcher.is_none(),
+                Some(_) => false,
+                // Timers that are set before the dispatcher first runs must not each start another.
+                dispatcher => dispatcher.replace((Waker::noop().clone(), 0)).is_none(),
             };
             // Drop the old waker outside the borrow: its destructor may access the list.
             (old, needs_dispatcher)
         });
         if let Some((_, true)) = done {
-            tokio::task::spawn_local(dispatch());
+            tokio::task::spawn_local(dispatch(DispatcherGuard));
         }
     }
 
@@ -258,6 +282,20 @@ mod tests {
             drop(late);
             assert_eq!(with_list(|list| list.waiting.len()), Some(0));
         });
+        assert_eq!(with_list(|list| list.dispatcher.is_none()), Some(true), "for the next runtime");
+    }
+
+    #[test]
+    fn timers_that_are_set_together_share_one_dispatcher() {
+        let runtime = crate::runtime::runtime().unwrap();
+        runtime.block_on(poll_fn(|context| {
+            for _ in 0..3 {
+                assert!(<Timer>::default().poll(context, clock::tick() + 60_000).is_pending());
+            }
+            assert_eq!(runtime.metrics().num_alive_tasks(), 1);
+            Poll::Ready(())
+        }));
+        drop(runtime);
         assert_eq!(with_list(|list| list.dispatcher.is_none()), Some(true), "for the next runtime");
     }
 }

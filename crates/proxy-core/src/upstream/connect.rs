@@ -16,6 +16,7 @@ use haproxy_cfg::model::proxy::{Mode, Reuse};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpBindAddressNoPort;
 use proxy_io::clock::{self, Millis};
+use proxy_io::simulation;
 use proxy_io::socket::Socket;
 use proxy_io::tcp::Tcp;
 use proxy_io::thread::current_number;
@@ -366,8 +367,8 @@ async fn open(
             return Ok((Socket::connect_unix(OsStr::from_bytes(path)).await?, None));
         }
     };
-    if let Some(dialer) = &generation.process.dialer {
-        return Ok((dialer.connect(to)?, None));
+    if let Some(made) = simulation::connect(to) {
+        return Ok((made?, None));
     }
     if back.config.mode == Mode::Udp {
         let open = || udp_socket(spec, to);

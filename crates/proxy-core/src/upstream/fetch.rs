@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use http::Head;
 use http::h1::{self, Body, Framing, Limits};
+use proxy_io::timer::timeout;
 use proxy_transport::side::Side;
 
 /// Reads once, waiting for `idle_timeout` at most.
 async fn read_more(side: &mut Side, idle_timeout: Option<Duration>) -> io::Result<usize> {
     let reading = side.input.fill(&mut side.transport);
     match idle_timeout {
-        Some(time) => tokio::time::timeout(time, reading).await?,
+        Some(time) => timeout(time, reading).await?,
         None => reading.await,
     }
 }

@@ -10,10 +10,11 @@ use haproxy_cfg::model::section::Resolvers;
 use haproxy_cfg::model::server::ClientTls;
 use http::{Head, Version, h1};
 use lua::Datum;
+use proxy_io::clock;
+use proxy_io::timer::{Timer, timeout};
 use proxy_transport::side::Side;
 use proxy_transport::tls;
 use proxy_transport::transport::Transport;
-use tokio::time::{Instant, sleep_until, timeout};
 
 use super::host::headers;
 use super::wait::{CONNECT_TIMEOUT, FOREVER, MAX_READ, MAX_RETRY_PAUSE, connect, plain_host};
@@ -186,7 +187,7 @@ async fn send_with_retries(
 ) -> Result<Side, Failure> {
     let (mut retries, limit) = *RETRY_SETTINGS.read().unwrap_or_else(PoisonError::into_inner);
     loop {
-        let next = Instant::now() + limit.min(MAX_RETRY_PAUSE);
+        let next = clock::after(limit.min(MAX_RETRY_PAUSE));
         let failure = match connect_any(addresses, tls, limit).await {
             None => Failure::Unsent,
             Some(stream) => match send(stream, request, idle_timeout).await {
@@ -198,7 +199,7 @@ async fn send_with_retries(
         };
         retries = retries.checked_sub(1).ok_or(failure)?;
         if matches!(failure, Failure::Unsent) {
-            sleep_until(next).await;
+            <Timer>::default().until(next).await;
         }
     }
 }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use lua::{Datum, Handle, Scripts};
 use proxy_io::clock::Millis;
 use proxy_io::lock::lock;
+use proxy_io::timer::{sleep, timeout};
 use proxy_transport::linger::Lingering;
 use proxy_transport::side::Side;
 use proxy_transport::transport::Transport;
@@ -78,6 +79,7 @@ fn lingering_close(mut side: Side) {
     }
     let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
     let Some(permit) = Lingering::acquire() else { return };
+    // Garbage collection calls this on any thread, where the proxy's timers may not run. Only real sockets get here.
     runtime.spawn(async move {
         let _permit = permit;
         while is_sending(&side) {
@@ -99,10 +101,10 @@ pub(super) async fn collect_leaked(scripts: &Scripts) {
     let (mut seen, mut pause) = (0, Duration::ZERO);
     while left_open.wait_for(|&all| all > seen).await.is_ok() {
         let many = left_open.wait_for(|&all| all >= seen + MANY_LEFT_OPEN);
-        let _ = tokio::time::timeout(pause.saturating_sub(GC_PAUSE.1), many).await;
+        let _ = timeout(pause.saturating_sub(GC_PAUSE.1), many).await;
         // Connections counted later may belong to a run that has not released its values yet.
         seen = *left_open.borrow();
-        tokio::time::sleep(pause.clamp(GC_PAUSE.0, GC_PAUSE.1)).await;
+        sleep(pause.clamp(GC_PAUSE.0, GC_PAUSE.1)).await;
         let started = Instant::now();
         scripts.collect();
         pause = started.elapsed() * 10;

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use haproxy_cfg::model::action::Action;
 use lua::{Datum, Driven, Kind, Scripts, Step};
 use proxy_io::lock::lock;
+use proxy_io::timer::timeout;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use super::host::{ScriptContext, Subject};
 use super::wait::Waits;

@@ -11,9 +11,10 @@ use haproxy_cfg::model::server::ClientTls;
 use lua::{Datum, Step};
 use proxy_io::hosts::{self, Requester};
 use proxy_io::socket::Socket;
+use proxy_io::timer::{Timer, sleep, timeout};
+use proxy_io::{clock, simulation};
 use proxy_transport::tls;
 use proxy_transport::transport::Transport;
-use tokio::time::{Instant, sleep_until};
 
 use super::client;
 use super::socket::{self, Opened, Used};
@@ -64,7 +65,7 @@ impl Waits {
                 if time.is_zero() {
                     tokio::task::yield_now().await;
                 } else {
-                    tokio::time::sleep(time).await;
+                    sleep(time).await;
                 }
                 Vec::new()
             }
@@ -112,7 +113,7 @@ pub(super) async fn within<T>(
     what: impl Future<Output = io::Result<T>>,
 ) -> Result<T, &'static str> {
     let time = time.map_or(default_timeout, |time| Duration::from_millis(time as u64));
-    match tokio::time::timeout(time, what).await {
+    match timeout(time, what).await {
         Ok(Ok(done)) => Ok(done),
         Ok(Err(_)) => Err("connection closed."),
         Err(_) => Err("timeout"),
@@ -130,8 +131,8 @@ async fn connect_with_retries(
 ) -> io::Result<Transport> {
     use io::ErrorKind::{InvalidInput, NetworkUnreachable};
     loop {
-        let next = Instant::now() + limit.min(MAX_RETRY_PAUSE);
-        let error = match tokio::time::timeout(limit, connect(address, port, tls)).await {
+        let next = clock::after(limit.min(MAX_RETRY_PAUSE));
+        let error = match timeout(limit, connect(address, port, tls)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => error,
             Err(late) => io::Error::from(late),
@@ -143,7 +144,7 @@ async fn connect_with_retries(
             return Err(error);
         }
         retries -= 1;
-        sleep_until(next).await;
+        <Timer>::default().until(next).await;
     }
 }
 
@@ -175,18 +176,19 @@ async fn open(address: &str, port: Option<u16>) -> io::Result<Socket> {
                 Some(("ipv4" | "ipv6" | "tcp" | "tcp4" | "tcp6", host)) => host,
                 _ => address,
             };
-            let stream = match (host.parse::<SocketAddr>(), port) {
-                (Ok(whole), None) => sys::blocking::connect([whole]).await?,
+            let found = match (host.parse::<SocketAddr>(), port) {
+                (Ok(whole), None) => vec![whole],
                 _ => {
                     let (host, port) =
                         host_and_port(host, port).ok_or(io::ErrorKind::InvalidInput)?;
-                    let found = hosts::look_up(Requester::Script, host, port).await;
-                    if found.is_empty() {
-                        return Err(io::ErrorKind::NotFound.into());
-                    }
-                    sys::blocking::connect(found).await?
+                    hosts::look_up(Requester::Script, host, port).await
                 }
             };
+            if let Some(made) = simulation::connect(*found.first().ok_or(io::ErrorKind::NotFound)?)
+            {
+                return made;
+            }
+            let stream = sys::blocking::connect(found).await?;
             stream.set_nodelay(true)?;
             stream.into()
         }

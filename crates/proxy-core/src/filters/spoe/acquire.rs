@@ -12,6 +12,7 @@ use haproxy_cfg::model::spoe::Engine;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::thread::current_number;
+use proxy_io::timer::timeout;
 use tokio::sync::oneshot;
 
 use super::frame::{self, Frame, Status};
@@ -335,7 +336,7 @@ impl Attempt {
                     biased;
                     () = sender.closed() => {
                         let Ok(_permit) = self.engine.spares.try_acquire() else { return };
-                        let made = tokio::time::timeout(SPARE_TIMEOUT, connecting).await;
+                        let made = timeout(SPARE_TIMEOUT, connecting).await;
                         made.unwrap_or(Err(ErrorCode::TIMEOUT))
                     }
                     made = &mut connecting => made,
