@@ -2,27 +2,20 @@
 
 use std::collections::HashSet;
 use std::net::IpAddr;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use netlink_packet_core::{NetlinkMessage, NetlinkPayload};
-use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::address::{AddressAttribute, AddressMessage};
-use nix::errno::Errno;
-use nix::sys::socket::{
-    AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, setsockopt,
-    socket, sockopt,
-};
-use nix::sys::time::TimeVal;
+use netlink::{Address, Groups, KernelError, Monitor, MonitorEvent, ReceiveBuffer};
+use nix::poll::{PollFd, PollFlags, poll};
 
 use crate::journal::Journal;
 use crate::{Clock, LabError, Namespace};
 
-/// Multicast groups RTMGRP_IPV4_IFADDR and RTMGRP_IPV6_IFADDR (linux/rtnetlink.h).
-const GROUPS: u32 = 0x10 | 0x100;
+/// How often the thread checks whether it has to end, in milliseconds.
+const POLL: u8 = 50;
 
 /// An address that was added to a machine, or removed from it.
 #[derive(Debug, Clone)]
@@ -62,17 +55,17 @@ impl Watcher {
         let node = namespace.name().to_owned();
         let thread = namespace
             .run(move || {
-                let socket = open()?;
+                let mut monitor = Monitor::with(Groups::ADDRESSES, ReceiveBuffer::default())?;
                 Ok(thread::spawn(move || {
                     let mut present = HashSet::new();
                     while !flag.load(Ordering::Relaxed) {
-                        receive(&socket, &node, clock, &journal, &mut present);
+                        receive(&mut monitor, &node, clock, &journal, &mut present);
                     }
                 }))
             })
-            .map_err(|errno: Errno| LabError::Io {
+            .map_err(|error: KernelError| LabError::Io {
                 what: "open a netlink socket".into(),
-                source: errno.into(),
+                source: std::io::Error::other(error),
             })?;
         Ok(Self { stop, thread: Some(thread) })
     }
@@ -87,88 +80,31 @@ impl Drop for Watcher {
     }
 }
 
-fn open() -> Result<OwnedFd, Errno> {
-    let socket = socket(
-        AddressFamily::Netlink,
-        SockType::Raw,
-        SockFlag::SOCK_CLOEXEC,
-        SockProtocol::NetlinkRoute,
-    )?;
-    let wanted = 8 << 20;
-    if setsockopt(&socket, sockopt::RcvBufForce, &wanted).is_err() {
-        setsockopt(&socket, sockopt::RcvBuf, &wanted)?;
-    }
-    setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::new(0, 50_000))?;
-    bind(socket.as_raw_fd(), &NetlinkAddr::new(0, GROUPS))?;
-    Ok(socket)
-}
-
 /// What is there: address, length of the prefix, interface.
 type Present = HashSet<(IpAddr, u8, u32)>;
 
 fn receive(
-    socket: &OwnedFd,
+    monitor: &mut Monitor,
     node: &str,
     clock: Clock,
     journal: &Journal<AddressChange>,
     present: &mut Present,
 ) {
-    let mut buffer = [0_u8; 32 << 10];
-    let Ok(length) = recv(socket.as_raw_fd(), &mut buffer, MsgFlags::empty()) else { return };
-    let at = clock.now();
-    let mut rest = &buffer[..length];
-    while let Ok(message) = NetlinkMessage::<RouteNetlinkMessage>::deserialize(rest) {
-        let size = (message.header.length as usize).next_multiple_of(4);
-        let change = match &message.payload {
-            NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewAddress(it)) => read(it, true),
-            NetlinkPayload::InnerMessage(RouteNetlinkMessage::DelAddress(it)) => read(it, false),
-            _ => None,
+    let _ = poll(&mut [PollFd::new(monitor.as_fd(), PollFlags::POLLIN)], POLL);
+    for event in monitor {
+        let at = clock.now();
+        let (added, changed) = match event {
+            MonitorEvent::AddressAdded(it) => (true, it),
+            MonitorEvent::AddressRemoved(it) => (false, it),
+            _ => continue,
         };
-        if let Some((added, address, label)) = change {
-            let (prefix, interface) = (prefix(&message.payload), interface(&message.payload));
-            let key = (address, prefix, interface);
-            // The kernel tells of an address again when only its flags or lifetimes change.
-            let news = if added { present.insert(key) } else { present.remove(&key) };
-            if news {
-                let node = node.to_owned();
-                journal.push(AddressChange { at, node, added, address, prefix, interface, label });
-            }
-        }
-        if size == 0 || size >= rest.len() {
-            break;
-        }
-        rest = &rest[size..];
-    }
-}
-
-fn read(message: &AddressMessage, added: bool) -> Option<(bool, IpAddr, Option<String>)> {
-    let mut address = None;
-    let mut label = None;
-    for attribute in &message.attributes {
-        match attribute {
-            // IFA_LOCAL is the address itself; IFA_ADDRESS may be the peer's.
-            AddressAttribute::Local(local) => address = Some(*local),
-            AddressAttribute::Address(other) if address.is_none() => address = Some(*other),
-            AddressAttribute::Label(text) => label = Some(text.clone()),
-            _ => {}
+        let Address { ip: address, prefix_len: prefix, ifindex: interface, label, .. } = changed;
+        let key = (address, prefix, interface);
+        // The kernel reports an address again when only its flags or lifetimes change.
+        let is_new = if added { present.insert(key) } else { present.remove(&key) };
+        if is_new {
+            let node = node.to_owned();
+            journal.push(AddressChange { at, node, added, address, prefix, interface, label });
         }
     }
-    address.map(|address| (added, address, label))
-}
-
-fn header(payload: &NetlinkPayload<RouteNetlinkMessage>) -> Option<&AddressMessage> {
-    match payload {
-        NetlinkPayload::InnerMessage(
-            RouteNetlinkMessage::NewAddress(it) | RouteNetlinkMessage::DelAddress(it),
-        ) => Some(it),
-        _ => None,
-    }
-}
-
-fn prefix(payload: &NetlinkPayload<RouteNetlinkMessage>) -> u8 {
-    header(payload).map_or(0, |it| it.header.prefix_len)
-}
-
-fn interface(payload: &NetlinkPayload<RouteNetlinkMessage>) -> u32 {
-    header(payload).map_or(0, |it| it.header.index)
 }
