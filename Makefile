@@ -13,10 +13,15 @@ PROGRAM = $(CARGO) build --workspace --locked --bin standfast --bin standfast-la
 
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 
-# Cargo's release profile drops the symbols. These builds keep them, and $(call SPLIT,DIRECTORY) moves them to *.debug.
+# `dist` is the build of packages and the container image. It uses profile-guided optimisation where the machine can.
+PROFILE ?= release
+PGO ?= $(if $(filter dist,$(PROFILE)),$(shell tools/pgo/build --check 2>/dev/null && echo 1))
+BUILT = $(TARGET)/$(PROFILE)
+
+# Cargo's profiles drop the symbols. These builds keep them, and $(call SPLIT,DIRECTORY) moves them to *.debug.
 SYMBOLS = --config 'profile.release.package.standfast.strip="debuginfo"'
-RELEASE = $(CARGO) build --release --locked $(SYMBOLS) -p standfast
-SPLIT = packaging/split-symbols $(TARGET)/$(1)/standfast $(TARGET)/$(1)/standfast-lab
+OPTIMISED = $(CARGO) build --profile $(PROFILE) --locked $(SYMBOLS) -p standfast
+SPLIT = packaging/split-symbols $(1)/standfast $(1)/standfast-lab
 MUSL = $(shell uname -m)-unknown-linux-musl
 
 # Lints run beside the tests, and cargo lets only one command build in a folder. They need no fast dependencies.
@@ -26,9 +31,9 @@ LINT = --locked --target-dir $(TARGET)/lints --config 'profile.dev.package."*".o
 unexport STANDFAST_COMPARE
 
 .DEFAULT_GOAL := help
-.PHONY: help deps bare build demo check test compare fmt shellcheck rig clippy compile unit daemon simulation load differential \
+.PHONY: help deps bare build dist demo check test compare fmt shellcheck rig clippy compile unit daemon simulation load differential \
 	soak apply handover balancing proxy protocols changed regressions tutorials packages monitoring upgrade-test docs deny bench \
-	bench-proxy bench-handover bench-balancing fuzz deb static container install
+	bench-build bench-proxy bench-handover bench-balancing fuzz deb static container install
 
 help: ## This list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -39,14 +44,18 @@ deps: ## Install what building and testing need (Debian, Ubuntu), if it is missi
 bare: ## `make test` in a new Debian 12 that has only Rust, git and make
 	@tools/bare .ci/run
 
-build: ## Build the release binary: target/release/standfast; PGO=1 builds twice, for a faster proxy
-	$(if $(filter 1,$(PGO)),tools/deps pgo && tools/pgo/build $(SYMBOLS),$(RELEASE))
-	$(call SPLIT,release)
+build: ## Build the program: target/release/standfast
+	$(if $(filter 1,$(PGO)),tools/deps pgo && tools/pgo/build $(PROFILE) $(SYMBOLS),$(OPTIMISED))
+	$(call SPLIT,$(BUILT))
+
+dist: ## The fastest proxy, after a much longer build: target/dist/standfast; PGO=0 builds once instead of twice
+	@$(MAKE) --no-print-directory build PROFILE=dist
 
 demo: ## See failures with your own eyes: two nodes with virtual IP and proxy, web servers, a client, one minute
 	@tools/deps demo
-	@$(MAKE) --no-print-directory build
-	@$(TARGET)/release/standfast demo
+	@echo "Building Standfast without optimisation. The first time, that takes about 3 minutes on two cores."
+	$(CARGO) build --profile demo --locked -p standfast
+	@$(TARGET)/demo/standfast demo
 
 check: deps ## The inner loop: format, lints and unit tests
 	@tools/stages fmt shellcheck unit --idle clippy
@@ -162,58 +171,52 @@ deny: ## Licences, sources and bans of dependencies
 	@command -v cargo-deny >/dev/null || CARGO_PROFILE_DEV_DEBUG=0 $(CARGO) install cargo-deny --locked --debug
 	$(CARGO) deny --workspace --locked check --hide-inclusion-graph bans licenses sources
 
-bench: ## Side by side with Keepalived, as ratios (minutes)
-	@tools/deps test
-	$(RELEASE) -p standfast-bench
-	$(call SPLIT,release)
-	target/release/standfast-bench
+# Built apart, the program gets none of the features that the benchmark's clients enable in libraries.
+BENCH = env STANDFAST_BIN=$(abspath $(or $(STANDFAST_BIN),$(BUILT)/standfast)) $(TARGET)/release/standfast-bench
 
-# Built apart, the proxy gets none of the features that the benchmark's clients enable in libraries.
+bench-build:
+	$(if $(STANDFAST_BIN),,@$(MAKE) --no-print-directory build)
+	$(CARGO) build --release --locked -p standfast-bench
+	@echo "Measuring $(or $(STANDFAST_BIN),the profile $(PROFILE)$(if $(filter 1,$(PGO)), with profile-guided optimisation))"
+
+bench: deps bench-build ## Side by side with Keepalived, as ratios (minutes); PROFILE=dist measures that build
+	$(BENCH)
+
 bench-proxy: ## The proxy side by side with HAProxy 3.4, as root (minutes); ARGS=--help shows the options
 	@tools/deps bench
 	$(if $(HAPROXY),,@tools/deps haproxy-3.4)
-	$(if $(STANDFAST_BIN),,@$(MAKE) --no-print-directory build)
-	$(CARGO) build --release --locked -p standfast-bench
-	$(TARGET)/release/standfast-bench proxy $(ARGS)
+	@$(MAKE) --no-print-directory bench-build
+	$(BENCH) proxy $(ARGS)
 
-bench-handover: ## 20 handovers under load, beside Keepalived with HAProxy (minutes); ARGS=1000 sets the connections
-	@tools/deps test
-	$(RELEASE) -p standfast-bench
-	$(call SPLIT,release)
-	target/release/standfast-bench handover $(ARGS)
+bench-handover: deps bench-build ## 20 handovers under load, beside Keepalived with HAProxy (minutes); ARGS=1000 sets the connections
+	$(BENCH) handover $(ARGS)
 
-bench-balancing: ## The same for load balancing, on a kernel with IPVS (minutes)
-	@tools/deps test
-	$(RELEASE) -p standfast-bench
-	$(call SPLIT,release)
-	tools/vm --if-needed --memory 3072 --limit 3600 -- target/release/standfast-bench balancing
+bench-balancing: deps bench-build ## The same for load balancing, on a kernel with IPVS (minutes)
+	tools/vm --if-needed --memory 3072 --limit 3600 -- $(BENCH) balancing
 
 fuzz: ## Fuzz every parser of outside bytes for EACH=60 seconds, from where the last run ended
 	@tools/deps fuzz
 	tools/fuzz $(EACH)
 
-# Packages are optimised by a profile wherever the machine can make one. `PGO=0` builds only once.
-deb container: PGO ?= $(shell tools/pgo/build --check 2>/dev/null && echo 1)
-
-deb: build ## Debian packages in target/deb
+deb: dist ## Debian packages in target/deb
 	@packaging/deb/build
 
 static: ## A binary that needs no library, for every distribution: target/*-linux-musl/release/standfast
 	@tools/deps static
-	$(RELEASE) --target $(MUSL) --no-default-features --features lua,http3
-	$(call SPLIT,$(MUSL)/release)
+	$(OPTIMISED) --target $(MUSL) --no-default-features --features lua,http3
+	$(call SPLIT,$(TARGET)/$(MUSL)/$(PROFILE))
 
-container: build ## A container image with nothing but the program (podman or docker)
+container: dist ## A container image with nothing but the program (podman or docker)
 	@packaging/container/build
 
 # `pidof PATH` and `killall PATH` know a process by its file, so the proxy runs from a copy. No kind of link would do.
 PROXY_FILE = libexec/standfast-proxy/standfast
 
 # Root often has no cargo: what `make build` made is installed as it is.
-install: ## Install under PREFIX=/usr/local (DESTDIR for packagers)
-	@[ -x target/release/standfast ] && [ -x target/release/standfast-lab ] || $(MAKE) build
-	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/sbin target/release/standfast target/release/standfast-lab
-	install -D -m 0755 target/release/standfast $(DESTDIR)$(PREFIX)/$(PROXY_FILE)
+install: ## Install under PREFIX=/usr/local (DESTDIR for packagers); PROFILE=dist installs that build
+	@[ -x $(BUILT)/standfast ] && [ -x $(BUILT)/standfast-lab ] || $(MAKE) build
+	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/sbin $(BUILT)/standfast $(BUILT)/standfast-lab
+	install -D -m 0755 $(BUILT)/standfast $(DESTDIR)$(PREFIX)/$(PROXY_FILE)
 	@for pair in keepalived:standfast genhash:standfast haproxy:../$(PROXY_FILE); do \
 		name=$${pair%:*}; file=$${pair#*:}; link=$(DESTDIR)$(PREFIX)/sbin/$$name; \
 		if [ -e $$link ] && [ "$$(basename "$$(readlink $$link)")" != standfast ]; then \
@@ -225,6 +228,6 @@ install: ## Install under PREFIX=/usr/local (DESTDIR for packagers)
 	sed -i 's|@standfast haproxy|@$(PREFIX)/$(PROXY_FILE) haproxy|' $(DESTDIR)$(PREFIX)/lib/systemd/system/standfast-proxy.service
 	install -D -m 0755 -t $(DESTDIR)$(PREFIX)/lib/systemd/system-generators packaging/standfast-generator
 	install -D -m 0644 packaging/dbus/standfast.conf $(DESTDIR)/etc/dbus-1/system.d/standfast.conf
-	packaging/pages target/release/standfast $(DESTDIR)$(PREFIX)/share
+	packaging/pages $(BUILT)/standfast $(DESTDIR)$(PREFIX)/share
 	install -d $(DESTDIR)/etc/keepalived $(DESTDIR)/etc/haproxy
 	[ -d $(DESTDIR)/var/lib/standfast ] || install -d -m 0750 $(DESTDIR)/var/lib/standfast
