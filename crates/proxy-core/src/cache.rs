@@ -142,6 +142,9 @@ impl Cache {
     /// there is not enough space.
     fn reserve(&self, reservation: &mut Reservation, size: usize) -> bool {
         let more = size.div_ceil(BLOCK).saturating_sub(reservation.blocks);
+        if more > 0 && proxy_io::memory::is_short() {
+            return false;
+        }
         let take = |taken: usize| Some(taken + more).filter(|taken| *taken <= self.budget.blocks);
         while self.budget.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_err() {
             let Some(oldest) = lock(&self.store).evict() else { return false };

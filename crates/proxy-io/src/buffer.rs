@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker, ready};
 use tokio::io::ReadBuf;
 use tokio::task::coop::unconstrained;
 
-use crate::{memory, thread};
+use crate::memory;
 
 /// The default capacity of a buffer. More would not speed up long bodies.
 pub(crate) const CAPACITY: usize = 65536;
@@ -41,20 +41,11 @@ fn recycle<T>(spares: &mut Vec<T>, spare: T) {
 }
 
 /// Frees this thread's unused buffers.
+#[cold]
 pub fn free_spares() {
     BUFFERS.take();
     TEXTS.with_borrow_mut(Vec::clear);
     LARGE_TEXT.set(None);
-}
-
-/// Decides whether a read gets a buffer while memory is short. Health checks, peers and the runtime API always do.
-#[cold]
-fn admit_read() -> io::Result<()> {
-    free_spares();
-    if thread::is_serving() && memory::refuses_buffer() {
-        return Err(io::ErrorKind::OutOfMemory.into());
-    }
-    Ok(())
 }
 
 /// Calls `operation` with this thread's unused buffers of this size, unless the thread is exiting.
@@ -252,7 +243,8 @@ impl Buffer {
         limit: usize,
     ) -> Poll<io::Result<usize>> {
         if memory::is_short() && self.data.is_empty() {
-            admit_read()?;
+            free_spares();
+            memory::admit_input()?;
         }
         self.allocate();
         let room = self.data.len();

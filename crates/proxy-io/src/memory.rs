@@ -6,17 +6,21 @@
 //! | budget left | effect |
 //! |---|---|
 //! | the headroom | new clients wait in the listen queue, new streams are refused, and spare buffers are freed |
-//! | half the headroom | a connection that needs another buffer is closed |
+//! | half the headroom | a connection that reads is closed, and work that must [`reserve`] memory is refused |
+//!
+//! The budget also counts as used up while the allocator lives on its reserve: see [`heap`].
 
+use std::io;
 use std::sync::atomic::AtomicIsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Mutex, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use sys::heap;
-use sys::memory_limits::Limit;
+use sys::memory_limits::{Limit, Limits};
 
 use crate::clock::{self, Millis};
 use crate::lock::lock;
+use crate::thread;
 
 /// Kept out of the budget for what the heap does not show: thread stacks, C libraries, the master process.
 const RESERVE: u64 = 16 << 20;
@@ -24,7 +28,11 @@ const RESERVE: u64 = 16 << 20;
 const HEADROOM: u64 = 16 << 20;
 /// Charged for each connection beside its heap: its sockets in the kernel, and the start of its next request.
 const PER_CONNECTION: isize = 8 << 10;
-/// This many clients are always served. Otherwise a full stick table or cache would stop the service for good.
+/// Reserved for each HTTP/2 or HTTP/3 stream beside its heap. A thread admits thousands in one turn, before any of them
+/// has run.
+const PER_STREAM: isize = 8 << 10;
+/// This many clients are served as long as the allocator has half its reserve. Otherwise a full stick table or cache
+/// would stop the service for good.
 const ALWAYS_SERVED: u32 = 64;
 /// The interval between two log lines about the same condition.
 const REPORT_INTERVAL: Millis = 60_000;
@@ -32,6 +40,8 @@ const REPORT_INTERVAL: Millis = 60_000;
 /// The values of [`heap::growth`] at which accepting stops, and at which connections are closed.
 static ACCEPT_BELOW: AtomicIsize = AtomicIsize::new(isize::MAX);
 static READ_BELOW: AtomicIsize = AtomicIsize::new(isize::MAX);
+/// The sum of all [`StreamReservation`]s.
+static RESERVED: AtomicIsize = AtomicIsize::new(0);
 
 static BUDGET: Mutex<Option<Budget>> = Mutex::new(None);
 
@@ -43,6 +53,33 @@ pub trait Load: Send + Sync {
     fn sessions(&self) -> usize;
     /// Records that the budget is used up.
     fn report_shortage(&self, text: String);
+}
+
+/// The memory that is reserved for a stream until this is dropped.
+#[derive(Debug)]
+pub struct StreamReservation(isize);
+
+impl StreamReservation {
+    /// `None`: the stream must be refused, which is logged.
+    #[inline]
+    pub fn new() -> Option<Self> {
+        let threshold = ACCEPT_BELOW.load(Relaxed);
+        if threshold == isize::MAX {
+            return Some(Self(0));
+        }
+        let (reservation, others) = (Self(PER_STREAM), RESERVED.fetch_add(PER_STREAM, Relaxed));
+        let fits = used().saturating_add(others) < threshold;
+        (fits || !refuse(Effect::NotAccepted)).then_some(reservation)
+    }
+}
+
+impl Drop for StreamReservation {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0 != 0 {
+            RESERVED.fetch_sub(self.0, Relaxed);
+        }
+    }
 }
 
 /// What is needed once memory is short.
@@ -60,7 +97,7 @@ enum Effect {
     Closed,
 }
 
-/// Sets the budget: `left` bytes of `limit` are unused now.
+/// Sets the budget: `left` bytes of `limit` are unused now. Call [`hold_reserve`] after the last call.
 pub fn set_budget(process: Weak<dyn Load>, limit: Limit, left: u64) {
     heap::start_counting();
     *lock(&BUDGET) = Some(Budget { limit, process, reported: [None; 2] });
@@ -69,38 +106,78 @@ pub fn set_budget(process: Weak<dyn Load>, limit: Limit, left: u64) {
     READ_BELOW.store(read, Relaxed);
 }
 
+/// Lets the allocator guard what the budget leaves out of `left` bytes.
+pub fn hold_reserve(limits: Arc<Limits>, left: u64) {
+    heap::hold_reserve(outside_budget(left));
+    heap::watch_resident(limits, outside_budget(left));
+}
+
+/// Reserves memory for work of this thread, such as loading a configuration, so that clients cannot take it meanwhile.
+/// `None`: there is no limit.
+///
+/// # Errors
+/// It does not fit; the text names the limit.
+pub fn reserve(bytes: u64) -> Result<Option<heap::Prepaid>, String> {
+    let Some(limit) = lock(&BUDGET).as_ref().map(|it| it.limit) else { return Ok(None) };
+    let room = room();
+    if bytes > room as u64 || !heap::can_allocate(bytes) {
+        return Err(format!(
+            "not enough memory: about {} MiB are needed, and the limit of {limit} leaves at most {} MiB",
+            bytes.div_ceil(1 << 20),
+            room >> 20
+        ));
+    }
+    Ok(Some(heap::Prepaid::new(bytes as isize)))
+}
+
+/// How many more bytes can be allocated before connections are closed.
+pub fn room() -> usize {
+    READ_BELOW.load(Relaxed).saturating_sub(used()).max(0).cast_unsigned()
+}
+
 /// How many more connections the budget allows beside those that are `open`; `u32::MAX` without a limit.
 pub fn free_connections(open: u32) -> u32 {
     match ACCEPT_BELOW.load(Relaxed) {
         isize::MAX => u32::MAX,
-        threshold => connections_within(threshold.saturating_sub(heap::growth()), open),
+        threshold => {
+            let taken = used().saturating_add(RESERVED.load(Relaxed));
+            connections_within(threshold.saturating_sub(taken), open)
+        }
     }
 }
 
 /// Whether the heap alone has reached the point at which accepting stops.
 #[inline]
 pub fn is_short() -> bool {
-    heap::growth() >= ACCEPT_BELOW.load(Relaxed)
+    used() >= ACCEPT_BELOW.load(Relaxed)
 }
 
-/// Whether a connection that needs a buffer must be closed instead. Logs it if so.
-pub(crate) fn refuses_buffer() -> bool {
-    heap::growth() >= READ_BELOW.load(Relaxed) && refuse(Effect::Closed)
-}
-
-/// Whether a new HTTP/2 or HTTP/3 stream must be refused. Logs it if so.
+/// Decides whether a connection may read: whatever arrives needs memory. Health checks, peers and the runtime API
+/// always may.
+///
+/// # Errors
+/// It must be closed instead, which is logged.
 #[inline]
-pub fn refuses_stream() -> bool {
-    is_short() && refuse(Effect::NotAccepted)
+pub fn admit_input() -> io::Result<()> {
+    match used() >= READ_BELOW.load(Relaxed) && thread::is_serving() && refuse(Effect::Closed) {
+        true => Err(io::ErrorKind::OutOfMemory.into()),
+        false => Ok(()),
+    }
+}
+
+/// The growth of the heap. While the allocator lives on its reserve, it is beyond every threshold that is set.
+#[inline]
+fn used() -> isize {
+    if heap::is_exhausted() { isize::MAX - 1 } else { heap::growth() }
 }
 
 /// Logs the effect and returns `true`, unless the clients are so few that they are always served.
 #[cold]
 fn refuse(effect: Effect) -> bool {
     let process = lock(&BUDGET).as_ref().and_then(|budget| budget.process.upgrade());
-    let Some(process) = process.filter(|it| it.sessions() > ALWAYS_SERVED as usize) else {
-        return false;
-    };
+    let is_refused =
+        |it: &dyn Load| heap::is_reserve_low() || it.sessions() > ALWAYS_SERVED as usize;
+    let Some(process) = process.filter(|it| is_refused(&**it)) else { return false };
     report(&*process, effect);
     true
 }
@@ -136,9 +213,13 @@ fn report(process: &dyn Load, effect: Effect) {
 
 /// By how much the heap may grow until accepting stops, and until connections are closed.
 fn thresholds(left: u64) -> [isize; 2] {
-    let budget = left - RESERVE.min(left / 4);
+    let budget = left - outside_budget(left);
     let headroom = (HEADROOM + budget / 16).min(budget / 4);
     [headroom, headroom / 2].map(|kept| isize::try_from(budget - kept).unwrap_or(isize::MAX))
+}
+
+fn outside_budget(left: u64) -> u64 {
+    RESERVE.min(left / 4)
 }
 
 fn connections_within(bytes: isize, open: u32) -> u32 {
@@ -169,8 +250,9 @@ mod tests {
     #[test]
     fn without_a_limit_nothing_is_refused() {
         assert_eq!(
-            (free_connections(u32::MAX), is_short(), refuses_buffer()),
+            (free_connections(u32::MAX), is_short(), admit_input().is_err()),
             (u32::MAX, false, false)
         );
+        assert!(StreamReservation::new().is_some() && reserve(u64::MAX).is_ok());
     }
 }

@@ -12,6 +12,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
+use crate::memory;
 use crate::tcp::Tcp;
 use crate::udp::{FlowState, ServerSocket, UdpFlow};
 
@@ -327,6 +328,7 @@ impl AsyncRead for Socket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        memory::admit_input()?;
         let this = self.get_mut();
         let before = buffer.filled().len();
         let read = this.poll_bytes(context, buffer);

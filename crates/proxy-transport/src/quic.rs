@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use http::h3::Code;
+use proxy_io::memory;
 use quinn_proto::{ConnectionEvent, ConnectionHandle, Dir, EndpointEvent, Event, Transmit, VarInt};
 use quinn_udp::UdpSocketState;
 use sample::inputs;
@@ -152,7 +153,12 @@ impl Connection {
             match event {
                 Message::Event(event) => {
                     self.queued.fetch_sub(1, Ordering::Relaxed);
-                    self.inner.handle_event(event);
+                    if memory::admit_input().is_ok() {
+                        self.inner.handle_event(event);
+                    } else {
+                        self.close(Code::ExcessiveLoad as u32);
+                        self.is_closing = true;
+                    }
                 }
                 Message::HandOver(Some(own)) => self.udp = own,
                 Message::HandOver(None) => {

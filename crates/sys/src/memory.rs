@@ -2,7 +2,7 @@
 
 use nix::sys::resource::Resource;
 
-use crate::memory_limits::rlimit;
+use crate::memory_limits::{has_rlimit, rlimit};
 
 /// Size of a text or model from which [`LargeSteps`] is worthwhile: its structures take some
 /// megabytes.
@@ -30,9 +30,7 @@ impl LargeSteps {
     /// whole step does not fit.
     #[must_use]
     pub fn to_read(bytes: usize) -> Option<Self> {
-        let is_unlimited = |resource| rlimit(resource).is_none();
-        let limits = [Resource::RLIMIT_AS, Resource::RLIMIT_DATA];
-        (bytes >= LARGE && limits.into_iter().all(is_unlimited)).then(|| Self {
+        (bytes >= LARGE && !has_rlimit()).then(|| Self {
             #[cfg(target_env = "gnu")]
             huge: take_large_step(),
         })
@@ -108,17 +106,19 @@ pub fn separate_heaps(threads: u8) {
     set_heaps(threads.min(heaps_within_limit().unwrap_or(u8::MAX)));
 }
 
-/// Limits the number of heaps under `RLIMIT_AS`; call this before a second thread exists. glibc reserves 64 MiB of
-/// address space for the heap of each thread, which leaves none for stacks and buffers.
+/// Limits the number of heaps under an rlimit; call this before a second thread exists. glibc reserves 64 MiB of
+/// address space for the heap of each thread, which leaves none for stacks and buffers. And `RLIMIT_DATA` counts each
+/// heap with the largest size that it ever had, although other threads cannot use what is free there.
 pub fn fit_address_space() {
     if let Some(heaps) = heaps_within_limit() {
         set_heaps(heaps);
     }
 }
 
-/// One heap for each GiB of address space.
+/// One heap for each GiB of the limit.
 fn heaps_within_limit() -> Option<u8> {
-    rlimit(Resource::RLIMIT_AS).map(|bytes| u8::try_from(bytes >> 30).unwrap_or(u8::MAX).max(1))
+    let limit = [Resource::RLIMIT_AS, Resource::RLIMIT_DATA].into_iter().filter_map(rlimit).min();
+    limit.map(|bytes| u8::try_from(bytes >> 30).unwrap_or(u8::MAX).max(1))
 }
 
 fn set_heaps(count: u8) {
@@ -138,12 +138,17 @@ fn set_heaps(count: u8) {
 /// The program's own pages are unmapped too, because most of them were only needed to read the
 /// configuration. They stay in the page cache and are mapped again on access.
 pub fn give_back() {
+    trim();
+    unmap_program();
+}
+
+/// Returns the free pages of all heaps to the kernel.
+pub(crate) fn trim() {
     #[cfg(target_env = "gnu")]
     // SAFETY: no pointers; glibc takes its own locks.
     unsafe {
         libc::malloc_trim(0);
     }
-    unmap_program();
 }
 
 // Defined by the linker.

@@ -4,12 +4,18 @@ use std::fmt;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use nix::sys::resource::{Resource, getrlimit};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// Cgroup v1 reports "no limit" as a number near 2⁶³.
 const UNLIMITED: u64 = 1 << 62;
+/// The lines of a cgroup's `memory.stat` for what the kernel cannot reclaim, in version 1 and in version 2.
+const USED_V1: &[&str] = &["total_rss", "total_shmem"];
+const USED_V2: &[&str] =
+    &["anon", "shmem", "sock", "slab_unreclaimable", "kernel_stack", "pagetables"];
+/// [`room`] leaves this much of a cgroup, but at most a quarter of what is free, for code pages and running requests.
+const CGROUP_MARGIN: u64 = 16 << 20;
 
 /// What imposes a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +65,7 @@ impl Limits {
     pub fn read(option: Option<u64>) -> Self {
         let limits = [
             (Source::Option, option),
-            (Source::Cgroup, cgroup_limit(|path| std::fs::read_to_string(path).ok())),
+            (Source::Cgroup, cgroups(read_text).into_iter().map(|it| it.limit).min()),
             (Source::AddressSpace, rlimit(Resource::RLIMIT_AS)),
             (Source::Data, rlimit(Resource::RLIMIT_DATA)),
         ];
@@ -72,15 +78,81 @@ impl Limits {
     /// The limit with the fewest bytes left now, and that number. Without `/proc`, each limit counts as unused.
     #[must_use]
     pub fn tightest(&self) -> Option<(Limit, u64)> {
-        let statm = self.statm().unwrap_or_default();
-        tightest(&self.limits, &statm, page_size())
+        self.tightest_of(|_| true)
     }
 
-    fn statm(&self) -> io::Result<String> {
-        let mut bytes = [0; 256];
-        let length = self.usage.as_ref().ok_or(io::ErrorKind::NotFound)?.read_at(&mut bytes, 0)?;
-        Ok(String::from_utf8_lossy(&bytes[..length]).into_owned())
+    /// The bytes that are left of the limits on resident memory. It does not allocate.
+    pub(crate) fn resident_left(&self) -> Option<u64> {
+        let is_resident = |it: &&Limit| matches!(it.source, Source::Option | Source::Cgroup);
+        self.tightest_of(is_resident).map(|(_, left)| left)
     }
+
+    fn tightest_of(&self, is_wanted: fn(&&Limit) -> bool) -> Option<(Limit, u64)> {
+        let mut bytes = [0; 256];
+        let length = self.usage.as_ref().and_then(|it| it.read_at(&mut bytes, 0).ok()).unwrap_or(0);
+        let statm = str::from_utf8(&bytes[..length]).unwrap_or_default();
+        tightest(self.limits.iter().filter(is_wanted), statm, page_size())
+    }
+}
+
+/// The limit that leaves a new process the least memory, and how many bytes that is. Only a cgroup is shared with the
+/// running processes. `option`: the limit of the command line, in bytes.
+#[must_use]
+pub fn room(option: Option<u64>) -> Option<(Limit, u64)> {
+    let own = [
+        (Source::Option, option),
+        (Source::AddressSpace, rlimit(Resource::RLIMIT_AS)),
+        (Source::Data, rlimit(Resource::RLIMIT_DATA)),
+    ];
+    let own = own.into_iter().filter_map(|(source, it)| Some((Limit { source, bytes: it? }, it?)));
+    own.chain(shared_room()).min_by_key(|(_, room)| *room)
+}
+
+/// Like [`room`], for the cgroup alone.
+#[must_use]
+pub fn shared_room() -> Option<(Limit, u64)> {
+    let room = |group: Cgroup| {
+        let free = group.limit.saturating_sub(group.used(read_text));
+        (Limit { source: Source::Cgroup, bytes: group.limit }, free - CGROUP_MARGIN.min(free / 4))
+    };
+    cgroups(read_text).into_iter().map(room).min_by_key(|(_, room)| *room)
+}
+
+/// Makes this process the first one that the kernel kills for want of memory. Otherwise it picks the largest one.
+pub fn give_way() {
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+}
+
+/// Like [`give_way`], and allocations beyond `room` more bytes fail, which aborts this process without a core dump. That
+/// keeps the OOM killer away, which with `memory.oom.group` would kill the whole cgroup.
+///
+/// # Errors
+/// `/proc` is not mounted.
+pub fn confine(room: u64) -> io::Result<()> {
+    give_way();
+    let (soft, hard) = getrlimit(Resource::RLIMIT_DATA)?;
+    setrlimit(Resource::RLIMIT_DATA, soft.min(status("VmData:")?.saturating_add(room)), hard)?;
+    Ok(nix::sys::prctl::set_dumpable(false)?)
+}
+
+/// The present and the largest size of this process's address space, in bytes.
+///
+/// # Errors
+/// `/proc` is not mounted.
+pub fn address_space() -> io::Result<(u64, u64)> {
+    Ok((status("VmSize:")?, status("VmPeak:")?))
+}
+
+/// A size in `/proc/self/status`, in bytes.
+fn status(name: &str) -> io::Result<u64> {
+    let status = std::fs::read_to_string("/proc/self/status")?;
+    let size = |line: &str| line.strip_prefix(name)?.split_whitespace().next()?.parse::<u64>().ok();
+    Ok(status.lines().find_map(size).ok_or(io::ErrorKind::InvalidData)? << 10)
+}
+
+/// Whether an rlimit can make an allocation fail.
+pub(crate) fn has_rlimit() -> bool {
+    rlimit(Resource::RLIMIT_AS).or_else(|| rlimit(Resource::RLIMIT_DATA)).is_some()
 }
 
 /// The soft limit of a resource, if it has one.
@@ -94,7 +166,11 @@ fn page_size() -> u64 {
 }
 
 /// `statm` has these fields, in pages: size, resident, shared, text, 0, data, 0 (proc_pid_statm(5)).
-fn tightest(limits: &[Limit], statm: &str, page: u64) -> Option<(Limit, u64)> {
+fn tightest<'a>(
+    limits: impl IntoIterator<Item = &'a Limit>,
+    statm: &str,
+    page: u64,
+) -> Option<(Limit, u64)> {
     let field =
         |index| statm.split(' ').nth(index).and_then(|it| it.parse::<u64>().ok()).unwrap_or(0);
     let pages = |source| match source {
@@ -104,13 +180,34 @@ fn tightest(limits: &[Limit], statm: &str, page: u64) -> Option<(Limit, u64)> {
         Source::Data => field(5),
     };
     let left = |limit: &Limit| (*limit, limit.bytes.saturating_sub(pages(limit.source) * page));
-    limits.iter().map(left).min_by_key(|(_, left)| *left)
+    limits.into_iter().map(left).min_by_key(|(_, left)| *left)
 }
 
-/// The lowest memory limit of this process's cgroup and its ancestors, in either version of the hierarchy.
-fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let groups = read(Path::new("/proc/self/cgroup"))?;
-    let mounts = read(Path::new("/proc/self/mountinfo"))?;
+fn read_text(path: &Path) -> Option<String> {
+    std::fs::read_to_string(path).ok()
+}
+
+/// A cgroup with a memory limit.
+struct Cgroup {
+    directory: PathBuf,
+    limit: u64,
+    is_v2: bool,
+}
+
+impl Cgroup {
+    /// The bytes that its processes use and that the kernel cannot reclaim.
+    fn used(&self, read: impl Fn(&Path) -> Option<String>) -> u64 {
+        let names = if self.is_v2 { USED_V2 } else { USED_V1 };
+        let stat = read(&self.directory.join("memory.stat")).unwrap_or_default();
+        let lines = stat.lines().filter_map(|line| line.split_once(' '));
+        lines.filter(|it| names.contains(&it.0)).filter_map(|it| it.1.parse::<u64>().ok()).sum()
+    }
+}
+
+/// This process's cgroup and its ancestors, as far as they limit memory, in either version of the hierarchy.
+fn cgroups(read: impl Fn(&Path) -> Option<String>) -> Vec<Cgroup> {
+    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    let mounts = read(Path::new("/proc/self/mountinfo")).unwrap_or_default();
     let has_memory = |list: &str| list.split(',').any(|it| it == "memory");
     let of_mount = |line: &str| {
         // ID PARENT DEVICE ROOT MOUNT-POINT … - TYPE SOURCE OPTIONS
@@ -127,15 +224,22 @@ fn cgroup_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             own.find(|(list, _)| if is_v2 { list.is_empty() } else { has_memory(list) })?;
         // Mountinfo escapes the backslashes in systemd's unit names.
         let own = point.join(Path::new(path).strip_prefix(root.replace("\\134", "\\")).ok()?);
-        if is_v2 {
-            let visible = own.ancestors().take_while(|it| it.starts_with(point));
-            visible.filter_map(|it| read(&it.join("memory.max"))?.trim().parse().ok()).min()
-        } else {
-            let stat = read(&own.join("memory.stat"))?;
-            stat.lines().find_map(|it| it.strip_prefix("hierarchical_memory_limit ")?.parse().ok())
-        }
+        let limited = |directory: &Path| {
+            let limit = if is_v2 {
+                read(&directory.join("memory.max"))?.trim().parse().ok()
+            } else {
+                // It includes the ancestors that are not visible.
+                let stat = read(&directory.join("memory.stat"))?;
+                let name = "hierarchical_memory_limit ";
+                stat.lines().find_map(|it| it.strip_prefix(name)?.parse().ok())
+            };
+            let limit = limit.filter(|bytes| *bytes < UNLIMITED)?;
+            Some(Cgroup { directory: directory.to_owned(), limit, is_v2 })
+        };
+        let visible = own.ancestors().take_while(|it| it.starts_with(point));
+        Some(visible.filter_map(limited).collect::<Vec<_>>())
     };
-    mounts.lines().filter_map(of_mount).min().filter(|bytes| *bytes < UNLIMITED)
+    mounts.lines().filter_map(of_mount).flatten().collect()
 }
 
 #[cfg(test)]
@@ -145,14 +249,24 @@ mod tests {
     const V2: &str = "35 24 0:30 / /sys/fs/cgroup rw shared:9 - cgroup2 cgroup2 rw,nsdelegate\n";
 
     fn limit(groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<u64> {
-        cgroup_limit(|path| match path.to_str()? {
+        let all = cgroups(|path| match path.to_str()? {
             "/proc/self/cgroup" => Some(groups.to_owned()),
             "/proc/self/mountinfo" => Some(mounts.to_owned()),
             _ => {
                 let name = path.strip_prefix("/sys/fs/cgroup").ok()?;
                 files.iter().find(|it| Path::new(it.0) == name).map(|it| it.1.to_owned())
             }
-        })
+        });
+        all.into_iter().map(|it| it.limit).min()
+    }
+
+    #[test]
+    fn the_page_cache_of_a_cgroup_does_not_count_as_used() {
+        let used = |is_v2, stat: &str| {
+            Cgroup { directory: PathBuf::new(), limit: 0, is_v2 }.used(|_| Some(stat.to_owned()))
+        };
+        assert_eq!(used(true, "anon 100\nfile 5020\nsock 3\nshmem 20\nanon_thp 50\n"), 123);
+        assert_eq!(used(false, "rss 7\ntotal_cache 5020\ntotal_rss 100\ntotal_shmem 20\n"), 120);
     }
 
     #[test]

@@ -1,9 +1,15 @@
-//! The heap grows in large steps while something large is read, and in small ones otherwise.
+//! The heap grows in large steps while something large is read, and in small ones otherwise. At an rlimit it falls back
+//! on its reserve.
 
 use std::fs;
 
 use libtest_mimic::{Arguments, Trial};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use standfast_sys::memory::{LargeSteps, give_back};
+use standfast_sys::{heap, memory_limits};
+
+#[global_allocator]
+static ALLOCATOR: heap::Counting = heap::Counting;
 
 fn main() {
     let arguments = Arguments::from_args();
@@ -27,7 +33,47 @@ fn main() {
         let text = format!("{small}: {before}, {meanwhile}, {after} bytes");
         if expected { Ok(()) } else { Err(text.into()) }
     });
-    libtest_mimic::run(&arguments, vec![trial]).exit();
+    let (exhaustion, counts) = (exhaust_and_recover(), prepay());
+    let reserve = Trial::test("the_reserve_serves_allocations_beyond_the_limit", move || {
+        assert_eq!(exhaustion, [true, false, false, true, false]);
+        Ok(())
+    });
+    let prepaid = Trial::test("prepaid_bytes_are_counted_once", move || {
+        assert_eq!(counts, [5000, 5000, 1016]);
+        Ok(())
+    });
+    libtest_mimic::run(&arguments, vec![trial, reserve, prepaid]).exit();
+}
+
+/// Under a limit: whether 2 MiB and 16 MiB fit, whether the reserve is low at its first use and 3 MiB later, and whether
+/// it is still in use after all is freed.
+fn exhaust_and_recover() -> [bool; 5] {
+    let (soft, hard) = getrlimit(Resource::RLIMIT_DATA).unwrap();
+    let mut taken: Vec<Vec<u8>> = Vec::with_capacity(1 << 14);
+    memory_limits::confine(12 << 20).unwrap();
+    heap::hold_reserve(4 << 20);
+    let [small, large] = [2 << 20, 16 << 20].map(heap::can_allocate);
+    while !heap::is_exhausted() && taken.len() < 10_000 {
+        taken.push(vec![1; 4096]);
+    }
+    let at_first = heap::is_reserve_low();
+    taken.extend((0..768).map(|_| vec![1; 4096]));
+    let later = heap::is_reserve_low();
+    drop(taken);
+    heap::refill_reserve();
+    setrlimit(Resource::RLIMIT_DATA, soft, hard).unwrap();
+    [small, large, at_first, later, heap::is_exhausted()]
+}
+
+/// The count after prepaying, after an allocation, and after settling.
+fn prepay() -> [isize; 3] {
+    heap::start_counting();
+    let prepaid = heap::Prepaid::new(5000);
+    let before = heap::growth();
+    let _block = std::hint::black_box(vec![1_u8; 1000]);
+    let meanwhile = heap::growth();
+    drop(prepaid);
+    [before, meanwhile, heap::growth()]
 }
 
 /// How far the heap grows when it must.

@@ -48,6 +48,8 @@ pub struct Table {
     hasher: RandomState,
     shards: Box<[Mutex<Shard>]>,
     used: AtomicUsize,
+    /// See [`Self::freeze_size`].
+    frozen_at: AtomicUsize,
     /// Only where other processes want to know what changes.
     changes: OnceLock<Changes>,
 }
@@ -122,6 +124,7 @@ impl Table {
             hasher: RandomState::new(),
             shards,
             used: AtomicUsize::new(0),
+            frozen_at: AtomicUsize::new(usize::MAX),
             changes: OnceLock::new(),
         }
     }
@@ -129,6 +132,14 @@ impl Table {
     /// As configured.
     pub fn settings(&self) -> &Settings {
         &self.settings
+    }
+
+    /// While it is frozen, the table counts as full at its present size, or at a size that tracks a useful number of
+    /// clients.
+    pub fn freeze_size(&self, is_frozen: bool) {
+        const SMALLEST: usize = 16_384;
+        let size = if is_frozen { self.used.load(Relaxed).max(SMALLEST) } else { usize::MAX };
+        self.frozen_at.store(size, Relaxed);
     }
 
     /// How many entries there are.
@@ -433,11 +444,12 @@ impl Table {
         key: Hashed<'_>,
         now: Time,
     ) -> Option<MutexGuard<'a, Shard>> {
-        if self.used.fetch_add(1, Relaxed) < self.settings.size {
+        let size = self.settings.size.min(self.frozen_at.load(Relaxed));
+        if self.used.fetch_add(1, Relaxed) < size {
             return Some(own);
         }
         self.purge(&mut own, usize::MAX, now);
-        if self.used.load(Relaxed) <= self.settings.size {
+        if self.used.load(Relaxed) <= size {
             return Some(own);
         }
         if !self.settings.no_purge && own.forget_oldest() {
@@ -449,7 +461,7 @@ impl Table {
         for shard in &self.shards {
             let mut shard = lock(shard);
             self.purge(&mut shard, usize::MAX, now);
-            if self.used.load(Relaxed) <= self.settings.size {
+            if self.used.load(Relaxed) <= size {
                 break;
             }
             if !self.settings.no_purge && shard.forget_oldest() {
@@ -457,7 +469,7 @@ impl Table {
                 break;
             }
         }
-        if self.used.load(Relaxed) > self.settings.size {
+        if self.used.load(Relaxed) > size {
             self.used.fetch_sub(1, Relaxed);
             return None;
         }

@@ -38,6 +38,21 @@ fn table(size: usize, expire: Option<Duration>, words: &str) -> Table {
 }
 
 #[test]
+fn a_frozen_table_replaces_entries_instead_of_growing() {
+    let table = table(100_000, None, "gpc0");
+    let fill = |keys: std::ops::Range<u32>| {
+        keys.for_each(|it| assert_eq!(table.add(&key(it), Data::Gpc0, 0, 1, at(0)), Some(1)));
+        table.len(at(0))
+    };
+    table.freeze_size(true);
+    assert_eq!(fill(0..17_000), 16_384);
+    table.freeze_size(false);
+    assert_eq!(fill(17_000..18_000), 17_384);
+    table.freeze_size(true);
+    assert_eq!(fill(18_000..19_000), 17_384);
+}
+
+#[test]
 fn counters_count_with_their_rates() {
     let table = table(10, None, "http_req_cnt,http_req_rate,gpc0_rate,gpc,gpt");
     for count in 1..=5 {

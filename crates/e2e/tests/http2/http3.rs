@@ -69,8 +69,12 @@ static PEM: LazyLock<String> = LazyLock::new(|| {
 });
 
 fn start_with(name: &str, config: &str, server: u16) -> Subject {
+    start_under(name, config, server, "true")
+}
+
+fn start_under(name: &str, config: &str, server: u16, limits: &str) -> Subject {
     let config = config.replace("PEM", &PEM).replace("SERVER", &server.to_string());
-    let subject = Subject::start(name, &config);
+    let subject = Subject::start_under(name, &config, limits);
     // The UDP socket may be bound after the TCP listener.
     let local = format!(":{:04X} ", subject.port);
     let is_bound = || {

@@ -33,6 +33,11 @@ static NEXT_PORT: AtomicU16 = AtomicU16::new(10_000);
 impl Subject {
     /// Starts it with a file in which `PORT` stands for the port that clients ask.
     pub(crate) fn start(name: &str, config: &str) -> Self {
+        Self::start_under(name, config, "true")
+    }
+
+    /// The same, after the shell commands of `limits`.
+    pub(crate) fn start_under(name: &str, config: &str, limits: &str) -> Self {
         let prefix = format!("http2-{name}-");
         let home = TempDir::with_prefix_in(prefix, FILES).expect("a folder");
         let folder = home.path();
@@ -45,7 +50,9 @@ impl Subject {
         let file = folder.join("cfg");
         fs::write(&file, config.replace("PORT", &port.to_string())).expect("a file");
         let log = fs::File::create(folder.join("log")).expect("a log");
-        let process = Command::new(&program)
+        let process = Command::new("sh")
+            .args(["-c", &format!("{limits} && exec \"$@\""), "sh"])
+            .arg(&program)
             .arg("-f")
             .arg(&file)
             .env("STATE_DIRECTORY", folder)

@@ -12,7 +12,7 @@ use haproxy_cfg::model::global::LoggedErrors;
 use http::h1::Parsed;
 use http::h2::{Reason, Role};
 use proxy_io::clock::{self, Millis};
-use proxy_io::memory;
+use proxy_io::memory::StreamReservation;
 use proxy_io::thread::current_number;
 use proxy_transport::driver::{Driver, DriverEvent, Supervision};
 use proxy_transport::mux;
@@ -96,8 +96,8 @@ impl Session {
             });
             match event.await {
                 Some(DriverEvent::Opened(id)) => {
-                    if let Some((session, parsed)) = self.accept_stream(driver.stream(id)) {
-                        streams.spawn(session, parsed);
+                    if let Some((session, parsed, memory)) = self.accept_stream(driver.stream(id)) {
+                        streams.spawn(session, parsed, memory);
                     }
                 }
                 Some(DriverEvent::Closed) => break,
@@ -212,16 +212,19 @@ impl Session {
     }
 
     /// Creates the session for a new stream, with its request head. `None`: the stream is not served.
-    fn accept_stream(&mut self, mut stream: mux::Stream) -> Option<(Box<Self>, Parsed)> {
+    fn accept_stream(
+        &mut self,
+        mut stream: mux::Stream,
+    ) -> Option<(Box<Self>, Parsed, StreamReservation)> {
         if stream.is_reset() {
             // An invalid frame arrived with the head. A session would miss that reset, and contact a server.
             self.report_malformed(true, stream.probe());
             return None;
         }
-        if memory::refuses_stream() {
+        let Some(memory) = StreamReservation::new() else {
             stream.close();
             return None;
-        }
+        };
         let (request, parsed) = stream.take_head()?;
         self.txn.migrate();
         let process = Arc::clone(&self.txn.generation.process);
@@ -253,6 +256,6 @@ impl Session {
         session.private_connections = self.private_connections.share();
         self.ready_at = clock::now();
         self.txn.is_first_request = false;
-        Some((session, parsed))
+        Some((session, parsed, memory))
     }
 }

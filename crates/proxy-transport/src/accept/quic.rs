@@ -38,6 +38,8 @@ use crate::transport::Transport;
 
 /// The most datagrams queued for a connection's thread; further ones are dropped.
 const MAX_QUEUED: usize = 4096;
+/// The same while memory is short.
+const MAX_QUEUED_WHEN_SHORT: usize = 16;
 /// How many datagrams, or GRO groups of them, one system call receives.
 const BATCH: usize = 8;
 /// How many batches are received before yielding to other tasks.
@@ -157,7 +159,8 @@ impl Router {
 
     fn forward(&self, handle: ConnectionHandle, event: ConnectionEvent) {
         let Some(route) = self.routes.get(&handle) else { return };
-        if route.queued.fetch_add(1, Ordering::Relaxed) >= MAX_QUEUED
+        let max = if proxy_io::memory::is_short() { MAX_QUEUED_WHEN_SHORT } else { MAX_QUEUED };
+        if route.queued.fetch_add(1, Ordering::Relaxed) >= max
             || route.sender.send(Message::Event(event)).is_err()
         {
             route.queued.fetch_sub(1, Ordering::Relaxed);

@@ -43,6 +43,7 @@ use crate::{checks, dns, leaving, pause, peers};
 
 pub use proxy_core::build::Cause;
 pub use proxy_core::state::descriptors::{descriptors, udp_sessions};
+pub use proxy_io::memory::reserve as reserve_memory;
 
 /// Settings from the command line and the system.
 #[derive(Clone, Debug, Default)]
@@ -217,9 +218,11 @@ impl Proxy {
         Ok(())
     }
 
-    /// Derives the memory budget again. Call this when the start is complete and its temporary memory is freed.
+    /// Derives the final memory budget. Call this once, when the start is complete and its temporary memory is freed.
     pub fn measure_memory(&self) {
-        self.0.measure_memory();
+        if let Some((limits, left)) = self.0.memory_limits.clone().zip(self.0.measure_memory()) {
+            memory::hold_reserve(limits, left);
+        }
     }
 
     /// Whether a worker thread stays unresponsive for `timeout` from now.
@@ -454,11 +457,12 @@ impl Shared {
         Arc::clone(&self.generation.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn measure_memory(&self) {
-        if let Some((limit, left)) = self.memory_limits.as_ref().and_then(|it| it.tightest()) {
-            memory::set_budget(Arc::downgrade(&self.process) as _, limit, left);
-            http::h2::limit_window_growth(left);
-        }
+    /// Sets the budget, and returns the bytes that are left. `None`: there is no limit.
+    fn measure_memory(&self) -> Option<u64> {
+        let (limit, left) = self.memory_limits.as_ref()?.tightest()?;
+        memory::set_budget(Arc::downgrade(&self.process) as _, limit, left);
+        http::h2::limit_window_growth(left);
+        Some(left)
     }
 
     /// Modifies the active configuration, excluding concurrent changes.
@@ -782,6 +786,19 @@ pub fn check(config: &Config) -> Result<(), String> {
     let checked = bind_states(config, &[]).map(drop);
     tls::forget_unused();
     checked
+}
+
+/// Builds and drops the state with which a configuration is served, for a caller that measures its memory. Returns an
+/// estimate of the bytes that its health checks add.
+pub fn build_without_serving(config: Config) -> u64 {
+    /// A task, and its first check: after a reload, all servers are checked at once.
+    const PER_CHECK: u64 = 4 << 10;
+    let servers = config.proxies.iter().flat_map(|proxy| &proxy.servers);
+    let checks = servers.filter(|server| server.check.enabled).count();
+    let _bind_states = bind_states(&config, &[]);
+    let generation = Generation::new(Arc::new(config), Arc::new(crate::new_process()), None, 1);
+    drop(api::states(&generation));
+    checks as u64 * PER_CHECK
 }
 
 /// The state of each `bind` line, with the index of its proxy.

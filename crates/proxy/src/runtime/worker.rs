@@ -188,6 +188,8 @@ impl WorkerState {
         spoe::close_old_pipelines(generation);
         if current_number() == 0 {
             generation.process.activity.sample(generation);
+            sys::heap::refill_reserve();
+            generation.tables.values().for_each(|table| table.freeze_size(memory::is_short()));
             if clock::now() >= self.period + proxy_core::state::failures::PERIOD {
                 self.period = clock::now();
                 proxy_core::state::failures::next_period(generation);

@@ -6,12 +6,14 @@ use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
 
+use lab::journal::wait_until;
 use quinn::{ConnectionError, Endpoint, TransportErrorCode};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{
     Asks, CONFIG, Duration, GET, NOWHERE, PEM, POST, answer, client_config, connect, endpoint,
-    fields, play, run, start_with,
+    fields, frame, play, reason, run, start_under, start_with,
 };
 use crate::case::Case;
 use crate::subject::FILES;
@@ -24,6 +26,7 @@ pub(crate) const CASES: &[Case] = &[
     case!(requests_that_outlast_their_streams_have_a_limit).standfast_only(),
     case!(a_connection_serves_no_more_than_its_total_of_requests).standfast_only(),
     case!(glitches_are_counted_and_end_the_connection).standfast_only(),
+    case!(uploads_beyond_the_memory_limit_close_connections).standfast_only(),
     case!(show_quic_lists_a_connection).standfast_only(),
 ];
 
@@ -84,6 +87,45 @@ fn glitches_are_counted_and_end_the_connection() {
     let responses = run(async { play(&endpoint(), subject.port, &requests).await });
     assert!(responses.starts_with("200 MESSAGE_ERROR 400"), "{responses}");
     assert!(responses.ends_with("EXCESSIVE_LOAD"), "{responses}");
+}
+
+/// 60 connections queue 1.4 MB each, which QUIC holds outside the proxy's own buffers.
+fn uploads_beyond_the_memory_limit_close_connections() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = silent.local_addr().expect("an address").port();
+    let config =
+        CONFIG.replace("proto h2", "maxconn 1").replace(" 10s", " 5m").replace(" 5s", " 5m");
+    let config = format!("global\n  nbthread 2{config}");
+    let subject = start_under("memory", &config, port, "ulimit -d 65536");
+    let head = fields(&[POST[0], POST[1], (":path", "/1"), POST[3]]);
+    let body = frame(0, &[b'x'; 16_000]).repeat(15);
+    run(async {
+        let (endpoint, mut closes, mut streams) = (endpoint(), JoinSet::new(), Vec::new());
+        for _ in 0..60 {
+            let connection = connect(&endpoint, subject.port).await;
+            for _ in 0..6 {
+                let mut stream = connection.open_bi().await.expect("a stream");
+                stream.0.write_all(&head).await.expect("a head");
+                streams.push(stream);
+            }
+            closes.spawn(async move { connection.closed().await });
+        }
+        for (stream, _) in &mut streams {
+            // The proxy may have closed it.
+            let _ = stream.write_all(&body).await;
+        }
+        let closed = timeout(Duration::from_secs(120), closes.join_next()).await;
+        let Ok(Some(Ok(ConnectionError::ApplicationClosed(close)))) = closed else {
+            panic!("{closed:?}")
+        };
+        assert_eq!(reason(close.error_code), "EXCESSIVE_LOAD");
+        endpoint.close(0x100_u32.into(), b"");
+        endpoint.wait_idle().await;
+    });
+    let request = [Asks(fields(&GET), true)];
+    let is_served =
+        || run(async { play(&endpoint(), subject.port, &request).await }) == "200 alive";
+    assert!(wait_until(Duration::from_secs(120), || is_served().then_some(())).is_some());
 }
 
 fn show_quic_lists_a_connection() {

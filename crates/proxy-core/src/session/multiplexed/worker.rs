@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use http::h1::Parsed;
 use proxy_io::guarded::guarded;
+use proxy_io::memory::StreamReservation;
 use tokio::task::AbortHandle;
 
 use crate::session::Session;
@@ -35,11 +36,15 @@ struct Running {
 
 impl ActiveStreams {
     /// Serves a stream on an idle worker, or on a new one.
-    pub(super) fn spawn(&self, session: Box<Session>, parsed: Parsed) {
+    pub(super) fn spawn(&self, session: Box<Session>, parsed: Parsed, memory: StreamReservation) {
         let idle = IDLE.with_borrow_mut(Vec::pop);
         let worker = idle.clone().unwrap_or_default();
         self.0.workers.borrow_mut().push(Rc::clone(&worker));
-        let guard = StreamGuard { running: Rc::clone(&self.0), worker: Rc::clone(&worker) };
+        let guard = StreamGuard {
+            running: Rc::clone(&self.0),
+            worker: Rc::clone(&worker),
+            _memory: memory,
+        };
         worker.generation_id.set(session.txn.generation.id);
         worker.job.set(Some(Job { session, parsed, guard }));
         worker.is_idle.set(false);
@@ -94,6 +99,7 @@ struct Job {
 struct StreamGuard {
     running: Rc<Running>,
     worker: Rc<Worker>,
+    _memory: StreamReservation,
 }
 
 impl Drop for StreamGuard {
