@@ -126,9 +126,12 @@ pub fn lists_by_name(config: &Config) -> BTreeMap<&str, &Reference> {
 }
 
 /// The present entries of the lists with these names. Entries are listed for as many lists as fit within
-/// [`ListContent::MAX_ENTRIES`].
+/// [`ListContent::MAX_ENTRIES`] and the memory limit.
 pub fn lists(config: &Config, names: &[String]) -> Vec<Option<ListContent>> {
-    let (all, mut room) = (lists_by_name(config), ListContent::MAX_ENTRIES);
+    /// An entry's copy and its encoding.
+    const ENTRY_BYTES: usize = 512;
+    let all = lists_by_name(config);
+    let mut room = ListContent::MAX_ENTRIES.min(proxy_io::memory::room() / ENTRY_BYTES);
     let content = |name: &String| {
         let list = all.get(name.as_str())?;
         let count = list.entry_count();

@@ -23,7 +23,7 @@ use proxy_core::state::tail::Reader;
 use proxy_core::state::{Generation, ServerState, health};
 use proxy_io::lock::lock;
 use proxy_io::thread::current_number;
-use proxy_io::{background, clock, reserve};
+use proxy_io::{background, clock, memory, reserve};
 use proxy_transport::listen::retry_until_listening;
 use status::daemon::ConfigurationFile;
 use status::inputs::ProxyInputs;
@@ -419,8 +419,17 @@ async fn slow_reply(
     proxy: &dyn Running,
     reply: impl FnOnce(&Generation) -> ProxyReply + Send + 'static,
 ) -> io::Result<Vec<u8>> {
+    /// The bytes for a second copy of a proxy's or a server's state, and for its description.
+    const PER_OBJECT: u64 = 8 << 10;
     let (generation, (sender, encoded)) = (proxy.generation(), tokio::sync::oneshot::channel());
-    let work = move || drop(sender.send(serde_json::to_vec(&reply(&generation))));
+    let objects: usize = generation.proxies.iter().map(|it| 1 + it.servers.len()).sum();
+    let encode = move || {
+        let _memory = memory::reserve(objects as u64 * PER_OBJECT)
+            .inspect_err(|error| log::warn!("cannot respond to a plan: {error}"))
+            .map_err(io::Error::other)?;
+        io::Result::Ok(serde_json::to_vec(&reply(&generation))?)
+    };
+    let work = move || drop(sender.send(encode()));
     std::thread::Builder::new().name("plan".to_owned()).spawn(work)?;
     let mut line = encoded.await.map_err(io::Error::other)??;
     line.push(b'\n');

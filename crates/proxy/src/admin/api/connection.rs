@@ -24,6 +24,8 @@ use crate::running::Running;
 const MAX_LINE: usize = 64 << 10;
 /// The default of `tune.cli.max-payload-size`.
 const MAX_PAYLOAD: usize = 64 << 20;
+/// A payload of this size, such as a certificate, is accepted however short memory is.
+const MIN_PAYLOAD: usize = 64 << 10;
 const PAYLOAD_TOO_BIG: &str = "The payload is too big. Please change 'tune.cli.max-payload-size' in the \
     configuration to use a bigger payload.\n";
 /// Bytes that are read at once.
@@ -172,9 +174,14 @@ async fn command_loop<S: AsyncRead + AsyncWrite + Unpin>(
         let (commands, payload) = match with_payload(&line) {
             Some((commands, end)) => {
                 let limit = max_payload(&proxy.generation().config.global);
-                let Some(payload) = input.payload(stream, end, limit, &session).await? else {
+                // The input and the payload each grow by doubling, and a line is copied once more.
+                let room = (proxy_io::memory::room() / 6).max(MIN_PAYLOAD);
+                let Some(payload) = input.payload(stream, end, limit.min(room), &session).await?
+                else {
                     // The rest of the payload must not run as commands.
-                    let text = session.severity.prefix(Some(3), PAYLOAD_TOO_BIG.to_owned());
+                    let text =
+                        if room < limit { super::pattern::OUT_OF_MEMORY } else { PAYLOAD_TOO_BIG };
+                    let text = session.severity.prefix(Some(3), text.to_owned());
                     write(stream, text.as_bytes(), session.timeout).await?;
                     break;
                 };

@@ -2,16 +2,22 @@
 //! then activated atomically.
 
 use std::fmt::Write as _;
+use std::iter::once;
 use std::sync::{Arc, Mutex, Weak};
 
 use haproxy_cfg::model::Config;
 use proxy_io::lock::lock;
+use proxy_io::memory;
 use sample::pattern::{Entry, Method, Reference, Which};
 
 use super::command::{Call, CommandResult};
 
 /// After a list with this many entries is freed, its memory is returned to the kernel.
 const LARGE: usize = 50_000;
+/// The bytes that are reserved for each entry of a version that is activated, for its indexes.
+const INDEX_BYTES: u64 = 192;
+/// The response to a command that does not fit into the memory limit.
+pub(super) const OUT_OF_MEMORY: &str = "Out of memory error.\n";
 
 /// Versions that are being prepared (`prepare map`), of all lists.
 #[derive(Debug, Default)]
@@ -160,7 +166,12 @@ fn show(call: &Call<'_>, map: bool) -> CommandResult {
         return Ok(out);
     }
     let named = find(call, map)?;
+    // The text grows by doubling, and is copied for sending.
+    let room = memory::room() / 4;
     let mut line = |id: u64, entry: &Entry| {
+        if out.len() > room {
+            return;
+        }
         let key = &entry.key;
         let _ = match entry.value() {
             Some(value) => writeln!(out, "{id:#x} {key} {value}"),
@@ -175,7 +186,7 @@ fn show(call: &Call<'_>, map: bool) -> CommandResult {
             (1..).zip(entries).for_each(|(id, entry)| line(id, entry));
         }),
     }
-    Ok(out)
+    if out.len() > room { Err(OUT_OF_MEMORY.to_owned()) } else { Ok(out) }
 }
 
 fn add(call: &Call<'_>, map: bool) -> CommandResult {
@@ -197,27 +208,32 @@ fn add(call: &Call<'_>, map: bool) -> CommandResult {
     }
     // As in HAProxy, the entries before a key without a value are added.
     let mut incomplete = None;
-    let pairs: Vec<(&str, Option<&str>)> = match (call.payload, named.words) {
-        (Some(payload), []) => payload
-            .lines()
-            .map(str::trim_ascii)
-            .filter(|line| !line.is_empty())
-            .map_while(|line| match line.split_once([' ', '\t']) {
-                _ if !map => Some((line, None)),
-                Some((key, value)) => Some((key, Some(value.trim_ascii()))),
-                None => {
-                    incomplete = Some(format!("Missing value for key '{line}'.\n"));
-                    None
-                }
-            })
-            .collect(),
-        (None, [key, value, ..]) if map => vec![(key, Some(value))],
-        (None, [key, ..]) if !map => vec![(key, None)],
+    let pairs: Box<dyn Iterator<Item = (&str, Option<&str>)>> = match (call.payload, named.words) {
+        (Some(payload), []) => Box::new(
+            payload.lines().map(str::trim_ascii).filter(|line| !line.is_empty()).map_while(
+                |line| match line.split_once([' ', '\t']) {
+                    _ if !map => Some((line, None)),
+                    Some((key, value)) => Some((key, Some(value.trim_ascii()))),
+                    None => {
+                        incomplete = Some(format!("Missing value for key '{line}'.\n"));
+                        None
+                    }
+                },
+            ),
+        ),
+        (None, [key, value, ..]) if map => Box::new(once((&**key, Some(&**value)))),
+        (None, [key, ..]) if !map => Box::new(once((&**key, None))),
         _ => return Err(usage().to_owned()),
     };
+    // A list that operators fill must not take the memory for new clients, but a single entry may be an urgent ban.
+    let mut is_short = false;
+    let pairs = pairs.take_while(|_| {
+        is_short = if call.payload.is_some() { memory::is_short() } else { memory::room() == 0 };
+        !is_short
+    });
     let errors: Vec<String> = match named.version {
         None => {
-            let added = pairs.into_iter().map(|(key, value)| named.list.add(key, value));
+            let added = pairs.map(|(key, value)| named.list.add(key, value));
             added.filter_map(Result::err).collect()
         }
         Some(version) => named.drafts.with(&named.list, |it| {
@@ -225,13 +241,13 @@ fn add(call: &Call<'_>, map: bool) -> CommandResult {
             let (_, draft) = found.ok_or("Version number out of range.\n")?;
             // One invalid pattern would prevent the commit of the whole version.
             let added = pairs
-                .into_iter()
                 .map(|(key, value)| named.list.prepare(key, value).map(|entry| draft.push(entry)));
             Ok::<_, &str>(added.filter_map(Result::err).collect())
         })?,
     };
     let errors: String = errors.iter().map(|why| format!("{why}.\n")).collect();
-    let errors = errors.replace("..", ".") + &incomplete.unwrap_or_default();
+    let shortage = if is_short { OUT_OF_MEMORY } else { "" };
+    let errors = errors.replace("..", ".") + &incomplete.unwrap_or_default() + shortage;
     if errors.is_empty() { Ok(errors) } else { Err(errors) }
 }
 
@@ -274,6 +290,7 @@ fn clear(call: &Call<'_>, map: bool) -> CommandResult {
 
 fn replace(list: &Reference, entries: Vec<Arc<Entry>>) -> Result<(), String> {
     let freed = list.entry_count();
+    let _memory = memory::reserve(entries.len() as u64 * INDEX_BYTES)?;
     list.replace(entries)?;
     if freed >= LARGE {
         sys::memory::give_back();
