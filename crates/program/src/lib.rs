@@ -73,6 +73,9 @@ pub fn main() -> ExitCode {
     if words == [process::ROLE_WORD, haproxy::CERTIFICATE_WRITER_WORD] {
         return ExitCode::from(haproxy::certificate_writer());
     }
+    if let [process::ROLE_WORD, haproxy::MEMORY_TRIAL_WORD, room] = words.as_slice() {
+        return ExitCode::from(haproxy::memory_trial(room));
+    }
     if words == [process::ROLE_WORD, apply::NODE_WORD] {
         return ExitCode::from(apply::node());
     }

@@ -218,6 +218,7 @@ pub(crate) struct Plan {
 
 /// `standfast plan`.
 pub(crate) fn run(options: &PlanOptions) -> u8 {
+    sys::memory_limits::give_way();
     if options.json {
         crate::reserve_output();
     }

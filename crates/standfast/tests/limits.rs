@@ -1,8 +1,9 @@
 //! The program under rlimits for memory and CPU time: oversized input is refused, and overload is survived.
 
 use std::fs::{self, File};
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{Shutdown, TcpStream};
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -33,6 +34,12 @@ frontend f
     bind 127.0.0.1:8080 backlog 4096
     http-request return status 200
 ";
+
+const MASTER: &str = "-W -db -S unix@master";
+/// Loads the file of [`write_script`].
+const LUA: &str = "global\n lua-load large.lua\n";
+/// The preface, and an empty SETTINGS frame.
+const H2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 const ROUTER: &str = "\
 vrrp_instance A {
@@ -216,12 +223,9 @@ fn the_proxy_refuses_more_streams_than_its_memory_allows() {
         wait_until(TIMEOUT, request).expect("a response");
         let mut clients: Vec<_> = (0..600).map(|_| connect().expect("a connection")).collect();
         for client in &mut clients {
-            // The preface, and an empty SETTINGS frame.
-            client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+            client.write_all(H2_PREFACE).unwrap();
         }
-        // HEADERS frames for `POST http://a/`, without END_STREAM.
-        let headers = |id| [0, 0, 6, 1, 4, 0, 0, 0, id, 0x83, 0x86, 0x84, 1, 1, b'a'];
-        let requests: Vec<u8> = (1..200).step_by(2).flat_map(headers).collect();
+        let requests: Vec<u8> = (1..200).step_by(2).flat_map(unfinished_request).collect();
         for client in &mut clients {
             client.write_all(&requests).unwrap();
         }
@@ -240,6 +244,197 @@ fn the_proxy_refuses_more_streams_than_its_memory_allows() {
         drop(clients);
         assert!(wait_until(TIMEOUT, request).is_some(), "{}", proxy.output());
         assert!(proxy.child.try_wait().unwrap().is_none(), "{}", proxy.output());
+    });
+}
+
+/// Each connection sends 2 MB of request bodies that wait in a queue, and its buffer always holds part of a frame.
+#[test]
+fn the_proxy_survives_more_request_bodies_than_its_memory_allows() {
+    isolated(|| {
+        let _silent_server = std::net::TcpListener::bind("127.0.0.1:9000").unwrap();
+        let waiting = PROXY.replace("status 200", "status 200 if METH_GET")
+            + " default_backend b\nbackend b\n mode http\n timeout connect 5m\n timeout server 5m\n \
+               server s 127.0.0.1:9000 maxconn 1\n";
+        let (mut proxy, _folder) = run("ulimit -d 65536", "haproxy", "-db", &waiting);
+        wait_until(TIMEOUT, request).expect("a response");
+        let ids = || (1..60).step_by(2);
+        let data = |id| [&[0, 0x3e, 0x80, 0, 0, 0, 0, 0, id][..], &[b'x'; 16_000]].concat();
+        let bodies: Vec<u8> = ids().flat_map(|id| data(id).repeat(4)).collect();
+        let mut clients: Vec<_> = (0..40).map(|_| connect().expect("a connection")).collect();
+        for client in &mut clients {
+            client.write_all(H2_PREFACE).unwrap();
+            client.write_all(&ids().flat_map(unfinished_request).collect::<Vec<_>>()).unwrap();
+            client.write_all(&bodies[..1]).unwrap();
+        }
+        for client in &mut clients {
+            // The proxy may close the connection.
+            let _ = client.write_all(&bodies[1..bodies.len() - 1]);
+        }
+        proxy.wait_for("connections that need a buffer are closed");
+        drop(clients);
+        assert!(wait_until(TIMEOUT, request).is_some(), "{}", proxy.output());
+        assert!(proxy.child.try_wait().unwrap().is_none(), "{}", proxy.output());
+    });
+}
+
+/// The clients of one thread take most of the memory and free it, and then those of the other.
+#[test]
+fn memory_that_one_thread_has_freed_serves_the_other() {
+    sys::limits::raise_descriptors(8192).unwrap();
+    isolated(|| {
+        let (proxy, _folder) = run("ulimit -d 131072", "haproxy", "-db", PROXY);
+        wait_until(TIMEOUT, request).expect("a response");
+        // The threads take turns.
+        let mut threads = [Vec::new(), Vec::new()];
+        for number in 0..2100 {
+            let mut client = connect().expect("a connection");
+            assert_eq!(status(&mut client), 200);
+            threads[number % 2].push(client);
+        }
+        for clients in &mut threads {
+            let (last, others) = clients.split_last_mut().unwrap();
+            // An empty line may precede a request. Its start keeps a buffer of 64 KiB.
+            others.iter_mut().for_each(|client| client.write_all(b"\r").unwrap());
+            assert_eq!(status(last), 200, "{}", proxy.output());
+            for client in others {
+                client.write_all(b"\n").unwrap();
+                assert_eq!(status(client), 200, "{}", proxy.output());
+            }
+        }
+    });
+}
+
+/// Under a limit on resident memory, the pages of a surge go back to the kernel although later allocations pin the heap.
+#[test]
+fn the_memory_of_a_surge_is_returned() {
+    sys::limits::raise_descriptors(8192).unwrap();
+    isolated(|| {
+        let (proxy, _folder) = run("true", "haproxy", "-db -m 320", PROXY);
+        wait_until(TIMEOUT, request).expect("a response");
+        let resident_megabytes = || {
+            let status = fs::read_to_string(format!("/proc/{}/status", proxy.child.id())).unwrap();
+            let line = status.lines().find_map(|it| it.strip_prefix("RssAnon:")).unwrap();
+            line.trim_end_matches("kB").trim().parse::<u32>().unwrap() >> 10
+        };
+        let start = format!("GET / HTTP/1.1\r\nHost: a\r\nX: {}", "x".repeat(15_000));
+        let mut clients = Vec::new();
+        for _ in 0..3000 {
+            clients.push(connect().expect("a connection"));
+            clients.last_mut().unwrap().write_all(start.as_bytes()).unwrap();
+        }
+        assert!(wait_until(TIMEOUT, || (resident_megabytes() > 60).then_some(())).is_some());
+        clients.drain(..2990);
+        assert!(wait_until(TIMEOUT, || (resident_megabytes() < 45).then_some(())).is_some());
+    });
+}
+
+/// The TLS library collects a hello of up to 64 KiB in buffers of its own.
+#[test]
+fn the_proxy_survives_more_handshakes_than_its_memory_allows() {
+    sys::limits::raise_descriptors(8192).unwrap();
+    isolated(|| {
+        let pem =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1/acme/site.pem");
+        let text = format!("{PROXY} bind 127.0.0.1:8443 backlog 4096 ssl crt {pem}\n");
+        let (mut proxy, _folder) = run("ulimit -d 65536", "haproxy", "-db", &text);
+        wait_until(TIMEOUT, request).expect("a response");
+        // Three full records of a hello that announces 60,000 bytes.
+        let mut hello = [&[22, 3, 1, 0x40, 0][..], &[0; 16_384]].concat().repeat(3);
+        hello[5..9].copy_from_slice(&[1, 0, 0xea, 0x60]);
+        let mut clients: Vec<_> =
+            (0..1500).map(|_| TcpStream::connect("127.0.0.1:8443").unwrap()).collect();
+        for client in &mut clients {
+            client.set_nonblocking(true).unwrap();
+            let _ = client.write(&hello);
+        }
+        proxy.wait_for("connections that need a buffer are closed");
+        drop(clients);
+        assert!(wait_until(TIMEOUT, request).is_some(), "{}", proxy.output());
+        assert!(proxy.child.try_wait().unwrap().is_none(), "{}", proxy.output());
+    });
+}
+
+#[test]
+fn a_reload_that_exceeds_the_memory_limit_is_refused() {
+    let map = " http-request set-var(txn.a) path,map(large.map)\n";
+    let entries: String = (0..100_000).map(|it| format!("/{it} {}\n", "x".repeat(600))).collect();
+    let servers = "backend b\n server-template s 60000 127.0.0.1:9 check\n";
+    isolated(|| {
+        for (limit, options, source, excess) in [
+            ("ulimit -d 98304", "", "96 MiB (ulimit -d, LimitDATA=)", map),
+            ("ulimit -d 98304", "", "96 MiB (ulimit -d, LimitDATA=)", servers),
+            ("ulimit -v 262144", "", "256 MiB (ulimit -v, LimitAS=)", LUA),
+            ("true", "-m 96", "96 MiB (option -m)", map),
+        ] {
+            let (proxy, folder) = run(limit, "haproxy", &format!("{MASTER} {options}"), PROXY);
+            let mut client = wait_until(TIMEOUT, connect).expect("a connection");
+            assert_eq!(status(&mut client), 200);
+            fs::write(folder.path().join("large.map"), &entries).unwrap();
+            write_script(&folder, 300);
+            let response = reload(&folder, &format!("{PROXY}{excess}"));
+            let cause = format!("MiB that the limit of {source} allows");
+            assert!(response.starts_with("Success=0") && response.contains(&cause), "{response}");
+            proxy.wait_for(&cause);
+            assert_eq!(status(&mut client), 200);
+
+            let response = reload(&folder, &PROXY.replace("status 200", "status 201"));
+            assert!(response.starts_with("Success=1"), "{response}");
+            assert_eq!(status(&mut client), 201);
+        }
+    });
+}
+
+/// The worker holds two configurations during a reload: one of 60 MiB fits, two do not.
+#[test]
+fn a_reload_that_does_not_fit_beside_the_running_configuration_is_refused() {
+    isolated(|| {
+        let with = |code: &str| format!("{}{LUA}", PROXY.replace("200", code));
+        let folder = TempDir::new().unwrap();
+        write_script(&folder, 0);
+        fs::write(folder.path().join("main"), with("200")).unwrap();
+        let options = format!("{MASTER} -f main");
+        let proxy = Program::start(&folder, "ulimit -d 131072", "haproxy", &options);
+        let mut client = wait_until(TIMEOUT, connect).expect("a connection");
+        assert_eq!(status(&mut client), 200);
+        write_script(&folder, 60);
+        let response = reload(&folder, &with("201"));
+        assert!(response.starts_with("Success=1"), "{response}");
+
+        let response = reload(&folder, &with("202"));
+        let cause = "MiB are needed, and the limit of 128 MiB (ulimit -d, LimitDATA=)";
+        assert!(response.starts_with("Success=0") && response.contains(cause), "{response}");
+        proxy.wait_for(cause);
+        assert_eq!(status(&mut client), 201);
+
+        write_script(&folder, 10);
+        let response = reload(&folder, &with("203"));
+        assert!(response.starts_with("Success=1"), "{response}");
+        assert_eq!(status(&mut client), 203);
+    });
+}
+
+#[test]
+fn the_runtime_api_does_not_fill_a_map_beyond_the_memory_limit() {
+    isolated(|| {
+        let rule = "http-request set-var(txn.a) path,map(virt@m)\n http-request";
+        let text = format!(
+            "{}global\n stats socket unix@api level admin\n",
+            PROXY.replace("http-request", rule)
+        );
+        let (mut proxy, folder) = run("ulimit -d 65536", "haproxy", "-db", &text);
+        wait_until(TIMEOUT, request).expect("a response");
+        let add = |lines: usize| {
+            let payload = format!("/a {}\n", "x".repeat(1000)).repeat(lines);
+            command(&folder, "api", &format!("add map virt@m <<\n{payload}\n"))
+        };
+        assert_eq!(add(50_000).trim(), "Out of memory error.");
+        assert_eq!(add(1).trim(), "");
+        let refusal = (0..2000).map(|_| add(60)).find(|response| !response.trim().is_empty());
+        assert_eq!(refusal.as_deref().map(str::trim), Some("Out of memory error."));
+        assert_eq!(command(&folder, "api", "show map virt@m\n").trim(), "Out of memory error.");
+        assert!(request().is_some() && proxy.child.try_wait().unwrap().is_none());
+        command(&folder, "api", "clear map virt@m\n");
+        assert_eq!(add(1000).trim(), "");
     });
 }
 
@@ -334,4 +529,42 @@ fn request() -> Option<()> {
     client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").ok()?;
     client.read_exact(&mut head).ok()?;
     (&head == b"HTTP/1.1 200").then_some(())
+}
+
+/// The status of a response without a body, on a connection that stays open.
+fn status(client: &mut TcpStream) -> u16 {
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
+    client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
+    let lines = BufReader::new(client).lines().map(Result::unwrap);
+    let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+    head.first().expect("a response")[9..12].parse().unwrap()
+}
+
+/// A HEADERS frame for `POST http://a/`, without END_STREAM.
+fn unfinished_request(id: u8) -> [u8; 15] {
+    [0, 0, 6, 1, 4, 0, 0, 0, id, 0x83, 0x86, 0x84, 1, 1, b'a']
+}
+
+/// Writes a Lua script that keeps this much memory.
+fn write_script(folder: &TempDir, megabytes: u32) {
+    let script =
+        format!("kept = {{}} for i = 1, {megabytes} * 32 do kept[i] = ('x'):rep(32768) end");
+    fs::write(folder.path().join("large.lua"), script).unwrap();
+}
+
+/// Reloads with this configuration, and returns the response of the master CLI.
+fn reload(folder: &TempDir, text: &str) -> String {
+    fs::write(folder.path().join("main"), text).unwrap();
+    command(folder, "master", "reload\n")
+}
+
+/// The response of a socket in `folder`, which may come before all of `text` is sent.
+fn command(folder: &TempDir, socket: &str, text: &str) -> String {
+    let connected = wait_until(TIMEOUT, || UnixStream::connect(folder.path().join(socket)).ok());
+    let (mut socket, mut response) = (connected.expect("a connection"), Vec::new());
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let _ = socket.write_all(text.as_bytes());
+    let _ = socket.shutdown(Shutdown::Write);
+    let _ = socket.read_to_end(&mut response);
+    String::from_utf8(response).unwrap()
 }

@@ -110,6 +110,13 @@ pub(crate) struct Options {
     pub(crate) only_checks: bool,
 }
 
+impl Options {
+    /// The limit of `-m`, in bytes.
+    pub(crate) fn memory_bytes(&self) -> Option<u64> {
+        self.memory.map(|megabytes| megabytes.saturating_mul(1 << 20))
+    }
+}
+
 /// Parses the command line, without the program's name.
 ///
 /// # Errors

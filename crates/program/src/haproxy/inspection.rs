@@ -186,6 +186,7 @@ impl Invocation {
         environment: &dyn Environment,
         shows_values: bool,
     ) -> Result<Config, String> {
+        sys::memory_limits::give_way();
         std::env::set_current_dir(&self.directory)
             .map_err(|error| format!("{}: {error}", self.directory.display()))?;
         let options = Options { directory: Some(self.directory.clone()), ..self.options.clone() };

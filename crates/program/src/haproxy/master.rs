@@ -30,11 +30,12 @@ use super::confinement::Confinement;
 use super::inspection::{self, InspectionSocket, MasterState, Request};
 use super::journal::ProxyJournal;
 use super::master_cli::{self, SharedCliState};
+use super::memory_trial::Trial;
 use super::messages::{self, Generation};
 use super::overrides;
 use super::programs::{self, Programs};
 use super::record::{Record, Recorder, Refreshed};
-use super::serve::{self, DRAINING, HANGING, REFUSED, SERVING, STOPPING};
+use super::serve::{self, DRAINING, HANGING, REFUSED, SERVING, STOPPING, TOO_LARGE};
 use super::start::{self, PausedProcesses};
 use super::tracking_socket::TrackingSocket;
 use super::virtual_ips::VirtualIps;
@@ -669,14 +670,9 @@ impl Master {
                     self.handle_serving(is_new)?;
                     master_cli::finish_reload(&self.cli_state, Ok(()));
                 }
-                REFUSED => {
-                    worker.is_loading = false;
-                    master_cli::lock(&self.cli_state).reloads.1 += 1;
-                    self.roll_back();
-                    let reason = self.refusal.insert("see the log for the cause".to_owned());
-                    self.journal.reload_refused(reason.clone());
-                    notify_reload_failed();
-                    master_cli::finish_reload(&self.cli_state, Err("see the log for the cause"));
+                REFUSED => self.handle_refusal("see the log for the cause"),
+                message if let Some(reason) = message.strip_prefix(TOO_LARGE) => {
+                    self.handle_refusal(&String::from_utf8_lossy(reason));
                 }
                 HANGING => {
                     worker.is_loading = false;
@@ -694,6 +690,18 @@ impl Master {
                 _ => {}
             }
         }
+    }
+
+    /// Handles the worker's report that it keeps the previous configuration.
+    fn handle_refusal(&mut self, reason: &str) {
+        self.worker.iter_mut().for_each(|worker| worker.is_loading = false);
+        master_cli::lock(&self.cli_state).reloads.1 += 1;
+        self.roll_back();
+        self.refusal = Some(reason.to_owned());
+        self.journal.reload_refused(reason.to_owned());
+        notify_reload_failed();
+        master_cli::finish_reload(&self.cli_state, Err(reason));
+        sys::memory::give_back();
     }
 
     /// Handles the worker's report that it serves the latest configuration. `is_new`: it is the worker's first.
@@ -915,7 +923,7 @@ impl Master {
     /// new binary knows.
     fn send_last_configuration(&mut self) -> bool {
         let can_load = self.worker.is_some() && !self.is_loading() && !self.has_outdated_worker;
-        let Some(Ok(prepared)) = can_load.then(|| self.reread(Recorder::default())) else {
+        let Some(Ok(prepared)) = can_load.then(|| self.reread(None)) else {
             return false;
         };
         if self.needs_replacement(&prepared.0.config) {
@@ -984,7 +992,7 @@ impl Master {
     }
 
     fn load_new_configuration(&mut self) -> Result<(), String> {
-        let prepared = self.reread(Recorder::default())?;
+        let prepared = self.reread(None)?;
         let confinement = self.generation.confinement.next(&prepared.0.config);
         if let Some(error) = confinement.start_error() {
             let text = format!("cannot start a new worker: {error}");
@@ -995,12 +1003,14 @@ impl Master {
             // The active configuration has the same problem, and the reload may bring new certificates.
             log::warn!("{text}");
         }
-        let loaded = self.switch_generation(prepared, false)?;
-        self.pending_settings = Some(MasterSettings::of(&loaded.config));
+        let settings = MasterSettings::of(&prepared.0.config);
+        self.switch_generation(prepared, false)?;
+        self.pending_settings = Some(settings);
         Ok(())
     }
 
-    fn reread(&mut self, recorder: Recorder<impl Environment>) -> Result<Prepared, String> {
+    /// Loads the files, or a `refreshed` record.
+    fn reread(&mut self, refreshed: Option<&Record>) -> Result<Prepared, String> {
         if let Some(directory) = &self.options.directory {
             // `-C`: a deployment may have replaced the directory.
             std::env::set_current_dir(self.directory.join(directory)).map_err(|error| {
@@ -1008,23 +1018,29 @@ impl Master {
             })?;
         }
         let started_at = self.events.now();
-        let prepared = prepare(&self.options, recorder, &self.listeners);
+        let prepared = prepare_within_limit(&self.options, refreshed, &self.listeners);
         self.read_duration = self.events.now() - started_at;
         prepared
     }
 
     /// Makes this configuration the current one, and sends it to the worker.
-    fn switch_generation(
-        &mut self,
-        prepared: Prepared,
-        is_refresh: bool,
-    ) -> Result<start::LoadedConfig, String> {
+    fn switch_generation(&mut self, prepared: Prepared, is_refresh: bool) -> Result<(), String> {
         let (loaded, record, listeners) = prepared;
         let mut generation = Generation::new(self.options.clone(), record, &listeners);
         generation.is_refresh = is_refresh;
         generation.confinement = self.generation.confinement.next(&loaded.config);
         self.writable_paths.add(&loaded.config);
         self.start_replacement(&loaded.config);
+        // Under a limit, which a cgroup shares, the master frees its memory before the worker takes as much. Otherwise
+        // the worker need not wait for that, or for the comparison of the files.
+        let worker_memory = loaded.worker_memory;
+        if let Some(bytes) = worker_memory {
+            generation.memory = bytes;
+            drop(loaded);
+            let before = self.generation.record.configuration(&self.options.files);
+            self.journal.reload_sent(&self.options, &before, &generation.record);
+            sys::memory::give_back();
+        }
         if let Some(worker) = &mut self.worker {
             let now = self.events.now();
             // A worker whose channel stays full is hung, and is replaced like any other that does not respond.
@@ -1038,11 +1054,12 @@ impl Master {
         }
         let last = std::mem::replace(&mut self.generation, generation);
         let bound = std::mem::replace(&mut self.listeners, listeners);
-        // Compare the files only now: it takes time, and the worker need not wait for it.
-        let before = last.record.configuration(&self.options.files);
+        if worker_memory.is_none() {
+            let before = last.record.configuration(&self.options.files);
+            self.journal.reload_sent(&self.options, &before, &self.generation.record);
+        }
         self.previous.get_or_insert((last, bound));
-        self.journal.reload_sent(&self.options, &before, &self.generation.record);
-        Ok(loaded)
+        Ok(())
     }
 }
 
@@ -1299,12 +1316,32 @@ impl Master {
 
     fn send_refreshed_files(&mut self, record: &Record) {
         log::info!("files have changed since the last reload: sending them to the new worker");
-        let config_paths = self.options.files.clone();
-        let recorder = Recorder::new(Refreshed { record, config_paths: &config_paths });
-        if let Err(error) = self.reread(recorder).and_then(|it| self.switch_generation(it, true)) {
+        if let Err(error) =
+            self.reread(Some(record)).and_then(|it| self.switch_generation(it, true))
+        {
             log::error!("{error}; the worker keeps the files from the last reload");
         }
     }
+}
+
+/// Like [`prepare`], for the files or a `refreshed` record, unless they do not fit into the memory limit.
+fn prepare_within_limit(
+    options: &Options,
+    refreshed: Option<&Record>,
+    bound: &Listeners,
+) -> Result<Prepared, String> {
+    let trial =
+        Trial::run(options, refreshed).map_err(|error| format!("Loading failure! {error}"))?;
+    let mut prepared = match trial.as_ref().map(|it| &it.record).or(refreshed) {
+        Some(record) => prepare(
+            options,
+            Recorder::new(Refreshed { record, config_paths: &options.files }),
+            bound,
+        ),
+        None => prepare(options, Recorder::default(), bound),
+    }?;
+    prepared.0.worker_memory = trial.map(|it| it.worker_memory);
+    Ok(prepared)
 }
 
 /// Reads the configuration through `recorder`, and binds the addresses that are not in `bound` yet.

@@ -55,6 +55,8 @@ pub(super) struct Generation {
     sockets: Vec<(SocketEndpoint, Option<String>, Option<String>)>,
     /// This is not a reload: only the files that the configuration names were reread.
     pub(super) is_refresh: bool,
+    /// The bytes that a serving worker reserves before it loads the record.
+    pub(super) memory: u64,
     /// For the master: the restrictions of the worker that runs this configuration.
     #[serde(skip)]
     pub(super) confinement: Confinement,
@@ -106,7 +108,14 @@ impl Generation {
             (SocketEndpoint::from(&it.endpoint), interface, namespace)
         };
         let sockets = listeners.iter().map(address).collect();
-        Self { options, record, sockets, is_refresh: false, confinement: Confinement::default() }
+        Self {
+            options,
+            record,
+            sockets,
+            is_refresh: false,
+            memory: 0,
+            confinement: Confinement::default(),
+        }
     }
 
     /// Sends the configuration with its sockets, except for those in `known`, which the worker already has.
@@ -227,6 +236,8 @@ pub(super) enum MasterMessage {
     Refusal(String),
     /// A configuration was lost, because the process has no descriptors left to receive it.
     OutOfDescriptors,
+    /// A configuration was not received, for this reason.
+    OutOfMemory(String),
     /// The master is gone.
     Closed,
 }
@@ -258,7 +269,13 @@ impl Inbox {
                     let Some(file) = descriptors.into_iter().next() else {
                         return Ok(MasterMessage::OutOfDescriptors);
                     };
-                    let bytes = sys::memfd::read_all(&file.into(), MAX_BYTES)?;
+                    let file = std::fs::File::from(file);
+                    // For the bytes and for the record that they encode.
+                    let _memory = match proxy::run::reserve_memory(2 * file.metadata()?.len()) {
+                        Ok(reserved) => reserved,
+                        Err(reason) => return Ok(MasterMessage::OutOfMemory(reason)),
+                    };
+                    let bytes = sys::memfd::read_all(&file, MAX_BYTES)?;
                     let generation = postcard::from_bytes(&bytes).map_err(io::Error::other)?;
                     self.generation = Some(generation);
                 }

@@ -19,6 +19,7 @@
 //! | the socket that `track_proxy` connects to | `tracking_socket` |
 //! | the stored overrides of `standfast server` | `overrides` |
 //! | the master: restarts, reloads, worker replacement, upgrades | `master`, `worker_handle` |
+//! | whether a reload fits into the memory limit | `memory_trial` |
 //! | the master's socket for `standfast apply` | `inspection` |
 //! | the master CLI (`-S`) | `master_cli` |
 //! | `program` sections | `programs` |
@@ -35,6 +36,7 @@ mod journal;
 mod lost_addresses;
 mod master;
 mod master_cli;
+mod memory_trial;
 mod messages;
 mod overrides;
 mod programs;
@@ -58,6 +60,7 @@ use crate::cli::haproxy::{Action, Options, VersionFormat, parse};
 pub(crate) use certificate_writer::{CERTIFICATE_WRITER_WORD, run as certificate_writer};
 pub(crate) use inspection::{Invocation, RunningMaster};
 pub(crate) use journal::is_configuration;
+pub(crate) use memory_trial::{MEMORY_TRIAL_WORD, run as memory_trial};
 pub(crate) use virtual_ips::VirtualIps;
 pub(crate) use worker::{WORKER_WORD, run as worker};
 
@@ -89,6 +92,9 @@ pub(crate) fn can_run(args: &[String]) -> Result<(), String> {
         return Err("invalid command line".to_owned());
     };
     let options = Options { quiet: true, verbose: false, ..*options };
+    if let Some((_, room)) = sys::memory_limits::shared_room() {
+        sys::memory_limits::confine(room).map_err(|error| error.to_string())?;
+    }
     let loaded = read_and_report(&options)?;
     // Reject the file even if the old worker could keep serving: the master would use it for every later worker.
     let limit_error = || start::max_connections(&options, &loaded.config).err();
@@ -116,6 +122,8 @@ fn read_and_report(options: &Options) -> Result<ManuallyDrop<start::LoadedConfig
 
 /// `-c`: 0 if the configuration is valid, 1 if not, 2 if it has no listeners.
 fn check(options: &Options) -> u8 {
+    // `systemctl reload` and `docker exec` run this in the cgroup of the serving proxy.
+    sys::memory_limits::give_way();
     let Ok(loaded) = read_and_report(options) else { return 1 };
     start::list_libraries(options);
     let warnings = if loaded.has_warnings { "Warnings were found.\n" } else { "" };

@@ -154,10 +154,19 @@ impl Record {
                 *entries = System.folder(path);
             }
         }
+        // No trial precedes this. Loading takes several copies of a file, so a larger share could not be loaded anyway.
+        let mut room = sys::memory_limits::room(None).map_or(u64::MAX, |(_, room)| room / 3);
         for (file, text) in &mut self.files {
-            if !is_configuration(file, config_paths) {
-                *text = System.read(file).map(Content).map_err(RecordedError::from);
+            if is_configuration(file, config_paths) {
+                continue;
             }
+            *text = match room.checked_sub(file.metadata().map_or(0, |it| it.len())) {
+                Some(rest) => {
+                    room = rest;
+                    System.read(file).map(Content).map_err(RecordedError::from)
+                }
+                None => Err(RecordedError::Other("not enough memory".to_owned())),
+            };
         }
         for (path, real) in &mut self.real_paths {
             *real = System.real_path(path);
@@ -227,7 +236,7 @@ impl Environment for Record {
     }
 }
 
-/// A refreshed record that falls back to the disk for files that are new in its directories and lists.
+/// A record that was just read, by a refresh or a trial. It falls back to the disk for files that are new in its directories and lists.
 #[derive(Debug)]
 pub(super) struct Refreshed<'a> {
     pub(super) record: &'a Record,
@@ -238,6 +247,10 @@ pub(super) struct Refreshed<'a> {
 impl Environment for Refreshed<'_> {
     fn seconds(&self) -> Option<i64> {
         System.seconds()
+    }
+
+    fn has_namespace(&self, name: &str) -> bool {
+        System.has_namespace(name)
     }
 
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {

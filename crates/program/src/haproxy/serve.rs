@@ -37,6 +37,8 @@ const SPARE_THREADS: usize = 3;
 pub(super) const SERVING: &[u8] = b"serving";
 /// The worker's message when it cannot load a configuration, and keeps the previous one.
 pub(super) const REFUSED: &[u8] = b"refused";
+/// The same when the configuration does not fit into its memory. The reason follows.
+pub(super) const TOO_LARGE: &[u8] = b"too large: ";
 /// The worker's message when it has not tried to reload, because a thread has been stalled for [`STALL_TIMEOUT`].
 pub(super) const HANGING: &[u8] = b"hanging";
 /// The worker's message when it stops accepting connections, whichever process has signalled it.
@@ -127,8 +129,8 @@ impl ServingProcess {
             .map_err(|error| format!("[haproxy.main()] {error}"))?;
         // Before the `chroot`, because the CPU quota is read from /proc and /sys.
         config.global.threads = Some(config.global.wanted_threads());
-        let option = options.memory.map(|megabytes| megabytes.saturating_mul(1 << 20));
-        let memory_limits = Some(Arc::new(sys::memory_limits::Limits::read(option)));
+        let memory_limits =
+            Some(Arc::new(sys::memory_limits::Limits::read(options.memory_bytes())));
         let maxconn = start::confine(options, &config)?;
         let running = run::Options {
             maxconn,
@@ -452,8 +454,9 @@ impl ServingProcess {
                 Ok(MasterMessage::Successor(stream)) => self.proxy.serve_successor(stream),
                 Ok(MasterMessage::Refusal(reason)) => self.proxy.set_reload_error(Some(reason)),
                 Ok(MasterMessage::OutOfDescriptors) => {
-                    self.report(Some(super::messages::OUT_OF_DESCRIPTORS.to_owned()));
+                    self.report(REFUSED, Some(super::messages::OUT_OF_DESCRIPTORS.to_owned()));
                 }
+                Ok(MasterMessage::OutOfMemory(reason)) => self.report_too_large(reason),
                 Ok(MasterMessage::Closed) => return false,
                 Err(error) => {
                     log::error!("invalid message from the master: {error}");
@@ -472,16 +475,24 @@ impl ServingProcess {
         if matches!(self.phase, Phase::Serving) {
             self.free_old_generations();
         }
-        let refusal = self.apply(generation, sent).err();
-        self.report(refusal);
+        let applied =
+            run::reserve_memory(generation.memory).map(|_memory| self.apply(generation, sent));
+        match applied {
+            Ok(Ok(())) => self.report(SERVING, None),
+            Ok(Err(reason)) => self.report(REFUSED, Some(reason)),
+            Err(reason) => self.report_too_large(reason),
+        }
+    }
+
+    fn report_too_large(&self, reason: String) {
+        self.report(&[TOO_LARGE, reason.as_bytes()].concat(), Some(reason));
     }
 
     /// Reports the result of a reload to the master.
-    fn report(&self, refusal: Option<String>) {
+    fn report(&self, message: &[u8], refusal: Option<String>) {
         if let Some(error) = &refusal {
             log::error!("{error}; the running configuration stays active");
         }
-        let message = if refusal.is_none() { SERVING } else { REFUSED };
         self.proxy.set_reload_error(refusal);
         // The next worker must not get the server states of the previous configuration.
         self.proxy.flush_states();

@@ -21,6 +21,7 @@ use sys::signals::{Signal, Signals};
 
 use super::certificate_writer::{self, WritablePaths, WriterClient};
 use super::master::Predecessor;
+use super::memory_trial::Trial;
 use super::record::{Record, Recorder};
 use super::serve::{PreviousState, ServingProcess};
 use super::tracking_socket::TrackingSocket;
@@ -41,6 +42,8 @@ pub(super) struct LoadedConfig {
     pub(super) config: Config,
     pub(super) verdict: Verdict,
     pub(super) has_warnings: bool,
+    /// The bytes that a worker needs to load it, if a trial has measured that.
+    pub(super) worker_memory: Option<u64>,
 }
 
 /// A pid file that names this process.
@@ -139,9 +142,11 @@ pub(super) fn read_config(
             Err(error.to_string())
         }
     });
-    usable.map(|config| LoadedConfig { config, verdict, has_warnings }).inspect_err(|_| {
-        log::error!("config : Fatal errors found in configuration.");
-    })
+    usable
+        .map(|config| LoadedConfig { config, verdict, has_warnings, worker_memory: None })
+        .inspect_err(|_| {
+            log::error!("config : Fatal errors found in configuration.");
+        })
 }
 
 /// In the worker: parses the configuration that the master has recorded.
@@ -253,6 +258,10 @@ pub(super) fn run(mut options: Options) -> u8 {
             }
         },
         None => {
+            if let Err(error) = check_room_beside_old_processes(&options) {
+                log::error!("[haproxy.main()] {error}");
+                return 1;
+            }
             let recorder = Recorder::default();
             let Ok(loaded) = read_config(&options, &recorder) else { return 1 };
             list_libraries(&options);
@@ -328,6 +337,17 @@ pub(super) fn run(mut options: Options) -> u8 {
             1
         }
     }
+}
+
+/// A reload with `-sf` or `-st` shares its cgroup with the old processes, and the OOM killer might pick one of those.
+fn check_room_beside_old_processes(options: &Options) -> Result<(), String> {
+    // A pipe can be read only once.
+    let can_reread = || options.files.iter().all(|it| it.is_file() || it.is_dir());
+    let is_reload = old_processes(options).next().is_some();
+    if is_reload && sys::memory_limits::shared_room().is_some() && can_reread() {
+        Trial::run(options, None)?;
+    }
+    Ok(())
 }
 
 /// Adds the master of each worker in `pids`, unless it is in `others`. `-st $(pgrep -n haproxy)` names only a worker,

@@ -70,6 +70,7 @@ fn start_serving() -> Result<ServingProcess, String> {
             MasterMessage::OutOfDescriptors => {
                 return Err(super::messages::OUT_OF_DESCRIPTORS.to_owned());
             }
+            MasterMessage::OutOfMemory(reason) => return Err(reason),
             MasterMessage::Closed => return Err("the master has exited".to_owned()),
             MasterMessage::Nothing => events.wait(None, &mut Vec::new()).map_err(failed)?,
         };

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use status::format::{Format, TooNew};
 use sys::signals::Signal;
 
-use super::{Master, prepare};
+use super::{Master, prepare, prepare_within_limit};
 use crate::cli::haproxy::Options;
 use crate::haproxy::master_cli::{self, Requester};
 use crate::haproxy::messages::SocketEndpoint;
@@ -91,7 +91,7 @@ impl Predecessor {
         let inherited = self.listeners();
         let running = sys::inherited::take(self.record);
         let from_files = match start::enter_directory(options) {
-            true => prepare(options, Recorder::default(), &inherited),
+            true => prepare_within_limit(options, None, &inherited),
             false => {
                 // The active configuration's Unix sockets, pid file and `chroot` are relative to that directory.
                 let _ = self.working_directory.as_ref().map(std::env::set_current_dir);
@@ -151,6 +151,11 @@ impl Predecessor {
 impl Master {
     /// Executes the installed binary. Returns only on failure, with the reason.
     pub(super) fn exec_upgrade(&mut self, program: &Path, has_old_states: bool) -> String {
+        // JSON takes up to four characters for each byte, in a file that the cgroup is charged for.
+        let size = 4 * self.generation.record.size() as u64;
+        if let Some((limit, _)) = sys::memory_limits::shared_room().filter(|it| it.1 < size) {
+            return format!("not enough memory for an upgrade within the limit of {limit}");
+        }
         let record = upgrade::seal("haproxy-record", Format::RoleState, &self.generation.record);
         let record = match record {
             Ok(file) => file,
