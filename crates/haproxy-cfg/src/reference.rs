@@ -156,7 +156,7 @@ each one means. `standfast keywords --haproxy WORD` shows the same entries in a 
 | Refused | It is an error. So is any unknown keyword. |
 
 This page is generated from the parser's tables. To update it, run
-`STANDFAST_WRITE_DOCS=1 cargo test -p standfast-haproxy-cfg --test keywords`.
+`STANDFAST_WRITE_DOCS=1 cargo test -p standfast-haproxy-cfg --test logic keywords::`.
 
 ";
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::daemon::Daemon;
 use crate::host::PACKAGES;
+use crate::journal::wait_slowly;
 use crate::subject::Subject;
 use crate::topology::binds_of;
 use crate::{Lab, LabError, Plan, packages};
@@ -165,6 +166,15 @@ impl Cluster {
         self.lab
             .wait_address(number, address, true, since, LIMIT)
             .ok_or_else(|| self.late(&format!("n{number} gets {address}")))
+    }
+
+    /// Waits until a condition holds. `what` describes it.
+    ///
+    /// # Errors
+    ///
+    /// When it does not within [`LIMIT`].
+    pub fn until(&self, what: &str, mut holds: impl FnMut() -> bool) -> Result<(), LabError> {
+        wait_slowly(LIMIT, || holds().then_some(())).ok_or_else(|| self.late(what))
     }
 
     /// What did not happen, and what the programs said meanwhile.

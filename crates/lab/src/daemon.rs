@@ -1,5 +1,6 @@
 //! A daemon on a lab machine: its log, signals and processes.
 
+use std::cell::RefCell;
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpStream;
@@ -26,6 +27,32 @@ pub struct LogLine {
     pub at: Duration,
     /// The line.
     pub text: String,
+}
+
+thread_local! {
+    static COLLECTOR: RefCell<Option<Logs>> = const { RefCell::new(None) };
+}
+
+/// The logs of the daemons that a test has started, also of those that have ended. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct Logs(Journal<(String, Journal<LogLine>)>);
+
+impl Logs {
+    /// Collects the log of each daemon that the calling thread starts from now on.
+    pub fn collect(&self) {
+        COLLECTOR.set(Some(self.clone()));
+    }
+
+    /// The message of a failure, followed by the end of each log that it does not quote already.
+    #[must_use]
+    pub fn append_to(&self, mut message: String) -> String {
+        for (name, log) in self.0.entries() {
+            if !message.contains(&tail(&log, 1)) {
+                message += &format!("\nlog of {name}:\n{}", tail(&log, 25));
+            }
+        }
+        message
+    }
 }
 
 /// A running daemon. Dropping it kills it and everything it started.
@@ -82,6 +109,9 @@ impl Daemon {
         }
         if let Some(stream) = child.stderr.take() {
             read_lines(stream, clock, log.clone());
+        }
+        if let Some(logs) = COLLECTOR.with_borrow(Clone::clone) {
+            logs.0.push((format!("{} on {}", subject.called, namespace.name()), log.clone()));
         }
         Ok(Self { subject: subject.clone(), child: Mutex::new(child), log, started, clock })
     }
@@ -255,13 +285,7 @@ impl Daemon {
     /// The last lines of the log, for a report about a failure.
     #[must_use]
     pub fn tail(&self, count: usize) -> String {
-        self.log.look(|lines| {
-            let from = lines.len().saturating_sub(count);
-            lines[from..]
-                .iter()
-                .map(|line| format!("  {:8.3} {}\n", line.at.as_secs_f64(), line.text))
-                .collect()
-        })
+        tail(&self.log, count)
     }
 
     /// The laboratory's clock, now.
@@ -281,6 +305,16 @@ impl Drop for Daemon {
             self.kill_tree();
         }
     }
+}
+
+fn tail(log: &Journal<LogLine>, count: usize) -> String {
+    log.look(|lines| {
+        let from = lines.len().saturating_sub(count);
+        lines[from..]
+            .iter()
+            .map(|line| format!("  {:8.3} {}\n", line.at.as_secs_f64(), line.text))
+            .collect()
+    })
 }
 
 fn read_lines(stream: impl Read + Send + 'static, clock: Clock, log: Journal<LogLine>) {

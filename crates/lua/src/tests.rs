@@ -82,7 +82,7 @@ fn a_script_waits_also_where_it_catches_errors_and_in_its_own_coroutines() {
 }
 
 #[test]
-fn a_loop_without_end_ends_whatever_it_catches() {
+fn real_time_a_loop_without_end_ends_whatever_it_catches() {
     let scripts = load(
         "local function spin() while true do end end
         core.register_action('plain', { 'http-req' }, spin)
@@ -305,7 +305,7 @@ fn patterns_match_as_in_lua_itself() {
 }
 
 #[test]
-fn a_pattern_without_end_ends() {
+fn real_time_a_pattern_without_end_ends() {
     let scripts = load(
         "local text = ('a'):rep(60)
         local function spin() return text:find(('a?'):rep(60) .. text) end

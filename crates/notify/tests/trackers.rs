@@ -526,7 +526,7 @@ fn count_processes(name: &str) -> bool {
 }
 
 #[test]
-fn processes_are_counted_as_they_come_and_go() {
+fn may_need_vm_processes_are_counted_as_they_come_and_go() {
     let events = sys::proc_events::ProcEvents::open(None).map(drop);
     if testkit::here_or_in_vm("process events", events).is_some() {
         assert!(count_processes("sf-count"));

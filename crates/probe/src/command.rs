@@ -512,7 +512,7 @@ mod tests {
 
     /// A lock that stays would let each later run fail.
     #[tokio::test]
-    async fn a_cancelled_script_behind_a_wrapper_may_clean_up() {
+    async fn real_time_a_cancelled_script_behind_a_wrapper_may_clean_up() {
         let directory = tempfile::tempdir().unwrap();
         let lock = directory.path().join("lock");
         let command = wrapped(&lock);
@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_run_does_not_meet_the_lock_of_a_cancelled_one() {
+    async fn real_time_a_run_does_not_meet_the_lock_of_a_cancelled_one() {
         let directory = tempfile::tempdir().unwrap();
         let lock = directory.path().join("lock");
         let args = ["-c", r#"! [ -e "$0" ]"#, lock.to_str().unwrap()];
@@ -545,7 +545,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_external_check_behind_a_wrapper_may_clean_up_after_its_timeout() {
+    async fn real_time_an_external_check_behind_a_wrapper_may_clean_up_after_its_timeout() {
         let directory = tempfile::tempdir().unwrap();
         let lock = directory.path().join("lock");
         let test = async {

@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn the_role_unpacks_no_stored_records() {
+    fn real_time_the_role_unpacks_no_stored_records() {
         for request in ["events", "history"] {
             let clients = clients();
             let mut client = connect(&clients);
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_reaches_the_role_and_its_answer_the_client() {
+    fn real_time_a_request_reaches_the_role_and_its_answer_the_client() {
         let mut clients = clients();
         let mut client = connect(&clients);
         let mut reader = lines(&client);
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn followers_that_have_gone_are_forgotten_without_an_event() {
+    fn real_time_followers_that_have_gone_are_forgotten_without_an_event() {
         let mut clients = clients();
         for _ in 0..3 {
             let mut client = connect(&clients);
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_of_the_stream_that_have_gone_leave_their_places() {
+    fn real_time_clients_of_the_stream_that_have_gone_leave_their_places() {
         let mut clients = clients();
         let mut subscribe = || {
             let mut client = connect(&clients);

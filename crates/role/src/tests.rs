@@ -93,7 +93,7 @@ enum Own {
 }
 
 #[test]
-fn clients_are_answered_and_see_what_goes_wrong_beside_the_role() {
+fn real_time_clients_are_answered_and_see_what_goes_wrong_beside_the_role() {
     let (mut frame, supervisor, bell) = frame(Options::default());
     frame.listen();
     let (mut client, theirs) = UnixStream::pair().unwrap();

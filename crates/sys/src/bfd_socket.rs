@@ -191,7 +191,7 @@ mod tests {
     use crate::clock::unix_now;
 
     #[test]
-    fn packets_arrive_with_their_hop_limit_and_both_addresses() {
+    fn real_time_packets_arrive_with_their_hop_limit_and_both_addresses() {
         for (family, address) in
             [(Family::V4, IpAddr::from([127, 0, 0, 9])), (Family::V6, Ipv6Addr::LOCALHOST.into())]
         {

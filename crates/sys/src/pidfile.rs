@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_keepalived_that_nobody_has_waited_for_does_not_count() {
+    fn real_time_a_keepalived_that_nobody_has_waited_for_does_not_count() {
         let (_directory, path) = directory();
         let child = crate::process::Command::new("/bin/sh")
             .name("keepalived")

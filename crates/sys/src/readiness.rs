@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_read_is_told_again() {
+    fn real_time_what_is_not_read_is_told_again() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let (mut here, mut there) = UnixStream::pair().unwrap();
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn each_of_a_crowd_is_told_once() {
+    fn real_time_each_of_a_crowd_is_told_once() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let sockets = WritableSet::new().unwrap();
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_later_is_waited_for() {
+    fn real_time_who_comes_later_is_waited_for() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let sockets = WritableSet::new().unwrap();

@@ -27,7 +27,7 @@ fn until_end_of(events: &mut ProcEvents, pid: u32) -> Vec<ProcessEvent> {
 }
 
 #[test]
-fn a_process_is_followed_from_its_start_to_its_end() {
+fn may_need_vm_a_process_is_followed_from_its_start_to_its_end() {
     let events = ProcEvents::open(Some((1 << 20, true)));
     let Some(mut events) = testkit::here_or_in_vm("process events", events) else { return };
     let mut child = Command::new("/bin/sh")

@@ -5,7 +5,7 @@
 //! what `openssl x509 -req` and `openssl ca -gencrl` still produce: version 1 certificates and CRLs, CA
 //! certificates used by hosts, and critical policies.
 //!
-//! `tests/openssl/validation.rs` compares the results with `openssl verify`.
+//! `tests/logic/openssl/validation.rs` compares the results with `openssl verify`.
 
 mod code;
 mod path;

@@ -236,7 +236,7 @@ fn a_daemon_that_does_not_stop_is_told_again_at_the_end() {
 }
 
 #[test]
-fn the_end_waits_for_a_busy_kernel() {
+fn real_time_the_end_waits_for_a_busy_kernel() {
     let (orders, inbox) = mpsc::channel();
     let (end, ended) = mpsc::channel::<()>();
     let mut daemons = SyncDaemons {

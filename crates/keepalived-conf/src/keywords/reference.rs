@@ -10,7 +10,7 @@ pub fn reference_page() -> String {
         "# Keywords of keepalived.conf\n\n\
          Every block and every keyword that Standfast reads, with range, default and the role that\n\
          acts on it. This page is generated from the table in `crates/keepalived-conf/src/keywords`; do not\n\
-         edit it (`STANDFAST_WRITE_DOCS=1 cargo test -p standfast-keepalived-conf --test keywords`).\n",
+         edit it (`STANDFAST_WRITE_DOCS=1 cargo test -p standfast-keepalived-conf --test logic keywords::`).\n",
     );
     for block in blocks() {
         section(&mut page, block);

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loader_that_hangs_is_killed() {
+    fn real_time_a_loader_that_hangs_is_killed() {
         let start = Instant::now();
         let limit = Duration::from_millis(30);
         let error = run("/bin/sh", &["-c", "exec sleep 600"], limit).unwrap_err();

@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_that_cannot_be_read_holds_up_nobody() {
+    fn real_time_a_process_that_cannot_be_read_holds_up_nobody() {
         fn read(pid: u32) -> Line {
             if pid == 2 {
                 loop {

@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn the_scan_after_lost_events_is_repeated() {
+    fn may_need_vm_the_scan_after_lost_events_is_repeated() {
         let events = ProcEvents::open(Some((8192, false)));
         let Some(events) = testkit::here_or_in_vm("process events", events) else { return };
         // Threads are told too.

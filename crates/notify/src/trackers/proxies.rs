@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proxy_that_takes_nobody_holds_nobody_up() {
+    fn real_time_a_proxy_that_takes_nobody_holds_nobody_up() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join(socket_name(7));
         let listener = UnixListener::bind(&path).unwrap();

@@ -12,7 +12,7 @@ fn late(by: Duration) -> Option<Duration> {
 }
 
 #[test]
-fn lost_time_is_given_back() {
+fn real_time_lost_time_is_given_back() {
     assert_eq!(late(Duration::ZERO), None);
     // A busy runtime, a coarse timer.
     assert_eq!(late(Duration::from_millis(20)), None);
@@ -22,7 +22,7 @@ fn lost_time_is_given_back() {
 }
 
 #[test]
-fn who_is_always_late_gives_up_all_the_same() {
+fn real_time_who_is_always_late_gives_up_all_the_same() {
     let mut now = Instant::now();
     let mut deadline = Deadline::since(now, LIMIT);
     let mut rounds = 0;
@@ -37,7 +37,7 @@ fn who_is_always_late_gives_up_all_the_same() {
 }
 
 #[test]
-fn what_was_over_before_is_not_late() {
+fn real_time_what_was_over_before_is_not_late() {
     let before = Instant::now() - Duration::from_secs(60);
     let mut deadline = Deadline::new(LIMIT).and_until(before);
     assert!(deadline.until() > before);
@@ -52,14 +52,14 @@ fn run<T>(test: impl Future<Output = T>) -> T {
 }
 
 #[test]
-fn nothing_comes() {
+fn real_time_nothing_comes() {
     let began = Instant::now();
     assert_eq!(run(within(Duration::from_millis(30), std::future::pending::<()>())), None);
     assert!(began.elapsed() >= Duration::from_millis(30));
 }
 
 #[test]
-fn what_has_come_counts_however_late_it_is_fetched() {
+fn real_time_what_has_come_counts_however_late_it_is_fetched() {
     let (tell, told) = tokio::sync::oneshot::channel();
     let limit = Duration::from_millis(30);
     let came = run(async {
@@ -75,7 +75,7 @@ fn what_has_come_counts_however_late_it_is_fetched() {
 
 /// Somebody who stood still with us answers only after that.
 #[test]
-fn who_stood_still_with_us_may_answer_afterwards() {
+fn real_time_who_stood_still_with_us_may_answer_afterwards() {
     let limit = Duration::from_millis(500);
     let came = run(async {
         let (ask, asked) = tokio::sync::oneshot::channel();

@@ -511,13 +511,13 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_responds_early_gets_the_rest_of_the_upload() {
+    fn real_time_a_server_that_responds_early_gets_the_rest_of_the_upload() {
         let (read, written) = read_late(true);
         assert_eq!(read.unwrap(), written);
     }
 
     #[test]
-    fn a_lost_packet_of_an_upload_is_retransmitted_after_close() {
+    fn real_time_a_lost_packet_of_an_upload_is_retransmitted_after_close() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let mut ours = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut server, _) = listener.accept().unwrap();
@@ -545,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn an_aborted_upload_ends_with_a_reset() {
+    fn real_time_an_aborted_upload_ends_with_a_reset() {
         let (read, _) = read_late(false);
         assert_eq!(read.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
     }

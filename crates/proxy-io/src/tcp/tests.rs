@@ -68,7 +68,7 @@ async fn read_all(mut peer: std::net::TcpStream) -> Vec<u8> {
 }
 
 #[test]
-fn a_response_is_sent_after_the_other_tasks_have_run() {
+fn real_time_a_response_is_sent_after_the_other_tasks_have_run() {
     with_pair(async |mut ours, mut peer| {
         write(&mut ours, b"a").await.unwrap();
         assert!(is_deferred(&ours));
@@ -78,7 +78,7 @@ fn a_response_is_sent_after_the_other_tasks_have_run() {
 }
 
 #[test]
-fn a_long_poll_does_not_delay_a_response() {
+fn real_time_a_long_poll_does_not_delay_a_response() {
     with_pair(async |mut ours, _peer| {
         write(&mut ours, b"a").await.unwrap();
         std::thread::sleep(MAX_DELAY);
@@ -87,7 +87,7 @@ fn a_long_poll_does_not_delay_a_response() {
 }
 
 #[test]
-fn a_thread_that_has_slept_responds_at_once() {
+fn real_time_a_thread_that_has_slept_responds_at_once() {
     with_pair(async |mut ours, _peer| {
         BUSY.set(true);
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -97,7 +97,7 @@ fn a_thread_that_has_slept_responds_at_once() {
 }
 
 #[test]
-fn a_deferred_response_is_sent_before_later_writes_and_the_close() {
+fn real_time_a_deferred_response_is_sent_before_later_writes_and_the_close() {
     with_pair(async |mut ours, peer| {
         write(&mut ours, b"a").await.unwrap();
         write(&mut ours, b"b").await.unwrap();
@@ -119,7 +119,7 @@ fn a_deferred_response_is_sent_before_later_writes_and_the_close() {
 }
 
 #[test]
-fn a_slow_peer_gets_everything_in_order() {
+fn real_time_a_slow_peer_gets_everything_in_order() {
     with_pair(async |mut ours, peer| {
         let filled = fill(&ours);
         write(&mut ours, &[1; MAX_DEFERRED_LENGTH]).await.unwrap();
@@ -132,7 +132,7 @@ fn a_slow_peer_gets_everything_in_order() {
 }
 
 #[test]
-fn the_owner_can_wait_until_a_slow_peer_has_made_room() {
+fn real_time_the_owner_can_wait_until_a_slow_peer_has_made_room() {
     with_pair(async |mut ours, peer| {
         let filled = fill(&ours);
         write(&mut ours, &[1; MAX_DEFERRED_LENGTH]).await.unwrap();
@@ -147,7 +147,7 @@ fn the_owner_can_wait_until_a_slow_peer_has_made_room() {
 }
 
 #[test]
-fn a_slow_peer_gets_the_last_response_before_the_process_ends() {
+fn real_time_a_slow_peer_gets_the_last_response_before_the_process_ends() {
     with_pair(async |mut ours, peer| {
         let filled = fill(&ours);
         write(&mut ours, &[1; MAX_DEFERRED_LENGTH]).await.unwrap();
@@ -158,7 +158,7 @@ fn a_slow_peer_gets_the_last_response_before_the_process_ends() {
 }
 
 #[test]
-fn peers_that_do_not_read_hold_few_descriptors() {
+fn real_time_peers_that_do_not_read_hold_few_descriptors() {
     with_pair(async |mut ours, _peer| {
         let mut peers = Vec::new();
         for _ in 0..MAX_BLOCKED {
@@ -177,7 +177,7 @@ fn peers_that_do_not_read_hold_few_descriptors() {
 }
 
 #[test]
-fn a_connection_that_is_reset_does_not_linger() {
+fn real_time_a_connection_that_is_reset_does_not_linger() {
     with_pair(async |mut ours, _peer| {
         fill(&ours);
         write(&mut ours, &[1; MAX_DEFERRED_LENGTH]).await.unwrap();
@@ -191,7 +191,7 @@ fn a_connection_that_is_reset_does_not_linger() {
 }
 
 #[test]
-fn a_reset_is_not_mistaken_for_a_clean_close() {
+fn real_time_a_reset_is_not_mistaken_for_a_clean_close() {
     for is_known in [false, true] {
         with_pair(async |mut ours, peer| {
             SockRef::from(&peer).set_linger(Some(Duration::ZERO)).unwrap();
@@ -218,7 +218,7 @@ fn a_reset_is_not_mistaken_for_a_clean_close() {
 }
 
 #[test]
-fn data_behind_an_urgent_byte_is_read_without_another_packet() {
+fn real_time_data_behind_an_urgent_byte_is_read_without_another_packet() {
     with_pair(async |mut ours, mut peer| {
         SockRef::from(&peer).set_tcp_cork(true).unwrap();
         peer.write_all(b"a").unwrap();
@@ -254,7 +254,7 @@ fn pattern(length: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_short_message_is_read_before_its_task_runs() {
+fn real_time_a_short_message_is_read_before_its_task_runs() {
     with_pair(async |mut ours, mut peer| {
         while_waiting(&mut ours, || peer.write_all(b"abc").unwrap()).await;
         assert_eq!((ours.has_buffered(), ours.peek().unwrap()), (true, true));
@@ -266,7 +266,7 @@ fn a_short_message_is_read_before_its_task_runs() {
 }
 
 #[test]
-fn a_longer_message_is_not_split() {
+fn real_time_a_longer_message_is_not_split() {
     with_pair(async |mut ours, mut peer| {
         let message = pattern(2 * MAX_READ_AHEAD);
         while_waiting(&mut ours, || peer.write_all(&message).unwrap()).await;
@@ -275,7 +275,7 @@ fn a_longer_message_is_not_split() {
 }
 
 #[test]
-fn an_end_that_arrives_with_data_is_known_at_once() {
+fn real_time_an_end_that_arrives_with_data_is_known_at_once() {
     with_pair(async |mut ours, mut peer| {
         while_waiting(&mut ours, || {
             SockRef::from(&peer).set_tcp_cork(true).unwrap();
@@ -291,7 +291,7 @@ fn an_end_that_arrives_with_data_is_known_at_once() {
 }
 
 #[test]
-fn a_reset_that_was_read_ahead_is_an_error() {
+fn real_time_a_reset_that_was_read_ahead_is_an_error() {
     with_pair(async |mut ours, peer| {
         SockRef::from(&peer).set_linger(Some(Duration::ZERO)).unwrap();
         while_waiting(&mut ours, || drop(peer)).await;
@@ -301,7 +301,7 @@ fn a_reset_that_was_read_ahead_is_an_error() {
 }
 
 #[test]
-fn a_read_without_room_does_not_end_the_stream() {
+fn real_time_a_read_without_room_does_not_end_the_stream() {
     with_pair(async |mut ours, mut peer| {
         peer.write_all(b"abc").unwrap();
         assert_eq!(read_up_to(&mut ours, 0).await, b"");
@@ -310,7 +310,7 @@ fn a_read_without_room_does_not_end_the_stream() {
 }
 
 #[test]
-fn small_reads_that_were_announced_share_a_system_call() {
+fn real_time_small_reads_that_were_announced_share_a_system_call() {
     with_pair(async |mut ours, mut peer| {
         let message = pattern(3 * MAX_READ_AHEAD);
         while_waiting(&mut ours, || peer.write_all(&message).unwrap()).await;
@@ -326,7 +326,7 @@ fn small_reads_that_were_announced_share_a_system_call() {
 }
 
 #[test]
-fn a_write_that_waits_for_a_splice_is_sent_by_a_flush() {
+fn real_time_a_write_that_waits_for_a_splice_is_sent_by_a_flush() {
     with_pair(async |mut ours, mut peer| {
         ours.expect_splice();
         write(&mut ours, b"a").await.unwrap();
@@ -340,7 +340,7 @@ fn a_write_that_waits_for_a_splice_is_sent_by_a_flush() {
 }
 
 #[test]
-fn a_spliced_stream_arrives_whole_at_a_slow_peer() {
+fn real_time_a_spliced_stream_arrives_whole_at_a_slow_peer() {
     with_pair(async |mut from, mut sender| {
         let (mut to, receiver) = pair().await;
         to.socket().set_send_buffer_size(32768).unwrap();

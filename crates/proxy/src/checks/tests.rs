@@ -33,7 +33,7 @@ fn follow_until(generation: &Arc<Generation>, holds: impl Fn() -> bool) {
 }
 
 #[test]
-fn checks_use_the_active_generation_whichever_was_sent_last() {
+fn real_time_checks_use_the_active_generation_whichever_was_sent_last() {
     let old = generation("check inter 10ms");
     let new = Arc::new(old.next(config("check inter 10ms port 7"), Cause::Command, None));
     new.process.activate(&new);
@@ -41,7 +41,7 @@ fn checks_use_the_active_generation_whichever_was_sent_last() {
 }
 
 #[test]
-fn an_outage_that_another_thread_ended_is_not_recorded_as_ongoing() {
+fn real_time_an_outage_that_another_thread_ended_is_not_recorded_as_ongoing() {
     // A long reason makes logging slow.
     let reason = "x".repeat(1 << 20);
     for _ in 0..20 {

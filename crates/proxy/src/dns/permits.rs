@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_timeout_does_not_delay_an_extra_connection() {
+    async fn real_time_a_long_timeout_does_not_delay_an_extra_connection() {
         let (permits, try_timeout) =
             (ConnectionPermits::new(MIN_INTERVAL), Duration::from_secs(1000));
         let _first = permits.acquire(try_timeout).await;

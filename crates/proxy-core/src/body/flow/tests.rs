@@ -265,7 +265,7 @@ fn the_side_that_closes_first_keeps_its_normal_timeout() {
 }
 
 #[test]
-fn draining_the_socket_buffer_counts_as_activity() {
+fn real_time_draining_the_socket_buffer_counts_as_activity() {
     const LIMIT: Millis = 600;
     let ((_first, client), (mut server, mut last)) = (pair(), pair());
     socket2::SockRef::from(&last).set_recv_buffer_size(1 << 16).unwrap();

@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_stalls_gets_each_line_once_and_whole() {
+    fn real_time_a_server_that_stalls_gets_each_line_once_and_whole() {
         let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let mut stream =
             Stream::new(ServerAddress::Ip(server.local_addr().unwrap(), None), false, None)

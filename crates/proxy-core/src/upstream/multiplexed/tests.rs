@@ -130,7 +130,7 @@ fn a_server_that_writes_after_our_close_gets_all_that_was_sent() {
 }
 
 #[test]
-fn an_unused_connection_closes_although_its_server_does_not_read() {
+fn real_time_an_unused_connection_closes_although_its_server_does_not_read() {
     let ended = proxy_io::runtime::runtime().unwrap().block_on(async {
         clock::tick();
         let (ours, mut server) = Socket::pair(1);

@@ -47,7 +47,7 @@ fn a_new_socket_for_watchers_closes_the_old_one_but_not_its_connections() {
 }
 
 #[test]
-fn a_change_that_is_under_way_does_not_undo_a_stop() {
+fn real_time_a_change_that_is_under_way_does_not_undo_a_stop() {
     let proxy = start("stop");
     let (generation, started) = (proxy.generation(), Instant::now());
     let until = |holds: &dyn Fn() -> bool| {
@@ -97,7 +97,7 @@ fn rapid_watch_requests_are_not_reported_as_a_stall() {
 
 #[cfg(feature = "lua")]
 #[test]
-fn start_and_reload_wait_for_the_first_commands_of_scripts() {
+fn real_time_start_and_reload_wait_for_the_first_commands_of_scripts() {
     let [old, new] = ["a", "b"].map(|name| {
         let text = format!(
             "global\n nbthread 1\n lua-load /lua\nlisten l\n bind abns@init-{}\n server {name} 192.0.2.1:80\n",
