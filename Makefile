@@ -11,6 +11,12 @@ TEST = $(CARGO) test --workspace --locked
 # So is the program that is tested (the test beside it brings the features of tests).
 PROGRAM = $(CARGO) build --workspace --locked --bin standfast --bin standfast-lab --test any_program
 
+# $(call GROUPS,NAME...) runs these groups of crates/e2e/tests/main.rs, all of them even if one fails.
+GROUPS = status=0; for group in $(1); do $(TEST) --test product -- $$group || status=1; done; exit $$status
+# Tests with these words in their names are left to the targets `system` and `process-events`.
+REAL_TIME = real_time_
+MAY_NEED_VM = may_need_vm_
+
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 
 # `dist` is the build of packages and the container image. It uses profile-guided optimisation where the machine can.
@@ -31,7 +37,8 @@ LINT = --locked --target-dir $(TARGET)/lints --config 'profile.dev.package."*".o
 unexport STANDFAST_COMPARE
 
 .DEFAULT_GOAL := help
-.PHONY: help deps bare build dist demo check test compare fmt shellcheck rig clippy compile unit daemon simulation load differential \
+.PHONY: help deps bare build dist demo check test test-all compare fmt shellcheck rig clippy compile unit system daemon \
+	process-events page simulation load differential \
 	soak apply handover balancing proxy protocols changed regressions tutorials packages monitoring upgrade-test docs deny bench \
 	bench-build bench-proxy bench-handover bench-balancing fuzz deb static container install
 
@@ -57,18 +64,25 @@ demo: ## See failures with your own eyes: two nodes with virtual IP and proxy, w
 	$(CARGO) build --profile demo --locked -p standfast
 	@$(TARGET)/demo/standfast demo
 
-check: deps ## The inner loop: format, lints and unit tests
+check: deps ## The inner loop: format, lints and the tests that do not depend on real time
 	@tools/stages fmt shellcheck unit --idle clippy
 
-test: deps ## Everything that CI runs
-	@tools/stages fmt shellcheck rig compile unit daemon differential apply handover balancing proxy protocols changed tutorials packages monitoring \
-		--idle simulation clippy docs deny
+STAGES = fmt shellcheck rig compile unit system daemon differential apply handover proxy protocols changed
+IDLE_STAGES = simulation clippy docs deny
+
+test: deps ## What CI runs
+	@tools/stages $(STAGES) --idle $(IDLE_STAGES)
+
+test-all: ## That, and what needs a virtual machine, systemd, Chromium, Prometheus, a database or an earlier release
+	@tools/deps test-all
+	@tools/stages $(STAGES) process-events balancing page tutorials packages monitoring upgrade-test --idle $(IDLE_STAGES)
 
 compare: deps ## The same tests with only Keepalived and HAProxy, to show that they expect what the originals do
 	@tools/deps lab
 	$(PROGRAM)
 	tests/proxy/run --record
-	STANDFAST_COMPARE=1 $(TEST) --no-fail-fast --test differential --test bfd --test balancing --test scenarios --test http2
+	STANDFAST_COMPARE=1 $(TEST) --test http2
+	export STANDFAST_COMPARE=1; $(call GROUPS,differential bfd balancing scenarios)
 
 fmt: ## Is everything formatted?
 	$(CARGO) fmt --all --check
@@ -89,8 +103,15 @@ clippy: ## Lints; warnings are errors
 compile: ## Build the program and all tests
 	$(CARGO) build --workspace --locked --bins --tests --test '*' --examples
 
-unit: ## Unit, property and integration tests of all crates
-	$(TEST) --no-fail-fast
+unit: ## The tests of all crates that do not depend on real time
+	$(TEST) --no-fail-fast -- --skip $(REAL_TIME) --skip $(MAY_NEED_VM)
+
+system: ## The tests of all crates with real sockets, processes, namespaces and timers
+	status=0; $(TEST) --no-fail-fast --tests -- $(REAL_TIME) || status=1; \
+		$(TEST) --no-fail-fast --test system --test sockets --test shortage -- --skip $(MAY_NEED_VM) && exit $$status
+
+process-events: ## The kernel's process events; in a virtual machine where a container hides them
+	CI=true $(TEST) --no-fail-fast --tests --test system -- $(MAY_NEED_VM)
 
 daemon: ## The daemon with real processes, addresses and signals
 	$(TEST) --test daemon
@@ -103,23 +124,28 @@ load: ## Clusters under load in which nobody may take over, SEEDS=1000000 of the
 
 differential: ## Failover scenarios, also in a mixed pair with Keepalived; classic incidents
 	$(PROGRAM)
-	$(TEST) --no-fail-fast --test any_program --test differential --test bfd --test snmp --test incidents --test page --test many_nodes --test servers
-	$(TEST) --test soak
+	$(TEST) --test any_program
+	$(call GROUPS,differential bfd snmp incidents many_nodes servers soak)
+
+page: ## The page, in Chromium
+	@tools/deps test-all
+	$(PROGRAM)
+	$(call GROUPS,page)
 
 apply: ## `standfast apply` and a rolling deploy, on three nodes with a real sshd
 	@tools/deps sshd
 	$(PROGRAM)
-	$(TEST) --test apply
+	$(call GROUPS,apply)
 
 handover: ## Open connections of each protocol while a virtual IP moves
 	$(PROGRAM)
-	$(TEST) --test handover
+	$(call GROUPS,handover)
 
 soak: ## Random faults against each role for LONG=600 seconds; SEED=N plays a run again
 	$(PROGRAM)
-	$(TEST) --test soak -- --seconds $(LONG) $(if $(SEED),--seed $(SEED))
-	$(TEST) --test proxy_soak -- --seconds $(LONG) $(if $(SEED),--seed $(SEED))
-	STANDFAST_SOAK=$(LONG) STANDFAST_SEED=$(SEED) $(TEST) --test balancing -- soak::
+	$(TEST) --test product -- soak --seconds $(LONG) $(if $(SEED),--seed $(SEED))
+	$(TEST) --test product -- proxy_soak --seconds $(LONG) $(if $(SEED),--seed $(SEED))
+	STANDFAST_SOAK=$(LONG) STANDFAST_SEED=$(SEED) $(TEST) --test product -- balancing soak::
 
 # The same in the machine that has IPVS.
 IN_VM = --config 'target."cfg(all())".runner = ["$(CURDIR)/tools/vm", "--if-needed", "--memory", "2048"]'
@@ -127,7 +153,7 @@ IN_VM = --config 'target."cfg(all())".runner = ["$(CURDIR)/tools/vm", "--if-need
 balancing: ## Servers, clients and failures on IPVS
 	$(TEST) --test ipvs_kernel $(IN_VM)
 	$(PROGRAM)
-	$(TEST) --test balancing
+	$(call GROUPS,balancing)
 
 proxy: ## The proxy with scripted clients and servers: tests/proxy
 	$(PROGRAM)
@@ -136,7 +162,8 @@ proxy: ## The proxy with scripted clients and servers: tests/proxy
 protocols: ## The proxy under HTTP/2, HTTP/3 and random faults; the cloud recipes
 	$(PROGRAM)
 	@tests/cloud/run
-	$(TEST) --no-fail-fast --test http2 --test proxy_soak
+	$(TEST) --test http2
+	$(call GROUPS,proxy_soak)
 
 changed: ## Those scripts of tests/proxy with HAProxy that changed since the last `make compare`
 	@tests/proxy/run --changed
@@ -150,13 +177,14 @@ regressions: ## HAProxy 2.6's own regression tests with our program; those of 3.
 tutorials: ## What tutorials promise, with real web servers and databases: `standfast lab --scenario`
 	@tools/deps lab
 	$(PROGRAM)
-	$(TEST) --test scenarios
+	$(call GROUPS,scenarios)
 
 packages: ## Debian packages, installed, reloaded, upgraded and removed in a system with systemd
 	$(PROGRAM)
 	@tools/packages
 
 monitoring: ## Alert rules and dashboard, with a real Prometheus
+	@tools/deps test-all
 	$(PROGRAM)
 	@tools/monitoring
 

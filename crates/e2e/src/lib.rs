@@ -25,7 +25,7 @@ use lab::subject::{Mode, Subject};
 use nix::sched::{CloneFlags, unshare};
 
 pub use environment::enter;
-pub use runner::{Test, catch, lacks_root, run, stalled};
+pub use runner::{Group, Test, arguments, catch, lacks_root, run, run_group, stalled};
 
 /// The result of a test, or of a step of one.
 pub type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;

@@ -3,10 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::panic::{self, AssertUnwindSafe};
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Once, PoisonError, RwLock, mpsc};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
+use lab::daemon::Logs;
 use lab::heartbeat;
 use lab::subject::Mode;
 use libtest_mimic::{Arguments, Failed, Trial};
@@ -18,6 +20,9 @@ const TIMEOUT: Duration = Duration::from_secs(400);
 
 const NEEDS_ROOT: &str = "this test needs real root, and CI is set";
 
+/// Whether the first argument is the name of a group.
+static HAS_GROUP: AtomicBool = AtomicBool::new(false);
+
 thread_local! {
     /// When the test of this thread started.
     static START: Cell<Option<Instant>> = const { Cell::new(None) };
@@ -25,7 +30,10 @@ thread_local! {
     static PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// A test. It fails by returning an error or by panicking.
+/// The name and the `main` of a group of tests.
+pub type Group = (&'static str, fn() -> ExitCode);
+
+/// A test. It fails by returning an error or by panicking, and the logs of its daemons are added to the message.
 pub struct Test {
     name: String,
     play: Box<dyn FnOnce() -> Outcome + Send>,
@@ -75,7 +83,10 @@ impl Test {
             (!self.is_exclusive).then(|| MACHINE.read().unwrap_or_else(PoisonError::into_inner));
         let start = Instant::now();
         let (sender, result) = mpsc::channel();
+        let logs = Logs::default();
+        let collector = logs.clone();
         thread::spawn(move || {
+            collector.collect();
             START.set(Some(start));
             let outcome = catch(self.play).and_then(|it| it.map_err(|error| error.to_string()));
             let _ = sender.send(outcome);
@@ -83,13 +94,33 @@ impl Test {
         let outcome = result.recv_timeout(TIMEOUT);
         outcome.unwrap_or_else(|_| Err(format!("no result within {TIMEOUT:?}"))).map_err(|text| {
             let (took, stall) = (start.elapsed(), heartbeat::stalled(start));
-            format!("{text}\n(after {took:.1?}, in which the machine stalled for {stall:.1?})")
-                .into()
+            let timing = format!("after {took:.1?}, in which the machine stalled for {stall:.1?}");
+            logs.append_to(format!("{text}\n({timing})")).into()
         })
     }
 }
 
-/// The `main` of a test program: [`crate::enter`], then those of `tests` that this [`Mode`] includes,
+/// Runs the group that the first argument names. A process runs only one, because groups differ in their enclosure
+/// and in how many tests can share the machine.
+pub fn run_group(groups: &[Group]) -> ExitCode {
+    let wanted = env::args().nth(1).unwrap_or_default();
+    let Some((_, main)) = groups.iter().find(|(name, _)| *name == wanted) else {
+        let names: Vec<_> = groups.iter().map(|(name, _)| *name).collect();
+        eprintln!("error: the first argument must be one of: {}", names.join(", "));
+        return ExitCode::FAILURE;
+    };
+    HAS_GROUP.store(true, Relaxed);
+    main()
+}
+
+/// The options and the filter of the command line.
+#[must_use]
+pub fn arguments() -> Arguments {
+    // The parser ignores its first word, which is then the group.
+    Arguments::from_iter(env::args().skip(HAS_GROUP.load(Relaxed).into()))
+}
+
+/// The `main` of a group or a test program: [`crate::enter`], then those of `tests` that this [`Mode`] includes,
 /// `threads` at a time and in their order. List the longest first.
 pub fn run(threads: usize, tests: impl FnOnce() -> Outcome<Vec<Test>>) -> ExitCode {
     let mut tests = match crate::enter().and_then(|()| tests()) {
@@ -102,7 +133,7 @@ pub fn run(threads: usize, tests: impl FnOnce() -> Outcome<Vec<Test>>) -> ExitCo
     let mode = Mode::current();
     tests.retain(|test| mode.includes(test.has_standfast));
     tests.sort_by_key(|test| !test.is_exclusive);
-    let mut arguments = Arguments::from_args();
+    let mut arguments = arguments();
     arguments.test_threads.get_or_insert(threads);
     libtest_mimic::run(&arguments, tests.into_iter().map(Test::into_trial).collect()).exit_code()
 }

@@ -26,7 +26,7 @@ const STEADY: u32 = 200;
 
 type Play = fn(&Subject) -> Outcome;
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     e2e::run(3, tests)
 }
 

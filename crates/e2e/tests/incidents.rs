@@ -11,7 +11,7 @@ use lab::narrator::Narrator;
 use lab::scenario::{ALL, Scenario};
 use lab::subject::Subject;
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     // They wait most of the time.
     e2e::run(7, || {
         let ours = e2e::standfast()?;

@@ -28,7 +28,7 @@ const PORT: u16 = 5300;
 /// An answer from the next machine takes far less, however busy this one is.
 const ANSWER: Duration = Duration::from_secs(1);
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     e2e::run(1, || {
         let play = || Ok(play(&e2e::standfast()?)?);
         // FRR's programs run as a user of their own.

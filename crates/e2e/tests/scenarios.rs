@@ -9,7 +9,7 @@ use lab::narrator::Narrator;
 use lab::scenario::Scenario;
 use lab::subject::Subject;
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     e2e::run(2, || {
         let daemon = e2e::daemon()?;
         let tests = ["galera", "apache"].map(|name| {

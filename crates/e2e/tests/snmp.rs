@@ -31,7 +31,7 @@ const PLAYS: [(&str, Play); 8] = [
     ("many_traps_do_not_stop_the_master_agent", many_traps),
 ];
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     // They wait most of the time.
     let test = |(name, play): (&str, Play)| Test::new(name, move || play(&e2e::standfast()?));
     e2e::run(4, || Ok(PLAYS.map(test).into()))

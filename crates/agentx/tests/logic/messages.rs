@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 // By the name that the fuzz crate knows it by.
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/agentx.rs"]
+#[path = "../../../../fuzz/src/agentx.rs"]
 mod fuzzed;
 
 /// `KEEPALIVED-MIB::vrrp`

@@ -1,7 +1,5 @@
 //! Real servers by name, with a name server in this process.
 
-mod support;
-
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::rc::Rc;
@@ -15,7 +13,8 @@ use hickory_resolver::proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_resolver::proto::rr::rdata::{A, AAAA, SRV};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
 use standfast_balancer::{NameServers, Scoped, Source};
-use support::{Scene, ServerCommand, Stage, eventually};
+
+use crate::support::{Scene, ServerCommand, Stage, eventually};
 
 const VIP: &str = "TCP 198.51.100.1:80";
 

@@ -1,7 +1,5 @@
 //! The whole role: real checks on the loopback interface, a kernel in memory.
 
-mod support;
-
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -9,7 +7,9 @@ use netlink::ipvs::{Destination, Forwarding, IpvsKernel as _, Request, Service, 
 use status::api::{Reply, Request as Ask, ServerRequest};
 use status::balancing::Health;
 use status::control::{Dump, FromRole, ToRole};
-use support::{Scene, ServerCommand, eventually};
+
+use crate::support;
+use crate::support::{Scene, ServerCommand, eventually};
 
 const VIP: &str = "TCP 198.51.100.1:80";
 

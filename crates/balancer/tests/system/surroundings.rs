@@ -1,13 +1,12 @@
 //! The role and its environment: files, scripts, local addresses and IPVS availability.
 
-mod support;
-
 use std::net::SocketAddr;
 
 use netlink::ipvs::{IpvsKernel as _, Request, Service, SyncRole, Timeouts};
 use status::api::{Reply, Request as Ask, ServerRequest};
 use status::balancing::Health;
-use support::{Scene, ServerCommand, eventually};
+
+use crate::support::{Scene, ServerCommand, eventually};
 
 const VIP: &str = "TCP 198.51.100.1:80";
 

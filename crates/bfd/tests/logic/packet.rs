@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 // By the name that the fuzz crate knows it by.
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/bfd.rs"]
+#[path = "../../../../fuzz/src/bfd.rs"]
 mod fuzzed;
 
 const UP: [u8; 24] =

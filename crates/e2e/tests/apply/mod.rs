@@ -16,7 +16,7 @@ const CERTIFICATE: &str = include_str!("../../../../tests/fixtures/format-1/acme
 
 type Play = fn() -> Outcome;
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let tests: [(&str, Play); 6] = [
         ("a_rolling_deploy_and_a_wrong_port_cost_no_request", rolling_deploy),
         ("files_edited_in_place_are_applied_and_rolled_back", edited_in_place),

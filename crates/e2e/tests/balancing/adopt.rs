@@ -4,12 +4,12 @@
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::Scenario;
-use crate::cases::{real, server};
-use crate::play::{GLOBAL, Play};
-use crate::server::Manner;
-use crate::server::Tcp;
-use crate::traffic::{ask, connect, echoed, greeters};
+use crate::balancing::Scenario;
+use crate::balancing::cases::{real, server};
+use crate::balancing::play::{GLOBAL, Play};
+use crate::balancing::server::Manner;
+use crate::balancing::server::Tcp;
+use crate::balancing::traffic::{ask, connect, echoed, greeters};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![

@@ -4,10 +4,10 @@
 
 use lab::journal::wait_until;
 
-use crate::Scenario;
-use crate::cases::{real, server};
-use crate::play::{GLOBAL, LIMIT, Play};
-use crate::server::{Manner, Tcp, Udp, http};
+use crate::balancing::Scenario;
+use crate::balancing::cases::{real, server};
+use crate::balancing::play::{GLOBAL, LIMIT, Play};
+use crate::balancing::server::{Manner, Tcp, Udp, http};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
@@ -373,7 +373,7 @@ fn udp_reply(play: &mut Play) {
                  min_reply_length 4\n max_reply_length 8\n connect_timeout 4\n retry 0\n }";
     let mut watched = Watched::begin(play, "", check);
     watched.returns(play, "the reply matches");
-    let bad: [(&str, crate::server::Reply); 4] = [
+    let bad: [(&str, crate::balancing::server::Reply); 4] = [
         ("another reply", |_| Some(vec![1, 3, 0x3f, 4])),
         ("a reply that is too short", |_| Some(vec![1, 2])),
         ("a reply that is too long", |_| Some(vec![1, 2, 0x3f, 4, 5, 6, 7, 8, 9, 10])),

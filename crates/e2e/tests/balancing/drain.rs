@@ -1,10 +1,10 @@
 //! Operator overrides (drain, weight, disable, enable) work, and survive a crash and a reload.
 
-use crate::Scenario;
-use crate::cases::{real, server};
-use crate::play::Play;
-use crate::server::{Manner, Tcp};
-use crate::traffic::{ask, connect, greeters};
+use crate::balancing::Scenario;
+use crate::balancing::cases::{real, server};
+use crate::balancing::play::Play;
+use crate::balancing::server::{Manner, Tcp};
+use crate::balancing::traffic::{ask, connect, greeters};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![

@@ -6,11 +6,11 @@ use std::net::TcpStream;
 use lab::Namespace;
 use lab::farm::{VIP, VIP6};
 
-use crate::Scenario;
-use crate::cases::{real, server};
-use crate::play::Play;
-use crate::server::{Manner, Tcp, Udp};
-use crate::traffic::{ask, ask_udp, echoed, greeters, tally, who_udp};
+use crate::balancing::Scenario;
+use crate::balancing::cases::{real, server};
+use crate::balancing::play::Play;
+use crate::balancing::server::{Manner, Tcp, Udp};
+use crate::balancing::traffic::{ask, ask_udp, echoed, greeters, tally, who_udp};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![

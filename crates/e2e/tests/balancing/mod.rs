@@ -4,7 +4,7 @@
 //! The program runs itself again in a virtual machine (`tools/vm`), or on this machine when its
 //! kernel has IPVS and we are root; the inner run executes the scenarios and the outer one checks them.
 //! A scenario's notes must equal Keepalived's notes, which are recorded in `expected/`.
-//! `cargo test -p standfast-e2e --test balancing -- checks::` runs one family.
+//! `cargo test --test product -- balancing checks::` runs one family.
 //!
 //! | variable | effect |
 //! |---|---|
@@ -46,7 +46,7 @@ use lab::vm::{self, Size};
 use libtest_mimic::{Arguments, Failed, Trial};
 use serde_json::json;
 
-use crate::play::Play;
+use self::play::Play;
 
 /// The machine: the scenarios wait most of the time.
 const SIZE: Size = Size { memory: 2048, processors: 2, limit: Duration::from_secs(1800) };
@@ -126,9 +126,9 @@ fn scenarios() -> Vec<Scenario> {
     named.filter(|it| is_default || it.reference == Reference::Recorded).collect()
 }
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let run = if vm::inside() { inner } else { outer };
-    run(Arguments::from_args()).unwrap_or_else(|error| {
+    run(e2e::arguments()).unwrap_or_else(|error| {
         eprintln!("balancing: {error}");
         ExitCode::FAILURE
     })

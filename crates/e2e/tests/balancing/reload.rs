@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use lab::farm::VIP;
 
-use crate::Scenario;
-use crate::cases::{real, server};
-use crate::play::{GLOBAL, Play};
-use crate::server::{Manner, Tcp};
-use crate::traffic::echoed;
+use crate::balancing::Scenario;
+use crate::balancing::cases::{real, server};
+use crate::balancing::play::{GLOBAL, Play};
+use crate::balancing::server::{Manner, Tcp};
+use crate::balancing::traffic::echoed;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![

@@ -1,9 +1,9 @@
 //! Virtual and real servers in SNMP: readable objects, traps and writable objects.
 
-use crate::Scenario;
-use crate::cases::{real, server};
-use crate::play::{GLOBAL, Play};
-use crate::server::{Manner, Tcp};
+use crate::balancing::Scenario;
+use crate::balancing::cases::{real, server};
+use crate::balancing::play::{GLOBAL, Play};
+use crate::balancing::server::{Manner, Tcp};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![Scenario::new("servers", servers)]

@@ -3,9 +3,9 @@
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::Scenario;
-use crate::cases::{real, server};
-use crate::play::{GLOBAL, LIMIT, Play};
+use crate::balancing::Scenario;
+use crate::balancing::cases::{real, server};
+use crate::balancing::play::{GLOBAL, LIMIT, Play};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     let way = |name, settings: &'static str, arguments: &'static [&'static str]| {

@@ -1,8 +1,8 @@
 //! Services that other programs added, and servers that they added to our services.
 
-use crate::Scenario;
-use crate::cases::{real, server};
-use crate::play::Play;
+use crate::balancing::Scenario;
+use crate::balancing::cases::{real, server};
+use crate::balancing::play::Play;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![

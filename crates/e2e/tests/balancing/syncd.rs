@@ -7,9 +7,9 @@ use std::net::Ipv4Addr;
 
 use lab::voice::{self, Call};
 
-use crate::Scenario;
-use crate::cases::{real, server};
-use crate::play::Play;
+use crate::balancing::Scenario;
+use crate::balancing::cases::{real, server};
+use crate::balancing::play::Play;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
@@ -81,7 +81,7 @@ fn following(play: &mut Play) {
         lines.len() == 1 && lines[0].starts_with("master")
     });
     play.note_all("as master", master);
-    play.farm().daemon().stop(crate::play::LIMIT).expect("ends");
+    play.farm().daemon().stop(crate::balancing::play::LIMIT).expect("ends");
     let none = daemons(play);
     play.note_all("daemons after the end", none);
 }

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use crate::Scenario;
-use crate::cases::{self, Case, real, server};
-use crate::play::Play;
+use crate::balancing::Scenario;
+use crate::balancing::cases::{self, Case, real, server};
+use crate::balancing::play::Play;
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     let further = std::env::var_os("STANDFAST_CONFIGS")

@@ -8,10 +8,10 @@ use std::time::Duration;
 use lab::farm::{VIP, VIP6};
 use socket2::{Domain, Socket, Type};
 
-use crate::Scenario;
-use crate::cases::{real, server};
-use crate::play::{LIMIT, Play};
-use crate::server::{Manner, Tcp, Udp};
+use crate::balancing::Scenario;
+use crate::balancing::cases::{real, server};
+use crate::balancing::play::{LIMIT, Play};
+use crate::balancing::server::{Manner, Tcp, Udp};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     vec![
@@ -147,7 +147,7 @@ fn schedulers(play: &mut Play) {
     play.stop();
 }
 
-pub(crate) fn who_udp(number: usize) -> crate::server::Reply {
+pub(crate) fn who_udp(number: usize) -> crate::balancing::server::Reply {
     match number {
         1 => |_| Some(b"r1".to_vec()),
         _ => |_| Some(b"r2".to_vec()),

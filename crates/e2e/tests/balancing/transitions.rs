@@ -1,10 +1,10 @@
 //! What happens when servers fail and return: quorum, hysteresis, sorry server, inhibit, alpha,
 //! omega; the lines of the FIFO, the scripts' arguments, the log.
 
-use crate::Scenario;
-use crate::cases::{real, server};
-use crate::play::{GLOBAL, Play};
-use crate::server::{Manner, Tcp};
+use crate::balancing::Scenario;
+use crate::balancing::cases::{real, server};
+use crate::balancing::play::{GLOBAL, Play};
+use crate::balancing::server::{Manner, Tcp};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     let way = |name, settings: &'static str, each: &'static str| {
@@ -198,7 +198,11 @@ fn suspended(play: &mut Play) {
     let server = serve(play, 1);
     let block = "TCP_CHECK {\n      connect_timeout 60\n      warmup 0\n    }";
     let settings = "delay_loop 1\n  lb_algo rr\n  lb_kind NAT\n  protocol TCP\n  ha_suspend";
-    let text = crate::cases::server("198.51.100.100 80", settings, &real("203.0.113.11 80", block));
+    let text = crate::balancing::cases::server(
+        "198.51.100.100 80",
+        settings,
+        &real("203.0.113.11 80", block),
+    );
     play.start(&format!("{GLOBAL}{text}"));
     let looks = |play: &Play| {
         let before = server.count();

@@ -1,7 +1,7 @@
 //! Virtual routers in a VRF, which needs this kernel: their addresses, routes and VMACs are there too.
 
-use crate::Scenario;
-use crate::play::Play;
+use crate::balancing::Scenario;
+use crate::balancing::play::Play;
 
 const VIP: &str = "198.51.100.111";
 /// The director's address on `front`.

@@ -6,9 +6,9 @@ use std::net::Ipv4Addr;
 use lab::packet::Packet;
 use serde_json::Value;
 
-use crate::Scenario;
-use crate::conf::{Conf, VIP};
-use crate::stage::{SLACK, Stage, ip, s};
+use crate::differential::Scenario;
+use crate::differential::conf::{Conf, VIP};
+use crate::differential::stage::{SLACK, Stage, ip, s};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("options_of_addresses", options).links(2),

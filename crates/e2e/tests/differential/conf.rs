@@ -4,7 +4,7 @@ use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use crate::stage::s;
+use crate::differential::stage::s;
 
 /// One instance, with defaults that suit most scenarios: version 3, every 0.2 s.
 #[derive(Debug, Clone)]

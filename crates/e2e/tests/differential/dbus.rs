@@ -10,9 +10,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::Scenario;
-use crate::conf::{Conf, VIP};
-use crate::stage::{Stage, s};
+use crate::differential::Scenario;
+use crate::differential::conf::{Conf, VIP};
+use crate::differential::stage::{Stage, s};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("service_on_the_bus", service).alone(),

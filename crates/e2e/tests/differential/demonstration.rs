@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use lab::demo;
 
-use crate::Scenario;
-use crate::differences::{Difference, shows};
-use crate::stage::{Stage, s};
+use crate::differential::Scenario;
+use crate::differential::differences::{Difference, shows};
+use crate::differential::stage::{Stage, s};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[Scenario::new("tells_a_failover", tells).scripts()];
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use lab::journal::wait_until;
 
-use crate::Scenario;
-use crate::conf::{Conf, VIP, VIP6, VIP6_LOCAL};
-use crate::stage::{Stage, s, took};
+use crate::differential::Scenario;
+use crate::differential::conf::{Conf, VIP, VIP6, VIP6_LOCAL};
+use crate::differential::stage::{Stage, s, took};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("v3_ipv4_multicast", |stage| life(stage, |_| Conf::v3())),

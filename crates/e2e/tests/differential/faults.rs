@@ -5,11 +5,11 @@ use lab::journal::{wait_slowly, wait_until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::Scenario;
-use crate::conf::{Conf, VIP, VIP6};
-use crate::differences::{Difference, shows};
-use crate::packets::announced;
-use crate::stage::{Stage, ip, s, took};
+use crate::differential::Scenario;
+use crate::differential::conf::{Conf, VIP, VIP6};
+use crate::differential::differences::{Difference, shows};
+use crate::differential::packets::announced;
+use crate::differential::stage::{Stage, ip, s, took};
 
 /// The hooks for both directions.
 const BOTH: &[&str] = &["input", "output"];

@@ -1,8 +1,8 @@
 //! Sync groups: instances that move together.
 
-use crate::Scenario;
-use crate::conf::{Conf, VIP};
-use crate::stage::{Stage, s};
+use crate::differential::Scenario;
+use crate::differential::conf::{Conf, VIP};
+use crate::differential::stage::{Stage, s};
 
 /// The virtual address of the second instance, on eth1.
 const VIP_B: &str = "203.0.113.100";

@@ -2,9 +2,9 @@
 
 use lab::voice::Call;
 
-use crate::Scenario;
-use crate::conf::{Conf, VIP};
-use crate::stage::{Stage, s, took};
+use crate::differential::Scenario;
+use crate::differential::conf::{Conf, VIP};
+use crate::differential::stage::{Stage, s, took};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("right_advert_of_higher_priority_wins", right).alone(),

@@ -3,7 +3,7 @@
 //!
 //! Every scenario is written once and runs with every pair of programs. The mixed pairs show that the
 //! two interoperate. Keepalived on both sides shows that the scenario is right; that pair
-//! runs with `STANDFAST_COMPARE=1`. `cargo test -p standfast-e2e --test differential -- election`
+//! runs with `STANDFAST_COMPARE=1`. `cargo test --test product -- differential election`
 //! runs a family.
 
 mod addresses;
@@ -29,7 +29,7 @@ use e2e::{Outcome, Test};
 use lab::Plan;
 use lab::subject::Subject;
 
-use crate::stage::Stage;
+use self::stage::Stage;
 
 /// A scenario: what it needs, and its play.
 pub(crate) struct Scenario {
@@ -103,7 +103,7 @@ const FAMILIES: [(&str, &[Scenario]); 13] = [
     ("outputs", outputs::SCENARIOS),
 ];
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     // The scenarios wait most of the time.
     e2e::run(14, tests)
 }

@@ -6,9 +6,9 @@ use lab::packet::Packet;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::Scenario;
-use crate::conf::{Conf, VIP};
-use crate::stage::{Stage, s};
+use crate::differential::Scenario;
+use crate::differential::conf::{Conf, VIP};
+use crate::differential::stage::{Stage, s};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("silent_master_with_another_password", |stage| {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use e2e::fifo::Fifo;
 use lab::voice::Call;
 
-use crate::Scenario;
-use crate::conf::{Conf, VIP, scripts};
-use crate::stage::{SLACK, Stage, s};
+use crate::differential::Scenario;
+use crate::differential::conf::{Conf, VIP, scripts};
+use crate::differential::stage::{SLACK, Stage, s};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("arguments_of_notify", arguments).scripts().alone(),

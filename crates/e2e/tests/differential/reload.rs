@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::Scenario;
-use crate::conf::{Conf, VIP};
-use crate::packets::announced;
-use crate::stage::{Stage, ip, s};
+use crate::differential::Scenario;
+use crate::differential::conf::{Conf, VIP};
+use crate::differential::packets::announced;
+use crate::differential::stage::{Stage, ip, s};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("nothing_changed_nothing_happens", nothing),

@@ -9,8 +9,8 @@ use lab::subject::Subject;
 use lab::voice::{self, Call};
 use lab::{Lab, LabError, Plan};
 
-use crate::conf::Conf;
-use crate::differences::{Difference, shows};
+use crate::differential::conf::Conf;
+use crate::differential::differences::{Difference, shows};
 
 /// How much later than the protocol says something may happen, on a loaded machine.
 pub(crate) const SLACK: Duration = Duration::from_millis(1500);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::Scenario;
-use crate::conf::{Conf, VIP, scripts};
-use crate::stage::{Stage, s};
+use crate::differential::Scenario;
+use crate::differential::conf::{Conf, VIP, scripts};
+use crate::differential::stage::{Stage, s};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("script_without_weight_causes_fault", script_fault).scripts(),

@@ -23,7 +23,7 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::origin::LOCAL_PORT;
+use crate::handover::origin::LOCAL_PORT;
 
 /// The name in the proxy's certificate.
 pub(crate) const HOST: &str = "www.example.test";

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use e2e::Outcome;
 
-use crate::client::Protocol;
-use crate::site::{Setup, Site};
+use crate::handover::client::Protocol;
+use crate::handover::site::{Setup, Site};
 
 pub(crate) fn deadline() -> Outcome {
     let site = Site::start(Setup::PAIR)?;

@@ -2,8 +2,8 @@
 
 use e2e::Outcome;
 
-use crate::client::Protocol;
-use crate::site::{Setup, Site};
+use crate::handover::client::Protocol;
+use crate::handover::site::{Setup, Site};
 
 pub(crate) fn old_master_restarts() -> Outcome {
     let site = Site::start(Setup::PAIR)?;

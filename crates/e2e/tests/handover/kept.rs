@@ -9,8 +9,8 @@ use lab::cluster::LIMIT;
 use lab::visitor::Visitor;
 use nix::sys::signal::Signal;
 
-use crate::client::{Connection, Protocol, Response};
-use crate::site::{ADDRESSES, Setup, Site};
+use crate::handover::client::{Connection, Protocol, Response};
+use crate::handover::site::{ADDRESSES, Setup, Site};
 
 /// Checks a drain from its start to its end: `old` continues on node `from`, new connections reach node `to`, and nothing
 /// is left when the clients are gone.

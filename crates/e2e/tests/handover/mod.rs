@@ -65,7 +65,7 @@ const TESTS: &[(&str, Play)] = &[
     ("closed::if_the_cable_is_pulled", closed::cable_pulled),
 ];
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     // The tests mostly wait for VRRP's timers.
     e2e::run(4, || Ok(TESTS.iter().map(|&(name, play)| Test::new(name, play)).collect()))
 }

@@ -4,8 +4,8 @@ use e2e::Outcome;
 use lab::group::TOKEN;
 use serde_json::{Value, json};
 
-use crate::client::Protocol;
-use crate::site::{Setup, Site};
+use crate::handover::client::Protocol;
+use crate::handover::site::{Setup, Site};
 
 /// Requests a path of a node's API: with POST if there is a body.
 fn request(site: &Site, number: usize, path: &str, body: Option<&Value>) -> Outcome<String> {

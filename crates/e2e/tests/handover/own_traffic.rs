@@ -7,9 +7,9 @@ use std::time::Duration;
 use e2e::Outcome;
 use socket2::{Domain, Socket, Type};
 
-use crate::client::Protocol;
-use crate::origin::LOCAL_PORT;
-use crate::site::{ADDRESSES, Setup, Site};
+use crate::handover::client::Protocol;
+use crate::handover::origin::LOCAL_PORT;
+use crate::handover::site::{ADDRESSES, Setup, Site};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 const CLOSED_PORT: u16 = 7001;

@@ -13,8 +13,8 @@ use lab::packet::Packet;
 use lab::subject::Subject;
 use lab::{Namespace, group};
 
-use crate::client::{Client, Connection, HOST, Protocol, Response};
-use crate::origin::{self, Origin};
+use crate::handover::client::{Client, Connection, HOST, Protocol, Response};
+use crate::handover::origin::{self, Origin};
 
 pub(crate) const ADDRESSES: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 51, 100, 100)),

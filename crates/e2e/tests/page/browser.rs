@@ -13,7 +13,7 @@ use lab::Namespace;
 use lab::journal::wait_until;
 use serde_json::{Value, json};
 
-use crate::LIMIT;
+use crate::page::LIMIT;
 
 /// The descriptors 3 and 4 are its debugging pipes. What it keeps is in the machine's own `/tmp`.
 const START: &str = "exec chromium --headless --no-sandbox --disable-gpu --disable-dev-shm-usage \

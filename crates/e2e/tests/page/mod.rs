@@ -14,7 +14,7 @@ use std::time::Duration;
 use e2e::{Outcome, Test};
 use lab::{Lab, LabError, Plan};
 
-use crate::browser::Browser;
+use self::browser::Browser;
 
 /// Nothing takes longer on a busy machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 const CHANGE_TOKEN: &str = "fedcba9876543210fedcba9876543210";
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     e2e::run(1, || {
         Ok(vec![
             Test::new("the_statistics_page_is_usable_with_200_backends", statistics::page),

@@ -12,9 +12,11 @@ use lab::subject::Subject;
 use lab::visitor::{self, Visitor};
 use lab::{Clock, Lab, Namespace, Plan};
 
-use crate::browser::{Browser, PHONE};
-use crate::servers::{OK, reply};
-use crate::{CHANGE_TOKEN, LIMIT, TOKEN, config, enter_token, require_chromium, write_tokens};
+use crate::page::browser::{Browser, PHONE};
+use crate::page::servers::{OK, reply};
+use crate::page::{
+    CHANGE_TOKEN, LIMIT, TOKEN, config, enter_token, require_chromium, write_tokens,
+};
 
 const PAGE: &str = "http://127.0.0.1:9112/";
 const SOCKET: &str = "/run/admin.sock";

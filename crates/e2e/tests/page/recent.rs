@@ -10,8 +10,10 @@ use lab::subject::Subject;
 use lab::{Clock, Lab, Plan};
 use serde_json::{Value, json};
 
-use crate::browser::Browser;
-use crate::{CHANGE_TOKEN, LIMIT, TOKEN, config, enter_token, require_chromium, write_tokens};
+use crate::page::browser::Browser;
+use crate::page::{
+    CHANGE_TOKEN, LIMIT, TOKEN, config, enter_token, require_chromium, write_tokens,
+};
 
 const FILE: &str = "/run/haproxy.cfg";
 

@@ -6,8 +6,8 @@ use lab::daemon::Daemon;
 use lab::subject::Subject;
 use lab::{Lab, Plan};
 
-use crate::browser::Browser;
-use crate::{CHANGE_TOKEN, LIMIT, config, enter_token, require_chromium, write_tokens};
+use crate::page::browser::Browser;
+use crate::page::{CHANGE_TOKEN, LIMIT, config, enter_token, require_chromium, write_tokens};
 
 const PROXY: &str = "defaults
     mode http

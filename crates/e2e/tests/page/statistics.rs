@@ -7,8 +7,8 @@ use lab::subject::Subject;
 use lab::{Clock, Lab, Plan};
 use serde_json::{Value, json};
 
-use crate::browser::{Browser, LOAD_LIMIT};
-use crate::{LIMIT, require_chromium};
+use crate::page::browser::{Browser, LOAD_LIMIT};
+use crate::page::{LIMIT, require_chromium};
 
 /// All proxies, at HAProxy's default URI, which has a query.
 const ALL: &str = "http://127.0.0.1:8404/haproxy?stats";

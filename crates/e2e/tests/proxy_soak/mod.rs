@@ -6,8 +6,8 @@
 //! none. No descriptors or memory may leak.
 //!
 //! ```text
-//! cargo test -p standfast-e2e --test proxy_soak                    15 s with seed 1
-//! cargo test -p standfast-e2e --test proxy_soak -- --seconds 600   ten minutes, a random seed
+//! cargo test --test product -- proxy_soak                    15 s with seed 1
+//! cargo test --test product -- proxy_soak --seconds 600   ten minutes, a random seed
 //! STANDFAST_COMPARE=1 cargo test …                                 the same with HAProxy
 //! ```
 
@@ -24,16 +24,16 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use e2e::dice::Dice;
 use lab::heartbeat;
 
-use crate::origin::Origin;
-use crate::proxy::Proxy;
-use crate::visitor::Visitors;
+use self::origin::Origin;
+use self::proxy::Proxy;
+use self::visitor::Visitors;
 
 const ORIGINS: usize = 4;
 const VISITORS: u64 = 6;
 /// What a step breaks is whole again after so long.
 const MOMENT: Duration = Duration::from_secs(2);
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     if let Err(error) = e2e::enter().and_then(|()| e2e::private_network()) {
         eprintln!("proxy soak: {error}");
         return ExitCode::FAILURE;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use crate::{Flag, is_set};
+use crate::proxy_soak::{Flag, is_set};
 
 /// The server.
 pub(crate) struct Origin {

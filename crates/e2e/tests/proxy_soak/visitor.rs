@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use e2e::dice::Dice;
 
-use crate::origin::byte;
-use crate::{Flag, is_set};
+use crate::proxy_soak::origin::byte;
+use crate::proxy_soak::{Flag, is_set};
 
 /// No number is asked for twice.
 static NEXT: AtomicU64 = AtomicU64::new(1);

@@ -10,7 +10,7 @@ use lab::subject::{Ready, Subject};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::site::{Site, WEB, proxy_config};
+use crate::servers::site::{Site, WEB, proxy_config};
 
 const ALL: &str = "web1 web2 web3";
 const NEW_WORKER: &str = "setenv STANDFAST_RELOAD new-worker";

@@ -8,7 +8,7 @@ use lab::cluster::LIMIT;
 use lab::group::{ADDRESS, TOKEN};
 use lab::visitor::{Browser, Visitor};
 
-use crate::site::Site;
+use crate::servers::site::Site;
 
 const ALL: &str = "web1 web2 web3";
 

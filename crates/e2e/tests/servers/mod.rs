@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use e2e::Test;
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     e2e::run(2, || {
         Ok(vec![
             Test::new("a_drained_server_gets_no_request_after_a_handover", group::handover),

@@ -12,9 +12,9 @@ use lab::subject::Subject;
 use lab::{Lab, LabError, Plan, heartbeat};
 use serde_json::Value;
 
-use crate::conf::{self, CHECK, CHECKS, KEY, ROUTE, SIGNED, SIX, TABLE, WEB, WEB6};
-use crate::fault::{Blow, Ill, Step};
-use crate::leftovers;
+use crate::soak::conf::{self, CHECK, CHECKS, KEY, ROUTE, SIGNED, SIX, TABLE, WEB, WEB6};
+use crate::soak::fault::{Blow, Ill, Step};
+use crate::soak::leftovers;
 
 /// What a service is allowed to go without exactly one holder after the last thing that happened:
 /// the check's interval (1 s), the longest down timer (0.8 s), a node that starts and waits for it

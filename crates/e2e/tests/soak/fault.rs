@@ -10,7 +10,7 @@ use lab::{Lab, LabError};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::conf::{self, CHECK, CHECKS, KEY, ROUTE, SIGNED, SIX, TABLE, WEB, WEB6};
+use crate::soak::conf::{self, CHECK, CHECKS, KEY, ROUTE, SIGNED, SIX, TABLE, WEB, WEB6};
 
 /// A state that lasts until the node is healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,9 +5,9 @@
 //! route, rule, link, nftables table, sysctl, process or descriptor.
 //!
 //! ```text
-//! cargo test -p standfast-e2e --test soak                       40 s with seed 1
-//! cargo test -p standfast-e2e --test soak -- --seconds 600      ten minutes, a random seed
-//! cargo test -p standfast-e2e --test soak -- --seed 7 --steps 9 the first nine steps of seed 7
+//! cargo test --test product -- soak                       40 s with seed 1
+//! cargo test --test product -- soak --seconds 600      ten minutes, a random seed
+//! cargo test --test product -- soak --seed 7 --steps 9 the first nine steps of seed 7
 //! ```
 //!
 //! The same seed gives the same steps. The daemons' behaviour also depends on timing, so
@@ -24,7 +24,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use e2e::dice::Dice;
 use lab::subject::Mode;
 
-use crate::cluster::Cluster;
+use self::cluster::Cluster;
 
 /// What the command line asks for.
 struct Order {
@@ -33,7 +33,7 @@ struct Order {
     steps: usize,
 }
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let order = match order(std::env::args().skip(1)) {
         Ok(order) => order,
         Err(text) => {
@@ -59,7 +59,7 @@ fn main() -> ExitCode {
         Err((step, text)) => {
             println!("{text}");
             println!("test result: FAILED. soak: step {step} of seed {seed}; again with");
-            println!("  cargo test -p standfast-e2e --test soak -- --seed {seed} --steps {step}");
+            println!("  cargo test --test product -- soak --seed {seed} --steps {step}");
             ExitCode::FAILURE
         }
     }

@@ -24,12 +24,12 @@ use lab::Lab;
 use lab::cluster::Cluster;
 use lab::journal::wait_until;
 use lab::subject::Subject;
-use libtest_mimic::{Arguments, Failed, Trial};
+use libtest_mimic::{Failed, Trial};
 use serde_json::Value;
 
-use crate::node::{Binary, Entries, Node, by_role};
-use crate::servers::{WebServer, Webhooks};
-use crate::traffic::Traffic;
+use self::node::{Binary, Entries, Node, by_role};
+use self::servers::{WebServer, Webhooks};
+use self::traffic::Traffic;
 
 /// Brings a pair into the state that only its release can have.
 type Prepare = fn(&Pair);
@@ -94,7 +94,7 @@ listen tunnel
     server echo 198.51.100.3:7
 ";
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     if let Err(error) = lab::enter() {
         eprintln!("upgrade: {error}");
         return ExitCode::FAILURE;
@@ -103,7 +103,7 @@ fn main() -> ExitCode {
         let name = format!("a_pair_of_release_{version}_is_upgraded_under_traffic");
         Trial::test(name, move || upgrade(version, prepare))
     });
-    libtest_mimic::run(&Arguments::from_args(), trials.into()).exit_code()
+    libtest_mimic::run(&e2e::arguments(), trials.into()).exit_code()
 }
 
 fn upgrade(version: &str, prepare: Prepare) -> Result<(), Failed> {

@@ -11,8 +11,8 @@ use lab::cluster::Cluster;
 use lab::daemon::Daemon;
 use serde_json::{Map, Value};
 
-use crate::LIMIT;
-use crate::servers::Webhooks;
+use crate::upgrade::LIMIT;
+use crate::upgrade::servers::Webhooks;
 
 /// Where the laboratory starts the program from.
 const PROGRAM: &str = "/run/lab/standfast";

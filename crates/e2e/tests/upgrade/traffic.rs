@@ -11,8 +11,8 @@ use lab::Lab;
 use lab::journal::wait_until;
 use lab::visitor::Visitor;
 
-use crate::servers::{BLOCKS, Head, block};
-use crate::{LIMIT, VIP};
+use crate::upgrade::servers::{BLOCKS, Head, block};
+use crate::upgrade::{LIMIT, VIP};
 
 /// The pause between two requests of a client.
 const PAUSE: Duration = Duration::from_millis(5);

@@ -1,15 +1,10 @@
 //! The whole role on real sockets and addresses, in a network namespace for each test. The role is
 //! a process of its own (this program once more), so that it can be killed.
 
-#[path = "role/kernel.rs"]
 mod kernel;
-#[path = "role/mail.rs"]
 mod mail;
-#[path = "role/reload.rs"]
 mod reload;
-#[path = "role/settings.rs"]
 mod settings;
-#[path = "role/together.rs"]
 mod together;
 
 use std::fs::{File, OpenOptions};

@@ -10,9 +10,9 @@ use findings::files::ReadError;
 use haproxy_cfg::{Environment, HaproxyLevel, Memory, Options, load};
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/haproxy_cfg.rs"]
+#[path = "../../../../fuzz/src/haproxy_cfg.rs"]
 mod fuzzed;
-#[path = "../../../fuzz/src/over_seeds.rs"]
+#[path = "../../../../fuzz/src/over_seeds.rs"]
 mod over_seeds;
 
 /// A host on which every file, host name and user exists, like the one on which HAProxy's verdicts were recorded.

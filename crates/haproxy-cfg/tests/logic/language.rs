@@ -1,20 +1,12 @@
 //! Parsing and findings of haproxy.cfg.
 
-#[path = "language/addresses.rs"]
 mod addresses;
-#[path = "language/no_effect.rs"]
 mod no_effect;
-#[path = "language/numbers.rs"]
 mod numbers;
-#[path = "language/order.rs"]
 mod order;
-#[path = "language/overdue.rs"]
 mod overdue;
-#[path = "language/state_file.rs"]
 mod state_file;
-#[path = "language/templates.rs"]
 mod templates;
-#[path = "language/unset.rs"]
 mod unset;
 
 use std::path::PathBuf;

@@ -96,7 +96,7 @@ backend tcp
 
 #[test]
 fn the_manual_has_the_table_of_changes() {
-    let manual = include_str!("../../../docs/differences-haproxy.md");
+    let manual = include_str!("../../../../docs/differences-haproxy.md");
     let table = haproxy_cfg::Change::markdown();
     assert!(manual.contains(&format!("|---|---|\n{table}\n")), "the table should be:\n{table}");
 }

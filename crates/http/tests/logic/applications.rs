@@ -11,11 +11,10 @@ use http::h2::Read;
 use proptest::prelude::*;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/fcgi.rs"]
+#[path = "../../../../fuzz/src/fcgi.rs"]
 mod fcgi;
-#[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/portions.rs"]
-mod portions;
+
+use crate::portions;
 
 fn seeds() -> Vec<Vec<u8>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds/fcgi");

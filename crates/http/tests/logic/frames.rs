@@ -9,17 +9,16 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/http2.rs"]
+#[path = "../../../../fuzz/src/http2.rs"]
 mod http2;
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/http2_server.rs"]
+#[path = "../../../../fuzz/src/http2_server.rs"]
 mod http2_server;
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/http3.rs"]
+#[path = "../../../../fuzz/src/http3.rs"]
 mod http3;
-#[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/portions.rs"]
-mod portions;
+
+use crate::portions;
 
 type Target = (&'static str, fn(&[u8]));
 

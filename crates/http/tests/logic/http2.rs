@@ -2,9 +2,7 @@
 
 extern crate standfast_http as http;
 
-#[path = "http2/giving_up.rs"]
 mod giving_up;
-#[path = "http2/sides.rs"]
 mod sides;
 
 use http::Head;

@@ -6,9 +6,9 @@ use http::Head;
 use http::h1::{Framing, Limits, Malformed, Parsed, parse_request, write_head};
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/fields.rs"]
+#[path = "../../../../fuzz/src/fields.rs"]
 mod fields;
-#[path = "../../../fuzz/src/over_seeds.rs"]
+#[path = "../../../../fuzz/src/over_seeds.rs"]
 mod over_seeds;
 
 fn parse(input: &str, lenient: bool) -> Result<(Parsed, String), Malformed> {

@@ -7,11 +7,10 @@ use std::path::Path;
 use proptest::prelude::*;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/http_messages.rs"]
+#[path = "../../../../fuzz/src/http_messages.rs"]
 mod http_messages;
-#[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/portions.rs"]
-mod portions;
+
+use crate::portions;
 
 #[test]
 fn seeds() {

@@ -1,6 +1,5 @@
 //! What virtual servers, checkers and BFD sessions mean.
 
-#[path = "balancer/checks.rs"]
 mod checks;
 
 use std::net::SocketAddr;

@@ -1,7 +1,5 @@
 //! The table of keywords: everything in it is read, checked and documented.
 
-mod common;
-#[path = "keywords/effect.rs"]
 mod effect;
 
 use std::collections::HashSet;
@@ -15,6 +13,8 @@ use keepalived_conf::keywords::{
 use keepalived_conf::lower::{BuiltinNames, Lowered, lower};
 use keepalived_conf::model::checker::Check;
 use keepalived_conf::{Options, load_text};
+
+use crate::common;
 
 fn read(text: &str) -> Lowered {
     let loaded = load_text(text, &Options::default());

@@ -1,12 +1,8 @@
 //! What a configuration means: defaults, what settings demand of one another, and what is said.
 
-#[path = "lowering/addresses.rs"]
 mod addresses;
-#[path = "lowering/order.rs"]
 mod order;
-#[path = "lowering/slips.rs"]
 mod slips;
-#[path = "lowering/tracking.rs"]
 mod tracking;
 
 use std::net::IpAddr;

@@ -1,13 +1,12 @@
 //! A model that is passed on comes through unharmed, in shares, and a damaged one is refused.
 
-mod common;
-
-use common::{assert_passes, encoded};
 use keepalived_conf::Options;
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::model::{Model, Secret};
 use keepalived_conf::passing::{Passed, Share, decode, encode, encode_anew};
 use proptest::prelude::*;
+
+use crate::common::{assert_passes, encoded};
 
 const BOTH: &str = "
 global_defs {

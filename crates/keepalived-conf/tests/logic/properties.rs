@@ -1,13 +1,13 @@
 //! Whatever the text, loading ends, never panics, and what is written out reads the same.
 
-mod common;
-
 use findings::render::{Style, json, text};
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::pair::{self, Node};
 use keepalived_conf::tree::Item;
 use keepalived_conf::{Loaded, Options, checks, load_text};
 use proptest::prelude::*;
+
+use crate::common;
 
 /// Pieces that mean something to the language, so that chance meets its corners.
 fn piece() -> impl Strategy<Value = String> {

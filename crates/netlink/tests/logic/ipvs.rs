@@ -1,11 +1,8 @@
 //! The plan on an IPVS in memory: from any state to any desired state; what is ours and what is
 //! not; what somebody else changed.
 
-mod ipvs_support;
-
 use std::net::SocketAddr;
 
-use ipvs_support::{build, key, request, socket, strays, table, walk};
 use netlink::KernelError;
 use netlink::ipvs::{
     Destination, Drift, FakeIpvs, Forwarding, HeldServices, IpvsKernel as _, Request, Service,
@@ -14,6 +11,9 @@ use netlink::ipvs::{
 use nix::errno::Errno;
 use proptest::prelude::*;
 use standfast_netlink as netlink;
+
+use crate::ipvs_support;
+use crate::ipvs_support::{build, key, request, socket, strays, table, walk};
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 1500, failure_persistence: None, ..ProptestConfig::default() })]

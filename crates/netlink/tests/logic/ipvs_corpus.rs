@@ -7,7 +7,7 @@ use std::path::Path;
 extern crate standfast_netlink as netlink;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/ipvs.rs"]
+#[path = "../../../../fuzz/src/ipvs.rs"]
 mod ipvs;
 
 #[test]

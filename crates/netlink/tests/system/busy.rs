@@ -1,19 +1,18 @@
 //! The real kernel while others change it.
 
-mod namespace;
-
 use std::collections::HashSet;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use namespace::{inside, veth};
 use netlink::{AddMode, Address, Kernel as _, Netlink, Request};
 use standfast_netlink as netlink;
+
+use crate::namespace::{inside, veth};
 
 #[test]
 fn addresses_that_stay_are_read_while_others_come_and_go() {
     const STAYING: u32 = 2000;
-    inside("addresses_that_stay_are_read_while_others_come_and_go", || {
+    inside(|| {
         veth("v0", "v1");
         let mut kernel = Netlink::open().expect("netlink");
         assert_eq!(kernel.link("v2"), Ok(None));

@@ -1,17 +1,15 @@
 //! Forwarding between nodes on the real kernel. The test's own namespace is the switch and the client.
 
-mod namespace;
-mod peer;
-
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use namespace::{inside, run, veth};
 use netlink::nftables::{ArpGuard, Flow, Forwarder, ForwardingRules, Hop, TCP, UDP};
 use netlink::{Kernel as _, Netlink};
-use peer::Peer;
 use standfast_netlink as netlink;
+
+use crate::namespace::{inside, run, veth};
+use crate::peer::Peer;
 
 const VIPS: [&str; 2] = ["198.51.100.100", "2001:db8::100"];
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -131,7 +129,7 @@ fn service(vip: &str) -> SocketAddr {
 
 #[test]
 fn old_connections_are_forwarded_and_new_ones_are_not() {
-    inside("old_connections_are_forwarded_and_new_ones_are_not", || {
+    inside(|| {
         let lan = Lan::new();
         for vip in VIPS {
             Lan::announce(1);
@@ -164,7 +162,7 @@ fn old_connections_are_forwarded_and_new_ones_are_not() {
 
 #[test]
 fn a_packet_is_forwarded_only_once() {
-    inside("a_packet_is_forwarded_only_once", || {
+    inside(|| {
         let lan = Lan::new();
         for vip in VIPS {
             Lan::announce(0);
@@ -179,7 +177,7 @@ fn a_packet_is_forwarded_only_once() {
 
 #[test]
 fn both_nodes_get_icmp_errors() {
-    inside("both_nodes_get_icmp_errors", || {
+    inside(|| {
         let lan = Lan::new();
         let addresses = VIPS.map(|it| service(it).ip()).into();
         let _table = lan.forwarder(1, ForwardingRules { addresses, ..Default::default() });
@@ -210,7 +208,7 @@ fn both_nodes_get_icmp_errors() {
 
 #[test]
 fn listed_datagrams_are_forwarded() {
-    inside("listed_datagrams_are_forwarded", || {
+    inside(|| {
         let lan = Lan::new();
         Lan::announce(1);
         let servers =
@@ -233,7 +231,7 @@ fn listed_datagrams_are_forwarded() {
 
 #[test]
 fn a_hidden_address_is_in_no_arp_packet() {
-    inside("a_hidden_address_is_in_no_arp_packet", || {
+    inside(|| {
         let lan = Lan::new();
         let (vip, own) = (Ipv4Addr::new(198, 51, 100, 100), Ipv4Addr::new(198, 51, 100, 10));
         let mut guard = lan.nodes[0].run(|| ArpGuard::create("guard".to_owned()).unwrap());
@@ -260,7 +258,7 @@ fn a_hidden_address_is_in_no_arp_packet() {
 
 #[test]
 fn gratuitous_arp_for_an_offered_address_gets_no_reply() {
-    inside("gratuitous_arp_for_an_offered_address_gets_no_reply", || {
+    inside(|| {
         let lan = Lan::new();
         let (offered, other) = (Ipv4Addr::new(198, 51, 100, 101), Ipv4Addr::new(198, 51, 100, 102));
         let _guard = lan.nodes[0].run(move || {

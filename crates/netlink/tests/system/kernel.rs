@@ -1,11 +1,8 @@
 //! The engine on the real kernel, in network namespaces; `ip` is the second opinion.
 
-mod namespace;
-
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use namespace::{inside, run, veth};
 use netlink::{
     AddMode, Address, AddressFlags, Encap, Family, Groups, Kernel as _, KernelError, Link,
     LinkFlags, LinkKind, Metric, Monitor, MonitorEvent, Netlink, Network, NextHop, ROUTE_PROTO,
@@ -13,6 +10,8 @@ use netlink::{
 };
 use nix::errno::Errno;
 use standfast_netlink as netlink;
+
+use crate::namespace::{inside, run, veth};
 
 fn open() -> Netlink {
     Netlink::open().expect("netlink")
@@ -45,7 +44,7 @@ fn add(address: &Address) -> Request {
 
 #[test]
 fn addresses_with_every_option_are_added_as_asked_and_removed() {
-    inside("addresses_with_every_option_are_added_as_asked_and_removed", || {
+    inside(|| {
         veth("v0", "v1");
         let mut kernel = open();
         let v0 = link(&mut kernel, "v0").index;
@@ -115,7 +114,7 @@ fn addresses_with_every_option_are_added_as_asked_and_removed() {
 
 #[test]
 fn refusals_carry_the_number_and_the_kernel_s_words() {
-    inside("refusals_carry_the_number_and_the_kernel_s_words", || {
+    inside(|| {
         let mut kernel = open();
         let lo = link(&mut kernel, "lo").index;
         let good = Address::new(lo, ip("198.51.100.1"), 32);
@@ -265,7 +264,7 @@ fn routes(v0: u32, v1: u32) -> Vec<(Route, &'static str)> {
 
 #[test]
 fn routes_of_every_kind_are_added_as_asked_and_removed() {
-    inside("routes_of_every_kind_are_added_as_asked_and_removed", || {
+    inside(|| {
         veth("v0", "v1");
         let mut kernel = open();
         let (v0, v1) = (link(&mut kernel, "v0").index, link(&mut kernel, "v1").index);
@@ -311,7 +310,7 @@ fn squeezed(text: &str) -> String {
 
 #[test]
 fn routes_are_placed_and_replaced() {
-    inside("routes_are_placed_and_replaced", || {
+    inside(|| {
         veth("v0", "v1");
         let mut kernel = open();
         let v0 = link(&mut kernel, "v0").index;
@@ -395,7 +394,7 @@ fn rules() -> Vec<(Rule, &'static str)> {
 
 #[test]
 fn rules_of_every_kind_are_added_as_asked_and_removed() {
-    inside("rules_of_every_kind_are_added_as_asked_and_removed", || {
+    inside(|| {
         let mut kernel = open();
         for (rule, expected) in rules() {
             done(&mut kernel, Request::AddRule(rule.clone()));
@@ -430,7 +429,7 @@ fn rules_of_every_kind_are_added_as_asked_and_removed() {
 
 #[test]
 fn a_macvlan_is_made_changed_and_removed() {
-    inside("a_macvlan_is_made_changed_and_removed", || {
+    inside(|| {
         veth("v0", "v1");
         let mut kernel = open();
         let parent = link(&mut kernel, "v0").index;
@@ -461,7 +460,7 @@ fn a_macvlan_is_made_changed_and_removed() {
 
 #[test]
 fn a_bridge_port_is_enslaved_and_let_go_without_vanishing() {
-    inside("a_bridge_port_is_enslaved_and_let_go_without_vanishing", || {
+    inside(|| {
         veth("v0", "v1");
         run("ip link add br0 type bridge");
         let mut kernel = open();
@@ -482,7 +481,7 @@ fn a_bridge_port_is_enslaved_and_let_go_without_vanishing() {
 
 #[test]
 fn the_monitor_reports_every_change_once() {
-    inside("the_monitor_reports_every_change_once", || {
+    inside(|| {
         veth("v0", "v1");
         let mut kernel = open();
         let v0 = link(&mut kernel, "v0").index;
@@ -545,7 +544,7 @@ fn await_event(monitor: &mut Monitor, wanted: impl Fn(MonitorEvent) -> bool) {
 
 #[test]
 fn groups_limit_what_is_heard() {
-    inside("groups_limit_what_is_heard", || {
+    inside(|| {
         let mut kernel = open();
         let lo = link(&mut kernel, "lo").index;
         let mut monitor =
@@ -561,7 +560,7 @@ fn groups_limit_what_is_heard() {
 
 #[test]
 fn an_overrun_is_reported_and_a_dump_tells_everything() {
-    inside("an_overrun_is_reported_and_a_dump_tells_everything", || {
+    inside(|| {
         let mut kernel = open();
         let lo = link(&mut kernel, "lo").index;
         let buffer = ReceiveBuffer { bytes: Some(8192), force: false };
@@ -582,7 +581,7 @@ fn an_overrun_is_reported_and_a_dump_tells_everything() {
 
 #[test]
 fn a_small_receive_buffer_still_gives_every_answer() {
-    inside("a_small_receive_buffer_still_gives_every_answer", || {
+    inside(|| {
         let buffer = ReceiveBuffer { bytes: Some(4096), force: false };
         let mut kernel = Netlink::with(buffer).expect("netlink");
         let lo = link(&mut kernel, "lo").index;
@@ -608,7 +607,7 @@ fn a_small_receive_buffer_still_gives_every_answer() {
 /// [`netlink::FakeKernel`] does the same.
 #[test]
 fn routes_go_along_with_their_address_or_interface() {
-    inside("routes_go_along_with_their_address_or_interface", || {
+    inside(|| {
         veth("v0", "v1");
         let mut kernel = open();
         let v0 = link(&mut kernel, "v0").index;
@@ -637,7 +636,7 @@ fn routes_go_along_with_their_address_or_interface() {
 
 #[test]
 fn five_thousand_virtual_addresses_come_and_go() {
-    inside("five_thousand_virtual_addresses_come_and_go", || {
+    inside(|| {
         veth("v0", "v1");
         let mut kernel = open();
         let v0 = link(&mut kernel, "v0").index;

@@ -1,12 +1,8 @@
 //! The firewall on the real kernel, with real packets; `nft list` is the second opinion.
 
-mod namespace;
-mod peer;
-
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use namespace::{inside, run, veth};
 use netlink::nftables::{
     Closed, Fate, Firewall, Marked, Marks, Nftables, NftablesOptions, Packet, Ruleset, Vmac, Watch,
 };
@@ -15,8 +11,10 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, setsockopt, socket, sockopt,
 };
 use nix::sys::time::{TimeVal, TimeValLike as _};
-use peer::Peer;
 use standfast_netlink as netlink;
+
+use crate::namespace::{inside, run, veth};
+use crate::peer::Peer;
 
 fn ip(text: &str) -> IpAddr {
     text.parse().expect("an address")
@@ -59,7 +57,7 @@ fn add(kernel: &mut Netlink, ifindex: u32, address: &str, prefix_len: u8) {
 
 #[test]
 fn the_tables_read_as_documented() {
-    inside("the_tables_read_as_documented", || {
+    inside(|| {
         veth("v0", "v1");
         let mut kernel = Netlink::open().expect("netlink");
         let (v0, v1) = (index(&mut kernel, "v0"), index(&mut kernel, "v1"));
@@ -105,7 +103,7 @@ fn the_tables_read_as_documented() {
 
 #[test]
 fn elements_follow_and_foreign_tables_stay() {
-    inside("elements_follow_and_foreign_tables_stay", || {
+    inside(|| {
         run("nft add table ip other");
         let mut nftables = nftables();
         nftables.apply(&firewall(&[closed("198.51.100.1"), closed("198.51.100.2")], &[])).unwrap();
@@ -131,7 +129,7 @@ fn elements_follow_and_foreign_tables_stay() {
 
 #[test]
 fn packets_to_ranges_are_marked() {
-    inside("packets_to_ranges_are_marked", || {
+    inside(|| {
         let marked = |range: (&str, &str), port: u16, mark| Marked {
             protocol: 6,
             first: ip(range.0),
@@ -183,7 +181,7 @@ fn packets_to_ranges_are_marked() {
 
 #[test]
 fn a_table_left_by_an_earlier_daemon_is_replaced_at_once() {
-    inside("a_table_left_by_an_earlier_daemon_is_replaced_at_once", || {
+    inside(|| {
         run("nft add table ip keepalived");
         run("nft add set ip keepalived vips { type ipv4_addr; }");
         let mut first = nftables();
@@ -211,7 +209,7 @@ fn a_table_left_by_an_earlier_daemon_is_replaced_at_once() {
 
 #[test]
 fn a_refused_change_is_reported_and_mended_by_the_next() {
-    inside("a_refused_change_is_reported_and_mended_by_the_next", || {
+    inside(|| {
         let mut nftables = nftables();
         nftables.apply(&firewall(&[closed("198.51.100.1")], &[])).unwrap();
         run("nft delete table ip keepalived");
@@ -225,7 +223,7 @@ fn a_refused_change_is_reported_and_mended_by_the_next() {
 
 #[test]
 fn a_flush_by_others_is_noticed_and_mended() {
-    inside("a_flush_by_others_is_noticed_and_mended", || {
+    inside(|| {
         let (mut nftables, mut watch) = (nftables(), Watch::open().unwrap());
         let wanted = firewall(&[closed("198.51.100.1")], &[]);
         nftables.apply(&wanted).unwrap();
@@ -249,7 +247,7 @@ fn a_flush_by_others_is_noticed_and_mended() {
 
 #[test]
 fn what_others_remove_from_the_table_is_put_back() {
-    inside("what_others_remove_from_the_table_is_put_back", || {
+    inside(|| {
         let (mut nftables, mut watch) = (nftables(), Watch::open().unwrap());
         let wanted = firewall(&[closed("198.51.100.1")], &[]);
         nftables.apply_watched(&wanted, Some(&mut watch)).unwrap();
@@ -270,7 +268,7 @@ fn what_others_remove_from_the_table_is_put_back() {
 
 #[test]
 fn five_thousand_addresses_fit() {
-    inside("five_thousand_addresses_fit", || {
+    inside(|| {
         let mut nftables = nftables();
         let all = (0..5000_u32).flat_map(|n| {
             let v6 = format!("2001:db8::{n:x}");
@@ -321,7 +319,7 @@ fn arrives(peer: &Peer, to: &str, tries: u32) -> bool {
 
 #[test]
 fn closed_addresses_take_no_packets_but_are_resolved() {
-    inside("closed_addresses_take_no_packets_but_are_resolved", || {
+    inside(|| {
         veth("v0", "v1");
         let peer = Peer::new();
         peer.takes("v1");
@@ -386,7 +384,7 @@ fn reports(frames: &[Vec<u8>], group: IpAddr) -> Vec<[u8; 6]> {
 
 #[test]
 fn reports_of_a_vmac_leave_by_its_parent() {
-    inside("reports_of_a_vmac_leave_by_its_parent", || {
+    inside(|| {
         veth("v0", "v1");
         let peer = Peer::new();
         peer.takes("v1");
@@ -483,7 +481,7 @@ fn fate(commands: &[&str], protocol: u8) -> Fate {
 
 #[test]
 fn what_the_rules_of_others_do_is_known_without_a_packet() {
-    inside("what_the_rules_of_others_do_is_known_without_a_packet", || {
+    inside(|| {
         const STRICT: &str =
             "chain inet f input { type filter hook input priority 0 ; policy drop ; }";
         let usual = [

@@ -1,15 +1,13 @@
 //! Lists and resets TCP connections on the real kernel, in a network namespace.
 
-#[expect(dead_code, reason = "these tests need no veth pair")]
-mod namespace;
-
 use std::collections::HashSet;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use namespace::{inside, run};
 use standfast_netlink::tcp;
+
+use crate::namespace::{inside, run};
 
 const VIRTUAL: [&str; 2] = ["198.51.100.100", "2001:db8::100"];
 
@@ -37,7 +35,7 @@ fn far() -> Instant {
 
 #[test]
 fn only_connections_on_the_addresses_are_listed_and_reset() {
-    inside("only_connections_on_the_addresses_are_listed_and_reset", || {
+    inside(|| {
         let addresses = add_addresses();
         let ipv4 = TcpListener::bind("198.51.100.100:80").unwrap();
         let both = TcpListener::bind("[::]:443").unwrap();
@@ -68,7 +66,7 @@ fn only_connections_on_the_addresses_are_listed_and_reset() {
 
 #[test]
 fn a_reset_stops_at_its_deadline_after_some_progress() {
-    inside("a_reset_stops_at_its_deadline_after_some_progress", || {
+    inside(|| {
         let addresses = add_addresses();
         let listener = TcpListener::bind("198.51.100.100:80").unwrap();
         let _open: Vec<_> = (0..300).map(|_| connect(&listener, VIRTUAL[0])).collect();

@@ -1,7 +1,5 @@
 //! Notify FIFOs with real pipes and readers: slow, late, absent, dying, and the end.
 
-mod support;
-
 use std::fs::OpenOptions;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
@@ -10,7 +8,10 @@ use std::time::{Duration, Instant};
 
 use standfast_notify::event::{FifoEvent, Notification, NotifyKind, Outcome, Report};
 use standfast_notify::settings::{FifoConfig, ScriptCommand, WorkerConfig};
-use support::{CLEAN, Harness, WAIT_LIMIT, await_true, entered, instance, is_alive, read, shell};
+
+use crate::support::{
+    CLEAN, Harness, WAIT_LIMIT, await_true, entered, instance, is_alive, read, shell,
+};
 
 fn with_fifos(fifos: Vec<FifoConfig>) -> WorkerConfig {
     let mut config = WorkerConfig::default();

@@ -1,7 +1,5 @@
 //! Mail to slow, unreliable, misbehaving and unreachable servers. Each server is a script in this process.
 
-mod support;
-
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -13,7 +11,8 @@ use keepalived_conf::model::global::MailSecurity;
 use standfast_notify::Pace;
 use standfast_notify::event::NotifyKind;
 use standfast_notify::mail::{Mail, MailConfig, MailReport, Mailer, Unqualified, text};
-use support::WAIT_LIMIT;
+
+use crate::support::WAIT_LIMIT;
 
 /// What a server says at each step; an empty text: it hangs up instead.
 #[derive(Clone)]

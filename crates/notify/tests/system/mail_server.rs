@@ -1,8 +1,6 @@
 //! Mail to a real mail server, Debian's Exim: STARTTLS, TLS, authentication, and a restart while
 //! mail waits. The server is a private instance with its own configuration, spool and mailbox.
 
-mod support;
-
 use std::fs::{self, Permissions};
 use std::net::TcpStream;
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -15,7 +13,8 @@ use keepalived_conf::model::global::MailSecurity;
 use standfast_notify::Pace;
 use standfast_notify::event::NotifyKind;
 use standfast_notify::mail::{MailConfig, MailReport, Mailer, Unqualified, text};
-use support::{WAIT_LIMIT, await_true};
+
+use crate::support::{WAIT_LIMIT, await_true};
 
 const PROGRAM: &str = "/usr/sbin/exim4";
 

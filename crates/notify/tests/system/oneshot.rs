@@ -1,13 +1,12 @@
 //! Startup and shutdown scripts.
 
-mod support;
-
 use std::time::{Duration, Instant};
 
 use standfast_notify::event::Outcome;
 use standfast_notify::oneshot;
 use standfast_notify::settings::ScriptCommand;
-use support::{WAIT_LIMIT, await_true, is_alive, read, shell};
+
+use crate::support::{WAIT_LIMIT, await_true, is_alive, read, shell};
 
 #[test]
 fn its_end_is_waited_for() {

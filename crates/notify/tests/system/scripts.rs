@@ -1,7 +1,5 @@
 //! Notification scripts with real processes: order, bounds, time limits, the end.
 
-mod support;
-
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
@@ -11,7 +9,8 @@ use standfast_notify::event::{
 use standfast_notify::oneshot;
 use standfast_notify::security::{Policy, RealSystem, UserName, resolve};
 use standfast_notify::settings::{Credentials, ScriptCommand, ScriptLimits, WorkerConfig};
-use support::{
+
+use crate::support::{
     CLEAN, Harness, WAIT_LIMIT, await_true, entered, instance, is_alive, read, script, shell,
 };
 

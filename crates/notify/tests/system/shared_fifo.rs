@@ -1,14 +1,13 @@
 //! One FIFO, several writers: the roles of a daemon share `notify_fifo`. Locks belong to open file
 //! descriptions, so that two workers of this process are to each other what two processes are.
 
-mod support;
-
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use standfast_notify::event::{FifoEvent, Notification, Report, Subject};
 use standfast_notify::settings::{FifoConfig, WorkerConfig};
-use support::{CLEAN, Harness, WAIT_LIMIT, await_true, read, shell};
+
+use crate::support::{CLEAN, Harness, WAIT_LIMIT, await_true, read, shell};
 
 struct Shared {
     _dir: tempfile::TempDir,

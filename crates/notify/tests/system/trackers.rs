@@ -1,7 +1,5 @@
 //! Tracked scripts, files and processes with real ones.
 
-mod support;
-
 use std::fs;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileExt as _;
@@ -18,7 +16,8 @@ use standfast_notify::event::{
     TrackerState,
 };
 use standfast_notify::settings::{Credentials, ScriptCommand, ScriptTrackerConfig, WorkerConfig};
-use support::{
+
+use crate::support::{
     CLEAN, Harness, WAIT_LIMIT, await_true, entered, instance, is_alive, read, script, shell,
 };
 

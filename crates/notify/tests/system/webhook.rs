@@ -1,7 +1,5 @@
 //! Webhooks to servers that take, refuse, are slow, or are gone. Each server is a thread of this process.
 
-mod support;
-
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -11,7 +9,8 @@ use std::time::Duration;
 use keepalived_conf::model::webhook::{Url, Webhooks as Settings};
 use standfast_notify::Pace;
 use standfast_notify::webhook::{Post, WebhookConfig, Webhooks};
-use support::WAIT_LIMIT;
+
+use crate::support::WAIT_LIMIT;
 
 /// A request: its head, field by field in lower case, and its body.
 #[derive(Debug)]

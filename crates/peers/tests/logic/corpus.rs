@@ -3,13 +3,13 @@
 // By the name that the fuzz crate knows it by.
 extern crate standfast_peers as peers;
 
-#[path = "../../../fuzz/src/over_seeds.rs"]
+#[path = "../../../../fuzz/src/over_seeds.rs"]
 mod over_seeds;
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/portions.rs"]
+#[path = "../../../../fuzz/src/portions.rs"]
 mod portions;
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/peers.rs"]
+#[path = "../../../../fuzz/src/peers.rs"]
 mod session;
 
 use over_seeds::over_seeds;

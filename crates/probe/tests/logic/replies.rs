@@ -7,19 +7,19 @@ use std::path::Path;
 extern crate standfast_probe as probe;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/dns_reply.rs"]
+#[path = "../../../../fuzz/src/dns_reply.rs"]
 mod dns_reply;
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/expression.rs"]
+#[path = "../../../../fuzz/src/expression.rs"]
 mod expression;
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/http_response.rs"]
+#[path = "../../../../fuzz/src/http_response.rs"]
 mod http_response;
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/portions.rs"]
+#[path = "../../../../fuzz/src/portions.rs"]
 mod portions;
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/smtp_reply.rs"]
+#[path = "../../../../fuzz/src/smtp_reply.rs"]
 mod smtp_reply;
 
 fn over_seeds(target: &str, least: usize, run: fn(&[u8])) {

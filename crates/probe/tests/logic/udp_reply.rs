@@ -9,7 +9,7 @@ use proptest::prelude::*;
 extern crate standfast_probe as probe;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/udp_reply.rs"]
+#[path = "../../../../fuzz/src/udp_reply.rs"]
 mod udp_reply;
 
 #[test]

@@ -1,8 +1,6 @@
 //! A balancer that is paused or busy for longer than a timeout marks no server down. Responses that
 //! arrived meanwhile count, and a server that was paused too may respond afterwards.
 
-mod plain_get;
-
 use std::future::Future;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream, UdpSocket};
@@ -16,6 +14,8 @@ use probe::smtp::{self, Smtp};
 use probe::{Failure, Success, Target};
 use standfast_probe as probe;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use crate::plain_get;
 
 /// `connect_timeout`; long enough for an answer on a machine that does much else.
 const LIMIT: Duration = Duration::from_secs(2);

@@ -4,8 +4,6 @@
 mod certificates;
 mod hostile;
 mod nginx;
-#[path = "../plain_get/mod.rs"]
-mod plain_get;
 mod tls;
 
 use std::net::SocketAddr;
@@ -17,6 +15,8 @@ use probe::regex::Pattern;
 use probe::tls::Settings;
 use probe::{Failure, Success, Target};
 use standfast_probe as probe;
+
+use crate::plain_get;
 
 /// A look at one page, to be adjusted.
 struct Get {

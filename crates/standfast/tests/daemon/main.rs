@@ -31,6 +31,7 @@ use std::os::unix::process::CommandExt as _;
 use std::panic::{self, AssertUnwindSafe};
 use std::process::{Command, ExitCode};
 
+use lab::daemon::Logs;
 use libtest_mimic::{Arguments, Failed, Trial};
 
 use crate::stage::Stage;
@@ -78,12 +79,11 @@ fn main() -> ExitCode {
         }
     }
     trials.push(Trial::test("drift::a_pair_reports_its_drift", || {
-        panic::catch_unwind(drift::a_pair_reports_its_drift).map_err(|_| COMPLAINT.take().into())
+        perform_without_stage(drift::a_pair_reports_its_drift)
     }));
     // It has more machines than a stage. It comes last so that the other tests do not delay the failovers that it times.
     trials.push(Trial::test("proxy::the_address_follows_the_proxy", || {
-        let play = panic::catch_unwind(proxy::the_address_follows_the_proxy);
-        play.map_err(|_| COMPLAINT.take().into())
+        perform_without_stage(proxy::the_address_follows_the_proxy)
     }));
     libtest_mimic::run(&arguments, trials).exit_code()
 }
@@ -113,6 +113,12 @@ fn restart_in_clean_environment() {
 thread_local! {
     /// What the test of this thread panicked with.
     static COMPLAINT: RefCell<String> = const { RefCell::new(String::new()) };
+}
+
+fn perform_without_stage(test: fn()) -> Result<(), Failed> {
+    let logs = Logs::default();
+    logs.collect();
+    panic::catch_unwind(test).map_err(|_| logs.append_to(COMPLAINT.take()).into())
 }
 
 fn perform(test: fn(&mut Stage)) -> Result<(), Failed> {

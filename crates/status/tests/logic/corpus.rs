@@ -4,9 +4,9 @@
 extern crate standfast_status as status;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/journal.rs"]
+#[path = "../../../../fuzz/src/journal.rs"]
 mod journal;
-#[path = "../../../fuzz/src/over_seeds.rs"]
+#[path = "../../../../fuzz/src/over_seeds.rs"]
 mod over_seeds;
 
 use over_seeds::over_seeds;

@@ -36,14 +36,14 @@ fn ends(test: &str, panics: fn()) {
 
 #[test]
 fn in_a_thread() {
-    ends("in_a_thread", || {
+    ends("panics::in_a_thread", || {
         let _ = std::thread::spawn(|| panic!("the reason")).join();
     });
 }
 
 #[test]
 fn only_after_contained_work() {
-    ends("only_after_contained_work", || {
+    ends("panics::only_after_contained_work", || {
         let outer = panics::contained::<()>(|| {
             assert_eq!(panics::contained(|| 1), Ok(1));
             panic!("a secret");
@@ -55,7 +55,7 @@ fn only_after_contained_work() {
 
 #[test]
 fn in_a_task() {
-    ends("in_a_task", || {
+    ends("panics::in_a_task", || {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let _ = runtime.block_on(async { tokio::spawn(async { panic!("the reason") }).await });
     });

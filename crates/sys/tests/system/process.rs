@@ -258,7 +258,7 @@ fn is_named(name: &str) -> bool {
 
 #[test]
 fn a_role_finds_its_descriptors() {
-    const TEST: &str = "a_role_finds_its_descriptors";
+    const TEST: &str = "process::a_role_finds_its_descriptors";
     if is_named(NEW_PROCESS) {
         let file = File::from(sys::inherited::take(5).unwrap());
         let channel = Channel::from_fd(sys::inherited::take(3).unwrap()).unwrap();
@@ -281,7 +281,7 @@ fn a_role_finds_its_descriptors() {
 
 #[test]
 fn a_daemon_is_ready_when_it_says_so() {
-    const TEST: &str = "a_daemon_is_ready_when_it_says_so";
+    const TEST: &str = "process::a_daemon_is_ready_when_it_says_so";
     if is_named(NEW_PROCESS) || is_named(FAILING) {
         let starting = sys::daemon::daemonize().unwrap();
         // From here on in the daemon. It prints, then leaves the terminal.
@@ -307,7 +307,7 @@ fn a_daemon_is_ready_when_it_says_so() {
 
 #[test]
 fn the_foreground_waits_for_the_last_words_of_a_daemon_that_gives_up() {
-    const TEST: &str = "the_foreground_waits_for_the_last_words_of_a_daemon_that_gives_up";
+    const TEST: &str = "process::the_foreground_waits_for_the_last_words_of_a_daemon_that_gives_up";
     if is_named(FAILING) {
         drop(sys::daemon::daemonize().unwrap());
         // As on a busy machine.
@@ -324,7 +324,7 @@ fn the_foreground_waits_for_the_last_words_of_a_daemon_that_gives_up() {
 
 #[test]
 fn limits_and_scheduling_are_given_back() {
-    const TEST: &str = "limits_and_scheduling_are_given_back";
+    const TEST: &str = "process::limits_and_scheduling_are_given_back";
     if is_named(NEW_PROCESS) {
         // Everything here concerns this process, in which nothing else runs.
         let is_spared = std::fs::write("/proc/self/oom_score_adj", "-5").is_ok();
@@ -353,7 +353,7 @@ fn limits_and_scheduling_are_given_back() {
 /// Also by a symbolic link, after the file was renamed, from another directory, and after an exec.
 #[test]
 fn the_installed_program_is_where_this_one_was_called() {
-    const TEST: &str = "the_installed_program_is_where_this_one_was_called";
+    const TEST: &str = "process::the_installed_program_is_where_this_one_was_called";
     let own = || std::env::args().next().is_some_and(|name| name.ends_with("called"));
     if own() {
         sys::process::remember_program();

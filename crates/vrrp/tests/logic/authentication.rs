@@ -1,18 +1,17 @@
 //! PASS, AH and `auth_hmac` between nodes that agree, disagree, restart and wrap round.
 
-mod support;
-
 use std::num::NonZeroU8;
 use std::time::Duration;
 
-use support::lan::Lan;
-use support::{address, ms, router, router_at, unicast};
 use vrrp::State::{Backup, Master};
 use vrrp::{
     AntiReplay, Auth, Config, Datagram, Engine, EventKind, Family, GroupConfig, HmacConfig,
     HmacKey, HmacMode, Input, InterfaceId, Now, Output, Rejection, RouterConfig, SavedRouter,
     Secret, State, Time, Transmit, Version,
 };
+
+use crate::support::lan::Lan;
+use crate::support::{address, ms, router, router_at, unicast};
 
 const V: &str = "V";
 

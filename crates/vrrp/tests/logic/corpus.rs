@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
-#[path = "../../../fuzz/src/engine.rs"]
+#[path = "../../../../fuzz/src/engine.rs"]
 mod engine;
 
 #[test]

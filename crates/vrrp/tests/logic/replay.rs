@@ -1,13 +1,13 @@
 //! A replay of a recording reproduces the engine's decisions, whatever happened to the cluster.
 
-mod support;
-
 use std::time::Duration;
 
-use support::cluster;
-use support::lan::Lan;
-use support::{ms, router};
 use vrrp::{Config, Event, EventKind, Family, Recorded, State, Step, Version, replay};
+
+use crate::support;
+use crate::support::cluster;
+use crate::support::lan::Lan;
+use crate::support::{ms, router};
 
 /// The transitions among events, as text.
 fn transitions<'a>(events: impl IntoIterator<Item = &'a Event>) -> Vec<String> {

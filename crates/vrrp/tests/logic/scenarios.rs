@@ -1,9 +1,6 @@
 //! Scenarios with two or three nodes: what is done, how much time passes, who is master and who holds the
 //! addresses.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod bursts;
 mod election;
 mod faults;
@@ -16,11 +13,12 @@ mod unfit;
 
 use std::time::Duration;
 
-use support::lan::{Lan, secs};
-use support::{ms, router};
 use vrrp::{
     Cause, Config, Family, Input, RouterConfig, State, Subject, TrackerId, TrackerState, Version,
 };
+
+use crate::support::lan::{Lan, secs};
+use crate::support::{ms, router};
 
 const V: &str = "V";
 

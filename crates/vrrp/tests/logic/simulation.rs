@@ -1,11 +1,9 @@
 //! The cluster simulation: 10,000 seeds, or STANDFAST_SEEDS of them from START.
 #![allow(clippy::disallowed_methods, reason = "the number of seeds comes from the environment")]
 
-mod support;
-
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use support::{cluster, load};
+use crate::support::{cluster, load};
 
 #[expect(clippy::disallowed_methods, reason = "the test runner is told how much to do")]
 fn number(name: &str, default: u64) -> u64 {

@@ -1,10 +1,9 @@
 //! Message texts: the lines that operators search for, causes and hints.
 
-mod support;
-
-use support::lan::Lan;
-use support::{ms, router, script, vip};
 use vrrp::{Config, Family, Input, RouterConfig, TrackerId, TrackerState, Version};
+
+use crate::support::lan::Lan;
+use crate::support::{ms, router, script, vip};
 
 const V: &str = "V";
 

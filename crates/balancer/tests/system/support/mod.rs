@@ -1,5 +1,4 @@
 //! Runs a balancer role in a thread, on an in-memory kernel that the test can inspect.
-#![allow(dead_code, reason = "each test program uses its part")]
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead as _, BufReader, Write as _};

@@ -21,9 +21,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use self::model::{Health, MACHINES, Model, Order, SERVICES, STEADY, address, port};
-use crate::Scenario;
-use crate::play::{LIMIT, Play};
-use crate::server::{Manner, Tcp, http};
+use crate::balancing::Scenario;
+use crate::balancing::play::{LIMIT, Play};
+use crate::balancing::server::{Manner, Tcp, http};
 
 pub(crate) fn scenarios() -> Vec<Scenario> {
     let scenario = Scenario::new("random_faults", soak).standfast_only();

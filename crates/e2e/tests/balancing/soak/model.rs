@@ -4,8 +4,8 @@
 use e2e::dice::Dice;
 use lab::farm::VIP;
 
-use crate::cases::{real, server};
-use crate::play::GLOBAL;
+use crate::balancing::cases::{real, server};
+use crate::balancing::play::GLOBAL;
 
 /// Machines that serve; one more is the sorry server.
 pub(super) const MACHINES: usize = 3;

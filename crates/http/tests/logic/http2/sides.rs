@@ -4,7 +4,7 @@ use http::Head;
 use http::h1::{Framing, Limits};
 use http::h2::{Connection, Read, Role, Settings};
 
-use crate::{CONTINUATION, DATA, END_STREAM, HEADERS, PING, frame, frames};
+use crate::http2::{CONTINUATION, DATA, END_STREAM, HEADERS, PING, frame, frames};
 
 /// Both sides of a connection, which know each other's settings.
 fn sides() -> [Connection<()>; 2] {

@@ -10,7 +10,7 @@ use keepalived_conf::model::{Family, Instance};
 use keepalived_conf::{Options, load_text};
 use routing::{AddressFlags, FOREVER, Metric, RouteKind, RouteMode, RuleAction};
 
-use crate::{codes, instance, read, router};
+use crate::lowering::{codes, instance, read, router};
 
 #[test]
 fn more_addresses_than_an_advert_lists() {

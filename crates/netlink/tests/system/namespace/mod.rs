@@ -7,9 +7,10 @@ use nix::sched::{CloneFlags, unshare};
 
 const INSIDE: &str = "STANDFAST_TEST_INSIDE";
 
-/// Runs `body` in a fresh network namespace, with `lo` up. `name` is the path of the test
-/// function as the test runner knows it.
-pub(crate) fn inside(name: &str, body: impl FnOnce()) {
+/// Runs `body` in a fresh network namespace, with `lo` up. Call it on the test's own thread.
+pub(crate) fn inside(body: impl FnOnce()) {
+    let thread = std::thread::current();
+    let name = thread.name().expect("the thread of a test");
     if std::env::var_os(INSIDE).is_none_or(|inside| inside != name) {
         if nix::unistd::geteuid().is_root() {
             unshare(CloneFlags::CLONE_NEWNET).expect("these tests need network namespaces");

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use standfast_probe::genhash::genhash;
 use standfast_probe::http::Version;
 
-use crate::certificates::Certificates;
-use crate::get;
+use crate::web::certificates::Certificates;
+use crate::web::get;
 
 struct Nginx {
     child: Child,

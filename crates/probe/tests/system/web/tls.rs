@@ -14,8 +14,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::LazyConfigAcceptor;
 
-use crate::certificates::Certificates;
-use crate::{Get, Settings, get};
+use crate::web::certificates::Certificates;
+use crate::web::{Get, Settings, get};
 
 /// Serves one connection and gives the name that was told in the handshake. `goodbye`: whether it
 /// sends close_notify.
@@ -175,7 +175,7 @@ fn the_system_s_authorities_are_trusted_if_no_others_are_given() {
     let certificates = Certificates::new();
     let verdict = |authorities: &str| {
         let output = std::process::Command::new(std::env::current_exe().expect("ourselves"))
-            .args(["--exact", "--ignored", "--nocapture", "tls::within_the_system"])
+            .args(["--exact", "--ignored", "--nocapture", "web::tls::within_the_system"])
             .env("SSL_CERT_FILE", certificates.file(authorities))
             .env_remove("SSL_CERT_DIR")
             .env(CERTIFICATES, certificates.file(""))

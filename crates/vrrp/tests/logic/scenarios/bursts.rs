@@ -2,7 +2,7 @@
 
 use vrrp::{Config, Family, Version};
 
-use crate::settled;
+use crate::scenarios::settled;
 use crate::support::lan::Lan;
 use crate::support::{ms, router_at};
 

@@ -7,9 +7,9 @@ use vrrp::{
     Announced, Auth, Cause, EventKind, Family, Garp, Input, Secret, Track, TrackerState, Version,
 };
 
+use crate::scenarios::{V, cause, fifo, lan, lines, pair, settled, states, tracker, until};
 use crate::support::lan::{Lan, secs};
 use crate::support::{ms, router, script, unicast, vip};
-use crate::{V, cause, fifo, lan, lines, pair, settled, states, tracker, until};
 
 #[test]
 fn start_waits_the_master_down_time_whatever_state_says() {

@@ -3,9 +3,9 @@
 use vrrp::State::{Backup, Fault, Init, Master};
 use vrrp::{Announced, Config, Family, Input, NotifyKind, Track, TrackerState, Version};
 
+use crate::scenarios::{V, fifo, lan, lines, pair, settled, states, tracker, until};
 use crate::support::lan::Lan;
 use crate::support::{address, ms, router, script, unicast};
-use crate::{V, fifo, lan, lines, pair, settled, states, tracker, until};
 
 #[test]
 fn weights_change_the_priority_and_so_the_master() {

@@ -3,9 +3,9 @@
 use vrrp::State::{Backup, Fault, Init, Master};
 use vrrp::{Config, Family, GroupConfig, Input, RouterConfig, TrackerState, Version};
 
+use crate::scenarios::{V, fifo, lines, pair, settled, states, tracker, until};
 use crate::support::lan::Lan;
 use crate::support::{ms, router_at, script};
-use crate::{V, fifo, lines, pair, settled, states, tracker, until};
 
 #[test]
 fn a_group_of_owners_is_never_told_as_backup() {

@@ -4,10 +4,10 @@ use vrrp::State::{Backup, Master};
 use vrrp::TrackerState::{Down, Up};
 use vrrp::{Announced, Cause, Family, Input, Version};
 
-use crate::path::{routers, watched};
+use crate::scenarios::path::{routers, watched};
+use crate::scenarios::{V, cause, fifo, lan, lines, pair, settled, states, until};
 use crate::support::lan::Lan;
 use crate::support::{ms, router, script, unicast, vip};
-use crate::{V, cause, fifo, lan, lines, pair, settled, states, until};
 
 #[test]
 fn a_planned_stop_leaves_no_gap() {

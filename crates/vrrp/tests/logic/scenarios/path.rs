@@ -7,9 +7,9 @@ use vrrp::{
     Cause, Config, EventKind, Family, GroupConfig, Input, RouterConfig, TrackerState, Version,
 };
 
+use crate::scenarios::{V, cause, lan, states, until};
 use crate::support::lan::Lan;
 use crate::support::{ms, router, router_at, script, unicast};
-use crate::{V, cause, lan, states, until};
 
 /// All boot, with BFD on every node, and the master is watched.
 pub(crate) fn watched(mut lan: Lan) -> Lan {

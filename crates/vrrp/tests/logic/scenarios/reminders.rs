@@ -3,10 +3,10 @@
 use vrrp::State::{Backup, Master};
 use vrrp::{EventKind, Input, RouterConfig, Version};
 
-use crate::path::{routers, transitions, watched};
+use crate::scenarios::path::{routers, transitions, watched};
+use crate::scenarios::{V, lan, states, until};
 use crate::support::lan::Lan;
 use crate::support::{ms, unicast};
-use crate::{V, lan, states, until};
 
 /// The firewalls of both nodes are loaded, and the master's opens before the backup has yielded, or after that.
 #[test]

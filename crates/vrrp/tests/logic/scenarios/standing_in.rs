@@ -5,10 +5,10 @@ use std::time::Duration;
 use vrrp::State::Master;
 use vrrp::{Config, EventKind, Family, GroupConfig, Input, TrackerState, Version};
 
-use crate::path::routers;
+use crate::scenarios::path::routers;
+use crate::scenarios::{V, lan, until};
 use crate::support::lan::Lan;
 use crate::support::{ms, router_at, script};
-use crate::{V, lan, until};
 
 const NAMES: [&str; 2] = [V, "W"];
 
@@ -186,7 +186,7 @@ fn adverts_alone_count_where_a_master_does_not_announce_again() {
             (it.preempt, it.garp.lower_prio_repeat) = (false, 0);
             it
         });
-        let mut lan = crate::lan(routers.collect());
+        let mut lan = crate::scenarios::lan(routers.collect());
         lan.bfd.answers = true;
         for node in [0, 1] {
             lan.boot(node);

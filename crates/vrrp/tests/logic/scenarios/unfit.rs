@@ -3,9 +3,9 @@
 use vrrp::TrackerState::{Absent, Down, Up};
 use vrrp::{Config, Event, EventKind, Family, GroupConfig, Input, RouterConfig, Track, Version};
 
+use crate::scenarios::{V, fifo, settled, until};
 use crate::support::lan::Lan;
 use crate::support::{ms, router, router_at, script};
-use crate::{V, fifo, settled, until};
 
 /// The tracked object that every node needs.
 const NEED: u32 = 1;

@@ -5,11 +5,11 @@ use std::process::Command;
 use asn1_rs::oid;
 use standfast_x509::{Certificate, number, seconds};
 
-use crate::pki::{
+use crate::openssl::pki::{
     BASIC_CONSTRAINTS, COMMON_NAME, Cert, Extension, ORGANIZATION, UNKNOWN, attribute, pem,
     sequence, tlv,
 };
-use crate::validation::Case;
+use crate::openssl::validation::Case;
 
 type Edit = fn(&mut Cert);
 

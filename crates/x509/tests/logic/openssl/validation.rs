@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use standfast_x509::Purpose;
 use standfast_x509::verify::ChainVerifier;
 
-use crate::pki::{
+use crate::openssl::pki::{
     ALT_NAME, BASIC_CONSTRAINTS, Cert, Crl, Extension, FAR_AHEAD, Identity, KEY_USAGE, LONG_AGO,
     NOW, ORGANIZATION, TOMORROW, TRUE, UNKNOWN, YESTERDAY, attribute, pem, sequence, tlv,
 };

@@ -1,0 +1,4 @@
+//! AgentX messages and sessions.
+
+mod messages;
+mod session;

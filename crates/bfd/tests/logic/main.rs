@@ -1,0 +1,4 @@
+//! BFD packets, and sessions on a simulated clock.
+
+mod packet;
+mod simulation;

@@ -1,0 +1,4 @@
+//! What is checked, and when.
+
+mod schedule;
+mod spec;

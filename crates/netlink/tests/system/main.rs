@@ -1,0 +1,10 @@
+//! The real kernel, in network namespaces.
+
+mod namespace;
+mod peer;
+
+mod busy;
+mod forwarder;
+mod kernel;
+mod nftables;
+mod tcp;

@@ -1,0 +1,4 @@
+//! Sessions of the peers protocol.
+
+mod corpus;
+mod lessons;

@@ -1,0 +1,4 @@
+//! The parsers of replies.
+
+mod replies;
+mod udp_reply;

@@ -1,0 +1,5 @@
+//! Stored formats and journals.
+
+mod corpus;
+mod format_1;
+mod subjects;

@@ -1,0 +1,5 @@
+//! Real processes.
+
+mod panics;
+mod proc_events;
+mod process;

@@ -1,0 +1,13 @@
+//! VRRP on a simulated network and clock.
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod authentication;
+mod corpus;
+mod golden;
+mod hostile;
+mod replay;
+mod scenarios;
+mod simulation;
+mod words;

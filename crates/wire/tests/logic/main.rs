@@ -1,0 +1,6 @@
+//! The packet formats.
+
+mod corpus;
+mod formats;
+mod golden;
+mod properties;

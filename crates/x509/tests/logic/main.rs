@@ -1,0 +1,4 @@
+//! Certificates, CRLs and their validation.
+
+mod formats;
+mod openssl;
