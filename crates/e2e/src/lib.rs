@@ -14,6 +14,7 @@ pub mod command;
 pub mod dice;
 mod environment;
 pub mod fifo;
+mod fixture;
 mod runner;
 pub mod usage;
 
@@ -25,6 +26,7 @@ use lab::subject::{Mode, Subject};
 use nix::sched::{CloneFlags, unshare};
 
 pub use environment::enter;
+pub use fixture::Fixture;
 pub use runner::{Group, Test, arguments, catch, lacks_root, run, run_group, stalled};
 
 /// The result of a test, or of a step of one.

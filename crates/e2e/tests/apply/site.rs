@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use e2e::Outcome;
+use e2e::command::Ended;
+use e2e::{Fixture, Outcome};
 use lab::Namespace;
 use lab::cluster::{Cluster, LIMIT};
 use lab::journal::wait_slowly;
@@ -99,34 +100,12 @@ vrrp_instance web {{
     )
 }
 
-/// The exit status of a command, and all that it printed.
-#[derive(Debug)]
-pub(crate) struct Ran {
-    status: i32,
-    pub(crate) text: String,
-}
-
-impl Ran {
-    /// Asserts the exit status and parts of the output.
-    #[track_caller]
-    pub(crate) fn expect(self, status: i32, parts: &[&str]) -> String {
-        let has_all = parts.iter().all(|it| self.text.contains(it));
-        assert!(
-            self.status == status && has_all,
-            "expected {status} {parts:?}, got {}:\n{}",
-            self.status,
-            self.text
-        );
-        self.text
-    }
-}
-
 /// Runs a shell command on a machine.
-pub(crate) fn run(machine: &Namespace, command: &str) -> Ran {
+pub(crate) fn run(machine: &Namespace, command: &str) -> Ended {
     let script = format!("PATH=/run/bin:$PATH; cd /tmp; {{ {command}\n}} 2>&1; printf '\\n%s' $?");
     let output = machine.told(&["sh", "-c", &script]).expect("a shell");
     let (text, status) = output.rsplit_once('\n').expect("a status");
-    Ran { status: status.parse().expect("a number"), text: text.to_owned() }
+    Ended { status: status.parse().expect("a number"), text: text.to_owned() }
 }
 
 pub(crate) struct Site {
@@ -138,10 +117,10 @@ impl Site {
     /// Starts everything, and waits until lb1 is MASTER.
     pub(crate) fn start() -> Outcome<Self> {
         let mut site = Self::without_services()?;
-        let (daemon, since) = (e2e::standfast()?.at_home(), site.cluster.lab().now());
+        let (daemon, since) = (e2e::standfast()?.at_home(), site.now());
         for node in NODES {
             site.node(node).write("/etc/keepalived/token", &"0123456789abcdef".repeat(2))?;
-            site.on(node, "chmod 600 /etc/keepalived/token").expect(0, &[]);
+            site.on(node, "chmod 600 /etc/keepalived/token").is(0, &[]);
             site.start_proxy(node)?;
             site.cluster.start(node, &daemon, &keepalived_conf(node))?;
         }
@@ -159,8 +138,7 @@ impl Site {
         let cluster = Cluster::with_packages(WEB, &[&e2e::standfast()?], Some(packages))?;
         let mut site = Self { servers: Vec::new(), cluster };
         let client = site.client();
-        run(client, "mkdir /run/ssh && ssh-keygen -q -t ed25519 -N '' -f /run/ssh/key")
-            .expect(0, &[]);
+        run(client, "mkdir /run/ssh && ssh-keygen -q -t ed25519 -N '' -f /run/ssh/key").is(0, &[]);
         let (private, public) = (client.read("/run/ssh/key"), client.read("/run/ssh/key.pub"));
         for machine in NODES.map(|it| site.node(it)).into_iter().chain([client]) {
             for (path, text) in [
@@ -175,7 +153,7 @@ impl Site {
                 machine.write(path, text)?;
             }
             let install = "mkdir /run/bin /run/sshd && ln -s /run/lab/standfast /run/bin/";
-            run(machine, &format!("chmod 600 /run/ssh/key && {install}")).expect(0, &[]);
+            run(machine, &format!("chmod 600 /run/ssh/key && {install}")).is(0, &[]);
         }
         NODES.into_iter().try_for_each(|node| site.start_sshd(node))?;
         site.servers = NODES.map(|number| Some(site.web_server(number, "v1"))).into();
@@ -190,19 +168,15 @@ impl Site {
 
     pub(crate) fn start_sshd(&self, node: usize) -> Outcome {
         let start = "rm -f /run/ssh/pid; /usr/sbin/sshd -f /run/ssh/sshd_config -E /run/ssh/log";
-        self.on(node, start).expect(0, &[]);
+        self.on(node, start).is(0, &[]);
         self.wait(node, "test -s /run/ssh/pid")
-    }
-
-    pub(crate) fn node(&self, node: usize) -> &Namespace {
-        self.cluster.lab().node(node)
     }
 
     pub(crate) fn client(&self) -> &Namespace {
         self.cluster.lab().client()
     }
 
-    pub(crate) fn on(&self, node: usize, command: &str) -> Ran {
+    pub(crate) fn on(&self, node: usize, command: &str) -> Ended {
         run(self.node(node), command)
     }
 
@@ -259,6 +233,12 @@ impl Site {
             })
         });
         WebServer { stop, thread: Some(thread) }
+    }
+}
+
+impl Fixture for Site {
+    fn cluster(&self) -> &Cluster {
+        &self.cluster
     }
 }
 

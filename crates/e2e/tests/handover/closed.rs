@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use e2e::Outcome;
+use e2e::{Fixture as _, Outcome};
 
 use crate::handover::client::Protocol;
 use crate::handover::site::{Setup, Site};

@@ -1,6 +1,6 @@
 //! Drains with restarts of the daemons, and in networks that get in the way.
 
-use e2e::Outcome;
+use e2e::{Fixture as _, Outcome};
 
 use crate::handover::client::Protocol;
 use crate::handover::site::{Setup, Site};

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use e2e::Outcome;
+use e2e::{Fixture as _, Outcome};
 use lab::cluster::LIMIT;
 use lab::visitor::Visitor;
 use nix::sys::signal::Signal;

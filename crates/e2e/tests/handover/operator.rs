@@ -1,6 +1,6 @@
 //! What commands, the API and the page show of a drain.
 
-use e2e::Outcome;
+use e2e::{Fixture as _, Outcome};
 use lab::group::TOKEN;
 use serde_json::{Value, json};
 

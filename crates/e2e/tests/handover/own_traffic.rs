@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use e2e::Outcome;
+use e2e::{Fixture as _, Outcome};
 use socket2::{Domain, Socket, Type};
 
 use crate::handover::client::Protocol;

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use e2e::Outcome;
-use e2e::command::{Ended, Running};
+use e2e::{Fixture, Outcome};
 use lab::capture::Seen;
 use lab::cluster::{Cluster, LIMIT};
 use lab::journal::wait_slowly;
@@ -144,24 +143,6 @@ impl Site {
         Ok(())
     }
 
-    pub(crate) fn now(&self) -> Duration {
-        self.cluster.lab().now()
-    }
-
-    pub(crate) fn node(&self, number: usize) -> &Namespace {
-        self.cluster.lab().node(number)
-    }
-
-    /// Starts `standfast ARGUMENTS` on a node.
-    pub(crate) fn spawn(&self, number: usize, arguments: &str) -> Outcome<Running<'_>> {
-        Running::start(&self.cluster, number, arguments)
-    }
-
-    /// Runs `standfast ARGUMENTS` on a node.
-    pub(crate) fn run(&self, number: usize, arguments: &str) -> Outcome<Ended> {
-        self.spawn(number, arguments)?.end()
-    }
-
     /// Runs `standfast handover WEB OPTIONS` on a node, and waits until `successor` is the master. Returns the output.
     pub(crate) fn hand_over(
         &self,
@@ -173,10 +154,6 @@ impl Site {
         let output = self.run(number, &format!("handover WEB {options}"))?.is(0, &[]);
         self.wait_master(successor, since)?;
         Ok(output)
-    }
-
-    pub(crate) fn until(&self, what: &str, mut is_so: impl FnMut() -> bool) -> Outcome {
-        Ok(wait_slowly(LIMIT, || is_so().then_some(())).ok_or_else(|| self.cluster.late(what))?)
     }
 
     /// Waits until a node has announced both addresses after `since`.
@@ -309,5 +286,11 @@ impl Site {
     /// An error with the logs of all programs.
     pub(crate) fn failure(&self, what: &str) -> Box<dyn std::error::Error + Send + Sync> {
         format!("{what}{}", self.cluster.logs()).into()
+    }
+}
+
+impl Fixture for Site {
+    fn cluster(&self) -> &Cluster {
+        &self.cluster
     }
 }

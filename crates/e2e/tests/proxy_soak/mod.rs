@@ -6,9 +6,9 @@
 //! none. No descriptors or memory may leak.
 //!
 //! ```text
-//! cargo test --test product -- proxy_soak                    15 s with seed 1
+//! cargo test --test product -- proxy_soak                 15 s with seed 1
 //! cargo test --test product -- proxy_soak --seconds 600   ten minutes, a random seed
-//! STANDFAST_COMPARE=1 cargo test …                                 the same with HAProxy
+//! STANDFAST_COMPARE=1 cargo test …                          the same with HAProxy
 //! ```
 
 mod origin;

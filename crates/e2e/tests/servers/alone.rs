@@ -3,7 +3,7 @@
 use std::io::Read as _;
 use std::time::Duration;
 
-use e2e::Outcome;
+use e2e::{Fixture as _, Outcome};
 use lab::cluster::LIMIT;
 use lab::daemon::Daemon;
 use lab::subject::{Ready, Subject};
@@ -156,7 +156,7 @@ pub(crate) fn wait() -> Outcome {
     let mut tunnels = Vec::new();
     for _ in 0..2 {
         tunnels.push(site.open(1, 1, "/upgrade")?);
-        let since = site.cluster.lab().now();
+        let since = site.now();
         site.load_after(Daemon::reload)?;
         // Each worker must get one tunnel.
         site.proxy_of(1)?.wait_line("Proxy web stopped", since, LIMIT).ok_or("it still accepts")?;
@@ -190,7 +190,7 @@ pub(crate) fn damaged_store() -> Outcome {
     let mut site = Site::proxy_alone("")?;
     site.run(1, "server drain app/web1")?.is(0, &[]);
     let damage = "for file in /var/lib/standfast/overrides*.json; do echo '{' > $file; done";
-    site.cluster.lab().node(1).feed(&["sh", "-c", damage], "")?;
+    site.node(1).feed(&["sh", "-c", damage], "")?;
     let proxy = site.cluster.restart(1, "haproxy")?;
     proxy
         .wait_line("cannot read the server overrides", Duration::ZERO, LIMIT)

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use e2e::Outcome;
+use e2e::{Fixture as _, Outcome};
 use lab::cluster::LIMIT;
 use lab::group::{ADDRESS, TOKEN};
 use lab::visitor::{Browser, Visitor};
@@ -22,9 +22,7 @@ fn visitor(site: &Site) -> Outcome<Visitor> {
 
 /// Asserts that the visitor is served from now on, and that web1 has never served it.
 fn assert_web1_is_spared(site: &Site, visitor: &Visitor) -> Outcome {
-    visitor
-        .next(30, site.cluster.lab().now(), LIMIT)
-        .ok_or_else(|| site.cluster.late("responses"))?;
+    visitor.next(30, site.now(), LIMIT).ok_or_else(|| site.cluster.late("responses"))?;
     assert_eq!(visitor.answers().iter().filter(|it| *it == "web1").count(), 0);
     Ok(())
 }
@@ -89,17 +87,17 @@ pub(crate) fn wrong_token() -> Outcome {
     site.start_node(2, "0123456789abcdef0123456789abcdef")?;
     site.run(1, "server drain app/web1")?.is(3, &["confirmed by lb1\n", "was missed", "api_token"]);
     assert_eq!([site.serving(1), site.serving(2)], ["web2 web3", ALL]);
-    lab::group::write_token(site.cluster.lab().node(2), TOKEN)?;
+    lab::group::write_token(site.node(2), TOKEN)?;
     site.cluster.restart(2, "keepalived")?;
     site.until("lb2 learns the drain", || site.serving(2) == "web2 web3")
 }
 
 pub(crate) fn full_disk() -> Outcome {
     let mut site = Site::build(2)?;
-    site.cluster.lab().node(2).command("mount -t tmpfs -o size=1m state /var/lib/standfast")?;
+    site.node(2).command("mount -t tmpfs -o size=1m state /var/lib/standfast")?;
     (1..=2).try_for_each(|number| site.start_node(number, TOKEN))?;
     site.run(1, "server drain app/web1")?.is(0, &[]);
-    let full = site.cluster.lab().node(2);
+    let full = site.node(2);
     assert!(full.command("dd if=/dev/zero of=/var/lib/standfast/filler bs=4k count=1000").is_err());
     site.run(2, "server enable app/web1")?.is(1, &["No space left"]);
     assert_eq!([site.serving(1), site.serving(2)], ["web2 web3"; 2]);

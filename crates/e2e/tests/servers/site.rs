@@ -5,12 +5,10 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
-use e2e::Outcome;
-use e2e::command::{Ended, Running};
+use e2e::{Fixture, Outcome};
 use lab::cluster::{Cluster, LIMIT};
 use lab::daemon::Daemon;
 use lab::group;
-use lab::journal::wait_slowly;
 use lab::subject::Subject;
 use lab::visitor::Browser;
 
@@ -74,7 +72,7 @@ impl Site {
     }
 
     pub(crate) fn start_node(&mut self, number: usize, token: &str) -> Outcome {
-        group::write_token(self.cluster.lab().node(number), token)?;
+        group::write_token(self.node(number), token)?;
         let nodes = self.cluster.lab().nodes().len();
         self.cluster.start(number, &self.proxy, &proxy_config(""))?;
         self.cluster.start(number, &self.daemon, &group::config(number, nodes))?;
@@ -86,32 +84,18 @@ impl Site {
         self.until("the virtual IP arrives", || self.cluster.lab().holds(number, address))
     }
 
-    pub(crate) fn until(&self, what: &str, is_so: impl Fn() -> bool) -> Outcome {
-        Ok(wait_slowly(LIMIT, || is_so().then_some(())).ok_or_else(|| self.cluster.late(what))?)
-    }
-
     pub(crate) fn proxy_of(&self, number: usize) -> Outcome<&Daemon> {
         Ok(self.cluster.program(number, "haproxy")?)
     }
 
     /// Runs `action`, and waits until the proxy of node 1 has loaded its configuration again.
     pub(crate) fn load_after(&self, action: impl FnOnce(&Daemon)) -> Outcome {
-        let (proxy, since) = (self.proxy_of(1)?, self.cluster.lab().now());
+        let (proxy, since) = (self.proxy_of(1)?, self.now());
         action(proxy);
         proxy
             .wait_line("Loading success", since, LIMIT)
             .ok_or_else(|| self.cluster.late("a load"))?;
         Ok(())
-    }
-
-    /// Starts `standfast ARGUMENTS` on a node. The result waits for its end.
-    pub(crate) fn spawn(&self, number: usize, arguments: &str) -> Outcome<Running<'_>> {
-        Running::start(&self.cluster, number, arguments)
-    }
-
-    /// Runs `standfast ARGUMENTS` on a node.
-    pub(crate) fn run(&self, number: usize, arguments: &str) -> Outcome<Ended> {
-        self.spawn(number, arguments)?.end()
     }
 
     /// Sends a command to the runtime API of node 1.
@@ -152,6 +136,12 @@ impl Site {
             self.cluster.lab().client().run(move || TcpStream::connect_timeout(&to, LIMIT))?;
         stream.set_read_timeout(Some(LIMIT))?;
         Ok(stream)
+    }
+}
+
+impl Fixture for Site {
+    fn cluster(&self) -> &Cluster {
+        &self.cluster
     }
 }
 

@@ -5,7 +5,7 @@
 //! route, rule, link, nftables table, sysctl, process or descriptor.
 //!
 //! ```text
-//! cargo test --test product -- soak                       40 s with seed 1
+//! cargo test --test product -- soak                    40 s with seed 1
 //! cargo test --test product -- soak --seconds 600      ten minutes, a random seed
 //! cargo test --test product -- soak --seed 7 --steps 9 the first nine steps of seed 7
 //! ```
