@@ -81,8 +81,7 @@ compare: deps ## The same tests with only Keepalived and HAProxy, to show that t
 	@tools/deps lab
 	$(PROGRAM)
 	tests/proxy/run --record
-	STANDFAST_COMPARE=1 $(TEST) --test http2
-	export STANDFAST_COMPARE=1; $(call GROUPS,differential bfd balancing scenarios)
+	export STANDFAST_COMPARE=1; $(call GROUPS,differential bfd balancing scenarios http2)
 
 fmt: ## Is everything formatted?
 	$(CARGO) fmt --all --check
@@ -162,8 +161,7 @@ proxy: ## The proxy with scripted clients and servers: tests/proxy
 protocols: ## The proxy under HTTP/2, HTTP/3 and random faults; the cloud recipes
 	$(PROGRAM)
 	@tests/cloud/run
-	$(TEST) --test http2
-	$(call GROUPS,proxy_soak)
+	$(call GROUPS,http2 proxy_soak)
 
 changed: ## Those scripts of tests/proxy with HAProxy that changed since the last `make compare`
 	@tests/proxy/run --changed

@@ -27,7 +27,7 @@ use nix::sched::{CloneFlags, unshare};
 
 pub use environment::enter;
 pub use fixture::Fixture;
-pub use runner::{Group, Test, arguments, catch, lacks_root, run, run_group, stalled};
+pub use runner::{Group, Test, arguments, attach_log, catch, lacks_root, run, run_group, stalled};
 
 /// The result of a test, or of a step of one.
 pub type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;

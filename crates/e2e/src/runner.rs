@@ -2,11 +2,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::panic::{self, AssertUnwindSafe};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Once, PoisonError, RwLock, mpsc};
 use std::time::{Duration, Instant};
-use std::{env, thread};
+use std::{env, fs, thread};
 
 use lab::daemon::Logs;
 use lab::heartbeat;
@@ -160,6 +161,17 @@ pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     let result = panic::catch_unwind(AssertUnwindSafe(work));
     let message = PANIC.replace(outer);
     result.map_err(|_| message.unwrap_or_default())
+}
+
+/// If the test is panicking, adds the end of a log file to its message. Call it in the `drop` of a process that is
+/// not a [`lab::daemon::Daemon`].
+pub fn attach_log(path: &Path) {
+    if !thread::panicking() {
+        return;
+    }
+    let log = fs::read(path).unwrap_or_default();
+    let end = String::from_utf8_lossy(&log[log.len().saturating_sub(4000)..]);
+    PANIC.set(PANIC.take().map(|message| format!("{message}\n{}:\n{end}", path.display())));
 }
 
 /// For how long the machine has stalled since the test of this thread started. Add it to the tolerance of

@@ -9,6 +9,7 @@ mod balancing;
 mod bfd;
 mod differential;
 mod handover;
+mod http2;
 mod incidents;
 mod many_nodes;
 mod page;
@@ -28,6 +29,7 @@ fn main() -> ExitCode {
         ("bfd", bfd::main),
         ("differential", differential::main),
         ("handover", handover::main),
+        ("http2", http2::main),
         ("incidents", incidents::main),
         ("many_nodes", many_nodes::main),
         ("page", page::main),

@@ -1,12 +1,12 @@
 //! Client-side conformance: each rule that a server's response can violate. The request is a GET on
 //! stream 1; the words after `|` are what its sender receives.
 
-use crate::wire::{
+use crate::http2::wire::{
     CONTINUATION, DATA, END_HEADERS, END_STREAM, Field, GOAWAY, HEADERS, PADDED, PING,
     PUSH_PROMISE, RST_STREAM, SETTINGS, WHOLE, WINDOW_UPDATE, block, frame, headers, number,
     setting,
 };
-use crate::{DIES, Row};
+use crate::http2::{DIES, Row};
 
 pub(crate) fn rows() -> Vec<Row> {
     let ok = headers(1, END_HEADERS, &[(":status", "200")]);

@@ -2,12 +2,12 @@
 
 use e2e::Test;
 
-use crate::subject::is_other;
+use crate::http2::subject::is_other;
 
 /// A function that panics if the proxy misbehaves. `case!(function)` makes one.
 #[derive(Clone, Copy)]
 pub(crate) struct Case {
-    /// With the name of the crate in front.
+    /// With the names of the crate and the group in front.
     path: &'static str,
     play: fn(),
     standfast_only: bool,
@@ -37,7 +37,7 @@ impl Case {
 
     /// The test, in a network of its own.
     pub(crate) fn test(self) -> Test {
-        let name = self.path.split_once("::").map_or(self.path, |(_, name)| name);
+        let name = self.path.trim_start_matches("product::http2::");
         let test = Test::new(name, move || e2e::private_network().map(|()| (self.play)()))
             .has_standfast(self.standfast_only || !is_other())
             .needs_root(self.needs_root);

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::case::Case;
-use crate::subject::Subject;
-use crate::wire::{
+use crate::http2::case::Case;
+use crate::http2::subject::Subject;
+use crate::http2::wire::{
     CONTINUATION, DATA, END_HEADERS, GOAWAY, HEADERS, PING, PRIORITY, Peer, RST_STREAM, SETTINGS,
     WHOLE, WINDOW_UPDATE, block, frame, headers, number, setting,
 };

@@ -4,9 +4,9 @@
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use crate::case::Case;
-use crate::subject::Subject;
-use crate::wire::{
+use crate::http2::case::Case;
+use crate::http2::subject::Subject;
+use crate::http2::wire::{
     ACK, DATA, END_HEADERS, END_STREAM, Frame, HEADERS, PREFACE, Peer, RST_STREAM, SETTINGS, WHOLE,
     frame, headers, number,
 };

@@ -30,10 +30,10 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::judge;
-use crate::strangers::{Failures, Plan, content, serve, trailers};
-use crate::subject::{FILES, Subject};
-use crate::wire::Field;
+use crate::http2::judge;
+use crate::http2::strangers::{Failures, Plan, content, serve, trailers};
+use crate::http2::subject::{FILES, Subject};
+use crate::http2::wire::Field;
 
 const CONFIG: &str = "
 defaults
@@ -191,7 +191,7 @@ enum Said {
     Stops,
 }
 
-use crate::case::Case;
+use crate::http2::case::Case;
 use Said::{Asks, Stops, Tells};
 
 pub(crate) const CASES: &[Case] = &[

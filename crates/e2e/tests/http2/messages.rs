@@ -1,9 +1,9 @@
 //! Server-side conformance: each message rule of RFC 9113 and each rule of RFC 7541 that a client
 //! can violate.
 
-use crate::Row;
-use crate::requests::{GET, POST, post};
-use crate::wire::{DATA, END_HEADERS, Field, HEADERS, WHOLE, block, frame, headers};
+use crate::http2::Row;
+use crate::http2::requests::{GET, POST, post};
+use crate::http2::wire::{DATA, END_HEADERS, Field, HEADERS, WHOLE, block, frame, headers};
 
 /// See the module.
 pub(crate) fn rows() -> Vec<Row> {

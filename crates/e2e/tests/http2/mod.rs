@@ -2,7 +2,7 @@
 //! each gives our response and, where it differs, that of HAProxy 2.6.12.
 //!
 //! ```text
-//! cargo build -p standfast && cargo test -p standfast-e2e --test http2
+//! cargo build -p standfast && cargo test --test product -- http2
 //! STANDFAST_COMPARE=1 cargo test …                                 the same with HAProxy
 //! ```
 
@@ -37,10 +37,10 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::case::Case;
-use crate::story::Story;
-use crate::subject::{Subject, is_other};
-use crate::wire::{
+use self::case::Case;
+use self::story::Story;
+use self::subject::{Subject, is_other};
+use self::wire::{
     ACK, END_HEADERS, GOAWAY, HEADERS, Heard, PING, PREFACE, Peer, SETTINGS, WHOLE, frame, headers,
 };
 
@@ -62,7 +62,7 @@ pub(crate) const PAUSE: &[u8] = b"\0\0\x05\xee\0\0\0\0\0pause";
 /// HAProxy does not survive this case.
 pub(crate) const DIES: &str = "dies";
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let modules = [
         CASES,
         floods::CASES,

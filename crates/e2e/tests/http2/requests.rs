@@ -1,12 +1,12 @@
 //! Server-side conformance: each frame rule of RFC 9113 that a client can violate, and unusual but
 //! valid behaviour. `messages.rs` covers the contents of frames.
 
-use crate::wire::{
+use crate::http2::wire::{
     ACK, CONTINUATION, DATA, END_HEADERS, END_STREAM, Field, GOAWAY, HEADERS, PADDED, PING,
     PRIORITY, PUSH_PROMISE, RST_STREAM, SETTINGS, WHOLE, WINDOW_UPDATE, WITH_PRIORITY, block,
     frame, headers, number, setting,
 };
-use crate::{PAUSE, Row};
+use crate::http2::{PAUSE, Row};
 
 pub(crate) const GET: [Field<'_>; 4] =
     [(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "a.example")];

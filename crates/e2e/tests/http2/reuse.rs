@@ -6,9 +6,9 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use crate::case::Case;
-use crate::subject::Subject;
-use crate::wire::{GOAWAY, HEADERS, PREFACE, Peer, SETTINGS, WHOLE, frame, headers};
+use crate::http2::case::Case;
+use crate::http2::subject::Subject;
+use crate::http2::wire::{GOAWAY, HEADERS, PREFACE, Peer, SETTINGS, WHOLE, frame, headers};
 
 pub(crate) const CASES: &[Case] = &[
     case!(connections_to_servers_are_shared_as_the_configuration_says),

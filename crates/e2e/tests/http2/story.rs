@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::wire::{
+use crate::http2::wire::{
     ACK, DATA, END_STREAM, Frame, GOAWAY, HEADERS, Heard, PING, Peer, RST_STREAM, frame,
 };
 

@@ -15,9 +15,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::case::Case;
-use crate::judge;
-use crate::subject::Subject;
+use crate::http2::case::Case;
+use crate::http2::judge;
+use crate::http2::subject::Subject;
 
 pub(crate) const CASES: &[Case] =
     &[case!(what_strangers_say_to_each_other_arrives_unchanged).standfast_only()];

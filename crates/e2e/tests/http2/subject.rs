@@ -126,5 +126,6 @@ impl Drop for Subject {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
+        e2e::attach_log(&self.folder.path().join("log"));
     }
 }

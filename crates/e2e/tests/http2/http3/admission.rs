@@ -15,8 +15,8 @@ use super::{
     Asks, CONFIG, Duration, GET, NOWHERE, PEM, POST, answer, client_config, connect, endpoint,
     fields, frame, play, reason, run, start_under, start_with,
 };
-use crate::case::Case;
-use crate::subject::FILES;
+use crate::http2::case::Case;
+use crate::http2::subject::FILES;
 
 pub(crate) const CASES: &[Case] = &[
     case!(rules_decide_on_the_first_packet).standfast_only(),

@@ -11,7 +11,7 @@ use super::{
     CONFIG, GET, NOWHERE, client_config, connect, endpoint, fields, others_hear, run, start,
     start_with,
 };
-use crate::case::Case;
+use crate::http2::case::Case;
 
 pub(crate) const CASES: &[Case] = &[
     case!(who_is_slow_gets_everything).standfast_only(),
@@ -50,7 +50,7 @@ async fn download(connection: &Connection) -> quinn::RecvStream {
 fn who_is_slow_gets_everything() {
     let times = "timeout client 10s\n  timeout http-keep-alive 100ms";
     let config = CONFIG.replace("timeout client 10s", times).replace("SERVER proto h2", "SERVER");
-    let subject = start_with("http3-slow", &config, crate::floods::origin());
+    let subject = start_with("http3-slow", &config, crate::http2::floods::origin());
     let length = run(async {
         let endpoint = narrow_endpoint(65_536);
         let connection = connect(&endpoint, subject.port).await;
@@ -62,13 +62,13 @@ fn who_is_slow_gets_everything() {
         }
         length
     });
-    assert!(length > crate::floods::LARGE, "{length} bytes");
+    assert!(length > crate::http2::floods::LARGE, "{length} bytes");
 }
 
 fn a_download_that_is_cut_off_hears_of_it() {
     let config =
         format!("global\n  hard-stop-after 1s{CONFIG}").replace("SERVER proto h2", "SERVER");
-    let mut subject = start_with("http3-parted", &config, crate::floods::origin());
+    let mut subject = start_with("http3-parted", &config, crate::http2::floods::origin());
     let end = run(async {
         let connection = connect(&endpoint(), subject.port).await;
         let mut hearing = download(&connection).await;
@@ -85,13 +85,13 @@ fn an_answer_may_come_later_than_timeout_client() {
     let config = CONFIG
         .replace("timeout client 10s", "timeout client 1s")
         .replace("SERVER proto h2", "SERVER\n  http-request pause 1200");
-    let subject = start_with("http3-late", &config, crate::floods::origin());
+    let subject = start_with("http3-late", &config, crate::http2::floods::origin());
     let answer = run(async {
         let endpoint = narrow_endpoint(4096);
         let connection = connect(&endpoint, subject.port).await;
         download(&connection).await.read_to_end(usize::MAX).await
     });
-    assert!(answer.expect("all of it").len() > crate::floods::LARGE);
+    assert!(answer.expect("all of it").len() > crate::http2::floods::LARGE);
 }
 
 fn an_answer_that_is_not_taken_costs_no_other_one() {
@@ -99,7 +99,7 @@ fn an_answer_that_is_not_taken_costs_no_other_one() {
         .replace("timeout client 10s", "timeout client 1s")
         .replace("hello", &"x".repeat(10_000))
         .replace("SERVER proto h2", "SERVER\n  http-request pause 1300");
-    let subject = start_with("http3-paused", &config, crate::floods::origin());
+    let subject = start_with("http3-paused", &config, crate::http2::floods::origin());
     let answer = run(async {
         let (mut endpoint, mut config) = (endpoint(), client_config());
         let mut transport = quinn::TransportConfig::default();
@@ -117,7 +117,7 @@ fn an_answer_that_is_not_taken_costs_no_other_one() {
 
 fn responses_share_a_narrow_way() {
     let config = CONFIG.replace("SERVER proto h2", "SERVER");
-    let subject = start_with("http3-narrow", &config, crate::floods::origin());
+    let subject = start_with("http3-narrow", &config, crate::http2::floods::origin());
     let lengths = run(async {
         let endpoint = narrow_endpoint(4096);
         let connection = connect(&endpoint, subject.port).await;
@@ -132,18 +132,18 @@ fn responses_share_a_narrow_way() {
             });
         }
         drop(tell);
-        while lengths.iter().all(|length| *length < crate::floods::LARGE / 2) {
+        while lengths.iter().all(|length| *length < crate::http2::floods::LARGE / 2) {
             let (at, length) = told.recv().await.expect("more");
             lengths[at] += length;
         }
         lengths
     });
-    assert!(lengths.iter().all(|length| *length > crate::floods::LARGE / 8), "{lengths:?}");
+    assert!(lengths.iter().all(|length| *length > crate::http2::floods::LARGE / 8), "{lengths:?}");
 }
 
 fn responses_that_wait_for_their_turn_are_not_silent() {
     let config = CONFIG.replace("client 10s", "client 1s").replace("SERVER proto h2", "SERVER");
-    let subject = start_with("http3-turns", &config, crate::floods::origin());
+    let subject = start_with("http3-turns", &config, crate::http2::floods::origin());
     let ended = run(async {
         let endpoint = narrow_endpoint(4096);
         let connection = connect(&endpoint, subject.port).await;
@@ -253,7 +253,7 @@ fn requests_go_on_while_nearly_all_streams_stay_open() {
 
 fn a_soft_stop_is_told_during_a_download() {
     let config = CONFIG.replace("SERVER proto h2", "SERVER");
-    let subject = start_with("http3-busy-stop", &config, crate::floods::origin());
+    let subject = start_with("http3-busy-stop", &config, crate::http2::floods::origin());
     run(async {
         let endpoint = narrow_endpoint(4096);
         let connection = connect(&endpoint, subject.port).await;

@@ -10,7 +10,7 @@ use super::{
     CONFIG, NOWHERE, POST, answer, connect, ending, endpoint, fields, frame, others_hear, run,
     start_with,
 };
-use crate::case::Case;
+use crate::http2::case::Case;
 
 pub(crate) const CASES: &[Case] = &[
     case!(a_post_that_crosses_the_end_of_keep_alive_is_served).standfast_only(),

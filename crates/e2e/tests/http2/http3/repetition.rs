@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 
 use super::Said::Asks;
 use super::{CONFIG, POST, endpoint, fields, play, run, start_with};
-use crate::case::Case;
+use crate::http2::case::Case;
 
 pub(crate) const CASES: &[Case] =
     &[case!(a_post_that_a_server_has_read_is_not_called_rejected).standfast_only()];

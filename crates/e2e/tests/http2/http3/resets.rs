@@ -12,7 +12,7 @@ use super::{
     CONFIG, Duration, Endpoint, NOWHERE, POST, Subject, client_config, connect, ending, endpoint,
     fields, run, start_with,
 };
-use crate::case::Case;
+use crate::http2::case::Case;
 
 pub(crate) const CASES: &[Case] = &[
     case!(who_goes_leaves_the_clients_of_his_successor_alone).standfast_only().needs_root(),

@@ -1,7 +1,7 @@
 //! The trace context of an HTTP/3 request.
 
 use super::{Asks, CONFIG, GET, NOWHERE, endpoint, fields, play, run, start_with};
-use crate::case::Case;
+use crate::http2::case::Case;
 
 pub(crate) const CASES: &[Case] = &[case!(a_request_continues_its_trace).standfast_only()];
 
