@@ -1,8 +1,6 @@
 //! Checks the invariants of `fuzz/src/fcgi.rs` for valid and hostile FastCGI output, split at any byte, and checks
 //! what is sent to applications.
 
-extern crate standfast_http as http;
-
 use std::path::Path;
 
 use http::fcgi::{Connection, Settings};

@@ -1,8 +1,6 @@
 //! Checks the invariants of the targets in `fuzz/src` for valid and hostile HTTP/2 and HTTP/3 frames, split at any
 //! byte.
 
-extern crate standfast_http as http;
-
 use std::path::Path;
 
 use proptest::prelude::*;

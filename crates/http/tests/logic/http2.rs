@@ -1,7 +1,5 @@
 //! An HTTP/2 connection with clients that follow the protocol and clients that violate it.
 
-extern crate standfast_http as http;
-
 mod giving_up;
 mod sides;
 

@@ -1,7 +1,5 @@
 //! Request parsing. Unless noted otherwise, HAProxy 2.6.12 behaves the same in each case.
 
-extern crate standfast_http as http;
-
 use http::Head;
 use http::h1::{Framing, Limits, Malformed, Parsed, parse_request, write_head};
 

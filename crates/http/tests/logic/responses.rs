@@ -1,7 +1,5 @@
 //! Response parsing, as in HAProxy 2.6.12, and chunked bodies.
 
-extern crate standfast_http as http;
-
 use http::Head;
 use http::h1::{
     Body, Framing, Limits, Malformed, Parsed, Writer, parse_response, write_chunk_size, write_head,

@@ -1,7 +1,5 @@
 //! Checks the invariants of `fuzz/src/http_messages.rs` for streams of valid and hostile parts, split at any byte.
 
-extern crate standfast_http as http;
-
 use std::path::Path;
 
 use proptest::prelude::*;

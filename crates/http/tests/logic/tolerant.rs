@@ -1,7 +1,5 @@
 //! The tolerant mode for responses that are not forwarded.
 
-extern crate standfast_http as http;
-
 use http::Head;
 use http::h1::{Body, Framing, Malformed, tolerant};
 

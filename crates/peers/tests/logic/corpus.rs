@@ -1,8 +1,5 @@
 //! Runs the `peers` fuzz target over its seeds.
 
-// By the name that the fuzz crate knows it by.
-extern crate standfast_peers as peers;
-
 #[path = "../../../../fuzz/src/over_seeds.rs"]
 mod over_seeds;
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]

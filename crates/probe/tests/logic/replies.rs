@@ -3,9 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-// By the name that the fuzz crate knows it by.
-extern crate standfast_probe as probe;
-
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
 #[path = "../../../../fuzz/src/dns_reply.rs"]
 mod dns_reply;

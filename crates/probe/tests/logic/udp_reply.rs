@@ -5,9 +5,6 @@ use std::path::Path;
 
 use proptest::prelude::*;
 
-// By the name that the fuzz crate knows it by.
-extern crate standfast_probe as probe;
-
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
 #[path = "../../../../fuzz/src/udp_reply.rs"]
 mod udp_reply;

@@ -1,8 +1,5 @@
 //! Runs the fuzz target `journal` over its seeds.
 
-// By the name that the fuzz crate knows it by.
-extern crate standfast_status as status;
-
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
 #[path = "../../../../fuzz/src/journal.rs"]
 mod journal;
