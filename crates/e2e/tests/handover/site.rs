@@ -7,10 +7,10 @@ use std::time::Duration;
 use e2e::{Fixture, Outcome};
 use lab::capture::Seen;
 use lab::cluster::{Cluster, LIMIT};
+use lab::group;
 use lab::journal::wait_slowly;
 use lab::packet::Packet;
 use lab::subject::Subject;
-use lab::{Namespace, group};
 
 use crate::handover::client::{Client, Connection, HOST, Protocol, Response};
 use crate::handover::origin::{self, Origin};
