@@ -344,7 +344,7 @@ impl<'a> Scene<'a> {
             backend: None,
             server_name: None,
             request: self.request.as_ref(),
-            target: None,
+            form: None,
             request_follows: false,
             body_follows: false,
             response: self.response.as_ref(),
