@@ -28,6 +28,8 @@ pub fn path(target: &[u8]) -> &[u8] {
 
 /// The most bytes that all forms of one target may take. It bounds the memory and the time of their checks.
 const FORMS_SIZE: usize = 64 << 10;
+/// So many forms are allowed at any size: ordinary paths have no more, whatever the length of their query.
+const FEW_FORMS: usize = 4;
 
 /// The other targets that a server may take this one for: with its path in normal form (RFC 3986, 6.2.2) and without empty
 /// segments. There may be several, because servers disagree on whether `%2F` and `\` are slashes, on whether `;` starts
@@ -63,7 +65,7 @@ pub fn normal_forms(target: &[u8]) -> Option<Vec<Vec<u8>>> {
                     paths.push(next);
                 }
             }
-            if paths.len() * target.len() > FORMS_SIZE {
+            if paths.len() > FEW_FORMS && paths.len() * target.len() > FORMS_SIZE {
                 return None;
             }
         }
@@ -468,6 +470,7 @@ mod tests {
         let odd = r"/a;b%2Fc/d%3Be/f\g//../";
         assert!(forms(odd, 1000).is_some_and(|all| (9..=32).contains(&all.len())));
         assert_eq!(forms(odd, 15_000), None);
+        assert_eq!(forms("/a%40b;jsessionid=1?q=", 100_000).map(|all| all.len()), Some(3));
         assert_eq!(forms("/a%2Fb//../", 15_000).map(|all| all.len()), Some(4));
     }
 

@@ -199,7 +199,9 @@ impl Queries {
             // have moved to another directory of the search path.
             lasting.files.set(false);
             lasting.files.set(self.look(command, &lasting).command.is_none());
-            if let Some(finding) = self.look(command, &recorder).refusal().map(Finding::public) {
+            if let Some(finding) =
+                self.look(command, &recorder).refusal().map(|it| it.public(&self.policy))
+            {
                 lacks.extend(finding.may_pass().then(|| finding.to_string()));
                 if command.guards {
                     let name = program_name(command.words.first().map_or("", String::as_str));

@@ -28,7 +28,7 @@ impl<'a> Resolver<'a> {
     ) -> Option<ScriptCommand> {
         let user = command.user.as_ref().map(user_name);
         let resolved = security::resolve(&command.words, user.as_ref(), &self.policy, self.system);
-        for finding in resolved.findings.iter().map(Finding::public) {
+        for finding in resolved.findings.iter().map(|it| it.public(&self.policy)) {
             // A notice is shown as a problem for as long as the daemon runs. These are advice, which `check` gives.
             if matches!(finding, Finding::RunsAsRoot | Finding::FoundInPath { .. }) {
                 continue;

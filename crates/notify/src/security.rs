@@ -188,13 +188,15 @@ pub enum Finding {
 
 impl Finding {
     /// The same without words that may be arguments. Where the quotes of a command are missing, its arguments are read
-    /// as user and group.
+    /// as user and group. Those of `script_user` are names.
     #[must_use]
-    pub fn public(&self) -> Self {
+    pub fn public(&self, policy: &Policy) -> Self {
+        let names = policy.script_user.iter().flat_map(|it| it.user.iter().chain(&it.group));
         let cut = |path: &mut PathBuf| *path = program_name(&path.to_string_lossy()).into();
         let mut public = self.clone();
         match &mut public {
-            Self::UnknownUser(name) | Self::NoAnswer { name, .. } if name == DEFAULT_USER => {}
+            Self::UnknownUser(name) | Self::UnknownGroup(name) | Self::NoAnswer { name, .. }
+                if name == DEFAULT_USER || names.clone().any(|it| it == name) => {}
             Self::UnknownUser(word)
             | Self::UnknownGroup(word)
             | Self::NoAnswer { name: word, .. }

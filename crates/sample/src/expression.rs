@@ -160,7 +160,7 @@ impl Expression {
         let mut is_match = false;
         let mut ends_search = |value| {
             let Some(value) = program.convert(value, inputs) else { return true };
-            is_match = visit(value);
+            is_match = is_match || visit(value);
             is_match || program.steps.iter().any(|step| step.converter.reads_table())
         };
         program.source.any(inputs, &program.args, &mut ends_search)?;

@@ -27,7 +27,11 @@ impl Rule {
     pub fn refuses(&self) -> bool {
         use Action::{Authenticate, Deny, Reject, Return, SilentDrop, Tarpit};
         match &self.action {
-            Return(reply) => reply.status >= 400,
+            // An `errorfile` has its own status, after `HTTP/1.x `. An empty one closes the connection.
+            Return(reply) => {
+                reply.status >= 400
+                    || matches!(&reply.content, Content::Raw(raw) if raw.get(9).is_none_or(|it| *it >= b'4'))
+            }
             action => {
                 matches!(action, Deny(_) | Authenticate(_) | Reject | SilentDrop { .. } | Tarpit(_))
             }
@@ -36,7 +40,7 @@ impl Rule {
 }
 
 /// Whether no request passes these rules: one refuses without a condition, and no `allow` precedes it.
-pub fn refuses_all(rules: &[Rule]) -> bool {
+pub(super) fn refuses_all(rules: &[Rule]) -> bool {
     let mut reached = rules.iter().take_while(|rule| !matches!(rule.action, Action::Allow));
     reached.any(|rule| rule.condition.is_none() && rule.refuses())
 }

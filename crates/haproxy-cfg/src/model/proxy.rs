@@ -6,7 +6,7 @@ use std::time::Duration;
 use findings::source::Span;
 use sample::{Condition, Expression, Format, Needs};
 
-use super::action::{Action, QuicInitialRule, Redirect, Reply, Rule};
+use super::action::{Action, QuicInitialRule, Redirect, Reply, Rule, refuses_all};
 use super::bind::Bind;
 use super::check::Checks;
 use super::fcgi::Application;
@@ -211,6 +211,18 @@ pub enum Kind {
 }
 
 impl Proxy {
+    /// Whether it is a backend that serves no request: a rule refuses without a condition, or nothing could respond.
+    pub fn refuses_all(&self) -> bool {
+        let has_destination = !self.servers.is_empty() || self.dispatch.is_some();
+        let may_respond = self.stats.is_some()
+            || !self.redirects.is_empty()
+            || !self.request_rules.iter().all(Rule::refuses);
+        self.kind.is_backend()
+            && (refuses_all(&self.content_rules.0)
+                || refuses_all(&self.request_rules)
+                || !has_destination && !may_respond)
+    }
+
     /// The health check of one of this proxy's servers.
     pub fn checks_of<'a>(&'a self, server: &'a Server) -> &'a Checks {
         server.check.section.as_deref().unwrap_or(&self.checks)

@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use lettre::message::Body;
 use lettre::message::header::{ContentTransferEncoding, Date, HeaderName, HeaderValue, Headers};
+use sys::terminal::one_line;
 
 use super::queue::{Alert, MessageContent};
 use super::settings::MailConfig;
@@ -69,6 +70,7 @@ fn encode(body: &str) -> Body {
 /// A header in one line if possible, as in Keepalived: programs that search subjects work by line.
 /// Long lists of recipients are folded.
 fn header(name: HeaderName, value: &str) -> HeaderValue {
+    // Names come from the configuration: a line break would start another header.
     let value = one_line(value);
     let plain = value.chars().all(|c| c == ' ' || c.is_ascii_graphic());
     if plain && name.len() + 2 + value.len() <= LONGEST_LINE {
@@ -111,11 +113,6 @@ fn message_id(config: &MailConfig, now: SystemTime) -> String {
         domain.chars().filter(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-')).collect();
     let domain = if domain.is_empty() { "localhost" } else { &domain };
     format!("<{}.{}@{domain}>", since.as_nanos(), std::process::id())
-}
-
-/// Names come from the configuration: a line break would start another header.
-fn one_line(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }
 
 #[cfg(test)]

@@ -104,6 +104,5 @@ impl Session {
 /// number.
 pub(super) fn one_line(text: &str) -> String {
     let text = text.split(" (os error ").next().unwrap_or_default();
-    let plain = text.chars().map(|c| if c.is_control() { ' ' } else { c });
-    plain.take(QUOTE).collect::<String>().trim().to_owned()
+    sys::terminal::one_line(text).chars().take(QUOTE).collect::<String>().trim().to_owned()
 }

@@ -396,10 +396,22 @@ fn public_findings_quote_no_argument() {
         let words: Vec<_> = line.split(' ').map(str::to_owned).collect();
         let user = UserName { user: Some(user.to_owned()), group: None };
         let findings = resolve(&words, Some(&user), &policy(), &fake).findings;
-        let public: Vec<_> = findings.iter().map(Finding::public).collect();
+        let public: Vec<_> = findings.iter().map(|it| it.public(&policy())).collect();
         assert!(format!("{findings:?}").contains("xyz"), "{findings:?}");
         assert!(!format!("{public:?}").contains("xyz"), "{public:?}");
     }
+}
+
+#[test]
+fn public_findings_name_the_script_user() {
+    let script_user = Some(UserName { user: Some("ghost".into()), group: Some("spirits".into()) });
+    let policy = Policy { script_user, ..policy() };
+    let findings = resolve(&["/usr/bin/check".to_owned()], None, &policy, &Fake::new()).findings;
+    let public: Vec<_> = findings.iter().map(|it| it.public(&policy)).collect();
+    assert_eq!(
+        public,
+        [Finding::UnknownUser("ghost".into()), Finding::UnknownGroup("spirits".into())]
+    );
 }
 
 #[test]

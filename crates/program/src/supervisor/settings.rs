@@ -75,7 +75,7 @@ impl Settings {
             let user = command.user.as_ref().map(user_name);
             let resolved =
                 security::resolve(&command.words, user.as_ref(), &policy, &model.outside);
-            if let Some(finding) = resolved.refusal().map(security::Finding::public) {
+            if let Some(finding) = resolved.refusal().map(|it| it.public(&policy)) {
                 notices.push(format!("{what}: {finding}. Fix: {}", finding.remedy()));
             }
             resolved.command.map(|command| (command, timeout))

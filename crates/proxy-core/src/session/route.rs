@@ -8,7 +8,8 @@ use haproxy_cfg::model::spoe::Event;
 use http::h1::Framing;
 use proxy_io::clock::{self, NEVER};
 use sample::Origin;
-use sample::inputs::Bytes;
+use sample::inputs::{Bytes, Inputs};
+use sample::path_forms::PathForms;
 
 use super::Session;
 use super::http::request::RequestState;
@@ -102,15 +103,25 @@ impl Session {
         let received = Received { payload: Some(payload), ..Received::default() };
         let config = &txn.generation.config;
         let can_select = |index: usize| is_selectable(index, txn, received);
-        let take = |switch: &Switch| {
-            let index = path_forms::backend_index(&switch.to, txn, &received.inputs(txn));
+        let take = |switch: &Switch, inputs: &Inputs<'_>| {
+            let index = path_forms::backend_index(&switch.to, txn, inputs);
             index.is_none_or(can_select).then_some(index)
         };
-        let lines = &front.config.switching;
-        let chosen = conditions::first_applying(lines, |it| &it.when, txn, received, take);
+        let (chosen, of_other_forms) = match txn
+            .extensions
+            .get::<PathForms>()
+            .filter(|_| may_refuse)
+        {
+            Some(forms) => path_forms::choose_backends(forms, txn, &received.inputs(txn), take),
+            None => {
+                let (lines, take) = (&front.config.switching, |it| take(it, &received.inputs(txn)));
+                (conditions::first_applying(lines, |it| &it.when, txn, received, take), Vec::new())
+            }
+        };
         let default =
             || config.index_of(front.config.default_backend?).filter(|it| can_select(*it));
-        let refusing = may_refuse.then(|| path_forms::refusing_backend(txn, received)).flatten();
+        let mut others = of_other_forms.into_iter().filter_map(|it| it.flatten().or_else(default));
+        let refusing = others.find(|index| config.proxies[*index].refuses_all());
         let index = refusing.or(chosen.flatten()).or_else(default);
         unless_rule_failed(&mut self.txn)?;
         let txn = &self.txn;

@@ -1,7 +1,6 @@
 //! The phases that a proxy has. They are listed when its generation is built, and a request walks these lists, so a
 //! feature that a proxy does not use costs it nothing.
 
-use haproxy_cfg::model::action::refuses_all;
 use haproxy_cfg::model::proxy::Kind;
 use haproxy_cfg::model::spoe::Event;
 use haproxy_cfg::model::stick::StickKind;
@@ -92,10 +91,7 @@ impl Features {
             has_agents: config.proxies.iter().any(|proxy| !proxy.engines.is_empty()),
             fixed_descriptors: fixed_descriptors(config),
             udp_sessions: udp_sessions(config),
-            has_refusing_backend: config
-                .proxies
-                .iter()
-                .any(|proxy| proxy.kind.is_backend() && refuses_all(&proxy.request_rules)),
+            has_refusing_backend: config.proxies.iter().any(|proxy| proxy.refuses_all()),
             ..Self::default()
         };
         loaded.amended(config)

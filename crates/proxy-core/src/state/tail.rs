@@ -266,7 +266,7 @@ pub fn sanitize(target: &[u8], values: bool) -> String {
     let text = if values { text } else { without_values(&text).into() };
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
-        match character.is_control() {
+        match sys::terminal::is_control(character) {
             true => out.extend(character.escape_default()),
             false => out.push(character),
         }

@@ -17,8 +17,8 @@ use super::{Generation, Process, ProxyState};
 
 /// The least budget that a shortage leaves.
 const MIN_BUDGET: u32 = 16;
-/// UDP sessions get one part in this many of the connections that fit into the free memory.
-const MEMORY_SHARE: u32 = 4;
+/// UDP sessions get one part in this many of the memory and the descriptors that TCP clients could still use.
+const SHARE: u32 = 4;
 /// How many sessions a frontend may have beyond its budget: those that their threads have yet to start or to close.
 const IN_TRANSIT: u32 = 128;
 
@@ -112,12 +112,13 @@ pub fn accept_limit(generation: &Generation, front: &ProxyState) -> u32 {
 fn budget(generation: &Generation, front: &ProxyState) -> u32 {
     let Generation { process, config, features, .. } = generation;
     let limit = process.descriptor_reserve.limit();
-    let descriptors = limit
-        .min(config.global.fd_hard_limit.unwrap_or(u64::MAX))
-        .saturating_sub(features.fixed_descriptors)
-        .saturating_sub(outages::descriptors(process.hard_maxconn.load(Relaxed)));
-    let open = process.connections.load(Relaxed) + process.udp.count.load(Relaxed);
-    let room = descriptors.min((memory::free_connections(open) / MEMORY_SHARE).into());
+    let limit = limit.min(config.global.fd_hard_limit.unwrap_or(u64::MAX));
+    let beside = |taken: u64| limit.saturating_sub(features.fixed_descriptors + taken);
+    let connections = process.connections.load(Relaxed);
+    let never_needed = beside(outages::descriptors(process.hard_maxconn.load(Relaxed)));
+    let unused = beside(outages::min_descriptors(connections));
+    let memory = memory::free_connections(connections + process.udp.count.load(Relaxed));
+    let room = never_needed.max(unused / u64::from(SHARE)).min((memory / SHARE).into());
     let share = room * u64::from(front.config.maxconn.unwrap_or(0)) / features.udp_sessions.max(1);
     let share = u32::try_from(share).unwrap_or(u32::MAX).max(MIN_BUDGET);
     share.min(front.maxconn.load(Relaxed)).max(1)

@@ -1,8 +1,8 @@
 //! Shows access rules every form of a request's path. The forms are an extension of the transaction, which a request
 //! with an ordinary path never gets.
 
-use haproxy_cfg::model::action::{Action, Rule, Set, refuses_all};
-use haproxy_cfg::model::proxy::BackendChoice;
+use haproxy_cfg::model::action::{Action, Rule, Set};
+use haproxy_cfg::model::proxy::{BackendChoice, Switch};
 use sample::path_forms::{Assignment, PathForms};
 use sample::record::RuleError;
 use sample::{Holds, Inputs, Value};
@@ -82,32 +82,36 @@ pub(crate) fn assign(txn: &mut Transaction, rule: &Rule, assignment: Option<Assi
     }
 }
 
-/// The index of a backend that refuses every request, if the frontend would send another form of the path there.
-pub(crate) fn refusing_backend(txn: &Transaction, received: Received<'_>) -> Option<usize> {
-    let forms = txn.extensions.get::<PathForms>()?;
-    let (front, config) = (&txn.front.config, &txn.generation.config);
-    // A dry run shows only the choice for the path as sent.
-    let inputs = Inputs { acl_trace: None, ..received.inputs(txn) };
-    // For each form, the choice of the first line that applies.
-    let mut choices: Vec<_> = forms.inputs(&inputs).map(|own| (own, None)).collect();
-    for line in &front.switching {
-        if choices.iter().all(|(_, choice)| choice.is_some()) {
+/// Runs the `use_backend` lines once for all forms. Returns the first result of `take` for the path as sent, and that for
+/// each other form.
+pub(crate) fn choose_backends<T: Copy>(
+    forms: &PathForms,
+    txn: &Transaction,
+    inputs: &Inputs<'_>,
+    take: impl Fn(&Switch, &Inputs<'_>) -> Option<T>,
+) -> (Option<T>, Vec<Option<T>>) {
+    let all: Vec<_> = forms.inputs(inputs).chain([*inputs]).collect();
+    let mut choices = vec![None; all.len()];
+    for line in &txn.front.config.switching {
+        if choices.iter().all(Option::is_some) {
             break;
         }
-        let mut results = line.when.condition.as_ref().map(|it| forms.evaluate(it, &inputs));
-        for (_, choice) in &mut choices {
-            if results.as_mut().is_none_or(|it| it.next() == Some(Holds::Yes)) {
-                choice.get_or_insert(&line.to);
+        let applies: Vec<_> = match &line.when.condition {
+            Some(it) => forms.evaluate(it, inputs).map(|holds| holds == Holds::Yes).collect(),
+            None => vec![true; all.len()],
+        };
+        if let (Some(trace), Some(None), Some(as_sent)) =
+            (&txn.trace, choices.last(), applies.last())
+        {
+            trace.record_choice(line.when.span, *as_sent);
+        }
+        for ((choice, own), applies) in choices.iter_mut().zip(&all).zip(applies) {
+            if applies && choice.is_none() {
+                *choice = take(line, own);
             }
         }
     }
-    choices.iter().find_map(|(own, choice)| {
-        let chosen = choice.and_then(|to| backend_index(to, txn, own));
-        let index = chosen.or_else(|| config.index_of(front.default_backend?))?;
-        let refuses =
-            !config.skips_backend(index) && refuses_all(&config.proxies[index].request_rules);
-        refuses.then_some(index)
-    })
+    (choices.pop().flatten(), choices)
 }
 
 /// The backend that a `use_backend` line names.

@@ -229,7 +229,8 @@ fn number(number: impl Into<u64>) -> Value<'static> {
 /// too, because rules compare it with `Host`.
 fn each_sni_form<'a>(sent: &'a [u8], visit: &mut dyn FnMut(Value<'a>) -> bool) -> bool {
     let host = str::from_utf8(sent).ok().map(host_name).filter(|host| host.as_bytes() != sent);
-    host.is_some_and(|host| visit(owned(host.into_owned()))) || visit(Value::text(sent))
+    // Both are one value, so a converter that finds nothing for the first does not end the search.
+    host.is_some_and(|host| visit(owned(host.into_owned()))) | visit(Value::text(sent))
 }
 
 /// Text that has to be made.
