@@ -60,8 +60,8 @@ dist: ## The fastest proxy, after a much longer build: target/dist/standfast; PG
 
 demo: ## See failures with your own eyes: two nodes with virtual IP and proxy, web servers, a client, one minute
 	@tools/deps demo
-	@echo "Building Standfast without optimisation. The first time, that takes about 3 minutes on two cores."
-	$(CARGO) build --profile demo --locked -p standfast
+	@echo "Building Standfast without optimisation, Lua, HTTP/3 and OpenSSL. That takes up to 5 minutes on two cores, once."
+	$(CARGO) build --profile demo --locked -p standfast --no-default-features
 	@$(TARGET)/demo/standfast demo
 
 check: deps ## The inner loop: format, lints and the tests that do not depend on real time
