@@ -79,12 +79,13 @@ fn a_banned_client_gets_no_new_stream_after_the_grace() {
         client.frame(0, HEADERS, 3).await;
         client.frame(0, DATA, 3).await;
 
-        assert_eq!(client.frame(1000, GOAWAY, 0).await, [0, 0, 0, 3, 0, 0, 0, 0]);
-        client.send(1000, get(5, "/")).await;
+        // A quiet client gets nothing more.
+        client.send(1001, get(5, "/")).await;
+        assert_eq!(client.frame(1001, GOAWAY, 0).await, [0, 0, 0, 3, 0, 0, 0, 0]);
         let refused_stream = [0, 0, 0, 7];
-        assert_eq!(client.frame(1000, RST_STREAM, 5).await, refused_stream);
-        slow.send(1000, OK).await;
-        client.frame(1000, HEADERS, 1).await;
+        assert_eq!(client.frame(1001, RST_STREAM, 5).await, refused_stream);
+        slow.send(1001, OK).await;
+        client.frame(1001, HEADERS, 1).await;
     });
 }
 

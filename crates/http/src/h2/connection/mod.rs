@@ -202,6 +202,8 @@ pub struct Connection<W> {
     opened: u32,
     /// The last stream that our `GOAWAY` admits.
     last_admitted: u32,
+    /// The client has not been sent `last_admitted` yet.
+    owes_goaway: bool,
     /// The sum of the streams' loans.
     lent: u32,
     /// By how much a stream's window may grow on this path.
@@ -289,6 +291,7 @@ impl<W: Default> Connection<W> {
             tally: Tally::default(),
             opened: 0,
             last_admitted: LAST_STREAM,
+            owes_goaway: false,
             lent: 0,
             growth: if role == Role::Server { settings.growth } else { 0 },
             greeted_at: None,
@@ -416,14 +419,12 @@ impl<W: Default> Connection<W> {
         self.shut_down();
     }
 
-    /// After [`Self::shut_down`]: refuses every stream that the client opens from now on. A busy client is sent the
-    /// last stream's ID at once (RFC 9113, section 6.8), an idle one when the connection ends.
+    /// After [`Self::shut_down`]: refuses every stream that the client opens from now on. The first of them gets the
+    /// last stream's ID (RFC 9113, section 6.8). A quiet client is sent nothing: during a failover, its acknowledgement
+    /// could reach a node that resets the connection.
     pub fn refuse_new_streams(&mut self) {
-        if !self.ended && self.last < self.last_admitted {
-            self.last_admitted = self.last;
-            if !self.streams.is_empty() {
-                self.go_away(self.last, Reason::NoError);
-            }
+        if self.last < self.last_admitted {
+            (self.last_admitted, self.owes_goaway) = (self.last, true);
         }
     }
 

@@ -470,6 +470,9 @@ impl<W: Default> Connection<W> {
         self.last = id;
         self.count_request()?;
         if id > self.last_admitted {
+            if std::mem::take(&mut self.owes_goaway) {
+                self.go_away(self.last_admitted, Reason::NoError);
+            }
             return self.refuse(id, ends, Reason::RefusedStream);
         }
         if !self.takes_request() {
