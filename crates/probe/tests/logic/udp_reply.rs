@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
 #[path = "../../../../fuzz/src/udp_reply.rs"]
-mod udp_reply;
+mod target;
 
 #[test]
 fn seeds_pass() {
@@ -16,13 +16,13 @@ fn seeds_pass() {
     for entry in fs::read_dir(folder).unwrap() {
         let bytes = fs::read(entry.unwrap().path()).unwrap();
         for len in 0..=bytes.len() {
-            udp_reply::run(&bytes[..len]);
+            target::run(&bytes[..len]);
         }
         for at in 0..bytes.len() {
             for value in 0..=255 {
                 let mut changed = bytes.clone();
                 changed[at] = value;
-                udp_reply::run(&changed);
+                target::run(&changed);
             }
         }
         seeds += 1;
@@ -33,7 +33,7 @@ fn seeds_pass() {
 proptest! {
     #[test]
     fn any_bytes_pass(data in prop::collection::vec(any::<u8>(), 0..300)) {
-        udp_reply::run(&data);
+        target::run(&data);
     }
 
     /// Few different bytes, so that much of it matches.
@@ -46,6 +46,6 @@ proptest! {
         let mut data = vec![0, 0, 0, max, pattern.len() as u8];
         data.extend(pattern.iter().flat_map(|&(value, mask)| [value, mask]));
         data.extend(reply);
-        udp_reply::run(&data);
+        target::run(&data);
     }
 }
