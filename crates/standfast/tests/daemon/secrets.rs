@@ -44,7 +44,16 @@ fn as_root(stage: &Stage, words: &[&str]) -> String {
 
 /// The exit status of `standfast ARGUMENTS` on a terminal, and what that shows. A shell reads the arguments.
 pub(crate) fn on_terminal(stage: &Stage, arguments: &str) -> (Option<i32>, String) {
-    let command = format!("NO_COLOR=1 /run/lab/standfast {arguments}");
+    named_on_terminal(stage, "standfast", arguments)
+}
+
+/// The same for the program under another name.
+pub(crate) fn named_on_terminal(
+    stage: &Stage,
+    name: &str,
+    arguments: &str,
+) -> (Option<i32>, String) {
+    let command = format!("NO_COLOR=1 /run/lab/{name} {arguments}");
     let output = stage.run("../../usr/bin/script", &["-qec", &command, "/dev/null"]);
     (output.status.code(), text(&output.stdout).replace("\r\n", "\n"))
 }

@@ -10,7 +10,7 @@ use crate::Test;
 use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
-use crate::secrets::on_terminal;
+use crate::secrets::named_on_terminal;
 use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, hold, send, text, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
@@ -460,7 +460,7 @@ exec /run/lab/keepalived \"$@\"
     assert_eq!(stage.removals(), 0, "the address blinked");
 
     let since = stage.lab.now();
-    let (_, difference) = on_terminal(stage, "reload");
+    let (_, difference) = named_on_terminal(stage, "client", "reload");
     assert!(difference.contains("+        198.51.100.101/24"), "{difference}");
     assert!(stage.lab.wait_address(1, other, true, since, LIMIT).is_some());
     stage.wait_no_vip();
