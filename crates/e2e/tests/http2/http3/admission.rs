@@ -122,9 +122,17 @@ fn uploads_beyond_the_memory_limit_close_connections() {
         endpoint.close(0x100_u32.into(), b"");
         endpoint.wait_idle().await;
     });
+    // A close can be lost, and its connection then keeps its memory until the idle timeout. Meanwhile handshakes get no
+    // response.
+    let address = (Ipv4Addr::LOCALHOST, subject.port).into();
+    let handshake = async || endpoint().connect(address, "www.example.test").ok()?.await.ok();
     let request = [Asks(fields(&GET), true)];
-    let is_served =
-        || run(async { play(&endpoint(), subject.port, &request).await }) == "200 alive";
+    let is_served = || {
+        run(async {
+            handshake().await.is_some()
+                && play(&endpoint(), subject.port, &request).await == "200 alive"
+        })
+    };
     assert!(wait_until(Duration::from_secs(120), || is_served().then_some(())).is_some());
 }
 
