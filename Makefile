@@ -60,7 +60,7 @@ dist: ## The fastest proxy, after a much longer build: target/dist/standfast; PG
 
 demo: ## See failures with your own eyes: two nodes with virtual IP and proxy, web servers, a client, one minute
 	@tools/deps demo
-	@echo "Building Standfast without optimisation, Lua, HTTP/3 and OpenSSL. That takes up to 5 minutes on two cores, once."
+	@echo "Building Standfast without optimisation, Lua, HTTP/3 and OpenSSL. That takes about 5 minutes on two cores, once."
 	$(CARGO) build --profile demo --locked -p standfast --no-default-features
 	@$(TARGET)/demo/standfast demo
 
