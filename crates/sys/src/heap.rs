@@ -30,7 +30,7 @@ const PIECE: Layout = Layout::new::<[u8; 68 << 10]>();
 static IS_COUNTING: AtomicBool = AtomicBool::new(false);
 static GROWTH: AtomicIsize = AtomicIsize::new(0);
 
-/// The pieces of the reserve; null where there is none. Whoever swaps a pointer out owns its piece.
+/// The pieces of the reserve; null where there is none. The thread that swaps a pointer out owns its piece.
 static RESERVE: [AtomicPtr<u8>; 256] = [const { AtomicPtr::new(null_mut()) }; 256];
 /// How many pieces the reserve should have, and how many of them it lacks.
 static WANTED: AtomicUsize = AtomicUsize::new(0);

@@ -227,7 +227,7 @@ pub(crate) fn next_event(
     loop {
         // Comments keep an idle stream from a time-out.
         assert!(Instant::now() < deadline, "no event");
-        let line = lines.next().expect("the stream goes on").expect("in time");
+        let line = lines.next().expect("the stream continues").expect("in time");
         if let Some(text) = line.strip_prefix("id: ") {
             id = text.to_owned();
         }
