@@ -67,8 +67,9 @@ demo: ## See failures with your own eyes: two nodes with virtual IP and proxy, w
 check: deps ## The inner loop: format, lints and the tests that do not depend on real time
 	@tools/stages fmt shellcheck unit --idle clippy
 
-STAGES = fmt shellcheck rig compile unit system daemon differential apply handover proxy protocols changed
-IDLE_STAGES = simulation clippy docs deny
+# `protocols` floods the proxy and measures what others notice, so it runs alone.
+STAGES = fmt shellcheck rig compile system,proxy,changed+daemon,differential,apply,handover protocols
+IDLE_STAGES = clippy docs deny unit simulation
 
 test: deps ## What CI runs
 	@tools/stages $(STAGES) --idle $(IDLE_STAGES)
