@@ -18,6 +18,7 @@ use hickory_resolver::proto::op::{Query, ResponseCode};
 use hickory_resolver::proto::rr::rdata::SRV;
 use hickory_resolver::proto::rr::{Name, RData, RecordType};
 use hickory_resolver::{Hosts, lookup};
+use sorting::Arrange as _;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -396,7 +397,7 @@ async fn services(
 
 /// Of too many records the same ones each time: name servers change their order.
 fn limited(mut services: Vec<SRV>) -> Vec<SRV> {
-    services.sort_by(|a, b| (&a.target, a.port).cmp(&(&b.target, b.port)));
+    services.arrange_by(|a, b| (&a.target, a.port).cmp(&(&b.target, b.port)));
     services.truncate(MOST_ANSWERS);
     services
 }

@@ -237,7 +237,7 @@ impl Link {
         {
             let answer = async {
                 proxy.say(request).await?;
-                proxy.reply().await
+                proxy.reply_by(ProxyReply::parse).await
             };
             let reply = timeout(limit, answer).await.ok().and_then(Result::ok);
             proxies.push((reply, proxy));

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use http::{Head, Version};
 use link::Events;
+use sorting::Arrange as _;
 use status::balancing::{RealServer, VirtualServer};
 use status::daemon::Event;
 use status::journal::PROXY;
@@ -129,7 +130,7 @@ pub(crate) async fn stream(
         tokio::task::spawn_local(follow(Rc::clone(console), role, events, sender.clone()));
     }
     drop(sender);
-    stored.sort_by_key(|(_, record)| record.time);
+    stored.arrange_by_key(|(_, record)| record.time);
 
     begin(client).await?;
     for (role, record) in stored {

@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use sorting::Arrange as _;
 use status::api::{JournalRequest, Reply};
 use status::daemon::Status;
 use status::journal::{Entry, Excerpt, PROXY, Wanted};
@@ -126,6 +127,6 @@ pub(crate) fn events<'a>(status: &'a Status, past: &'a [Entry]) -> Vec<(&'a str,
         written
             .filter(|(role, record)| !record.is_detail() && !known.contains(&(*role, record.seq))),
     );
-    events.sort_by_key(|(_, record)| record.time);
+    events.arrange_by_key(|(_, record)| record.time);
     events
 }

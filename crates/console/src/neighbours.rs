@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use sorting::Arrange as _;
 use status::Timestamp;
 use status::daemon::Status;
 use status::journal::{Excerpt, SHARE, Wanted};
@@ -63,7 +64,7 @@ impl Neighbours {
         let mut addresses: Vec<_> = heard.keys().copied().collect();
         addresses.extend(way.others().into_iter().map(|ip| SocketAddr::new(ip, 0)));
         // Stable: what was heard stays, because only that has the scope of a link-local address.
-        addresses.sort_by_key(SocketAddr::ip);
+        addresses.arrange_by_key(SocketAddr::ip);
         addresses.dedup_by_key(|address| address.ip());
         if let Some(port) = way.port {
             let asked = addresses.iter().filter(|it| way.leads_to(it.ip()));

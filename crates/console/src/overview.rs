@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
+use sorting::Arrange as _;
 use status::Timestamp;
 use status::api::{Reply, ServerRequest};
 use status::daemon::Status;
@@ -104,7 +105,7 @@ async fn here(console: &Console, status: &Status) -> Node {
         here.problems.extend(problems::of_certificates(&console.link.certificates().await, now()));
     }
     published::complete(console, status, &mut here).await;
-    here.problems.sort_by_key(|problem| problem.weight);
+    here.problems.arrange_by_key(|problem| problem.weight);
     here
 }
 

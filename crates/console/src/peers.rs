@@ -18,6 +18,7 @@ use std::time::Duration;
 use group::node::{Change, State};
 use group::set::Shared;
 use serde::{Deserialize, Serialize};
+use sorting::Arrange as _;
 use status::Timestamp;
 use status::api::{Reply, Request};
 use status::server_commands::{Missed, NodeServers, Reason};
@@ -196,7 +197,7 @@ async fn follow_vrrp(console: Rc<Console>) {
         if let Ok(Some(mut role)) = console.link.roles.connect(FAILOVER).await
             && role.say(&Request::Events { after: 0 }).await.is_ok()
         {
-            while let Ok(reply) = role.reply::<Reply>().await {
+            while let Ok(reply) = role.reply().await {
                 pause = RETRY[0];
                 if matches!(reply, Reply::Event(record) if !record.is_detail()) {
                     console.peers.wake.send_replace(true);
@@ -224,11 +225,11 @@ pub(crate) fn exchange_with_all(
         for task in tasks {
             nodes.extend(task.await);
         }
-        nodes.sort_by_key(|node| node.missed.is_some());
+        nodes.arrange_by_key(|node| node.missed.is_some());
         let mut ids = BTreeSet::from([console.peers.id.clone()]);
         let id = |node: &NodeServers| console.peers.peer(node.address?).id;
         nodes.retain(|node| id(node).is_none_or(|id| ids.insert(id)));
-        nodes.sort_by_key(|node| node.address);
+        nodes.arrange_by_key(|node| node.address);
         nodes
     }
 }

@@ -1,5 +1,6 @@
 //! All problems of a node, with causes and remedies, worst first.
 
+use sorting::Arrange as _;
 use status::balancing::{Balancing, Health, Override, RealServer, VirtualServer};
 use status::daemon::{RoleState, Status};
 use status::drift::ChangedFiles;
@@ -38,7 +39,7 @@ pub fn of(status: &Status, now: Timestamp) -> Vec<Problem> {
     }
     found.extend(of_proxies(&status.proxies, now));
     // Stable: those of one weight keep the order of the configuration.
-    found.sort_by_key(|problem| problem.weight);
+    found.arrange_by_key(|problem| problem.weight);
     found
 }
 
@@ -48,7 +49,7 @@ pub fn of_proxies(proxies: &[ProxyStatus], now: Timestamp) -> Vec<Problem> {
     for proxy in proxies {
         self::proxy(proxy, now, &mut found);
     }
-    found.sort_by_key(|problem| problem.weight);
+    found.arrange_by_key(|problem| problem.weight);
     found
 }
 

@@ -197,7 +197,7 @@ async fn changed_files(console: &Console, status: &Status) -> ChangedFiles {
         let task = tokio::task::spawn_local(async move {
             let response = async {
                 connection.say(&CompareFiles {}).await?;
-                connection.reply().await
+                connection.reply_by(|line| serde_json::from_slice(line)).await
             };
             let response = response.await;
             *comparer = response.is_ok().then_some((generation, connection));

@@ -5,6 +5,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use sorting::Arrange as _;
 use status::overview::Node;
 use status::proxy::ProxyRequest;
 use status::recent::{DEFAULT_WINDOW, Query, Report, Source};
@@ -106,7 +107,7 @@ async fn collect(
         reports.push(report);
     }
     // Of a node with several addresses, the first report counts.
-    reports.sort_by_key(|it| !it.has_records());
+    reports.arrange_by_key(|it| !it.has_records());
     report.extend(reports);
     if !right.sees_paths() {
         report.withhold();

@@ -153,7 +153,7 @@ async fn request(
         }
     };
     connection.say(change).await.map_err(failure)?;
-    let response = connection.reply().await.map_err(failure)?;
+    let response = connection.reply_by(group::service::parse).await.map_err(failure)?;
     *process = Some(connection);
     Ok(response)
 }

@@ -157,7 +157,7 @@ async fn follow(
 async fn pass_on(mut proxy: ProxyConnection, to: Sender<Batch>) {
     loop {
         let reply = tokio::select! {
-            reply = proxy.reply() => reply,
+            reply = proxy.reply_by(ProxyReply::parse) => reply,
             () = to.closed() => return,
         };
         let Ok(ProxyReply::Requests(batch)) = reply else { return };

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::rc::Rc;
 
 use serde::{Deserialize, Serialize};
+use sorting::Arrange as _;
 use status::api::{Reply, Request as Common, ServerRequest};
 use status::balancing::ALL;
 use status::control::SupervisorRequest;
@@ -469,7 +470,7 @@ async fn stored(console: &Console) -> Result<Vec<Event>, Problem> {
             other => return Err(unexpected(&other)),
         }
     }
-    events.sort_by_key(|event| event.record.time);
+    events.arrange_by_key(|event| event.record.time);
     Ok(events)
 }
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use sorting::Arrange as _;
 use status::Timestamp;
 use status::daemon::Status;
 use status::overview::{Node, Rates, ServiceRate, Traffic};
@@ -129,7 +130,7 @@ pub(crate) fn of_group(nodes: &[Node]) -> Option<Rates> {
 
 fn busiest<'a>(services: impl Iterator<Item = (&'a str, f64)>) -> Vec<ServiceRate> {
     let mut all: Vec<_> = services.filter(|(_, rate)| *rate > 0.0).collect();
-    all.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(b.0)));
+    all.arrange_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(b.0)));
     let first = all.into_iter().take(SERVICES);
     first.map(|(name, rate)| ServiceRate { name: name.to_owned(), rate }).collect()
 }

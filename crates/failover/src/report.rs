@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use keepalived_conf::model::vrrp as m;
 use role::timestamp;
+use sorting::Arrange as _;
 use status::snapshot::{
     Group, Instance, Interface, Item, Node, Peer, Priority, Rejected, SecondMaster, Session,
     Settings, Snapshot, Takeover, Term, Tracker,
@@ -94,7 +95,7 @@ pub(crate) fn snapshot(engine: &vrrp::Snapshot, facts: ReportSources<'_>) -> Sna
             changes: fact.changes(timestamp(now.unix)),
         })
         .collect();
-    trackers.sort_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
+    trackers.arrange_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
     Snapshot {
         schema: SCHEMA,
         time: timestamp(now.unix),

@@ -10,6 +10,7 @@ use role::Backlog;
 use role::store::{Earlier, Section};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use sorting::Arrange as _;
 use status::{Record, Records};
 use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, State, Time, Transmit};
 
@@ -230,7 +231,7 @@ impl Store {
     /// urgent work first.
     pub(crate) fn records(&mut self) -> Vec<Record> {
         let mut records: Vec<Record> = all(&std::mem::take(&mut self.earlier), RECORDS).collect();
-        records.sort_by_key(|record| record.seq);
+        records.arrange_by_key(|record| record.seq);
         records
     }
 

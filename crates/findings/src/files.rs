@@ -8,6 +8,8 @@ use std::io;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
+use sorting::Arrange as _;
+
 /// Why a file could not be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadError {
@@ -109,7 +111,7 @@ impl FileSystem for RealFiles {
             *path = PathBuf::from(path.to_string_lossy().into_owned());
         }
         // By bytes, as the C library does: `a-b/x` comes before `a/x`.
-        found.sort_by(|a, b| a.as_os_str().cmp(b.as_os_str()));
+        found.arrange_by(|a, b| a.as_os_str().cmp(b.as_os_str()));
         found
     }
 

@@ -1,5 +1,7 @@
 //! "Did you mean" suggestions: finds the known word that is closest to a misspelt one.
 
+use sorting::Arrange as _;
+
 /// What somebody may have wanted to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guess<'a> {
@@ -42,7 +44,7 @@ pub fn guess<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> O
         })
         .filter(|(distance, _)| *distance <= allowed)
         .collect();
-    close.sort_by_key(|(distance, _)| *distance);
+    close.arrange_by_key(|(distance, _)| *distance);
     let (distance, word) = *close.first()?;
     let is_alone = close.iter().all(|it| it.0 > distance || it.1 == word);
     let is_slip = distance == 0 || distance == 1 && length >= LONG_ENOUGH && !is_switched_off;

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use annotate_snippets::{Annotation, AnnotationKind, Group, Level, Patch, Renderer, Snippet};
 use serde::Serialize;
+use sorting::Arrange as _;
 
 use crate::public::words;
 use crate::repeated::{self, Repeated};
@@ -490,7 +491,7 @@ pub(crate) fn located<L: Language>(
 
 /// Puts findings in the order of the text, those without a place first.
 pub fn sort<L: Language>(findings: &mut [Finding<L>], sources: &SourceMap) {
-    findings.sort_by_key(|d| {
+    findings.arrange_by_key(|d| {
         d.primary.as_ref().map(|label| {
             let at = sources.outermost(label.span);
             (at.file, at.start, label.span.start)

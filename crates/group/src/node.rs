@@ -2,6 +2,7 @@
 
 use role::journal::{Journal, Origin, event};
 use serde::{Deserialize, Serialize};
+use sorting::Arrange as _;
 use status::journal::OVERRIDES;
 use status::overrides::{Action, Override, Target};
 use status::proxy::{ProxyReply, ProxyRequest};
@@ -185,7 +186,7 @@ fn expiries(set: &Set, reported: Timestamp, now: Timestamp) -> Vec<Record> {
         Some(entry(record, until, "override-expired", "expired"))
     });
     let mut entries: Vec<Record> = expired.collect();
-    entries.sort_by_key(|entry| entry.time);
+    entries.arrange_by_key(|entry| entry.time);
     entries
 }
 

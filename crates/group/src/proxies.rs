@@ -86,7 +86,7 @@ fn receive(stream: UnixStream) -> io::Result<ProxyReply> {
     let mut line = Vec::new();
     match BufReader::new(stream).read_until(b'\n', &mut line)? {
         0 => Err(io::ErrorKind::UnexpectedEof.into()),
-        _ => Ok(serde_json::from_slice(&line)?),
+        _ => Ok(ProxyReply::parse(&line)?),
     }
 }
 

@@ -18,6 +18,14 @@ impl ApiRequest for Change {}
 /// The response to a [`Change`].
 pub type Response = Result<State, Failure>;
 
+/// Parses one line of the service.
+///
+/// # Errors
+/// The line is no response.
+pub fn parse(line: &[u8]) -> serde_json::Result<Response> {
+    serde_json::from_slice(line)
+}
+
 /// Why a change was not stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {

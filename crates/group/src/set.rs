@@ -16,6 +16,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use sorting::Arrange as _;
 use status::Timestamp;
 use status::balancing::ALL;
 use status::overrides::{Action, Override, Target};
@@ -143,7 +144,7 @@ impl Set {
             shift(&mut it.record, other.now, now);
         }
         self.shared.extend(new.iter().cloned());
-        self.shared.sort_by(|a, b| a.stamp.cmp(&b.stamp));
+        self.shared.arrange_by(|a, b| a.stamp.cmp(&b.stamp));
         self.shared.dedup_by(|a, b| a.stamp == b.stamp);
         retain_latest(&mut self.shared, |it| &it.record);
         new.retain(|it| self.has(&it.stamp));
@@ -230,7 +231,7 @@ impl Set {
         let shared = self.shared.iter().map(|it| (it.stamp.counter, &it.record));
         let mut all: Vec<_> =
             shared.chain(self.local.iter().map(|it| (it.after, &it.record))).collect();
-        all.sort_by_key(|(counter, record)| (*counter, record.local));
+        all.arrange_by_key(|(counter, record)| (*counter, record.local));
         // A local record that expires only covers the shared one for a while.
         let mut later = Later::default();
         let is_visible = |record: &&Override| {

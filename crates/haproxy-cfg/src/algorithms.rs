@@ -3,6 +3,7 @@
 
 use findings::source::Span;
 use rustls::{CipherSuite, NamedGroup, SignatureScheme as Scheme};
+use sorting::Arrange as _;
 
 use crate::arguments::{Args, Fault, no_effect, unenforced};
 use crate::diagnostics::Finding;
@@ -183,7 +184,7 @@ pub fn ciphers(text: &str) -> (Vec<CipherSuite>, Vec<&str>) {
             Some(b'!') => banned.extend(found),
             Some(b'-') => chosen.retain(|suite| !found.contains(suite)),
             // `+` only moves suites to the end.
-            Some(b'+') => chosen.sort_by_key(|suite| found.contains(suite)),
+            Some(b'+') => chosen.arrange_by_key(|suite| found.contains(suite)),
             _ => {
                 if found.is_empty() && !is_tls13_suite(word) {
                     missing.push(word);

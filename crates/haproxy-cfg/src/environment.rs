@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use findings::files::{FileSystem, ReadError, RealFiles};
 use sample::raw;
+use sorting::Arrange as _;
 
 use crate::PassphraseCommand;
 
@@ -116,7 +117,7 @@ impl Environment for System {
     fn folder(&self, path: &Path) -> Option<Vec<PathBuf>> {
         let mut found: Vec<PathBuf> =
             std::fs::read_dir(on_disk(path)).ok()?.flatten().map(|entry| entry.path()).collect();
-        found.sort();
+        found.arrange();
         Some(found.iter().map(|path| raw::hide(path.as_os_str().as_bytes()).into()).collect())
     }
 

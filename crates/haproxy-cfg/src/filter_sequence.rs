@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use sorting::Arrange as _;
+
 use crate::arguments::{Args, Fault, bad};
 use crate::keyword::similar_name;
 use crate::lexer::Word;
@@ -128,7 +130,7 @@ impl Draft {
             |index: &usize| listed.iter().position(|it| it.text == self.declared[*index]);
         let mut order: Vec<_> = (0..self.declared.len()).collect();
         order.retain(|index| listed.is_empty() || position(index).is_some());
-        order.sort_by_key(position);
+        order.arrange_by_key(position);
         order
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use lua::Datum;
 use sample::pattern::{Reference, Which};
 use sample::raw;
+use sorting::Arrange as _;
 
 /// Performs a script's operation on the lists from one file. `args` are the operation, the file, and then a key and a
 /// value, or for `replace` an array of keys and one of values. An operation of a `Patref` that a list refuses returns
@@ -89,6 +90,6 @@ fn datum(text: &str) -> Datum {
 /// The texts of a Lua array, in order.
 fn array(table: Option<&Datum>) -> Vec<String> {
     let mut entries: Vec<_> = table.into_iter().flat_map(Datum::entries).collect();
-    entries.sort_by_key(|(index, _)| index.int());
+    entries.arrange_by_key(|(index, _)| index.int());
     entries.into_iter().map(|(_, text)| text_of(text).unwrap_or_default()).collect()
 }

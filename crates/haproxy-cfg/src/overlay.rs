@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use findings::files::ReadError;
+use sorting::Arrange as _;
 
 use crate::inputs::{Collector, Kind, KindGuard};
 use crate::lexer::Word;
@@ -272,7 +273,7 @@ impl Environment for Overlay<'_> {
     fn addresses(&self, host: &str) -> Vec<IpAddr> {
         let mut found = self.outer.addresses(host);
         if self.ipv4_first.get() {
-            found.sort_by_key(IpAddr::is_ipv6);
+            found.arrange_by_key(IpAddr::is_ipv6);
         }
         found
     }

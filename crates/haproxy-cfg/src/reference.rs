@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 
 pub use sample::reference::{Entry, Support};
 
+use sorting::Arrange as _;
+
 use crate::keyword::{Handling, Table, allowed_in};
 use crate::model::section::Ring;
 use crate::rule::list;
@@ -97,7 +99,7 @@ pub fn groups() -> Vec<Group> {
     ];
     let sorted = |(name, description, mut entries): (_, _, Vec<Entry>)| {
         // The sort is stable, and the parser also takes the first row with a name.
-        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        entries.arrange_by(|a, b| a.name.cmp(&b.name));
         entries.dedup_by(|next, first| next.name == first.name);
         Group { name, description, entries }
     };

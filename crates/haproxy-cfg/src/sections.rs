@@ -6,6 +6,7 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
 
 use findings::source::{SourceMap, Span};
+use sorting::Arrange as _;
 
 use crate::arguments::Args;
 use crate::context::{Context, ExpressionFiles};
@@ -443,7 +444,7 @@ fn parse_proxy(
     let mentioned = context.mentions.len();
     let is_idle = kind.is_none() && is_unused(text, section, later);
     let mut lines = acls::grouped(&section.lines, context);
-    lines.sort_by_key(|line| !READ_FIRST.contains(&line.words[0].text.as_str()));
+    lines.arrange_by_key(|line| !READ_FIRST.contains(&line.words[0].text.as_str()));
     let apply_lines = |context: &mut Context<'_>, draft: &mut Draft, is_lenient: bool| {
         for line in &lines {
             if kind.is_none() && name.is_none() && rules_need_a_name(line) {

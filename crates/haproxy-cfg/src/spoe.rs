@@ -8,6 +8,7 @@ use std::sync::Arc;
 use findings::source::Span;
 use sample::Needs;
 use sample::variables::{Name, Scope};
+use sorting::Arrange as _;
 
 use crate::arguments::{Args, Fault, bad};
 use crate::context::Context;
@@ -169,7 +170,7 @@ pub(crate) fn engine(
     let proxy = context.name.clone();
     for mut section in sections {
         // Parse ACLs first, so that an `event` also sees the `acl` lines below it.
-        section.lines.sort_by_key(|(_, line)| line.words[0].text != "acl");
+        section.lines.arrange_by_key(|(_, line)| line.words[0].text != "acl");
         let (kind, name) = (&section.head.1.words[0].text, section.head.1.words.get(1));
         let name = name.map_or("", |name| &name.text);
         context.start_section(kind, &proxy);

@@ -193,11 +193,22 @@ impl Connection {
     ///
     /// # Errors
     /// The role has gone, or says something else.
-    pub async fn reply<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+    pub async fn reply(&mut self) -> io::Result<Reply> {
+        self.reply_by(Reply::parse).await
+    }
+
+    /// The same for a process that has replies of another type.
+    ///
+    /// # Errors
+    /// It has gone, or sends something else.
+    pub async fn reply_by<T>(
+        &mut self,
+        parse: fn(&[u8]) -> serde_json::Result<T>,
+    ) -> io::Result<T> {
         let mut line = Vec::new();
         if self.0.read_until(b'\n', &mut line).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        Ok(serde_json::from_slice(&line)?)
+        Ok(parse(&line)?)
     }
 }

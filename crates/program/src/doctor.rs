@@ -16,6 +16,7 @@ pub(crate) use variables::unloaded_variables;
 
 use console::problems::PROXY;
 use doctor::machine::{self, Complaint, Examination, Severity, Subject};
+use sorting::Arrange as _;
 
 use findings::files::ReadError;
 use haproxy_cfg::model::Config;
@@ -93,7 +94,7 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     examination.complaints.splice(..0, news);
     examination.complaints.extend(checked.iter().flat_map(errors));
     examination.complaints.extend(checked.iter().flat_map(hindrances));
-    examination.complaints.sort_by_key(|it| std::cmp::Reverse(it.severity));
+    examination.complaints.arrange_by_key(|it| std::cmp::Reverse(it.severity));
     crate::print(&if options.json {
         json(&examination, &facts.unseen)
     } else {

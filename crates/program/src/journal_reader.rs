@@ -10,6 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use sorting::Arrange as _;
 use status::Record;
 use status::api::{JournalRequest, MAX_REQUEST, Reply, Request};
 use status::control::fd;
@@ -55,7 +56,7 @@ impl Journals {
         let mut places: Vec<PathBuf> =
             roles.iter().filter_map(|it| Some(it.parent()?.into())).collect();
         places.push(directory());
-        places.sort();
+        places.arrange();
         places.dedup();
         Self { roles, places }
     }
@@ -97,7 +98,7 @@ fn serve(mut stream: UnixStream, journals: &Journals) -> io::Result<()> {
 fn stored(journals: &Journals) -> Vec<Record> {
     let wanted = Wanted { most: Some(STORED), ..Wanted::default() };
     let mut records = records(Excerpt::read(&journals.streamed(), &wanted).entries);
-    records.sort_by_key(|record| record.seq);
+    records.arrange_by_key(|record| record.seq);
     records
 }
 

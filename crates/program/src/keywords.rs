@@ -4,6 +4,7 @@ mod haproxy;
 
 use findings::meant::closest;
 use keepalived_conf::keywords::{Block, BlockId, Content, Keyword, Standing, Value, block, blocks};
+use sorting::Arrange as _;
 
 use crate::terminal::{WIDTH, indented};
 
@@ -47,7 +48,7 @@ fn answer(words: &[String]) -> Result<String, String> {
         })
     };
     let mut exact: Vec<KeywordInBlock> = all().filter(|(_, it)| it.name == *name).collect();
-    exact.sort_by_key(|(block, _)| rank(block));
+    exact.arrange_by_key(|(block, _)| rank(block));
     let similar: Vec<KeywordInBlock> =
         all().filter(|(_, it)| it.name != *name && it.name.contains(name)).collect();
     if let Some(((home, keyword), others)) = exact.split_first() {

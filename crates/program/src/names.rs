@@ -7,6 +7,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use keepalived_conf::lower::{NameKind, NameTables};
+use sorting::Arrange as _;
 
 /// iproute2's directories; later ones take precedence. `iproute_usr_dir` replaces the former.
 const USR: [&str; 2] = ["/usr/lib/iproute2", "/usr/share/iproute2"];
@@ -115,7 +116,7 @@ fn drop_ins(directory: &Path) -> Vec<PathBuf> {
     };
     let mut files: Vec<_> =
         entries.map(|entry| entry.path()).filter(is_conf).take(MAX_FILES).collect();
-    files.sort();
+    files.arrange();
     files
 }
 

@@ -41,6 +41,7 @@ use proxy_io::hosts;
 use proxy_io::lock::lock;
 use sample::pattern::Net;
 use sample::xxh32;
+use sorting::Arrange as _;
 use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -650,7 +651,7 @@ impl NameQuery {
             _ => None,
         });
         let mut services: Vec<_> = services.collect();
-        services.sort_by(|(a, one), (b, other)| (a, one.port).cmp(&(b, other.port)));
+        services.arrange_by(|(a, one), (b, other)| (a, one.port).cmp(&(b, other.port)));
         // A record that comes twice is one server.
         services.dedup_by(|(a, one), (b, other)| a == b && one.port == other.port);
         let has_weights = services.iter().any(|(_, service)| service.weight > 0);
@@ -827,7 +828,7 @@ pub(crate) async fn look_up_anywhere(
         true => of_section.await,
         false => system_or_section(of_system, of_section).await,
     };
-    addresses.sort_by_key(|it| ipv4_first == Some(it.is_ipv6()));
+    addresses.arrange_by_key(|it| ipv4_first == Some(it.is_ipv6()));
     addresses
 }
 

@@ -2,7 +2,6 @@
 
 use group::node::Change;
 use group::plan::Intent;
-use group::service::Response;
 use link::Link;
 use status::api::{ApiRequest as _, Reply, ServerRequest};
 use status::balancing::{Override, RealServer, VirtualServer};
@@ -60,7 +59,8 @@ impl Weight {
         let mut store = link.connect_by(SupervisorRequest::OverrideStore).await.ok()??;
         let mut change = async |change: Change| {
             store.say(&change).await.ok()?;
-            let response = tokio::time::timeout(change.timeout(), store.reply::<Response>()).await;
+            let response =
+                tokio::time::timeout(change.timeout(), store.reply_by(group::service::parse)).await;
             response
                 .ok()?
                 .ok()?

@@ -219,3 +219,14 @@ pub enum Reply {
     /// The request is invalid or failed: the reason, in one sentence.
     Error(String),
 }
+
+impl Reply {
+    /// Parses one line. Its large deserializer is compiled here once, and all clients share it.
+    ///
+    /// # Errors
+    /// The line is no reply that this version knows.
+    #[inline(never)]
+    pub fn parse(line: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(line)
+    }
+}

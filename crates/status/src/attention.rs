@@ -1,6 +1,8 @@
 //! The problems of a virtual router, root cause first. `standfast status`, `explain`, `doctor` and the status page all
 //! show them.
 
+use sorting::Arrange as _;
+
 use crate::overview::{Kind, Problem, Weight};
 use crate::snapshot::{Duplicate, Instance, MasterReason, Peer, Snapshot, State, Tracker};
 use crate::{Record, Timestamp, span};
@@ -27,7 +29,7 @@ pub fn all(snapshot: &Snapshot) -> Vec<Problem> {
         }
     }
     of_node.extend(of_instances);
-    of_node.sort_by_key(|problem| problem.weight);
+    of_node.arrange_by_key(|problem| problem.weight);
     of_node
 }
 

@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use sorting::Arrange as _;
 
 pub use self::excerpt::{Excerpt, SHARE, Tail, Wanted, name_apart, name_proxies};
 use crate::format::{Format, TooNew};
@@ -271,7 +272,7 @@ pub fn all(directory: &Path) -> io::Result<Vec<PathBuf>> {
             paths.push(path);
         }
     }
-    paths.sort();
+    paths.arrange();
     Ok(paths)
 }
 

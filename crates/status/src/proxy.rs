@@ -286,6 +286,17 @@ pub enum ProxyReply {
     Error(String),
 }
 
+impl ProxyReply {
+    /// Parses one line. Its large deserializer is compiled here once, and all clients share it.
+    ///
+    /// # Errors
+    /// The line is no reply that this version knows.
+    #[inline(never)]
+    pub fn parse(line: &[u8]) -> serde_json::Result<Self> {
+        serde_json::from_slice(line)
+    }
+}
+
 /// What a proxy runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProxyConfiguration {

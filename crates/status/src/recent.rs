@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use sorting::Arrange as _;
 
 use crate::proxy::ProxyReply;
 use crate::requests::Passed;
@@ -213,9 +214,9 @@ impl Group {
             }
             is_same
         });
-        self.paths.sort_by_key(|it| Reverse(it.count));
+        self.paths.arrange_by_key(|it| Reverse(it.count));
         self.paths.truncate(MAX_PATHS);
-        self.examples.sort_by_key(|it| Reverse(it.time));
+        self.examples.arrange_by_key(|it| Reverse(it.time));
         self.examples.truncate(MAX_EXAMPLES);
     }
 }
@@ -256,7 +257,7 @@ impl Summary {
             }
         }
         all.groups.extend(groups.into_values());
-        all.groups.sort_by_key(|it| (it.cause.kind == Kind::Slow, Reverse(it.tally.count)));
+        all.groups.arrange_by_key(|it| (it.cause.kind == Kind::Slow, Reverse(it.tally.count)));
         all.groups.truncate(MAX_GROUPS);
         all.groups.iter_mut().for_each(Group::compact);
         all

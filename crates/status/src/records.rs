@@ -3,6 +3,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use sorting::Arrange as _;
+
 use crate::{Record, Severity, Timestamp};
 
 /// Maximum number of records per subject, and for events without a subject.
@@ -131,7 +133,7 @@ impl Records {
         let newer =
             self.by_subject.values().flat_map(|it| it.iter()).filter(|record| record.seq > seq);
         let mut newer: Vec<_> = newer.map(Record::from).collect();
-        newer.sort_by_key(|record| record.seq);
+        newer.arrange_by_key(|record| record.seq);
         newer
     }
 

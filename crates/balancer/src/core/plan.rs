@@ -9,6 +9,7 @@ use keepalived_conf::model::balancer::{self as model, GroupEntry, Host, Service}
 use keepalived_conf::model::checker::{Checker, CheckerKind};
 use keepalived_conf::model::{Command, Family, Model};
 use netlink::ipvs::{self, Forwarding, Protocol, ServiceKey};
+use sorting::Arrange as _;
 
 use super::io::Lookup;
 use super::key::{RsKey, VsKey};
@@ -399,7 +400,7 @@ impl<'a, S: FnMut(&Command) -> Option<ScriptId>> Planner<'a, S> {
             }
         }
         let mut keys: Vec<_> = keys.into_iter().collect();
-        keys.sort_by_key(|(_, place)| *place);
+        keys.arrange_by_key(|(_, place)| *place);
         keys.into_iter().map(|(key, _)| key).collect()
     }
 

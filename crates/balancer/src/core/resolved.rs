@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 
 use keepalived_conf::model::Host;
 use notify::mail::text::ServerCause;
+use sorting::Arrange as _;
 
 use super::engine::Core;
 use super::event::{DownCause, EventKind, Notice, UpCause, WeightCause};
@@ -170,7 +171,7 @@ impl Core {
             blocks().find(|(_, server)| server.key == *key).map(|(p, _)| (p, address, None))
         });
         wanted.extend(draining.chain(earlier).filter(|(_, address, _)| claimed.insert(*address)));
-        wanted.sort_by_key(|(p, ..)| *p);
+        wanted.arrange_by_key(|(p, ..)| *p);
         wanted
     }
 

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use sorting::Arrange as _;
 use status::daemon::list_of;
 use status::overview::{Kind, Node, Nodes, Problem};
 use status::snapshot::State;
@@ -26,7 +27,7 @@ pub(super) fn of(group: &Nodes) -> Vec<Card<'_>> {
     }
     group.nodes.iter().for_each(|node| merge_silence(&mut cards, node));
     merge_faults(&mut cards);
-    cards.sort_by_key(|card| card.problem.weight);
+    cards.arrange_by_key(|card| card.problem.weight);
     cards
 }
 

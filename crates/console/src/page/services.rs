@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use sorting::Arrange as _;
 use status::Timestamp;
 use status::balancing::{Health, Override, RealServer, VirtualServer};
 use status::overrides::{Effect, Target};
@@ -366,7 +367,7 @@ fn servers(out: &mut String, view: &View<'_>, service: &Service<'_>, left: &mut 
         false => few || server.condition != Condition::Up || server.overrides.is_some(),
     };
     let mut shown: Vec<_> = service.servers.iter().filter(wanted).collect();
-    shown.sort_by_key(|server| std::cmp::Reverse(server.condition as u8));
+    shown.arrange_by_key(|server| std::cmp::Reverse(server.condition as u8));
     shown.truncate(*left);
     *left -= shown.len();
     if !shown.is_empty() {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 
 use netlink::{Family, KERNEL_PROTO, Kernel, Link, LinkKind, Network};
+use sorting::Arrange as _;
 use vrrp::Time;
 
 use super::addresses::Addresses;
@@ -558,7 +559,7 @@ fn pieces(holding: &Holding) -> Vec<Piece> {
 /// A narrow rule goes before a wide one, for which the kernel could take it.
 fn in_order_of_removal(mut objects: Vec<(String, Form)>) -> Vec<(String, Form)> {
     objects.reverse();
-    objects.sort_by_key(|(_, form)| match form {
+    objects.arrange_by_key(|(_, form)| match form {
         Form::Rule(rule) => Reverse(rule.details()),
         _ => Reverse(0),
     });

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use netlink::{KernelError, LinkFlags, NextHop, Request};
+use sorting::Arrange as _;
 use vrrp::Time;
 
 use super::form::{Form, Key};
@@ -150,7 +151,7 @@ impl KernelState {
         if std::mem::take(&mut self.redefined) {
             // An object may have gone to another owner in another form. The kernel would take the new form for
             // the old one, and remove it.
-            self.queue.make_contiguous().sort_by_key(Job::needs_room);
+            self.queue.make_contiguous().arrange_by_key(Job::needs_room);
         }
         let mut cost = 0;
         let fits = |job: &&Job| {

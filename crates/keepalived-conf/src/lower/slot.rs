@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use findings::source::Span;
+use sorting::Arrange as _;
 
 use super::context::{Context, Written, whole};
 use crate::diagnostic::{IntoDiagnostic as _, Language};
@@ -102,7 +103,7 @@ impl Context<'_> {
         let items = block.items().iter();
         let mut lines: Vec<_> =
             items.filter_map(|item| Some((item, self.keyword(at, item)?))).collect();
-        lines.sort_by_key(|(_, keyword)| keyword.opens_block());
+        lines.arrange_by_key(|(_, keyword)| keyword.opens_block());
         lines
     }
 }

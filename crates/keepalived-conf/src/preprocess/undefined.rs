@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use findings::meant::closest;
 use findings::source::{SourceMap, Span};
+use sorting::Arrange as _;
 
 use super::line::Line;
 use super::{Definition, Preprocessor, define};
@@ -131,7 +132,7 @@ pub(super) fn diagnose(
             !definition.used && !definition.variable && !meant.contains(&***name)
         })
         .collect();
-    unused.sort_by_key(|(_, definition)| (definition.at.file, definition.at.start));
+    unused.arrange_by_key(|(_, definition)| (definition.at.file, definition.at.start));
     said.extend(unused.into_iter().map(|(name, definition)| {
         Preprocess::UnusedDefinition
             .advice(format!("${name} is never used"))

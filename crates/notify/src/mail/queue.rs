@@ -10,6 +10,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use sorting::Arrange as _;
+
 use super::{Mail, MailReport};
 use crate::Pace;
 
@@ -271,7 +273,7 @@ impl Queue {
     /// Preserves the order: returned alerts get their old position.
     fn put_back(&mut self, sent: Vec<Waiting>, reports: &mut Vec<MailReport>) {
         self.waiting.extend(sent);
-        self.waiting.make_contiguous().sort_by_key(|waiting| waiting.number);
+        self.waiting.make_contiguous().arrange_by_key(|waiting| waiting.number);
         self.trim(reports);
     }
 

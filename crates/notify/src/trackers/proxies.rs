@@ -263,7 +263,7 @@ impl Connection {
                 let line: Vec<u8> = self.received.drain(..=end).collect();
                 // What a later version says besides is ignored.
                 let Ok(ProxyReply::Serving { watched, mut parts, untried, leaving, stalled }) =
-                    serde_json::from_slice(&line)
+                    ProxyReply::parse(&line)
                 else {
                     continue;
                 };

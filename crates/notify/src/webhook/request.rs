@@ -8,6 +8,7 @@ use http::Head;
 use http::h1::tolerant;
 use keepalived_conf::model::webhook::{Url, Webhooks};
 use probe::{Target, tls};
+use sorting::Arrange as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 
@@ -45,7 +46,7 @@ pub(super) async fn send(common: &Common, queue: &Queue, post: &Post) -> Result<
     };
     let proven = queue.proven.take();
     queue.tried.borrow_mut().retain(|it| addresses.contains(it));
-    addresses.sort_by_key(|address| {
+    addresses.arrange_by_key(|address| {
         let turn = queue.tried.borrow().iter().position(|it| it == address);
         (Some(*address) != proven, turn)
     });

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use sorting::Arrange as _;
+
 use super::connection::{Connection, Route};
 use super::node::machine_id;
 use super::protocol::{Identity, Reply, Request, Response, State, Version};
@@ -109,7 +111,7 @@ impl Nodes {
     /// Locks all nodes, and returns their histories. Every operator takes the locks in the same order, so one succeeds.
     pub(super) fn lock(&mut self, by: &str) -> Result<Vec<Vec<Version>>, String> {
         let mut order: Vec<_> = (0..self.0.len()).collect();
-        order.sort_by_key(|it| &self.0[*it].identity.machine);
+        order.arrange_by_key(|it| &self.0[*it].identity.machine);
         let mut histories = vec![Vec::new(); order.len()];
         for index in order {
             match self.ask(vec![(index, Request::Lock { by: by.to_owned() })])?.pop() {

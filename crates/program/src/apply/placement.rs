@@ -9,6 +9,8 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use sorting::Arrange as _;
+
 use super::protocol::{Inventory, Kind, Listed, NewFile};
 
 /// A file on the command line.
@@ -219,7 +221,7 @@ fn destination<'a>(source: &Source, node: &'a Node) -> Result<Option<Destination
     }
     let name = source.absolute.file_name();
     let mut named: Vec<_> = files().filter(|(_, (path, _))| path.file_name() == name).collect();
-    named.sort_by_key(|(_, (_, file))| &file.real);
+    named.arrange_by_key(|(_, (_, file))| &file.real);
     named.dedup_by_key(|(_, (_, file))| file.real.clone());
     let by_content = || {
         let mut services = node.services.iter().filter(|it| Some(it.kind) == language(source));

@@ -21,6 +21,8 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use sorting::Arrange as _;
+
 use super::health::{Monitor, PERSISTENCE};
 use super::protocol::{Header, Reply, Request, Response, State, Switched, Version};
 
@@ -292,7 +294,7 @@ impl Rollout {
     /// The nodes by the number of their virtual IPs, and then by their traffic.
     fn backups_first(&self) -> Vec<Node> {
         let mut nodes: Vec<_> = self.monitors.iter().collect();
-        nodes.sort_by_key(|(_, it)| {
+        nodes.arrange_by_key(|(_, it)| {
             (it.latest().holds.len(), !it.latest().is_backup, it.recent_requests())
         });
         nodes.into_iter().map(|(node, _)| *node).collect()

@@ -5,6 +5,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use sorting::Arrange as _;
+
 use super::node::real_path;
 use super::placement::{Machine, Source};
 use super::protocol::{MAX_FILES, NewFile};
@@ -63,7 +65,7 @@ fn visible_entries(folder: &Path) -> Vec<PathBuf> {
     let is_visible =
         |it: &std::fs::DirEntry| it.file_name().to_str().is_some_and(|it| !it.starts_with('.'));
     let mut paths: Vec<_> = entries.filter(is_visible).map(|it| it.path()).collect();
-    paths.sort();
+    paths.arrange();
     paths
 }
 

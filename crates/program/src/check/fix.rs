@@ -10,6 +10,7 @@ use std::sync::Arc;
 use findings::render::shown;
 use findings::source::{SourceMap, TrailId};
 use findings::{Finding, Language};
+use sorting::Arrange as _;
 use status::daemon::Status;
 
 use super::files::Checked;
@@ -158,7 +159,7 @@ impl Plan {
 
 fn apply(text: &str, mut edits: Vec<Edit>) -> Vec<u8> {
     let text = text.as_bytes();
-    edits.sort_by_key(|(range, _)| range.start);
+    edits.arrange_by_key(|(range, _)| range.start);
     let mut out = Vec::with_capacity(text.len() + 64);
     let mut at = 0;
     for (range, replacement) in edits {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use findings::files::{FileSystem, MemoryFiles, ReadError, RealFiles};
 use haproxy_cfg::{Environment, PassphraseCommand, System};
 use keepalived_conf::files::PlainFiles;
+use sorting::Arrange as _;
 
 use crate::services;
 
@@ -79,7 +80,7 @@ impl Texts {
 fn merged(mut on_disk: Vec<PathBuf>, kept: Vec<PathBuf>) -> Vec<PathBuf> {
     if !kept.is_empty() {
         on_disk.extend(kept);
-        on_disk.sort();
+        on_disk.arrange();
         on_disk.dedup();
     }
     on_disk

@@ -19,6 +19,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use sorting::Arrange as _;
 use status::daemon::{Configuration, Done, Found, Health, RoleState, Status};
 use status::overview::{Kind, Nodes, Problem, Weight};
 use status::proxy::Named;
@@ -354,7 +355,7 @@ fn troubles_of_proxies(out: &mut String, status: &Status) {
     all.retain(|it| !it.kind.is_some_and(Kind::is_drift));
     if status.proxies.iter().any(|proxy| !proxy.silent) {
         all.extend(console::problems::of_certificates(&proxies::certificates(), now()));
-        all.sort_by_key(|problem| problem.weight);
+        all.arrange_by_key(|problem| problem.weight);
     }
     troubles(out, &all);
 }

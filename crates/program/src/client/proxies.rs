@@ -72,7 +72,7 @@ impl Connection {
         let mut line = String::new();
         match self.0.read_line(&mut line)? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(serde_json::from_slice(line.as_bytes())?),
+            _ => Ok(ProxyReply::parse(line.as_bytes())?),
         }
     }
 }

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Config, Environment, Verdict};
 use serde::{Deserialize, Serialize};
+use sorting::Arrange as _;
 use status::format::Format;
 use status::proxy::DIRECTORY;
 
@@ -131,7 +132,7 @@ fn sockets() -> io::Result<Vec<PathBuf>> {
             entries?.flatten().map(|it| it.path()).filter(|it| pid_of(it).is_some()).collect()
         }
     };
-    all.sort();
+    all.arrange();
     Ok(all)
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use haproxy_cfg::model::{Config, Global};
 use proxy::listen::Listeners;
 use proxy::run::{self, Cause, Proxy};
+use sorting::Arrange as _;
 use status::overrides::Override;
 use status::proxy::{RELEASE_WITHIN, STOP_DRAIN_LIMIT};
 use sys::channel::Channel;
@@ -555,7 +556,7 @@ impl ServingProcess {
 /// SIGTTOU that it is meant to undo, and the listeners would stay paused.
 pub(super) fn pending_signals(signals: &mut Signals) -> Vec<ReceivedSignal> {
     let mut all: Vec<_> = std::iter::from_fn(|| signals.read().ok().flatten()).collect();
-    all.sort_by_key(|it| it.signal == Signal::Resume);
+    all.arrange_by_key(|it| it.signal == Signal::Resume);
     all
 }
 

@@ -13,6 +13,7 @@ use std::path::Path;
 
 use clap::Parser as _;
 use serde::Serialize;
+use sorting::Arrange as _;
 
 use super::Subject;
 use super::report::Report;
@@ -149,7 +150,7 @@ fn compare(line: &str, facts: &[(String, String)]) -> Result<Option<Option<Strin
             let value = wanted[name.len()..].trim_start_matches(':').trim();
             let sorted = |text: &str| {
                 let mut words: Vec<_> = text.split_whitespace().map(str::to_owned).collect();
-                words.sort();
+                words.arrange();
                 words
             };
             value.is_empty()

@@ -16,6 +16,7 @@ use haproxy_cfg::model::proxy::ServerChoice;
 use haproxy_cfg::model::server::{Host, Instance, Origin, Port, Server};
 use haproxy_cfg::model::{Config, Name, Proxy};
 use proxy_io::lock::lock;
+use sorting::Arrange as _;
 
 use super::restore::{ADDRESS, ADMIN, CONFIGURED_WEIGHT, FQDN, PORT, SERVICE, number};
 use super::{configured_port, initial_address, is_srv_name, pool_settings};
@@ -214,7 +215,7 @@ impl Difference {
             all.servers.push(Arc::new(Server { id, name, weight: weight(record), ..server }));
         }
         let is_same = all.added.is_empty() && all.removed.is_empty() && all.changed.is_empty();
-        all.servers.sort_by(|one, other| position(one).cmp(&position(other)));
+        all.servers.arrange_by(|one, other| position(one).cmp(&position(other)));
         (has_deleted || !is_same).then_some(all)
     }
 }

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use proxy_io::lock::lock;
 use sample::record::RuleError;
 use sample::users::Check;
+use sorting::Arrange as _;
 use tokio::sync::watch;
 
 use crate::txn::Transaction;
@@ -152,7 +153,7 @@ impl Queue {
     /// Ends the turn with the result of [`Check::run`], and moves the client's other jobs to the back.
     fn finish(&mut self, result: Option<bool>) {
         let Some(job) = self.running.take() else { return };
-        self.waiting.sort_by_key(|it| (it.address == job.address, it.client() == job.client()));
+        self.waiting.arrange_by_key(|it| (it.address == job.address, it.client() == job.client()));
         if self.results.len() >= MAX_RESULTS {
             // Wrong passwords must not displace correct ones.
             self.results.retain(|_, is_correct| *is_correct);

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use sample::record::Record;
+use sorting::Arrange as _;
 use status::proxy::{self, Nature};
 
 use super::outage::Outage;
@@ -172,7 +173,7 @@ impl Failures {
             kind.recent[1] += 1;
         } else {
             // Clients can create kinds at will, which must not crowd out the one that matters.
-            history.kinds.sort_by_key(|kind| std::cmp::Reverse(kind.last));
+            history.kinds.arrange_by_key(|kind| std::cmp::Reverse(kind.last));
             history.kinds.truncate(MAX_KINDS - 1);
             let kind = Kind {
                 termination,
@@ -217,7 +218,7 @@ impl Failures {
                 last: ago(kind.last),
             })
             .collect();
-        all.sort_by_key(|it| std::cmp::Reverse(it.count));
+        all.arrange_by_key(|it| std::cmp::Reverse(it.count));
         all
     }
 }

@@ -15,6 +15,7 @@ use proxy_io::clock;
 use proxy_io::lock::lock;
 use proxy_io::thread::current_number;
 use sample::record::Record;
+use sorting::Arrange as _;
 use status::Timestamp;
 use status::recent::{
     Cause, Group, Kind, MAX_EXAMPLES, MAX_PATHS, PathCount, Query, RETENTION, Recorded, SLOW_MS,
@@ -254,7 +255,7 @@ impl Minute {
     fn compact(&mut self) {
         let share = MAX_CAUSES / self.entries.len().max(1);
         for entry in &mut self.entries {
-            entry.paths.sort_by_key(|it| std::cmp::Reverse(it.tally.count));
+            entry.paths.arrange_by_key(|it| std::cmp::Reverse(it.tally.count));
             entry.paths.truncate(share.min(MAX_PATHS));
             entry.paths.shrink_to_fit();
             entry.examples.truncate(share.min(MAX_EXAMPLES));

@@ -12,6 +12,7 @@ use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::timer::Cancellation;
 use rustc_hash::FxHashSet;
+use sorting::Arrange as _;
 
 use super::draining::DrainState;
 use super::{Counters, Process, ProxyLabel, ProxyState, ServerState};
@@ -219,7 +220,7 @@ impl SessionList {
         for part in &self.shards {
             found.extend(lock(part).iter().map(|it| &it.0).filter(|it| is_wanted(it)).cloned());
         }
-        found.sort_by_key(|handle| handle.number);
+        found.arrange_by_key(|handle| handle.number);
         found
     }
 

@@ -23,6 +23,7 @@ use proxy_transport::side::Side;
 use proxy_transport::tls;
 use proxy_transport::transport::Transport;
 use sample::sha1;
+use sorting::Arrange as _;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -274,7 +275,7 @@ impl Stapling {
         let present = wanted.keys().filter_map(|pem| known.get(*pem)?.as_ref().ok());
         let repeated = present.chain(&added);
         let mut all: Vec<_> = repeated.filter_map(update).collect();
-        all.sort_by_key(|it| it.next);
+        all.arrange_by_key(|it| it.next);
         all
     }
 
@@ -367,7 +368,7 @@ impl Stapling {
         let entries = known.iter_mut().filter_map(|(pem, it)| Some((pem, it.as_mut().ok()?)));
         let mut overdue: Vec<_> =
             entries.filter(|(_, it)| it.due.is_some_and(|due| due <= now)).collect();
-        overdue.sort_by_key(|(_, it)| it.due);
+        overdue.arrange_by_key(|(_, it)| it.due);
         for (pem, it) in overdue {
             if queries.len() >= MAX_REQUESTS {
                 return None;

@@ -14,6 +14,7 @@ use proxy_core::state::Generation;
 use sample::pattern::Reference;
 use sample::pattern::file::{self, Layout};
 use sha2::{Digest as _, Sha256};
+use sorting::Arrange as _;
 use status::drift::{Digest, DigestOptions, Item, ItemKind, ProxyDigests};
 use tokio::sync::Mutex;
 use tokio::task::coop::consume_budget;
@@ -209,7 +210,7 @@ fn own_words(options: &DigestOptions) -> Vec<String> {
     let mut words: Vec<_> =
         addresses.map(|it| it.to_string()).chain(names.map(Into::into)).collect();
     words.retain(|it| !it.is_empty());
-    words.sort_by(|a, b| b.len().cmp(&a.len()).then(a.cmp(b)));
+    words.arrange_by(|a, b| b.len().cmp(&a.len()).then(a.cmp(b)));
     words.dedup();
     words
 }

@@ -172,6 +172,6 @@ impl FormerWorker {
         self.lines.get_mut().write_all_buf(&mut self.unsent).await?;
         let line = self.lines.next_line().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
         self.is_awaited = false;
-        Ok(serde_json::from_str(&line)?)
+        Ok(ProxyReply::parse(line.as_bytes())?)
     }
 }

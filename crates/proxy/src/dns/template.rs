@@ -16,6 +16,7 @@ use proxy_core::state::health::log_event;
 use proxy_core::state::log::level;
 use proxy_core::state::{Generation, Process};
 use proxy_io::clock::{self, Millis};
+use sorting::Arrange as _;
 use status::Severity;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -398,7 +399,7 @@ impl KnownRecords {
                 && !self.records.contains_key(*name)
         });
         let mut held: Vec<_> = missing.collect();
-        held.sort_by_key(|(_, seen)| std::cmp::Reverse(**seen));
+        held.arrange_by_key(|(_, seen)| std::cmp::Reverse(**seen));
         held.truncate(MAX_INSTANCES.saturating_sub(self.records.len()));
         for (name, seen) in held {
             self.insert(Arc::clone(name), before.records[name].clone(), *seen);

@@ -10,6 +10,7 @@ use keepalived_conf::model::balancer::{GroupEntry, Service};
 use keepalived_conf::model::global::LvsSyncDaemon;
 use keepalived_conf::model::{Family, VirtualServer};
 use netlink::ipvs::{Protocol, SchedulerFlags};
+use sorting::Arrange as _;
 use status::Record;
 use status::balancing::{self, Counters, Health};
 
@@ -101,7 +102,7 @@ impl Table for Members {
         let mut keys = Vec::new();
         for (group, number) in world.model.virtual_server_groups.iter().zip(1_u32..) {
             let mut places: Vec<_> = (0..group.entries.len()).collect();
-            places.sort_by_key(|at| addresses(&group.entries[*at]).is_some());
+            places.arrange_by_key(|at| addresses(&group.entries[*at]).is_some());
             let places = places.into_iter().zip(1..);
             keys.extend(
                 places.map(|(at, member)| Key::new([number, member], [number as usize - 1, at, 0])),

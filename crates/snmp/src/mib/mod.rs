@@ -24,6 +24,7 @@ use std::rc::Rc;
 use agentx::{Oid, Range, Value, VarBind};
 use keepalived_conf::model::Model;
 use keepalived_conf::model::global::Snmp;
+use sorting::Arrange as _;
 use status::{Balancing, Snapshot, Timestamp};
 
 pub(crate) use traps::{Transitions, Trap, needs_facts};
@@ -104,7 +105,7 @@ impl Mib {
         if wanted.rfc_v3 {
             tables.extend(routers_v3::tables());
         }
-        tables.sort_by_key(|table| table.entry());
+        tables.arrange_by_key(|table| table.entry());
         Self { world, tables }
     }
 

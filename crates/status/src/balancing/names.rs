@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use sorting::Arrange as _;
+
 /// Selects every server.
 pub const ALL: &str = "all";
 /// Maximum number of names that an error message lists.
@@ -133,7 +135,7 @@ pub(super) fn select<'a, T>(
     let wanted = plain(text);
     let common =
         |name: &&str| plain(name).chars().zip(wanted.chars()).take_while(|(a, b)| a == b).count();
-    names.sort_by_key(|name| std::cmp::Reverse(common(name)));
+    names.arrange_by_key(|name| std::cmp::Reverse(common(name)));
     let more = names.len().saturating_sub(LISTED);
     names.truncate(LISTED);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use sorting::Arrange as _;
+
 use super::ClockDifference;
 use crate::journal::{Entry, What};
 use crate::{Record, Severity, Timestamp};
@@ -54,7 +56,7 @@ pub(super) fn correct(
         }
         all.extend(entries);
     }
-    all.sort_by_key(|(at, _)| *at);
+    all.arrange_by_key(|(at, _)| *at);
     (all, differences)
 }
 
@@ -74,7 +76,7 @@ fn straighten(entries: Vec<Entry>) -> Vec<(Timestamp, Entry)> {
     }
     let mut out = Vec::new();
     for (_, mut entries) in boots {
-        entries.sort_by_key(|entry| entry.up);
+        entries.arrange_by_key(|entry| entry.up);
         // Backwards: the last setting counts.
         let (mut later, mut by) = (None, 0_i64);
         // A role that ran then has told it itself, a moment later.

@@ -11,6 +11,7 @@ use haproxy_cfg::model::bind::{Endpoint, Network};
 use haproxy_cfg::model::server::{Host, Port};
 use keepalived_conf::model::{self, Model};
 use netlink::ipvs::{Forwarding, Protocol};
+use sorting::Arrange as _;
 
 use crate::apply::health::Health;
 
@@ -113,7 +114,7 @@ impl Probes {
         let mut open: Vec<_> =
             open.into_iter().filter(|it| self.results.get(it) != Some(&Ok(()))).collect();
         // Those without a result are last, and are taken first.
-        open.sort_by_key(|it| !self.results.contains_key(it));
+        open.arrange_by_key(|it| !self.results.contains_key(it));
         self.results.extend(connect_all(open));
         for (name, Target { address, .. }) in due {
             let subject = health.subjects.entry(name.clone()).or_default();

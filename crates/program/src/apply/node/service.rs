@@ -10,6 +10,7 @@ use haproxy_cfg::inputs::{self, Input};
 use haproxy_cfg::{Environment, PassphraseCommand, System};
 use keepalived_conf::files::PlainFiles;
 use keepalived_conf::model::Model;
+use sorting::Arrange as _;
 
 use super::change::{self, Files, Loaded};
 use super::probes::{self, Endpoints};
@@ -353,7 +354,7 @@ impl<'a> Overlay<'a> {
     fn merge(&self, mut found: Vec<PathBuf>, added: Vec<PathBuf>) -> Vec<PathBuf> {
         found.extend(added);
         found.retain(|it| self.files.get(&self.invocation.absolute(it)) != Some(&None));
-        found.sort_by(|a, b| a.as_os_str().cmp(b.as_os_str()));
+        found.arrange_by(|a, b| a.as_os_str().cmp(b.as_os_str()));
         found.dedup();
         found
     }

@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use sorting::Arrange as _;
 use status::format::Format;
 
 use super::change::{Change, Entry, Side};
@@ -199,7 +200,7 @@ impl Store {
             Some((number.parse().ok()?, STATES.iter().find(|it| it.1 == word)?.0))
         };
         let mut all: Vec<_> = entries.flatten().filter_map(parse).collect();
-        all.sort_by_key(|(number, _)| *number);
+        all.arrange_by_key(|(number, _)| *number);
         Ok(all)
     }
 

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use serde::Serialize;
+use sorting::Arrange as _;
 use status::Timestamp;
 use status::balancing::{Balancing, Health, VirtualServer};
 use status::daemon::Status;
@@ -137,7 +138,7 @@ impl Figures {
                 problem
             })
         }));
-        figures.problems.sort_by_key(|problem| problem.weight);
+        figures.problems.arrange_by_key(|problem| problem.weight);
         let mut all = Vec::new();
         for proxy in &now.status.proxies {
             let old = before.status.proxies.iter().find(|it| it.pid == proxy.pid);
@@ -263,7 +264,7 @@ fn virtual_ips(nodes: &Nodes) -> Vec<VirtualIp> {
     }
     let mut all: Vec<_> = all.into_iter().map(|(_, it)| it).collect();
     // Stable: those without trouble stay in their order.
-    all.sort_by_key(|it| it.holders.len() == 1);
+    all.arrange_by_key(|it| it.holders.len() == 1);
     all
 }
 

@@ -1,5 +1,6 @@
 //! Renders `standfast top` as lines for a given terminal size, problems first. No I/O.
 
+use sorting::Arrange as _;
 use status::overview::Weight;
 use sys::logging::Local;
 
@@ -64,7 +65,7 @@ impl Order {
     fn sort(self, services: &mut [&Service]) {
         let most = |a: f64, b: f64| b.total_cmp(&a);
         let errors = |it: &Service| it.errors.unwrap_or(0.0);
-        services.sort_by(|a, b| match self {
+        services.arrange_by(|a, b| match self {
             Self::Problems => {
                 b.trouble().cmp(&a.trouble()).then_with(|| most(a.requests, b.requests))
             }

@@ -5,6 +5,7 @@ use std::sync::mpsc;
 use std::time::Instant;
 
 use haproxy_cfg::model::bind::Level;
+use sorting::Arrange as _;
 use sys::signals::Signal;
 
 use super::{CliState, Client, IO_TIMEOUT, Requester, SharedCliState, WorkerEntry, lock};
@@ -117,7 +118,7 @@ fn show_proc(state: &CliState, debug: bool) -> String {
     if programs.is_empty() && state.version.has(haproxy_cfg::Change::NoProgramsTitle) {
         return text;
     }
-    programs.sort_by_key(|it| it.outlived);
+    programs.arrange_by_key(|it| it.outlived);
     for (title, is_old) in [("# programs\n", false), ("# old programs\n", true)] {
         let mut all = programs.iter().filter(|it| (it.outlived > 0) == is_old).peekable();
         if is_old && all.peek().is_none() {

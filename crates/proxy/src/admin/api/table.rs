@@ -8,6 +8,7 @@ use balance::hash::digest;
 use balance::stick::{Data, Key, KeyType, Removed, Row, Shown, Table};
 use haproxy_cfg::Change;
 use haproxy_cfg::model::bind::Level;
+use sorting::Arrange as _;
 
 use super::command::{Call, CommandResult, DENIED};
 
@@ -156,7 +157,7 @@ pub(super) fn show(call: &mut Call<'_>) -> CommandResult {
     let name = call.word(0);
     if name.is_empty() {
         let mut tables: Vec<_> = call.generation.tables.iter().collect();
-        tables.sort_by_key(|(name, _)| *name);
+        tables.arrange_by_key(|(name, _)| *name);
         return Ok(tables.into_iter().map(|(name, table)| head(name, table)).collect());
     }
     let Some(table) = call.generation.tables.get(name) else {

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use haproxy_cfg::model::proxy::Stats;
 use proxy_core::state::{Generation, ProxyState};
+use sorting::Arrange as _;
 use tokio::task::coop::consume_budget;
 
 use super::column::{B, COLUMNS, F, counted_modules};
@@ -191,7 +192,7 @@ fn process(out: &mut String, generation: &Generation, settings: &Stats) {
 /// Names the proxies that have a problem, the worst first, and counts all objects by condition.
 fn overview(out: &mut String, sections: &[Section<'_>], scope: &str) {
     let mut problems: Vec<_> = sections.iter().filter(|it| it.worst.is_problem()).collect();
-    problems.sort_by_key(|it| std::cmp::Reverse(it.worst));
+    problems.arrange_by_key(|it| std::cmp::Reverse(it.worst));
     let worst = problems.first().map_or(Condition::Up, |it| it.worst);
     let _ = write!(out, "<div class=\"overview {}\"><p>", worst.class());
     let _ = match problems.len() {

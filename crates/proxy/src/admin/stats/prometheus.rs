@@ -8,6 +8,7 @@ use std::fmt::{Display, Write as _};
 use std::io;
 
 use proxy_core::state::Generation;
+use sorting::Arrange as _;
 
 use super::column::{B, COLUMNS, Column, F, L, S, counted_modules};
 use super::info::{INFO_FIELDS, Info};
@@ -318,7 +319,7 @@ fn resolvers(out: &mut String, generation: &Generation, query: &Query) {
 fn tables(out: &mut String, generation: &Generation, query: &Query) {
     let now = balance::Time::from_millis(proxy_io::clock::tick());
     let mut tables: Vec<_> = generation.tables.iter().collect();
-    tables.sort_by_key(|(name, _)| *name);
+    tables.arrange_by_key(|(name, _)| *name);
     let mut each =
         |name: &str, description: &str, read: &dyn Fn(&balance::stick::Table) -> usize| {
             if tables.is_empty() || !query.wants(name) {
