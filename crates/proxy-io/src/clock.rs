@@ -91,6 +91,11 @@ pub fn after(time: Duration) -> Millis {
     tick() + time.as_millis().min(NEVER.into()) as Millis
 }
 
+/// The time that has passed since `at`. Reads the clock.
+pub fn since(at: Millis) -> Duration {
+    Duration::from_millis(tick().saturating_sub(at))
+}
+
 /// [`now`] plus the suspended time, for things that age whether the process runs or not.
 pub fn now_with_suspended() -> Millis {
     now() + suspended()

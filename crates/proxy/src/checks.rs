@@ -38,15 +38,15 @@ use proxy_core::state::health::{Check, EventContext, handle_event};
 use proxy_core::state::log::level;
 use proxy_core::state::{Generation, ServerState};
 use proxy_io::background::Background;
-use proxy_io::clock;
+use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
+use proxy_io::timer::{Timer, sleep};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use self::external::ChildReaper;
 use self::subject::Subject;
-use self::tasks::CheckTasks;
 
+pub use self::tasks::CheckTasks;
 pub(crate) use self::tasks::follow_tracked;
 
 /// How often the share of a server in slow start is raised.
@@ -72,7 +72,7 @@ impl Checks {
         let pending: Arc<Mutex<Option<Arc<Generation>>>> = Arc::default();
         let newest = Arc::clone(&pending);
         let work = |mut woken: mpsc::UnboundedReceiver<()>| async move {
-            let mut tasks = CheckTasks::new();
+            let mut tasks = CheckTasks::start();
             while woken.recv().await.is_some() {
                 let Some(generation) = lock(&newest).take() else { continue };
                 tasks.reconcile(&generation.process.newer(&generation).unwrap_or(generation));
@@ -131,7 +131,7 @@ async fn run_checks(mut subject: Subject, reaper: Rc<ChildReaper>) {
         }
         let percent = subject.generation.config.global.spread_checks;
         let interval = lock(&subject.server.health).interval();
-        let next = Instant::now() + schedule::spread(interval, percent, fastrand::f64());
+        let next = clock::after(schedule::spread(interval, percent, fastrand::f64()));
         *lock(&checks.next_check) = Some(next);
         wait_for_check(&subject.server, next).await;
     }
@@ -139,14 +139,15 @@ async fn run_checks(mut subject: Subject, reaper: Rc<ChildReaper>) {
 
 /// Waits until `next`, or at most `fastinter` once the server is suspect. A server whose next check alone decides its
 /// state (`has_chance`) is checked at once.
-async fn wait_for_check(server: &ServerState, next: Instant) {
-    if timeout_at(next, server.checks.check_soon.notified()).await.is_ok()
+async fn wait_for_check(server: &ServerState, next: Millis) {
+    let mut timer = <Timer>::default();
+    if timer.within(next, server.checks.check_soon.notified()).await.is_ok()
         && !lock(&server.health).has_chance()
     {
         let check = &server.config.check;
-        let next = next.min(Instant::now() + check.fast.unwrap_or(check.interval));
+        let next = next.min(clock::after(check.fast.unwrap_or(check.interval)));
         *lock(&server.checks.next_check) = Some(next);
-        sleep_until(next).await;
+        timer.until(next).await;
     }
 }
 
@@ -189,9 +190,9 @@ async fn run_agent_checks(mut subject: Subject, agent: Agent) {
                 report(&subject, "Agent", &verdict, before, Event::Agent(agent_report));
             }
         }
-        let next = Instant::now() + agent.interval;
+        let next = clock::after(agent.interval);
         *lock(&checks.next_agent_check) = Some(next);
-        sleep_until(next).await;
+        <Timer>::default().until(next).await;
     }
 }
 

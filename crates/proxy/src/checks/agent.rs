@@ -2,7 +2,7 @@
 
 use balance::health::{Report, Status, Verdict};
 use haproxy_cfg::model::check::Agent;
-use tokio::time::Instant;
+use proxy_io::clock;
 
 use super::connection::{CheckConnection, ConnectSpec, Deadline};
 use super::subject::Subject;
@@ -13,7 +13,7 @@ pub(super) async fn query(
     subject: &Subject,
     agent: &Agent,
 ) -> (Verdict, Option<(Report, CheckConnection)>) {
-    let started = Instant::now();
+    let started = clock::tick();
     let (verdict, report) = match read_response(subject, agent).await {
         Ok(connection) => {
             let response = connection.input.bytes();
@@ -28,7 +28,7 @@ pub(super) async fn query(
         }
         Err(verdict) => (verdict, None),
     };
-    (Verdict { took: started.elapsed(), ..verdict }, report)
+    (Verdict { took: clock::since(started), ..verdict }, report)
 }
 
 async fn read_response(subject: &Subject, agent: &Agent) -> Result<CheckConnection, Verdict> {

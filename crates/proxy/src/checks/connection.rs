@@ -21,8 +21,11 @@ use proxy_core::pool::spec::{ConnectAddress, Protocol};
 use proxy_core::upstream::spec::proxy_values;
 use proxy_core::upstream::{fcgi, multiplexed};
 use proxy_io::buffer::Buffer;
+use proxy_io::clock::{self, Millis};
 use proxy_io::reserve::is_exhausted;
+use proxy_io::simulation;
 use proxy_io::socket::Socket;
+use proxy_io::timer::{Timer, timeout};
 use proxy_transport::mux::{self, Codec};
 use proxy_transport::proxy_protocol::{ClientInfo, write_binary, write_text};
 use proxy_transport::side::Side;
@@ -31,15 +34,13 @@ use proxy_transport::socks;
 use proxy_transport::tls::{Attempt, Connector};
 use proxy_transport::transport::Transport;
 use socket2::SockRef;
-use tokio::net::{TcpStream, UnixStream};
-use tokio::time::{Instant, timeout_at};
 
 use super::subject::{Subject, no_address, postponed};
 
 /// The deadline for each connection of a check. `timeout check` restarts once the connection is established.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline {
-    until: Instant,
+    until: Millis,
     connect: Duration,
     read: Option<Duration>,
     /// Whether `timeout check` may shorten the deadline. HAProxy 2.6.12 enforces that only by chance, so files written
@@ -55,23 +56,23 @@ impl Deadline {
         let connect = timeouts.connect.filter(|_| read.is_some()).unwrap_or(interval).min(interval);
         let is_strict =
             subject.generation.config.global.version.has(haproxy_cfg::Change::ShortCheckTimeout);
-        Self { until: Instant::now() + connect, connect, read, is_strict }
+        Self { until: clock::after(connect), connect, read, is_strict }
     }
 
     fn connecting(&mut self) {
-        self.until = self.until.max(Instant::now() + self.connect);
+        self.until = self.until.max(clock::after(self.connect));
     }
 
     fn connected(&mut self) {
         if let Some(read) = self.read {
-            self.until = self.until.max(Instant::now() + read);
+            self.until = self.until.max(clock::after(read));
         }
     }
 
     /// Called when the handshakes are complete too.
     fn ready(&mut self) {
         match self.read {
-            Some(read) if self.is_strict => self.until = Instant::now() + read,
+            Some(read) if self.is_strict => self.until = clock::after(read),
             _ => self.connected(),
         }
     }
@@ -82,12 +83,15 @@ impl Deadline {
         timeout_status: Status,
         future: impl Future<Output = T>,
     ) -> Result<T, Verdict> {
-        timeout_at(self.until, future).await.map_err(|_| Verdict::new(timeout_status))
+        <Timer>::default()
+            .within(self.until, future)
+            .await
+            .map_err(|_| Verdict::new(timeout_status))
     }
 
     /// The remaining time.
     pub(super) fn left(&self) -> Duration {
-        self.until.saturating_duration_since(Instant::now())
+        Duration::from_millis(self.until.saturating_sub(clock::tick()))
     }
 }
 
@@ -305,7 +309,7 @@ impl CheckConnection {
         let socket = match &spec.to {
             ConnectAddress::Ip(to) => {
                 let next = spec.socks4.unwrap_or(*to);
-                let mut socket = Socket::from(connect(next, spec, deadline.left()).await?);
+                let mut socket = connect(next, spec, deadline.left()).await?;
                 if spec.socks4.is_some() {
                     let request = socks::connect(&mut socket, *to);
                     deadline.wait(Status::L4Timeout, request).await?.map_err(failed)?;
@@ -314,8 +318,10 @@ impl CheckConnection {
             }
             ConnectAddress::Unix(path) => {
                 let path = OsStr::from_bytes(path);
-                let transport = deadline.wait(Status::L4Timeout, UnixStream::connect(path)).await?;
-                Socket::from(transport.map_err(failed)?)
+                deadline
+                    .wait(Status::L4Timeout, Socket::connect_unix(path))
+                    .await?
+                    .map_err(failed)?
             }
         };
         deadline.connected();
@@ -454,7 +460,7 @@ impl CheckConnection {
         if let Some(options) = self.transport.options() {
             sys::closing::in_order(&*options);
         }
-        let _ = tokio::time::timeout(Duration::from_millis(100), self.transport.close()).await;
+        let _ = timeout(Duration::from_millis(100), self.transport.close()).await;
     }
 }
 
@@ -462,7 +468,10 @@ async fn connect(
     to: SocketAddr,
     spec: &ConnectSpec<'_>,
     time_limit: Duration,
-) -> Result<TcpStream, Verdict> {
+) -> Result<Socket, Verdict> {
+    if let Some(made) = simulation::connect(to) {
+        return made.map_err(|_| connect_verdict(Cause::Refused, spec));
+    }
     let source = spec.source;
     // A source address of the other family fails as it does for traffic, unless traffic uses the clients' addresses.
     let from = source.and_then(|source| {
@@ -490,7 +499,7 @@ async fn connect(
             bind(|from| socket.bind(&from.into()), from, last_port)
         };
         match probe::connect_tcp_from(&target, spec.namespace, AfterConnect::Close, prepare).await {
-            Ok(stream) => return Ok(stream),
+            Ok(stream) => return Ok(stream.into()),
             // Traffic also ignores a missing interface.
             Err(failure) if is_missing_interface(&failure.cause) => target.interface = None,
             Err(failure) if with_port.is_some() && is_port_taken(&failure.cause) => {
@@ -502,8 +511,12 @@ async fn connect(
             Err(failure) => break failure,
         }
     };
+    Err(connect_verdict(failure.cause, spec))
+}
+
+fn connect_verdict(cause: Cause, spec: &ConnectSpec<'_>) -> Verdict {
     let problem = |info: &str| Verdict::new(Status::L4Connection).info(info);
-    Err(match failure.cause {
+    match cause {
         Cause::NoAnswer { .. } => Verdict::new(Status::L4Timeout),
         Cause::Refused if spec.names_errno => {
             problem("ECONNREFUSED returned by OS (Connection refused)")
@@ -523,7 +536,7 @@ async fn connect(
             postponed(cause.to_string())
         }
         cause => Verdict::new(Status::SocketError).info(cause.to_string()),
-    })
+    }
 }
 
 fn is_port_taken(cause: &Cause) -> bool {

@@ -12,9 +12,9 @@ use haproxy_cfg::model::check::{
 };
 use haproxy_cfg::model::server::{ClientTls, Source};
 use proxy_core::state::{Generation, ProxyState, ServerState};
+use proxy_io::clock;
 use proxy_io::lock::lock;
 use proxy_transport::tls::Connector;
-use tokio::time::Instant;
 
 use super::connection::{CheckConnection, ConnectSpec, Deadline};
 use super::external::{self, ChildReaper};
@@ -120,7 +120,7 @@ impl Subject {
 
     /// Checks the server once.
     pub(super) async fn check(&self, reaper: &Rc<ChildReaper>) -> Verdict {
-        let started = Instant::now();
+        let started = clock::tick();
         let interval = self.server.config.check.interval;
         let mut deadline = Deadline::new(self, interval);
         let result = match &self.checks().kind {
@@ -133,7 +133,7 @@ impl Subject {
             CheckKind::Protocol(it) => self.run_protocol(Some(it), &mut deadline).await,
         };
         let verdict = result.unwrap_or_else(|verdict| verdict);
-        Verdict { took: started.elapsed(), ..verdict }
+        Verdict { took: clock::since(started), ..verdict }
     }
 
     /// Connects as the server line says, and runs the built-in protocol check, if any.

@@ -11,10 +11,11 @@ use balance::health::Event;
 use haproxy_cfg::model::section::Resolvers;
 use proxy_core::state::health::{EventContext, handle_event, sync_outages, tracked_view};
 use proxy_core::state::{Generation, ProxyState, ServerState};
+use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
+use proxy_io::timer::Timer;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
-use tokio::time::{Instant, sleep_until};
 
 use super::external::ChildReaper;
 use super::subject::Subject;
@@ -88,8 +89,8 @@ impl TaskSettings {
 
 type Tasks = HashMap<TaskKey, (TaskSettings, JoinHandle<()>)>;
 
-/// The tasks of the health check thread.
-pub(super) struct CheckTasks {
+/// The tasks of the health check thread. A simulation runs them on its own event loop.
+pub struct CheckTasks {
     reaper: Rc<ChildReaper>,
     tasks: Tasks,
     /// Wakes the DNS tasks of a backend, which survive a change of generation and may have other servers then.
@@ -100,7 +101,8 @@ pub(super) struct CheckTasks {
 }
 
 impl CheckTasks {
-    pub(super) fn new() -> Self {
+    /// Starts on the current event loop, without any checks yet.
+    pub fn start() -> Self {
         Self {
             reaper: Rc::new(ChildReaper::spawn()),
             tasks: HashMap::new(),
@@ -111,7 +113,7 @@ impl CheckTasks {
     }
 
     /// Starts and stops tasks to match a generation. Only the servers that differ from the last one are visited.
-    pub(super) fn reconcile(&mut self, generation: &Arc<Generation>) {
+    pub fn reconcile(&mut self, generation: &Arc<Generation>) {
         let before = self.generation.replace(Arc::clone(generation));
         let before = before.as_deref();
         let is_command = before.is_some_and(|it| it.loaded_id == generation.loaded_id);
@@ -248,7 +250,8 @@ impl CheckTasks {
             false => generation.config.global.max_spread_checks,
         };
         let waits = schedule::initial_delays(&intervals, max_spread);
-        let now = Instant::now();
+        let now = clock::tick();
+        let after = |time: Duration| now + time.as_millis() as Millis;
         let is_reload = loaded.is_some_and(|it| it != generation.loaded_id);
         let soon = RELOAD_SPREAD.max(Duration::from_millis(intervals.len() as u64));
         let soon = generation
@@ -262,17 +265,17 @@ impl CheckTasks {
             let checks = &subject.server.checks;
             let (next, soon, longest) = match key {
                 TaskKey::Agent(..) => {
-                    (&checks.next_agent_check, is_reload.then(|| now + soon), interval)
+                    (&checks.next_agent_check, is_reload.then(|| after(soon)), interval)
                 }
                 _ => {
                     let health = lock(&subject.server.health);
-                    let soon = (is_reload || health.has_chance()).then(|| now + soon);
+                    let soon = (is_reload || health.has_chance()).then(|| after(soon));
                     (&checks.next_check, soon, health.interval())
                 }
             };
             let known = soon.into_iter().chain(*lock(next)).min();
             // The interval may be shorter than it was.
-            let first = known.map_or(now + wait, |known| known.min(now + longest));
+            let first = known.map_or(after(wait), |known| known.min(after(longest)));
             // The next reload must not postpone the check.
             *lock(next) = Some(first);
             let settings = TaskSettings::of(&key, &subject.server);
@@ -281,7 +284,7 @@ impl CheckTasks {
             let is_agent = matches!(key, TaskKey::Agent(..));
             let task = spawn_local(async move {
                 if let Some(agent) = agent.filter(|_| is_agent) {
-                    sleep_until(first).await;
+                    <Timer>::default().until(first).await;
                     run_agent_checks(subject, agent).await;
                 } else {
                     wait_for_check(&subject.server, first).await;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use balance::Time;
 use balance::health::Verdict;
+use proxy_io::clock::Millis;
 use proxy_io::lock::lock;
 use tokio::sync::Notify;
-use tokio::time::Instant;
 
 /// The check results of one server.
 #[derive(Debug, Default)]
@@ -48,9 +48,9 @@ pub struct Record {
     /// The inner lock is held while its `external-check` runs.
     pub command: Mutex<Arc<tokio::sync::Mutex<()>>>,
     /// When the next check is due, so that frequent reloads cannot postpone it.
-    pub next_check: Mutex<Option<Instant>>,
+    pub next_check: Mutex<Option<Millis>>,
     /// When the next agent check is due, for the same reason.
-    pub next_agent_check: Mutex<Option<Instant>>,
+    pub next_agent_check: Mutex<Option<Millis>>,
 }
 
 impl Record {
