@@ -1,4 +1,4 @@
-//! The proxy under test, and the ends of its connections.
+//! The proxy under test, and the ends of its connections. `proxy/tests/checks` includes this file too.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -69,7 +69,11 @@ pub(crate) fn simulate_with(
     lines: &str,
     test: impl AsyncFnOnce(Proxy) + 'static,
 ) {
-    let config = load(&format!("global\n nbthread 1\n {global}{START}\n {lines}\n"), file);
+    run(load(&format!("global\n nbthread 1\n {global}{START}\n {lines}\n"), file), test);
+}
+
+/// Runs a test against a whole configuration. Clients connect to its first section, and its log is the ring `log`.
+pub(crate) fn run(config: Config, test: impl AsyncFnOnce(Proxy) + 'static) {
     simulation::run(async move {
         let process = Arc::new(Process::new(None));
         process.logger.configure(&config);
@@ -156,12 +160,17 @@ impl Proxy {
 
     /// By this time the proxy has logged exactly these lines since the last call.
     pub(crate) async fn logged(&mut self, time: Millis, lines: &[&str]) {
+        assert_eq!(self.log(time).await, lines);
+    }
+
+    /// The lines that the proxy has logged by this time, since the last call.
+    pub(crate) async fn log(&mut self, time: Millis) -> Vec<String> {
         until(time).await;
         let logger = &self.generation.process.logger;
         logger.flush(Duration::from_secs(60));
         let (text, next) = logger.ring("log", self.lines_read, b'\n').unwrap();
         self.lines_read = next;
-        assert_eq!(String::from_utf8_lossy(&text).lines().collect::<Vec<_>>(), lines);
+        String::from_utf8_lossy(&text).lines().map(str::to_owned).collect()
     }
 }
 

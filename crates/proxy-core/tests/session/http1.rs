@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::harness::{GET, OK, post, simulate};
+use crate::harness::{GET, OK, now, post, simulate};
 
 #[test]
 fn keep_alive_reuses_both_connections_until_the_timeout() {
@@ -106,5 +106,38 @@ fn a_later_request_counts_its_times_from_the_end_of_the_previous_one() {
         server.send(100, OK).await;
         let log = ["first=1 Ta=50 Tu=50 start=000", "first=0 Ta=20 Tu=20 start=050"];
         proxy.logged(101, &log).await;
+    });
+}
+
+#[test]
+fn a_request_and_its_response_may_come_byte_by_byte() {
+    const CHUNKED: &str = "Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n";
+    simulate("server s1 192.0.2.1:80", async |mut proxy| {
+        let mut client = proxy.connect();
+        for byte in format!("POST /x HTTP/1.1\r\nHost: x\r\nA: b\r\n{CHUNKED}").bytes() {
+            client.send(now() + 1, [byte]).await;
+        }
+        let (head, mut server) =
+            ("POST /x HTTP/1.1\r\nhost: x\r\na: b\r\n", proxy.s1.accept(now()).await);
+        assert_eq!(server.message(now(), head).await, "abc");
+        for byte in format!("HTTP/1.1 200 OK\r\n{CHUNKED}").bytes() {
+            server.send(now() + 1, [byte]).await;
+        }
+        assert_eq!(client.response(now(), 200).await, "abc");
+        client.send(1000, GET).await;
+        server.expect(1000, GET).await;
+        server.send(1000, OK).await;
+        client.expect(1000, OK).await;
+    });
+}
+
+#[test]
+fn timeout_server_limits_the_whole_head_of_a_response() {
+    simulate("timeout server 500ms\n server s1 192.0.2.1:80", async |mut proxy| {
+        let (mut client, mut server) = proxy.forward(0, GET).await;
+        for (time, line) in [(0, "HTTP/1.1 200 OK\r\n"), (200, "A: b\r\n"), (400, "A: b\r\n")] {
+            server.send(time, line).await;
+        }
+        client.response(500, 504).await;
     });
 }

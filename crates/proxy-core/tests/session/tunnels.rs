@@ -1,6 +1,6 @@
 //! The timeouts of `mode tcp` and of upgraded connections, for each direction.
 
-use crate::harness::{GET, OK, SWITCHED, UPGRADE, simulate, until};
+use crate::harness::{GET, OK, SWITCHED, UPGRADE, VERSION_2_6, simulate, simulate_with, until};
 
 #[test]
 fn the_fin_timeouts_start_when_one_side_closes_however_long_it_was_quiet() {
@@ -89,5 +89,23 @@ fn with_independent_streams_a_silent_client_of_a_tunnel_times_out() {
         server.expect_close(1000).await;
         server.close(1000).await;
         proxy.logged(1001, &["200 -- 0", "101 cD 1000"]).await;
+    });
+}
+
+#[test]
+fn timeout_tunnel_applies_to_a_response_with_neither_a_length_nor_chunks() {
+    let lines = "timeout tunnel 200ms\n server s1 192.0.2.1:80";
+    simulate_with(VERSION_2_6, "", lines, async |mut proxy| {
+        let (mut client, mut server) = proxy.forward(0, GET).await;
+        server.send(0, "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n").await;
+        server.send(400, "4\r\nlate\r\n0\r\n\r\n").await;
+        assert_eq!(client.response(400, 200).await, "late");
+        client.send(400, GET).await;
+        server.expect(400, GET).await;
+        server.send(400, "HTTP/1.1 200 OK\r\n\r\nevent").await;
+        client.response(400, 200).await;
+        client.expect(400, "event").await;
+        client.expect_close(600).await;
+        server.expect_close(600).await;
     });
 }

@@ -13,7 +13,7 @@ use standfast_proxy::checks::Checks;
 use standfast_proxy::state::Generation;
 
 /// The responses for each connection to a server. `None` closes the connection.
-type Script = fn(connection: usize) -> Vec<Option<&'static [u8]>>;
+type Script = fn() -> Vec<Option<&'static [u8]>>;
 
 /// A server that sends each response after receiving something. With `greet` it sends the first one at once.
 struct Server {
@@ -31,7 +31,7 @@ impl Server {
             for (number, stream) in listener.incoming().flatten().enumerate() {
                 let all = Arc::clone(&all);
                 all.lock().expect("not poisoned").push(Vec::new());
-                std::thread::spawn(move || serve(stream, greet, &script(number), &all, number));
+                std::thread::spawn(move || serve(stream, greet, &script(), &all, number));
             }
         });
         Self { port, received }
@@ -99,13 +99,13 @@ impl Fixture {
         Self { checks: Some(checks), generation, log, lines: Vec::new() }
     }
 
-    /// Waits for a line with this text, and returns it from there on, without times.
+    /// Waits for a line with this text, and returns it from there on.
     fn line(&mut self, wanted: &str) -> String {
         let until = Instant::now() + Duration::from_secs(30);
         loop {
             if let Some(line) = self.lines.iter().find_map(|line| Some(&line[line.find(wanted)?..]))
             {
-                return without_times(line);
+                return line.to_owned();
             }
             assert!(Instant::now() < until, "no line with {wanted:?} among {:#?}", self.lines);
             let mut buffer = [0; 4096];
@@ -119,17 +119,6 @@ impl Fixture {
 impl Drop for Fixture {
     fn drop(&mut self) {
         drop(self.checks.take());
-    }
-}
-
-/// `check duration: 12ms` differs from run to run.
-fn without_times(line: &str) -> String {
-    const MARK: &str = "check duration: ";
-    match line.split_once(MARK) {
-        Some((before, after)) => {
-            format!("{before}{MARK}N{}", after.trim_start_matches(|it: char| it.is_ascii_digit()))
-        }
-        None => line.to_owned(),
     }
 }
 
@@ -157,7 +146,7 @@ macro_rules! case {
             lines: $lines,
             words: $words,
             greet: $greet,
-            script: |_| vec![$($answer),*],
+            script: || vec![$($answer),*],
             receives: $receives,
             logged_text: $logged_text,
         }
@@ -394,8 +383,8 @@ fn a_mysql_check_finishes_its_login_and_quits() {
         \0\0\0\0\0\0\0\0\0\0!\x0b\x06vE\x014!\x04\x0e~d\0caching_sha2_password\0";
     const SWITCH: &[u8] = b"&\0\0\x02\xfesha256_password\0\x05b\x043wgF\x19Z\x010\r]Xd9a_w#\0";
     const ACCEPTED: &[u8] = b"\x07\0\0\x04\0\0\0\x02\0\0\0";
-    let server = Server::start(true, |_| vec![Some(GREETING), Some(SWITCH), Some(ACCEPTED)]);
-    let closing = Server::start(true, |_| vec![Some(GREETING), None]);
+    let server = Server::start(true, || vec![Some(GREETING), Some(SWITCH), Some(ACCEPTED)]);
+    let closing = Server::start(true, || vec![Some(GREETING), None]);
     let mut fixture = Fixture::start(&format!(
         "backend db\n option mysql-check user hap\n default-server check inter 2s\n \
          server s1 127.0.0.1:{}\n server s2 127.0.0.1:{}\n",
@@ -415,66 +404,10 @@ fn a_mysql_check_finishes_its_login_and_quits() {
     }
 }
 
-#[test]
-fn a_server_goes_down_and_comes_back() {
-    let server = Server::start(false, |connection| match connection {
-        0 | 3.. => vec![Some(OK)],
-        _ => vec![Some(b"HTTP/1.0 503 No\r\n\r\n")],
-    });
-    let port = server.port;
-    let mut fixture = Fixture::start(&format!(
-        "backend be\n no option log-health-checks\n option httpchk\n timeout check 5s\n \
-         server s1 127.0.0.1:{port} check inter 300 rise 2 fall 2\n \
-         server s2 127.0.0.1:1 backup\nbackend other\n server t 127.0.0.1:1 track be/s1\n"
-    ));
-    assert_eq!(
-        fixture.line("Server be/s1 is DOWN"),
-        "Server be/s1 is DOWN, reason: Layer7 wrong status, code: 503, info: \"No\", check duration: Nms. \
-         0 active and 1 backup servers left. Running on backup. 0 sessions active, 0 requeued, \
-         0 remaining in queue."
-    );
-    assert_eq!(
-        fixture.line("Server other/t is DOWN"),
-        "Server other/t is DOWN via be/s1. 0 active and 0 backup servers left. 0 sessions active, \
-         0 requeued, 0 remaining in queue."
-    );
-    fixture.line("backend other has no server available!");
-    assert_eq!(
-        fixture.line("Server be/s1 is UP"),
-        "Server be/s1 is UP, reason: Layer7 check passed, code: 200, check duration: Nms. \
-         1 active and 1 backup servers online. 0 sessions requeued, 0 total in queue."
-    );
-    fixture.line("Server other/t is UP via be/s1");
-}
-
-#[test]
-fn an_agent_is_obeyed() {
-    let agent = Server::start(true, |connection| match connection {
-        0 => vec![Some(b"drain 50%\n"), None],
-        1 => vec![Some(b"ready\n"), None],
-        2 => vec![Some(b"down # disk full\n"), None],
-        _ => vec![Some(b"up\n"), None],
-    });
-    let port = agent.port;
-    let mut fixture = Fixture::start(&format!(
-        "backend be\n no option log-health-checks\n \
-         server s1 127.0.0.1:1 weight 10 agent-check agent-port {port} agent-inter 1s agent-send hi\\n\n"
-    ));
-    fixture.line("Server be/s1 enters drain state. 0 active");
-    fixture.line("Server be/s1 is UP (leaving forced drain).");
-    fixture.line(
-        "Server be/s1 is DOWN, reason: Layer7 wrong status, code: 0, info: \"via agent : down (disk full)\"",
-    );
-    fixture
-        .line("Server be/s1 is UP, reason: Layer7 check passed, code: 0, info: \"via agent : up\"");
-    let pool = fixture.generation.proxies[0].pool.lock().expect("not poisoned");
-    assert_eq!(pool.member(0).map(|member| member.weight), Some(5));
-}
-
 /// `send-state`: the check request carries the server's state.
 #[test]
 fn send_state_sends_the_server_its_state() {
-    let server = Server::start(false, |_| vec![Some(OK)]);
+    let server = Server::start(false, || vec![Some(OK)]);
     let port = server.port;
     let mut fixture = Fixture::start(&format!(
         "backend be\n option httpchk\n http-check send-state\n server s1 127.0.0.1:{port} check\n"
@@ -491,7 +424,7 @@ fn send_state_sends_the_server_its_state() {
 #[test]
 fn commands_and_traffic_errors_are_logged_like_checks() {
     use balance::health::{Event, Order};
-    let server = Server::start(false, |_| Vec::new());
+    let server = Server::start(false, Vec::new);
     let port = server.port;
     let mut fixture = Fixture::start(&format!(
         "backend be\n \
