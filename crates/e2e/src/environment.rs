@@ -15,7 +15,7 @@ use crate::Outcome;
 const MARK: &str = "STANDFAST_E2E_ENVIRONMENT";
 
 /// The caller's variables that tests read. All others are removed.
-const KEPT: [&str; 12] = [
+const KEPT: [&str; 13] = [
     "CI",
     "HAPROXY_BIN",
     "KEEPALIVED_BIN",
@@ -25,6 +25,7 @@ const KEPT: [&str; 12] = [
     "STANDFAST_LAB_PACKAGES",
     "STANDFAST_LAB_VM",
     "STANDFAST_NOTES",
+    "STANDFAST_RELEASES",
     "STANDFAST_SCREENSHOTS",
     "STANDFAST_SEED",
     "STANDFAST_SOAK",

@@ -10,11 +10,9 @@
 //! | `CI` | a test that needs real root fails without it, and is not ignored |
 #![forbid(unsafe_code)]
 
-pub mod command;
 pub mod dice;
 mod environment;
 pub mod fifo;
-mod fixture;
 mod runner;
 pub mod usage;
 
@@ -26,7 +24,6 @@ use lab::subject::{Mode, Subject};
 use nix::sched::{CloneFlags, unshare};
 
 pub use environment::enter;
-pub use fixture::Fixture;
 pub use runner::{Group, Test, arguments, attach_log, catch, lacks_root, run, run_group, stalled};
 
 /// The result of a test, or of a step of one.

@@ -32,8 +32,8 @@ fn serve_a_page() -> Result<(), LabError> {
 
         lab.write(number, &subject.config, &config("second"))?;
         lab.daemon(number).reload();
-        let changed = || (page(&lab, number).ok()? == "second").then_some(());
-        assert!(lab::journal::wait_until(LIMIT, changed).is_some(), "{}", lab.story());
+        let second = || page(&lab, number).is_ok_and(|it| it == "second");
+        lab::journal::wait_for("the page changes", LIMIT, second)?;
 
         let (status, _) = lab.daemon(number).stop(LIMIT).expect("ends when asked");
         assert!(status.success(), "{status}");

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use e2e::{Outcome, Test};
-use lab::journal::{wait_slowly, wait_until};
+use lab::journal::{Observation, contains, wait_for};
 use lab::packet::{Bfd, Packet};
 use lab::subject::{Ready, Subject};
 use lab::{Lab, Plan};
@@ -105,12 +105,17 @@ fn last(lab: &Lab, number: usize, wanted: impl Fn(&Bfd) -> bool) -> Option<Durat
     })
 }
 
+/// [`wait_for`]. The error has the captured packets.
+fn until<O: Observation>(lab: &Lab, what: &str, probe: impl FnMut() -> O) -> Outcome<O::Found> {
+    Ok(wait_for(what, LIMIT, probe).map_err(|late| format!("{late}\n{}", lab.story()))?)
+}
+
 /// Waits until both say that the session is up, with the configured timers.
 fn both_up(lab: &Lab, since: Duration) -> Outcome {
     let fast = |bfd: &Bfd| (bfd.state, bfd.min_tx, bfd.multiplier) == (UP, STEADY * 1000, 3);
     for number in [1, 2] {
         let up = || last(lab, number, fast).filter(|at| *at >= since);
-        wait_until(LIMIT, up).ok_or_else(|| format!("n{number} is not up\n{}", lab.story()))?;
+        until(lab, &format!("n{number} is up"), up)?;
     }
     Ok(())
 }
@@ -123,9 +128,8 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
     }
     both_up(&lab, Duration::ZERO)?;
     let told = |timers: &str| {
-        let status = || lab.node(1).command("/run/lab/standfast status").ok();
-        let found = wait_slowly(LIMIT, || status()?.contains(timers).then_some(()));
-        found.ok_or_else(|| format!("no {timers:?} in {:?}\n{}", status(), lab.story()))
+        let status = || lab.node(1).command("/run/lab/standfast status").unwrap_or_default();
+        until(&lab, timers, || contains(status(), timers))
     };
     told("every 200ms, down after 600ms")?;
     // A reload changes the timers, and the session stays up.
@@ -143,9 +147,8 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
     let asked = last(&lab, 1, |bfd| bfd.multiplier == 8).filter(|at| *at > upgraded);
     // By the usual multiplier the wait is over, and the neighbour's next packet shows its state.
     let resumed = || last(&lab, 1, |bfd| bfd.multiplier == 3).filter(|at| Some(*at) > asked);
-    let resumed = wait_until(LIMIT, resumed).ok_or_else(|| lab.story())?;
-    wait_until(LIMIT, || last(&lab, 2, |_| true).filter(|at| *at > resumed))
-        .ok_or_else(|| lab.story())?;
+    let resumed = until(&lab, "the usual multiplier is back", resumed)?;
+    until(&lab, "n2 sends a packet", || last(&lab, 2, |_| true).filter(|at| *at > resumed))?;
     if asked.is_none() || last(&lab, 2, |bfd| bfd.state != UP) > Some(upgraded) {
         return Err(format!("the neighbour has not waited\n{}", lab.story()).into());
     }
@@ -172,8 +175,7 @@ fn agree(ours: &Subject, other: &Subject) -> Outcome {
     // A session that is taken out of the file says that it ends on purpose.
     lab.write(1, &ours.config, &router(100, ""))?;
     lab.daemon(1).reload();
-    let ended = wait_until(LIMIT, || last(&lab, 1, |bfd| bfd.state == ADMIN_DOWN));
-    Ok(ended.map(drop).ok_or_else(|| lab.story())?)
+    until(&lab, "n1 ends the session", || last(&lab, 1, |bfd| bfd.state == ADMIN_DOWN).is_some())
 }
 
 /// For the neighbour it is the same session, and no failure of the path.
@@ -216,7 +218,7 @@ fn stand_still(ours: &Subject) -> Outcome {
     for _ in 0..2 {
         let since = lab.now();
         let packet = || last(&lab, 2, |bfd| bfd.min_tx == 900_000).filter(|at| *at > since);
-        wait_until(LIMIT, packet).ok_or_else(|| lab.story())?;
+        until(&lab, "n2 sends a packet", packet)?;
     }
     let stopped = lab.now();
     signal_all(Signal::SIGSTOP)?;
@@ -228,9 +230,7 @@ fn stand_still(ours: &Subject) -> Outcome {
     let yielded = told(2, "Entering BACKUP STATE", stopped)?.at;
     let later = yielded + Duration::from_millis(200);
     let advert = || lab.adverts(1, later).iter().find(|(_, it)| it.priority > 1).map(|(at, _)| *at);
-    if wait_until(LIMIT, advert)
-        .is_none_or(|at| at > later + Duration::from_secs(2) + e2e::stalled())
-    {
+    if until(&lab, "n1 advertises", advert)? > later + Duration::from_secs(2) + e2e::stalled() {
         return Err(format!("nobody was MASTER\n{}", lab.story()).into());
     }
     Ok(())
@@ -262,7 +262,7 @@ fn read_many(ours: &Subject) -> Outcome {
     let speaks_for_a_second = |number| {
         let end = lab.now() + Duration::from_secs(1);
         let packet = || last(&lab, number, |_| true).filter(|at| *at > end);
-        wait_until(LIMIT, packet).ok_or_else(|| lab.story())
+        until(&lab, "packets are sent for a second", packet)
     };
     let signal_all = |signal| {
         lab.daemon(1).tree().into_iter().try_for_each(|pid| kill(Pid::from_raw(pid), signal))
@@ -296,7 +296,7 @@ fn cut(first: &Subject, second: &Subject) -> Outcome {
     let heard = || {
         lab.adverts(1, Duration::ZERO).iter().filter(|(_, it)| it.priority == 254).nth(9).map(drop)
     };
-    wait_until(LIMIT, heard).ok_or_else(|| lab.story())?;
+    until(&lab, "n1 sends ten adverts", heard)?;
     // Nothing comes from the second machine any more, while the first one keeps its carrier.
     let cut = lab.pull(2, 1)?;
     let farewell = lab.wait_advert(1, cut, LIMIT, |it| it.priority == 0);
@@ -335,12 +335,10 @@ fn replace_vmacs(ours: &Subject) -> Outcome {
     lab.start(1, ours, &with_vmacs("old"))?;
     lab.wait_address(1, VIP.into(), true, Duration::ZERO, LIMIT).ok_or_else(|| lab.story())?;
     lab.start(2, ours, &(path(2) + &watched(100)))?;
-    let explained = || lab.node(2).command("/run/lab/standfast explain A").ok();
-    wait_slowly(LIMIT, || explained()?.contains("BFD detects").then_some(()))
-        .ok_or_else(|| lab.story())?;
+    let explained = || lab.node(2).command("/run/lab/standfast explain A").unwrap_or_default();
+    until(&lab, "n2 monitors the master by BFD", || contains(explained(), "BFD detects"))?;
     let of_file = |bfd: &Bfd| bfd.multiplier == 25;
-    wait_until(LIMIT, || last(&lab, 1, |bfd| of_file(bfd) && bfd.state == UP))
-        .ok_or_else(|| lab.story())?;
+    until(&lab, "the session is up", || last(&lab, 1, |bfd| of_file(bfd) && bfd.state == UP))?;
     let changed = lab.now();
     lab.write(1, &ours.config, &with_vmacs("new"))?;
     lab.node(1).command("/run/lab/standfast reload")?;
@@ -348,8 +346,7 @@ fn replace_vmacs(ours: &Subject) -> Outcome {
         return Err(format!("the backup has missed its master\n{}", lab.story()).into());
     }
     let done = lab.now();
-    wait_until(LIMIT, || last(&lab, 1, of_file).filter(|at| *at > done))
-        .ok_or_else(|| lab.story())?;
+    until(&lab, "n1 sends a packet", || last(&lab, 1, of_file).filter(|at| *at > done))?;
     if last(&lab, 2, |bfd| of_file(bfd) && bfd.state != UP) > Some(changed) {
         return Err(format!("the reload ended the session\n{}", lab.story()).into());
     }
@@ -381,8 +378,7 @@ fn asks_to_wait(ours: &Subject, routers: &str) -> Outcome {
     let path = |number| session(ours, number, 10, 100);
     lab.start(1, ours, &(path(1) + routers))?;
     lab.start(2, ours, &path(2))?;
-    let asked = wait_until(LIMIT, || last(&lab, 1, |bfd| bfd.multiplier == 200))
-        .ok_or_else(|| format!("the neighbour was not asked to wait\n{}", lab.story()))?;
+    let asked = until(&lab, "n1 asks n2 to wait", || last(&lab, 1, |bfd| bfd.multiplier == 200))?;
     let usual = || last(&lab, 1, |bfd| bfd.multiplier == 100).filter(|at| *at > asked);
-    Ok(wait_until(LIMIT, usual).map(drop).ok_or_else(|| lab.story())?)
+    until(&lab, "the usual multiplier is back", usual).map(drop)
 }

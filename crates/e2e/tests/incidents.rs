@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use e2e::Test;
 use lab::cluster::Cluster;
-use lab::journal::wait_slowly;
+use lab::journal::{contains, wait_for};
 use lab::narrator::Narrator;
 use lab::scenario::{ALL, Scenario};
 use lab::subject::Subject;
@@ -39,11 +39,10 @@ fn answers_again(cluster: &Cluster) -> Result<(), String> {
     for _ in 0..2 {
         // The proxy tries to accept ten times a second.
         std::thread::sleep(Duration::from_millis(400));
-        let ask = || cluster.lab().node(1).told(&["/run/lab/standfast", "explain", "web"]).ok();
-        wait_slowly(Duration::from_secs(15), || {
-            ask().filter(|it| it.contains("no file descriptors"))
-        })
-        .ok_or_else(|| format!("a later question: {:?}", ask()))?;
+        let explain = || cluster.node(1).told(&["/run/lab/standfast", "explain", "web"]);
+        let names_it = || contains(explain().unwrap_or_default(), "no file descriptors");
+        wait_for("a later query names the cause", Duration::from_secs(15), names_it)
+            .map_err(|it| it.to_string())?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use e2e::Test;
 use lab::cluster::{Cluster, LIMIT};
-use lab::journal::wait_until;
+use lab::journal::{wait_for, wait_until};
 use lab::subject::{Ready, Subject};
 use lab::visitor::Visitor;
 use lab::{Lab, LabError, Namespace};
@@ -60,7 +60,7 @@ fn frr(name: &str) -> Subject {
 
 /// The routers' programs on a machine, with what the page says for `bgpd`.
 fn route(cluster: &mut Cluster, number: usize, config: &str) -> Result<(), LabError> {
-    cluster.lab().node(number).command("install -d -o frr -g frr /run/frr")?;
+    cluster.node(number).command("install -d -o frr -g frr /run/frr")?;
     for (name, config) in [("zebra", ""), ("bfdd", ""), ("bgpd", config)] {
         cluster.start(number, &frr(name), config)?;
     }
@@ -75,13 +75,13 @@ fn add_node(cluster: &mut Cluster, number: usize, ours: &Subject) -> Result<(), 
         number,
         &on_page("### bgpd on each node").replace("router-id 198.51.100.1", &own),
     )?;
-    let machine = cluster.lab().node(number);
+    let machine = cluster.node(number);
     machine.write("/run/healthy", "0")?;
     let tracked = "track_file healthy {\n    file /run/healthy\n}\n\n";
     let config = on_page("### keepalived.conf on each node");
     let config = tracked.to_owned() + &config.replace("track_proxy", "track_file {\n healthy\n }");
     cluster.start(number, ours, &config)?;
-    serve(cluster.lab().node(number))
+    serve(cluster.node(number))
 }
 
 /// A service that says who it is, on the addresses that a node has even before it is announced.
@@ -171,18 +171,13 @@ impl Clients {
         let mut wanted: Vec<String> = nodes.iter().map(|number| format!("n{number}")).collect();
         wanted.sort_unstable();
         for (kind, visitor) in &self.0 {
-            let is_so = || {
-                let mut seen = visitor.next(60, lab.now(), LIMIT)?;
+            wait_for(&format!("{kind}: served by {wanted:?}"), LIMIT, || {
+                let mut seen = visitor.next(60, lab.now(), LIMIT).unwrap_or_default();
                 seen.sort_unstable();
                 seen.dedup();
-                (seen == wanted).then_some(())
-            };
-            wait_until(LIMIT, is_so).ok_or_else(|| LabError::Late {
-                what: format!(
-                    "{kind}: served by {wanted:?}; last trouble: {:?}",
-                    visitor.complaint()
-                ),
-                limit: LIMIT,
+                (seen == wanted)
+                    .then_some(())
+                    .ok_or_else(|| format!("{seen:?}, {:?}", visitor.complaint()))
             })?;
         }
         Ok(())
@@ -207,7 +202,7 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     let programs = ["zebra", "bfdd", "bgpd"].map(frr);
     let subjects: Vec<&Subject> = programs.iter().chain([ours]).collect();
     let mut cluster = Cluster::build(ROUTER, &subjects, false)?;
-    let router = cluster.lab().node(ROUTER);
+    let router = cluster.node(ROUTER);
     router.command("ip addr add 198.51.100.254/24 dev eth0")?;
     for setting in [
         "net.ipv4.ip_forward=1",
@@ -231,22 +226,18 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     let clients = Clients::start(cluster.lab());
     clients.wait_only(cluster.lab(), &[1, 2])?;
 
-    let since = cluster.lab().now();
+    let since = cluster.now();
     add_node(&mut cluster, 3, ours)?;
     let lab = cluster.lab();
     clients.wait_only(lab, &NODES)?;
     assert_eq!(clients.tell("a node is added", since), 0);
 
-    let standfast = |number: usize, order: &str| {
-        lab.node(number).command(&format!("/run/lab/standfast {order}"))
-    };
     let since = lab.now();
-    standfast(1, "handover web")?;
+    cluster.run(1, "handover web")?.is(0, &[]);
     clients.wait_only(lab, &[2, 3])?;
     assert_eq!(clients.tell("a node is drained", since), 0);
-    let told = standfast(1, "status")?;
-    assert!(told.contains("WITHDRAWN") && told.contains("--undo"), "{told}");
-    standfast(1, "handover web --undo")?;
+    cluster.run(1, "status")?.is(0, &["WITHDRAWN", "--undo"]);
+    cluster.run(1, "handover web --undo")?.is(0, &[]);
     clients.wait_only(lab, &NODES)?;
 
     // The role goes on with what it was: no router hears of it.
@@ -255,7 +246,7 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     let role = *daemon.roles().first().ok_or_else(|| LabError::Gone("the role".into()))?;
     let _ = kill(Pid::from_raw(role), Signal::SIGKILL);
     let again = || daemon.roles().first().filter(|pid| **pid != role).copied();
-    wait_until(LIMIT, again).ok_or_else(|| cluster.late("the role is started again"))?;
+    cluster.until("the role is started again", again)?;
     clients.wait_only(lab, &NODES)?;
     assert_eq!(clients.tell("a role crashes", since), 0);
     let gone = lab.changes().look(|changes| {
@@ -293,13 +284,11 @@ fn play(ours: &Subject) -> Result<(), LabError> {
     clients.wait_only(cluster.lab(), &NODES)?;
 
     // FRR is away for a moment: what it announces is there when it comes back.
-    let since = cluster.lab().now();
+    let since = cluster.now();
     cluster.program(3, "bgpd")?.kill_tree();
     clients.wait_only(cluster.lab(), &[1, 2])?;
-    let told = cluster.lab().node(3).command("/run/lab/standfast explain web")?;
-    assert!(told.contains("bgpd is not running"), "{told}");
-    let told = cluster.lab().node(3).command("/run/lab/standfast explain 2001:db8:80::80")?;
-    assert!(told.contains("web is "), "{told}");
+    cluster.run(3, "explain web")?.is(0, &["bgpd is not running"]);
+    cluster.run(3, "explain 2001:db8:80::80")?.is(0, &["web is "]);
     clients.tell("bgpd is killed", since);
     cluster.restart(3, "bgpd")?;
     clients.wait_only(cluster.lab(), &NODES)?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use e2e::{Outcome, Test};
 use lab::cluster::{Cluster, LIMIT};
-use lab::journal::wait_slowly;
+use lab::journal::contains;
 use lab::subject::{Ready, Subject};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -76,7 +76,7 @@ const SNMPTRAPD: &str = "disableAuthorization yes\n";
 /// What `snmpwalk` prints on machine 1, by object.
 fn walk(cluster: &Cluster, from: &str) -> Outcome<BTreeMap<String, String>> {
     let words = ["env", "MIBS=", "snmpwalk", "-v2c", "-cpublic", "-On", "127.0.0.1", from];
-    let text = cluster.lab().node(1).told(&words)?;
+    let text = cluster.node(1).told(&words)?;
     let lines = text.lines().filter_map(|line| line.split_once(" = "));
     Ok(lines.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
 }
@@ -179,7 +179,7 @@ fn play(subject: &Subject, other: &Subject) -> Outcome<Seen> {
     let mut cluster = Cluster::wired(2, 2, &[subject, other, &snmpd, &snmptrapd])?;
     cluster.start(1, &snmptrapd, SNMPTRAPD)?;
     cluster.start(1, &snmpd, SNMPD)?;
-    let started = cluster.lab().now();
+    let started = cluster.now();
     cluster.start(1, subject, &config(100))?;
     cluster.wait_holder(1, VIP.into(), started)?;
     // The group's trap is the last of a takeover.
@@ -194,7 +194,7 @@ fn play(subject: &Subject, other: &Subject) -> Outcome<Seen> {
     }
     // Without SNMP: only machine 1 has an agent.
     let without = config(150).replace("enable_", "#enable_");
-    let at = cluster.lab().now();
+    let at = cluster.now();
     cluster.start(2, other, &without)?;
     cluster.wait_holder(2, VIP.into(), at)?;
     told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 1")?;
@@ -211,8 +211,13 @@ fn play(subject: &Subject, other: &Subject) -> Outcome<Seen> {
 
 /// Waits until managers are told something.
 fn told(cluster: &Cluster, what: &str) -> Outcome {
-    let heard = cluster.program(1, "snmptrapd")?.wait_line(what, Duration::ZERO, LIMIT);
-    heard.map(drop).ok_or_else(|| cluster.late(&format!("managers are told {what}")).into())
+    Ok(cluster.wait_line(1, "snmptrapd", what, Duration::ZERO)?)
+}
+
+/// Waits until an object below `name` has this value.
+fn serves(cluster: &Cluster, name: &str, value: &str) -> Outcome {
+    let has_value = || walk(cluster, name).is_ok_and(|all| all.values().any(|it| it == value));
+    Ok(cluster.until(&format!("{name} is {value}"), has_value)?)
 }
 
 /// Where we differ, by the beginning of the object's name, and why.
@@ -271,10 +276,9 @@ fn pretty(ours: &str, theirs: &str) {
 fn agent_comes_and_goes(standfast: &Subject) -> Outcome {
     let snmpd = snmpd();
     let mut cluster = Cluster::wired(1, 2, &[standfast, &snmpd])?;
-    let started = cluster.lab().now();
+    let started = cluster.now();
     cluster.start(1, standfast, &config(100))?;
     cluster.wait_holder(1, VIP.into(), started)?;
-    let name = ".1.3.6.1.4.1.9586.100.5.1.2";
     for round in 1..=2 {
         let missing = || {
             let log = cluster.program(1, "keepalived").ok()?.log();
@@ -282,14 +286,9 @@ fn agent_comes_and_goes(standfast: &Subject) -> Outcome {
                 log.iter().filter(|line| line.text.contains("SNMP: the master agent")).count();
             (told == 2 * round - 1).then_some(())
         };
-        wait_slowly(LIMIT, missing)
-            .ok_or_else(|| cluster.late("one line says that nobody is there"))?;
+        cluster.until("one line says that the master agent is missing", missing)?;
         cluster.start(1, &snmpd, SNMPD)?;
-        let found = wait_slowly(LIMIT, || {
-            let found = walk(&cluster, name).ok()?;
-            found.values().any(|value| value == "STRING: \"lb1\"").then_some(())
-        });
-        found.ok_or_else(|| cluster.late("the new master agent serves our objects"))?;
+        serves(&cluster, ".1.3.6.1.4.1.9586.100.5.1.2", "STRING: \"lb1\"")?;
         cluster.program(1, "snmpd")?.kill_tree();
     }
     let log = cluster.program(1, "keepalived")?.log();
@@ -315,11 +314,7 @@ fn many_traps(standfast: &Subject) -> Outcome {
     }
     cluster.start(1, standfast, &text)?;
     told(&cluster, ".9586.100.5.3.3.1.23 = INTEGER: 1")?;
-    let found = wait_slowly(LIMIT, || {
-        let found = walk(&cluster, ".1.3.6.1.4.1.9586.100.5.1.2").ok()?;
-        found.values().any(|value| value == "STRING: \"lb1\"").then_some(())
-    });
-    found.ok_or_else(|| cluster.late("the master agent answers").into())
+    serves(&cluster, ".1.3.6.1.4.1.9586.100.5.1.2", "STRING: \"lb1\"")
 }
 
 /// A machine whose virtual routers have become MASTER, as managers were told.
@@ -345,8 +340,7 @@ fn role(cluster: &Cluster, name: &str) -> Outcome<Pid> {
 
 /// Waits until the daemon logs something.
 fn logs(cluster: &Cluster, what: &str, since: Duration) -> Outcome {
-    let line = cluster.program(1, "keepalived")?.wait_line(what, since, LIMIT);
-    line.map(drop).ok_or_else(|| cluster.late(&format!("the daemon logs {what}")).into())
+    Ok(cluster.wait_line(1, "keepalived", what, since)?)
 }
 
 /// As in most upgrades, a new SNMP role is there before the new failover role.
@@ -356,13 +350,13 @@ fn new_roles(standfast: &Subject) -> Outcome {
         let log = cluster.program(1, "snmptrapd")?.log();
         Ok(log.iter().filter(|line| line.text.contains(".5.2.1.1.3 = INTEGER: 1")).count())
     };
-    let (before, at) = (backups()?, cluster.lab().now());
+    let (before, at) = (backups()?, cluster.now());
     let failover = role(&cluster, "failover")?;
     kill(failover, Signal::SIGSTOP)?;
     kill(role(&cluster, "snmp")?, Signal::SIGKILL)?;
     logs(&cluster, "accepted the registration", at)?;
     kill(failover, Signal::SIGKILL)?;
-    cluster.lab().node(1).command("ip link set eth1 down")?;
+    cluster.node(1).command("ip link set eth1 down")?;
     told(&cluster, ".9586.100.5.2.1.1.3 = INTEGER: 3")?;
     assert_eq!(backups()?, before, "the group was BACKUP seconds ago");
     Ok(())
@@ -370,19 +364,13 @@ fn new_roles(standfast: &Subject) -> Outcome {
 
 fn hanging(standfast: &Subject) -> Outcome {
     let cluster = master(standfast)?;
-    let shows = |state: &str| {
-        let is_shown = || {
-            let found = walk(&cluster, ".1.3.6.1.4.1.9586.100.5.2.1.1.3").ok()?;
-            found.values().any(|value| value == state).then_some(())
-        };
-        wait_slowly(LIMIT, is_shown).ok_or_else(|| cluster.late(&format!("the group is {state}")))
-    };
+    let shows = |state| serves(&cluster, ".1.3.6.1.4.1.9586.100.5.2.1.1.3", state);
     shows("INTEGER: 2")?;
     let failover = role(&cluster, "failover")?;
     kill(failover, Signal::SIGSTOP)?;
     shows("INTEGER: 4")?;
     kill(failover, Signal::SIGCONT)?;
-    Ok(shows("INTEGER: 2")?)
+    shows("INTEGER: 2")
 }
 
 /// The first answer by the new file has the state from before.
@@ -393,12 +381,12 @@ fn slow_reload(standfast: &Subject) -> Outcome {
         let line = "env MIBS= snmpget -v2c -cpublic -t30 -r0 -Ov 127.0.0.1 \
                     .1.3.6.1.4.1.9586.100.5.1.2.0 .1.3.6.1.4.1.9586.100.5.2.1.1.3.1";
         let words: Vec<_> = line.split(' ').collect();
-        let ask = || cluster.lab().node(1).told(&words).ok().filter(|it| it.contains(what));
-        wait_slowly(LIMIT, ask).ok_or_else(|| cluster.late(&format!("an answer has {what}")))
+        let ask = || contains(cluster.node(1).told(&words).unwrap_or_default(), what);
+        cluster.until(&format!("a response has {what}"), ask)
     };
     answer_with("INTEGER: 2")?;
     let failover = role(&cluster, "failover")?;
-    cluster.lab().node(1).write("/run/keepalived.conf", &config(100).replace("lb1", "lb2"))?;
+    cluster.node(1).write("/run/keepalived.conf", &config(100).replace("lb1", "lb2"))?;
     kill(failover, Signal::SIGSTOP)?;
     cluster.program(1, "keepalived")?.reload();
     logs(&cluster, "Reloading ...", Duration::ZERO)?;
@@ -421,12 +409,12 @@ fn all_signalled(standfast: &Subject) -> Outcome {
 /// The roles get a configuration one after the other. A router in FAULT has no second transition.
 fn new_routers(standfast: &Subject) -> Outcome {
     let cluster = master(standfast)?;
-    cluster.lab().node(1).command("ip link set eth1 down")?;
+    cluster.node(1).command("ip link set eth1 down")?;
     let snmp = role(&cluster, "snmp")?;
     for vrid in 60..65 {
         let text = config(100).replace("alone", &format!("r{vrid}"));
         let text = text.replace("router_id 53", &format!("router_id {vrid}"));
-        cluster.lab().node(1).write("/run/keepalived.conf", &text)?;
+        cluster.node(1).write("/run/keepalived.conf", &text)?;
         kill(snmp, Signal::SIGSTOP)?;
         cluster.program(1, "keepalived")?.reload();
         logs(&cluster, &format!("(r{vrid}) Entering FAULT"), Duration::ZERO)?;

@@ -1,16 +1,18 @@
-//! A cluster of separate hosts that each run several programs, and a client.
+//! A cluster of separate hosts that each run several programs, and a client. It is the fixture of the scenarios
+//! and of the tests of the whole product.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::command::{Ended, Running};
 use crate::daemon::Daemon;
 use crate::host::PACKAGES;
-use crate::journal::wait_slowly;
+use crate::journal::{Observation, wait_for};
 use crate::subject::Subject;
 use crate::topology::binds_of;
-use crate::{Lab, LabError, Plan, packages};
+use crate::{Lab, LabError, Namespace, Plan, packages};
 
 /// Longer than anything should take that a scenario waits for.
 pub const LIMIT: Duration = Duration::from_secs(30);
@@ -75,6 +77,33 @@ impl Cluster {
     #[must_use]
     pub fn lab(&self) -> &Lab {
         &self.lab
+    }
+
+    /// The time on the lab's clock.
+    #[must_use]
+    pub fn now(&self) -> Duration {
+        self.lab.now()
+    }
+
+    /// The machine with this number, from 1.
+    #[must_use]
+    pub fn node(&self, number: usize) -> &Namespace {
+        self.lab.node(number)
+    }
+
+    /// Starts the proxy that goes with `daemon` and then `daemon`, with their files in `/etc`.
+    pub fn start_node(
+        &mut self,
+        number: usize,
+        daemon: &Subject,
+        keepalived_conf: &str,
+        haproxy_cfg: &str,
+    ) -> Result<(), LabError> {
+        let daemon = daemon.at_home();
+        // The proxy reads it too: for the virtual IPs that it may bind, and for webhooks.
+        self.node(number).write(&daemon.config, keepalived_conf)?;
+        self.start(number, &daemon.proxy()?, haproxy_cfg)?;
+        self.start(number, &daemon, keepalived_conf).map(drop)
     }
 
     /// Starts a program on machine `number` and waits until it serves. One that was started there by the
@@ -152,6 +181,28 @@ impl Cluster {
         self.programs.iter().filter(move |(machine, _)| *machine == number).map(|(_, it)| it)
     }
 
+    /// Starts `standfast ARGUMENTS` on machine `number`, in the background. A shell reads the arguments.
+    pub fn spawn(&self, number: usize, arguments: &str) -> Result<Running<'_>, LabError> {
+        Running::start(self, number, arguments)
+    }
+
+    /// As [`Cluster::spawn`], and waits for its end.
+    pub fn run(&self, number: usize, arguments: &str) -> Result<Ended, LabError> {
+        self.spawn(number, arguments)?.end()
+    }
+
+    /// Waits until a program of machine `number` logs `text`, after `since`.
+    pub fn wait_line(
+        &self,
+        number: usize,
+        called: &str,
+        text: &str,
+        since: Duration,
+    ) -> Result<(), LabError> {
+        let line = self.program(number, called)?.wait_line(text, since, LIMIT);
+        line.map(drop).ok_or_else(|| self.late(&format!("{called} on n{number} logs `{text}`")))
+    }
+
     /// Waits until machine `number` gets `address`, after `since`; tells when.
     ///
     /// # Errors
@@ -168,13 +219,16 @@ impl Cluster {
             .ok_or_else(|| self.late(&format!("n{number} gets {address}")))
     }
 
-    /// Waits until a condition holds. `what` describes it.
-    ///
-    /// # Errors
-    ///
-    /// When it does not within [`LIMIT`].
-    pub fn until(&self, what: &str, mut holds: impl FnMut() -> bool) -> Result<(), LabError> {
-        wait_slowly(LIMIT, || holds().then_some(())).ok_or_else(|| self.late(what))
+    /// [`wait_for`], at most [`LIMIT`]. The error has the logs of all programs.
+    pub fn until<O: Observation>(
+        &self,
+        what: &str,
+        probe: impl FnMut() -> O,
+    ) -> Result<O::Found, LabError> {
+        wait_for(what, LIMIT, probe).map_err(|error| match error {
+            LabError::Late { what, .. } => self.late(&what),
+            other => other,
+        })
     }
 
     /// What did not happen, and what the programs said meanwhile.

@@ -1,8 +1,5 @@
 //! Nodes that form a group: they name each other with `api_node`, share `api_token`, and have one virtual IP.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
-
 use crate::cluster::Cluster;
 use crate::{LabError, Namespace};
 
@@ -50,7 +47,5 @@ pub(crate) fn runs_on(cluster: &Cluster, nodes: usize) -> bool {
 ///
 /// When the file cannot be written.
 pub fn write_token(node: &Namespace, token: &str) -> Result<(), LabError> {
-    node.write(TOKEN_FILE, token)?;
-    fs::set_permissions(node.outside(TOKEN_FILE), Permissions::from_mode(0o600))
-        .map_err(|source| LabError::Io { what: format!("protect {TOKEN_FILE}"), source })
+    node.write_secret(TOKEN_FILE, token)
 }

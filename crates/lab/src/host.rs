@@ -137,10 +137,7 @@ impl Namespace {
 
     /// Runs `start` on the machine's thread; processes that it starts are the machine's own, if it has
     /// any of its own. Work that starts threads belongs into [`Namespace::run`].
-    pub(crate) fn starting<T: Send + 'static>(
-        &self,
-        start: impl FnOnce() -> T + Send + 'static,
-    ) -> T {
+    pub fn starting<T: Send + 'static>(&self, start: impl FnOnce() -> T + Send + 'static) -> T {
         let processes = self.processes().clone();
         self.run(move || match processes {
             Some(processes) => processes.starting(start),

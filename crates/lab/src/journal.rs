@@ -1,13 +1,15 @@
-//! An append-only list that other threads can wait on.
+//! Waiting: for an entry of an append-only list, or for a condition that has to be polled.
 //!
 //! Captured packets, address changes, log lines and FIFO lines are kept in journals, so that a test
 //! waits for a condition and never sleeps. If [`crate::heartbeat`] runs, each timeout is extended
 //! by the time for which the machine stalled.
 
+use std::fmt::Display;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::heartbeat::remaining;
+use crate::LabError;
+use crate::heartbeat::{remaining, stalled};
 
 /// A shared, growing list. Clones are the same list.
 #[derive(Debug)]
@@ -69,20 +71,90 @@ impl<T: Clone> Journal<T> {
     }
 }
 
-/// Asks `probe` every few milliseconds until it answers, at most `limit`.
+/// The result of a probe: a `bool`, an `Option`, or a `Result` whose error says what was seen instead.
+pub trait Observation {
+    /// What a successful wait returns.
+    type Found;
+
+    /// What was found, or else what was seen.
+    fn found(self) -> Result<Self::Found, String>;
+}
+
+impl Observation for bool {
+    type Found = ();
+
+    fn found(self) -> Result<(), String> {
+        self.then_some(()).found()
+    }
+}
+
+impl<R> Observation for Option<R> {
+    type Found = R;
+
+    fn found(self) -> Result<R, String> {
+        self.ok_or_else(String::new)
+    }
+}
+
+impl<R, E: Display> Observation for Result<R, E> {
+    type Found = R;
+
+    fn found(self) -> Result<R, String> {
+        self.map_err(|seen| format!("\nlast seen: {seen}"))
+    }
+}
+
+/// The [`Observation`] whether `text` has `part`.
+pub fn contains(text: String, part: &str) -> Result<String, String> {
+    if text.contains(part) { Ok(text) } else { Err(text) }
+}
+
+/// Calls `probe` until it finds the condition that `what` names.
 ///
-/// For conditions that nobody announces, such as a file that appears or a process that ends.
-pub fn wait_until<R>(limit: Duration, probe: impl FnMut() -> Option<R>) -> Option<R> {
-    poll(Duration::from_millis(5), limit, probe)
+/// # Errors
+///
+/// After `limit`: with the name, the stalls of the machine and the last observation.
+pub fn wait_for<O: Observation>(
+    what: &str,
+    limit: Duration,
+    mut probe: impl FnMut() -> O,
+) -> Result<O::Found, LabError> {
+    let (start, mut last) = (Instant::now(), String::new());
+    let found = wait_until(limit, || {
+        let probed = Instant::now();
+        let found = probe().found().map_err(|seen| last = seen).ok();
+        if found.is_none() {
+            // A probe that starts a program would otherwise take a whole processor from the daemons.
+            std::thread::sleep((probed.elapsed() * 9).min(Duration::from_millis(95)));
+        }
+        found
+    });
+    found.ok_or_else(|| {
+        let what = format!("{what} (the machine stalled for {:.1?}){last}", stalled(start));
+        LabError::Late { what, limit }
+    })
 }
 
-/// As [`wait_until`], ten times a second: for a probe that starts a program, and would otherwise take
-/// a whole processor from the daemons.
+/// [`wait_for`] as an assertion.
+#[track_caller]
+pub fn eventually<O: Observation>(
+    what: &str,
+    limit: Duration,
+    probe: impl FnMut() -> O,
+) -> O::Found {
+    match wait_for(what, limit, probe) {
+        Ok(found) => found,
+        Err(late) => panic!("{late}"),
+    }
+}
+
+/// [`wait_for`] without a name.
 pub fn wait_slowly<R>(limit: Duration, probe: impl FnMut() -> Option<R>) -> Option<R> {
-    poll(Duration::from_millis(100), limit, probe)
+    wait_for("", limit, probe).ok()
 }
 
-fn poll<R>(pause: Duration, limit: Duration, mut probe: impl FnMut() -> Option<R>) -> Option<R> {
+/// The loop of [`wait_for`], with a probe every 5 ms: for a short-lived condition, or where a timeout is no failure.
+pub fn wait_until<R>(limit: Duration, mut probe: impl FnMut() -> Option<R>) -> Option<R> {
     let start = Instant::now();
     loop {
         // Read first, so that the last probe starts after the limit.
@@ -93,6 +165,6 @@ fn poll<R>(pause: Duration, limit: Duration, mut probe: impl FnMut() -> Option<R
         if is_last {
             return None;
         }
-        std::thread::sleep(pause);
+        std::thread::sleep(Duration::from_millis(5));
     }
 }

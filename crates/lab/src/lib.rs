@@ -18,6 +18,7 @@ use std::io;
 
 pub mod capture;
 pub mod cluster;
+pub mod command;
 pub mod daemon;
 pub mod demo;
 mod download;

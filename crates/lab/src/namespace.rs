@@ -94,8 +94,16 @@ impl Namespace {
     ///
     /// When the file cannot be written.
     pub fn write(&self, path: &str, text: &str) -> Result<(), LabError> {
+        self.write_with_mode(path, text, if text.starts_with("#!") { 0o755 } else { 0o644 })
+    }
+
+    /// As [`Namespace::write`], for a token or a key that only its owner may read.
+    pub fn write_secret(&self, path: &str, text: &str) -> Result<(), LabError> {
+        self.write_with_mode(path, text, 0o600)
+    }
+
+    fn write_with_mode(&self, path: &str, text: &str, mode: u32) -> Result<(), LabError> {
         let target = self.outside(path);
-        let mode = if text.starts_with("#!") { 0o755 } else { 0o644 };
         // Made aside and renamed: a daemon never reads half a file.
         let aside = target.with_extension("new");
         let folder = target.parent().map_or(Ok(()), fs::create_dir_all);
@@ -137,6 +145,11 @@ impl Namespace {
     pub fn command(&self, line: &str) -> Result<String, LabError> {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         self.feed(&words, "")
+    }
+
+    /// As [`Namespace::command`], for a line that `sh` interprets.
+    pub fn shell(&self, line: &str) -> Result<String, LabError> {
+        self.feed(&["sh", "-c", line], "")
     }
 
     /// Runs a program of the machine and returns what it printed, whatever its exit status.

@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::journal::wait_slowly;
+use crate::journal::wait_for;
 use crate::narrator::Narrator;
 use crate::subject::Subject;
 use crate::{LabError, demo};
@@ -144,7 +144,8 @@ fn next_second() -> String {
         Some(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     let before = shown();
-    wait_slowly(PROMPT, || shown().filter(|now| Some(now) != before.as_ref())).unwrap_or_default()
+    let next = || shown().filter(|now| Some(now) != before.as_ref());
+    wait_for("the next second", PROMPT, next).unwrap_or_default()
 }
 
 /// The lines that somebody reads who was woken by a pager.
@@ -162,11 +163,11 @@ impl Answer {
         let words: Vec<&str> =
             ["/run/lab/standfast"].into_iter().chain(command.split(' ')).collect();
         let mut last = String::new();
-        let found = wait_slowly(PROMPT, || {
+        let found = wait_for("the cause is named", PROMPT, || {
             last = machine.told(&words).unwrap_or_else(|error| error.to_string());
-            self.is_in(&last).then_some(())
+            self.is_in(&last)
         });
-        (last, found.is_some())
+        (last, found.is_ok())
     }
 
     /// Whether the first lines say it, wherever they are broken.

@@ -13,6 +13,11 @@ use nix::sys::signal::Signal;
 
 use crate::LabError;
 
+/// The file of a [`Subject::proxy`].
+pub const HAPROXY_CFG: &str = "/etc/haproxy/haproxy.cfg";
+/// The file of a daemon that is [`Subject::at_home`].
+pub const KEEPALIVED_CONF: &str = "/etc/keepalived/keepalived.conf";
+
 /// The name of our program.
 const STANDFAST: &str = "standfast";
 
@@ -121,7 +126,7 @@ impl Subject {
 
     /// HAProxy, or a program that can take its place: a master in the foreground, as unit files start it.
     fn like_haproxy(name: &str, program: PathBuf) -> Self {
-        let config = "/etc/haproxy/haproxy.cfg";
+        let config = HAPROXY_CFG;
         Self {
             called: "haproxy".to_owned(),
             arguments: ["-Ws", "-f", config, "-p", "/run/haproxy.pid"].map(str::to_owned).to_vec(),
@@ -154,7 +159,7 @@ impl Subject {
     /// The VRRP daemon with its file where administrators have it, on a machine with its own `/etc`.
     #[must_use]
     pub fn at_home(&self) -> Self {
-        let config = "/etc/keepalived/keepalived.conf".to_owned();
+        let config = KEEPALIVED_CONF.to_owned();
         let move_in = |it: &String| if *it == self.config { config.clone() } else { it.clone() };
         Self { arguments: self.arguments.iter().map(move_in).collect(), config, ..self.clone() }
     }

@@ -6,11 +6,12 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use e2e::{Fixture as _, Outcome, Test};
+use e2e::{Outcome, Test};
 use lab::cluster::LIMIT;
+use lab::subject::{HAPROXY_CFG, KEEPALIVED_CONF};
 use lab::visitor::{Browser, Visitor};
 use serde_json::{Value, json};
-use site::{HAPROXY_CFG, KEEPALIVED_CONF, NODES, PROXY, Site, VIRTUAL_IP, keepalived_conf, run};
+use site::{NODES, PROXY, Site, VIRTUAL_IP, keepalived_conf, run};
 
 const CERTIFICATE: &str = include_str!("../../../../tests/fixtures/format-1/acme/site.pem");
 
@@ -38,9 +39,7 @@ fn load(site: &Site, address: &str) -> Outcome<Vec<Visitor>> {
     let address = SocketAddr::new(address.parse()?, 80);
     let visitor = |_| {
         let mut browser = Browser::new(address);
-        Visitor::start(site.cluster.lab(), site.client(), Duration::from_millis(5), move || {
-            browser.page()
-        })
+        Visitor::start(site.lab(), site.client(), Duration::from_millis(5), move || browser.page())
     };
     Ok((0..4).map(visitor).collect())
 }
@@ -50,7 +49,7 @@ fn rolling_deploy() -> Outcome {
     let clients = load(&site, VIRTUAL_IP)?;
     let served_by = |site: &Site, body: &str| {
         let found = clients[0].wait(site.now(), LIMIT, |it| it == body);
-        found.map(drop).ok_or_else(|| site.cluster.late(&format!("a response of {body}")))
+        found.map(drop).ok_or_else(|| site.late(&format!("a response of {body}")))
     };
     served_by(&site, "web3 v1")?;
     for web in NODES {
@@ -59,7 +58,7 @@ fn rolling_deploy() -> Outcome {
         if web == 2 {
             let since = site.now();
             site.on(1, "standfast handover web").is(0, &[]);
-            site.cluster.wait_holder(2, VIRTUAL_IP.parse()?, since)?;
+            site.wait_holder(2, VIRTUAL_IP.parse()?, since)?;
             site.wait(1, &format!("! ip address | grep -q {VIRTUAL_IP}"))?;
         }
         clients[0].next(10, site.now(), LIMIT).ok_or("no responses")?;
@@ -251,8 +250,9 @@ fn bad_conditions() -> Outcome {
 
 fn single_proxy() -> Outcome {
     let mut site = Site::without_services()?;
-    site.start_proxy(1)?;
-    site.start_proxy(2)?;
+    for node in [1, 2] {
+        site.cluster.start(node, &e2e::standfast()?.proxy()?, PROXY)?;
+    }
     let apply = |site: &Site, text: &str, options: &str| {
         site.node(1).write("/tmp/new.cfg", text).expect("a file");
         site.on(1, &format!("standfast apply new.cfg --yes {options}"))

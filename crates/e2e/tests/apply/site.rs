@@ -2,25 +2,24 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use e2e::command::Ended;
-use e2e::{Fixture, Outcome};
+use e2e::Outcome;
 use lab::Namespace;
 use lab::cluster::{Cluster, LIMIT};
-use lab::journal::wait_slowly;
-use lab::subject::Subject;
+use lab::command::Ended;
+use lab::journal::wait_for;
+use lab::subject::HAPROXY_CFG;
 use lab::visitor::Browser;
 
 pub(crate) const NODES: [usize; 3] = [1, 2, 3];
 /// The machine of the web servers.
 const WEB: usize = 4;
 pub(crate) const VIRTUAL_IP: &str = "198.51.100.200";
-pub(crate) const HAPROXY_CFG: &str = "/etc/haproxy/haproxy.cfg";
-pub(crate) const KEEPALIVED_CONF: &str = "/etc/keepalived/keepalived.conf";
 
 /// Without checks and retries, a client notices every request that goes to a stopped server.
 pub(crate) const PROXY: &str = "\
@@ -117,14 +116,12 @@ impl Site {
     /// Starts everything, and waits until lb1 is MASTER.
     pub(crate) fn start() -> Outcome<Self> {
         let mut site = Self::without_services()?;
-        let (daemon, since) = (e2e::standfast()?.at_home(), site.now());
+        let (daemon, since) = (e2e::standfast()?, site.now());
         for node in NODES {
-            site.node(node).write("/etc/keepalived/token", &"0123456789abcdef".repeat(2))?;
-            site.on(node, "chmod 600 /etc/keepalived/token").is(0, &[]);
-            site.start_proxy(node)?;
-            site.cluster.start(node, &daemon, &keepalived_conf(node))?;
+            site.node(node).write_secret("/etc/keepalived/token", &"0123456789abcdef".repeat(2))?;
+            site.cluster.start_node(node, &daemon, &keepalived_conf(node), PROXY)?;
         }
-        site.cluster.wait_holder(1, VIRTUAL_IP.parse()?, since)?;
+        site.wait_holder(1, VIRTUAL_IP.parse()?, since)?;
         for node in [2, 3] {
             site.wait(node, "standfast status | grep -q 'BACKUP.*198.51.100.1 '")?;
         }
@@ -146,24 +143,17 @@ impl Site {
                 ("/etc/shadow", "root:*:::::::\ndeploy:*:::::::\n"),
                 ("/run/home/.ssh/config", SSH_CONFIG),
                 ("/run/ssh/sshd_config", SSHD_CONFIG),
-                ("/run/ssh/key", &private),
                 ("/run/ssh/key.pub", &public),
                 ("/run/ssh/known_hosts", &format!("198.51.100.* {public}")),
             ] {
                 machine.write(path, text)?;
             }
-            let install = "mkdir /run/bin /run/sshd && ln -s /run/lab/standfast /run/bin/";
-            run(machine, &format!("chmod 600 /run/ssh/key && {install}")).is(0, &[]);
+            machine.write_secret("/run/ssh/key", &private)?;
+            machine.shell("mkdir /run/bin /run/sshd && ln -s /run/lab/standfast /run/bin/")?;
         }
         NODES.into_iter().try_for_each(|node| site.start_sshd(node))?;
         site.servers = NODES.map(|number| Some(site.web_server(number, "v1"))).into();
         Ok(site)
-    }
-
-    pub(crate) fn start_proxy(&mut self, node: usize) -> Outcome {
-        let proxy: Subject = e2e::standfast()?.proxy()?;
-        self.cluster.start(node, &proxy, PROXY)?;
-        Ok(())
     }
 
     pub(crate) fn start_sshd(&self, node: usize) -> Outcome {
@@ -173,7 +163,7 @@ impl Site {
     }
 
     pub(crate) fn client(&self) -> &Namespace {
-        self.cluster.lab().client()
+        self.lab().client()
     }
 
     pub(crate) fn on(&self, node: usize, command: &str) -> Ended {
@@ -182,9 +172,8 @@ impl Site {
 
     /// Waits until a shell command succeeds.
     pub(crate) fn wait(&self, node: usize, command: &str) -> Outcome {
-        let succeeded =
-            wait_slowly(2 * LIMIT, || (self.on(node, command).status == 0).then_some(()));
-        Ok(succeeded.ok_or_else(|| self.cluster.late(&format!("on n{node}: {command}")))?)
+        let succeeds = || self.on(node, command).status == 0;
+        Ok(wait_for(&format!("on n{node}: {command}"), 2 * LIMIT, succeeds)?)
     }
 
     /// What the proxy of a node returns for `/version`.
@@ -204,13 +193,13 @@ impl Site {
     }
 
     pub(crate) fn reload_proxy(&self, node: usize) -> Outcome {
-        self.cluster.program(node, "haproxy")?.reload();
+        self.program(node, "haproxy")?.reload();
         self.wait(node, &format!("standfast plan {HAPROXY_CFG}"))
     }
 
     /// How often the proxy of a node has reloaded.
     pub(crate) fn reloads(&self, node: usize) -> usize {
-        let log = self.cluster.program(node, "haproxy").expect("a proxy").log();
+        let log = self.program(node, "haproxy").expect("a proxy").log();
         log.iter().filter(|line| line.text.contains("Reloading")).count()
     }
 
@@ -236,8 +225,10 @@ impl Site {
     }
 }
 
-impl Fixture for Site {
-    fn cluster(&self) -> &Cluster {
+impl Deref for Site {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
         &self.cluster
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use e2e::fifo::Fifo;
 use lab::farm::Farm;
-use lab::journal::wait_slowly;
+use lab::journal::{eventually, wait_for};
 use lab::subject::Subject;
 use nix::sys::signal::Signal;
 
@@ -127,25 +127,19 @@ impl Play {
         what: &str,
         wanted: impl Fn(&[String]) -> bool,
     ) -> Vec<String> {
-        let deadline = Instant::now() + LIMIT;
         let (mut seen, mut last) = (None, Vec::new());
-        loop {
+        eventually(&format!("the table has {what}"), LIMIT, || {
             // To run ipvsadm is dear here; to look whether it is worthwhile is not.
             let glimpse = self.farm().glimpse();
             if seen.as_ref() != Some(&glimpse) {
                 last = self.table();
                 seen = Some(glimpse);
                 if wanted(&last) {
-                    return last;
+                    return Ok(last.clone());
                 }
             }
-            assert!(
-                Instant::now() < deadline,
-                "the table never had {what}; it is:\n{}",
-                last.join("\n")
-            );
-            thread::sleep(PAUSE);
-        }
+            Err(last.join("\n"))
+        })
     }
 
     /// Waits until the table has a line with `text`.
@@ -163,15 +157,8 @@ impl Play {
 
     /// Waits until `probe` answers.
     #[track_caller]
-    pub(crate) fn until<R>(&self, what: &str, mut probe: impl FnMut() -> Option<R>) -> R {
-        let deadline = Instant::now() + LIMIT;
-        loop {
-            if let Some(found) = probe() {
-                return found;
-            }
-            assert!(Instant::now() < deadline, "waited in vain: {what}");
-            thread::sleep(PAUSE);
-        }
+    pub(crate) fn until<R>(&self, what: &str, probe: impl FnMut() -> Option<R>) -> R {
+        eventually(what, LIMIT, probe)
     }
 
     /// Waits until the FIFO has told `count` lines that contain `text` since the start.
@@ -203,7 +190,7 @@ impl Play {
 
     /// The calls of notify scripts once there are `count` of them, or after some patience.
     pub(crate) fn called_about(&self, count: usize) -> Vec<String> {
-        wait_slowly(LIMIT / 10, || (self.scripts().len() >= count).then_some(()));
+        let _ = wait_for("the scripts are called", LIMIT / 10, || self.scripts().len() >= count);
         self.scripts()
     }
 
@@ -292,8 +279,8 @@ impl Play {
                 let wanted = below_title.map_while(|line| line.strip_prefix("  "));
                 let is_wanted =
                     |facts: &Vec<String>| facts.iter().map(|it| it.trim_end()).eq(wanted.clone());
-                wait_slowly(LIMIT / 3, || Some(look(self)).filter(is_wanted))
-                    .unwrap_or_else(|| look(self))
+                wait_for("the expected result", LIMIT / 3, || Some(look(self)).filter(is_wanted))
+                    .unwrap_or_else(|_| look(self))
             }
         };
         let count = facts.len();

@@ -4,7 +4,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use lab::Namespace;
-use lab::journal::wait_slowly;
+use lab::journal::{eventually, wait_for};
 use lab::packet::Packet;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -90,15 +90,15 @@ impl Bus {
         machine.write("/run/dbus/bus.conf", BUS).expect("a file");
         let line = "dbus-daemon --nofork --nopidfile --config-file=/run/dbus/bus.conf";
         let daemon = spawn(machine, line, "/run/dbus/log");
-        let answers = || machine.command("busctl --system list").ok();
-        assert!(wait_slowly(s(10.0), answers).is_some(), "the bus does not answer");
+        let answers = || machine.command("busctl --system list");
+        eventually("the bus responds", s(10.0), answers);
         let monitor = spawn(machine, "busctl --system --json=short monitor", SIGNALS);
         // It hears who comes and goes.
         let listens = || {
             let _ = machine.command("busctl --system list");
-            machine.read(SIGNALS).contains("NameOwnerChanged").then_some(())
+            machine.read(SIGNALS).contains("NameOwnerChanged")
         };
-        assert!(wait_slowly(s(10.0), listens).is_some(), "the monitor hears nothing");
+        eventually("the monitor receives a signal", s(10.0), listens);
         Self { passed: 0, _monitor: monitor, _daemon: daemon }
     }
 
@@ -106,7 +106,7 @@ impl Bus {
     #[track_caller]
     fn hears(&mut self, stage: &Stage, signal: &str) {
         let place = || signals(stage).iter().skip(self.passed).position(|it| it == signal);
-        let Some(place) = wait_slowly(s(15.0), place) else {
+        let Ok(place) = wait_for(signal, s(15.0), place) else {
             panic!("no {signal:?} after {} of {:#?}", self.passed, signals(stage));
         };
         self.passed += place + 1;
@@ -218,8 +218,7 @@ fn service(stage: &mut Stage) {
     let order = |name| format!("call {NAME} {DAEMON} {OF_DAEMON} {name}");
     let before = announcements(stage);
     told(stage, &format!("call {NAME} {INSTANCE} {OF_INSTANCE} SendGarp"));
-    let once_more = || (announcements(stage) > before).then_some(());
-    assert!(wait_slowly(s(5.0), once_more).is_some(), "no announcement");
+    eventually("another announcement", s(5.0), || announcements(stage) > before);
     told(stage, &order("PrintData"));
     stage.file(1, "/tmp/keepalived.data", s(5.0), |text| text.contains("VRRP Topo").then_some(()));
     let sent = |text: &str| {
@@ -295,8 +294,8 @@ fn restarts(stage: &mut Stage) {
     let state = format!("get-property {NAME} {INSTANCE} {OF_INSTANCE} State");
     for (signal, is_told) in [(Signal::SIGSTOP, false), (Signal::SIGCONT, true)] {
         others.iter().for_each(|other| kill(*other, signal).expect("the role runs"));
-        let is_so = || (busctl(stage, &state).is_ok() == is_told).then_some(());
-        assert!(wait_slowly(s(20.0), is_so).is_some(), "{signal}");
+        let is_so = || busctl(stage, &state).is_ok() == is_told;
+        eventually(&format!("the effect of {signal}"), s(20.0), is_so);
     }
 
     kill(Pid::from_raw(role), Signal::SIGKILL).expect("the role runs");

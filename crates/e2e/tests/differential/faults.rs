@@ -1,7 +1,7 @@
 //! Faults: pulled cables, silent packet loss, killed processes and addresses that another program
 //! removes.
 
-use lab::journal::{wait_slowly, wait_until};
+use lab::journal::{contains, eventually};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -92,11 +92,8 @@ fn cable(stage: &mut Stage, conf: &Conf, vip: &str) {
 /// Waits until n2 watches its master by BFD, if it ever will.
 fn await_watch(stage: &Stage) {
     if stage.watches() {
-        let watched = || {
-            let status = stage.lab.node(2).command("/run/lab/standfast status").ok()?;
-            status.contains("s (BFD) if the master fails").then_some(())
-        };
-        assert!(wait_slowly(s(10.0), watched).is_some(), "{}", stage.lab.story());
+        let status = || stage.lab.node(2).command("/run/lab/standfast status").unwrap_or_default();
+        eventually("n2 uses BFD", s(10.0), || contains(status(), "s (BFD) if the master fails"));
     }
 }
 

@@ -1,7 +1,7 @@
 //! The output of `standfast status --check` when a Keepalived peer rejects our adverts, takes the
 //! address and then stops sending.
 
-use lab::journal::wait_slowly;
+use lab::journal::{contains, eventually};
 use lab::packet::Packet;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -39,8 +39,7 @@ fn split(stage: &mut Stage, ours: &Conf, theirs: &Conf) {
 fn says(stage: &Stage, wanted: &str) {
     let check = ["/run/lab/standfast", "status", "--check"];
     let said = || stage.lab.node(1).told(&check).expect("it runs");
-    let is_told = wait_slowly(s(20.0), || said().contains(wanted).then_some(()));
-    assert!(is_told.is_some(), "not `{wanted}`: {}", said());
+    eventually(wanted, s(20.0), || contains(said(), wanted));
 }
 
 fn silent_master(stage: &mut Stage, ours: &Conf, theirs: &Conf) {

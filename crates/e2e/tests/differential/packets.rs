@@ -5,11 +5,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lab::capture::Seen;
+use lab::journal::eventually;
 use lab::packet::{Advert, Packet};
 
 use crate::differential::Scenario;
 use crate::differential::conf::{Conf, VIP, VIP6, VIP6_LOCAL};
-use crate::differential::stage::{Stage, ip, s};
+use crate::differential::stage::{SLACK, Stage, ip, s};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario::new("adverts_v3_ipv4", |stage| adverts(stage, |_| Conf::v3().vips(&MANY))),
@@ -170,12 +171,9 @@ pub(crate) fn announced(stage: &Stage, node: usize, address: &str, since: Durati
 
 /// Waits until `node` has announced `address` `count` times.
 fn wait_announced(stage: &Stage, node: usize, address: &str, count: usize, limit: Duration) {
-    lab::journal::wait_until(limit + crate::differential::stage::SLACK, || {
-        (announced(stage, node, address, Duration::ZERO).len() >= count).then_some(())
-    })
-    .unwrap_or_else(|| {
+    eventually(&format!("n{node} announces {address} {count} times"), limit + SLACK, || {
         let seen = announced(stage, node, address, Duration::ZERO).len();
-        panic!("n{node} announced {address} {seen} times, not {count}")
+        if seen >= count { Ok(()) } else { Err(seen) }
     });
 }
 

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use lab::journal::{contains, eventually};
 use lab::packet::{Advert, Packet};
 use lab::subject::Subject;
 use lab::voice::{self, Call};
@@ -197,11 +198,8 @@ impl Stage {
     #[track_caller]
     pub(crate) fn pull_before_start(&self, node: usize) {
         self.lab.pull(node, 0).expect("pull");
-        let seen = lab::journal::wait_until(SLACK, || {
-            let link = self.lab.node(node).command("ip link show eth0").expect("ip");
-            link.contains("NO-CARRIER").then_some(())
-        });
-        assert!(seen.is_some(), "n{node} has a carrier without a cable");
+        let link = || self.lab.node(node).command("ip link show eth0").expect("ip");
+        eventually("the carrier is lost", SLACK, || contains(link(), "NO-CARRIER"));
     }
 
     /// The client's machine sends an advertisement; returns when.
@@ -235,10 +233,9 @@ impl Stage {
         limit: Duration,
         mut wanted: impl FnMut(&str) -> Option<R>,
     ) -> R {
-        let found = lab::journal::wait_until(limit + SLACK, || wanted(&self.lab.read(node, path)));
-        found.unwrap_or_else(|| {
+        eventually(&format!("the expected content of {path} on n{node}"), limit + SLACK, || {
             let text = self.lab.read(node, path);
-            panic!("{path} of n{node} is not as expected after {limit:?}; it holds:\n{text}")
+            wanted(&text).ok_or(text)
         })
     }
 }

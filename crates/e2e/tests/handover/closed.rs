@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use e2e::{Fixture as _, Outcome};
+use e2e::Outcome;
 
 use crate::handover::client::Protocol;
 use crate::handover::site::{Setup, Site};
@@ -30,8 +30,8 @@ pub(crate) enum Failure {
 impl Failure {
     fn strike(self, site: &Site, number: usize) -> Outcome {
         match self {
-            Self::Killed => site.cluster.program(number, "keepalived")?.kill_tree(),
-            Self::PowerOff => drop(site.cluster.power_off(number)?),
+            Self::Killed => site.program(number, "keepalived")?.kill_tree(),
+            Self::PowerOff => drop(site.power_off(number)?),
         }
         Ok(())
     }
@@ -111,10 +111,8 @@ pub(crate) fn keepalived_as_successor() -> Outcome {
     site.start_daemon(1, &e2e::standfast()?)?;
     site.wait_master(1, Duration::ZERO)?;
     let config = Setup { is_group: false, ..Setup::PAIR }.keepalived_conf(2);
-    let keepalived = site.cluster.start(2, &e2e::keepalived()?.at_home(), &config)?;
-    let backup =
-        keepalived.wait_line("(WEB6) Entering BACKUP", Duration::ZERO, lab::cluster::LIMIT);
-    backup.ok_or_else(|| site.failure("Keepalived does not become BACKUP"))?;
+    site.cluster.start(2, &e2e::keepalived()?.at_home(), &config)?;
+    site.wait_line(2, "keepalived", "(WEB6) Entering BACKUP", Duration::ZERO)?;
     expect_fallback(&site, "")
 }
 
@@ -122,12 +120,12 @@ pub(crate) fn keepalived_as_successor() -> Outcome {
 pub(crate) fn cable_pulled() -> Outcome {
     let site = Site::start(Setup::PAIR)?;
     let old = site.open(Protocol::PROXIED_TCP, 1)?;
-    let since = site.cluster.lab().pull(1, 0)?;
+    let since = site.lab().pull(1, 0)?;
     site.wait_master(2, since)?;
     site.expect_reset(old)?;
-    site.until("lb1 closes its server connections", || {
+    Ok(site.until("lb1 closes its server connections", || {
         site.node(1)
             .command("ss -Htn state established dport >= :8000 and dport <= :8080")
             .is_ok_and(|it| it.is_empty())
-    })
+    })?)
 }

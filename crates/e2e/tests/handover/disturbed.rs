@@ -1,6 +1,6 @@
 //! Drains with restarts of the daemons, and in networks that get in the way.
 
-use e2e::{Fixture as _, Outcome};
+use e2e::Outcome;
 
 use crate::handover::client::Protocol;
 use crate::handover::site::{Setup, Site};
@@ -33,7 +33,7 @@ pub(crate) fn new_master_restarts() -> Outcome {
     })?;
     site.run(2, "upgrade")?.is(1, &["would reset the connections that lb1 still drains"]);
     site.expect_served(&mut old, 1)?;
-    site.node(2).feed(&["sh", "-c", "kill -KILL $(cat /run/vrrp.pid)"], "")?;
+    site.node(2).shell("kill -KILL $(cat /run/vrrp.pid)")?;
     site.expect_closed(old)?;
     site.wait_servers_closed()?;
     site.wait_released(1)?;
@@ -54,7 +54,7 @@ pub(crate) fn stop_frees_the_pid_file(setup: Setup) -> Outcome {
     let _old = site.open(Protocol::OVER_TCP, 1)?;
     let stop = "kill $(cat /run/keepalived.pid); for _ in $(seq 3000); do \
                 test -s /run/keepalived.pid || break; sleep 0.01; done; stat -c %s /run/keepalived.pid";
-    assert_eq!(site.node(1).feed(&["sh", "-c", stop], "")?.trim(), "0");
+    assert_eq!(site.node(1).shell(stop)?.trim(), "0");
     Ok(())
 }
 
@@ -63,14 +63,14 @@ pub(crate) fn flooding_switch() -> Outcome {
     let site = Site::start(Setup::VMAC)?;
     let mut old = site.open(Protocol::OVER_TCP, 1)?;
     site.hand_over(1, "", 2)?;
-    site.cluster.lab().switch().command("ip link set sw0 type bridge ageing_time 0")?;
-    site.cluster.lab().switch().command("ip link set sw0 type bridge fdb_flush")?;
+    site.lab().switch().command("ip link set sw0 type bridge ageing_time 0")?;
+    site.lab().switch().command("ip link set sw0 type bridge fdb_flush")?;
     for (number, address) in [(1, "198.51.100.100"), (2, "2001:db8::100")] {
         let line = format!(
             "ip neighbour replace {address} lladdr 00:00:5e:00:0{number}:{:x} dev eth0 nud permanent",
             50 + number
         );
-        site.cluster.lab().client().command(&line)?;
+        site.lab().client().command(&line)?;
     }
     let mut new = site.open(Protocol::OVER_TCP, 2)?;
     site.expect_served(&mut old, 1)?;
@@ -82,7 +82,7 @@ pub(crate) fn address_filter() -> Outcome {
     let site = Site::start(Setup::PAIR)?;
     let rules = "table bridge cloud {\n chain filter {\n type filter hook forward priority 0\n \
                  ip saddr != 198.51.100.0/24 drop\n ip6 saddr != { 2001:db8::/64, fe80::/64 } drop\n }\n}\n";
-    site.cluster.lab().switch().feed(&["nft", "-f", "-"], rules)?;
+    site.lab().switch().feed(&["nft", "-f", "-"], rules)?;
     let old = site.open(Protocol::OVER_TCP, 1)?;
     let output = site.hand_over(1, "", 2)?;
     assert!(output.contains("lb2: its frames do not"), "{output}");

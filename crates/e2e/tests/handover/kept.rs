@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use e2e::{Fixture as _, Outcome};
+use e2e::Outcome;
 use lab::cluster::LIMIT;
 use lab::visitor::Visitor;
 use nix::sys::signal::Signal;
@@ -56,11 +56,11 @@ pub(crate) fn priority_change() -> Outcome {
 pub(crate) fn stop(program: &str, signal: Signal) -> Outcome {
     let site = Site::start(Setup { instance: "track_proxy", ..Setup::PAIR })?;
     let old = site.open(Protocol::ALL, 1)?;
-    let (program, since) = (site.cluster.program(1, program)?, site.now());
+    let (program, since) = (site.program(1, program)?, site.now());
     program.signal(signal);
     site.wait_master(2, since)?;
     expect_drain(&site, old, 1, 2)?;
-    program.wait_exit(LIMIT).ok_or_else(|| site.failure("it does not exit after the drain"))?;
+    program.wait_exit(LIMIT).ok_or("it does not exit after the drain")?;
     Ok(())
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn three_nodes() -> Outcome {
 /// Clients of each protocol connect without a pause, while the addresses move back and forth.
 pub(crate) fn opened_during_the_switch(setup: Setup) -> Outcome {
     let site = Site::start(setup)?;
-    let lab = site.cluster.lab();
+    let lab = site.lab();
     let mut visitors = Vec::new();
     for address in ADDRESSES {
         for protocol in [Protocol::Tcp, Protocol::Local, Protocol::Http2, Protocol::Quic] {
@@ -112,9 +112,9 @@ pub(crate) fn opened_during_the_switch(setup: Setup) -> Outcome {
         for visitor in &visitors {
             let served = visitor.wait(since, LIMIT, |node| node == master.to_string());
             if let Some(failure) = visitor.complaint() {
-                return Err(site.failure(&format!("on the way to lb{master}: {failure}")));
+                return Err(format!("on the way to lb{master}: {failure}").into());
             }
-            served.ok_or_else(|| site.failure("no connection reaches the new master"))?;
+            served.ok_or("no connection reaches the new master")?;
         }
     }
     Ok(())
@@ -122,7 +122,7 @@ pub(crate) fn opened_during_the_switch(setup: Setup) -> Outcome {
 
 pub(crate) fn keep_alive() -> Outcome {
     let site = Site::start(Setup::PAIR)?;
-    let stream = site.cluster.lab().client().run(|| TcpStream::connect((ADDRESSES[0], 80)))?;
+    let stream = site.lab().client().run(|| TcpStream::connect((ADDRESSES[0], 80)))?;
     stream.set_read_timeout(Some(LIMIT))?;
     let mut reader = BufReader::new(&stream);
     // Returns whether the response has `Connection: close`.

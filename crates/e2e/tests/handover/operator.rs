@@ -1,6 +1,6 @@
 //! What commands, the API and the page show of a drain.
 
-use e2e::{Fixture as _, Outcome};
+use e2e::Outcome;
 use lab::group::TOKEN;
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ fn request(site: &Site, number: usize, path: &str, body: Option<&Value>) -> Outc
     let body = body.map(|it| format!("--json {it}")).unwrap_or_default();
     let line =
         format!("curl -s -m 20 --oauth2-bearer {TOKEN} {body} 198.51.100.{number}:9112{path}");
-    Ok(site.cluster.lab().client().command(&line)?)
+    Ok(site.lab().client().command(&line)?)
 }
 
 fn instance(site: &Site, number: usize) -> Outcome<Value> {
@@ -55,10 +55,10 @@ pub(crate) fn views() -> Outcome {
     site.expect_served(&mut old, 1)?;
 
     drop(old);
-    site.until("the drain ends", || {
+    Ok(site.until("the drain ends", || {
         instance(&site, 1).is_ok_and(|it| it["last_drain"]["end"] == "finished")
             && instance(&site, 2).is_ok_and(|it| it["forwarding"].is_null())
-    })
+    })?)
 }
 
 pub(crate) fn dry_run() -> Outcome {

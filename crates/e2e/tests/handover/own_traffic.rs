@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
 
-use e2e::{Fixture as _, Outcome};
+use e2e::Outcome;
 use socket2::{Domain, Socket, Type};
 
 use crate::handover::client::Protocol;
@@ -23,7 +23,7 @@ pub(crate) fn from_the_old_master(setup: Setup) -> Outcome {
             old.push(connect(&site, 1, source, (address, LOCAL_PORT))?);
         }
     }
-    expect_served(&site, &old, 1)?;
+    expect_served(&old, 1)?;
     hand_over(&site)?;
     let mut new = Vec::new();
     for level in 0..=2 {
@@ -32,19 +32,19 @@ pub(crate) fn from_the_old_master(setup: Setup) -> Outcome {
             new.push(connect(&site, 1, None, (address, LOCAL_PORT))?);
             exchange_datagrams(&site, address)?;
         }
-        expect_served(&site, &new, 2)?;
-        expect_served(&site, &old, 1)?;
+        expect_served(&new, 2)?;
+        expect_served(&old, 1)?;
     }
     site.run(1, "upgrade")?.is(0, &[]);
     site.until("the drain is resumed", || {
         let routes = site.node(1).command("ip -6 route show table local");
         routes.is_ok_and(|it| it.contains(&ADDRESSES[1].to_string()))
     })?;
-    expect_served(&site, &new, 2)?;
-    expect_served(&site, &old, 1)?;
+    expect_served(&new, 2)?;
+    expect_served(&old, 1)?;
     drop(old);
     site.wait_released(1)?;
-    expect_served(&site, &new, 2)
+    expect_served(&new, 2)
 }
 
 /// The new master connects to the old one, with the addresses as its source.
@@ -60,21 +60,21 @@ pub(crate) fn from_the_new_master(setup: Setup) -> Outcome {
             let refused = connect(&site, 2, Some(address), (own, CLOSED_PORT));
             assert_eq!(refused.err().map(|it| it.kind()), Some(ErrorKind::ConnectionRefused));
         }
-        expect_served(&site, &new, 1)?;
+        expect_served(&new, 1)?;
     }
     site.expect_one_owner(2, &mut old, 1)?;
     drop(old);
     site.wait_released(1)?;
-    expect_served(&site, &new, 1)
+    expect_served(&new, 1)
 }
 
 /// Hands over to lb2, and waits until the addresses have left lb1's interface.
 fn hand_over(site: &Site) -> Outcome {
     site.hand_over(1, "", 2)?;
-    site.until("the addresses leave lb1", || {
+    Ok(site.until("the addresses leave lb1", || {
         let listed = site.node(1).command("ip address");
         listed.is_ok_and(|text| !ADDRESSES.iter().any(|it| text.contains(&format!("{it}/"))))
-    })
+    })?)
 }
 
 /// The addresses of lb1, in the order of [`ADDRESSES`].
@@ -113,13 +113,13 @@ fn connect(
 }
 
 /// Checks that node `number` serves all connections, with requests that are larger than the MTU of `lo`.
-fn expect_served(site: &Site, connections: &[TcpStream], number: u8) -> Outcome {
+fn expect_served(connections: &[TcpStream], number: u8) -> Outcome {
     let request = [vec![b'.'; 1 << 18], vec![b'?']].concat();
     connections.iter().try_for_each(|mut stream| {
         let mut digit = [0];
         match stream.write_all(&request).and_then(|()| stream.read_exact(&mut digit)) {
             Ok(()) if digit == [b'0' + number] => Ok(()),
-            other => Err(site.failure(&format!("{stream:?}: {other:?} {digit:?}, not lb{number}"))),
+            other => Err(format!("{stream:?}: {other:?} {digit:?}, not lb{number}").into()),
         }
     })
 }
@@ -134,8 +134,7 @@ fn exchange_datagrams(site: &Site, address: IpAddr) -> Outcome {
         sender.send_to(&datagram, destination)?;
         receiver.set_read_timeout(Some(TIMEOUT))?;
         let received = receiver.recv_from(&mut datagram);
-        (_, destination) =
-            received.map_err(|error| site.failure(&format!("UDP to {destination}: {error}")))?;
+        (_, destination) = received.map_err(|error| format!("UDP to {destination}: {error}"))?;
     }
     Ok(())
 }

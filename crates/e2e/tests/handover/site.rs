@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::Deref;
 use std::time::Duration;
 
-use e2e::{Fixture, Outcome};
+use e2e::Outcome;
 use lab::capture::Seen;
-use lab::cluster::{Cluster, LIMIT};
+use lab::cluster::Cluster;
 use lab::group;
-use lab::journal::wait_slowly;
 use lab::packet::Packet;
-use lab::subject::Subject;
+use lab::subject::{KEEPALIVED_CONF, Subject};
 
 use crate::handover::client::{Client, Connection, HOST, Protocol, Response};
 use crate::handover::origin::{self, Origin};
@@ -106,10 +106,8 @@ impl Site {
 
     /// Starts everything but the daemons.
     pub(crate) fn build(setup: Setup) -> Outcome<Self> {
-        let daemon = e2e::standfast()?.at_home();
-        let proxy = daemon.proxy()?;
-        let mut cluster =
-            Cluster::build(setup.nodes, &[&daemon, &proxy, &e2e::keepalived()?], false)?;
+        let proxy = e2e::standfast()?.proxy()?;
+        let mut cluster = Cluster::build(setup.nodes, &[&proxy, &e2e::keepalived()?], false)?;
         let machine = cluster.lab().client();
         machine.command(&format!(
             "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 365 \
@@ -120,11 +118,11 @@ impl Site {
         let pem = machine.read("/run/key") + &certificate;
         let (client, origin) = (Client::start(machine, &certificate)?, Origin::start(machine)?);
         for number in 1..=setup.nodes {
-            let node = cluster.lab().node(number);
+            let node = cluster.node(number);
             group::write_token(node, group::TOKEN)?;
             node.write(PEM, &pem)?;
             // The proxy reads it for the addresses that it may bind before they exist.
-            node.write(&daemon.config, &setup.keepalived_conf(number))?;
+            node.write(KEEPALIVED_CONF, &setup.keepalived_conf(number))?;
             origin::start_local(node, number)?;
             cluster.start(number, &proxy, &setup.haproxy_cfg())?;
         }
@@ -158,19 +156,19 @@ impl Site {
 
     /// Waits until a node has announced both addresses after `since`.
     pub(crate) fn wait_master(&self, number: usize, since: Duration) -> Outcome {
-        self.until(&format!("lb{number} announces the addresses"), || {
+        Ok(self.until(&format!("lb{number} announces the addresses"), || {
             ADDRESSES.iter().all(|it| self.claimants(*it, since).contains(&format!("n{number}")))
-        })
+        })?)
     }
 
     /// Waits until both instances of a node receive the adverts of `master`.
     pub(crate) fn wait_backup(&self, number: usize, master: usize) -> Outcome {
         let priority = format!("(prio {})", 220 - 20 * master);
-        self.until(&format!("lb{number} follows lb{master}"), || {
+        Ok(self.until(&format!("lb{number} follows lb{master}"), || {
             let status = self.node(number).told(&["/run/lab/standfast", "status"]);
             let follows = |line: &&str| line.contains("BACKUP") && line.contains(&priority);
             status.is_ok_and(|text| text.lines().filter(follows).count() == ADDRESSES.len())
-        })
+        })?)
     }
 
     /// The machines that have sent ARP or a neighbour advertisement for `address` after `since`.
@@ -180,7 +178,7 @@ impl Site {
             Packet::Neighbor(advertisement) => address == advertisement.target,
             Packet::Advert(_) | Packet::Bfd(_) => false,
         };
-        self.cluster.lab().frames().look(|frames| {
+        self.lab().frames().look(|frames| {
             let recent = frames.iter().filter(|seen| seen.at >= since);
             recent.filter(claims).map(|seen| seen.node.clone()).collect()
         })
@@ -191,8 +189,7 @@ impl Site {
         let mut connections = Vec::new();
         for address in ADDRESSES {
             for &protocol in protocols {
-                let connection = self.client.open(protocol, address);
-                connections.push(connection.map_err(|error| self.failure(&error.to_string()))?);
+                connections.push(self.client.open(protocol, address)?);
             }
         }
         self.expect_served(&mut connections, number)?;
@@ -203,7 +200,7 @@ impl Site {
     pub(crate) fn expect_served(&self, connections: &mut [Connection], number: usize) -> Outcome {
         connections.iter_mut().try_for_each(|connection| match connection.exchange() {
             Response::Node(node) if node == number => Ok(()),
-            other => Err(self.failure(&format!("{connection}: {other:?}, not lb{number}"))),
+            other => Err(format!("{connection}: {other:?}, not lb{number}").into()),
         })
     }
 
@@ -211,7 +208,7 @@ impl Site {
     pub(crate) fn expect_closed(&self, connections: Vec<Connection>) -> Outcome {
         connections.into_iter().try_for_each(|mut connection| match connection.receive() {
             Response::Closed(_) => Ok(()),
-            other => Err(self.failure(&format!("{connection}: {other:?}, not closed"))),
+            other => Err(format!("{connection}: {other:?}, not closed").into()),
         })
     }
 
@@ -219,9 +216,10 @@ impl Site {
     pub(crate) fn expect_reset(&self, connections: Vec<Connection>) -> Outcome {
         connections.into_iter().try_for_each(|mut connection| {
             let is_end = |response: &Response| !matches!(response, Response::Node(_));
-            match wait_slowly(LIMIT, || Some(connection.exchange()).filter(is_end)) {
-                Some(Response::Closed(_)) => Ok(()),
-                other => Err(self.failure(&format!("{connection}: {other:?}, not reset"))),
+            let what = format!("{connection} ends");
+            match self.until(&what, || Some(connection.exchange()).filter(is_end))? {
+                Response::Closed(_) => Ok(()),
+                other => Err(format!("{connection}: {other:?}, not reset").into()),
             }
         })
     }
@@ -235,7 +233,7 @@ impl Site {
         number: usize,
     ) -> Outcome {
         let since = self.now();
-        for machine in [self.node(number), self.cluster.lab().client()] {
+        for machine in [self.node(number), self.lab().client()] {
             machine.command("ip neigh flush all")?;
         }
         self.expect_served(connections, number)?;
@@ -269,28 +267,24 @@ impl Site {
 
     /// Waits until the output of a shell command has none of `parts`.
     fn wait_without(&self, number: usize, command: &str, parts: &[&str]) -> Outcome {
-        let mut output = Ok(String::new());
-        let result = self.until(&format!("lb{number} has no {parts:?}"), || {
-            output = self.node(number).feed(&["sh", "-ec", command], "");
-            output.as_ref().is_ok_and(|text| !parts.iter().any(|part| text.contains(part)))
-        });
-        result.map_err(|error| {
-            format!("{error}\n{}", output.unwrap_or_else(|it| it.to_string())).into()
-        })
+        Ok(self.until(&format!("lb{number} has no {parts:?}"), || {
+            let text =
+                self.node(number).feed(&["sh", "-ec", command], "").map_err(|it| it.to_string())?;
+            if parts.iter().any(|part| text.contains(part)) { Err(text) } else { Ok(()) }
+        })?)
     }
 
     pub(crate) fn wait_servers_closed(&self) -> Outcome {
-        self.until("the proxies close their server connections", || self.origin.connections() == 0)
-    }
-
-    /// An error with the logs of all programs.
-    pub(crate) fn failure(&self, what: &str) -> Box<dyn std::error::Error + Send + Sync> {
-        format!("{what}{}", self.cluster.logs()).into()
+        Ok(self.until("the proxies close their server connections", || {
+            self.origin.connections() == 0
+        })?)
     }
 }
 
-impl Fixture for Site {
-    fn cluster(&self) -> &Cluster {
+impl Deref for Site {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
         &self.cluster
     }
 }

@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use lab::Namespace;
-use lab::journal::wait_until;
+use lab::cluster::LIMIT;
+use lab::journal::{eventually, wait_until};
 use serde_json::{Value, json};
-
-use crate::page::LIMIT;
 
 /// The descriptors 3 and 4 are its debugging pipes. What it keeps is in the machine's own `/tmp`.
 const START: &str = "exec chromium --headless --no-sandbox --disable-gpu --disable-dev-shm-usage \
@@ -42,7 +41,7 @@ pub(crate) struct Browser {
 impl Browser {
     /// Starts it on a machine of the laboratory.
     pub(crate) fn start(machine: &Namespace) -> Self {
-        let mut child = machine.run(|| {
+        let mut child = machine.starting(|| {
             let mut command = Command::new("bash");
             command.args(["-c", START]).env("HOME", "/tmp");
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("bash")
@@ -60,11 +59,10 @@ impl Browser {
         });
         let complaints = Vec::new();
         let mut browser = Self { child, to, from, last: 0, session: Value::Null, complaints };
-        let page = wait_until(LIMIT, || {
+        let page = eventually("Chromium opens a page", LIMIT, || {
             let targets = browser.call("Target.getTargets", json!({}));
             targets["targetInfos"].as_array()?.iter().find(|it| it["type"] == "page").cloned()
         });
-        let page = page.expect("Chromium opens a page");
         let attach = json!({ "targetId": page["targetId"], "flatten": true });
         browser.session = browser.call("Target.attachToTarget", attach)["sessionId"].clone();
         for domain in ["Page", "Runtime", "Log"] {

@@ -6,18 +6,13 @@ mod recent;
 mod servers;
 mod statistics;
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, ExitCode, Stdio};
-use std::time::Duration;
 
 use e2e::{Outcome, Test};
-use lab::{Lab, LabError, Plan};
+use lab::LabError;
+use lab::cluster::Cluster;
 
 use self::browser::Browser;
-
-/// Nothing takes longer on a busy machine.
-pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 const CHANGE_TOKEN: &str = "fedcba9876543210fedcba9876543210";
@@ -34,7 +29,9 @@ pub(crate) fn main() -> ExitCode {
     })
 }
 
-fn config(number: usize, priority: u8) -> String {
+/// lb1 has the priority 200, and lb2 100.
+fn config(number: usize) -> String {
+    let priority = 200 / number;
     format!(
         "global_defs {{
             router_id lb{number}
@@ -59,33 +56,26 @@ fn config(number: usize, priority: u8) -> String {
     )
 }
 
-fn require_chromium() -> Outcome {
+/// Machines with both tokens, on which nothing runs yet.
+fn build(nodes: usize) -> Outcome<Cluster> {
     let version = Command::new("chromium").arg("--version").stderr(Stdio::null()).output();
     if !version.is_ok_and(|output| output.status.success()) {
         return Err(LabError::NotInstalled("Chromium").into());
     }
-    Ok(())
-}
-
-fn write_tokens(lab: &Lab, number: usize) -> Outcome {
-    for (path, token) in [("/run/token", TOKEN), ("/run/change", CHANGE_TOKEN)] {
-        lab.write(number, path, token)?;
-        let file = lab.node(number).outside(path);
-        std::fs::set_permissions(file, Permissions::from_mode(0o600)).expect("permissions");
+    let site = Cluster::build(nodes, &[&e2e::standfast()?], false)?;
+    for node in site.lab().nodes() {
+        node.write_secret("/run/token", TOKEN)?;
+        node.write_secret("/run/change", CHANGE_TOKEN)?;
     }
-    Ok(())
+    Ok(site)
 }
 
 fn failover() -> Outcome {
-    require_chromium()?;
-    let subject = &e2e::standfast()?;
-    let mut lab = Lab::build_for(Plan { nodes: 2, links: 1 }, &[subject])?;
-    for (number, priority) in [(1, 200), (2, 100)] {
-        write_tokens(&lab, number)?;
-        lab.start(number, subject, &config(number, priority))?;
-        lab.daemon(number).wait_ready(lab.node(number), LIMIT)?;
+    let mut site = build(2)?;
+    for number in [1, 2] {
+        site.start(number, &e2e::standfast()?, &config(number))?;
     }
-    let mut browser = Browser::start(lab.node(2));
+    let mut browser = Browser::start(site.node(2));
     browser.open("http://127.0.0.1:9112/");
     // Both nodes side by side, from the text that needs no script.
     let cell = |number: usize, state: &str| {
@@ -100,13 +90,13 @@ fn failover() -> Outcome {
 
     // The reader has copied something.
     browser.value("getSelection().selectAllChildren(document.querySelector('h2'))");
-    lab.daemon(1).kill_tree();
+    site.program(1, "keepalived")?.kill_tree();
     browser.wait(&cell(2, "MASTER"));
     browser.value("getSelection().empty()");
     browser.wait("document.body.textContent.includes('unreachable')");
     // Events without a pause, as of many servers that flap.
     browser.value("setInterval(() => events.onmessage(), 20)");
-    lab.start(1, subject, &config(1, 200))?;
+    site.restart(1, "keepalived")?;
     browser.wait(&cell(1, "MASTER"));
     browser.wait(&cell(2, "BACKUP"));
     browser.wait("document.getElementById('verdict').textContent === 'No problems'");
@@ -124,7 +114,7 @@ fn failover() -> Outcome {
     browser.wait("!window.isSame && typeof shown === 'number' && shown > 0");
 
     // The daemon of this node is gone: what is shown is no more the present.
-    lab.daemon(2).kill_tree();
+    site.program(2, "keepalived")?.kill_tree();
     browser.wait("document.getElementById('verdict').textContent.startsWith('No response since')");
     Ok(())
 }

@@ -6,17 +6,13 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use e2e::Outcome;
-use lab::daemon::Daemon;
-use lab::journal::wait_until;
-use lab::subject::Subject;
+use lab::cluster::{Cluster, LIMIT};
+use lab::subject::HAPROXY_CFG;
 use lab::visitor::{self, Visitor};
-use lab::{Clock, Lab, Namespace, Plan};
 
 use crate::page::browser::{Browser, PHONE};
 use crate::page::servers::{OK, reply};
-use crate::page::{
-    CHANGE_TOKEN, LIMIT, TOKEN, config, enter_token, require_chromium, write_tokens,
-};
+use crate::page::{CHANGE_TOKEN, TOKEN, build, config, enter_token};
 
 const PAGE: &str = "http://127.0.0.1:9112/";
 const SOCKET: &str = "/run/admin.sock";
@@ -34,36 +30,27 @@ const CARDS: &str = "[...document.querySelectorAll('#problems li')].map((it) => 
 /// Makes the page refresh every second instead of every three.
 const HURRY: &str = "setInterval(() => events.onmessage(), 100)";
 
-struct Pair {
-    // Before the lab: they run on its machines.
-    proxies: [Daemon; 2],
-    _servers: Daemon,
-    lab: Lab,
-    proxy: Subject,
-}
-
 pub(crate) fn night() -> Outcome {
-    require_chromium()?;
-    let mut pair = Pair::start()?;
+    let mut pair = start()?;
     let mut client = visitor::Browser::new("198.51.100.100:80".parse()?);
     let pause = Duration::from_millis(20);
-    let _visitor = Visitor::start(&pair.lab, pair.lab.client(), pause, move || client.page());
-    let browser = &mut Browser::start(pair.lab.node(2));
+    let _visitor = Visitor::start(pair.lab(), pair.lab().client(), pause, move || client.page());
+    let browser = &mut Browser::start(pair.node(2));
 
     // Nobody has looked at the page before the failure.
-    pair.pull()?;
+    pull(&pair)?;
     first_view(browser);
     browser.value(HURRY);
     one_cable_is_one_card(browser);
     browser.check_layout("cable");
-    pair.plug()?;
+    plug(&pair)?;
     traffic_of_the_group(browser);
     enter_token(browser, CHANGE_TOKEN);
     rejoining_with_nopreempt(browser);
 
-    pair.pull()?;
+    pull(&pair)?;
     one_cable_is_one_card(browser);
-    pair.plug()?;
+    plug(&pair)?;
     browser.wait(&card("eth0 the interface is flapping.*it has been up for"));
 
     drained_servers(&pair, browser, 2)?;
@@ -73,62 +60,38 @@ pub(crate) fn night() -> Outcome {
     clean_restarts(&mut pair, browser)
 }
 
-impl Pair {
-    fn start() -> Outcome<Self> {
-        let daemon = e2e::standfast()?;
-        let file = "/run/haproxy.cfg";
-        let arguments = ["-W", "-db", "-f", file].map(str::to_owned).to_vec();
-        let proxy = Subject { config: file.to_owned(), arguments, ..daemon.proxy()? };
-        let mut lab = Lab::build_for(Plan { nodes: 3, links: 1 }, &[&daemon])?;
-        let site = format!("{DEFAULTS}frontend site\n bind :80\n http-request return status 200\n");
-        let servers = start_proxy(lab.node(3), &proxy, &site)?;
-        let start = |number| start_proxy(lab.node(number), &proxy, &proxy_config(2));
-        let proxies = [start(1)?, start(2)?];
-        for (number, priority) in [(2, 100), (1, 200)] {
-            write_tokens(&lab, number)?;
-            lab.start(number, &daemon, &daemon_config(number, priority))?;
-            lab.daemon(number).wait_ready(lab.node(number), LIMIT)?;
-        }
-        let pair = Self { proxies, _servers: servers, lab, proxy };
-        pair.wait_for_web(1)?;
-        // The nodes have learned each other's names once this has succeeded.
-        pair.lab.node(2).command("/run/lab/standfast server list")?;
-        Ok(pair)
+/// lb1 and lb2, and a web server on the third machine.
+fn start() -> Outcome<Cluster> {
+    let (mut pair, daemon) = (build(3)?, e2e::standfast()?);
+    let web = format!("{DEFAULTS}frontend site\n bind :80\n http-request return status 200\n");
+    pair.start(3, &daemon.proxy()?, &web)?;
+    for number in [2, 1] {
+        pair.start_node(number, &daemon, &daemon_config(number), &proxy_config(2))?;
     }
-
-    fn pull(&self) -> Outcome {
-        self.lab.pull(1, 0)?;
-        self.wait_for_web(2)
-    }
-
-    fn plug(&self) -> Outcome {
-        self.lab.plug(1, 0)?;
-        self.wait_for_web(1)
-    }
-
-    /// Waits until only this node has the address of `WEB`.
-    fn wait_for_web(&self, number: usize) -> Outcome {
-        let holds = |node| self.lab.holds(node, [198, 51, 100, 100].into());
-        let is_alone = || (holds(number) && !holds(3 - number)).then_some(());
-        Ok(wait_until(LIMIT, is_alone).ok_or_else(|| self.lab.story())?)
-    }
-
-    fn wait_line(&self, number: usize, text: &str, since: Duration) -> Outcome {
-        let daemon = self.lab.daemon(number);
-        let missing = || format!("lb{number} has not logged `{text}`:\n{}", daemon.tail(30));
-        Ok(daemon.wait_line(text, since, LIMIT).map(drop).ok_or_else(missing)?)
-    }
+    wait_for_web(&pair, 1)?;
+    // The nodes have learned each other's names once this has succeeded.
+    pair.run(2, "server list")?.is(0, &[]);
+    Ok(pair)
 }
 
-fn start_proxy(machine: &Namespace, proxy: &Subject, config: &str) -> Outcome<Daemon> {
-    let started = Daemon::start(machine, proxy, config, None, Clock::start())?;
-    started.wait_ready(machine, LIMIT)?;
-    Ok(started)
+fn pull(pair: &Cluster) -> Outcome {
+    pair.lab().pull(1, 0)?;
+    wait_for_web(pair, 2)
+}
+
+fn plug(pair: &Cluster) -> Outcome {
+    pair.lab().plug(1, 0)?;
+    wait_for_web(pair, 1)
+}
+
+fn wait_for_web(pair: &Cluster, number: usize) -> Outcome {
+    let holds = |node| pair.lab().holds(node, [198, 51, 100, 100].into());
+    Ok(pair.until(&format!("only lb{number} has WEB"), || holds(number) && !holds(3 - number))?)
 }
 
 /// `WEB` prefers lb1. `DB` prefers lb2, and stays where it is.
-fn daemon_config(number: usize, priority: u8) -> String {
-    let web = config(number, priority).replace("version 3", "version 3\n track_proxy");
+fn daemon_config(number: usize) -> String {
+    let web = config(number).replace("version 3", "version 3\n track_proxy");
     format!(
         "{web}vrrp_instance DB {{
             interface eth0
@@ -223,17 +186,16 @@ fn rejoining_with_nopreempt(browser: &mut Browser) {
 }
 
 /// Servers are taken out by an override and through the runtime API. Another is `disabled` in the file.
-fn drained_servers(pair: &Pair, browser: &mut Browser, backends: usize) -> Outcome {
-    for (number, proxy) in (1..).zip(&pair.proxies).filter(|_| backends > 2) {
-        pair.lab.write(number, &pair.proxy.config, &proxy_config(backends))?;
-        proxy.reload();
+fn drained_servers(pair: &Cluster, browser: &mut Browser, backends: usize) -> Outcome {
+    for number in (1..=2).filter(|_| backends > 2) {
+        pair.node(number).write(HAPROXY_CFG, &proxy_config(backends))?;
+        pair.program(number, "haproxy")?.reload();
     }
     let servers = 2 * backends + 1;
     browser.wait(&format!("document.getElementById('q').placeholder.includes(' {servers} ')"));
     let other = "customer_portal_production_eu_central_1";
-    let lb2 = pair.lab.node(2);
-    lb2.command(&format!("/run/lab/standfast server drain {other}/a --for 100s"))?;
-    let mut socket = lb2.run(|| UnixStream::connect(SOCKET))?;
+    pair.run(2, &format!("server drain {other}/a --for 100s"))?.is(0, &[]);
+    let mut socket = UnixStream::connect(pair.node(2).outside(SOCKET))?;
     socket.set_read_timeout(Some(LIMIT))?;
     socket.write_all(
         format!("set server app/web2 state drain; disable server {other}/b\n").as_bytes(),
@@ -264,23 +226,23 @@ fn drained_servers(pair: &Pair, browser: &mut Browser, backends: usize) -> Outco
     Ok(())
 }
 
-fn replaced_token(pair: &Pair, browser: &mut Browser) -> Outcome {
-    std::fs::write(pair.lab.node(2).outside("/run/change"), CHANGE_TOKEN.replace('f', "e"))?;
-    pair.lab.daemon(2).reload();
+fn replaced_token(pair: &Cluster, browser: &mut Browser) -> Outcome {
+    pair.node(2).write_secret("/run/change", &CHANGE_TOKEN.replace('f', "e"))?;
+    pair.program(2, "keepalived")?.reload();
     reply(browser, "The token is no longer valid", OK);
     browser.wait(&format!("{}.includes('Read-only')", text("#access")));
     Ok(())
 }
 
-fn clean_restarts(pair: &mut Pair, browser: &mut Browser) -> Outcome {
+fn clean_restarts(pair: &mut Cluster, browser: &mut Browser) -> Outcome {
     browser.open(&format!("http://wall:{TOKEN}@198.51.100.1:9112/?all=1"));
     browser.value(HURRY);
     for _ in 0..2 {
-        pair.proxies[0].stop(LIMIT).ok_or("the proxy does not stop")?;
+        pair.program(1, "haproxy")?.stop(LIMIT).ok_or("the proxy does not stop")?;
         browser.wait(&card("(WEB, DB|DB, WEB) lb1 cannot take over.*it was stopped"));
-        let since = pair.lab.now();
-        pair.proxies[0] = start_proxy(pair.lab.node(1), &pair.proxy, &proxy_config(200))?;
-        pair.wait_line(1, "it is ready for clients", since)?;
+        let since = pair.now();
+        pair.restart(1, "haproxy")?;
+        pair.wait_line(1, "keepalived", "it is ready for clients", since)?;
         browser.wait(&format!("!{CARDS}.some((it) => it.includes('cannot take over'))"));
     }
     assert_eq!(browser.value(&card("the proxy is flapping")), false);
@@ -290,7 +252,7 @@ fn clean_restarts(pair: &mut Pair, browser: &mut Browser) -> Outcome {
     };
     browser.wait(&format!("{}.filter((it) => it.includes('→ FAULT')).length >= 4", events("")));
     assert_eq!(browser.value(&format!("{}.join()", events(":is(.bad, .warn)"))), "");
-    let status = pair.lab.node(1).told(&["/run/lab/standfast", "status"])?;
+    let status = pair.run(1, "status")?.text;
     assert!(status.contains("WEB") && !status.contains("proxy is flapping"), "{status}");
     Ok(())
 }

@@ -4,18 +4,13 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use e2e::Outcome;
-use lab::daemon::Daemon;
-use lab::journal::wait_until;
-use lab::subject::Subject;
-use lab::{Clock, Lab, Plan};
+use lab::cluster::{Cluster, LIMIT};
+use lab::journal::eventually;
+use lab::subject::HAPROXY_CFG;
 use serde_json::{Value, json};
 
 use crate::page::browser::Browser;
-use crate::page::{
-    CHANGE_TOKEN, LIMIT, TOKEN, config, enter_token, require_chromium, write_tokens,
-};
-
-const FILE: &str = "/run/haproxy.cfg";
+use crate::page::{CHANGE_TOKEN, TOKEN, build, config, enter_token};
 
 /// Nothing listens on port 9.
 const PROXY: &str = "defaults
@@ -50,21 +45,10 @@ frontend web
 ";
 
 pub(crate) fn looking_back() -> Outcome {
-    require_chromium()?;
-    let daemon = e2e::standfast()?;
-    let arguments = ["-W", "-db", "-f", FILE].map(str::to_owned).to_vec();
-    let proxy = Subject { config: FILE.to_owned(), arguments, ..daemon.proxy()? };
-    let mut lab = Lab::build_for(Plan { nodes: 3, links: 1 }, &[&daemon])?;
-    let mut proxies = Vec::new();
-    for (number, text) in [(1, PROXY), (2, PROXY), (3, WEB)] {
-        let started = Daemon::start(lab.node(number), &proxy, text, None, Clock::start())?;
-        started.wait_ready(lab.node(number), LIMIT)?;
-        proxies.push(started);
-    }
-    for (number, priority) in [(1, 200), (2, 100)] {
-        write_tokens(&lab, number)?;
-        lab.start(number, &daemon, &config(number, priority))?;
-        lab.daemon(number).wait_ready(lab.node(number), LIMIT)?;
+    let (mut site, daemon) = (build(3)?, e2e::standfast()?);
+    site.start(3, &daemon.proxy()?, WEB)?;
+    for number in [1, 2] {
+        site.start_node(number, &daemon, &config(number), PROXY)?;
     }
     let markup = format!("/<img/src=x>{}", "w".repeat(300));
     for (number, target) in [
@@ -76,41 +60,40 @@ pub(crate) fn looking_back() -> Outcome {
         (2, "/gone"),
         (2, "/slow"),
     ] {
-        send(&lab, number, 80, &get(target, "Cookie: secret\r\n"));
+        send(&site, number, 80, &get(target, "Cookie: secret\r\n"));
     }
-    send(&lab, 1, 81, "");
-    wait_for_totals(&lab, 2, 6, 1);
+    send(&site, 1, 81, "");
+    wait_for_totals(&site, 2, 6, 1);
 
     // A reload keeps the records, also those of a server that it removes.
-    lab.write(2, FILE, &PROXY.replace("server old", "server new"))?;
-    proxies[1].reload();
-    let is_reloaded = || standfast(&lab, 2, "explain gone/new").is_ok().then_some(());
-    assert!(wait_until(LIMIT, is_reloaded).is_some(), "no reload");
-    assert_eq!(report(&lab, 2, "--server old --local")["failed"], 1);
+    site.node(2).write(HAPROXY_CFG, &PROXY.replace("server old", "server new"))?;
+    site.program(2, "haproxy")?.reload();
+    site.until("the proxy has reloaded", || standfast(&site, 2, "explain gone/new"))?;
+    assert_eq!(report(&site, 2, "--server old --local")["failed"], 1);
 
-    command_line(&lab);
-    access(&lab);
-    let browser = &mut Browser::start(lab.node(2));
+    command_line(&site);
+    access(&site);
+    let browser = &mut Browser::start(site.node(2));
     page(browser);
 
-    lab.daemon(1).kill_tree();
-    let text = standfast(&lab, 2, "tail --since 15m").expect("a report");
+    site.program(1, "keepalived")?.kill_tree();
+    let text = standfast(&site, 2, "tail --since 15m").expect("a report");
     assert!(text.starts_with("2 failed and ") && text.contains("! lb1 is missing"), "{text}");
     browser.wait(&format!("{SECTION}.includes('lb1 is missing')"));
     Ok(())
 }
 
-fn command_line(lab: &Lab) {
-    let all = report(lab, 2, "");
+fn command_line(site: &Cluster) {
+    let all = report(site, 2, "");
     assert!(!all.to_string().contains("secret"), "{all}");
     let first = &all["groups"][0];
     assert_eq!((&first["kind"], &first["server"]), (&json!("server-error"), &json!("web1")));
     assert_eq!(first["nodes"], json!({ "lb1": 3, "lb2": 1 }));
     assert_eq!(first["paths"][0], json!({ "path": "/cart", "count": 3 }));
     for (filter, failed) in [("--local", 2), ("--status 503", 1), ("--path /cart", 3)] {
-        assert_eq!(report(lab, 2, filter)["failed"], failed, "{filter}");
+        assert_eq!(report(site, 2, filter)["failed"], failed, "{filter}");
     }
-    let text = standfast(lab, 1, "tail --since 15m").expect("a report");
+    let text = standfast(site, 1, "tail --since 15m").expect("a report");
     for part in [
         "! lb2 has records only since",
         "4  www → app/web1  500 from the server\n",
@@ -124,25 +107,25 @@ fn command_line(lab: &Lab) {
         ("--backend ap", "there is no backend ap"),
         ("--client 198.51.100.1", "--client cannot be used with --since"),
     ] {
-        let text = standfast(lab, 1, &format!("tail --since 15m {filter}")).expect_err(filter);
+        let text = standfast(site, 1, &format!("tail --since 15m {filter}")).expect_err(filter);
         assert!(text.contains(error), "{text}");
     }
-    let text = standfast(lab, 2, "explain app/web1").expect("an explanation");
+    let text = standfast(site, 2, "explain app/web1").expect("an explanation");
     assert!(text.contains("4 × 500 from the server") && text.contains("/cart"), "{text}");
     assert!(!text.contains("503 from"), "{text}");
-    let text = standfast(lab, 2, "explain app/web1 --json").expect("an explanation");
+    let text = standfast(site, 2, "explain app/web1 --json").expect("an explanation");
     assert_eq!(serde_json::from_str::<Value>(&text).expect("JSON")["recent"]["failed"], 4);
 
     // The web server is a proxy without a daemon.
-    wait_for_totals(lab, 3, 4, 0);
-    let text = standfast(lab, 3, "explain web").expect("an explanation");
+    wait_for_totals(site, 3, 4, 0);
+    let text = standfast(site, 3, "explain web").expect("an explanation");
     assert!(text.contains("4 × 500 from the proxy"), "{text}");
 }
 
 /// Read access shows counts, but neither paths nor clients.
-fn access(lab: &Lab) {
+fn access(site: &Cluster) {
     let ask = |target: &str, token: &str| {
-        send(lab, 1, 9112, &get(target, &format!("Authorization: Bearer {token}\r\n")))
+        send(site, 1, 9112, &get(target, &format!("Authorization: Bearer {token}\r\n")))
     };
     for target in ["/v1/requests/recent", "/v1/explain?name=app/web1", "/"] {
         let (read, change) = (ask(target, TOKEN), ask(target, CHANGE_TOKEN));
@@ -172,9 +155,9 @@ fn get(target: &str, headers: &str) -> String {
 }
 
 /// Sends a request to a port of a node, and returns the response.
-fn send(lab: &Lab, number: usize, port: u16, request: &str) -> String {
+fn send(site: &Cluster, number: usize, port: u16, request: &str) -> String {
     let address = (format!("198.51.100.{number}"), port);
-    let mut stream = lab.node(3).run(move || TcpStream::connect(address)).expect("a connection");
+    let mut stream = site.node(3).run(move || TcpStream::connect(address)).expect("a connection");
     stream.set_read_timeout(Some(LIMIT)).expect("a timeout");
     stream.write_all(request.as_bytes()).expect("a request");
     let mut response = Vec::new();
@@ -183,20 +166,22 @@ fn send(lab: &Lab, number: usize, port: u16, request: &str) -> String {
     String::from_utf8_lossy(&response).into_owned()
 }
 
-fn standfast(lab: &Lab, number: usize, arguments: &str) -> Result<String, String> {
-    let output = lab.node(number).command(&format!("/run/lab/standfast {arguments}"));
+fn standfast(site: &Cluster, number: usize, arguments: &str) -> Result<String, String> {
+    let output = site.node(number).command(&format!("/run/lab/standfast {arguments}"));
     output.map_err(|error| error.to_string())
 }
 
-fn report(lab: &Lab, number: usize, filters: &str) -> Value {
+fn report(site: &Cluster, number: usize, filters: &str) -> Value {
     let arguments = format!("tail --since 15m --json {filters}");
-    serde_json::from_str(&standfast(lab, number, &arguments).expect("a report")).expect("JSON")
+    serde_json::from_str(&standfast(site, number, &arguments).expect("a report")).expect("JSON")
 }
 
 /// A request is recorded just after its response was sent.
-fn wait_for_totals(lab: &Lab, number: usize, failed: u64, slow: u64) {
+fn wait_for_totals(site: &Cluster, number: usize, failed: u64, slow: u64) {
     // On a busy machine any request can be slow.
     let has = |it: &Value| it["failed"] == failed && it["slow"].as_u64() >= Some(slow);
-    let found = wait_until(LIMIT, || Some(report(lab, number, "")).filter(has));
-    assert!(found.is_some(), "{:#}", report(lab, number, ""));
+    eventually(&format!("{failed} failed and {slow} slow requests"), LIMIT, || {
+        let report = report(site, number, "");
+        if has(&report) { Ok(()) } else { Err(format!("{report:#}")) }
+    });
 }

@@ -1,13 +1,9 @@
 //! Server commands on the page, on a pair with a proxy on each node.
 
 use e2e::Outcome;
-use lab::Clock;
-use lab::daemon::Daemon;
-use lab::subject::Subject;
-use lab::{Lab, Plan};
 
 use crate::page::browser::Browser;
-use crate::page::{CHANGE_TOKEN, LIMIT, config, enter_token, require_chromium, write_tokens};
+use crate::page::{CHANGE_TOKEN, build, config, enter_token};
 
 const PROXY: &str = "defaults
     mode http
@@ -31,22 +27,11 @@ const IPVS: &str = "virtual_server 198.51.100.100 53 {
 ";
 
 pub(crate) fn commands() -> Outcome {
-    require_chromium()?;
-    let daemon = e2e::standfast()?;
-    let file = "/run/haproxy.cfg";
-    let arguments = ["-W", "-db", "-f", file].map(str::to_owned).to_vec();
-    let proxy = Subject { config: file.to_owned(), arguments, ..daemon.proxy()? };
-    let mut lab = Lab::build_for(Plan { nodes: 2, links: 1 }, &[&daemon])?;
-    let mut proxies = Vec::new();
-    for (number, priority) in [(1, 200), (2, 100)] {
-        write_tokens(&lab, number)?;
-        let started = Daemon::start(lab.node(number), &proxy, PROXY, None, Clock::start())?;
-        started.wait_ready(lab.node(number), LIMIT)?;
-        proxies.push(started);
-        lab.start(number, &daemon, &(config(number, priority) + IPVS))?;
-        lab.daemon(number).wait_ready(lab.node(number), LIMIT)?;
+    let mut site = build(2)?;
+    for number in [1, 2] {
+        site.start_node(number, &e2e::standfast()?, &(config(number) + IPVS), PROXY)?;
     }
-    let browser = &mut Browser::start(lab.node(2));
+    let browser = &mut Browser::start(site.node(2));
     browser.open("http://127.0.0.1:9112/");
     browser.wait("document.getElementById('s-app') !== null");
     assert_eq!(browser.value("document.querySelectorAll('[data-verb]').length"), 0);
@@ -86,7 +71,7 @@ pub(crate) fn commands() -> Outcome {
     row_has(browser, real, "weight 7 set by");
     row_has(browser, real, "on that node only");
 
-    lab.daemon(1).kill_tree();
+    site.program(1, "keepalived")?.kill_tree();
     command(browser, web1, &[]);
     reply(browser, "✓ lb2 confirmed\\n✕ lb1 was missed: ", OK);
     browser.wait(&format!("!{}.includes('drained')", row(web1)));

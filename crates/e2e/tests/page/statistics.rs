@@ -1,14 +1,11 @@
 //! The proxy's statistics page.
 
 use e2e::Outcome;
-use lab::daemon::Daemon;
 use lab::journal::wait_until;
-use lab::subject::Subject;
-use lab::{Clock, Lab, Plan};
 use serde_json::{Value, json};
 
 use crate::page::browser::{Browser, LOAD_LIMIT};
-use crate::page::{LIMIT, require_chromium};
+use crate::page::build;
 
 /// All proxies, at HAProxy's default URI, which has a query.
 const ALL: &str = "http://127.0.0.1:8404/haproxy?stats";
@@ -58,18 +55,11 @@ listen live
 }
 
 pub(crate) fn page() -> Outcome {
-    require_chromium()?;
-    let daemon = e2e::standfast()?;
-    let file = "/run/haproxy.cfg";
-    let arguments = ["-W", "-db", "-f", file].map(str::to_owned).to_vec();
-    let proxy = Subject { config: file.to_owned(), arguments, ..daemon.proxy()? };
-    let lab = Lab::build_for(Plan { nodes: 1, links: 1 }, &[&daemon])?;
-    let running = Daemon::start(lab.node(1), &proxy, &config(), None, Clock::start())?;
-    running.wait_ready(lab.node(1), LIMIT)?;
-    let page = &mut Page(Browser::start(lab.node(1)));
+    let mut site = build(1)?;
+    site.start(1, &e2e::standfast()?.proxy()?, &config())?;
+    let page = &mut Page(Browser::start(site.node(1)));
     page.open(FEW);
-    let is_down = wait_until(LIMIT, || page.csv(FEW).contains(",DOWN,").then_some(()));
-    is_down.expect("the first check fails");
+    site.until("the first check fails", || page.csv(FEW).contains(",DOWN,"))?;
     layout(page);
     overview(page);
     filter(page);

@@ -213,15 +213,8 @@ impl Drop for Proxy {
     }
 }
 
-fn wait(what: &str, mut happened: impl FnMut() -> bool) -> Result<(), String> {
-    let began = Instant::now();
-    while !happened() {
-        if began.elapsed() > PATIENCE {
-            return Err(format!("waited in vain for {what}"));
-        }
-        thread::sleep(Duration::from_millis(10));
-    }
-    Ok(())
+fn wait(what: &str, happened: impl FnMut() -> bool) -> Result<(), String> {
+    lab::journal::wait_for(what, PATIENCE, happened).map_err(|late| late.to_string())
 }
 
 /// A file that serves the same as all others, in another way.

@@ -3,14 +3,16 @@
 use std::io::Read as _;
 use std::time::Duration;
 
-use e2e::{Fixture as _, Outcome};
-use lab::cluster::LIMIT;
+use e2e::Outcome;
+use lab::cluster::{Cluster, LIMIT};
 use lab::daemon::Daemon;
-use lab::subject::{Ready, Subject};
+use lab::subject::{HAPROXY_CFG, Ready, Subject};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::servers::site::{Site, WEB, proxy_config};
+use crate::servers::site::{
+    WEB, build, load_after, open, proxy_alone, proxy_config, runtime, serving,
+};
 
 const ALL: &str = "web1 web2 web3";
 const NEW_WORKER: &str = "setenv STANDFAST_RELOAD new-worker";
@@ -20,123 +22,121 @@ fn kill_worker(proxy: &Daemon) {
 }
 
 pub(crate) fn survives() -> Outcome {
-    let mut site = Site::proxy_alone("")?;
+    let mut site = proxy_alone("")?;
     site.run(1, "server drain app/web1")?.is(0, &["app/web1", "confirmed by"]);
     site.run(1, "server disable app/web2")?.is(0, &[]);
     site.run(1, "server weight app/web3 7")?.is(0, &[]);
-    let check = |site: &Site, after: &str| -> Outcome {
-        assert_eq!(site.serving(1), "web3", "after {after}");
-        assert!(site.runtime("get weight app/web3")?.starts_with("7 "), "after {after}");
-        site.open(1, 1, "/").map(drop)
+    let check = |site: &Cluster, after: &str| -> Outcome {
+        assert_eq!(serving(site, 1), "web3", "after {after}");
+        assert!(runtime(site, "get weight app/web3")?.starts_with("7 "), "after {after}");
+        open(site, 1, 1, "/").map(drop)
     };
     check(&site, "the commands")?;
-    site.proxy_of(1)?
-        .wait_line("app/web1 enters drain state (drained by", Duration::ZERO, LIMIT)
-        .ok_or("no log line")?;
+    site.wait_line(1, "haproxy", "app/web1 enters drain state (drained by", Duration::ZERO)?;
     site.run(1, "explain app/web1")?.is(0, &["app/web1 is DRAIN", "drained by"]);
     site.run(1, "server list app")?.is(0, &["DRAIN", "MAINT", "disabled by", "weight 7 set by"]);
-    site.load_after(Daemon::reload)?;
+    load_after(&site, Daemon::reload)?;
     check(&site, "a reload")?;
-    site.load_after(kill_worker)?;
+    load_after(&site, kill_worker)?;
     check(&site, "a crash")?;
-    site.cluster.lab().write(1, &site.proxy.config, &proxy_config(NEW_WORKER))?;
-    site.load_after(Daemon::reload)?;
+    site.node(1).write(HAPROXY_CFG, &proxy_config(NEW_WORKER))?;
+    load_after(&site, Daemon::reload)?;
     site.until("the former worker exits", || {
-        site.proxy_of(1).is_ok_and(|it| it.roles().len() == 1)
+        site.program(1, "haproxy").is_ok_and(|it| it.roles().len() == 1)
     })?;
     check(&site, "a new worker")?;
-    site.cluster.restart(1, "haproxy")?;
+    site.restart(1, "haproxy")?;
     check(&site, "a restart")?;
     for name in ["web1", "web2", "web3"] {
         site.run(1, &format!("server enable app/{name}"))?.is(0, &[]);
     }
-    assert_eq!(site.serving(1), ALL);
-    site.load_after(kill_worker)?;
-    assert_eq!(site.serving(1), ALL, "the states of a dead worker bring no override back");
+    assert_eq!(serving(&site, 1), ALL);
+    load_after(&site, kill_worker)?;
+    assert_eq!(serving(&site, 1), ALL, "the states of a dead worker bring no override back");
     Ok(())
 }
 
 pub(crate) fn without_master() -> Outcome {
-    let mut site = Site::build(1)?;
+    let mut site = build(1)?;
     let proxy = Subject {
-        arguments: vec!["-f".to_owned(), site.proxy.config.clone()],
+        arguments: vec!["-f".to_owned(), HAPROXY_CFG.to_owned()],
         ready: Ready::Answer(([127, 0, 0, 1], 80).into()),
-        ..site.proxy.clone()
+        ..e2e::standfast()?.proxy()?
     };
-    site.cluster.start(1, &proxy, &proxy_config(""))?;
-    assert_eq!(site.serving(1), ALL);
+    site.start(1, &proxy, &proxy_config(""))?;
+    assert_eq!(serving(&site, 1), ALL);
     site.run(1, "server drain app/web1")?.is(0, &[]);
-    site.proxy_of(1)?.stop(LIMIT);
-    site.cluster.restart(1, "haproxy")?;
-    assert_eq!(site.serving(1), "web2 web3");
+    site.program(1, "haproxy")?.stop(LIMIT);
+    site.restart(1, "haproxy")?;
+    assert_eq!(serving(&site, 1), "web2 web3");
     site.run(1, "server enable app/web1")?.is(0, &[]);
-    assert_eq!(site.serving(1), ALL);
+    assert_eq!(serving(&site, 1), ALL);
     Ok(())
 }
 
 pub(crate) fn expires() -> Outcome {
-    let mut site = Site::proxy_alone("server-state-file /run/states")?;
+    let mut site = proxy_alone("server-state-file /run/states")?;
     site.run(1, "server drain app/web1")?.is(0, &[]);
     site.run(1, "server disable app/web2")?.is(0, &[]);
     site.run(1, "server weight app/web3 0 --force")?.is(0, &[]);
-    site.cluster.lab().write(1, "/run/states", &site.runtime("show servers state")?)?;
-    site.cluster.restart(1, "haproxy")?;
-    assert!(site.serving(1).contains("503"));
+    site.node(1).write("/run/states", &runtime(&site, "show servers state")?)?;
+    site.restart(1, "haproxy")?;
+    assert!(serving(&site, 1).contains("503"));
     for command in ["drain app/web1", "disable app/web2", "weight app/web3 0"] {
         site.run(1, &format!("server {command} --for 2s --force"))?.is(0, &["expires in"]);
     }
-    site.until("the overrides expire", || site.serving(1) == ALL)?;
-    site.load_after(Daemon::reload)?;
-    assert_eq!(site.serving(1), ALL);
+    site.until("the overrides expire", || serving(&site, 1) == ALL)?;
+    load_after(&site, Daemon::reload)?;
+    assert_eq!(serving(&site, 1), ALL);
     Ok(())
 }
 
 pub(crate) fn runtime_commands() -> Outcome {
-    let site = Site::proxy_alone("")?;
+    let site = proxy_alone("")?;
     site.run(1, "server drain app/web1")?.is(0, &[]);
     site.run(1, "server weight app/web2 0")?.is(0, &[]);
     for command in ["set server app/web1 state ready", "set server app/web2 weight 5"] {
-        let response = site.runtime(command)?;
+        let response = runtime(&site, command)?;
         assert!(
             response.contains("has an override") && response.contains("standfast server enable"),
             "{response}"
         );
     }
-    assert_eq!(site.serving(1), "web3");
-    site.runtime("set server app/web1 state maint")?;
+    assert_eq!(serving(&site, 1), "web3");
+    runtime(&site, "set server app/web1 state maint")?;
     site.run(1, "server enable app/web1")?.is(0, &[]);
     site.run(1, "server weight app/web2 default")?.is(0, &[]);
-    assert_eq!(site.serving(1), "web2 web3");
-    assert!(site.runtime("get weight app/web2")?.starts_with("5 "));
+    assert_eq!(serving(&site, 1), "web2 web3");
+    assert!(runtime(&site, "get weight app/web2")?.starts_with("5 "));
     Ok(())
 }
 
 pub(crate) fn address() -> Outcome {
-    let site = Site::proxy_alone("")?;
+    let site = proxy_alone("")?;
     site.run(1, &format!("server disable {}", WEB[0]))?.is(0, &["app/web1", "shop/one"]);
-    site.runtime(&format!("add server app/added {}:80", WEB[0]))?;
-    site.runtime("set server app/added state ready")?;
-    site.runtime(&format!("set server app/web2 addr {}", WEB[0]))?;
-    assert_eq!(site.serving(1), "web3");
+    runtime(&site, &format!("add server app/added {}:80", WEB[0]))?;
+    runtime(&site, "set server app/added state ready")?;
+    runtime(&site, &format!("set server app/web2 addr {}", WEB[0]))?;
+    assert_eq!(serving(&site, 1), "web3");
     let config = proxy_config("") + &format!(" server later {}:80\n", WEB[0]);
-    site.cluster.lab().write(1, &site.proxy.config, &config)?;
-    site.load_after(Daemon::reload)?;
-    assert_eq!(site.serving(1), "web2 web3");
+    site.node(1).write(HAPROXY_CFG, &config)?;
+    load_after(&site, Daemon::reload)?;
+    assert_eq!(serving(&site, 1), "web2 web3");
     let listed = site.run(1, &format!("server list {}:80", WEB[0]))?.is(0, &["app/later"]);
     assert_eq!(listed.matches("MAINT").count(), 3, "{listed}");
     site.run(1, &format!("server enable {}", WEB[0]))?.is(0, &[]);
-    assert_eq!(site.serving(1), ALL);
+    assert_eq!(serving(&site, 1), ALL);
     Ok(())
 }
 
 pub(crate) fn mistakes() -> Outcome {
-    let site = Site::proxy_alone("")?;
+    let site = proxy_alone("")?;
     site.run(1, "server drain app/wbe1")?.is(1, &["did you mean app/web1?"]);
     site.run(1, "server drain web1")?.is(2, &["did you mean app/web1?"]);
     site.run(1, "server list shpo")?.is(1, &["did you mean shop?"]);
     site.run(1, "server weight app/web1 257")?.is(1, &["256"]);
     site.run(1, "server drain app/web1 --socket /run/none.sock")?.is(1, &["/run/none.sock"]);
-    assert_eq!(site.serving(1), ALL);
+    assert_eq!(serving(&site, 1), ALL);
     site.run(1, "server drain app/web1")?.is(0, &[]);
     site.run(1, "server disable app/web2")?.is(0, &[]);
     for command in
@@ -144,25 +144,25 @@ pub(crate) fn mistakes() -> Outcome {
     {
         site.run(1, &format!("server {command}"))?.is(1, &["last usable server", "--force"]);
     }
-    assert_eq!(site.serving(1), "web3");
+    assert_eq!(serving(&site, 1), "web3");
     let json = site.run(1, "server drain app/web3 --force --json")?.is(0, &[]);
     assert_eq!(serde_json::from_str::<serde_json::Value>(&json)?["nodes"][0]["confirmed"], true);
-    assert!(site.serving(1).contains("503"));
+    assert!(serving(&site, 1).contains("503"));
     Ok(())
 }
 
 pub(crate) fn wait() -> Outcome {
-    let site = Site::proxy_alone(NEW_WORKER)?;
+    let site = proxy_alone(NEW_WORKER)?;
     let mut tunnels = Vec::new();
     for _ in 0..2 {
-        tunnels.push(site.open(1, 1, "/upgrade")?);
+        tunnels.push(open(&site, 1, 1, "/upgrade")?);
         let since = site.now();
-        site.load_after(Daemon::reload)?;
+        load_after(&site, Daemon::reload)?;
         // Each worker must get one tunnel.
-        site.proxy_of(1)?.wait_line("Proxy web stopped", since, LIMIT).ok_or("it still accepts")?;
+        site.wait_line(1, "haproxy", "Proxy web stopped", since)?;
     }
-    let _idle = site.open(1, 1, "/")?;
-    tunnels.push(site.open(1, 1, "/upgrade")?);
+    let _idle = open(&site, 1, 1, "/")?;
+    tunnels.push(open(&site, 1, 1, "/upgrade")?);
     let drain = site.spawn(1, "server drain app/web1 --wait")?;
     while !tunnels.is_empty() {
         drain.prints(&format!("open connections: {} on", tunnels.len()))?;
@@ -173,9 +173,9 @@ pub(crate) fn wait() -> Outcome {
 }
 
 pub(crate) fn deadline() -> Outcome {
-    let site = Site::proxy_alone("")?;
-    let mut tunnel = site.open(1, 1, "/upgrade")?;
-    site.load_after(Daemon::reload)?;
+    let site = proxy_alone("")?;
+    let mut tunnel = open(&site, 1, 1, "/upgrade")?;
+    load_after(&site, Daemon::reload)?;
     let drain = site.spawn(1, "server drain app/web1 --wait")?;
     drain.prints("open connections: 1 on")?;
     site.run(1, "server enable app/web1")?.is(0, &[]);
@@ -187,15 +187,13 @@ pub(crate) fn deadline() -> Outcome {
 }
 
 pub(crate) fn damaged_store() -> Outcome {
-    let mut site = Site::proxy_alone("")?;
+    let mut site = proxy_alone("")?;
     site.run(1, "server drain app/web1")?.is(0, &[]);
     let damage = "for file in /var/lib/standfast/overrides*.json; do echo '{' > $file; done";
-    site.node(1).feed(&["sh", "-c", damage], "")?;
-    let proxy = site.cluster.restart(1, "haproxy")?;
-    proxy
-        .wait_line("cannot read the server overrides", Duration::ZERO, LIMIT)
-        .ok_or("no warning")?;
-    assert_eq!(site.serving(1), ALL);
+    site.node(1).shell(damage)?;
+    site.restart(1, "haproxy")?;
+    site.wait_line(1, "haproxy", "cannot read the server overrides", Duration::ZERO)?;
+    assert_eq!(serving(&site, 1), ALL);
     site.run(1, "server drain app/web2")?.is(1, &["damaged"]);
     Ok(())
 }

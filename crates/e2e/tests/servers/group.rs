@@ -3,69 +3,69 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use e2e::{Fixture as _, Outcome};
-use lab::cluster::LIMIT;
+use e2e::Outcome;
+use lab::cluster::{Cluster, LIMIT};
 use lab::group::{ADDRESS, TOKEN};
 use lab::visitor::{Browser, Visitor};
 
-use crate::servers::site::Site;
+use crate::servers::site::{build, open, serving, start_group, start_member, wait_master};
 
 const ALL: &str = "web1 web2 web3";
 
 /// New clients of the virtual IP, one after the other.
-fn visitor(site: &Site) -> Outcome<Visitor> {
-    let (lab, address) = (site.cluster.lab(), SocketAddr::new(ADDRESS.parse()?, 80));
+fn visitor(site: &Cluster) -> Outcome<Visitor> {
+    let (lab, address) = (site.lab(), SocketAddr::new(ADDRESS.parse()?, 80));
     Ok(Visitor::start(lab, lab.client(), Duration::from_millis(5), move || {
         Browser::new(address).page()
     }))
 }
 
 /// Asserts that the visitor is served from now on, and that web1 has never served it.
-fn assert_web1_is_spared(site: &Site, visitor: &Visitor) -> Outcome {
-    visitor.next(30, site.now(), LIMIT).ok_or_else(|| site.cluster.late("responses"))?;
+fn assert_web1_is_spared(site: &Cluster, visitor: &Visitor) -> Outcome {
+    visitor.next(30, site.now(), LIMIT).ok_or_else(|| site.late("responses"))?;
     assert_eq!(visitor.answers().iter().filter(|it| *it == "web1").count(), 0);
     Ok(())
 }
 
 pub(crate) fn handover() -> Outcome {
-    let site = Site::group(2)?;
-    let tunnel = site.open(2, 1, "/upgrade")?;
+    let site = start_group(2)?;
+    let tunnel = open(&site, 2, 1, "/upgrade")?;
     let drain = site.spawn(1, "server drain app/web1 --wait")?;
     drain.prints("open connections: 1 on lb2")?;
     let visitor = visitor(&site)?;
     site.run(1, "handover WEB")?.is(0, &[]);
-    site.wait_master(2)?;
+    wait_master(&site, 2)?;
     assert_web1_is_spared(&site, &visitor)?;
     drop(tunnel);
     drain.end()?.is(0, &["confirmed by lb1, lb2", "drained"]);
     site.run(2, "status")?.is(0, &["app/web1", "drained by"]);
     site.run(2, "timeline")?.is(0, &["app/web1", "on lb1"]);
     site.run(2, "server enable app/web1")?.is(0, &["confirmed by lb2, lb1"]);
-    assert_eq!([site.serving(1), site.serving(2)], [ALL, ALL]);
+    assert_eq!([serving(&site, 1), serving(&site, 2)], [ALL, ALL]);
     Ok(())
 }
 
 pub(crate) fn node_was_down() -> Outcome {
-    let mut site = Site::group(2)?;
-    site.cluster.power_off(1)?;
-    site.wait_master(2)?;
-    let tunnel = site.open(2, 1, "/upgrade")?;
+    let mut site = start_group(2)?;
+    site.power_off(1)?;
+    wait_master(&site, 2)?;
+    let tunnel = open(&site, 2, 1, "/upgrade")?;
     let drain = site.spawn(2, "server drain app/web1 --wait")?;
     drain.prints("open connections: 1 on lb2")?;
     drop(tunnel);
     drain.end()?.is(3, &["confirmed by lb2\n", "was missed"]);
     let visitor = visitor(&site)?;
-    site.cluster.power_on(1)?;
-    site.wait_master(1)?;
+    site.power_on(1)?;
+    wait_master(&site, 1)?;
     assert_web1_is_spared(&site, &visitor)
 }
 
 pub(crate) fn partition() -> Outcome {
-    let site = Site::group(2)?;
-    let tunnel = site.open(1, 1, "/upgrade")?;
+    let site = start_group(2)?;
+    let tunnel = open(&site, 1, 1, "/upgrade")?;
     let drain = site.spawn(1, "server drain app/web1 --wait")?;
     drain.prints("open connections: 1 on lb1")?;
-    site.cluster.lab().mute(2, 0)?;
+    site.lab().mute(2, 0)?;
     drain.end()?.is(1, &["cannot tell whether app/web1 is drained", "lb2"]);
     drop(tunnel);
     let commands =
@@ -74,40 +74,40 @@ pub(crate) fn partition() -> Outcome {
         command.end()?.is(3, &[&format!("{other} was missed")]);
     }
     site.run(1, "server list")?.is(3, &["app/web2", "lb2 was missed"]);
-    assert_eq!(site.serving(1), "web3");
-    site.cluster.lab().unmute(2, 0)?;
-    site.until("both commands reach both nodes", || {
-        [1, 2].map(|it| site.serving(it)) == ["web1 web3"; 2]
-    })
+    assert_eq!(serving(&site, 1), "web3");
+    site.lab().unmute(2, 0)?;
+    Ok(site.until("both commands reach both nodes", || {
+        [1, 2].map(|it| serving(&site, it)) == ["web1 web3"; 2]
+    })?)
 }
 
 pub(crate) fn wrong_token() -> Outcome {
-    let mut site = Site::build(2)?;
-    site.start_node(1, TOKEN)?;
-    site.start_node(2, "0123456789abcdef0123456789abcdef")?;
+    let mut site = build(2)?;
+    start_member(&mut site, 1, TOKEN)?;
+    start_member(&mut site, 2, "0123456789abcdef0123456789abcdef")?;
     site.run(1, "server drain app/web1")?.is(3, &["confirmed by lb1\n", "was missed", "api_token"]);
-    assert_eq!([site.serving(1), site.serving(2)], ["web2 web3", ALL]);
+    assert_eq!([serving(&site, 1), serving(&site, 2)], ["web2 web3", ALL]);
     lab::group::write_token(site.node(2), TOKEN)?;
-    site.cluster.restart(2, "keepalived")?;
-    site.until("lb2 learns the drain", || site.serving(2) == "web2 web3")
+    site.restart(2, "keepalived")?;
+    Ok(site.until("lb2 learns the drain", || serving(&site, 2) == "web2 web3")?)
 }
 
 pub(crate) fn full_disk() -> Outcome {
-    let mut site = Site::build(2)?;
+    let mut site = build(2)?;
     site.node(2).command("mount -t tmpfs -o size=1m state /var/lib/standfast")?;
-    (1..=2).try_for_each(|number| site.start_node(number, TOKEN))?;
+    (1..=2).try_for_each(|number| start_member(&mut site, number, TOKEN))?;
     site.run(1, "server drain app/web1")?.is(0, &[]);
     let full = site.node(2);
     assert!(full.command("dd if=/dev/zero of=/var/lib/standfast/filler bs=4k count=1000").is_err());
     site.run(2, "server enable app/web1")?.is(1, &["No space left"]);
-    assert_eq!([site.serving(1), site.serving(2)], ["web2 web3"; 2]);
+    assert_eq!([serving(&site, 1), serving(&site, 2)], ["web2 web3"; 2]);
     site.run(1, "server drain app/web2")?.is(3, &["lb2 was missed", "No space left"]);
     full.command("rm /var/lib/standfast/filler")?;
-    site.until("lb2 stores the drain", || site.serving(2) == "web3")
+    Ok(site.until("lb2 stores the drain", || serving(&site, 2) == "web3")?)
 }
 
 pub(crate) fn two_operators() -> Outcome {
-    let site = Site::group(3)?;
+    let site = start_group(3)?;
     let commands = [(1, "drain app/web1"), (2, "weight app/web3 5"), (3, "weight app/web3 9")];
     let running =
         commands.map(|(number, command)| site.spawn(number, &format!("server {command}")));
@@ -127,15 +127,15 @@ pub(crate) fn two_operators() -> Outcome {
 }
 
 pub(crate) fn local() -> Outcome {
-    let site = Site::group(2)?;
+    let site = start_group(2)?;
     site.run(2, "server drain app/web1 --local")?.is(0, &["confirmed by lb2\n"]);
-    assert_eq!([site.serving(1), site.serving(2)], [ALL, "web2 web3"]);
+    assert_eq!([serving(&site, 1), serving(&site, 2)], [ALL, "web2 web3"]);
     site.run(1, "server list")?.is(0, &["! app/web1", "differ on 1 server"]);
     assert!(!site.run(1, "server list --local")?.is(0, &["lb1"]).contains("lb2"));
     site.run(1, "server enable app/web1")?.is(0, &[]);
-    assert_eq!(site.serving(2), ALL);
-    site.cluster.program(1, "keepalived")?.stop(LIMIT);
+    assert_eq!(serving(&site, 2), ALL);
+    site.program(1, "keepalived")?.stop(LIMIT);
     site.run(1, "server drain app/web2")?.is(3, &["the other nodes were missed"]);
-    assert_eq!(site.serving(1), "web1 web3");
+    assert_eq!(serving(&site, 1), "web1 web3");
     Ok(())
 }

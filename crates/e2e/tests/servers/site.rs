@@ -1,26 +1,19 @@
-//! Load balancers in front of three web servers, and an operator's shell on each.
+//! Load balancers in front of three web servers, and their clients.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
-use e2e::{Fixture, Outcome};
+use e2e::Outcome;
 use lab::cluster::{Cluster, LIMIT};
 use lab::daemon::Daemon;
 use lab::group;
-use lab::subject::Subject;
 use lab::visitor::Browser;
 
 /// The addresses of `web1` to `web3`, which run on the client's machine.
 pub(crate) const WEB: [&str; 3] = ["198.51.100.21", "198.51.100.22", "198.51.100.23"];
 const RUNTIME_API: u16 = 9999;
-
-pub(crate) struct Site {
-    pub(crate) cluster: Cluster,
-    pub(crate) daemon: Subject,
-    pub(crate) proxy: Subject,
-}
 
 /// A haproxy.cfg with `global` lines added. With root, the worker runs in a chroot as another user.
 pub(crate) fn proxy_config(global: &str) -> String {
@@ -37,112 +30,88 @@ pub(crate) fn proxy_config(global: &str) -> String {
     )
 }
 
-impl Site {
-    /// The machines and the web servers. Nothing runs on the nodes yet.
-    pub(crate) fn build(nodes: usize) -> Outcome<Self> {
-        let daemon = e2e::standfast()?.at_home();
-        let proxy = daemon.proxy()?;
-        let cluster = Cluster::build(nodes, &[&daemon, &proxy], false)?;
-        for (address, number) in WEB.into_iter().zip(1..) {
-            let client = cluster.lab().client();
-            client.command(&format!("ip addr add {address}/24 dev eth0"))?;
-            let listener = client.run(move || TcpListener::bind((address, 80)))?;
-            thread::spawn(move || {
-                for stream in listener.incoming().flatten() {
-                    thread::spawn(move || serve(&stream, &format!("web{number}")));
-                }
-            });
-        }
-        Ok(Self { cluster, daemon, proxy })
+/// The machines and the web servers. Nothing runs on the nodes yet.
+pub(crate) fn build(nodes: usize) -> Outcome<Cluster> {
+    let site = Cluster::build(nodes, &[&e2e::standfast()?], false)?;
+    for (address, number) in WEB.into_iter().zip(1..) {
+        let client = site.lab().client();
+        client.command(&format!("ip addr add {address}/24 dev eth0"))?;
+        let listener = client.run(move || TcpListener::bind((address, 80)))?;
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                thread::spawn(move || serve(&stream, &format!("web{number}")));
+            }
+        });
     }
-
-    /// One node with only a proxy.
-    pub(crate) fn proxy_alone(global: &str) -> Outcome<Self> {
-        let mut site = Self::build(1)?;
-        site.cluster.start(1, &site.proxy, &proxy_config(global))?;
-        Ok(site)
-    }
-
-    /// A group, whose first node is the master.
-    pub(crate) fn group(nodes: usize) -> Outcome<Self> {
-        let mut site = Self::build(nodes)?;
-        (1..=nodes).try_for_each(|number| site.start_node(number, group::TOKEN))?;
-        site.wait_master(1)?;
-        Ok(site)
-    }
-
-    pub(crate) fn start_node(&mut self, number: usize, token: &str) -> Outcome {
-        group::write_token(self.node(number), token)?;
-        let nodes = self.cluster.lab().nodes().len();
-        self.cluster.start(number, &self.proxy, &proxy_config(""))?;
-        self.cluster.start(number, &self.daemon, &group::config(number, nodes))?;
-        Ok(())
-    }
-
-    pub(crate) fn wait_master(&self, number: usize) -> Outcome {
-        let address = group::ADDRESS.parse()?;
-        self.until("the virtual IP arrives", || self.cluster.lab().holds(number, address))
-    }
-
-    pub(crate) fn proxy_of(&self, number: usize) -> Outcome<&Daemon> {
-        Ok(self.cluster.program(number, "haproxy")?)
-    }
-
-    /// Runs `action`, and waits until the proxy of node 1 has loaded its configuration again.
-    pub(crate) fn load_after(&self, action: impl FnOnce(&Daemon)) -> Outcome {
-        let (proxy, since) = (self.proxy_of(1)?, self.now());
-        action(proxy);
-        proxy
-            .wait_line("Loading success", since, LIMIT)
-            .ok_or_else(|| self.cluster.late("a load"))?;
-        Ok(())
-    }
-
-    /// Sends a command to the runtime API of node 1.
-    pub(crate) fn runtime(&self, command: &str) -> Outcome<String> {
-        let mut stream = self.connect(node_address(1, RUNTIME_API))?;
-        writeln!(stream, "{command}")?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response)?;
-        Ok(response)
-    }
-
-    /// The web servers that twelve new clients of a node reach, as `web1 web3`.
-    pub(crate) fn serving(&self, number: usize) -> String {
-        let page = move |_| Browser::new(node_address(number, 80)).page().unwrap_or_else(|it| it);
-        let pages: BTreeSet<String> =
-            self.cluster.lab().client().run(move || (0..12).map(page).collect());
-        Vec::from_iter(pages).join(" ")
-    }
-
-    /// Requests `path` from `webSERVER` through a node, as a returning client, and reads the head of the response.
-    pub(crate) fn open(&self, number: usize, server: usize, path: &str) -> Outcome<TcpStream> {
-        let mut stream = self.connect(node_address(number, 80))?;
-        let upgrade = match path {
-            "/upgrade" => format!("Connection: upgrade\r\nUpgrade: web{server}\r\n"),
-            _ => String::new(),
-        };
-        write!(
-            stream,
-            "GET {path} HTTP/1.1\r\nHost: site\r\nCookie: id={server}\r\n{upgrade}\r\n"
-        )?;
-        let head = read_head(&stream).ok_or("no response")?;
-        assert!(head.contains(&format!("web{server}")), "{head}");
-        Ok(stream)
-    }
-
-    fn connect(&self, to: SocketAddr) -> Outcome<TcpStream> {
-        let stream =
-            self.cluster.lab().client().run(move || TcpStream::connect_timeout(&to, LIMIT))?;
-        stream.set_read_timeout(Some(LIMIT))?;
-        Ok(stream)
-    }
+    Ok(site)
 }
 
-impl Fixture for Site {
-    fn cluster(&self) -> &Cluster {
-        &self.cluster
-    }
+/// One node with only a proxy.
+pub(crate) fn proxy_alone(global: &str) -> Outcome<Cluster> {
+    let mut site = build(1)?;
+    site.start(1, &e2e::standfast()?.proxy()?, &proxy_config(global))?;
+    Ok(site)
+}
+
+/// A group, whose first node is the master.
+pub(crate) fn start_group(nodes: usize) -> Outcome<Cluster> {
+    let mut site = build(nodes)?;
+    (1..=nodes).try_for_each(|number| start_member(&mut site, number, group::TOKEN))?;
+    wait_master(&site, 1)?;
+    Ok(site)
+}
+
+pub(crate) fn start_member(site: &mut Cluster, number: usize, token: &str) -> Outcome {
+    group::write_token(site.node(number), token)?;
+    let config = group::config(number, site.lab().nodes().len());
+    Ok(site.start_node(number, &e2e::standfast()?, &config, &proxy_config(""))?)
+}
+
+pub(crate) fn wait_master(site: &Cluster, number: usize) -> Outcome {
+    let address = group::ADDRESS.parse()?;
+    Ok(site.until("the virtual IP arrives", || site.lab().holds(number, address))?)
+}
+
+/// Runs `action`, and waits until the proxy of node 1 has loaded its configuration again.
+pub(crate) fn load_after(site: &Cluster, action: impl FnOnce(&Daemon)) -> Outcome {
+    let since = site.now();
+    action(site.program(1, "haproxy")?);
+    Ok(site.wait_line(1, "haproxy", "Loading success", since)?)
+}
+
+/// Sends a command to the runtime API of node 1.
+pub(crate) fn runtime(site: &Cluster, command: &str) -> Outcome<String> {
+    let mut stream = connect(site, node_address(1, RUNTIME_API))?;
+    writeln!(stream, "{command}")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
+}
+
+/// The web servers that twelve new clients of a node reach, as `web1 web3`.
+pub(crate) fn serving(site: &Cluster, number: usize) -> String {
+    let page = move |_| Browser::new(node_address(number, 80)).page().unwrap_or_else(|it| it);
+    let pages: BTreeSet<String> = site.lab().client().run(move || (0..12).map(page).collect());
+    Vec::from_iter(pages).join(" ")
+}
+
+/// Requests `path` from `webSERVER` through a node, as a returning client, and reads the head of the response.
+pub(crate) fn open(site: &Cluster, number: usize, server: usize, path: &str) -> Outcome<TcpStream> {
+    let mut stream = connect(site, node_address(number, 80))?;
+    let upgrade = match path {
+        "/upgrade" => format!("Connection: upgrade\r\nUpgrade: web{server}\r\n"),
+        _ => String::new(),
+    };
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: site\r\nCookie: id={server}\r\n{upgrade}\r\n")?;
+    let head = read_head(&stream).ok_or("no response")?;
+    assert!(head.contains(&format!("web{server}")), "{head}");
+    Ok(stream)
+}
+
+fn connect(site: &Cluster, to: SocketAddr) -> Outcome<TcpStream> {
+    let stream = site.lab().client().run(move || TcpStream::connect_timeout(&to, LIMIT))?;
+    stream.set_read_timeout(Some(LIMIT))?;
+    Ok(stream)
 }
 
 fn node_address(number: usize, port: u16) -> SocketAddr {

@@ -13,18 +13,17 @@ mod traffic;
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use e2e::{Outcome, Test};
 use lab::Lab;
 use lab::cluster::Cluster;
-use lab::journal::wait_until;
+use lab::journal::eventually;
 use lab::subject::Subject;
-use libtest_mimic::{Failed, Trial};
 use serde_json::Value;
 
 use self::node::{Binary, Entries, Node, by_role};
@@ -95,34 +94,24 @@ listen tunnel
 ";
 
 pub(crate) fn main() -> ExitCode {
-    if let Err(error) = lab::enter() {
-        eprintln!("upgrade: {error}");
-        return ExitCode::FAILURE;
-    }
-    let trials = RELEASES.map(|(version, prepare)| {
+    let test = |(version, prepare)| {
         let name = format!("a_pair_of_release_{version}_is_upgraded_under_traffic");
-        Trial::test(name, move || upgrade(version, prepare))
-    });
-    libtest_mimic::run(&e2e::arguments(), trials.into()).exit_code()
+        Test::new(name, move || upgrade(version, prepare))
+    };
+    e2e::run(2, || Ok(RELEASES.map(test).into()))
 }
 
-fn upgrade(version: &str, prepare: Prepare) -> Result<(), Failed> {
+fn upgrade(version: &str, prepare: Prepare) -> Outcome {
     let released = std::env::var_os("STANDFAST_RELEASES")
         .and_then(|it| Subject::standfast_at(&Path::new(&it).join(version).join("standfast")))
         .ok_or("STANDFAST_RELEASES lacks this release; run `make upgrade-test`")?;
-    let current = Subject::standfast().ok_or("Standfast is not built; run `make upgrade-test`")?;
+    let current = e2e::standfast()?;
     if fs::read(&released.program)? == fs::read(&current.program)? {
         return Err("the released binary and the current one are identical".into());
     }
     let pair = Pair::start(&released)?;
-    let run = || {
-        prepare(&pair);
-        pair.run(&current.program);
-    };
-    if let Err(panic) = catch_unwind(AssertUnwindSafe(run)) {
-        pair.print_logs();
-        resume_unwind(panic);
-    }
+    prepare(&pair);
+    pair.run(&current.program);
     Ok(())
 }
 
@@ -138,25 +127,21 @@ struct Pair {
 }
 
 impl Pair {
-    fn start(subject: &Subject) -> Result<Self, lab::LabError> {
+    fn start(subject: &Subject) -> Outcome<Self> {
         // No subject is named here: its binary would be a mount point, which a rename cannot replace.
         let mut cluster = Cluster::build(3, &[], false)?;
-        let released = [1, 2].map(|it| Binary::install(cluster.lab().node(it), &subject.program));
-        let servers = cluster.lab().node(3);
+        let released = [1, 2].map(|it| Binary::install(cluster.node(it), &subject.program));
+        let servers = cluster.node(3);
         let web = [(8001, "steady"), (8002, "recovered"), (8003, "broken")]
             .map(|(port, name)| WebServer::start(servers, port, name));
         servers::start_echo(servers, 7);
         let webhooks = [9001, 9002].map(|port| Webhooks::start(servers, port));
 
-        let (daemon, proxy) = (subject.at_home(), subject.proxy()?);
         for (number, priority) in [(1, "150"), (2, "100")] {
             let config = KEEPALIVED_CONF
                 .replace("NUMBER", &number.to_string())
                 .replace("PRIORITY", priority);
-            // The proxy reads the virtual IP and the webhook from this file.
-            cluster.lab().write(number, &daemon.config, &config)?;
-            cluster.start(number, &proxy, HAPROXY_CFG)?;
-            cluster.start(number, &daemon, &config)?;
+            cluster.start_node(number, subject, &config, HAPROXY_CFG)?;
             cluster.wait_holder(1, VIP, Duration::ZERO)?;
         }
         Ok(Self { cluster, released, web, webhooks })
@@ -207,7 +192,7 @@ impl Pair {
         // The old worker serves the tunnel and the download to their end. It sends the keep-alive client
         // to the new worker with `connection: close`.
         assert_processes(&self.released[0], &old_worker);
-        wait_until(LIMIT, || (traffic.keep_alive_connections() > 1).then_some(()));
+        eventually("the client reconnects", LIMIT, || traffic.keep_alive_connections() > 1);
         self.wait_adverts();
         traffic.assert_flowing(lab);
         assert_eq!(traffic.keep_alive_connections(), 2);
@@ -242,8 +227,7 @@ impl Pair {
     /// Waits for more advertisements of the master than the backup may miss.
     fn wait_adverts(&self) {
         let since = self.lab().now();
-        let sent = wait_until(LIMIT, || (self.lab().adverts(1, since).len() > 4).then_some(()));
-        assert!(sent.is_some(), "n1 sends no advertisements");
+        eventually("n1 sends advertisements", LIMIT, || self.lab().adverts(1, since).len() > 4);
     }
 
     fn assert_no_failover(&self, since: Duration) {
@@ -271,19 +255,10 @@ impl Pair {
         assert!(lab.wait_address(1, VIP, false, since, LIMIT).is_some(), "n1 kept the address");
         // The client reaches n1 until the gratuitous ARP of n2 arrives.
         let page = || lab.client().run(traffic::page);
-        assert!(wait_until(LIMIT, || page().ok()).is_some(), "n2 does not serve");
+        eventually("n2 serves", LIMIT, page);
         let mut pages = [(); 4].map(|()| page().expect("a page from n2"));
         pages.sort();
         assert_eq!(pages, ["recovered", "recovered", "steady", "steady"]);
-    }
-
-    fn print_logs(&self) {
-        for node in self.nodes() {
-            for service in [node.daemon, node.proxy] {
-                let (name, log) = (&service.subject().called, service.tail(60));
-                eprintln!("log of {name} on {}:\n{log}", node.name());
-            }
-        }
     }
 
     fn lab(&self) -> &Lab {
@@ -316,26 +291,25 @@ fn queue_webhooks(node: &Node<'_>) -> Entries {
     });
     assert!(postponed.is_some(), "{} did not post the events of its reloads", node.name());
     let has_reload = |entries: &Vec<Value>| kinds(entries).contains(&"reloaded");
-    wait_until(LIMIT, || Some(node.timeline()).filter(|it| it.values().all(has_reload)))
-        .expect("both reloads are in the timeline")
+    let timeline = || Some(node.timeline()).filter(|it| it.values().all(has_reload));
+    eventually("both reloads are in the timeline", LIMIT, timeline)
 }
 
 /// Asserts that the receiver has accepted each event of the timeline once, in order.
 fn assert_webhooks(node: &Node<'_>) {
-    let compare = || {
+    eventually(&format!("the webhooks of {} match its timeline", node.name()), LIMIT, || {
         let accepted = by_role(node.webhooks.accepted.entries());
-        [accepted, node.timeline()].map(|entries| identities(&entries))
-    };
-    let [accepted, timeline] =
-        wait_until(LIMIT, || Some(compare()).filter(|[left, right]| left == right))
-            .unwrap_or_else(compare);
-    assert_eq!(accepted, timeline, "webhooks and timeline of {}", node.name());
+        let both = [accepted, node.timeline()].map(|entries| identities(&entries));
+        if both[0] == both[1] { Ok(()) } else { Err(format!("{both:#?}")) }
+    });
 }
 
 /// Waits until exactly the `expected` processes run the released binary.
 fn assert_processes(released: &Binary, expected: &[i32]) {
-    wait_until(LIMIT, || (released.processes() == expected).then_some(()));
-    assert_eq!(released.processes(), expected, "processes of the released binary");
+    eventually(&format!("{expected:?} run the released binary"), LIMIT, || {
+        let processes = released.processes();
+        if processes == expected { Ok(()) } else { Err(format!("{processes:?}")) }
+    });
 }
 
 /// Asserts that both services have kept their process ids, and run `binary` with their roles and workers.

@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use lab::Lab;
-use lab::journal::wait_until;
+use lab::journal::eventually;
 use lab::visitor::Visitor;
 
 use crate::upgrade::servers::{BLOCKS, Head, block};
@@ -53,8 +53,7 @@ impl Traffic {
             assert_eq!(client.complaint(), None, "{name}: a request failed");
             assert!(is_served, "{name}: no responses");
         }
-        let advanced = wait_until(LIMIT, || (blocks() >= wanted).then_some(()));
-        assert!(advanced.is_some(), "the download stopped after {} of {BLOCKS} blocks", blocks());
+        eventually(&format!("{wanted} of {BLOCKS} blocks arrive"), LIMIT, || blocks() >= wanted);
     }
 
     /// How many connections the keep-alive client has opened.

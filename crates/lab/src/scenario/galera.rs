@@ -10,7 +10,6 @@ use std::time::Duration;
 use super::start_node;
 use crate::cluster::{Cluster, LIMIT};
 use crate::demo::VIP;
-use crate::journal::wait_slowly;
 use crate::narrator::{Narrator, span};
 use crate::subject::{Ready, Subject};
 use crate::visitor::{Browser, Visitor};
@@ -86,8 +85,7 @@ pub(super) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
 /// Waits until a database has what the others have.
 fn synced(cluster: &Cluster, number: usize) -> Result<(), LabError> {
     let is_synced = || query(cluster, number, STATE).is_ok_and(|it| it.trim() == "Synced");
-    wait_slowly(LIMIT, || is_synced().then_some(()))
-        .ok_or_else(|| cluster.late(&format!("the database on n{number} is synced")))
+    cluster.until(&format!("the database on n{number} is synced"), is_synced)
 }
 
 /// Asks a database on its own machine.
@@ -188,8 +186,8 @@ fn hand_over(
     run("COMMIT;")?;
     narrator.line("mysql> COMMIT;")?;
     session.wait().map_err(failed)?;
-    wait_slowly(LIMIT, || query(cluster, 3, COUNT).ok().filter(|rows| rows.trim() == "1"))
-        .ok_or_else(|| cluster.late("the committed row is on n3"))?;
+    let has_row = || query(cluster, 3, COUNT).is_ok_and(|rows| rows.trim() == "1");
+    cluster.until("the committed row is on n3", has_row)?;
     narrator.line("The transaction has committed: n2 forwarded its connection to n1.")?;
     let undone = cluster.lab().now();
     narrator.command(cluster, 1, "handover VI_1 --undo")?;

@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use super::{Answer, Scenario};
 use crate::LabError;
-use crate::cluster::{Cluster, LIMIT};
+use crate::cluster::Cluster;
 use crate::demo::VIP;
-use crate::journal::wait_slowly;
 use crate::subject::Subject;
 
 /// The incidents, in the order of the manual.
@@ -74,5 +73,5 @@ fn settled(cluster: &Cluster) -> Result<(), LabError> {
         let explained = lab.node(2).told(&["/run/lab/standfast", "explain", "WEB"]).ok()?;
         (!lab.holds(2, VIP.into()) && explained.contains("master       198.51.100.1")).then_some(())
     };
-    wait_slowly(LIMIT, only).ok_or_else(|| cluster.late("n2 receives adverts from n1"))
+    cluster.until("n2 receives adverts from n1", only)
 }

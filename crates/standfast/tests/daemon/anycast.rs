@@ -1,8 +1,5 @@
 //! The parts of `announce_instance` that need no routing daemon.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
-
 use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
@@ -140,9 +137,7 @@ fn refused(stage: &mut Stage) {
 
 fn deserted(stage: &mut Stage) {
     let config = |node: usize, announcement: &str| {
-        let token = stage.lab.node(node).outside("/run/token");
-        std::fs::write(&token, READ_TOKEN).expect("a token");
-        std::fs::set_permissions(token, Permissions::from_mode(0o600)).expect("its mode");
+        stage.lab.node(node).write_secret("/run/token", READ_TOKEN).expect("a token");
         format!(
             "global_defs {{\n api_listen 0.0.0.0 9112\n api_read_token /run/token\n \
              api_node 198.51.100.1\n api_node 198.51.100.2\n}}\n{announcement}"

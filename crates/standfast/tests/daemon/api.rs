@@ -1,9 +1,7 @@
 //! The API over its unix socket and TCP: responses, access control and behaviour under load.
 
-use std::fs::Permissions;
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
@@ -274,12 +272,8 @@ fn events(stage: &mut Stage) {
 
 /// Starts with a token for reading, and one for all.
 fn start_with_tokens(stage: &mut Stage) {
-    stage.write("/run/read.token", &format!("{READ_TOKEN}\n"));
-    stage.write("/run/token", TOKEN);
-    for path in ["/run/read.token", "/run/token"] {
-        let path = stage.lab.node(1).outside(path);
-        std::fs::set_permissions(path, Permissions::from_mode(0o600)).expect("permissions");
-    }
+    stage.lab.node(1).write_secret("/run/read.token", &format!("{READ_TOKEN}\n")).expect("a token");
+    stage.lab.node(1).write_secret("/run/token", TOKEN).expect("a token");
     let api = "api_listen 9112\n api_listen 198.51.100.1 9112\n api_read_token /run/read.token\n \
                api_token /run/token";
     stage.start(&format!("global_defs {{\n {api}\n}}\n{CONFIG}"));
@@ -404,7 +398,7 @@ fn group(stage: &mut Stage) {
         let line = format!(
             "setpriv --reuid=4242 --regid=nogroup --clear-groups /run/lab/standfast tail '{option}' 2>&1; :"
         );
-        let said = stage.lab.node(1).feed(&["sh", "-c", &line], "").expect("a shell");
+        let said = stage.shell(&line);
         let expected = if is_refused { "can reveal secrets" } else { "no proxy" };
         assert!(said.contains(expected), "{option}: {said}");
     }

@@ -417,7 +417,7 @@ fn cleaner_dies(stage: &mut Stage) {
     let look = |stage: &Stage| {
         let line =
             "ip -br link | grep -o ^vrrp; nft list tables; sysctl -n net.ipv4.conf.eth0.arp_filter";
-        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
+        stage.shell(line)
     };
     assert_eq!(look(stage), "vrrp\ntable ip keepalived\n1\n");
     stop_without_a_cleaner(stage);

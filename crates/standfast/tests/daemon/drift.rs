@@ -3,15 +3,16 @@
 use std::fs::File;
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::time::Duration;
 
+use lab::LabError;
 use lab::cluster::Cluster;
-use lab::journal::wait_until;
-use lab::subject::Subject;
+use lab::journal::{contains, eventually};
+use lab::subject::{HAPROXY_CFG, KEEPALIVED_CONF};
 
 use crate::api::{READ_TOKEN, SOCKET, exchange, request};
 use crate::openapi::Description;
+use crate::stage::standfast;
 
 const LIMIT: Duration = Duration::from_secs(40);
 const HEALTHY: &str = "OK: this node is healthy";
@@ -70,135 +71,104 @@ vrrp_instance WEB {{
 /// A new self-signed certificate with its key.
 fn certificate(cluster: &Cluster) -> String {
     let command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=www -keyout -";
-    cluster.lab().node(1).command(command).expect("a certificate")
+    cluster.node(1).command(command).expect("a certificate")
 }
 
 /// Waits until an output has this text. On a busy machine, one comparison may miss a node that responds late.
 #[track_caller]
-fn eventually(text: &str, output: impl Fn() -> String) {
-    let found = wait_until(LIMIT, || output().contains(text).then_some(()));
-    assert!(found.is_some(), "expected `{text}`: {}", output());
+fn shows(text: &str, output: impl Fn() -> String) {
+    eventually(text, LIMIT, || contains(output(), text));
 }
 
-struct Pair(Cluster);
-
-impl Pair {
-    fn run(&self, number: usize, arguments: &str) -> String {
-        let words: Vec<_> =
-            ["/run/lab/standfast"].into_iter().chain(arguments.split(' ')).collect();
-        self.0.lab().node(number).told(&words).expect("it runs")
-    }
-
-    /// Waits until `status --check` on lb1 prints this.
-    #[track_caller]
-    fn expect(&self, text: &str) {
-        eventually(text, || self.run(1, "status --check"));
-    }
-
-    fn get(&self, target: &str) -> String {
-        let stream = UnixStream::connect(self.0.lab().node(1).outside(SOCKET)).expect("the API");
-        let (status, body) = exchange(stream, &request("GET", target, ""));
-        assert_eq!(status, 200, "{target}: {body}");
-        body
-    }
-
-    fn write(&self, path: &str, text: &str) {
-        self.0.lab().write(2, path, text).expect("a file");
-    }
-
-    fn reload_proxy(&self) {
-        self.0.program(2, "haproxy").expect("it runs").reload();
-    }
-
-    /// Sends a command to the runtime API of lb2.
-    fn admin(&self, command: &str) {
-        let script = format!("echo '{command}' | socat - /run/admin.sock");
-        self.0.lab().node(2).told(&["sh", "-c", &script]).expect("it runs");
-    }
+/// The body of a response of lb1's API.
+fn get(pair: &Cluster, target: &str) -> String {
+    let stream = UnixStream::connect(pair.node(1).outside(SOCKET)).expect("the API");
+    let (status, body) = exchange(stream, &request("GET", target, ""));
+    assert_eq!(status, 200, "{target}: {body}");
+    body
 }
 
-pub(crate) fn a_pair_reports_its_drift() {
-    let ours = Subject::standfast_at(Path::new(env!("CARGO_BIN_EXE_standfast")));
-    let ours = ours.expect("the program was built").at_home();
-    let haproxy = ours.proxy().expect("ours is one");
-    let mut cluster = Cluster::build(2, &[&ours, &haproxy], false).expect("machines");
-    let pem = certificate(&cluster);
+pub(crate) fn play() -> Result<(), LabError> {
+    let ours = standfast();
+    let mut pair = Cluster::build(2, &[&ours], false)?;
+    let pem = certificate(&pair);
     for number in [1, 2] {
-        for (path, text) in [("/run/token", READ_TOKEN), (MAP, "a app\n"), (CERTIFICATE, &pem)] {
-            cluster.lab().write(number, path, text).expect("a file");
-        }
-        cluster.lab().node(number).command("chmod 600 /run/token").expect("its mode");
-        cluster.start(number, &haproxy, &proxy(number)).expect("a proxy");
-        cluster.start(number, &ours, &vrrp(number)).expect("a daemon");
+        pair.node(number).write_secret("/run/token", READ_TOKEN)?;
+        pair.node(number).write(MAP, "a app\n")?;
+        pair.node(number).write(CERTIFICATE, &pem)?;
+        pair.start_node(number, &ours, &vrrp(number), &proxy(number))?;
     }
     let vip = Ipv4Addr::new(198, 51, 100, 100);
-    cluster.wait_holder(1, vip.into(), Duration::ZERO).expect("a master");
-    let pair = Pair(cluster);
-    pair.expect(HEALTHY);
+    pair.wait_holder(1, vip.into(), Duration::ZERO)?;
+    let (lb2, lb2_proxy) = (pair.node(2), pair.program(2, "haproxy")?);
+    let on_lb1 = |arguments: &str| pair.run(1, arguments).expect("it ends").text;
+    let check = |text: &str| shows(text, || on_lb1("status --check"));
+    let admin = |command: &str| lb2.shell(&format!("echo '{command}' | socat - /run/admin.sock"));
+    check(HEALTHY);
 
     // A file is changed, and then reloaded.
-    pair.write(&haproxy.config, &proxy(2).replace(":81", ":82"));
-    pair.expect(&format!("lb2: haproxy: files were changed but not reloaded: {}", haproxy.config));
-    pair.reload_proxy();
-    pair.expect("CRITICAL: lb2: haproxy.cfg differs from lb1: backend app\n");
+    lb2.write(HAPROXY_CFG, &proxy(2).replace(":81", ":82"))?;
+    check(&format!("lb2: haproxy: files were changed but not reloaded: {HAPROXY_CFG}"));
+    lb2_proxy.reload();
+    check("CRITICAL: lb2: haproxy.cfg differs from lb1: backend app\n");
     for command in ["status", "status --json", "doctor"] {
-        eventually("haproxy.cfg differs from lb1", || pair.run(1, command));
+        shows("haproxy.cfg differs from lb1", || on_lb1(command));
     }
-    eventually("haproxy.cfg differs from lb1", || pair.get("/"));
+    shows("haproxy.cfg differs from lb1", || get(&pair, "/"));
     let metric = r#"standfast_drift{node="lb2",kind="other-configuration"} 1"#;
-    eventually(metric, || pair.get("/metrics"));
-    assert_eq!(pair.run(1, "status --check --health").trim(), HEALTHY);
+    shows(metric, || get(&pair, "/metrics"));
+    assert_eq!(on_lb1("status --check --health").trim(), HEALTHY);
     for target in ["/v1/node", "/v1/nodes", "/v1/status"] {
-        Description::read().check("GET", target, 200, &pair.get(target));
+        Description::read().check("GET", target, 200, &get(&pair, target));
     }
-    let lock =
-        File::create(pair.0.lab().node(2).outside("/run/standfast/apply.lock")).expect("a file");
+    let lock = File::create(lb2.outside("/run/standfast/apply.lock")).expect("a file");
     lock.lock().expect("the lock of an apply");
-    pair.expect(HEALTHY);
+    check(HEALTHY);
     drop(lock);
-    pair.write(&haproxy.config, &proxy(2));
-    pair.write(CERTIFICATE, &certificate(&pair.0));
-    pair.reload_proxy();
-    pair.expect("CRITICAL: lb2: a certificate differs from lb1: /run/www.pem\n");
-    pair.write(CERTIFICATE, &pem);
-    pair.reload_proxy();
-    pair.write(&ours.config, &vrrp(2).replace("priority 100", "priority 90"));
-    pair.expect(&format!("CRITICAL: lb2: files were changed but not reloaded: {}\n", ours.config));
+    lb2.write(HAPROXY_CFG, &proxy(2))?;
+    lb2.write(CERTIFICATE, &certificate(&pair))?;
+    lb2_proxy.reload();
+    check("CRITICAL: lb2: a certificate differs from lb1: /run/www.pem\n");
+    lb2.write(CERTIFICATE, &pem)?;
+    lb2_proxy.reload();
+    lb2.write(KEEPALIVED_CONF, &vrrp(2).replace("priority 100", "priority 90"))?;
+    check(&format!("CRITICAL: lb2: files were changed but not reloaded: {KEEPALIVED_CONF}\n"));
 
     // Comments need no reload, and neither does a change that the runtime API has made too.
-    pair.write(&ours.config, &format!("# new\n{}", vrrp(2)));
-    pair.write(&haproxy.config, &format!("# new\n{}", proxy(2)));
-    pair.write(MAP, "a app\nb app\n");
-    pair.admin(&format!("add map {MAP} b app"));
-    pair.expect("CRITICAL: lb2: a map or ACL file differs from lb1: /run/hosts.map\n");
-    pair.write(MAP, "a app\n");
-    pair.admin(&format!("del map {MAP} b"));
-    pair.expect(HEALTHY);
+    lb2.write(KEEPALIVED_CONF, &format!("# new\n{}", vrrp(2)))?;
+    lb2.write(HAPROXY_CFG, &format!("# new\n{}", proxy(2)))?;
+    lb2.write(MAP, "a app\nb app\n")?;
+    admin(&format!("add map {MAP} b app"))?;
+    check("CRITICAL: lb2: a map or ACL file differs from lb1: /run/hosts.map\n");
+    lb2.write(MAP, "a app\n")?;
+    admin(&format!("del map {MAP} b"))?;
+    check(HEALTHY);
 
-    pair.run(2, "server drain app/web1 --local");
-    pair.expect("CRITICAL: lb2: server overrides differ from lb1: drain app/web1 (only on lb2)\n");
-    pair.run(2, "server enable app/web1");
-    pair.expect(HEALTHY);
+    pair.run(2, "server drain app/web1 --local")?;
+    check("CRITICAL: lb2: server overrides differ from lb1: drain app/web1 (only on lb2)\n");
+    pair.run(2, "server enable app/web1")?;
+    check(HEALTHY);
 
     // A standby without servers gets the address only by force.
-    pair.admin("disable server app/web1; disable server app/web2");
-    pair.expect("lb2: the standby could not serve");
-    let refusal = pair.run(1, "handover WEB");
+    admin("disable server app/web1; disable server app/web2")?;
+    check("lb2: the standby could not serve");
+    let refusal = on_lb1("handover WEB");
     assert!(
         refusal.contains("lb2 could not serve: it has no usable server in backend app"),
         "{refusal}"
     );
-    let since = pair.0.lab().now();
-    pair.run(1, "handover WEB --force");
-    pair.0.wait_holder(2, vip.into(), since).expect("lb2 takes over");
-    let since = pair.0.lab().now();
-    pair.run(1, "handover WEB --undo");
-    pair.0.wait_holder(1, vip.into(), since).expect("lb1 takes it back");
+    let since = pair.now();
+    on_lb1("handover WEB --force");
+    pair.wait_holder(2, vip.into(), since)?;
+    let since = pair.now();
+    on_lb1("handover WEB --undo");
+    pair.wait_holder(1, vip.into(), since)?;
 
-    pair.0.program(2, "haproxy").expect("it runs").stop(LIMIT);
-    pair.expect("the standby could not serve: its proxy is not running");
-    pair.expect("peers pair: the link to peer lb2 is down");
-    eventually(r#"standfast_peer_up{peers="pair",peer="lb2"} 0"#, || pair.get("/metrics"));
-    pair.0.program(2, "keepalived").expect("it runs").stop(LIMIT);
-    pair.expect("the node's API is unreachable");
+    lb2_proxy.stop(LIMIT);
+    check("the standby could not serve: its proxy is not running");
+    check("peers pair: the link to peer lb2 is down");
+    shows(r#"standfast_peer_up{peers="pair",peer="lb2"} 0"#, || get(&pair, "/metrics"));
+    pair.program(2, "keepalived")?.stop(LIMIT);
+    check("the node's API is unreachable");
+    Ok(())
 }

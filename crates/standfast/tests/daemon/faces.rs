@@ -294,7 +294,7 @@ fn dump_files(stage: &mut Stage) {
     // Numbers beyond the classic ones, as `--signum` tells them.
     let by_number = |number: &str| {
         let words = format!("kill -{number} {pid}");
-        stage.lab.node(1).feed(&["sh", "-c", &words], "").expect("kill");
+        stage.shell(&words);
     };
     by_number("36");
     wait("/tmp/keepalived.json", "\"iname\"");

@@ -125,7 +125,7 @@ fn pid_of_launcher(stage: &mut Stage) {
          exec /run/lab/keepalived -f {CONFIG_PATH}",
         lab::daemon::STATE
     );
-    stage.lab.node(1).feed(&["sh", "-c", &start], "").expect("it starts");
+    stage.shell(&start);
     stage.wait_vip();
     let daemon = stage.wait_pid("/run/keepalived.pid");
     send(daemon, Signal::SIGTERM);
@@ -258,7 +258,7 @@ fn background_reload(stage: &mut Stage) {
     stage.wait_pid("/run/up.pid");
     stage.write(CONFIG_PATH, CONFIG);
     send(foreground.0.id().cast_signed(), Signal::SIGHUP);
-    stage.lab.node(1).feed(&["sh", "-c", "echo > /run/go"], "").expect("a shell");
+    stage.shell("echo > /run/go");
     let reloaded = || stage.lab.read(1, "/run/k.log").contains("(A) Entering").then_some(());
     let reloaded = wait_until(LIMIT, reloaded);
     let pid = stage.wait_pid("/run/keepalived.pid");
@@ -307,8 +307,8 @@ fn no_permission(stage: &mut Stage) {
     stage.write(CONFIG_PATH, CONFIG);
     let command = "exec setpriv --bounding-set=-net_admin,-net_raw --inh-caps=-net_admin,-net_raw \
                    /run/lab/keepalived -n -l -G -f /run/keepalived.conf 2>/run/said";
-    let output = stage.lab.node(1).feed(&["sh", "-c", &format!("({command}); echo $?")], "");
-    assert_eq!(output.expect("a shell").trim(), "4", "{}", stage.lab.read(1, "/run/said"));
+    let output = stage.shell(&format!("({command}); echo $?"));
+    assert_eq!(output.trim(), "4", "{}", stage.lab.read(1, "/run/said"));
     assert!(stage.lab.read(1, "/run/said").contains("CAP_NET_ADMIN"));
 }
 
@@ -465,7 +465,7 @@ fn startup_signals(stage: &mut Stage) {
     stage.wait_pid("/run/up.pid");
     stage.daemon().reload();
     stage.write("/run/line", "go\n");
-    stage.lab.node(1).feed(&["sh", "-c", "cat /run/line > /run/go"], "").expect("a shell");
+    stage.shell("cat /run/line > /run/go");
     stage.wait_line("Reload complete");
     stage.wait_vip();
     assert_eq!(stage.stop(), 0);
@@ -622,20 +622,17 @@ fn renamed_machine(stage: &mut Stage) {
 }
 
 fn returned_interface(stage: &mut Stage) {
-    let shell = |stage: &Stage, line: &str| {
-        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
-    };
     let set_up = "ip link set wan up && ip address add 203.0.113.1/24 dev wan";
-    shell(stage, &format!("ip link add wan type veth peer far && ip link set far up && {set_up}"));
+    stage.shell(&format!("ip link add wan type veth peer far && ip link set far up && {set_up}"));
     stage.launch(&CONFIG.replace("eth0", "wan\n use_vmac"), &[]);
     stage.wait_line("Entering MASTER STATE");
     let away =
         "ip netns add away && ip link set wan netns away && ip -n away link set wan netns $$";
-    shell(stage, &format!("{away} && {set_up}"));
-    let settings = || shell(stage, "cd /proc/sys/net/ipv4/conf/wan && cat arp_ignore arp_filter");
+    stage.shell(&format!("{away} && {set_up}"));
+    let settings = || stage.shell("cd /proc/sys/net/ipv4/conf/wan && cat arp_ignore arp_filter");
     let are_back = wait_until(LIMIT, || (settings() == "1\n1\n").then_some(()));
     assert!(are_back.is_some(), "{}", settings());
-    let filter = || shell(stage, "bridge fdb show dev wan");
+    let filter = || stage.shell("bridge fdb show dev wan");
     let has_vmac = wait_until(LIMIT, || filter().contains("00:00:5e:00:01:").then_some(()));
     assert!(has_vmac.is_some(), "{}", filter());
 }

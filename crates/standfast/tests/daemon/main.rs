@@ -45,6 +45,7 @@ fn main() -> ExitCode {
         eprintln!("daemon: {error}");
         return ExitCode::FAILURE;
     }
+    lab::heartbeat::start();
     let mut arguments = Arguments::from_args();
     // The tests wait most of the time.
     arguments.test_threads.get_or_insert(6);
@@ -79,7 +80,7 @@ fn main() -> ExitCode {
         }
     }
     trials.push(Trial::test("drift::a_pair_reports_its_drift", || {
-        perform_without_stage(drift::a_pair_reports_its_drift)
+        perform_without_stage(|| drift::play().unwrap_or_else(|error| panic!("{error}")))
     }));
     // It has more machines than a stage. It comes last so that the other tests do not delay the failovers that it times.
     trials.push(Trial::test("proxy::the_address_follows_the_proxy", || {

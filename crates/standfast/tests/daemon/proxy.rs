@@ -4,13 +4,11 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::time::Duration;
 
 use lab::cluster::{Cluster, LIMIT};
 use lab::daemon::STATE;
 use lab::journal::wait_until;
-use lab::subject::Subject;
 use lab::visitor::{Browser, Noticed, Visitor};
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -18,7 +16,7 @@ use serde_json::Value;
 use crate::api::{READ_TOKEN, SOCKET, exchange, next_event, request};
 use crate::journal::in_order;
 use crate::openapi::Description;
-use crate::stage::send;
+use crate::stage::{send, standfast};
 
 const VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 100);
 
@@ -86,22 +84,20 @@ struct Play {
 
 impl Play {
     fn start() -> Self {
-        let ours = Subject::standfast_at(Path::new(env!("CARGO_BIN_EXE_standfast")));
-        let ours = ours.expect("the program was built").at_home();
+        let ours = standfast();
         let haproxy = ours.proxy().expect("ours is one");
         let mut cluster = Cluster::build(4, &[&ours, &haproxy], false).expect("machines");
         for number in [3, 4] {
             cluster.start(number, &haproxy, WEB).expect("a web server");
         }
         for (number, priority) in [(1, 150), (2, 100)] {
-            let config = vrrp(number, priority);
-            let (lab, token) = (cluster.lab(), "/etc/keepalived/read.token");
-            lab.write(number, token, READ_TOKEN).expect("a file");
-            lab.node(number).command(&format!("chmod 600 {token}")).expect("its mode");
-            // The proxy looks there for addresses that come later.
-            cluster.lab().write(number, &ours.config, &config).expect("a file");
-            cluster.start(number, &haproxy, &proxy(number)).expect("a proxy");
-            cluster.start(number, &ours, &config).expect("a daemon");
+            cluster
+                .node(number)
+                .write_secret("/etc/keepalived/read.token", READ_TOKEN)
+                .expect("a token");
+            cluster
+                .start_node(number, &ours, &vrrp(number, priority), &proxy(number))
+                .expect("a node");
         }
         let client = visitor(&cluster);
         let play = Self { cluster, client };
@@ -110,7 +106,7 @@ impl Play {
     }
 
     fn now(&self) -> Duration {
-        self.cluster.lab().now()
+        self.cluster.now()
     }
 
     fn pid(&self, called: &str) -> i32 {
@@ -148,7 +144,7 @@ impl Play {
 
     /// What the API of n1 says.
     fn get(&self, target: &str) -> String {
-        let socket = self.cluster.lab().node(1).outside(SOCKET);
+        let socket = self.cluster.node(1).outside(SOCKET);
         let stream = UnixStream::connect(socket).expect("the API");
         let (status, body) = exchange(stream, &request("GET", target, ""));
         assert_eq!(status, 200, "{target}: {body}");
@@ -177,7 +173,7 @@ impl Play {
         assert!(wait_until(LIMIT, told).is_some(), "{}", self.get("/v1/timeline"));
         // The same for people.
         let command = format!("env STATE_DIRECTORY={STATE} /run/lab/standfast timeline");
-        let text = self.cluster.lab().node(1).command(&command).expect("a timeline");
+        let text = self.cluster.node(1).command(&command).expect("a timeline");
         in_order(
             &text,
             &[
@@ -203,7 +199,7 @@ fn a_refused_reload_is_told(play: &Play) {
     for (text, slips) in [(good.replace("timeout client", "timeout clent"), true), (good, false)] {
         play.cluster.lab().write(1, &program.subject().config, &text).expect("a file");
         // The daemon's reload is not the proxy's.
-        let said = play.cluster.lab().node(1).command("/run/lab/standfast reload --dry-run");
+        let said = play.cluster.node(1).command("/run/lab/standfast reload --dry-run");
         let said = said.expect("an answer");
         assert_eq!(said.contains("does not reload the proxy"), slips, "{said}");
         program.reload();
@@ -234,7 +230,7 @@ fn a_misspelt_section_is_refused(play: &Play) {
 
 /// The client's requests, as the API of the node tells them that serves.
 fn requests_are_told(play: &Play) {
-    let mut api = UnixStream::connect(play.cluster.lab().node(1).outside(SOCKET)).expect("the API");
+    let mut api = UnixStream::connect(play.cluster.node(1).outside(SOCKET)).expect("the API");
     api.set_read_timeout(Some(LIMIT)).expect("a timeout");
     let target = "/v1/requests?backend=servers&status=2xx";
     write!(api, "GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("a request");
@@ -257,7 +253,7 @@ fn parts_are_explained(play: &Play) {
         assert_eq!(proxy["backends"][0]["servers"][0]["name"], "web", "{name}: {body}");
     }
     // On n3 a proxy runs alone.
-    let alone = play.cluster.lab().node(3).command("/run/lab/standfast explain page --json");
+    let alone = play.cluster.node(3).command("/run/lab/standfast explain page --json");
     let alone: Value = serde_json::from_str(&alone.expect("an answer")).expect("JSON");
     assert_eq!(alone["proxies"][0]["frontends"][0]["name"], "page", "{alone}");
 }
@@ -269,7 +265,7 @@ fn a_restart_by_a_script_moves_nothing(play: &mut Play) {
     let config = config.replace("global_defs {", "global_defs {\n    track_proxy_grace 30");
     let ours = play.cluster.program(1, "keepalived").expect("it runs").subject().clone();
     play.cluster.start(1, &ours, &config).expect("a daemon");
-    let told = play.cluster.lab().node(1).outside("/run/told");
+    let told = play.cluster.node(1).outside("/run/told");
     assert!(wait_until(LIMIT, || told.exists().then_some(())).is_some(), "no script runs");
 
     let since = play.now();
@@ -334,7 +330,7 @@ fn a_renamed_instance_returns_with_the_proxy(play: &mut Play) {
     assert!(ended.is_some(), "the proxy waits for ever");
     let (daemon, since) = (play.cluster.program(1, "keepalived").expect("it runs"), play.now());
     let rename = format!("sed -i s/WEB/SHOP/ {}", daemon.subject().config);
-    play.cluster.lab().node(1).command(&rename).expect("a file");
+    play.cluster.node(1).command(&rename).expect("a file");
     daemon.reload();
     assert!(daemon.wait_line("Reload complete", since, LIMIT).is_some());
     daemon.roles().iter().for_each(|role| send(*role, Signal::SIGKILL));
@@ -383,14 +379,14 @@ fn a_new_role_knows_that_the_backend_was_down(play: &mut Play) {
     let is_absent =
         || play.get("/v1/node").contains("last result: no proxy is running").then_some(());
     wait_until(LIMIT, is_absent).expect("the daemon misses the proxy");
-    play.cluster.lab().node(1).command("/run/lab/standfast upgrade").expect("an upgrade");
+    play.cluster.node(1).command("/run/lab/standfast upgrade").expect("an upgrade");
     a_new_proxy_without_servers_moves_nothing(play);
 }
 
 /// The daemon of n1 has two connections to its proxy afterwards. On n3 a proxy runs alone, and loses the whole folder.
 fn a_deleted_socket_is_made_again(play: &Play) {
     let (lab, since) = (play.cluster.lab(), play.now());
-    lab.node(1).feed(&["sh", "-c", "rm /run/standfast/proxy-*.sock"], "").expect("it is there");
+    lab.node(1).shell("rm /run/standfast/proxy-*.sock").expect("it is there");
     lab.node(3).command("mv /run/standfast /run/gone").expect("it is there");
     for number in [1, 3] {
         let proxy = play.cluster.program(number, "haproxy").expect("it runs");
@@ -421,7 +417,7 @@ fn a_dead_worker_is_replaced(play: &Play) {
 
 /// An operator hands over while the proxy of n1 stops. An order that comes too late is refused; one that succeeds lasts.
 fn a_handover_outlasts_the_proxy(play: &mut Play) {
-    let (node, since) = (play.cluster.lab().node(1), play.now());
+    let (node, since) = (play.cluster.node(1), play.now());
     send(play.pid("haproxy"), Signal::SIGTERM);
     let is_accepted = node.command("/run/lab/standfast handover WEB").is_ok();
     let is_absent =
@@ -435,7 +431,7 @@ fn a_handover_outlasts_the_proxy(play: &mut Play) {
 
 /// A script for planned work hands over, stops the proxy, and is run again.
 fn a_handover_is_repeated_in_fault(play: &mut Play) {
-    let (node, since) = (play.cluster.lab().node(1), play.now());
+    let (node, since) = (play.cluster.node(1), play.now());
     node.command("/run/lab/standfast handover WEB").expect("n2 takes over");
     play.settled(2, since);
     send(play.pid("haproxy"), Signal::SIGTERM);
@@ -451,7 +447,7 @@ fn a_handover_is_repeated_in_fault(play: &mut Play) {
 /// n1's web server passes its health check, and responds to clients with status 500.
 fn failing_requests_are_a_problem_and_move_nothing(play: &Play) {
     let web = play.cluster.program(3, "haproxy").expect("it runs");
-    let node = play.cluster.lab().node(1);
+    let node = play.cluster.node(1);
     let since = play.now();
     let broken = "    http-request return status 500 if HTTP_1.1\n    http-request return";
     for (text, expected) in [
@@ -541,7 +537,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     assert!(noticed.longest < Duration::from_secs(3), "{noticed:?}");
     play.settled(2, since);
     play.the_failover_is_told();
-    let status = play.cluster.lab().node(1).command("/run/lab/standfast status").expect("a status");
+    let status = play.cluster.node(1).command("/run/lab/standfast status").expect("a status");
     assert!(status.contains("! servers: 1 of 1 servers are down"), "{status}");
     a_new_proxy_without_servers_moves_nothing(&mut play);
     a_new_role_knows_that_the_backend_was_down(&mut play);

@@ -41,7 +41,7 @@ fn with(lines: &str) -> String {
 /// Waits until the routes of ours, of both families, are as `wanted` says.
 fn wait_routes(stage: &Stage, wanted: impl Fn(&str) -> bool) {
     let line = "ip -4 route show proto 18; ip -6 route show proto 18";
-    let routes = || stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    let routes = || stage.shell(line);
     assert!(wait_until(LIMIT, || wanted(&routes()).then_some(())).is_some(), "{}", routes());
 }
 
@@ -59,7 +59,7 @@ fn source(stage: &mut Stage) {
 fn source_later(stage: &mut Stage) {
     let address = |stage: &Stage, verb: &str, has_source: bool| {
         let line = format!("ip address {verb} 2001:db8::100/64 dev lo nodad");
-        stage.lab.node(1).feed(&["sh", "-c", &line], "").expect("a shell");
+        stage.shell(&line);
         wait_routes(stage, |routes| routes.contains("src 2001:db8::100") == has_source);
     };
     let config = with("virtual_routes {\n 2001:db8:5::/64 dev eth0 src 2001:db8::100\n}");
@@ -104,7 +104,7 @@ fn move_gateways(stage: &mut Stage) {
             "ip link add wan{n} up type veth peer name far{n} && ip link set far{n} up \
              && ip route add 203.0.113.9 dev wan{n} metric {n} && ip route add 2001:db8:4::9 dev wan{n} metric {n}"
         );
-        stage.lab.node(1).feed(&["sh", "-c", &line], "").expect("a shell");
+        stage.shell(&line);
     };
     uplink(stage, 2);
     stage.start(&with(
@@ -117,12 +117,9 @@ fn move_gateways(stage: &mut Stage) {
 
 /// The next processes request the routes again, and the kernel has a better way to their gateways by then.
 fn moved_gateway(stage: &mut Stage) {
-    let shell = |stage: &Stage, line: &str| {
-        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
-    };
     // When this route is back, the role has heard of all others, and its requests for them are answered.
     let catch_up = |stage: &Stage| {
-        shell(stage, "ip route del blackhole 203.0.113.128/25");
+        stage.shell("ip route del blackhole 203.0.113.128/25");
         wait_routes(stage, |routes| routes.contains("blackhole"));
     };
     move_gateways(stage);
@@ -135,8 +132,7 @@ fn moved_gateway(stage: &mut Stage) {
         wait_routes(stage, |routes| !routes.contains("wan1"));
     }
     // The copies of a process that did not know the way.
-    shell(
-        stage,
+    stage.shell(
         "ip route prepend default via 203.0.113.9 proto 18 \
          && ip route prepend 2001:db8:5::/64 via 2001:db8:4::9 proto 18",
     );
@@ -147,25 +143,22 @@ fn moved_gateway(stage: &mut Stage) {
 
 /// The routes are requested again when an IPv4 address goes.
 fn chosen_way(stage: &mut Stage) {
-    let shell = |stage: &Stage, line: &str| {
-        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
-    };
     move_gateways(stage);
-    shell(stage, "ip address add 203.0.113.1/32 dev far1; ip address del 203.0.113.1/32 dev far1");
+    stage.shell("ip address add 203.0.113.1/32 dev far1; ip address del 203.0.113.1/32 dev far1");
     // When this one is back for the second time, the requests for the others are answered.
     for _ in 0..2 {
-        shell(stage, "ip route del blackhole 203.0.113.128/25");
+        stage.shell("ip route del blackhole 203.0.113.128/25");
         wait_routes(stage, |routes| routes.contains("blackhole"));
     }
     wait_routes(stage, |routes| !routes.contains("wan1"));
-    shell(stage, "ip link set wan2 down");
+    stage.shell("ip link set wan2 down");
     wait_routes(stage, |routes| routes.matches("wan1").count() == 2);
 }
 
 /// The kernel keeps the route on the interface that has lost the address.
 fn moved_subnet(stage: &mut Stage) {
     let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done";
-    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    stage.shell(line);
     let config = with(
         "virtual_ipaddress_excluded {\n 2001:db8:4::100/64 dev wan1\n}\n\
          virtual_routes {\n 2001:db8:5::/64 via 2001:db8:4::9\n}",
@@ -182,12 +175,12 @@ fn moved_subnet(stage: &mut Stage) {
 fn tunnel(stage: &mut Stage) {
     let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done; \
                 ip -6 route add default dev wan2";
-    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    stage.shell(line);
     stage.start(&with("virtual_routes {\n 2001:db8:5::/64 via 2001:db8:4::9\n}"));
     wait_routes(stage, |routes| routes.contains("wan2"));
     for verb in ["add", "del", "add"] {
         let line = format!("ip address {verb} 2001:db8:4::1/64 dev wan1 nodad && sleep 0.2");
-        stage.lab.node(1).feed(&["sh", "-c", &line], "").expect("a shell");
+        stage.shell(&line);
         wait_routes(stage, |routes| routes.contains("wan1") && !routes.contains("wan2"));
     }
 }
@@ -196,13 +189,13 @@ fn tunnel(stage: &mut Stage) {
 fn on_link_by_route(stage: &mut Stage) {
     let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done; \
                 ip -6 route add 2001:db8:4::/64 dev wan1; ip -6 route add default dev wan1";
-    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    stage.shell(line);
     stage.start(&with(
         "virtual_routes {\n 2001:db8:5::/64 via 2001:db8:4::9\n 2001:db8:7::/64 via 2001:db8:6::9\n}",
     ));
     wait_routes(stage, |routes| routes.matches("wan1").count() == 2);
     let line = "for n in 4 6; do ip address add 2001:db8:$n::1/64 dev wan2 nodad; done";
-    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    stage.shell(line);
     wait_routes(stage, |routes| {
         routes.contains("/64 via 2001:db8:6::9 dev wan2")
             && routes.contains("/64 via 2001:db8:4::9 dev wan1")
@@ -211,21 +204,18 @@ fn on_link_by_route(stage: &mut Stage) {
 
 /// Behind that of the VMAC, `arp_filter` would keep the interface from answering for the machine's address.
 fn parent_first(stage: &mut Stage) {
-    let shell = |stage: &Stage, line: &str| {
-        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
-    };
     let wait_order = |stage: &Stage| {
-        let ways = || shell(stage, "ip route show 203.0.113.0/24 | cut -d' ' -f3");
+        let ways = || stage.shell("ip route show 203.0.113.0/24 | cut -d' ' -f3");
         let is_right = || ways().lines().eq(["eth0", "vrrp.51"]).then_some(());
         assert!(wait_until(LIMIT, is_right).is_some(), "{}", ways());
     };
     let add = "ip address add 203.0.113.1/24 dev eth0";
-    shell(stage, add);
+    stage.shell(add);
     let lines = "use_vmac\nvirtual_routes {\n 203.0.113.200 dev lo src 203.0.113.100 no_track\n}";
     stage.launch(&with(lines).replace("198.51.100.100/24", "203.0.113.100/24"), &[]);
     wait_order(stage);
-    shell(stage, "ip address del 203.0.113.1/24 dev eth0");
-    shell(stage, add);
+    stage.shell("ip address del 203.0.113.1/24 dev eth0");
+    stage.shell(add);
     wait_order(stage);
     wait_routes(stage, |routes| routes.contains("203.0.113.200"));
 }
@@ -253,7 +243,7 @@ fn dead_cable(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("203.0.113.9"));
     let line = "ip link set eth0 down && ip address del 203.0.113.100/32 dev lo \
                 && ip address del 203.0.113.101/32 dev eth0";
-    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    stage.shell(line);
     wait_routes(stage, |routes| routes.contains("203.0.113.9"));
 }
 
@@ -276,7 +266,7 @@ fn dead_role(stage: &mut Stage) {
 /// A new label takes the only address away for a moment, and the kernel removes the route with it.
 fn last_address(stage: &mut Stage) {
     let line = "ip link add wan up type veth peer name far && ip link set far up";
-    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    stage.shell(line);
     let config = with(
         "virtual_ipaddress_excluded {\n 203.0.113.100/24 dev wan label wan:1\n}\n\
          virtual_routes {\n default via 203.0.113.9 dev wan\n}",
@@ -291,7 +281,7 @@ fn last_address(stage: &mut Stage) {
 /// The new address is added first, as a secondary one, which the kernel would remove with the old one.
 fn replaced_address(stage: &mut Stage) {
     let line = "ip link add wan up type veth peer name far && ip link set far up";
-    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    stage.shell(line);
     let config = with(
         "virtual_ipaddress_excluded {\n 203.0.113.100/24 dev wan no_track\n}\n\
          virtual_routes {\n default via 203.0.113.9 dev wan\n}",
@@ -304,12 +294,7 @@ fn replaced_address(stage: &mut Stage) {
 }
 
 fn uplinks(stage: &mut Stage) {
-    let shell = |stage: &Stage, line: &str| {
-        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
-    };
-    shell(
-        stage,
-        "for n in 1 2 3; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done",
+    stage.shell("for n in 1 2 3; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done",
     );
     let hops =
         |via: &str| format!("nexthop {via} dev wan1 nexthop {via} dev wan2 nexthop {via} dev wan3");
@@ -319,9 +304,9 @@ fn uplinks(stage: &mut Stage) {
         move |routes: &str| ["wan1", "wan2", "wan3"].map(|it| routes.matches(it).count()) == names
     };
     wait_routes(stage, lead_over([2, 2, 2]));
-    shell(stage, "ip link del wan3");
+    stage.shell("ip link del wan3");
     wait_routes(stage, lead_over([2, 2, 0]));
-    shell(stage, "ip link del wan1");
+    stage.shell("ip link del wan1");
     wait_routes(stage, lead_over([0, 2, 0]));
     stage.reload(CONFIG);
     wait_routes(stage, str::is_empty);
@@ -329,17 +314,13 @@ fn uplinks(stage: &mut Stage) {
 
 /// The kernel refuses the whole route for one hop that it cannot use.
 fn usable_uplinks(stage: &mut Stage) {
-    let shell = |stage: &Stage, line: &str| {
-        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
-    };
     let add =
         |n: u8| format!("ip link add wan{n} type veth peer name far{n}; ip link set far{n} up");
     let address = |n: u8| format!("ip address add 203.0.113.{n}1/29 dev wan{n}");
     let lead_over = |names: [usize; 2]| {
         move |routes: &str| ["wan1", "wan2"].map(|it| routes.matches(it).count()) == names
     };
-    shell(
-        stage,
+    stage.shell(
         &[add(1), add(2), address(1), address(2), "ip link set wan2 up".to_owned()].join(";"),
     );
     stage.start(&with(
@@ -355,7 +336,7 @@ fn usable_uplinks(stage: &mut Stage) {
         (&address(1), [3, 3]),
         ("ip link set wan2 down", [3, 0]),
     ] {
-        shell(stage, line);
+        stage.shell(line);
         wait_routes(stage, lead_over(hops));
     }
     stage.reload(CONFIG);
@@ -366,7 +347,7 @@ fn usable_uplinks(stage: &mut Stage) {
 fn routed_gateway(stage: &mut Stage) {
     let line = "for n in 1 2; do ip link add wan$n up type veth peer name far$n; ip link set far$n up; done
         ip address add 203.0.113.11/29 dev wan1 && ip route add 203.0.113.22 dev wan2";
-    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    stage.shell(line);
     stage.start(&with(
         "virtual_routes {\n default nexthop via 203.0.113.12 nexthop via 203.0.113.22\n}",
     ));
@@ -375,10 +356,7 @@ fn routed_gateway(stage: &mut Stage) {
 
 /// The second static address becomes the first, and the virtual one behind it need not move.
 fn static_address(stage: &mut Stage) {
-    let shell = |stage: &Stage, line: &str| {
-        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
-    };
-    shell(stage, "ip link add wan up type veth peer name far && ip link set far up");
+    stage.shell("ip link add wan up type veth peer name far && ip link set far up");
     let first = "203.0.113.1/24 dev wan\n";
     let config = with(
         "virtual_ipaddress_excluded {\n 203.0.113.100/24 dev wan\n}\n\
@@ -386,11 +364,11 @@ fn static_address(stage: &mut Stage) {
     ) + &format!("static_ipaddress {{\n{first}203.0.113.2/24 dev wan\n}}\n");
     stage.start(&config);
     wait_routes(stage, |routes| routes.contains("default"));
-    shell(stage, "ip route add 203.0.113.128/25 via 203.0.113.9 src 203.0.113.100");
+    stage.shell("ip route add 203.0.113.128/25 via 203.0.113.9 src 203.0.113.100");
     stage.reload(&config.replace(first, ""));
-    let is_gone = || !shell(stage, "ip address show wan").contains("113.1/24");
+    let is_gone = || !stage.shell("ip address show wan").contains("113.1/24");
     assert!(wait_until(LIMIT, || is_gone().then_some(())).is_some());
-    let routes = shell(stage, "ip route");
+    let routes = stage.shell("ip route");
     assert!(routes.contains("203.0.113.128/25"), "{routes}");
 }
 
@@ -435,22 +413,19 @@ fn beside_lingering(stage: &mut Stage) {
 
 /// A route with the protocol `static` does not show whose it is.
 fn similar(stage: &mut Stage) {
-    let shell = |stage: &Stage, line: &str| {
-        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
-    };
     stage.start(&with(
         "virtual_routes {\n 203.0.113.1 dev eth0 protocol 4\n 203.0.113.2 dev eth0\n}",
     ));
     wait_routes(stage, |routes| routes.contains("203.0.113.2"));
     for other in ["eth0 proto 4 metric 100", "eth0 proto 16", "lo proto 4"] {
         let route = format!("203.0.113.1 dev {other}");
-        shell(stage, &format!("ip route prepend {route} && ip route del {route}"));
+        stage.shell(&format!("ip route prepend {route} && ip route del {route}"));
     }
     // When this one is back, the daemon has heard of the others.
-    shell(stage, "ip route del 203.0.113.2");
+    stage.shell("ip route del 203.0.113.2");
     wait_routes(stage, |routes| routes.contains("203.0.113.2"));
     stage.reload(CONFIG);
-    let left = || shell(stage, "ip route show 203.0.113.1");
+    let left = || stage.shell("ip route show 203.0.113.1");
     assert!(wait_until(LIMIT, || left().is_empty().then_some(())).is_some(), "{}", left());
 }
 
@@ -469,12 +444,9 @@ fn untracked(stage: &mut Stage) {
 
 /// A rule with the protocol `static` does not show whose it is.
 fn similar_rule(stage: &mut Stage) {
-    let shell = |stage: &Stage, line: &str| {
-        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
-    };
     let wait_rule = |stage: &Stage, table: &str, is_there: bool| {
-        let is_so = || (shell(stage, "ip rule").contains(table) == is_there).then_some(());
-        assert!(wait_until(LIMIT, is_so).is_some(), "{}", shell(stage, "ip rule"));
+        let is_so = || (stage.shell("ip rule").contains(table) == is_there).then_some(());
+        assert!(wait_until(LIMIT, is_so).is_some(), "{}", stage.shell("ip rule"));
     };
     stage.start(&with(
         "virtual_rules {\n fwmark 1 table 77 priority 9 protocol 4\n fwmark 2 table 78 priority 10\n}",
@@ -482,19 +454,16 @@ fn similar_rule(stage: &mut Stage) {
     wait_rule(stage, "lookup 78", true);
     for other in ["protocol 16", "protocol 4 ipproto 6 dport 443"] {
         let rule = format!("fwmark 1 table 77 priority 9 {other}");
-        shell(stage, &format!("ip rule add {rule} && ip rule del {rule}"));
+        stage.shell(&format!("ip rule add {rule} && ip rule del {rule}"));
     }
     // When this one is back, the daemon has heard of the others.
-    shell(stage, "ip rule del priority 10");
+    stage.shell("ip rule del priority 10");
     wait_rule(stage, "lookup 78", true);
     stage.reload(CONFIG);
     wait_rule(stage, "lookup 77", false);
 }
 
 fn other_form(stage: &mut Stage) {
-    let shell = |stage: &Stage, line: &str| {
-        stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell")
-    };
     let list = "ip rule | grep 'lookup 77'; ip route show table all proto 18";
     stage.start(&with(
         "virtual_routes {\n 203.0.113.1 dev eth0 metric 0 no_track\n\
@@ -504,13 +473,13 @@ fn other_form(stage: &mut Stage) {
          virtual_rules {\n ipproto 0 table 77 priority 1 no_track\n\
          from 0.0.0.0/0 table 77 priority 2 no_track\n fwmark 0/0 table 77 priority 3 no_track\n}",
     ));
-    let are_set = || (shell(stage, list).lines().count() == 9).then_some(());
-    assert!(wait_until(LIMIT, are_set).is_some(), "{}", shell(stage, list));
-    shell(stage, "for n in 1 2 3; do ip rule del priority $n; ip route del 203.0.113.$n; done");
-    shell(stage, "ip route del 2001:db8:5::1; ip route del 2001:db8:5::2");
+    let are_set = || (stage.shell(list).lines().count() == 9).then_some(());
+    assert!(wait_until(LIMIT, are_set).is_some(), "{}", stage.shell(list));
+    stage.shell("for n in 1 2 3; do ip rule del priority $n; ip route del 203.0.113.$n; done");
+    stage.shell("ip route del 2001:db8:5::1; ip route del 2001:db8:5::2");
     // When this one is back, the daemon has heard of the others.
-    shell(stage, "ip route del 203.0.113.9");
+    stage.shell("ip route del 203.0.113.9");
     wait_routes(stage, |routes| routes.contains("203.0.113.9"));
-    let left = shell(stage, list);
+    let left = stage.shell(list);
     assert_eq!(left.lines().count(), 1, "{left}");
 }

@@ -25,8 +25,7 @@ const SECRET: &str = "Plum7";
 const API: &str = "global_defs {\n api_listen 9112\n api_token /run/token\n script_user root\n}\n";
 
 fn start(stage: &mut Stage, config: &str) {
-    stage.write("/run/token", TOKEN);
-    stage.lab.node(1).command("chmod 600 /run/token").expect("a mode");
+    stage.lab.node(1).write_secret("/run/token", TOKEN).expect("a token");
     stage.start(&format!("{API}{config}"));
 }
 

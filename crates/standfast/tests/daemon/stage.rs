@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use lab::daemon::Daemon;
-use lab::journal::wait_until;
+use lab::journal::{Observation, eventually};
 use lab::subject::Subject;
 use lab::{Lab, Plan};
 use nix::sys::signal::{Signal, kill};
@@ -41,6 +41,18 @@ pub(crate) fn slow_config() -> String {
     CONFIG.replace("advert_int 0.1", "advert_int 0.5")
 }
 
+/// The program under test.
+pub(crate) fn standfast() -> Subject {
+    Subject::standfast_at(Path::new(env!("CARGO_BIN_EXE_standfast")))
+        .expect("the program was built")
+}
+
+/// [`eventually`], at most [`LIMIT`].
+#[track_caller]
+pub(crate) fn until<O: Observation>(what: &str, probe: impl FnMut() -> O) -> O::Found {
+    eventually(what, LIMIT, probe)
+}
+
 /// A machine, n1, in a network of its own, and another one for those who need it.
 pub(crate) struct Stage {
     pub(crate) lab: Lab,
@@ -49,10 +61,9 @@ pub(crate) struct Stage {
 
 impl Stage {
     pub(crate) fn build() -> Self {
-        let program = PathBuf::from(env!("CARGO_BIN_EXE_standfast"));
-        let subject = Subject::standfast_at(&program).expect("the program was built");
+        let subject = standfast();
         let names = ["standfast", "keepalived", "genhash", "haproxy"]
-            .map(|name| (program.clone(), name.to_owned()));
+            .map(|name| (subject.program.clone(), name.to_owned()));
         let plan = Plan { nodes: 2, links: 1 };
         Self { lab: Lab::build_with(plan, &names).expect("namespaces"), subject }
     }
@@ -100,8 +111,7 @@ impl Stage {
     }
 
     pub(crate) fn wait_no_vip(&self) {
-        let gone = wait_until(LIMIT, || (!self.lab.holds(1, VIP)).then_some(()));
-        assert!(gone.is_some(), "the address is still there");
+        until("the address is removed", || !self.lab.holds(1, VIP));
     }
 
     /// How often the address was taken away since the laboratory was built.
@@ -161,22 +171,27 @@ impl Stage {
 
     /// The number in a pid file, once there is one.
     pub(crate) fn wait_pid(&self, path: &str) -> i32 {
-        let pid = wait_until(LIMIT, || self.lab.read(1, path).trim().parse().ok());
-        pid.unwrap_or_else(|| panic!("no number in {path}"))
+        until(&format!("a number in {path}"), || self.lab.read(1, path).trim().parse())
     }
 
     /// The role's process, once it is another one than `before`.
     pub(crate) fn wait_role(&self, before: Option<i32>) -> i32 {
         let other = || self.daemon().roles().into_iter().find(|pid| Some(*pid) != before);
-        wait_until(LIMIT, other).expect("a role")
+        until("a role starts", other)
+    }
+
+    /// Runs a shell command on n1, which must succeed, and returns its output.
+    #[track_caller]
+    pub(crate) fn shell(&self, line: &str) -> String {
+        self.lab.node(1).shell(line).expect("the command succeeds")
     }
 
     /// Runs the program by a name and returns what came out.
     pub(crate) fn run(&self, name: &str, arguments: &[&str]) -> Output {
         let child = self.spawn(name, arguments, &[]);
         let mut child = Reaped(child);
-        let ended = wait_until(LIMIT, || child.0.try_wait().ok().flatten());
-        assert!(ended.is_some(), "{name} {arguments:?} does not end");
+        let what = format!("{name} {arguments:?} ends");
+        let status = until(&what, || child.0.try_wait().ok().flatten());
         let (mut out, mut err) = (Vec::new(), Vec::new());
         use std::io::Read as _;
         if let Some(stream) = &mut child.0.stdout {
@@ -185,7 +200,7 @@ impl Stage {
         if let Some(stream) = &mut child.0.stderr {
             stream.read_to_end(&mut err).expect("its output");
         }
-        Output { status: ended.expect("asserted above"), stdout: out, stderr: err }
+        Output { status, stdout: out, stderr: err }
     }
 
     /// Starts the program by a name, in `/run`.
@@ -272,7 +287,7 @@ pub(crate) fn inject(pid: i32, what: &str) -> Reaped {
         let mut states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("status")));
         states.all(|it| !it.contains("TracerPid:\t0")).then_some(())
     };
-    wait_until(LIMIT, all_traced).expect("a tracer");
+    until("all threads are traced", all_traced);
     tracer
 }
 
@@ -291,7 +306,7 @@ pub(crate) fn send(pid: i32, signal: Signal) {
         let mut states = threads.flat_map(|it| std::fs::read_to_string(it.path().join("stat")));
         states.all(|it| it.contains(") T ")).then_some(())
     };
-    assert!(wait_until(LIMIT, has_stopped).is_some(), "process {pid} does not stop");
+    until(&format!("process {pid} stops"), has_stopped);
 }
 
 /// Waits until a process is gone; one that nobody has reaped yet counts as gone.
@@ -299,7 +314,7 @@ pub(crate) fn wait_gone(pid: i32) {
     let gone = || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         let state = stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
-        matches!(state, None | Some('Z' | 'X')).then_some(())
+        matches!(state, None | Some('Z' | 'X'))
     };
-    assert!(wait_until(LIMIT, gone).is_some(), "process {pid} is still there");
+    until(&format!("process {pid} ends"), gone);
 }

@@ -120,7 +120,7 @@ fn without_directory(stage: &mut Stage) {
         "mkdir /run/gone && cd /run/gone && STATE_DIRECTORY={} /run/lab/keepalived -f {CONFIG_PATH} && rmdir /run/gone",
         lab::daemon::STATE
     );
-    stage.lab.node(1).feed(&["sh", "-c", &start], "").expect("it starts");
+    stage.shell(&start);
     let daemon = stage.wait_pid("/run/keepalived.pid");
     let told = stage.run("standfast", &["upgrade"]);
     send(daemon, Signal::SIGTERM);
@@ -357,7 +357,7 @@ fn install(stage: &Stage, script: &str) {
     let line = "chmod 755 /run/program && touch /run/lab/client && \
                 mount --bind /run/lab/standfast /run/lab/client && \
                 mount --bind /run/program /run/lab/standfast";
-    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    stage.shell(line);
 }
 
 /// The instance is in FAULT for an interface. That hinders only if the running program does not know it.
@@ -474,8 +474,7 @@ if [ \"$2\" = trial ]; then touch /run/asked; read -r _ < /run/answer; fi
 exec /run/lab/keepalived \"$@\"
 ";
     stage.start(CONFIG);
-    let shell = |line: &str| stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
-    shell("mkfifo /run/answer");
+    stage.shell("mkfifo /run/answer");
     install(stage, PROGRAM);
     let role = stage.wait_role(None);
     let upgrade = stage.spawn("client", &["upgrade"], &[]);
@@ -486,7 +485,7 @@ exec /run/lab/keepalived \"$@\"
     stage.wait_role(Some(role));
     stage.wait_advert();
     let reload = stage.spawn("client", &["reload"], &[]);
-    shell("echo > /run/answer");
+    stage.shell("echo > /run/answer");
     for (child, expected) in [(upgrade, "upgraded: now running"), (reload, "reloaded (generation ")]
     {
         let told = child.wait_with_output().expect("its output");
@@ -591,12 +590,10 @@ fn orders_at_exec(stage: &mut Stage) {
 }
 
 fn without_namespace(stage: &mut Stage) {
-    let shell =
-        |stage: &Stage, line| stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
-    shell(stage, "mkdir -p /run/netns && ln -s /proc/self/ns/net /run/netns/blue");
+    stage.shell("mkdir -p /run/netns && ln -s /proc/self/ns/net /run/netns/blue");
     stage.launch(CONFIG, &["-s", "blue"]);
     stage.wait_vip();
-    shell(stage, "rm /run/netns/blue");
+    stage.shell("rm /run/netns/blue");
     let (daemon, since) = (stage.daemon().pid().to_string(), stage.lab.now());
     let told = stage.run("standfast", &["upgrade", "--pid", &daemon]);
     assert!(told.status.success(), "{}", text(&told.stderr));
@@ -608,7 +605,7 @@ fn without_namespace(stage: &mut Stage) {
 fn without_pid_file(stage: &mut Stage) {
     stage.start(CONFIG);
     let line = "rm /run/keepalived.pid && mkdir /run/keepalived.pid";
-    stage.lab.node(1).feed(&["sh", "-c", line], "").expect("a shell");
+    stage.shell(line);
     let told = stage.run("standfast", &["upgrade"]);
     assert!(told.status.success(), "{}", text(&told.stderr));
     stage.wait_line("resumed as MASTER");
@@ -683,7 +680,7 @@ exec /run/lab/keepalived \"$@\"
     let second = stage.run("keepalived", &["-n", "-l", "-G", "-f", CONFIG_PATH]);
     assert!(text(&second.stderr).contains("daemon is already running"));
     let since = stage.lab.now();
-    stage.lab.node(1).feed(&["sh", "-c", "echo > /run/go"], "").expect("a shell");
+    stage.shell("echo > /run/go");
     stage.wait_line_since("Startup complete", since);
     assert_eq!(stage.removals(), 0, "the address blinked");
     assert_eq!(stage.stop(), 0);

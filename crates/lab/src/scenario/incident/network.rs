@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use super::{Answer, Scenario, healthy, pair, vrrp};
-use crate::cluster::LIMIT;
 use crate::demo::VIP;
-use crate::journal::wait_until;
 
 /// What distributions write into their examples, without a word about VRRP.
 const RULES: &str = "table inet filter {
@@ -109,8 +107,7 @@ pub(super) const PRIORITIES: Scenario = Scenario {
         let since = cluster.lab().mute(1, 0)?;
         cluster.wait_holder(2, VIP.into(), since)?;
         cluster.lab().unmute(1, 0)?;
-        let yields = || (!cluster.lab().holds(1, VIP.into())).then_some(());
-        wait_until(LIMIT, yields).ok_or_else(|| cluster.late("n1 yields"))?;
+        cluster.until("n1 yields", || !cluster.lab().holds(1, VIP.into()))?;
         narrator
             .line("The switch lost some packets. n2 is now MASTER because its address is higher.")
     },

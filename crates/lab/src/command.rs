@@ -2,10 +2,9 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use lab::cluster::{Cluster, LIMIT};
-use lab::journal::wait_slowly;
-
-use crate::Outcome;
+use crate::LabError;
+use crate::cluster::Cluster;
+use crate::journal::contains;
 
 /// A command in the background.
 #[derive(Debug)]
@@ -16,16 +15,15 @@ pub struct Running<'a> {
 }
 
 impl<'a> Running<'a> {
-    /// Starts `standfast ARGUMENTS` on node `number`.
-    ///
-    /// # Errors
-    ///
-    /// When the node's shell cannot be started.
-    pub fn start(cluster: &'a Cluster, number: usize, arguments: &str) -> Outcome<Self> {
+    pub(crate) fn start(
+        cluster: &'a Cluster,
+        number: usize,
+        arguments: &str,
+    ) -> Result<Self, LabError> {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let file = format!("/run/output{}", NEXT.fetch_add(1, Relaxed));
         let line = format!("(/run/lab/standfast {arguments}; echo \"exit $?\") >{file} 2>&1 &");
-        cluster.lab().node(number).feed(&["sh", "-c", &line], "")?;
+        cluster.node(number).shell(&line)?;
         Ok(Self { cluster, number, file })
     }
 
@@ -34,10 +32,9 @@ impl<'a> Running<'a> {
     /// # Errors
     ///
     /// When it does not.
-    pub fn prints(&self, text: &str) -> Outcome {
-        wait_slowly(LIMIT, || self.output().contains(text).then_some(())).ok_or_else(|| {
-            format!("{}\noutput:\n{}", self.cluster.late(text), self.output()).into()
-        })
+    pub fn prints(&self, text: &str) -> Result<(), LabError> {
+        let what = format!("the command prints `{text}`");
+        self.cluster.until(&what, || contains(self.output(), text)).map(drop)
     }
 
     /// Waits for its end.
@@ -45,14 +42,15 @@ impl<'a> Running<'a> {
     /// # Errors
     ///
     /// When it does not end.
-    pub fn end(self) -> Outcome<Ended> {
-        let ended = || {
-            let output = self.output();
+    pub fn end(self) -> Result<Ended, LabError> {
+        let ended = |output: &str| {
             let (text, status) = output.strip_suffix('\n')?.rsplit_once("exit ")?;
             Some(Ended { status: status.parse().ok()?, text: text.to_owned() })
         };
-        Ok(wait_slowly(LIMIT, ended)
-            .ok_or_else(|| format!("it does not end:\n{}", self.output()))?)
+        self.cluster.until("the command ends", || {
+            let output = self.output();
+            ended(&output).ok_or(output)
+        })
     }
 
     fn output(&self) -> String {
