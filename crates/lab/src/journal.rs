@@ -104,9 +104,14 @@ impl<R, E: Display> Observation for Result<R, E> {
     }
 }
 
+/// The [`Observation`] whether `wanted` accepts a value.
+pub fn satisfies<T>(value: T, wanted: impl FnOnce(&T) -> bool) -> Result<T, T> {
+    if wanted(&value) { Ok(value) } else { Err(value) }
+}
+
 /// The [`Observation`] whether `text` has `part`.
 pub fn contains(text: String, part: &str) -> Result<String, String> {
-    if text.contains(part) { Ok(text) } else { Err(text) }
+    satisfies(text, |it| it.contains(part))
 }
 
 /// Calls `probe` until it finds the condition that `what` names.

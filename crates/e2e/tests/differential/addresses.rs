@@ -291,10 +291,12 @@ fn statics(stage: &mut Stage) {
         stage.gets(node, STATIC, started, s(0.5));
         let limit = s(1.0) + SLACK;
         let has = |command: &str, key: &str, value: Value| {
-            let found = lab::journal::wait_until(limit, || {
-                kernel(stage, node, command).iter().any(|it| it[key] == value).then_some(())
-            });
-            assert!(found.is_some(), "{command} of n{node} shows no {key} {value}");
+            let shows = || kernel(stage, node, command).iter().any(|it| it[key] == value);
+            lab::journal::eventually(
+                &format!("{command} of n{node} shows {key} {value}"),
+                limit,
+                shows,
+            );
         };
         has("ip -j route show", "dst", "192.0.2.0/24".into());
         has("ip -j rule show", "priority", 1000.into());

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use lab::journal::wait_until;
+use lab::journal::{contains, eventually, satisfies};
 
 use crate::differential::Scenario;
 use crate::differential::conf::{Conf, VIP, VIP6, VIP6_LOCAL};
@@ -269,12 +269,11 @@ fn ipv6_owner_boots(stage: &mut Stage) {
             .expect("the setting");
     }
     node.command(&format!("ip address add {VIP6}/64 dev eth0")).expect("ip");
-    let failed = wait_until(s(10.0), || shown(stage).contains("dadfailed").then_some(()));
-    assert!(failed.is_some(), "{}", shown(stage));
+    eventually("a duplicate is detected", s(10.0), || contains(shown(stage), "dadfailed"));
     let late = stage.start(1, &conf.priority(255));
     stage.loses(2, VIP6, late, s(1.0));
-    let works = |text: String| (text.contains(VIP6) && !text.contains("tentative")).then_some(());
-    assert!(wait_until(s(10.0), || works(shown(stage))).is_some(), "{}", shown(stage));
+    let works = |text: &String| text.contains(VIP6) && !text.contains("tentative");
+    eventually("the address is usable", s(10.0), || satisfies(shown(stage), works));
 }
 
 fn three_nodes(stage: &mut Stage) {

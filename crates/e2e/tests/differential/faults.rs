@@ -162,7 +162,7 @@ fn fails_unheard(stage: &mut Stage, has_session: bool) {
     stage.loses(2, VIP, pulled, s(2.0));
     let back = stage.lab.unmute(1, 0).expect("reconnect");
     let again = || announced(stage, 1, VIP, back).pop();
-    assert!(wait_until(s(10.0), again).is_some(), "{}", stage.lab.story());
+    eventually("n1 announces the address again", s(10.0), again);
 }
 
 /// A network manager takes the master's own address and sets it again. Nobody takes over: the master would not hear
@@ -225,7 +225,7 @@ fn strict_filter(stage: &mut Stage) {
     node.feed(&["tee", FILE], "1\n").expect("the setting");
     let expected = if shows(&stage.subject(1), Difference::PutsBack) { "0" } else { "1" };
     let is_so = || (node.command(&format!("cat {FILE}")).ok()?.trim() == expected).then_some(());
-    assert!(wait_until(s(5.0), is_so).is_some(), "rp_filter is not {expected}");
+    eventually(&format!("rp_filter is {expected}"), s(5.0), is_so);
 }
 
 /// An advertisement a second, and not a word about BFD: a short gap moves nothing, and a loss takes three adverts.
@@ -350,7 +350,7 @@ fn killed_and_started(stage: &mut Stage) {
     let started = stage.start(1, &high);
     let removed = stage.loses(1, VIP, started, s(2.0));
     let again = || announced(stage, 2, VIP, removed).pop();
-    assert!(wait_until(s(5.0), again).is_some(), "{}", stage.lab.story());
+    eventually("n2 announces the address again", s(5.0), again);
 }
 
 fn address_deleted(stage: &mut Stage) {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lab::capture::Seen;
-use lab::journal::eventually;
+use lab::journal::{eventually, satisfies};
 use lab::packet::{Advert, Packet};
 
 use crate::differential::Scenario;
@@ -172,8 +172,7 @@ pub(crate) fn announced(stage: &Stage, node: usize, address: &str, since: Durati
 /// Waits until `node` has announced `address` `count` times.
 fn wait_announced(stage: &Stage, node: usize, address: &str, count: usize, limit: Duration) {
     eventually(&format!("n{node} announces {address} {count} times"), limit + SLACK, || {
-        let seen = announced(stage, node, address, Duration::ZERO).len();
-        if seen >= count { Ok(()) } else { Err(seen) }
+        satisfies(announced(stage, node, address, Duration::ZERO).len(), |it| *it >= count)
     });
 }
 

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use e2e::Outcome;
 use lab::cluster::{Cluster, LIMIT};
-use lab::journal::eventually;
+use lab::journal::{eventually, satisfies};
 use lab::subject::HAPROXY_CFG;
 use serde_json::{Value, json};
 
@@ -180,8 +180,6 @@ fn report(site: &Cluster, number: usize, filters: &str) -> Value {
 fn wait_for_totals(site: &Cluster, number: usize, failed: u64, slow: u64) {
     // On a busy machine any request can be slow.
     let has = |it: &Value| it["failed"] == failed && it["slow"].as_u64() >= Some(slow);
-    eventually(&format!("{failed} failed and {slow} slow requests"), LIMIT, || {
-        let report = report(site, number, "");
-        if has(&report) { Ok(()) } else { Err(format!("{report:#}")) }
-    });
+    let what = format!("{failed} failed and {slow} slow requests");
+    eventually(&what, LIMIT, || satisfies(report(site, number, ""), has));
 }

@@ -1,10 +1,10 @@
 //! TLS on the API's ports, authentication between nodes, and tokens that are limited to backends.
 
-use lab::journal::wait_until;
+use lab::journal::satisfies;
 
 use crate::Test;
 use crate::api::{ask, start_proxy_with};
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, text};
+use crate::stage::{CONFIG, CONFIG_PATH, Stage, text, until, until_has};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_certificate_replaces_plain_http_and_is_renewed_by_a_reload", certificate),
@@ -137,8 +137,7 @@ fn nodes(stage: &mut Stage) {
     let wait_for = |node: usize, expected: &str| {
         let script = "curl -s --unix-socket /run/standfast/api.sock http://localhost/v1/nodes | \
                       jq -j '[.nodes[] | .silent // .name] | join(\", \")'";
-        let seen = wait_until(LIMIT, || (shell(stage, node, script) == expected).then_some(()));
-        assert!(seen.is_some(), "{}", shell(stage, node, script));
+        until(expected, || satisfies(shell(stage, node, script), |it| it == expected));
     };
     wait_for(1, "lb1, lb2");
     wait_for(2, "lb2, lb1");
@@ -207,7 +206,5 @@ fn backend_token(stage: &mut Stage) {
         assert!(post(path, "{}").ends_with("\n403"), "{path}");
     }
     let timeline = || ask(stage, "GET", "/v1/timeline", "").1;
-    let named =
-        wait_until(LIMIT, || timeline().contains("with the token deploy.token").then_some(()));
-    assert!(named.is_some(), "{}", timeline());
+    until_has("with the token deploy.token", timeline);
 }

@@ -1,11 +1,10 @@
 //! The parts of `announce_instance` that need no routing daemon.
 
-use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
 use crate::api::{READ_TOKEN, ask};
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text};
+use crate::stage::{CONFIG, CONFIG_PATH, Stage, send, text, until, until_has};
 
 pub(crate) const TESTS: &[Test] = &[
     ("interfaces_that_others_switch_off_or_delete", meddled),
@@ -26,7 +25,7 @@ fn wait_addresses(stage: &Stage, interface: &str, has: bool) {
         let mut addresses = ["203.0.113.80", "2001:db8:80::80"].into_iter();
         addresses.all(|it| shown.contains(it) == has).then_some(())
     };
-    assert!(wait_until(LIMIT, is_so).is_some(), "{interface} has the addresses: {}", !has);
+    until(&format!("{interface} has the addresses: {has}"), is_so);
 }
 
 fn has_tun() -> bool {
@@ -36,9 +35,7 @@ fn has_tun() -> bool {
 
 /// Waits until the answer of the API has a text.
 fn wait_told(stage: &Stage, target: &str, wanted: &str) {
-    let told = || ask(stage, "GET", target, "").1;
-    let is_told = wait_until(LIMIT, || told().contains(wanted).then_some(()));
-    assert!(is_told.is_some(), "no {wanted}: {}", told());
+    until_has(wanted, || ask(stage, "GET", target, "").1);
 }
 
 /// Starts the daemon and waits until it announces. `false`: this user cannot make the interfaces.
@@ -59,8 +56,7 @@ fn meddled(stage: &mut Stage) {
     let ip = |words: &str| stage.lab.node(1).command(&format!("ip link {words}")).expect("ip");
     let status = || text(&stage.run("standfast", &["status"]).stdout);
     ip("set sf-announced down");
-    let told = || status().contains("sf-announced is down").then_some(());
-    assert!(wait_until(LIMIT, told).is_some(), "{}", status());
+    until_has("sf-announced is down", status);
     ip("delete sf-announced");
     ip("delete sf-service");
     stage.reload(WEB);
@@ -95,13 +91,10 @@ fn delayed(stage: &mut Stage) {
     assert_eq!(stage.stop(), 0);
     stage.launch(&config("600"), &[]);
     wait_addresses(stage, "sf-service", true);
-    let waits = || {
-        let told = text(&stage.run("standfast", &["explain", "web"]).stdout);
-        told.contains("the end of the startup delay").then_some(())
-    };
-    assert!(wait_until(LIMIT, waits).is_some());
+    let explained = || text(&stage.run("standfast", &["explain", "web"]).stdout);
+    until_has("the end of the startup delay", explained);
     assert!(stage.run("standfast", &["upgrade"]).status.success());
-    assert!(wait_until(LIMIT, waits).is_some());
+    until_has("the end of the startup delay", explained);
     wait_addresses(stage, "sf-announced", false);
 }
 

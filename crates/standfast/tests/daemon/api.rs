@@ -5,14 +5,13 @@ use std::net::{Shutdown, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::Test;
 use crate::openapi::Description;
 use crate::secrets::on_terminal;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, text, wait_gone};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, text, until, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("answers_are_as_described", described),
@@ -96,7 +95,7 @@ fn described(stage: &mut Stage) {
     stage.start(&format!("{CONFIG}{SERVERS}"));
     stage.wait_line("Entering MASTER STATE");
     let both = || value(stage, "/v1/status").get("balancing").map(|_| ());
-    assert!(wait_until(LIMIT, both).is_some(), "no balancer");
+    until("the status has a balancer", both);
     let mut description = Description::read();
     let pair = r#""virtual_server":"all","real_server":"198.51.100.2","force":true"#;
     let nobody = r#"{"virtual_server":"all","real_server":"198.51.100.9"}"#;
@@ -417,8 +416,8 @@ fn wider(stage: &mut Stage) {
 
 fn hung(stage: &mut Stage) {
     stage.start(&format!("{CONFIG}{SERVERS}"));
-    let answers = || (ask(stage, "GET", "/v1/servers", "").0 == 200).then_some(());
-    wait_until(LIMIT, answers).expect("the balancer");
+    let answers = || ask(stage, "GET", "/v1/servers", "").0 == 200;
+    until("the balancer responds", answers);
     let balancer = stage.wait_pid("/run/checkers.pid");
     send(balancer, Signal::SIGSTOP);
     let began = Instant::now();
@@ -433,7 +432,7 @@ fn hung_journal(stage: &mut Stage) {
     stage.start(CONFIG);
     stage.wait_line("Entering MASTER STATE");
     let hangs = || stage.lab.node(1).command("mkfifo /run/lib/failover.journal.1").ok();
-    wait_until(LIMIT, hangs).expect("mkfifo");
+    until("the journal is replaced by a FIFO", hangs);
     // Each question is given up after ten seconds.
     let is_refused = || {
         let mut clients: Vec<_> = (0..60).map(|_| connect(stage)).collect();
@@ -447,11 +446,11 @@ fn hung_journal(stage: &mut Stage) {
 
 fn given_up(stage: &mut Stage) {
     stage.start(&format!("{CONFIG}{SERVERS}"));
-    let answers = || (ask(stage, "GET", "/v1/servers", "").0 == 200).then_some(());
-    wait_until(LIMIT, answers).expect("the balancer");
+    let answers = || ask(stage, "GET", "/v1/servers", "").0 == 200;
+    until("the balancer responds", answers);
     let outcomes = |count| {
         let told = || stage.lines("command: ") + stage.lines("command not executed");
-        wait_until(LIMIT, || (told() == count).then_some(())).expect("a word about the order");
+        until("the outcome is logged", || told() == count);
         assert_eq!(stage.lines("command: "), 0, "it was carried out");
     };
     let balancer = stage.wait_pid("/run/checkers.pid");
@@ -521,8 +520,8 @@ fn hostile(stage: &mut Stage) {
         let _ = stream.shutdown(Shutdown::Both);
     }
     drop(stalled);
-    let healthy = || (ask(stage, "GET", "/v1/health", "").0 == 200).then_some(());
-    assert!(wait_until(LIMIT, healthy).is_some(), "their places stay taken");
+    let healthy = || ask(stage, "GET", "/v1/health", "").0 == 200;
+    until("the slots of stalled clients are free", healthy);
     adverts_go_on(stage, since);
 }
 
@@ -588,7 +587,7 @@ fn late_socket(stage: &mut Stage) {
     stage.start(CONFIG);
     stage.wait_line("is not a socket");
     std::fs::remove_dir(&obstacle).expect("it is empty");
-    wait_until(LIMIT, || UnixStream::connect(&obstacle).ok()).expect("a socket");
+    until("a socket", || UnixStream::connect(&obstacle).ok());
 
     let first = console(stage);
     let shortage = deny(stage.wait_pid("/run/keepalived.pid"), "epoll_ctl");
@@ -634,8 +633,8 @@ pub(crate) fn start_proxy_with(stage: &Stage, name: &str, port: u16, lines: &str
 fn spawn_proxy(stage: &Stage, name: &str, args: &[&str]) -> Reaped {
     let proxy = Reaped(stage.spawn("haproxy", args, &[]));
     let target = format!("/v1/explain?name={name}");
-    let is_known = || (ask(stage, "GET", &target, "").0 == 200).then_some(());
-    assert!(wait_until(LIMIT, is_known).is_some(), "the API does not know {name}");
+    let is_known = || ask(stage, "GET", &target, "").0 == 200;
+    until(&format!("the API knows {name}"), is_known);
     proxy
 }
 
@@ -730,8 +729,15 @@ fn planned_files(stage: &mut Stage) {
     stage.write("/run/web.cfg", lines);
     let proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/web.cfg"], &[("LIMIT", "7")]));
     let plan = || on_terminal(stage, "plan /run/web.cfg");
-    let is_clean = || (plan() == (Some(0), "nothing would change\n".to_owned())).then_some(());
-    assert!(wait_until(LIMIT, is_clean).is_some(), "{:?}", plan());
+    let is_clean = || {
+        let plan = plan();
+        if plan == (Some(0), "nothing would change\n".to_owned()) {
+            Ok(())
+        } else {
+            Err(format!("{plan:?}"))
+        }
+    };
+    until("the plan is empty", is_clean);
 
     stage.write("/run/certs/a.pem", &valid.concat());
     stage.write("/run/certs/b.pem", EXPIRED);
@@ -748,7 +754,7 @@ fn planned_files(stage: &mut Stage) {
     }
     assert_eq!(told.lines().count(), 5, "{told}");
     send(proxy.0.id().cast_signed(), Signal::SIGUSR2);
-    assert!(wait_until(LIMIT, is_clean).is_some(), "{:?}", plan());
+    until("the plan is empty", is_clean);
 }
 
 fn two_proxies(stage: &mut Stage) {

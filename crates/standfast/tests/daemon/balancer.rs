@@ -4,12 +4,14 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
-use lab::journal::wait_until;
+use lab::journal::satisfies;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::Test;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, text, wait_gone};
+use crate::stage::{
+    CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, text, until, until_has, wait_gone,
+};
 
 pub(crate) const TESTS: &[Test] = &[
     ("two_roles_start_and_stop", two_roles),
@@ -82,7 +84,7 @@ fn wait_answer(stage: &Stage, before: Option<i32>) -> i32 {
         let snapshot = stage.try_ask(&["status"])?;
         (Some(pid) != before && snapshot["balancing"]["node"]["pid"] == pid).then_some(pid)
     };
-    wait_until(LIMIT, answers).expect("a balancer that answers")
+    until("a balancer that answers", answers)
 }
 
 /// Waits until the state of a real server satisfies.
@@ -93,9 +95,8 @@ fn wait_real(stage: &Stage, name: &str, satisfies: impl Fn(&Value) -> bool) -> V
         let mut all = all.flat_map(|v| v["real_servers"].as_array().cloned().unwrap_or_default());
         all.find(|r| r["name"] == name && satisfies(r))
     };
-    wait_until(LIMIT, real).unwrap_or_else(|| {
-        panic!("{name} does not become so: {:?}", stage.try_ask(&["server", "list"]))
-    })
+    let list = || stage.try_ask(&["server", "list"]).unwrap_or_default();
+    until(&format!("the expected state of {name}"), || real().ok_or_else(list))
 }
 
 const SICK: &str = "[198.51.100.2]:tcp:8080";
@@ -137,10 +138,10 @@ fn one_reader(stage: &mut Stage) {
     let global = "child_wait_time 1000\nglobal_defs {\n script_user root\n notify_fifo /run/fifo\n \
                   notify_fifo_script /run/read.sh\n}\n";
     stage.start(&format!("{global}{CONFIG}"));
-    let has = |text| wait_until(LIMIT, || stage.lab.read(1, "/run/read").find(text)).is_some();
-    assert!(has("MASTER"));
+    let wait_read = |text| until_has(text, || stage.lab.read(1, "/run/read"));
+    wait_read("MASTER");
     stage.reload(&format!("{global}{}", both().replace("delay_loop", "omega\n delay_loop")));
-    assert!(has("VS [198.51.100.100]:tcp:80 UP"));
+    wait_read("VS [198.51.100.100]:tcp:80 UP");
     assert_eq!(stage.stop(), 0);
     let read = stage.lab.read(1, "/run/read");
     assert!(read.contains("STOP") && read.contains("VS [198.51.100.100]:tcp:80 DOWN"), "{read}");
@@ -188,11 +189,10 @@ fn often(stage: &mut Stage) {
 fn other_killed(stage: &mut Stage) {
     let (failover, balancer) = start_both(stage);
     send(failover, Signal::SIGKILL);
-    let again = wait_until(LIMIT, || {
+    let snapshot = until("the failover role is restarted", || {
         let snapshot = stage.try_ask(&["status"])?;
         (snapshot["node"]["restarts"] == 1).then_some(snapshot)
     });
-    let snapshot = again.expect("the failover role again");
     assert_eq!(snapshot["balancing"]["node"]["pid"], balancer);
     assert_eq!(snapshot["balancing"]["node"]["restarts"], 0);
 }
@@ -245,7 +245,7 @@ fn waiting(stage: &mut Stage) {
     assert_eq!(stage.daemon().roles().len(), 1);
     // After some seconds it does without the pid file.
     let answers = || stage.try_ask(&["status"])?["balancing"]["node"]["pid"].as_u64();
-    let balancer = wait_until(LIMIT, answers).expect("a balancer that answers");
+    let balancer = until("a balancer that answers", answers);
     assert_ne!(balancer, u64::try_from(pid).expect("a process id"));
     assert_eq!(stage.wait_pid(PID_FILE), pid);
     assert_eq!(stage.stop(), 0);
@@ -257,7 +257,7 @@ fn without_ipvs(stage: &mut Stage) {
         let ipvs = stage.try_ask(&["status"])?["balancing"]["ipvs"].clone();
         (ipvs["available"] == true || ipvs["problem"].is_string()).then_some(ipvs)
     };
-    let ipvs = wait_until(LIMIT, looked).expect("it looks for IPVS");
+    let ipvs = until("it looks for IPVS", looked);
     let there = std::path::Path::new("/proc/net/ip_vs").exists();
     assert_eq!(ipvs["available"], there, "{ipvs}");
     let status = stage.run("standfast", &["status"]);
@@ -327,17 +327,15 @@ fn reload(stage: &mut Stage) {
     // One that stays is told and not started again.
     let since = stage.reload(&both().replace("lb_algo rr", "lb_algo wrr"));
     stage.wait_line_since("Reload complete", since);
-    let new = || {
-        let all = stage.try_ask(&["server", "list"])?;
-        (all["virtual_servers"][0]["settings"]["scheduler"] == "wrr").then_some(())
-    };
-    assert!(wait_until(LIMIT, new).is_some(), "{}", stage.ask(&["server", "list"]));
+    let list = || stage.try_ask(&["server", "list"]).unwrap_or_default();
+    until("the scheduler is wrr", || {
+        satisfies(list(), |all| all["virtual_servers"][0]["settings"]["scheduler"] == "wrr")
+    });
     assert_eq!(stage.wait_pid(PID_FILE), balancer);
     let since = stage.reload(CONFIG);
     stage.wait_line_since("the balancer role is no longer needed", since);
     wait_gone(balancer);
-    let gone = || (!stage.exists(PID_FILE)).then_some(());
-    assert!(wait_until(LIMIT, gone).is_some());
+    until("the pid file is removed", || !stage.exists(PID_FILE));
     stage.reload(&both());
     wait_answer(stage, Some(balancer));
     let again = stage.ask(&["status"]);
@@ -408,7 +406,7 @@ fn bad_reload(stage: &mut Stage) {
         let refused = [&all["node"], &all["balancing"]["node"]];
         refused.iter().all(|node| node["reload_refused"].is_string()).then_some(all)
     };
-    let all = wait_until(LIMIT, told).expect("both know");
+    let all = until("both know", told);
     assert_eq!(
         (&all["node"]["pid"], &all["balancing"]["node"]["pid"]),
         (&Value::from(failover), &Value::from(balancer))
@@ -430,8 +428,7 @@ fn files(stage: &mut Stage) {
     assert_eq!(stage.stop(), 0);
     stage.launch(&format!("instance blue\n{}", both()), &[]);
     stage.wait_pid("/run/keepalived/checkers_blue.pid");
-    let there = || stage.exists("/run/standfast/api_blue.sock").then_some(());
-    assert!(wait_until(LIMIT, there).is_some());
+    until("the socket has the instance's name", || stage.exists("/run/standfast/api_blue.sock"));
 }
 
 fn names(stage: &mut Stage) {
@@ -468,8 +465,7 @@ fn priorities(stage: &mut Stage) {
     for (lines, expected) in [(tuned, format!("19 2 {cpu} true")), (String::new(), first)] {
         stage.reload(&format!("global_defs {{\n{lines}}}\n{}", both()));
         for role in [failover, balancer] {
-            wait_until(LIMIT, || (scheduling(role) == expected).then_some(()));
-            assert_eq!(scheduling(role), expected);
+            until(&expected, || satisfies(scheduling(role), |it| *it == expected));
         }
     }
 }

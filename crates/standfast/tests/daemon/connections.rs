@@ -8,7 +8,7 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{LIMIT, Reaped, Stage, VIP, send, slow_config, text};
+use crate::stage::{LIMIT, Reaped, Stage, VIP, send, slow_config, text, until};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_handover_resets_clients", a_handover_resets_clients),
@@ -95,14 +95,14 @@ fn listen(stage: &Stage) -> TcpListener {
 }
 
 fn accept(program: &TcpListener) -> TcpStream {
-    let (server, _) = wait_until(LIMIT, || program.accept().ok()).expect("a connection");
+    let (server, _) = until("a connection", || program.accept().ok());
     server.set_read_timeout(Some(LIMIT)).expect("a socket");
     server
 }
 
 fn connect(stage: &Stage, ip: IpAddr, port: u16) -> TcpStream {
     let attempt = || stage.lab.client().run(move || TcpStream::connect((ip, port))).ok();
-    let client = wait_until(LIMIT, attempt).expect("the node listens");
+    let client = until("the node listens", attempt);
     client.set_read_timeout(Some(LIMIT)).expect("a socket");
     client
 }
@@ -215,7 +215,7 @@ fn a_handover_waits_for_a_request(stage: &mut Stage) {
     let _proxy = start_proxy(stage);
     let mut command =
         expect_grace(stage, || Reaped(stage.spawn("standfast", &["handover", "A"], &[])));
-    assert!(wait_until(LIMIT, || command.0.try_wait().unwrap()).expect("it ends").success());
+    assert!(until("it ends", || command.0.try_wait().unwrap()).success());
 }
 
 fn a_stop_waits_for_a_request(stage: &mut Stage) {
@@ -233,7 +233,7 @@ fn a_stopped_proxy_waits_for_a_request(stage: &mut Stage) {
     let mut idle = connect(stage, VIP, HTTP);
     expect_grace(stage, || send(pid(&proxy), Signal::SIGTERM));
     expect_end(&mut idle);
-    let status = wait_until(LIMIT, || proxy.0.try_wait().unwrap()).expect("the proxy ends");
+    let status = until("the proxy ends", || proxy.0.try_wait().unwrap());
     assert!(status.success(), "{status}");
     assert_eq!(stage.lines("the proxy is stopping: handing over first"), 1);
     stage.wait_line("(A) closed 1 connection(s)");
@@ -251,7 +251,7 @@ fn a_cancelled_handover_resets_no_client(stage: &mut Stage) {
         client.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
         (!read_head(&mut client).contains("connection: close")).then_some(())
     };
-    wait_until(LIMIT, keeps_alive).expect("keep-alive is back");
+    until("keep-alive is back", keeps_alive);
 }
 
 /// As with direct routing.
@@ -283,7 +283,7 @@ fn a_pulled_cable_resets_no_client(stage: &mut Stage) {
     stage.lab.pull(1, 0).unwrap();
     stage.wait_no_vip();
     stage.lab.plug(1, 0).unwrap();
-    wait_until(LIMIT, || stage.lab.holds(1, VIP).then_some(())).expect("the address returns");
+    until("the address returns", || stage.lab.holds(1, VIP));
     link.expect_open();
 }
 
@@ -321,10 +321,9 @@ fn a_former_worker_is_reached(stage: &mut Stage) {
         let head = read_head(&mut client);
         (head.starts_with("http/1.1 204") && head.contains(wanted)).then_some(())
     };
-    wait_until(LIMIT, || ask("")).expect("the new worker serves");
-    let is_known =
-        || text(&stage.run("standfast", &["timeline"]).stdout).contains("reloaded").then_some(());
-    wait_until(LIMIT, is_known).expect("the master has finished the reload");
+    until("the new worker serves", || ask(""));
+    let is_known = || text(&stage.run("standfast", &["timeline"]).stdout).contains("reloaded");
+    until("the master has finished the reload", is_known);
     send(pid(&proxy), Signal::SIGTERM);
     wait_until(LIMIT, || ask("connection: close")).expect("the address is leaving");
     link.expect_open();

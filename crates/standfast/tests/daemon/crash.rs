@@ -3,10 +3,13 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, VIP, hold, inject, send, text, wait_gone};
+use crate::stage::{
+    CONFIG, LIMIT, Stage, VIP, hold, inject, send, text, until, until_has, wait_gone,
+};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_role_that_dies_goes_on_as_what_it_was", once),
@@ -81,7 +84,7 @@ fn backup_wakes(stage: &mut Stage) {
     let role = backup.roles()[0];
     // It is stopped while it waits, not while it reads an advert.
     let stat = || std::fs::read_to_string(format!("/proc/{role}/stat")).ok();
-    assert!(lab::journal::wait_until(LIMIT, || stat().filter(|it| it.contains(") S "))).is_some());
+    assert!(wait_until(LIMIT, || stat().filter(|it| it.contains(") S "))).is_some());
     for (signal, adverts) in [(Signal::SIGSTOP, 6), (Signal::SIGCONT, 1)] {
         send(role, signal);
         (0..adverts).for_each(|_| stage.wait_advert());
@@ -181,7 +184,7 @@ fn wait_realtime(role: i32) {
         let stat = std::fs::read_to_string(format!("/proc/{role}/stat")).ok()?;
         (stat.split(' ').nth(39)? != "0").then_some(())
     };
-    assert!(lab::journal::wait_until(LIMIT, raised).is_some(), "it has no real-time priority");
+    until("the role has a real-time priority", raised);
 }
 
 /// Why a script fails, and what happened: told before a crash and after it.
@@ -204,8 +207,7 @@ fn memory(stage: &mut Stage) {
     assert!(status.contains(" as user root\n"), "{status}");
     // The output is not saved: the next run brings it back.
     let explained = || text(&stage.run("standfast", &["explain", "A"]).stdout);
-    let has_output = || explained().contains("reason").then_some(());
-    assert!(lab::journal::wait_until(LIMIT, has_output).is_some(), "{}", explained());
+    until_has("reason", explained);
     let events = text(&stage.run("standfast", &["events"]).stdout);
     assert!(events.contains("Entering MASTER STATE"), "{events}");
 }
@@ -308,7 +310,7 @@ fn at_once(stage: &mut Stage) {
     assert!(stage.daemon().wait_exit(LIMIT).is_some());
     stage.launch(CONFIG, &["-D"]);
     let answers = || stage.try_ask(&["status"])?["node"]["pid"].as_i64();
-    let role = lab::journal::wait_until(LIMIT, answers).expect("nobody answers");
+    let role = until("the new role responds", answers);
     assert_ne!(role, i64::from(old));
     send(old, Signal::SIGKILL);
 }
@@ -322,7 +324,7 @@ fn after_the_orphan(stage: &mut Stage) {
     let told = |stage: &Stage, lines: usize| {
         let enough =
             || Some(stage.lab.read(1, "/run/told")).filter(|it| it.lines().count() >= lines);
-        lab::journal::wait_until(LIMIT, enough).unwrap_or_default()
+        wait_until(LIMIT, enough).unwrap_or_default()
     };
     stage.launch(&config, &[]);
     assert_eq!(told(stage, 1), "MASTER\n");
@@ -351,8 +353,8 @@ fn between(stage: &mut Stage) {
         let role = stage.wait_role(before);
         send(role, Signal::SIGKILL);
         before = Some(role);
-        let died = || (stage.lines("the failover role died") == death).then_some(());
-        assert!(lab::journal::wait_until(LIMIT, died).is_some());
+        let died = || stage.lines("the failover role died") == death;
+        until("the role's death is logged", died);
     }
     // The next life would begin 0.4 s later.
     assert_eq!(stage.stop(), 0);

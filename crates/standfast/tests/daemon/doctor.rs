@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
-use lab::journal::wait_until;
+use lab::journal::{satisfies, wait_until};
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Reaped, Stage, VIP, send, text};
+use crate::stage::{CONFIG, LIMIT, Reaped, Stage, VIP, send, text, until, until_has};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_firewall_that_drops_vrrp", firewall),
@@ -57,9 +57,9 @@ fn errors(stage: &Stage) -> Vec<String> {
 
 /// Waits until a proxy responds for this section and has its process name, which it takes only when it serves.
 fn wait_serving(stage: &Stage, proxy: &Reaped, section: &str) {
-    wait_until(LIMIT, || stage.try_ask(&["explain", section])).expect("it answers");
+    until("it answers", || stage.try_ask(&["explain", section]));
     let has_name = || sys::process::name_of(proxy.0.id()).filter(|it| it.starts_with("haproxy"));
-    wait_until(LIMIT, has_name).expect("it has its name");
+    until("it has its name", has_name);
 }
 
 fn firewall(stage: &mut Stage) {
@@ -105,8 +105,7 @@ fn enclosed(stage: &mut Stage) {
     let node = stage.lab.node(1);
     let wait_told = |wanted: &str| {
         let said = || text(&stage.run("standfast", &["status", "--check"]).stdout);
-        let told = wait_until(LIMIT, || said().contains(wanted).then_some(()));
-        assert!(told.is_some(), "{}", said());
+        until_has(wanted, said);
     };
     wait_told("OK: ");
     let rules = "table inet filter {\n chain output {\n \
@@ -196,16 +195,15 @@ fn unreachable_as(stage: &mut Stage, name: &str) {
     stage.lab.node(1).command(&format!("ln -s lab/standfast /run/{name}")).expect("a link");
     let proxy = Reaped(stage.spawn(&format!("../{name}"), &["-W", "-f", "/run/h.cfg"], &[]));
     let socket = stage.lab.node(1).outside(&format!("/run/standfast/proxy-{}.sock", proxy.0.id()));
-    wait_until(LIMIT, || socket.exists().then_some(())).expect("its socket");
+    until("its socket", || socket.exists());
     let comm = format!("/proc/{}/comm", proxy.0.id());
     let has_name = || std::fs::read_to_string(&comm).ok().filter(|it| it.starts_with("haproxy"));
-    wait_until(LIMIT, has_name).expect("it serves");
+    until("it serves", has_name);
     // So the master cannot make it again.
     let hidden = socket.with_file_name(format!(".proxy-{}.sock", proxy.0.id()));
     std::fs::create_dir(hidden).expect("a folder");
     std::fs::remove_file(&socket).expect("its socket");
-    let found = wait_until(LIMIT, || errors(stage).into_iter().next());
-    assert_eq!(found.as_deref(), Some("proxy-socket-gone"));
+    assert_eq!(until("an error", || errors(stage).into_iter().next()), "proxy-socket-gone");
     assert!(!errors(stage).contains(&"both-run".to_owned()));
     let said = text(&stage.run("standfast", &["top"]).stdout);
     assert!(said.contains("cannot be reached") && said.contains("its socket"), "{said}");
@@ -228,7 +226,7 @@ fn other_router(stage: &mut Stage) {
         stage.write("/run/o.conf", text);
         crate::stage::text(&stage.run("standfast", &["doctor", PATH]).stdout).contains("both-run")
     };
-    wait_until(LIMIT, || is_rival(CONFIG).then_some(())).expect("the same address");
+    until("the same address", || is_rival(CONFIG));
     let apart = CONFIG.replace(&VIP.to_string(), "203.0.113.9");
     assert!(!is_rival(&apart));
     assert!(is_rival(&format!("{apart}\ninclude more.conf\n")));
@@ -262,28 +260,24 @@ fn stalled(stage: &mut Stage) {
     let _proxy = Reaped(stage.spawn("haproxy", &["-f", "/run/h.cfg"], &[]));
     // Its first client stops it, as soon as it listens.
     let connect = || stage.lab.node(1).run(|| std::net::TcpStream::connect(("127.0.0.1", 80)));
-    let _client = wait_until(LIMIT, || connect().ok()).expect("it listens");
+    let _client = until("it listens", || connect().ok());
     let doctor = || text(&stage.run("standfast", &["doctor", "/run/h.cfg"]).stdout);
-    let is_told = || doctor().contains("a proxy thread is stalled").then_some(());
-    assert!(wait_until(LIMIT, is_told).is_some(), "{}", doctor());
+    until_has("a proxy thread is stalled", doctor);
 }
 
 fn missing(stage: &mut Stage) {
     stage.start(CONFIG);
     let status = || text(&stage.run("standfast", &["status"]).stdout);
-    let says = |words| wait_until(LIMIT, || status().contains(words).then_some(())).is_some();
     stage.write("/run/h.cfg", "listen web\n bind :80\n");
     let proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/h.cfg"], &[]));
-    let is_written =
-        || text(&stage.run("standfast", &["events"]).stdout).contains("the proxy started");
-    wait_until(LIMIT, || is_written().then_some(())).expect("its journal");
+    until_has("the proxy started", || text(&stage.run("standfast", &["events"]).stdout));
     assert!(!status().contains("! haproxy"), "{}", status());
     drop(proxy);
-    assert!(says("! haproxy: the proxy cannot be reached"), "{}", status());
+    until_has("! haproxy: the proxy cannot be reached", status);
     // The way back: another program of this name serves.
     stage.lab.node(1).command("cp /bin/sleep /run/haproxy").expect("a program");
     let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
-    assert!(wait_until(LIMIT, || errors(stage).is_empty().then_some(())).is_some());
+    until("no error is left", || errors(stage).is_empty());
     let plan = text(&stage.run("standfast", &["plan", "/run/h.cfg"]).stdout);
     assert!(plan.contains("original HAProxy is running") && !plan.contains("nothing is"), "{plan}");
     assert!(!status().contains("! haproxy"), "{}", status());
@@ -296,8 +290,7 @@ fn original(stage: &mut Stage) {
     stage.lab.node(1).command("cp /bin/sleep /run/keepalived").expect("a program");
     let _original = Reaped(stage.spawn("../keepalived", &["60"], &[]));
     let plan = || text(&stage.run("standfast", &["plan", PATH]).stdout);
-    let is_told = || plan().contains("original Keepalived is running").then_some(());
-    assert!(wait_until(LIMIT, is_told).is_some(), "{}", plan());
+    until_has("original Keepalived is running", plan);
     let status = text(&stage.run("standfast", &["status"]).stderr);
     assert!(status.contains("original Keepalived is running"), "{status}");
 }
@@ -307,8 +300,7 @@ fn original_proxy(stage: &mut Stage) {
     stage.lab.node(1).command("cp /bin/sleep /run/haproxy").expect("a program");
     let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
     let plan = || text(&stage.run("standfast", &["plan", "/run/h.cfg"]).stderr);
-    let is_told = || plan().contains("original HAProxy is running").then_some(());
-    assert!(wait_until(LIMIT, is_told).is_some(), "{}", plan());
+    until_has("original HAProxy is running", plan);
 }
 
 fn stopped(stage: &mut Stage) {
@@ -319,8 +311,8 @@ fn stopped(stage: &mut Stage) {
     let top = || text(&stage.run("standfast", &["top"]).stdout);
     assert!(!top().contains("was stopped"), "{}", top());
     send(proxy.0.id().try_into().expect("a pid"), Signal::SIGTERM);
-    let is_told = || top().contains("was stopped, and this node is MASTER").then_some(());
-    assert!(wait_until(LIMIT, is_told).is_some(), "{}", top());
+    let stopped = "was stopped, and this node is MASTER";
+    until_has(stopped, top);
     // No service is enabled that should run it.
     assert!(errors(stage).is_empty());
     // The way back: another program of this name serves. One in a container does not count.
@@ -328,10 +320,10 @@ fn stopped(stage: &mut Stage) {
     let unshare = || Command::new("unshare").args(["--net", "/run/haproxy", "60"]).spawn();
     let apart = Reaped(stage.lab.node(1).run(unshare).expect("it starts"));
     let is_named = || sys::process::name_of(apart.0.id()).filter(|name| name == "haproxy");
-    wait_until(LIMIT, is_named).expect("it runs");
-    assert!(is_told().is_some(), "{}", top());
+    until("it runs", is_named);
+    assert!(top().contains(stopped), "{}", top());
     let _original = Reaped(stage.spawn("../haproxy", &["60"], &[]));
-    assert!(wait_until(LIMIT, || is_told().is_none().then_some(())).is_some(), "{}", top());
+    until("the notice disappears", || satisfies(top(), |it| !it.contains(stopped)));
 }
 
 fn owner(stage: &mut Stage) {
@@ -440,7 +432,7 @@ fn only(stage: &mut Stage) {
     let config = CONFIG.replace(".100/24", ".1/24");
     stage.write(PATH, &config);
     stage.launch(&config, &[]);
-    wait_until(LIMIT, || stage.try_ask(&["status"])).expect("it answers");
+    until("it answers", || stage.try_ask(&["status"]));
     stage.lab.node(2).command("ip address add 198.51.100.1/32 dev eth0").expect("a MASTER");
     let said = text(&stage.run("standfast", &["doctor", PATH]).stdout);
     assert!(said.contains("duplicate-address") && !said.contains("address del"), "{said}");
@@ -569,7 +561,7 @@ fn expired(stage: &mut Stage) {
     let is_told = || with_proxy(stage, config).contains("revocation-list-not-loaded");
     assert!(!is_told());
     stage.lab.node(1).command("cp /run/new.crl /run/old.crl").expect("a new list");
-    wait_until(LIMIT, || is_told().then_some(())).expect("the proxy has the old one");
+    until("the proxy has the old one", || is_told());
 }
 
 fn healthy(stage: &mut Stage) {

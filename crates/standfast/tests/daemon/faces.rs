@@ -5,11 +5,12 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::process::Command;
 use std::time::Duration;
 
-use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, send, slow_config, text};
+use crate::stage::{
+    CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, send, slow_config, text, until, until_has,
+};
 
 pub(crate) const TESTS: &[Test] = &[
     ("version_and_help", version_and_help),
@@ -283,10 +284,7 @@ fn fix(stage: &mut Stage) {
 fn dump_files(stage: &mut Stage) {
     stage.start(CONFIG);
     let pid = stage.daemon().pid();
-    let wait = |path: &str, part: &str| {
-        let there = || stage.lab.read(1, path).contains(part).then_some(());
-        assert!(lab::journal::wait_until(LIMIT, there).is_some(), "no {part} in {path}");
-    };
+    let wait = |path: &str, part: &str| until_has(part, || stage.lab.read(1, path));
     send(pid, Signal::SIGUSR1);
     wait("/tmp/keepalived.data", "VRRP Instance = A");
     send(pid, Signal::SIGUSR2);
@@ -306,8 +304,7 @@ fn dump_files(stage: &mut Stage) {
 fn instance_dump(stage: &mut Stage) {
     stage.start(&format!("instance blue\nglobal_defs {{\n data_use_instance\n}}\n{CONFIG}"));
     send(stage.daemon().pid(), Signal::SIGUSR1);
-    let there = || stage.exists("/tmp/keepalived.blue.data").then_some(());
-    assert!(lab::journal::wait_until(LIMIT, there).is_some());
+    until("the dump has the instance's name", || stage.exists("/tmp/keepalived.blue.data"));
 }
 
 fn dump_conf(stage: &mut Stage) {
@@ -440,7 +437,7 @@ fn deleted_socket(stage: &mut Stage) {
     let told = text(&stage.run("standfast", &["status"]).stderr);
     assert!(told.contains("was deleted") && told.contains("kill -HUP"), "{told}");
     stage.reload(CONFIG);
-    assert!(wait_until(LIMIT, || stage.try_ask(&["status"])).is_some());
+    until("the API responds", || stage.try_ask(&["status"]));
 }
 
 fn taken_port(stage: &mut Stage) {
@@ -450,7 +447,7 @@ fn taken_port(stage: &mut Stage) {
     let is_told = || text(&stage.run("standfast", &["status"]).stdout).contains("UDP port 8784");
     assert!(is_told());
     drop(other);
-    assert!(wait_until(LIMIT, || (!is_told()).then_some(())).is_some());
+    until("the notice disappears", || !is_told());
 }
 
 fn partial_handover(stage: &mut Stage) {
@@ -464,8 +461,7 @@ fn partial_handover(stage: &mut Stage) {
     let again = stage.run("standfast", &["handover", "G"]);
     assert!(!again.status.success() && text(&again.stderr).contains("B was released"), "{again:?}");
     let status = || text(&stage.run("standfast", &["status"]).stdout);
-    let is_told = || status().contains("B: receives no adverts").then_some(());
-    assert!(wait_until(LIMIT, is_told).is_some(), "{}", status());
+    until_has("B: receives no adverts", status);
 }
 
 fn two_masters(stage: &mut Stage) {
@@ -481,7 +477,7 @@ fn two_masters(stage: &mut Stage) {
         let status = stage.run("standfast", &["status"]);
         (status.status.code() == Some(3)).then(|| text(&status.stdout))
     };
-    let told = lab::journal::wait_until(LIMIT, split).expect("two masters are no success");
+    let told = until("the status reports two masters", split);
     let second = told.lines().nth(1).expect("several lines");
     assert!(second.starts_with("! A: two nodes are MASTER, for "), "{told}");
     let words: Vec<&str> = told.split_whitespace().collect();

@@ -5,12 +5,12 @@ use std::net::TcpListener;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
 use crate::stage::{
-    CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, slow_config, text, wait_gone,
+    CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, deny, send, slow_config, text, until, until_has,
+    wait_gone,
 };
 
 pub(crate) const TESTS: &[Test] = &[
@@ -59,8 +59,7 @@ fn life(stage: &mut Stage) {
     stage.start(&named("lb1", CONFIG));
     // The journal is written a moment after the transition.
     let replay = || text(&stage.run("standfast", &["replay"]).stdout);
-    let written = || replay().contains("BACKUP → MASTER").then_some(());
-    assert!(wait_until(LIMIT, written).is_some(), "{}", replay());
+    until_has("BACKUP → MASTER", replay);
     let first = stage.wait_role(None);
     let since = stage.lab.now();
     send(first, Signal::SIGKILL);
@@ -105,12 +104,9 @@ fn nodes(stage: &mut Stage) {
     stage.start(&named("lb1", &slow));
     stage.start_second(&named("lb2", &slow.replace("priority 200", "priority 100")));
     // It has heard the master.
-    let heard = || stage.lab.read(2, JOURNAL).contains("master-changed").then_some(());
-    let heard = lab::journal::wait_until(LIMIT, heard);
-    assert!(heard.is_some(), "{}", stage.lab.read(2, JOURNAL));
+    until_has("master-changed", || stage.lab.read(2, JOURNAL));
     assert_eq!(stage.stop(), 0);
-    let took_over = || stage.lab.read(2, JOURNAL).contains("\"to\":\"MASTER\"").then_some(());
-    assert!(lab::journal::wait_until(LIMIT, took_over).is_some());
+    until_has("\"to\":\"MASTER\"", || stage.lab.read(2, JOURNAL));
     stage.write("/run/lb2.journal", &stage.lab.read(2, JOURNAL));
     let all = told(stage, &["timeline", "--with", "/run/lb2.journal"]);
     in_order(
@@ -121,8 +117,7 @@ fn nodes(stage: &mut Stage) {
 
 fn killed(stage: &mut Stage) {
     stage.start(CONFIG);
-    let is_written = || stage.lab.read(1, JOURNAL).contains("\"to\":\"MASTER\"").then_some(());
-    assert!(lab::journal::wait_until(LIMIT, is_written).is_some());
+    until_has("\"to\":\"MASTER\"", || stage.lab.read(1, JOURNAL));
     let role = stage.wait_role(None);
     // The role first, so that it cannot say a last word.
     send(role, Signal::SIGSTOP);
@@ -186,8 +181,8 @@ fn commands(stage: &mut Stage, has_daemon: bool) {
     }
     let _proxy = Reaped(stage.spawn("haproxy", &words, &[]));
     next("started");
-    wait_until(LIMIT, || {
-        stage.run("standfast", &["server", "list"]).status.success().then_some(())
+    until("the servers are listed", || {
+        stage.run("standfast", &["server", "list"]).status.success()
     });
 
     told(stage, &["server", "disable", "web/a"]);
@@ -233,8 +228,7 @@ fn late_journal(stage: &mut Stage) {
     let _shortage = deny(stage.wait_pid("/run/keepalived.pid"), "clone3:when=1");
     send(stage.wait_pid("/run/vrrp.pid"), Signal::SIGKILL);
     stage.wait_line("the journal cannot be written yet");
-    let told = || stage.lab.read(1, JOURNAL).contains("the failover role died").then_some(());
-    wait_until(LIMIT, told).expect("the death in the journal");
+    until_has("the failover role died", || stage.lab.read(1, JOURNAL));
 }
 
 fn late_alerts(stage: &mut Stage) {
@@ -263,7 +257,7 @@ fn late_alerts(stage: &mut Stage) {
     stage.lab.node(1).command("ip link set eth0 down").expect("ip");
     // An event from the time of the shortage.
     while events.recv_timeout(LIMIT).expect("an event")["event"]["kind"] != "reloaded" {}
-    wait_until(LIMIT, || mail.accept().ok()).expect("a connection for the alert");
+    until("a connection for the alert", || mail.accept().ok());
 }
 
 /// A server for webhooks: the signed events that it gets.
@@ -309,7 +303,7 @@ fn wait_proxy_events(stage: &Stage, kind: &str, count: usize) -> Vec<serde_json:
         let all: Vec<serde_json::Value> = text.lines().flat_map(serde_json::from_str).collect();
         (all.iter().filter(|it| it["event"]["kind"] == kind).count() >= count).then_some(all)
     };
-    wait_until(LIMIT, read).unwrap_or_else(|| panic!("not {count} times {kind}"))
+    until(&format!("{count} events of the kind {kind}"), read)
 }
 
 fn succession(stage: &mut Stage) {
@@ -351,6 +345,6 @@ fn uneventful(stage: &mut Stage) {
     stage.write("/run/haproxy.cfg", "listen web\n bind :80\n server a 127.0.0.1:81\n");
     let _proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
     let is_known = |name| stage.run("standfast", &["events", name]).status.success();
-    wait_until(LIMIT, || is_known("web/a").then_some(())).expect("it is known");
+    until("it is known", || is_known("web/a"));
     assert!(!is_known("web/b") && !is_known("other/a"));
 }

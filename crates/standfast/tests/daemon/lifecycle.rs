@@ -4,11 +4,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
-use lab::journal::wait_until;
+use lab::journal::{satisfies, wait_until};
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, send, text, wait_gone};
+use crate::stage::{
+    CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, send, text, until, until_has, wait_gone,
+};
 
 pub(crate) const TESTS: &[Test] = &[
     ("start_and_stop_leave_nothing", start_and_stop),
@@ -140,8 +142,7 @@ fn start_during_stop(stage: &mut Stage) {
     stage.write(CONFIG_PATH, CONFIG);
     let _next = Reaped(stage.spawn("keepalived", &["-n", "-G", "-f", CONFIG_PATH], &[]));
     assert_eq!(stage.exit_status(), 0);
-    let is_back = wait_until(LIMIT, || stage.lab.holds(1, VIP).then_some(()));
-    assert!(is_back.is_some(), "no daemon is left");
+    until("the next daemon has the address", || stage.lab.holds(1, VIP));
 }
 
 fn releasing_scripts(stage: &mut Stage) {
@@ -240,8 +241,7 @@ fn background(stage: &mut Stage) {
     assert_eq!(directory, std::path::Path::new("/"));
     stage.wait_vip();
     send(pid, Signal::SIGHUP);
-    let reloaded = || stage.lab.read(1, "/run/k.log").contains("Reload complete").then_some(());
-    assert!(wait_until(LIMIT, reloaded).is_some(), "{}", stage.lab.read(1, "/run/k.log"));
+    until_has("Reload complete", || stage.lab.read(1, "/run/k.log"));
     send(pid, Signal::SIGTERM);
     wait_gone(pid);
     stage.wait_no_vip();
@@ -344,7 +344,7 @@ fn capabilities(stage: &mut Stage) {
         let told = wait_until(LIMIT, told).unwrap_or_else(|| stage.lab.read(1, "/run/said"));
         assert!(told.contains(expected), "{name}: {told}");
         send(daemon.0.id().cast_signed(), Signal::SIGTERM);
-        assert!(wait_until(LIMIT, || daemon.0.try_wait().ok().flatten()).is_some());
+        until("the daemon ends", || daemon.0.try_wait().ok().flatten());
     }
 }
 
@@ -355,9 +355,7 @@ fn other_user(stage: &mut Stage) {
     );
     let _daemon = confined(stage, "--bounding-set=-all,+net_admin,+net_raw", &config);
     stage.wait_vip();
-    let said = || stage.lab.read(1, "/run/said");
-    let logged = wait_until(LIMIT, || said().find("the daemon may not switch to user nobody"));
-    assert!(logged.is_some(), "{}", said());
+    until_has("the daemon may not switch to user nobody", || stage.lab.read(1, "/run/said"));
 }
 
 fn no_kill(stage: &mut Stage) {
@@ -412,10 +410,7 @@ fn restarted_network(stage: &mut Stage) {
     stage.wait_vip();
     let node = stage.lab.node(1);
     let addresses = || node.command("ip -4 -brief address show eth0").expect("ip");
-    let wait = |text| {
-        let there = wait_until(LIMIT, || addresses().contains(text).then_some(()));
-        assert!(there.is_some(), "{}", addresses());
-    };
+    let wait = |text| until_has(text, addresses);
     node.command("ip address flush dev eth0").expect("ip");
     wait("198.51.100.100/24");
     node.command("ip address add 198.51.100.1/24 dev eth0").expect("ip");
@@ -438,7 +433,7 @@ fn scripts(stage: &mut Stage) {
     assert_eq!(stage.lab.read(1, "/run/told"), "up\n");
     // Scripts do not wait for each other.
     let states = || stage.lab.read(1, "/run/states");
-    wait_until(LIMIT, || (states().lines().count() == 2).then_some(())).expect("notify has run");
+    until("notify has run", || states().lines().count() == 2);
     assert_eq!(stage.stop(), 0);
     assert_eq!(stage.lab.read(1, "/run/told"), "up\ndown\n");
     let orders = ["BACKUP\nMASTER\nSTOP\n", "MASTER\nBACKUP\nSTOP\n"];
@@ -480,8 +475,7 @@ fn startup_signals(stage: &mut Stage) {
     };
     assert!(wait_until(LIMIT, has_read).is_some());
     send(pid.cast_signed(), Signal::SIGHUP);
-    let reloaded = || stage.lab.read(1, "/run/said").contains("Reload complete").then_some(());
-    assert!(wait_until(LIMIT, reloaded).is_some(), "{}", stage.lab.read(1, "/run/said"));
+    until_has("Reload complete", || stage.lab.read(1, "/run/said"));
 }
 
 fn process_names(stage: &mut Stage) {
@@ -549,7 +543,7 @@ fn service_manager(stage: &mut Stage) {
     wait("READY=1");
     // Scripts do not learn of its socket.
     let told = || Some(stage.lab.read(1, "/run/told")).filter(|it| it.lines().count() == 2);
-    assert_eq!(wait_until(LIMIT, told).as_deref(), Some("up\nmaster\n"));
+    assert_eq!(until("both scripts have run", told), "up\nmaster\n");
     for config in [CONFIG, "vrrp_instance A {\n"] {
         // A reload that is refused ends as well.
         stage.write(CONFIG_PATH, config);
@@ -559,7 +553,7 @@ fn service_manager(stage: &mut Stage) {
     }
     send(pid, Signal::SIGTERM);
     wait("STOPPING=1");
-    let status = wait_until(LIMIT, || child.0.try_wait().ok().flatten()).expect("it ends");
+    let status = until("it ends", || child.0.try_wait().ok().flatten());
     assert_eq!(status.code(), Some(0));
 }
 
@@ -568,9 +562,7 @@ fn empty_file(stage: &mut Stage) {
     stage.wait_line("no configuration to run");
     assert!(stage.daemon().running());
     assert_eq!(stage.daemon().roles(), Vec::<i32>::new());
-    let said = || text(&stage.run("standfast", &["status", "--check"]).stdout);
-    let told = wait_until(LIMIT, || said().contains("no virtual IP").then_some(()));
-    assert!(told.is_some(), "{}", said());
+    until_has("no virtual IP", || text(&stage.run("standfast", &["status", "--check"]).stdout));
     // The first instance may come by a reload.
     stage.reload(CONFIG);
     stage.wait_vip();
@@ -630,11 +622,8 @@ fn returned_interface(stage: &mut Stage) {
         "ip netns add away && ip link set wan netns away && ip -n away link set wan netns $$";
     stage.shell(&format!("{away} && {set_up}"));
     let settings = || stage.shell("cd /proc/sys/net/ipv4/conf/wan && cat arp_ignore arp_filter");
-    let are_back = wait_until(LIMIT, || (settings() == "1\n1\n").then_some(()));
-    assert!(are_back.is_some(), "{}", settings());
-    let filter = || stage.shell("bridge fdb show dev wan");
-    let has_vmac = wait_until(LIMIT, || filter().contains("00:00:5e:00:01:").then_some(()));
-    assert!(has_vmac.is_some(), "{}", filter());
+    until("the settings are back", || satisfies(settings(), |it| it == "1\n1\n"));
+    until_has("00:00:5e:00:01:", || stage.shell("bridge fdb show dev wan"));
 }
 
 fn first_process(stage: &mut Stage) {
@@ -659,12 +648,11 @@ fn first_process(stage: &mut Stage) {
         all.unwrap_or_default().split_whitespace().map(|pid| pid.parse().unwrap()).collect()
     };
     stage.wait_vip();
-    assert!(wait_until(LIMIT, || stage.exists("/run/orphan").then_some(())).is_some());
+    until("the script has left an orphan", || stage.exists("/run/orphan"));
     let first = children(container.0.id())[0];
-    let alone = wait_until(LIMIT, || (children(first).len() == 1).then_some(()));
-    assert!(alone.is_some(), "besides the daemon there are {:?}", children(first));
+    until("only the daemon is left", || satisfies(children(first).len(), |it| *it == 1));
     send(first.cast_signed(), Signal::SIGTERM);
-    let status = wait_until(LIMIT, || container.0.try_wait().ok().flatten());
-    assert_eq!(status.and_then(|status| status.code()), Some(0));
+    let status = until("the container ends", || container.0.try_wait().ok().flatten());
+    assert_eq!(status.code(), Some(0));
     stage.wait_no_vip();
 }

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use lab::journal::wait_until;
+use lab::journal::{satisfies, wait_until};
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text, wait_gone};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, send, text, until, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("an_outlasted_script_runs_again_as_the_reload_defines_it", outlasted_script),
@@ -65,7 +65,7 @@ fn script(stage: &mut Stage) {
 
 fn written_script(stage: &mut Stage) {
     let open = |path: &Path| std::fs::OpenOptions::new().append(true).open(path).ok();
-    bears(stage, |path| wait_until(LIMIT, || open(path)).expect("it can be written"));
+    bears(stage, |path| until("it can be written", || open(path)));
 }
 
 fn replaced_script(stage: &mut Stage) {
@@ -167,10 +167,10 @@ fn create_default_user(stage: &mut Stage, global: &str) {
     chmod(&stage.lab.node(1).outside("/run/told"), 0o666);
     stage.write("/run/late.sh", "#!/bin/sh\nid -u > /run/told\n");
     let is_run = || {
-        let notices = stage.try_ask(&["status"])?["notices"].to_string();
-        (!notices.contains("it is not run")).then_some(())
+        let notices = stage.try_ask(&["status"]).ok_or("no response")?["notices"].to_string();
+        satisfies(notices, |it| !it.contains("it is not run"))
     };
-    assert!(wait_until(LIMIT, is_run).is_some(), "{}", stage.ask(&["status"]));
+    until("the script is run again", is_run);
 }
 
 fn new_default_user(stage: &mut Stage) {
@@ -216,7 +216,7 @@ fn start_with_checks(stage: &mut Stage) -> PathBuf {
 fn stays_for_three_runs(stage: &Stage) {
     let runs = || stage.lab.read(1, "/run/runs").len();
     let before = runs();
-    assert!(wait_until(LIMIT, || (runs() >= before + 3).then_some(())).is_some());
+    until("three more runs", || runs() >= before + 3);
     assert_eq!(stage.removals(), 0);
 }
 
@@ -231,11 +231,7 @@ fn outlasted_script(stage: &mut Stage) {
     };
     let await_states = |stage: &Stage, expected: &str| {
         let states = || stage.lab.read(1, "/run/states");
-        assert!(
-            wait_until(LIMIT, || (states() == expected).then_some(())).is_some(),
-            "{}",
-            states()
-        );
+        until(expected, || satisfies(states(), |it| it == expected));
     };
     stage.start(&config("old"));
     await_states(stage, "old A MASTER\n");
@@ -302,7 +298,7 @@ fn hanging(stage: &mut Stage) {
     // The supervisor hears that as well.
     send(role, Signal::SIGKILL);
     let other = || stage.daemon().roles().into_iter().find(|&pid| pid != role && pid != asking);
-    assert!(wait_until(LIMIT, other).is_some(), "it is not started again");
+    until("the role is started again", other);
     stage.wait_advert();
     assert_eq!(stage.removals(), 0);
     assert_eq!(stage.lines("Reload complete"), 0);

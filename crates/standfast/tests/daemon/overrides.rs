@@ -3,13 +3,13 @@
 use std::os::unix::net::UnixStream;
 
 use lab::daemon::STATE;
-use lab::journal::wait_until;
+use lab::journal::satisfies;
 use serde_json::{Value, json};
 
 use crate::Test;
 use crate::api::{SOCKET, exchange, request};
 use crate::openapi::Description;
-use crate::stage::{LIMIT, Reaped, Stage, slow_config, text};
+use crate::stage::{LIMIT, Reaped, Stage, slow_config, text, until};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_command_reaches_both_nodes_and_the_timeline", both),
@@ -52,8 +52,9 @@ fn start(stage: &mut Stage) {
 /// Waits until n1 reaches n2.
 fn await_group(stage: &Stage) {
     let list = || call(stage, 1, "GET", "/v1/group/servers", &Value::Null).1;
-    let is_complete = || (list()["nodes"][1]["servers"].as_array()?.len() == SERVERS).then_some(());
-    assert!(wait_until(LIMIT, is_complete).is_some(), "{}", list());
+    let is_complete =
+        |all: &Value| all["nodes"][1]["servers"].as_array().map(Vec::len) == Some(SERVERS);
+    until("n1 lists the servers of n2", || satisfies(list(), is_complete));
 }
 
 fn call(stage: &Stage, node: usize, method: &str, target: &str, body: &Value) -> (u16, Value) {
@@ -79,8 +80,9 @@ fn states(stage: &Stage, node: usize) -> String {
 
 #[track_caller]
 fn await_states(stage: &Stage, node: usize, expected: &str) {
-    wait_until(LIMIT, || (states(stage, node) == expected).then_some(()));
-    assert_eq!(states(stage, node), expected, "n{node}");
+    until(&format!("n{node} has {expected}"), || {
+        satisfies(states(stage, node), |it| it == expected)
+    });
 }
 
 #[track_caller]
@@ -117,8 +119,8 @@ fn both(stage: &mut Stage) {
         "expired: drain 203.0.113.3, for 500 ms",
         "on lb2",
     ];
-    let has_all = || Some(timeline()).filter(|text| parts.iter().all(|part| text.contains(part)));
-    assert!(wait_until(LIMIT, has_all).is_some(), "{}", timeline());
+    let has_all = |text: &String| parts.iter().all(|part| text.contains(part));
+    until(&format!("the timeline has {parts:?}"), || satisfies(timeline(), has_all));
 }
 
 fn away(stage: &mut Stage) {
@@ -137,7 +139,7 @@ fn away(stage: &mut Stage) {
                 .contains("203.0.113.2")
                 .then_some(())
         };
-        assert!(wait_until(LIMIT, stored).is_some(), "lost: {is_lost}");
+        until(&format!("n2 stores the override (lost: {is_lost})"), stored);
         await_states(stage, 2, "UMUUUUUU");
         stage.lab.daemon(2).stop(LIMIT).expect("it stops");
         shell(stage, 2, &format!("rm {STATE}/overrides.json"));
@@ -172,8 +174,8 @@ fn bad_conditions(stage: &mut Stage) {
         assert_eq!(call(stage, 2, "POST", "/v1/reload", &json!({})).0, 200);
     };
     reload(&TOKEN.replace('f', "0"));
-    let is_refused = || (command(stage, 1, "enable", 8, json!({})).0 == 502).then_some(());
-    assert!(wait_until(LIMIT, is_refused).is_some());
+    let is_refused = || command(stage, 1, "enable", 8, json!({})).0 == 502;
+    until("n2 refuses the token", is_refused);
     assert_missed(command(stage, 1, "drain", 3, json!({})), "wrong-token", "api_token");
     assert_eq!(states(stage, 2), "MUUUUUUU");
     reload(TOKEN);
@@ -208,16 +210,14 @@ fn own_store(stage: &mut Stage) {
         output.status.success().then(|| text(&output.stdout))
     };
     let proxy = start_proxy(stage);
-    assert!(wait_until(LIMIT, || run(stage, "server drain app/web1")).is_some());
+    until("the proxy accepts a drain", || run(stage, "server drain app/web1"));
     stage.launch(&slow_config(), &["-p", "/run/other.pid"]);
-    assert!(
-        wait_until(LIMIT, || run(stage, "server drain app/web2 --socket /run/other.sock"))
-            .is_some()
-    );
+    until("the daemon accepts a drain", || {
+        run(stage, "server drain app/web2 --socket /run/other.sock")
+    });
     assert!(stage.exists(&format!("{STATE}/other.overrides.json")));
     drop(proxy);
     let _proxy = start_proxy(stage);
-    let list =
-        wait_until(LIMIT, || run(stage, "server list --socket /run/other.sock")).expect("a list");
+    let list = until("a list", || run(stage, "server list --socket /run/other.sock"));
     assert_eq!(list.matches("DRAIN").count(), 2, "{list}");
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lab::cluster::{Cluster, LIMIT};
 use lab::daemon::STATE;
-use lab::journal::wait_until;
+use lab::journal::{contains, eventually};
 use lab::visitor::{Browser, Noticed, Visitor};
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -19,6 +19,7 @@ use crate::openapi::Description;
 use crate::stage::{send, standfast};
 
 const VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 100);
+const NO_PROXY: &str = "last result: no proxy is running";
 
 /// n1 has its web server on n3, and n2 on n4.
 fn proxy(number: usize) -> String {
@@ -129,7 +130,7 @@ impl Play {
     /// The outage since then, for a client that comes when the address has moved. A request that is in flight during the
     /// move gets neither a response nor a reset, so the usual client may wait for its timeout.
     fn noticed_after_move(&self, since: Duration) -> Noticed {
-        wait_until(LIMIT, || self.has_moved(since).then_some(())).expect("the address moves");
+        eventually("the address moves", LIMIT, || self.has_moved(since));
         let next = visitor(&self.cluster);
         assert!(next.wait(since, LIMIT, |_| true).is_some(), "{:?}", next.complaint());
         next.noticed(since)
@@ -140,6 +141,12 @@ impl Play {
         let moved =
             |it: &lab::watch::AddressChange| it.added && it.at >= since && it.address == VIP;
         self.cluster.lab().changes().look(|all| all.iter().any(moved))
+    }
+
+    /// Waits until the status of n1 has this text.
+    #[track_caller]
+    fn wait_status(&self, text: &str) {
+        eventually(text, LIMIT, || contains(self.get("/v1/node"), text));
     }
 
     /// What the API of n1 says.
@@ -170,7 +177,9 @@ impl Play {
             let all: Value = serde_json::from_str(&self.get("/v1/timeline")).expect("JSON");
             all["incidents"].as_array().expect("incidents").iter().any(is_it).then_some(())
         };
-        assert!(wait_until(LIMIT, told).is_some(), "{}", self.get("/v1/timeline"));
+        eventually("the timeline has the incident", LIMIT, || {
+            told().ok_or_else(|| self.get("/v1/timeline"))
+        });
         // The same for people.
         let command = format!("env STATE_DIRECTORY={STATE} /run/lab/standfast timeline");
         let text = self.cluster.node(1).command(&command).expect("a timeline");
@@ -209,7 +218,9 @@ fn a_refused_reload_is_told(play: &Play) {
             (is_told == slips && status.contains("haproxy.cfg:4] : 'timeout") == slips)
                 .then_some(())
         };
-        assert!(wait_until(LIMIT, told).is_some(), "{slips}: {}", play.get("/v1/node"));
+        eventually(&format!("refused: {slips}"), LIMIT, || {
+            told().ok_or_else(|| play.get("/v1/node"))
+        });
     }
 }
 
@@ -266,7 +277,7 @@ fn a_restart_by_a_script_moves_nothing(play: &mut Play) {
     let ours = play.cluster.program(1, "keepalived").expect("it runs").subject().clone();
     play.cluster.start(1, &ours, &config).expect("a daemon");
     let told = play.cluster.node(1).outside("/run/told");
-    assert!(wait_until(LIMIT, || told.exists().then_some(())).is_some(), "no script runs");
+    eventually("the script runs", LIMIT, || told.exists());
 
     let since = play.now();
     let ended = play.cluster.program(1, "haproxy").expect("it runs").stop(LIMIT);
@@ -376,9 +387,7 @@ fn a_new_proxy_without_servers_moves_nothing(play: &mut Play) {
 /// The same, and the VRRP role is replaced while no proxy runs.
 fn a_new_role_knows_that_the_backend_was_down(play: &mut Play) {
     play.cluster.program(1, "haproxy").expect("it runs").kill_tree();
-    let is_absent =
-        || play.get("/v1/node").contains("last result: no proxy is running").then_some(());
-    wait_until(LIMIT, is_absent).expect("the daemon misses the proxy");
+    play.wait_status(NO_PROXY);
     play.cluster.node(1).command("/run/lab/standfast upgrade").expect("an upgrade");
     a_new_proxy_without_servers_moves_nothing(play);
 }
@@ -400,10 +409,10 @@ fn a_deleted_socket_is_made_again(play: &Play) {
 fn a_dead_worker_is_replaced(play: &Play) {
     let program = play.cluster.program(1, "haproxy").expect("it runs");
     let (lab, file) = (play.cluster.lab(), &program.subject().config);
-    let is_told = || play.get("/v1/node").contains("haproxy.cfg:4] : 'timeout").then_some(());
+    let refusal = "haproxy.cfg:4] : 'timeout";
     lab.write(1, file, &proxy(1).replace("timeout client", "timeout clent")).expect("a file");
     program.reload();
-    wait_until(LIMIT, is_told).expect("the reload is refused");
+    play.wait_status(refusal);
     let since = play.now();
     for worker in program.roles() {
         send(worker, Signal::SIGKILL);
@@ -411,7 +420,8 @@ fn a_dead_worker_is_replaced(play: &Play) {
     assert!(program.wait_line("Loading success", since, LIMIT).is_some());
     play.settled(1, play.now());
     assert!(!play.has_moved(since), "the address moved");
-    wait_until(LIMIT, is_told).expect("the new worker knows of the refusal");
+    // The new worker knows of the refusal.
+    play.wait_status(refusal);
     lab.write(1, file, &proxy(1)).expect("a file");
 }
 
@@ -420,9 +430,7 @@ fn a_handover_outlasts_the_proxy(play: &mut Play) {
     let (node, since) = (play.cluster.node(1), play.now());
     send(play.pid("haproxy"), Signal::SIGTERM);
     let is_accepted = node.command("/run/lab/standfast handover WEB").is_ok();
-    let is_absent =
-        || play.get("/v1/node").contains("last result: no proxy is running").then_some(());
-    wait_until(LIMIT, is_absent).expect("the daemon misses the proxy");
+    play.wait_status(NO_PROXY);
     play.settled(2, since);
     let said = node.command("/run/lab/standfast handover WEB --undo").expect("an answer");
     assert!(!is_accepted || said.contains("has rejoined the election"), "{said}");
@@ -435,9 +443,7 @@ fn a_handover_is_repeated_in_fault(play: &mut Play) {
     node.command("/run/lab/standfast handover WEB").expect("n2 takes over");
     play.settled(2, since);
     send(play.pid("haproxy"), Signal::SIGTERM);
-    let is_absent =
-        || play.get("/v1/node").contains("last result: no proxy is running").then_some(());
-    wait_until(LIMIT, is_absent).expect("the daemon misses the proxy");
+    play.wait_status(NO_PROXY);
     let said = node.command("/run/lab/standfast handover WEB").expect("no error");
     assert!(said.contains("WEB is handed over"), "{said}");
     node.command("/run/lab/standfast handover WEB --undo").expect("an answer");
@@ -456,11 +462,8 @@ fn failing_requests_are_a_problem_and_move_nothing(play: &Play) {
     ] {
         play.cluster.lab().write(3, &web.subject().config, &text).expect("a file");
         web.reload();
-        let check = || {
-            let output = node.told(&["/run/lab/standfast", "status", "--check"]).ok()?;
-            output.contains(expected).then_some(())
-        };
-        assert!(wait_until(LIMIT, check).is_some(), "{}", play.get("/v1/node"));
+        let check = || node.told(&["/run/lab/standfast", "status", "--check"]).unwrap_or_default();
+        eventually(expected, LIMIT, || contains(check(), expected));
         let fails = text != WEB;
         let status = node.command("/run/lab/standfast status").expect("a status");
         assert_eq!(status.contains("! servers: most requests fail"), fails, "{status}");
@@ -488,9 +491,7 @@ pub(crate) fn the_address_follows_the_proxy() {
     assert!(noticed.failed <= 1, "{noticed:?} {:?}", play.client.complaint());
     let ended = play.cluster.program(1, "haproxy").expect("it ran").wait_exit(LIMIT);
     assert!(ended.is_some(), "the proxy stops when the address is gone");
-    let is_absent =
-        || play.get("/v1/node").contains("last result: no proxy is running").then_some(());
-    assert!(wait_until(LIMIT, is_absent).is_some(), "{}", play.get("/v1/node"));
+    play.wait_status(NO_PROXY);
     play.start_proxy();
 
     a_handover_outlasts_the_proxy(&mut play);

@@ -4,12 +4,11 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
 
-use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
 use crate::secrets::on_terminal;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, deny, send, text};
+use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Stage, VIP, deny, send, text, until};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_good_file_is_a_difference", good),
@@ -53,8 +52,8 @@ fn kept_vmac(stage: &mut Stage) {
         reload();
         let role = stage.wait_pid("/run/vrrp.pid");
         send(role, Signal::SIGKILL);
-        let is_new = || (stage.wait_pid("/run/vrrp.pid") != role).then_some(());
-        wait_until(LIMIT, is_new).expect("another process");
+        let is_new = || stage.wait_pid("/run/vrrp.pid") != role;
+        until("another process", is_new);
     }
     reload();
     let held = stage.lab.node(1).command("ip -4 address show vrrp1.51").expect("its VMAC");
@@ -73,7 +72,7 @@ fn unwatched_query(stage: &mut Stage) {
     let role = stage.wait_pid("/run/vrrp.pid").to_string();
     let path = format!("/proc/{supervisor}/task/{supervisor}/children");
     let is_alone = || (std::fs::read_to_string(&path).ok()?.trim() == role).then_some(());
-    wait_until(LIMIT, is_alone).expect("no other child");
+    until("no other child", is_alone);
 }
 
 fn swapped_names(stage: &mut Stage) {
@@ -130,7 +129,7 @@ fn namesakes(stage: &mut Stage) {
     let group = "vrrp_sync_group A {\n group {\n A\n }\n}\n";
     stage.start(&(CONFIG.replace("priority", deleted) + group));
     stage.reload(&CONFIG.replace(" A ", " B ").replace("id 51", "id 52"));
-    assert!(wait_until(LIMIT, || stage.exists("/run/deleted").then_some(())).is_some());
+    until("notify_deleted runs", || stage.exists("/run/deleted"));
 }
 
 fn good(stage: &mut Stage) {
@@ -159,7 +158,7 @@ fn umask(stage: &mut Stage, options: &[&str], expected: [u32; 2]) {
         }
         let fifo = || stage.lab.node(1).outside("/run/fifo").metadata().ok();
         let fits = || fifo().filter(|it| it.permissions().mode() & 0o777 == 0o644 & !mask);
-        assert!(wait_until(LIMIT, fits).is_some(), "{:?}", fifo());
+        until("the FIFO has its mode", || fits().ok_or_else(|| format!("{:?}", fifo())));
     };
     stage.launch(&config("077"), options);
     stage.wait_line("Startup complete");
@@ -285,7 +284,7 @@ fn saved(stage: &mut Stage) {
         let texts = files.flatten().filter_map(|file| std::fs::read_to_string(file.path()).ok());
         (texts.collect::<Vec<_>>() == [config.as_str(), &config]).then_some(())
     };
-    assert!(lab::journal::wait_until(LIMIT, both).is_some(), "not both are saved");
+    until("both files are saved", both);
 
     stage.write("/run/part.conf", CONFIG);
     let since = stage.reload(&config.replace(CONFIG, "include /run/part.conf\n"));
@@ -295,7 +294,7 @@ fn saved(stage: &mut Stage) {
         let mut texts = files.flatten().filter_map(|it| std::fs::read_to_string(it.path()).ok());
         texts.find(|it| it.starts_with("# /run/part.conf\n") && it.contains(CONFIG))
     };
-    assert!(wait_until(LIMIT, included).is_some(), "the included file is not saved");
+    until("the included file is saved", included);
 }
 
 fn unchangeable(stage: &mut Stage) {
@@ -449,6 +448,5 @@ fn check_log(stage: &mut Stage) {
     let since = stage.reload(&config.replace("/run/reloading", "/run/other"));
     stage.wait_line_since("Reload complete", since);
     assert!(!stage.lab.read(1, "/run/check.log").contains("virtual_router_id"));
-    let gone = || (!stage.exists("/run/reloading")).then_some(());
-    assert!(lab::journal::wait_until(LIMIT, gone).is_some());
+    until("the former file is removed", || !stage.exists("/run/reloading"));
 }

@@ -1,10 +1,10 @@
 //! Routes, in cases that depend on the behaviour of the real kernel.
 
-use lab::journal::wait_until;
+use lab::journal::satisfies;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, VIP, send, wait_gone};
+use crate::stage::{CONFIG, LIMIT, Stage, VIP, send, until, wait_gone};
 
 pub(crate) const TESTS: &[Test] = &[
     ("an_ipv6_route_gets_its_source_back", source),
@@ -41,8 +41,7 @@ fn with(lines: &str) -> String {
 /// Waits until the routes of ours, of both families, are as `wanted` says.
 fn wait_routes(stage: &Stage, wanted: impl Fn(&str) -> bool) {
     let line = "ip -4 route show proto 18; ip -6 route show proto 18";
-    let routes = || stage.shell(line);
-    assert!(wait_until(LIMIT, || wanted(&routes()).then_some(())).is_some(), "{}", routes());
+    until("the expected routes", || satisfies(stage.shell(line), |it| wanted(it)));
 }
 
 fn source(stage: &mut Stage) {
@@ -206,8 +205,9 @@ fn on_link_by_route(stage: &mut Stage) {
 fn parent_first(stage: &mut Stage) {
     let wait_order = |stage: &Stage| {
         let ways = || stage.shell("ip route show 203.0.113.0/24 | cut -d' ' -f3");
-        let is_right = || ways().lines().eq(["eth0", "vrrp.51"]).then_some(());
-        assert!(wait_until(LIMIT, is_right).is_some(), "{}", ways());
+        until("the parent comes first", || {
+            satisfies(ways(), |it| it.lines().eq(["eth0", "vrrp.51"]))
+        });
     };
     let add = "ip address add 203.0.113.1/24 dev eth0";
     stage.shell(add);
@@ -366,8 +366,7 @@ fn static_address(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("default"));
     stage.shell("ip route add 203.0.113.128/25 via 203.0.113.9 src 203.0.113.100");
     stage.reload(&config.replace(first, ""));
-    let is_gone = || !stage.shell("ip address show wan").contains("113.1/24");
-    assert!(wait_until(LIMIT, || is_gone().then_some(())).is_some());
+    until("the address is removed", || !stage.shell("ip address show wan").contains("113.1/24"));
     let routes = stage.shell("ip route");
     assert!(routes.contains("203.0.113.128/25"), "{routes}");
 }
@@ -384,7 +383,7 @@ fn after_giving_way(stage: &mut Stage) {
     stage.write("/run/backup", "ip route add default via 198.51.100.253; echo $? > /run/status");
     stage.start_second(&CONFIG.replace("priority 200", "priority 250"));
     let status = || Some(stage.lab.read(1, "/run/status")).filter(|it| !it.is_empty());
-    assert_eq!(wait_until(LIMIT, status).as_deref(), Some("0\n"));
+    assert_eq!(until("the script has run", status), "0\n");
 }
 
 /// A and B are a group, and give way before C. The addresses of A stay longest.
@@ -403,11 +402,11 @@ fn beside_lingering(stage: &mut Stage) {
          vrrp_sync_group G {{\n group {{\n A\n B\n }}\n}}\n{a}{b}{c}"
     ));
     let told = |stage: &Stage| stage.lab.read(1, "/run/lines");
-    wait_until(LIMIT, || told(stage).matches("MASTER").nth(3).map(drop)).expect("masters");
+    until("all become MASTER", || told(stage).matches("MASTER").nth(3).map(drop));
     let before = told(stage).len();
     stage.start_second(&format!("{CONFIG}{b}{c}").replace("priority 200", "priority 250"));
     let all = || Some(told(stage).split_off(before)).filter(|it| it.matches("BACKUP").count() >= 4);
-    let lines = wait_until(LIMIT, all).expect("backups");
+    let lines = until("all become BACKUP", all);
     assert!(lines.starts_with("INSTANCE \"C\" BACKUP"), "{lines}");
 }
 
@@ -426,7 +425,7 @@ fn similar(stage: &mut Stage) {
     wait_routes(stage, |routes| routes.contains("203.0.113.2"));
     stage.reload(CONFIG);
     let left = || stage.shell("ip route show 203.0.113.1");
-    assert!(wait_until(LIMIT, || left().is_empty().then_some(())).is_some(), "{}", left());
+    until("the route is removed", || satisfies(left(), String::is_empty));
 }
 
 /// The second route needs the address that is not tracked.
@@ -445,8 +444,8 @@ fn untracked(stage: &mut Stage) {
 /// A rule with the protocol `static` does not show whose it is.
 fn similar_rule(stage: &mut Stage) {
     let wait_rule = |stage: &Stage, table: &str, is_there: bool| {
-        let is_so = || (stage.shell("ip rule").contains(table) == is_there).then_some(());
-        assert!(wait_until(LIMIT, is_so).is_some(), "{}", stage.shell("ip rule"));
+        let is_so = || satisfies(stage.shell("ip rule"), |it| it.contains(table) == is_there);
+        until(&format!("{table} is there: {is_there}"), is_so);
     };
     stage.start(&with(
         "virtual_rules {\n fwmark 1 table 77 priority 9 protocol 4\n fwmark 2 table 78 priority 10\n}",
@@ -473,8 +472,8 @@ fn other_form(stage: &mut Stage) {
          virtual_rules {\n ipproto 0 table 77 priority 1 no_track\n\
          from 0.0.0.0/0 table 77 priority 2 no_track\n fwmark 0/0 table 77 priority 3 no_track\n}",
     ));
-    let are_set = || (stage.shell(list).lines().count() == 9).then_some(());
-    assert!(wait_until(LIMIT, are_set).is_some(), "{}", stage.shell(list));
+    let are_set = || satisfies(stage.shell(list), |it| it.lines().count() == 9);
+    until("all routes and rules are set", are_set);
     stage.shell("for n in 1 2 3; do ip rule del priority $n; ip route del 203.0.113.$n; done");
     stage.shell("ip route del 2001:db8:5::1; ip route del 2001:db8:5::2");
     // When this one is back, the daemon has heard of the others.

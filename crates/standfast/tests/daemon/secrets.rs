@@ -4,12 +4,11 @@
 use std::io::Read as _;
 use std::net::TcpStream;
 
-use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
 use crate::api::{READ_TOKEN as TOKEN, exchange};
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, send, text};
+use crate::stage::{CONFIG, CONFIG_PATH, Reaped, Stage, send, text, until, until_has};
 
 pub(crate) const TESTS: &[Test] = &[
     ("output_and_arguments_of_scripts_reach_only_root", scripts),
@@ -70,9 +69,7 @@ fn assert_not_served(stage: &Stage) {
 /// Waits for this text in a journal, and then looks for secrets everywhere.
 #[track_caller]
 fn assert_not_published(stage: &Stage, role: &str, last: &str) {
-    let read = || stage.lab.read(1, &format!("/run/lib/{role}.journal"));
-    let journal = wait_until(LIMIT, || Some(read()).filter(|it| it.contains(last)));
-    let journal = journal.unwrap_or_else(|| panic!("no {last:?} in {}", read()));
+    let journal = until_has(last, || stage.lab.read(1, &format!("/run/lib/{role}.journal")));
     assert!(!journal.contains(SECRET), "{journal}");
     assert_eq!(stage.lines(SECRET), 0);
     assert_not_served(stage);
@@ -131,10 +128,7 @@ fn haproxy_cfg(stage: &mut Stage) {
     with("");
     let mut proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
     let pid = proxy.0.id().cast_signed();
-    let wait_status = |part| {
-        let has_it = || over_tcp(stage, "GET /v1/status").contains(part).then_some(());
-        wait_until(LIMIT, has_it).unwrap_or_else(|| panic!("no {part} in the status"));
-    };
+    let wait_status = |part| until_has(part, || over_tcp(stage, "GET /v1/status"));
     wait_status("\"web\"");
     with(
         " http-request set-header X-A Plum7a\n option httpchk GET /Plum7b\n server a 127.0.0.1:81 check\n",
@@ -154,7 +148,7 @@ fn haproxy_cfg(stage: &mut Stage) {
     assert!(text(&checked.stderr).contains("Plum7c"));
 
     send(pid, Signal::SIGTERM);
-    wait_until(LIMIT, || proxy.0.try_wait().ok().flatten()).expect("it stops");
+    until("it stops", || proxy.0.try_wait().ok().flatten());
     let mut log = String::new();
     proxy.0.stderr.take().expect("a pipe").read_to_string(&mut log).expect("its log");
     assert!(log.contains("parsing [/run/haproxy.cfg:6]") && !log.contains(SECRET), "{log}");
@@ -176,9 +170,8 @@ fn changes(stage: &mut Stage) {
     };
     write("/run", "Plum7old", "");
     let _proxy = Reaped(stage.spawn("haproxy", &["-W", "-f", "/run/haproxy.cfg"], &[]));
-    let runs =
-        || (as_root(stage, &["plan", "haproxy.cfg"]) == "nothing would change\n").then_some(());
-    wait_until(LIMIT, runs).expect("the proxy starts");
+    let runs = || as_root(stage, &["plan", "haproxy.cfg"]) == "nothing would change\n";
+    until("the proxy starts", runs);
     stage.lab.node(1).command("mkdir /run/new").expect("a directory");
 
     let apply = "apply new/haproxy.cfg new/keys.map";

@@ -1,10 +1,9 @@
 //! A temporary shortage of descriptors or memory has no lasting effect.
 
-use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, deny, send};
+use crate::stage::{CONFIG, Stage, deny, send, until, until_has};
 
 pub(crate) const TESTS: &[Test] = &[
     ("the_packet_filter_is_watched_afterwards", late_watch),
@@ -20,8 +19,7 @@ fn late_watch(stage: &mut Stage) {
 
     let nft = |line: &str| stage.lab.node(1).command(line).expect("nft");
     nft("nft flush ruleset");
-    let is_closed = || nft("nft list ruleset").contains("198.51.100.100").then_some(());
-    wait_until(LIMIT, is_closed).expect("the rules");
+    until_has("198.51.100.100", || nft("nft list ruleset"));
 }
 
 fn unwatched(stage: &mut Stage) {
@@ -38,5 +36,5 @@ fn unwatched(stage: &mut Stage) {
         let path = format!("/proc/{supervisor}/task/{supervisor}/children");
         (std::fs::read_to_string(path).ok()?.trim() == role).then_some(())
     };
-    wait_until(LIMIT, is_alone).expect("no other child");
+    until("no other child", is_alone);
 }

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use lab::daemon::Daemon;
-use lab::journal::{Observation, eventually};
+use lab::journal::{Observation, contains, eventually};
 use lab::subject::Subject;
 use lab::{Lab, Plan};
 use nix::sys::signal::{Signal, kill};
@@ -51,6 +51,12 @@ pub(crate) fn standfast() -> Subject {
 #[track_caller]
 pub(crate) fn until<O: Observation>(what: &str, probe: impl FnMut() -> O) -> O::Found {
     eventually(what, LIMIT, probe)
+}
+
+/// Waits until `output` has `part`, and returns it.
+#[track_caller]
+pub(crate) fn until_has(part: &str, output: impl Fn() -> String) -> String {
+    until(part, || contains(output(), part))
 }
 
 /// A machine, n1, in a network of its own, and another one for those who need it.

@@ -3,11 +3,10 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::Test;
-use crate::stage::{CONFIG, LIMIT, Stage, VIP, send, text};
+use crate::stage::{CONFIG, LIMIT, Stage, VIP, send, text, until};
 
 pub(crate) const TESTS: &[Test] = &[
     ("a_missing_interface_makes_a_node_give_way", interface),
@@ -23,12 +22,14 @@ pub(crate) fn wait_unfit(stage: &Stage, reason: Option<&str>) {
         let unfit = stage.try_ask(&["status"])?["unfit"].to_string();
         reason.map_or(unfit == "[]", |reason| unfit.contains(reason)).then_some(())
     };
-    assert!(wait_until(LIMIT, is_so).is_some(), "{reason:?}: {}", stage.ask(&["status"]));
+    until(&format!("unfit: {reason:?}"), || {
+        is_so().ok_or_else(|| stage.try_ask(&["status"]).unwrap_or_default())
+    });
 }
 
 fn wait_holder(stage: &Stage, node: usize) {
-    let is_so = || (stage.lab.holds(node, VIP) && !stage.lab.holds(3 - node, VIP)).then_some(());
-    assert!(wait_until(LIMIT, is_so).is_some(), "n{node} is not the only holder");
+    let is_so = || stage.lab.holds(node, VIP) && !stage.lab.holds(3 - node, VIP);
+    until(&format!("only n{node} has the address"), is_so);
 }
 
 fn run(stage: &Stage, command: &str) {
@@ -121,7 +122,7 @@ fn ipvs(stage: &mut Stage) {
         let ipvs = stage.try_ask(&["status"])?["balancing"]["ipvs"].clone();
         (ipvs["available"] == true || ipvs["problem"].is_string()).then_some(())
     };
-    wait_until(LIMIT, has_looked).expect("the balancer looks for IPVS");
+    until("the balancer looks for IPVS", has_looked);
     if Path::new("/proc/net/ip_vs").exists() {
         wait_holder(stage, 1);
         return wait_unfit(stage, None);

@@ -11,7 +11,9 @@ use lab::journal::wait_until;
 use nix::sys::signal::Signal;
 
 use crate::secrets::named_on_terminal;
-use crate::stage::{CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, hold, send, text, wait_gone};
+use crate::stage::{
+    CONFIG, CONFIG_PATH, LIMIT, Reaped, Stage, VIP, hold, send, text, until, until_has, wait_gone,
+};
 
 pub(crate) const TESTS: &[Test] = &[
     ("another_program_takes_over_without_a_failover", takes_over),
@@ -110,8 +112,8 @@ fn no_zombie(stage: &mut Stage) {
     };
     let reader = wait_until(LIMIT, reader).expect("a reader of journals");
     assert!(stage.run("standfast", &["upgrade"]).status.success());
-    let is_reaped = || std::fs::metadata(&reader).is_err().then_some(());
-    assert!(wait_until(LIMIT, is_reaped).is_some(), "{reader} stays");
+    let is_reaped = || std::fs::metadata(&reader).is_err();
+    until(&format!("{reader} is reaped"), is_reaped);
 }
 
 fn without_directory(stage: &mut Stage) {
@@ -280,7 +282,7 @@ fn delayed_link(stage: &mut Stage) {
     stage.wait_line("Entering FAULT STATE");
     stage.lab.node(1).command("ip link set eth0 up").expect("ip");
     let link = || stage.lab.node(1).command("ip link show eth0").expect("ip");
-    assert!(wait_until(LIMIT, || link().contains("state UP").then_some(())).is_some());
+    until_has("state UP", link);
     let since = stage.lab.now();
     assert!(stage.run("standfast", &["upgrade"]).status.success());
     stage.wait_line_since("Startup complete", since);
@@ -478,8 +480,8 @@ exec /run/lab/keepalived \"$@\"
     install(stage, PROGRAM);
     let role = stage.wait_role(None);
     let upgrade = stage.spawn("client", &["upgrade"], &[]);
-    let asked = || stage.exists("/run/asked").then_some(());
-    assert!(wait_until(LIMIT, asked).is_some(), "the installed program is not asked");
+    let asked = || stage.exists("/run/asked");
+    until("the installed program is queried", asked);
 
     send(role, Signal::SIGKILL);
     stage.wait_role(Some(role));
@@ -533,8 +535,8 @@ fn not_executable(stage: &mut Stage) {
 /// The first instance comes after the upgrade, and is to begin in maintenance.
 fn idle(stage: &mut Stage) {
     stage.launch("global_defs {\n router_id one\n}\n", &[]);
-    let answers = || stage.run("standfast", &["reload"]).status.success().then_some(());
-    assert!(wait_until(LIMIT, answers).is_some(), "nobody answers");
+    let answers = || stage.run("standfast", &["reload"]).status.success();
+    until("the daemon responds", answers);
     let told = stage.run("standfast", &["upgrade"]);
     assert!(told.status.success(), "{}", text(&told.stderr));
     let file = "track_file f {\n file /run/maintenance\n weight 0\n init_file 1\n}\n";
@@ -583,7 +585,7 @@ fn orders_at_exec(stage: &mut Stage) {
     let _client = upgrade_with_signals(stage, "HUP USR1 USR2");
     stage.wait_line("Reloading ...");
     for file in ["/tmp/keepalived.data", "/tmp/keepalived.stats"] {
-        assert!(wait_until(LIMIT, || stage.exists(file).then_some(())).is_some(), "no {file}");
+        until(file, || stage.exists(file));
     }
     assert_eq!(stage.removals(), 0, "the address blinked");
     assert_eq!(stage.stop(), 0);
@@ -676,7 +678,7 @@ exec /run/lab/keepalived \"$@\"
     stage.lab.node(1).command("mkfifo /run/go").expect("a FIFO");
     install(stage, PROGRAM);
     let _client = Reaped(stage.spawn("client", &["upgrade"], &[]));
-    assert!(wait_until(LIMIT, || stage.exists("/run/between").then_some(())).is_some());
+    until("the upgrade is halfway", || stage.exists("/run/between"));
     let second = stage.run("keepalived", &["-n", "-l", "-G", "-f", CONFIG_PATH]);
     assert!(text(&second.stderr).contains("daemon is already running"));
     let since = stage.lab.now();
