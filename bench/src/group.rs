@@ -3,8 +3,7 @@
 
 use std::time::Instant;
 
-use lab::cluster::{Cluster, LIMIT};
-use lab::journal::wait_slowly;
+use lab::cluster::Cluster;
 use lab::subject::Subject;
 use lab::{LabError, group};
 
@@ -58,8 +57,7 @@ fn measure(backends: usize) -> Result<[f64; 4], LabError> {
     }
     let server =
         |words: &str| cluster.lab().node(1).command(&format!("/run/lab/{daemon} server {words}"));
-    wait_slowly(LIMIT, || server("enable app/web1").ok())
-        .ok_or_else(|| cluster.late("all nodes confirm"))?;
+    cluster.until("all nodes confirm", || server("enable app/web1"))?;
     let drains = |target: &str| {
         let round = |_| {
             let start = Instant::now();

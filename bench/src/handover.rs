@@ -8,7 +8,6 @@ use std::{env, fs, io, thread};
 
 use lab::cluster::{Cluster, LIMIT};
 use lab::demo::VIP;
-use lab::journal::wait_slowly;
 use lab::subject::{Ready, Subject};
 use lab::{LabError, Namespace, group};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -252,8 +251,7 @@ fn port(index: usize) -> u16 {
 /// Waits until a backup that has just started has received adverts of `master`.
 fn wait_for_adverts(cluster: &Cluster, master: usize) -> Result<(), LabError> {
     let since = cluster.lab().now();
-    wait_slowly(LIMIT, || (cluster.lab().adverts(master, since).len() >= 2).then_some(()))
-        .ok_or_else(|| cluster.late("the master advertises"))
+    cluster.until("the master advertises", || cluster.lab().adverts(master, since).len() >= 2)
 }
 
 fn hand_over(

@@ -153,11 +153,6 @@ pub fn eventually<O: Observation>(
     }
 }
 
-/// [`wait_for`] without a name.
-pub fn wait_slowly<R>(limit: Duration, probe: impl FnMut() -> Option<R>) -> Option<R> {
-    wait_for("", limit, probe).ok()
-}
-
 /// The loop of [`wait_for`], with a probe every 5 ms: for a short-lived condition, or where a timeout is no failure.
 pub fn wait_until<R>(limit: Duration, mut probe: impl FnMut() -> Option<R>) -> Option<R> {
     let start = Instant::now();
