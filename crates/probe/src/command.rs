@@ -449,7 +449,7 @@ mod tests {
                             open(my $file, '>', $ARGV[0]); print $file \"$other\\n\"; close $file; sleep 60";
 
     #[tokio::test(start_paused = true)]
-    async fn a_script_that_cannot_be_killed_is_noticed() {
+    async fn real_time_a_script_that_cannot_be_killed_is_noticed() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("group");
         let command = ScriptCommand::new("/usr/bin/perl").with_args([
@@ -481,7 +481,7 @@ mod tests {
 
     /// A check that cannot ever start leaves its server up, also a dead one.
     #[tokio::test]
-    async fn a_script_that_is_being_written_has_no_result_for_a_while() {
+    async fn real_time_a_script_that_is_being_written_has_no_result_for_a_while() {
         use std::os::unix::fs::OpenOptionsExt as _;
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("check");

@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn the_event_stream_goes_on_and_a_slow_client_is_cut_off() {
+    fn real_time_the_event_stream_goes_on_and_a_slow_client_is_cut_off() {
         let mut clients = clients();
         let (full, _kept) = sync_channel(0);
         let presence = Arc::new(());

@@ -456,7 +456,7 @@ fn the_one_in_memory_keeps_timeouts_and_daemons_like_the_kernel() {
 }
 
 #[test]
-fn forty_thousand_servers_are_planned_in_reasonable_time() {
+fn real_time_forty_thousand_servers_are_planned_in_reasonable_time() {
     let mut wanted = Table::new();
     for service in 0..4000_u32 {
         let entry =

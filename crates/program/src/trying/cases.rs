@@ -254,7 +254,7 @@ backend pg
     }
 
     #[test]
-    fn requests_go_the_way_that_the_proxy_would_send_them() {
+    fn real_time_requests_go_the_way_that_the_proxy_would_send_them() {
         let began = std::time::Instant::now();
         let outcome = outcome(
             "\
