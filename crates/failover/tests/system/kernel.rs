@@ -479,7 +479,9 @@ pub(crate) fn notify_master_waits_for_no_script() {
     node.await_address("198.51.100.100", true);
     node.order(&ToRole::Stop, &[]);
     node.await_end();
-    assert_eq!(std::fs::read_to_string(told).unwrap(), "master\nbackup\n");
+    // `notify_master` runs again if the other script ends after it, and before the stop.
+    let told = std::fs::read_to_string(told).unwrap();
+    assert!(["master\nbackup\n", "master\nbackup\nmaster\n"].contains(&told.as_str()), "{told}");
 }
 
 /// The kernel removes them with the address, which is put back without a transition.
