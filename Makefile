@@ -67,8 +67,7 @@ demo: ## See failures with your own eyes: two nodes with virtual IP and proxy, w
 check: deps ## The inner loop: format, lints and the tests that do not depend on real time
 	@tools/stages fmt shellcheck unit --idle clippy
 
-# `protocols` runs alone: it measures what others notice of a flood, and BFD has the shortest timers.
-STAGES = fmt shellcheck rig compile system,proxy,changed+daemon,differential,apply,handover protocols
+STAGES = fmt shellcheck rig compile system daemon differential apply handover proxy protocols changed
 IDLE_STAGES = clippy docs deny unit simulation
 
 test: deps ## What CI runs
@@ -125,7 +124,7 @@ load: ## Clusters under load in which nobody may take over, SEEDS=1000000 of the
 differential: ## Failover scenarios, also in a mixed pair with Keepalived; classic incidents
 	$(PROGRAM)
 	$(TEST) --test any_program
-	$(call GROUPS,differential snmp incidents many_nodes servers soak)
+	$(call GROUPS,differential bfd snmp incidents many_nodes servers soak)
 
 page: ## The page, in Chromium
 	@tools/deps test-all
@@ -159,10 +158,10 @@ proxy: ## The proxy with scripted clients and servers: tests/proxy
 	$(PROGRAM)
 	@tests/proxy/run
 
-protocols: ## The proxy under HTTP/2, HTTP/3 and random faults; BFD; the cloud recipes
+protocols: ## The proxy under HTTP/2, HTTP/3 and random faults; the cloud recipes
 	$(PROGRAM)
 	@tests/cloud/run
-	$(call GROUPS,http2 bfd proxy_soak)
+	$(call GROUPS,http2 proxy_soak)
 
 changed: ## Those scripts of tests/proxy with HAProxy that changed since the last `make compare`
 	@tests/proxy/run --changed

@@ -19,15 +19,15 @@ type Play = fn() -> Outcome;
 
 pub(crate) fn main() -> ExitCode {
     let tests: [(&str, Play); 6] = [
+        ("a_rolling_deploy_and_a_wrong_port_cost_no_request", rolling_deploy),
         ("files_edited_in_place_are_applied_and_rolled_back", edited_in_place),
-        ("an_interrupted_apply_is_finished_or_undone", interruption),
         ("each_node_gets_its_own_keepalived_conf", own_keepalived_conf),
+        ("an_interrupted_apply_is_finished_or_undone", interruption),
         ("bad_conditions_change_nothing", bad_conditions),
         ("a_single_proxy_goes_back_when_requests_fail", single_proxy),
-        ("a_rolling_deploy_and_a_wrong_port_cost_no_request", rolling_deploy),
     ];
     // `sshd` changes its user.
-    e2e::run(3, || Ok(tests.map(|(name, play)| Test::new(name, play).needs_root(true)).into()))
+    e2e::run(2, || Ok(tests.map(|(name, play)| Test::new(name, play).needs_root(true)).into()))
 }
 
 fn with_version(version: &str) -> String {

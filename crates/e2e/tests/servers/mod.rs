@@ -9,8 +9,7 @@ use std::process::ExitCode;
 use e2e::Test;
 
 pub(crate) fn main() -> ExitCode {
-    // The tests mostly wait for VRRP's timers. Those of a group take longest.
-    e2e::run(8, || {
+    e2e::run(2, || {
         Ok(vec![
             Test::new("a_drained_server_gets_no_request_after_a_handover", group::handover),
             Test::new("a_node_that_was_down_learns_before_it_serves", group::node_was_down),
