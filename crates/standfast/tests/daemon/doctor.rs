@@ -561,7 +561,7 @@ fn expired(stage: &mut Stage) {
     let is_told = || with_proxy(stage, config).contains("revocation-list-not-loaded");
     assert!(!is_told());
     stage.lab.node(1).command("cp /run/new.crl /run/old.crl").expect("a new list");
-    until("the proxy has the old one", || is_told());
+    until("the proxy has the old one", is_told);
 }
 
 fn healthy(stage: &mut Stage) {
