@@ -222,6 +222,7 @@ fn the_proxy_refuses_more_streams_than_its_memory_allows() {
         let (mut proxy, _folder) = run("ulimit -d 65536", "haproxy", "-db", &waiting);
         wait_until(TIMEOUT, request).expect("a response");
         let mut clients: Vec<_> = (0..600).map(|_| connect().expect("a connection")).collect();
+        proxy.wait_for_descriptors(600);
         for client in &mut clients {
             client.write_all(H2_PREFACE).unwrap();
         }
@@ -343,6 +344,7 @@ fn the_proxy_survives_more_handshakes_than_its_memory_allows() {
         hello[5..9].copy_from_slice(&[1, 0, 0xea, 0x60]);
         let mut clients: Vec<_> =
             (0..1500).map(|_| TcpStream::connect("127.0.0.1:8443").unwrap()).collect();
+        proxy.wait_for_descriptors(1000);
         for client in &mut clients {
             client.set_nonblocking(true).unwrap();
             let _ = client.write(&hello);
@@ -469,6 +471,13 @@ impl Program {
     fn wait(&mut self) -> i32 {
         let status = wait_until(4 * TIMEOUT, || self.child.try_wait().unwrap()).expect("an exit");
         status.code().unwrap_or_else(|| panic!("{status}: {:.500}", self.output()))
+    }
+
+    /// Waits until clients are accepted. If they sent earlier, the proxy could keep its limit by not accepting the rest.
+    fn wait_for_descriptors(&self, count: usize) {
+        let open = || fs::read_dir(format!("/proc/{}/fd", self.child.id())).unwrap().count();
+        let reached = wait_until(TIMEOUT, || (open() >= count).then_some(()));
+        assert!(reached.is_some(), "only {} descriptors: {}", open(), self.output());
     }
 
     fn wait_for(&self, text: &str) {
