@@ -11,6 +11,8 @@ const SIOCETHTOOL: libc::Ioctl = 0x8946;
 const SIOCGMIIPHY: libc::Ioctl = 0x8947;
 const SIOCGMIIREG: libc::Ioctl = 0x8948;
 const ETHTOOL_GLINK: u32 = 10;
+const ETHTOOL_GFLAGS: u32 = 0x25;
+const ETH_FLAG_LRO: u32 = 1 << 15;
 /// The register with the state of the link, and its bit (IEEE 802.3, 22.2.4.2).
 const STATUS: u16 = 1;
 const LINK: u16 = 4;
@@ -37,7 +39,7 @@ pub fn has_link(name: &str, preferred: Option<Method>) -> io::Result<bool> {
     for method in preferred.into_iter().chain(rest) {
         last = match method {
             Method::Mii => mii(socket.as_fd(), name),
-            Method::Ethtool => ethtool(socket.as_fd(), name),
+            Method::Ethtool => ethtool(socket.as_fd(), name, ETHTOOL_GLINK).map(|it| it != 0),
             Method::Flags => flags(socket.as_fd(), name),
         };
         if last.is_ok() {
@@ -45,6 +47,15 @@ pub fn has_link(name: &str, preferred: Option<Method>) -> io::Result<bool> {
         }
     }
     last
+}
+
+/// Whether an interface has large receive offload switched on. It needs no privileges.
+///
+/// # Errors
+/// ENODEV: there is no such interface.
+pub fn has_large_receive_offload(name: &str) -> io::Result<bool> {
+    let socket = ffi::socket(libc::AF_INET, libc::SOCK_DGRAM, 0)?;
+    Ok(ethtool(socket.as_fd(), name, ETHTOOL_GFLAGS)? & ETH_FLAG_LRO != 0)
 }
 
 /// The index of an interface, if there is one with this name.
@@ -76,13 +87,13 @@ fn mii(socket: BorrowedFd<'_>, name: &str) -> io::Result<bool> {
     Ok(unsafe { (*data).output } & LINK != 0)
 }
 
-fn ethtool(socket: BorrowedFd<'_>, name: &str) -> io::Result<bool> {
+fn ethtool(socket: BorrowedFd<'_>, name: &str, command: u32) -> io::Result<u32> {
     // `struct ethtool_value`: the command, and the answer.
-    let mut value = [ETHTOOL_GLINK, 0];
+    let mut value = [command, 0];
     let mut request = ffi::interface_request(name)?;
     request.ifr_ifru.ifru_data = (&raw mut value).cast();
     ask(socket, SIOCETHTOOL, &mut request)?;
-    Ok(value[1] != 0)
+    Ok(value[1])
 }
 
 fn flags(socket: BorrowedFd<'_>, name: &str) -> io::Result<bool> {

@@ -14,7 +14,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, socket};
 use standfast_sys as sys;
 use sys::arp::{Frame, FrameSocket};
-use sys::link_state::{Method, has_link};
+use sys::link_state::{Method, has_large_receive_offload, has_link};
 use sys::sysctl;
 use sys::vrrp_socket::{Packet, Receiver, ReceiverConfig, RecvBatch, Sender};
 use wire::Family;
@@ -78,6 +78,11 @@ fn a_driver_tells_of_its_link() {
         std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(has_link("nowhere", None).unwrap_err().raw_os_error(), Some(libc::ENODEV));
+    assert!(!has_large_receive_offload("near").unwrap());
+    assert_eq!(
+        has_large_receive_offload("nowhere").unwrap_err().raw_os_error(),
+        Some(libc::ENODEV)
+    );
 }
 
 fn ip(arguments: &str) {
