@@ -18,6 +18,7 @@
 mod codec;
 mod command;
 mod command_socket;
+pub mod conntrack;
 mod error;
 mod fake;
 pub mod ipvs;

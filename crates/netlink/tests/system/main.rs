@@ -6,5 +6,6 @@ mod peer;
 mod busy;
 mod forwarder;
 mod kernel;
+mod link_probe;
 mod nftables;
 mod tcp;
