@@ -8,7 +8,7 @@
 //! table ip T {                                    table ip6 T { likewise, with
 //!   set closed     { type ipv4_addr }               icmpv6 for igmp (MLD reports), neighbour
 //!   set closed_on  { type ipv4_addr . ifindex }     solicitations and advertisements accepted
-//!   map vmac_parent { type ifindex : ifindex }      first, and router solicitations of a VMAC
+//!   map vmac_parent { type ifindex : number }       first, and router solicitations of a VMAC
 //!   chain output { hook output;                     dropped }
 //!     igmp: dup to ip daddr device oif map @vmac_parent, drop
 //!     ip saddr @closed drop
@@ -21,6 +21,16 @@
 //!
 //! The tables are created in one transaction; later only elements of the sets change, so that a
 //! takeover needs one small message whatever other rules are installed.
+//!
+//! # Saved rulesets
+//!
+//! `nft list ruleset > /etc/nftables.conf` saves our tables with the administrator's. That file is loaded at the next
+//! boot before the network exists, and `nft` loads all of it or nothing. So:
+//!
+//! - No element and no rule may print as the name of an interface. An index in a key has an extra bit, and one in a
+//!   value has the type of a plain number. Only the hook of a `netdev` chain names its device.
+//! - A loaded copy must have no effect. The tables of a drain have the `owner` flag, so they disappear when `nft` exits.
+//!   The others must outlive a crash; each of their chains starts with a rule that returns in a copy.
 
 mod arp_guard;
 mod detour;
@@ -32,6 +42,7 @@ mod listing;
 mod marks;
 mod table;
 mod transaction;
+mod user_data;
 mod watch;
 
 use std::collections::BTreeSet;

@@ -35,9 +35,7 @@ use std::time::Duration;
 use super::expression::{Base, Expression, Field};
 use super::forwarder::Key as _;
 use super::ip_header::IpHeader;
-use super::table::{
-    Change, Element, Hook, LinkFamily, Map, Message, SetKind, TYPE_IFINDEX, TYPE_PORT, Table,
-};
+use super::table::{Change, Element, Hook, LinkFamily, Message, SetKind, TYPE_PORT, Table};
 use super::transaction::Transactions;
 use super::{NftablesOptions, TCP};
 use crate::tcp::Connection;
@@ -142,7 +140,7 @@ fn tagging(table: &Table<'_>, id: u32) -> Vec<Message> {
         table.rule("prerouting", &[is_to_kept, Return]),
         table.rule("prerouting", &[is_from_kept, tag]),
         // Resets and echo replies copy the TOS.
-        table.chain("input", Hook::Input, Some(i32::MIN)),
+        table.chain_at("input", Hook::Input as u32, i32::MIN, None),
         table.rule("input", &[is_tagged, is_from_kept, untag]),
     ]
 }
@@ -165,7 +163,7 @@ impl Version {
     /// Creates the sets and rules of the `netdev` table. `id` and the next two numbers are unused in the transaction.
     fn diversion(&self, table: &Table<'_>, id: u32) -> Vec<Message> {
         use Expression::{
-            Bits, Equal, ForwardToNeighbour, Member, Protocol, ReceivedFrame, Remember, Return, Syn,
+            Bits, Equal, EtherType, ForwardToNeighbour, Member, Protocol, Remember, Return, Syn,
         };
         const RST: u8 = 4;
         let &Self { header, interfaces: map, opened: set, .. } = self;
@@ -180,11 +178,11 @@ impl Version {
         let is_refusal = Equal { base: Base::Transport, offset: 4, bytes: &[0; 4] };
         let forward = ForwardToNeighbour { family, offset: destination, len, map };
         let rule = |expressions: &[Expression<'_>]| {
-            table.rule(LOOPBACK, &[&[ReceivedFrame(header.ethertype)], expressions].concat())
+            table.rule(LOOPBACK, &[&[EtherType(header.ethertype)], expressions].concat())
         };
         vec![
             self.kept_set(table, id),
-            table.tuples(id + 1, map, &[ip], SetKind::Map(Map { kind: TYPE_IFINDEX, len: 4 })),
+            table.tuples(id + 1, map, &[ip], SetKind::Interfaces(header.selectors[1])),
             table.tuples(id + 2, set, &[ip, port, ip, port], OPENED),
             rule(&[self.is_kept(source), Return]),
             rule(&[Protocol(TCP), Syn(true), self.is_kept(destination), Remember { key, set }]),

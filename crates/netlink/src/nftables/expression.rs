@@ -14,6 +14,8 @@ const NFTA_VERDICT_CODE: u16 = 1;
 const REG_1: u32 = 1;
 /// The second one.
 const REG_2: u32 = 2;
+/// The third one.
+const REG_3: u32 = 3;
 /// The last one.
 const REG_4: u32 = 4;
 /// The first 4-byte part of the first one; the others follow.
@@ -24,8 +26,13 @@ const REG_VERDICT: u32 = 0;
 
 const NFT_META_PROTOCOL: u32 = 1;
 const NFT_META_MARK: u32 = 3;
+const NFT_META_IIFTYPE: u32 = 8;
 const NFT_META_L4PROTO: u32 = 16;
 const NFT_META_PKTTYPE: u32 = 19;
+
+/// Set in an interface index that is part of a key. No interface has the result as its index, so `nft` prints a number
+/// and not a name that may be unknown at the next boot.
+pub(super) const INDEX_BIT: u32 = 1 << 30;
 
 /// An expression of a rule.
 #[derive(Debug, Clone, Copy)]
@@ -47,13 +54,18 @@ pub(super) enum Expression<'a> {
     /// Continues if the outgoing interface is in the map, and sends a copy to the destination (this
     /// part of the network header) through the interface in the map.
     Duplicate { offset: u32, len: u32, map: &'a str },
-    /// Continues if the layer 4 protocol together with this part of the network header, and with the
-    /// destination `port`, is in the map, and gives the packet the mark in the map.
-    Mark { offset: u32, len: u32, port: bool, map: &'a str },
+    /// Continues if the key of these fields is in the map, and gives the packet the mark in the map.
+    Mark { key: &'a [Field], map: &'a str },
     /// Continues if the packet has no mark.
     Unmarked,
-    /// Continues if the frame has this EtherType, and is addressed to the interface's own MAC.
-    ReceivedFrame(u16),
+    /// Continues if the frame has this EtherType.
+    EtherType(u16),
+    /// Continues if this is an Ethernet frame that is not addressed to the interface's own MAC.
+    ForeignFrame,
+    /// Continues if the destination is no local address.
+    ForeignDestination,
+    /// Continues if one of these bits is set in a field of two bytes.
+    AnyBit(Field, u16),
     /// Continues if the TCP flag SYN is set, or if it is clear.
     Syn(bool),
     /// Continues if the key of these fields is in the set, or if it is not.
@@ -66,17 +78,17 @@ pub(super) enum Expression<'a> {
     Write(Span, &'a [u8]),
     /// Gives these bits of the IPv4 TOS this value.
     Tos { mask: u8, value: u8 },
-    /// Keeps a copy of a part of the packet for [`Self::Restore`].
+    /// Keeps a copy of a part of the packet for [`Self::Restore`]: one of the link header, and one of another.
     Save(Span),
     /// Writes that copy back.
     Restore(Span),
-    /// Sends the frame on the interface with this index instead of receiving it.
-    Forward(u32),
+    /// Sends the frame on the interface on which it arrived, instead of receiving it.
+    Forward,
     /// If this part of the network header is in the map, sends the packet to the neighbour with that address, on the
     /// interface in the map.
     ForwardToNeighbour { family: Family, offset: u32, len: u32, map: &'a str },
-    /// Sends a copy of the frame on that interface.
-    Mirror(u32),
+    /// Sends a copy of the frame on the interface on which it arrived.
+    Mirror,
     /// Counts.
     Counter,
     /// Ends with "drop".
@@ -100,8 +112,11 @@ pub(super) enum Base {
 pub(super) enum Field {
     /// The layer 4 protocol.
     Protocol,
+    EtherType,
     /// Bytes of a header: their offset and length.
     Bytes(Base, u32, u32),
+    /// The same for the IPv6 fragment header. The rule ends if there is none.
+    Fragment(u32, u32),
 }
 
 /// A part of a packet that a rule overwrites.
@@ -112,6 +127,13 @@ pub(super) struct Span {
     pub(super) len: u32,
     /// The offset of the header's checksum, if it has one.
     pub(super) checksum: Option<u32>,
+}
+
+impl Span {
+    /// Where [`Expression::Save`] keeps it.
+    fn register(self) -> u32 {
+        if matches!(self.base, Base::Link) { REG_3 } else { REG_4 }
+    }
 }
 
 /// Which interface of a packet.
@@ -154,29 +176,24 @@ impl Expression<'_> {
             Self::AddressOn { offset, len, interface, set } => {
                 payload(writer, REG_1, Base::Network, offset, len);
                 let next = if len > 4 { REG_2 } else { REG32_01 };
-                meta(writer, next, interface as u32);
+                interface_key(writer, next, interface);
                 lookup(writer, set, REG_1, None);
             }
             Self::OutgoingIn { set } => {
-                meta(writer, REG_1, Interface::Outgoing as u32);
+                interface_key(writer, REG_1, Interface::Outgoing);
                 lookup(writer, set, REG_1, None);
             }
             Self::Duplicate { offset, len, map } => {
                 payload(writer, REG_1, Base::Network, offset, len);
-                meta(writer, REG_2, Interface::Outgoing as u32);
+                interface_key(writer, REG_2, Interface::Outgoing);
                 lookup(writer, map, REG_2, Some(REG_2));
                 element(writer, "dup", |data| {
                     be32(data, 1, REG_1);
                     be32(data, 2, REG_2);
                 });
             }
-            Self::Mark { offset, len, port, map } => {
-                meta(writer, REG32_00, NFT_META_L4PROTO);
-                payload(writer, REG32_01, Base::Network, offset, len);
-                if port {
-                    // The same place in TCP, UDP and SCTP.
-                    payload(writer, REG32_01 + len / 4, Base::Transport, 2, 2);
-                }
+            Self::Mark { key, map } => {
+                load_key(writer, key);
                 lookup(writer, map, REG32_00, Some(REG32_00));
                 element(writer, "meta", |data| {
                     be32(data, 2, NFT_META_MARK);
@@ -187,11 +204,33 @@ impl Expression<'_> {
                 meta(writer, REG_1, NFT_META_MARK);
                 compare_bytes(writer, REG_1, Comparison::Equal, &[0; 4]);
             }
-            Self::ReceivedFrame(ethertype) => {
-                meta(writer, REG_1, NFT_META_PKTTYPE);
-                compare(writer, REG_1, Comparison::Equal, 0);
+            Self::EtherType(ethertype) => {
                 meta(writer, REG_1, NFT_META_PROTOCOL);
                 compare_bytes(writer, REG_1, Comparison::Equal, &ethertype.to_be_bytes());
+            }
+            Self::ForeignFrame => {
+                const ARPHRD_ETHER: u16 = 1;
+                meta(writer, REG_1, NFT_META_PKTTYPE);
+                compare(writer, REG_1, Comparison::Unequal, 0);
+                // Without this, `nft` prints the MAC addresses that follow as numbers of the wrong type.
+                meta(writer, REG_1, NFT_META_IIFTYPE);
+                compare_bytes(writer, REG_1, Comparison::Equal, &ARPHRD_ETHER.to_ne_bytes());
+            }
+            Self::ForeignDestination => {
+                const NFT_FIB_RESULT_ADDRTYPE: u32 = 3;
+                const NFTA_FIB_F_DADDR: u32 = 2;
+                const RTN_LOCAL: u32 = 2;
+                element(writer, "fib", |data| {
+                    be32(data, 1, REG_1);
+                    be32(data, 2, NFT_FIB_RESULT_ADDRTYPE);
+                    be32(data, 3, NFTA_FIB_F_DADDR);
+                });
+                compare_bytes(writer, REG_1, Comparison::Unequal, &RTN_LOCAL.to_ne_bytes());
+            }
+            Self::AnyBit(field, mask) => {
+                load_key(writer, &[field]);
+                bitwise(writer, REG_1, &mask.to_be_bytes(), &[0; 2]);
+                compare_bytes(writer, REG_1, Comparison::Unequal, &[0; 2]);
             }
             Self::Syn(is_set) => {
                 const SYN: u8 = 2;
@@ -231,12 +270,12 @@ impl Expression<'_> {
                 bitwise(writer, REG_1, &[0xff, !mask], &[0, value]);
                 store(writer, REG_1, span);
             }
-            Self::Save(Span { base, offset, len, .. }) => payload(writer, REG_4, base, offset, len),
-            Self::Restore(span) => store(writer, REG_4, span),
-            Self::Forward(ifindex) | Self::Mirror(ifindex) => {
-                constant(writer, REG_1, &ifindex.to_ne_bytes());
+            Self::Save(span) => payload(writer, span.register(), span.base, span.offset, span.len),
+            Self::Restore(span) => store(writer, span.register(), span),
+            Self::Forward | Self::Mirror => {
+                meta(writer, REG_1, Interface::Incoming as u32);
                 let (name, attribute) =
-                    if matches!(self, Self::Forward(_)) { ("fwd", 1) } else { ("dup", 2) };
+                    if matches!(self, Self::Forward) { ("fwd", 1) } else { ("dup", 2) };
                 element(writer, name, |data| be32(data, attribute, REG_1));
             }
             Self::ForwardToNeighbour { family, offset, len, map } => {
@@ -264,6 +303,7 @@ pub(super) fn be32(writer: &mut Writer, kind: u16, value: u32) {
 #[derive(Debug, Clone, Copy)]
 enum Comparison {
     Equal = 0,
+    Unequal = 1,
     AtMost = 3,
     AtLeast = 5,
 }
@@ -293,12 +333,31 @@ fn load_key(writer: &mut Writer, key: &[Field]) {
                 meta(writer, register, NFT_META_L4PROTO);
                 register += 1;
             }
+            Field::EtherType => {
+                meta(writer, register, NFT_META_PROTOCOL);
+                register += 1;
+            }
             Field::Bytes(base, offset, len) => {
                 payload(writer, register, base, offset, len);
                 register += len.div_ceil(4);
             }
+            Field::Fragment(offset, len) => {
+                const IPPROTO_FRAGMENT: u8 = 44;
+                element(writer, "exthdr", |data| {
+                    be32(data, 1, register);
+                    data.attr(2, &[IPPROTO_FRAGMENT]);
+                    be32(data, 3, offset);
+                    be32(data, 4, len);
+                });
+                register += len.div_ceil(4);
+            }
         }
     }
+}
+
+fn interface_key(writer: &mut Writer, register: u32, interface: Interface) {
+    meta(writer, register, interface as u32);
+    bitwise(writer, register, &[0xff; 4], &INDEX_BIT.to_ne_bytes());
 }
 
 fn store(writer: &mut Writer, register: u32, span: Span) {

@@ -235,7 +235,11 @@ impl Ruleset {
             }
             Expression::Meta { to, key } => {
                 match meta(*key, packet) {
-                    Some(value) => registers.store(*to, &value),
+                    Some(mut value) => {
+                        // The kernel clears the rest of the register, which is part of a concatenated key.
+                        value.resize(value.len().next_multiple_of(4), 0);
+                        registers.store(*to, &value);
+                    }
                     None => registers.forget(*to, 16),
                 }
                 Evaluation::Yes

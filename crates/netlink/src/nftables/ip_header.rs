@@ -2,6 +2,7 @@
 
 use super::expression::{Base, Field, Span};
 use super::table::{TYPE_IPV4, TYPE_IPV6};
+use super::user_data::Selector;
 use crate::Family;
 
 /// The layout of one IP version.
@@ -16,6 +17,8 @@ pub(super) struct IpHeader {
     pub(super) source: u32,
     pub(super) destination: u32,
     pub(super) ttl: Span,
+    /// The source, the destination and the identification of a fragment, for `nft`.
+    pub(super) selectors: [Selector; 3],
 }
 
 impl IpHeader {
@@ -27,6 +30,7 @@ impl IpHeader {
         source: 12,
         destination: 16,
         ttl: Span { base: Base::Network, offset: 8, len: 1, checksum: Some(10) },
+        selectors: [Selector::IP_SADDR, Selector::IP_DADDR, Selector::IP_ID],
     };
 
     pub(super) const V6: Self = Self {
@@ -37,6 +41,7 @@ impl IpHeader {
         source: 8,
         destination: 24,
         ttl: Span { base: Base::Network, offset: 7, len: 1, checksum: None },
+        selectors: [Selector::IP6_SADDR, Selector::IP6_DADDR, Selector::FRAG_ID],
     };
 
     /// An address as a field of a set's key: its type and length.

@@ -2,26 +2,38 @@
 //!
 //! ```text
 //! table ip T {                                       table ip6 T { likewise }
-//!   map ports     { type inet_proto . ipv4_addr . inet_service : mark; flags interval }
-//!   map addresses { type inet_proto . ipv4_addr : mark; flags interval }
+//!   map tcp_ports     { type ipv4_addr . inet_service : mark; flags interval }     # also udp and sctp
+//!   map tcp_addresses { type ether_type . ipv4_addr : mark; flags interval }
 //!   chain input   { hook input;
-//!     meta mark set meta l4proto . ip daddr . th dport map @ports return
-//!     meta mark set meta l4proto . ip daddr map @addresses return }
+//!     tcp: meta mark set ip daddr . th dport map @tcp_ports return
+//!     tcp: meta mark set meta protocol . ip daddr map @tcp_addresses return }
 //!   chain output  { hook output; the same, for clients on this machine, if meta mark 0 }
 //! }
 //! ```
+//!
+//! The protocol is not part of the keys, because nft 1.0.6 cannot load a lookup of `meta l4proto` in ranges on every
+//! kernel. The EtherType is, because only a key with several fields takes a range as one element.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 
-use super::Rules;
-use super::expression::Expression;
-use super::table::{Change, Element, Hook, Map, TYPE_PORT, TYPE_PROTOCOL, Table};
+use super::expression::{Base, Expression, Field};
+use super::forwarder::Key as _;
+use super::table::{Change, Element, Hook, Map, TYPE_ETHERTYPE, TYPE_PORT, Table};
+use super::{Rules, TCP, UDP};
 use crate::Family;
 
-const PORTS: &str = "ports";
-const ADDRESSES: &str = "addresses";
+const SCTP: u8 = 132;
+/// The name and the protocol of each map, and whether it has ports. Those that do come first.
+const MAPS: [(&str, u8, bool); 6] = [
+    ("tcp_ports", TCP, true),
+    ("udp_ports", UDP, true),
+    ("sctp_ports", SCTP, true),
+    ("tcp_addresses", TCP, false),
+    ("udp_addresses", UDP, false),
+    ("sctp_addresses", SCTP, false),
+];
 /// Behind the rules that change packets, before IPVS takes those of this machine's own clients
 /// (`NF_IP_PRI_MANGLE`).
 const OUTPUT_PRIORITY: i32 = -150;
@@ -51,18 +63,10 @@ pub struct Marked {
 }
 
 impl Marked {
-    fn element(&self) -> Element {
-        let key = |ip: IpAddr| {
-            let mut key = vec![self.protocol, 0, 0, 0];
-            match ip {
-                IpAddr::V4(ip) => key.extend(ip.octets()),
-                IpAddr::V6(ip) => key.extend(ip.octets()),
-            }
-            if let Some(port) = self.port {
-                key.extend(port.get().to_be_bytes());
-                key.extend([0, 0]);
-            }
-            key
+    fn element(&self, ethertype: u16) -> Element {
+        let key = |ip: IpAddr| match self.port {
+            Some(port) => SocketAddr::new(ip, port.get()).bytes(),
+            None => [&ethertype.to_be_bytes()[..], &[0; 2], &ip.bytes()].concat(),
         };
         Element {
             key: key(self.first),
@@ -78,24 +82,27 @@ impl Rules for Marks {
     }
 
     fn creation(table: &Table<'_>) -> Change {
-        let (ip_type, ip_len, offset) = match table.family() {
-            Family::V4 => (super::table::TYPE_IPV4, 4, 16),
-            Family::V6 => (super::table::TYPE_IPV6, 16, 24),
-        };
-        let ports = [(TYPE_PROTOCOL, 1), (ip_type, ip_len), (TYPE_PORT, 2)];
-        let mut messages = vec![table.itself()];
-        for (id, name, fields) in [(1, PORTS, &ports[..]), (2, ADDRESSES, &ports[..2])] {
-            messages.push(table.ranges(id, name, fields, Map { kind: TYPE_MARK, len: 4 }));
+        let header = table.header();
+        let (ip, [_, destination]) = (header.key_field(), header.addresses());
+        let mut messages = table.persistent();
+        for (id, (name, _, has_port)) in (1..).zip(MAPS) {
+            let fields = if has_port { [ip, (TYPE_PORT, 2)] } else { [(TYPE_ETHERTYPE, 2), ip] };
+            messages.push(table.ranges(id, name, &fields, Map { kind: TYPE_MARK, len: 4 }));
         }
+        // The port has the same offset in TCP, UDP and SCTP.
+        let port = Field::Bytes(Base::Transport, 2, 2);
         // A check with `fwmark` goes to a group's address, and its mark chooses the server.
         for (chain, hook, priority, condition) in [
             ("input", Hook::Input, None, None),
             ("output", Hook::Output, Some(OUTPUT_PRIORITY), Some(Expression::Unmarked)),
         ] {
-            messages.push(table.chain(chain, hook, priority));
-            for (map, port) in [(PORTS, true), (ADDRESSES, false)] {
-                let mark = Expression::Mark { offset, len: ip_len, port, map };
-                let rule = [mark, Expression::Counter, Expression::Return];
+            messages.extend(table.guarded_chain(chain, hook, priority));
+            for (map, protocol, has_port) in MAPS {
+                let key =
+                    &if has_port { [destination, port] } else { [Field::EtherType, destination] };
+                let mark = Expression::Mark { key, map };
+                let rule =
+                    [Expression::Protocol(protocol), mark, Expression::Counter, Expression::Return];
                 let rule: Vec<_> = condition.into_iter().chain(rule).collect();
                 messages.push(table.rule(chain, &rule));
             }
@@ -104,18 +111,19 @@ impl Rules for Marks {
     }
 
     fn changes(table: &Table<'_>, before: &Self, wanted: &Self, changes: &mut Vec<Change>) {
-        let differing = |of: &Self, other: &Self, port: bool| -> Vec<Element> {
-            of.packets
-                .difference(&other.packets)
-                .filter(|it| Family::of(&it.first) == table.family() && it.port.is_some() == port)
-                .map(Marked::element)
-                .collect()
-        };
-        for (map, port) in [(PORTS, true), (ADDRESSES, false)] {
-            table.remove(map, &differing(before, wanted, port), changes);
-        }
-        for (map, port) in [(PORTS, true), (ADDRESSES, false)] {
-            table.add(map, &differing(wanted, before, port), changes);
+        let header = table.header();
+        for (map, protocol, has_port) in MAPS {
+            let only_in = |these: &Self, others: &Self| -> Vec<Element> {
+                these
+                    .packets
+                    .difference(&others.packets)
+                    .filter(|it| Family::of(&it.first) == header.family)
+                    .filter(|it| it.protocol == protocol && it.port.is_some() == has_port)
+                    .map(|it| it.element(header.ethertype))
+                    .collect()
+            };
+            table.remove(map, &only_in(before, wanted), changes);
+            table.add(map, &only_in(wanted, before), changes);
         }
     }
 }

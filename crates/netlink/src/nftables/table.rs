@@ -3,7 +3,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::expression::{Base, Expression, Interface, be32};
+use super::expression::{Base, Expression, Field, INDEX_BIT, Interface, be32};
+use super::ip_header::IpHeader;
+use super::user_data::{self, Selector, TYPE_INTEGER};
 use super::{Closed, Firewall, NftablesOptions, Rules, Vmac};
 use crate::Family;
 use crate::codec::{self, NLM_F_APPEND, NLM_F_CREATE, Writer};
@@ -14,7 +16,7 @@ const NFT_MSG_NEWCHAIN: u16 = 3;
 const NFT_MSG_NEWRULE: u16 = 6;
 pub(super) const NFT_MSG_DELRULE: u16 = 8;
 const NFT_MSG_NEWSET: u16 = 9;
-const NFT_MSG_NEWSETELEM: u16 = 12;
+pub(super) const NFT_MSG_NEWSETELEM: u16 = 12;
 pub(super) const NFT_MSG_DELSETELEM: u16 = 14;
 const NFT_SET_INTERVAL: u32 = 4;
 const NFT_SET_MAP: u32 = 8;
@@ -26,9 +28,11 @@ const NF_ACCEPT: u32 = 1;
 /// nft's numbers for key types, which it uses for printing.
 pub(super) const TYPE_IPV4: u32 = 7;
 pub(super) const TYPE_IPV6: u32 = 8;
+pub(super) const TYPE_MAC: u32 = 9;
+pub(super) const TYPE_ETHERTYPE: u32 = 10;
 pub(super) const TYPE_PROTOCOL: u32 = 12;
 pub(super) const TYPE_PORT: u32 = 13;
-pub(super) const TYPE_IFINDEX: u32 = 20;
+const TYPE_IFINDEX: u32 = 20;
 /// The types of a concatenation are packed into one number.
 const TYPE_BITS: u32 = 6;
 /// Maximum number of elements per message: all must fit into one attribute of 64 KiB.
@@ -38,6 +42,7 @@ const CLOSED: &str = "closed";
 const CLOSED_ON: &str = "closed_on";
 const VMAC_PARENT: &str = "vmac_parent";
 const VMACS: &str = "vmacs";
+const SAVED: &str = "saved_copy";
 
 /// By each of these sets a table is known as one of ours or of Keepalived: an administrator may have another one
 /// of that name.
@@ -98,6 +103,8 @@ pub(super) struct Map {
 pub(super) enum SetKind {
     Plain,
     Map(Map),
+    /// A map from the values of this selector to interface indexes.
+    Interfaces(Selector),
     /// Rules add its elements, which expire.
     Dynamic {
         size: u32,
@@ -156,34 +163,58 @@ impl<'a> Table<'a> {
         ])
     }
 
-    pub(super) fn family(&self) -> Family {
-        self.family
+    pub(super) fn header(&self) -> IpHeader {
+        match self.family {
+            Family::V4 => IpHeader::V4,
+            Family::V6 => IpHeader::V6,
+        }
     }
 
-    /// Creates the table.
-    pub(super) fn itself(&self) -> Message {
-        self.message(NFT_MSG_NEWTABLE, NLM_F_CREATE, |writer| {
+    /// Creates the table so that it outlives the process, with the set for [`Self::guarded_chain`]. 0 is that set's ID.
+    pub(super) fn persistent(&self) -> Vec<Message> {
+        let table = self.message(NFT_MSG_NEWTABLE, NLM_F_CREATE, |writer| {
             writer.attr_str(1, &self.options.table);
             be32(writer, 2, 0);
-        })
+        });
+        // No packet matches a key whose padding is not zero. `nft` does not print padding, so every packet matches the
+        // element that it loads.
+        let [high, low] = self.header().ethertype.to_be_bytes();
+        let key = vec![high, low, 0, 1, high, low, 0, 0];
+        let set = self.tuples(0, SAVED, &[(TYPE_ETHERTYPE, 2); 2], SetKind::Plain);
+        let element = Element { key, last: None, value: None };
+        vec![table, set, self.element_list(NFT_MSG_NEWSETELEM, SAVED, &[element])]
+    }
+
+    /// A chain of a [persistent](Self::persistent) table that has no effect when `nft` loads it from a saved ruleset.
+    /// `priority`: another one than the configured.
+    pub(super) fn guarded_chain(
+        &self,
+        name: &str,
+        hook: Hook,
+        priority: Option<i32>,
+    ) -> [Message; 2] {
+        let is_copy = Expression::Member { key: &[Field::EtherType; 2], set: SAVED, is: true };
+        let comment = user_data::comment("matches only in a copy that nft has loaded from a file");
+        [
+            self.chain_at(name, hook as u32, priority.unwrap_or(self.options.priority), None),
+            self.rule_with(name, &[is_copy, Expression::Return], &comment),
+        ]
     }
 
     /// Creates the table with its sets (still empty), chains and rules.
     fn firewall(&self) -> Change {
-        let mut messages = vec![self.itself()];
-        let (ip_type, ip_len) = match self.family {
-            Family::V4 => (TYPE_IPV4, 4),
-            Family::V6 => (TYPE_IPV6, 16),
-        };
-        let pair = ip_type << TYPE_BITS | TYPE_IFINDEX;
-        messages.push(self.set(1, CLOSED, ip_type, ip_len, false));
-        messages.push(self.set(2, CLOSED_ON, pair, ip_len + 4, false));
-        messages.push(self.set(3, VMAC_PARENT, TYPE_IFINDEX, 4, true));
+        let mut messages = self.persistent();
+        let ip = self.header().key_field();
+        let (index, host_order) = ((TYPE_IFINDEX, 4), user_data::host_order_keys());
+        messages.push(self.tuples(1, CLOSED, &[ip], SetKind::Plain));
+        messages.push(self.tuples(2, CLOSED_ON, &[ip, index], SetKind::Plain));
+        let parents = SetKind::Interfaces(Selector::OIF);
+        messages.push(self.tuples_with(3, VMAC_PARENT, &[index], parents, &host_order));
         if self.family == Family::V6 {
-            messages.push(self.set(4, VMACS, TYPE_IFINDEX, 4, false));
+            messages.push(self.tuples_with(4, VMACS, &[index], SetKind::Plain, &host_order));
         }
-        messages.push(self.chain("output", Hook::Output, None));
-        messages.push(self.chain("input", Hook::Input, None));
+        messages.extend(self.guarded_chain("output", Hook::Output, None));
+        messages.extend(self.guarded_chain("input", Hook::Input, None));
         self.rules(&mut messages);
         Change(messages)
     }
@@ -224,10 +255,7 @@ impl<'a> Table<'a> {
             Accept, Address, AddressOn, Byte, Counter, Drop, Duplicate, OutgoingIn, Protocol,
         };
         const ICMPV6: u8 = 58;
-        let (source, destination, len) = match self.family {
-            Family::V4 => (12, 16, 4),
-            Family::V6 => (8, 24, 16),
-        };
+        let IpHeader { source, destination, address_length: len, .. } = self.header();
         let icmp_type = |from: u8, to: u8| Byte { base: Base::Transport, offset: 0, from, to };
         let duplicate = Duplicate { offset: destination, len, map: VMAC_PARENT };
         let mut add = |chain: &str, expressions: &[Expression<'_>]| {
@@ -273,25 +301,6 @@ impl<'a> Table<'a> {
         Message { kind, flags, body: writer.bytes().to_vec() }
     }
 
-    fn set(&self, id: u32, name: &str, key_type: u32, key_len: u32, is_map: bool) -> Message {
-        self.message(NFT_MSG_NEWSET, NLM_F_CREATE, |writer| {
-            writer.attr_str(1, &self.options.table);
-            writer.attr_str(2, name);
-            be32(writer, 3, if is_map { NFT_SET_MAP } else { 0 });
-            be32(writer, 4, key_type);
-            be32(writer, 5, key_len);
-            if is_map {
-                be32(writer, 6, TYPE_IFINDEX);
-                be32(writer, 7, 4);
-            }
-            be32(writer, 10, id);
-            if key_type == TYPE_IFINDEX {
-                let values = if is_map { host_order(1) } else { Vec::new() };
-                writer.attr(13, &[host_order(0), values].concat());
-            }
-        })
-    }
-
     /// A map whose keys are ranges, each of several fields: nft's numbers of their types, and their
     /// lengths.
     pub(super) fn ranges(&self, id: u32, name: &str, fields: &[(u32, u32)], to: Map) -> Message {
@@ -312,7 +321,7 @@ impl<'a> Table<'a> {
                 });
             });
             be32(writer, 10, id);
-            writer.attr(13, &host_order(1));
+            writer.attr(13, &user_data::host_order_values());
         })
     }
 
@@ -324,7 +333,20 @@ impl<'a> Table<'a> {
         fields: &[(u32, u32)],
         kind: SetKind,
     ) -> Message {
+        self.tuples_with(id, name, fields, kind, &[])
+    }
+
+    /// The same, with [`user_data`] that describes the keys.
+    pub(super) fn tuples_with(
+        &self,
+        id: u32,
+        name: &str,
+        fields: &[(u32, u32)],
+        kind: SetKind,
+        description: &[u8],
+    ) -> Message {
         let (key_type, key_len) = concatenation(fields);
+        let mut description = description.to_vec();
         self.message(NFT_MSG_NEWSET, NLM_F_CREATE, |writer| {
             writer.attr_str(1, &self.options.table);
             writer.attr_str(2, name);
@@ -337,22 +359,23 @@ impl<'a> Table<'a> {
                     be32(writer, 3, NFT_SET_MAP);
                     be32(writer, 6, to.kind);
                     be32(writer, 7, to.len);
-                    if to.kind == TYPE_IFINDEX {
-                        writer.attr(13, &host_order(1));
-                    }
+                }
+                SetKind::Interfaces(key) => {
+                    be32(writer, 3, NFT_SET_MAP);
+                    be32(writer, 6, TYPE_INTEGER);
+                    be32(writer, 7, 4);
+                    description.extend(user_data::map_to_number(key));
                 }
                 SetKind::Dynamic { size, timeout } => {
                     be32(writer, 3, NFT_SET_EVAL | NFT_SET_TIMEOUT);
-                    writer.nest(9, |description| be32(description, 1, size));
+                    writer.nest(9, |limits| be32(limits, 1, size));
                     writer.attr(11, &(timeout.as_millis() as u64).to_be_bytes());
                 }
             }
+            if !description.is_empty() {
+                writer.attr(13, &description);
+            }
         })
-    }
-
-    /// `priority`: another one than the configured.
-    pub(super) fn chain(&self, name: &str, hook: Hook, priority: Option<i32>) -> Message {
-        self.chain_at(name, hook as u32, priority.unwrap_or(self.options.priority), None)
     }
 
     /// A chain at the hook with this number. Those of a `netdev` table need their `device`.
@@ -379,6 +402,10 @@ impl<'a> Table<'a> {
     }
 
     pub(super) fn rule(&self, chain: &str, expressions: &[Expression<'_>]) -> Message {
+        self.rule_with(chain, expressions, &[])
+    }
+
+    fn rule_with(&self, chain: &str, expressions: &[Expression<'_>], user_data: &[u8]) -> Message {
         self.message(NFT_MSG_NEWRULE, NLM_F_CREATE | NLM_F_APPEND, |writer| {
             writer.attr_str(1, &self.options.table);
             writer.attr_str(2, chain);
@@ -389,6 +416,9 @@ impl<'a> Table<'a> {
                     }
                 }
             });
+            if !user_data.is_empty() {
+                writer.attr(7, user_data);
+            }
         })
     }
 
@@ -403,39 +433,40 @@ impl<'a> Table<'a> {
     }
 
     fn elements(&self, kind: u16, set: &str, elements: &[Element], changes: &mut Vec<Change>) {
+        let lists = elements.chunks(ELEMENTS).map(|chunk| self.element_list(kind, set, chunk));
+        changes.extend(lists.map(|message| Change(vec![message])));
+    }
+
+    fn element_list(&self, kind: u16, set: &str, elements: &[Element]) -> Message {
         let flags = if kind == NFT_MSG_NEWSETELEM { NLM_F_CREATE } else { 0 };
-        for chunk in elements.chunks(ELEMENTS) {
-            changes.push(Change(vec![self.message(kind, flags, |writer| {
-                writer.attr_str(1, &self.options.table);
-                writer.attr_str(2, set);
-                writer.nest(3, |list| {
-                    for element in chunk {
-                        list.nest(1, |item| {
-                            item.nest(1, |key| key.attr(1, &element.key));
-                            if let Some(value) = &element.value {
-                                item.nest(2, |data| data.attr(1, value));
-                            }
-                            if let Some(last) = &element.last {
-                                item.nest(10, |key| key.attr(1, last));
-                            }
-                        });
-                    }
-                });
-            })]));
-        }
+        self.message(kind, flags, |writer| {
+            writer.attr_str(1, &self.options.table);
+            writer.attr_str(2, set);
+            writer.nest(3, |list| {
+                for element in elements {
+                    list.nest(1, |item| {
+                        item.nest(1, |key| key.attr(1, &element.key));
+                        if let Some(value) = &element.value {
+                            item.nest(2, |data| data.attr(1, value));
+                        }
+                        if let Some(last) = &element.last {
+                            item.nest(10, |key| key.attr(1, last));
+                        }
+                    });
+                }
+            });
+        })
     }
 }
 
 /// nft's number for the type of a key with these fields, and the key's length.
 fn concatenation(fields: &[(u32, u32)]) -> (u32, u32) {
+    if let [field] = fields {
+        return *field;
+    }
     let kind = fields.iter().fold(0, |joined, (kind, _)| joined << TYPE_BITS | kind);
     // Each field begins a register of four bytes.
     (kind, fields.iter().map(|(_, len)| len.next_multiple_of(4)).sum())
-}
-
-/// Only for printing by nft: the keys (0) or values (1) of a set are in host order.
-fn host_order(part: u8) -> Vec<u8> {
-    [[part, 4].as_slice(), &1_u32.to_ne_bytes()].concat()
 }
 
 /// An element of a set or map, as bytes: addresses in network order, interfaces in host order.
@@ -459,14 +490,14 @@ impl Element {
             IpAddr::V6(ip) => ip.octets().to_vec(),
         };
         if let Some(ifindex) = closed.ifindex {
-            key.extend_from_slice(&ifindex.to_ne_bytes());
+            key.extend((ifindex ^ INDEX_BIT).to_ne_bytes());
         }
         Self { key, last: None, value: None }
     }
 
     fn vmac(vmac: &Vmac, map: bool) -> Self {
         let value = map.then(|| vmac.parent.to_ne_bytes());
-        Self { key: vmac.ifindex.to_ne_bytes().to_vec(), last: None, value }
+        Self { key: (vmac.ifindex ^ INDEX_BIT).to_ne_bytes().to_vec(), last: None, value }
     }
 }
 

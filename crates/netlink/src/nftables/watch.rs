@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use nix::sys::socket::SockProtocol;
 
 use super::NFNL_SUBSYS_NFTABLES;
-use super::table::{NFT_MSG_DELRULE, NFT_MSG_DELSETELEM, NFT_MSG_DELTABLE};
+use super::table::{NFT_MSG_DELRULE, NFT_MSG_DELSETELEM, NFT_MSG_DELTABLE, NFT_MSG_NEWSETELEM};
 use crate::KernelError;
 use crate::codec::{self, Messages};
 use crate::socket::{DATAGRAM, Received, Socket};
@@ -14,7 +14,9 @@ use crate::socket::{DATAGRAM, Received, Socket};
 /// `NFNLGRP_NFTABLES`, as a bit.
 const GROUP: u32 = 1 << (7 - 1);
 /// Each has the name of the table as its first attribute. No chain or set that is in use goes without its rules.
-const REMOVALS: [u16; 3] = [NFT_MSG_DELTABLE, NFT_MSG_DELRULE, NFT_MSG_DELSETELEM];
+/// A saved ruleset that is loaded without a flush removes nothing, but adds the element that disables the rules.
+const REMOVALS: [u16; 4] =
+    [NFT_MSG_DELTABLE, NFT_MSG_DELRULE, NFT_MSG_DELSETELEM, NFT_MSG_NEWSETELEM];
 
 /// A subscription to changes of nftables. It never blocks.
 #[derive(Debug)]
@@ -35,7 +37,7 @@ impl Watch {
     }
 
     /// Whether an `ip` or `ip6` table of this name, or a rule or an element in it, was removed since the last call, or
-    /// may have been because events were lost. Our own removals count too, unless they are made by
+    /// may have been because events were lost. An added element counts as well. So do our own changes, unless they are made by
     /// [`Nftables::apply_watched`](super::Nftables::apply_watched).
     pub fn saw_removal(&mut self, table: &str) -> bool {
         self.read(table, None)

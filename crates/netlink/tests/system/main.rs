@@ -8,4 +8,5 @@ mod forwarder;
 mod kernel;
 mod link_probe;
 mod nftables;
+mod saved;
 mod tcp;
