@@ -20,9 +20,8 @@ fn ip(text: &str) -> IpAddr {
 fn add_addresses() -> Selection {
     run("ip addr add 198.51.100.100/32 dev lo");
     run("ip route replace local 198.51.100.100 dev lo src 127.0.0.1 table local");
-    run("ip addr add 2001:db8::100/128 dev lo nodad preferred_lft 0");
+    // Only a route: the kernel would add the route of an IPv6 address later, and with another source.
     run("ip route add local 2001:db8::100 dev lo src ::1 table local");
-    run("ip -6 route del local 2001:db8::100 dev lo proto kernel table local");
     Selection::on(VIRTUAL.map(ip))
 }
 
