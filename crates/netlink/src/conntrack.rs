@@ -55,8 +55,8 @@ impl Conntrack {
         Ok(Self { socket })
     }
 
-    /// Makes TCP segments from `source` to `destination` match `ct state established` for the next 10 s, resets included.
-    /// It does nothing on a machine without connection tracking.
+    /// Makes TCP segments from `source` to `destination` match `ct state established` for the next 10 s, resets
+    /// included. It does nothing on a machine without connection tracking.
     ///
     /// # Errors
     /// The kernel lacks ctnetlink, its table is full, or the caller lacks `CAP_NET_ADMIN`.

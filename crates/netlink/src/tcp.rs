@@ -1,8 +1,8 @@
 //! Lists and resets the TCP connections of all programs in this network namespace (`sock_diag`, as `ss` does).
 //!
 //! Listing needs no privileges. Resetting needs `CAP_NET_ADMIN` and a kernel with `CONFIG_INET_DIAG_DESTROY`. The kernel
-//! examines every socket of the machine for each call, in about 0.3 µs. It needs 1 µs more for each that is listed, and
-//! 10 µs for each that is reset.
+//! examines every socket of the machine for each call, in about 0.2 µs. It needs 0.6 µs more for each that is listed,
+//! and 10 µs for each that is reset.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
