@@ -115,8 +115,9 @@ process-events: ## The kernel's process events; in a virtual machine where a con
 daemon: ## The daemon with real processes, addresses and signals
 	$(TEST) --test daemon
 
-simulation: ## The cluster simulation, SEEDS=10000 of them
+simulation: ## The simulations of elections and of handovers, SEEDS=10000 of each
 	$(TEST) --example simulate -- --seeds $(SEEDS)
+	STANDFAST_SEEDS=$(SEEDS) $(TEST) --test logic -- random_moves_keep_the_invariants
 
 load: ## Clusters under load in which nobody may take over, SEEDS=1000000 of them (hours of one core)
 	$(CARGO) run --release --locked -p standfast-vrrp --example simulate -- --load $(SEEDS)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use handover::Input;
 use netlink::MonitorEvent;
 use notify::event::{Outcome, ProxyFinding, Report, Run, TrackerDetail, TrackerReport};
 use role::{ClientRequest, RoleCommand};
@@ -9,11 +10,10 @@ use status::Severity;
 use status::api::{Reply, Request, RouterRequest};
 use status::attention::REMOVED;
 use status::control::IPVS;
-use vrrp::{Announced, Input, RouterId, TrackKind, TrackerState};
+use vrrp::{Announced, RouterId, TrackKind, TrackerState};
 
 use crate::announce::Forwarding;
 use crate::author::name_by_netlink_port;
-use crate::handover;
 use crate::kernel::{KernelNotice, Owner};
 use crate::role::Role;
 use crate::trackers::Observation;
@@ -75,7 +75,7 @@ impl Role {
                         let text = "the supervisor has exited; releasing the addresses".to_owned();
                         self.frame.note(Severity::Error, None, "orphaned", text, None);
                     }
-                    self.interrupt_drains("the supervisor has exited");
+                    self.feed_handover([Input::Interrupt("the supervisor has exited".to_owned())]);
                     self.stop();
                 }
             }
@@ -299,7 +299,9 @@ impl Role {
             Report::ProxyLeft => self.proxy_left(),
             // The proxy would wait for the drain, and the script for the proxy.
             Report::ProxyStoppedByScript => {
-                self.interrupt_drains("a notify script stops the proxy");
+                self.feed_handover([Input::Interrupt(
+                    "a notify script stops the proxy".to_owned(),
+                )]);
             }
             Report::ProxyCrashLoop { active } => self.proxy_crash_loop_reported(active),
             _ => {}
@@ -410,39 +412,26 @@ impl Role {
                     if self.withdraw_announcement(&instance, &call.answer) {
                         continue;
                     }
-                    match self.hand_over(&instance, deadline) {
-                        // A client asks again if an upgrade has cut it off.
-                        Ok(router) if self.engine.is_handed_over(router) => {
-                            handover::repeated(&instance, router, &self.engine.snapshot(self.now()))
-                        }
-                        Ok(router) if self.engine.state(router) != Some(vrrp::State::Master) => {
-                            Reply::Done(format!("the drain of {instance} has a new deadline"))
-                        }
-                        Ok(router) => {
-                            let awaited = self.fallback.handover_of(router).map(<[_]>::to_vec);
-                            let awaited =
-                                awaited.unwrap_or_else(|| self.engine.yielding_with(router));
-                            self.handovers.wait(awaited, call.answer);
-                            continue;
-                        }
-                        Err(reason) => Reply::Error(reason),
-                    }
+                    let result = self.hand_over(&instance, deadline, &call.answer);
+                    let Some(result) = result.transpose() else { continue };
+                    result.unwrap_or_else(Reply::Error)
                 }
                 ClientRequest::Own(RouterRequest::PreviewHandover { instance, deadline }) => {
-                    match self.router_called(&instance) {
-                        Ok(router) => {
-                            self.preview_handover(router, deadline, call.answer);
-                            continue;
-                        }
-                        Err(reason) => Reply::Error(reason),
-                    }
-                }
-                ClientRequest::Own(RouterRequest::Reclaim { instance }) => {
-                    let Some(reply) = self.announce_again(&instance) else {
-                        self.reclaim_after_offer(instance, call.answer);
+                    let Err(reason) = self.preview_handover(&instance, deadline, &call.answer)
+                    else {
                         continue;
                     };
-                    reply
+                    Reply::Error(reason)
+                }
+                ClientRequest::Own(RouterRequest::Reclaim { instance }) => {
+                    match (self.announce_again(&instance), self.router_called(&instance)) {
+                        (Some(reply), _) => reply,
+                        (None, Err(reason)) => Reply::Error(reason),
+                        (None, Ok(router)) => {
+                            self.feed_handover([Input::Reclaim { router, client: call.answer }]);
+                            continue;
+                        }
+                    }
                 }
                 ClientRequest::Own(RouterRequest::Relay { step }) => {
                     self.relay(step, call.answer);
@@ -459,62 +448,6 @@ impl Role {
             // The client may have disconnected.
             let _ = call.answer.try_send(reply);
         }
-    }
-
-    /// Starts a handover; an event reports the result.
-    fn hand_over(
-        &mut self,
-        instance: &str,
-        deadline: Option<Duration>,
-    ) -> Result<RouterId, String> {
-        let router = self.router_called(instance)?;
-        if self.engine.is_handed_over(router) {
-            if let Some(deadline) = deadline {
-                self.set_drain_deadline(router, deadline);
-            }
-            self.outlast_departure(router);
-            return Ok(router);
-        }
-        if self.engine.state(router) != Some(vrrp::State::Master) {
-            // It may drain after a preemption.
-            if deadline.is_some_and(|it| self.set_drain_deadline(router, it)) {
-                return Ok(router);
-            }
-            return Err(format!(
-                "{instance} is not MASTER on this node: there is nothing to hand over"
-            ));
-        }
-        if self.frame.is_stopping() {
-            return Err("this node is stopping and is handing everything over".to_owned());
-        }
-        self.outlast_departure(router);
-        self.hand_over_after_grace(router, deadline);
-        Ok(router)
-    }
-
-    pub(crate) fn reclaim(&mut self, instance: &str) -> Reply {
-        let router = match self.router_called(instance) {
-            Ok(router) => router,
-            Err(reason) => return Reply::Error(reason),
-        };
-        let is_handed_over = self.cancel_grace(router)
-            || self.engine.router(router).is_some_and(|it| it.handed_over)
-            || self.engine.is_yielding(router);
-        let now = self.now();
-        self.engine.handle(Input::Reclaim { router }, now);
-        let done = match is_handed_over {
-            true => format!("{instance} has rejoined the election"),
-            false => format!("{instance} is not handed over on this node"),
-        };
-        let has_nopreempt = self.engine.config(router).is_some_and(|it| !it.preempt);
-        let is_backup = self.engine.state(router) == Some(vrrp::State::Backup);
-        Reply::Done(match self.engine.master(router).filter(|_| has_nopreempt && is_backup) {
-            Some(master) => format!(
-                "{done}\nit has `nopreempt`, so the address stays on {master}\n\
-                 to move it here, run `standfast handover {instance}` on that node"
-            ),
-            None => done,
-        })
     }
 
     fn announce_once(&mut self, instance: &str) -> Reply {

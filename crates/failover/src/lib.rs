@@ -22,14 +22,11 @@
 //! | diagnosing lost adverts and stalls | `barriers`, `mishaps` |
 //! | a second MASTER that sends no adverts | `duplicates` |
 //! | monitoring masters with BFD | `watch` decides, `watching` joins |
-//! | counting, moving and closing the connections of addresses that leave | `connections` |
-//! | keeping connections through a planned move, by forwarding | `drain` |
-//! | a grace period and resets, where packets are not forwarded | `fallback` |
-//! | a proxy that stops waits for a handover | `departure` |
+//! | addresses that leave: handovers, drains and resets | the crate `handover` decides, `leaving` joins |
 //! | addresses of many nodes, announced to routers | `anycast` |
 //! | connections that the kernel's IPVS shares with other nodes | `sync_daemon` |
 //! | notifications for scripts, FIFOs and mail | `notifications`, `mail` |
-//! | logs, status and dump files | `records`, `report`, `text`, `dumps`, `handover` |
+//! | logs, status and dump files | `records`, `report`, `text`, `dumps` |
 //! | saved state for the next process | `store` |
 //! | cleanup after a process that is not restarted | `leftovers` |
 #![forbid(unsafe_code)]
@@ -39,21 +36,17 @@ mod announce;
 mod anycast;
 mod author;
 mod barriers;
-mod connections;
-mod departure;
-mod drain;
 mod dumps;
 mod duplicates;
 mod extra;
 mod facts;
-mod fallback;
 mod firewall;
 mod fitness;
-mod handover;
 mod ids;
 mod inputs;
 mod interfaces;
 mod kernel;
+mod leaving;
 mod leftovers;
 mod linkbeat;
 mod load;

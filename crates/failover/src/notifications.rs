@@ -24,8 +24,8 @@ pub(crate) struct Notifications {
     alerts: Alerts,
     /// Scripts of instances and groups that a reload removes: they run once more.
     leaving: HashMap<Subject, Scripts>,
-    /// Whose notifications wait, and for the lingering addresses of which router.
-    waiting: HashMap<Subject, RouterId>,
+    /// Whose notifications wait, and for the lingering addresses of which routers.
+    waiting: HashMap<Subject, Vec<RouterId>>,
     /// STOP was sent. It is the last notification: nothing would end what the script of a later state starts.
     has_sent_stop: bool,
 }
@@ -128,19 +128,20 @@ impl Role {
         if let Some(mail) = mail {
             self.frame.mail(mail);
         }
-        if let Some(router) = self.last_to_linger(notify) {
-            self.notifications.waiting.insert(notification.subject.clone(), router);
+        let lingering = self.lingering_with(notify);
+        if !lingering.is_empty() {
+            self.notifications.waiting.insert(notification.subject.clone(), lingering);
         }
         self.frame.defer(notification);
     }
 
     /// Scripts of a BACKUP must not find the addresses and routes of a MASTER: neither its own nor its group's.
-    fn last_to_linger(&self, notify: &Notify) -> Option<RouterId> {
+    fn lingering_with(&self, notify: &Notify) -> Vec<RouterId> {
         let group = notify.router.map_or(Some(&*notify.name), |it| self.engine.group_name(it));
-        let concerned = self.timers.lingering.iter().filter(|&&(_, it)| {
+        let concerned = self.leaving.core.lingering().filter(|&it| {
             Some(it) == notify.router || group.is_some() && self.engine.group_name(it) == group
         });
-        concerned.max_by_key(|(until, _)| *until).map(|&(_, router)| router)
+        concerned.collect()
     }
 
     /// Tells scripts and FIFOs what the kernel has by now.
@@ -150,8 +151,8 @@ impl Role {
         }
         let waiting = &mut self.notifications.waiting;
         if !waiting.is_empty() {
-            let lingering: HashSet<_> = self.timers.lingering.iter().map(|&(_, it)| it).collect();
-            waiting.retain(|_, router| lingering.contains(router));
+            let lingering: HashSet<_> = self.leaving.core.lingering().collect();
+            waiting.retain(|_, routers| routers.iter().any(|it| lingering.contains(it)));
         }
         self.frame.send_deferred(|subject| !waiting.contains_key(subject));
     }

@@ -1,14 +1,17 @@
 //! Carries out the engine's outputs: adverts first, then kernel changes, announcements, and the
 //! rest.
 
-use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use handover::{Input, has_successor};
 use role::log_record;
 use status::Severity;
-use vrrp::{Announced, Cause, Event, EventKind, Notify, Output, RouterId, State, Time, Transmit};
+use vrrp::{
+    Announced, Cause, Event, EventKind, FaultReason, Notify, Output, RouterId, State, Time,
+    Transmit,
+};
 
 use crate::announce::{self, Forwarding, InterfaceAddress};
 use crate::kernel::Owner;
@@ -16,13 +19,6 @@ use crate::pacing::Kind;
 use crate::records;
 use crate::role::Role;
 
-/// How long addresses are kept after a successor's first advert. The successor sends it before it
-/// has the addresses: removing ours at once would leave a gap without any answer.
-const LINGER: Duration = Duration::from_millis(50);
-/// Additional time for each further address: the successor adds them one by one.
-const LINGER_EACH: Duration = Duration::from_millis(2);
-/// The maximum of both.
-const LINGER_MOST: Duration = Duration::from_secs(1);
 /// So long after the last transition nothing of it is under way any more.
 const QUIET: Duration = Duration::from_millis(500);
 /// The log names the announcements of so many addresses of a router: thousands of lines would push out others.
@@ -49,19 +45,17 @@ impl Role {
         let mut events: Vec<Event> = Vec::new();
         let mut removed = Vec::new();
         let mut withdrawn = Vec::new();
-        let mut details = Vec::new();
         let mut taken = HashSet::new();
         let mut begun = std::mem::take(&mut self.begun).into_iter();
         while let Some(output) = begun.next().or_else(|| self.engine.poll_output()) {
             match output {
                 Output::Transmit(transmit) => transmits.push(transmit),
                 Output::Hold { router } => {
-                    self.timers.lingering.retain(|(_, lingering)| *lingering != router);
                     withdrawn.retain(|withdrawn| *withdrawn != router);
                     self.kernel.hold(Owner::Router(router));
                     self.begin_extra(router);
                     self.check_ipv6_soon();
-                    details.push((router, "setting"));
+                    self.details.push((router, "setting"));
                     taken.insert(router);
                 }
                 Output::Withdraw { router } => withdrawn.push(router),
@@ -83,25 +77,17 @@ impl Role {
         self.store.put_changed(&events, &transmits, (&self.engine, &self.routers));
         let followed: HashSet<RouterId> =
             events.iter().filter(|it| has_successor(it)).filter_map(|it| it.router).collect();
-        if !taken.is_empty() {
-            let held =
-                || taken.iter().flat_map(|&it| self.kernel.held_addresses(Owner::Router(it)));
-            let back = LazyCell::new(|| held().map(|it| it.ip).collect::<HashSet<_>>());
-            self.connections.spare(|ip| back.contains(&ip));
-            self.end_drains_of_masters();
-            self.close_drained_vmacs();
+        for &router in &withdrawn {
+            let held = self.kernel.held_addresses(Owner::Router(router));
+            self.announcements.retract(held.map(|address| (address.ifindex, address.ip)));
+            self.announcements.extra.end(router);
         }
-        let has_withdrawals = !withdrawn.is_empty();
-        for router in withdrawn {
-            if self.withdraw(router, followed.contains(&router)) {
-                details.push((router, "removing"));
-            }
+        if !taken.is_empty() || !withdrawn.is_empty() {
+            let withdraw =
+                |router| Input::Withdraw { router, is_followed: followed.contains(&router) };
+            let holding = (!taken.is_empty()).then_some(Input::Holding);
+            self.feed_handover(holding.into_iter().chain(withdrawn.into_iter().map(withdraw)));
         }
-        if has_withdrawals {
-            self.close_drained_vmacs();
-            self.apply_drains();
-        }
-        self.reset_connections();
         for _ in 0..=taken.len() / TAKEOVERS_PER_BATCH {
             self.flush_kernel();
         }
@@ -119,7 +105,7 @@ impl Role {
             self.follow_sync_daemon();
         }
         self.carry_out_sessions();
-        for (router, doing) in details {
+        for (router, doing) in std::mem::take(&mut self.details) {
             self.detail(router, doing);
         }
         for (router, what, _) in announcements {
@@ -185,36 +171,6 @@ impl Role {
         self.keep_devices();
     }
 
-    /// Removes a router's addresses, routes and rules. `false`: this is delayed.
-    fn withdraw(&mut self, router: RouterId, is_followed: bool) -> bool {
-        if self.frame.launch.options.keep_addresses && self.frame.is_stopping() {
-            return false;
-        }
-        let held = self.kernel.held_addresses(Owner::Router(router));
-        self.announcements.retract(held.map(|address| (address.ifindex, address.ip)));
-        self.announcements.extra.end(router);
-        self.start_drain(router, is_followed);
-        // With a VMAC both would answer from the same hardware address, and switches would send everything to
-        // the one that has answered last.
-        let has_vmac = !self.devices.vmacs_of(router, &self.kernel).is_empty();
-        let is_exclusive = self.engine.config(router).is_some_and(|it| it.is_exclusive);
-        // A drain serves late packets anyway. Its address must go at once, or it would answer neighbour solicitations.
-        if !has_vmac && !is_exclusive && is_followed && !self.drains.is_draining(router) {
-            let count = self.kernel.held_addresses(Owner::Router(router)).count() as u32;
-            let linger = (LINGER + LINGER_EACH * count).min(LINGER_MOST);
-            self.timers.lingering.push((self.now().mono + linger, router));
-            return false;
-        }
-        // A stop without a successor has time to close all connections.
-        let can_wait = self.frame.is_stopping() && !is_exclusive && !is_followed;
-        if can_wait && self.close_before_removal(router) {
-            return false;
-        }
-        self.reset_before_removal(router, is_followed);
-        self.kernel.withdraw(Owner::Router(router));
-        true
-    }
-
     /// The lines that Keepalived logs with `-D`.
     fn detail(&self, router: RouterId, doing: &str) {
         if self.frame.launch.options.detail == 0 {
@@ -248,27 +204,6 @@ impl Role {
             };
             log::info!("Sending {what} on {} for {}", link.name, address.ip);
         }
-    }
-
-    /// Closes the connections of addresses whose delay has passed, and removes those that have none to close.
-    pub(crate) fn remove_lingering(&mut self, due: impl Fn(Time) -> bool) {
-        let now: Vec<_> = self.timers.lingering.extract_if(.., |(at, _)| due(*at)).collect();
-        for (_, router) in now {
-            if !self.close_before_removal(router) {
-                self.remove_addresses(router);
-            }
-        }
-    }
-
-    /// Removes the addresses of these routers now, if they linger.
-    pub(crate) fn remove_lingering_of(&mut self, is_done: impl Fn(RouterId) -> bool) {
-        let now: Vec<_> = self.timers.lingering.extract_if(.., |(_, it)| is_done(*it)).collect();
-        now.into_iter().for_each(|(_, router)| self.remove_addresses(router));
-    }
-
-    fn remove_addresses(&mut self, router: RouterId) {
-        self.kernel.withdraw(Owner::Router(router));
-        self.detail(router, "removing");
     }
 
     pub(crate) fn transmit(&mut self, transmits: &[Transmit]) {
@@ -396,7 +331,7 @@ impl Role {
 
     /// Reports an engine event to the log, records and clients.
     fn tell(&mut self, event: &Event) {
-        self.handovers.hear(event, || self.engine.router(event.router?));
+        self.leaving.clients.follow(event, || self.engine.router(event.router?));
         let mut record = records::of_event(event);
         if records::is_notable(event) || self.frame.launch.options.detail > 0 {
             log_record(&record);
@@ -408,24 +343,33 @@ impl Role {
         self.frame.add_record_of(record, records::routers(event, &self.engine));
         self.suspect_firewall(event);
         self.suspect_sender(event);
-        self.expect_preemption(event);
+        if let (EventKind::DiscardingLower { .. }, Some(router)) = (&event.kind, event.router) {
+            self.feed_handover([Input::Preempting(router)]);
+        }
+    }
+
+    /// Whether a router enters FAULT only because the proxy was stopped on purpose.
+    fn is_fault_by_planned_stop(&self, event: &Event) -> bool {
+        let is_stop = |reason: &FaultReason| {
+            matches!(reason, FaultReason::Tracker { kind, name, .. }
+                if self.trackers.get(*kind, name).is_some_and(|it| it.is_stopped))
+        };
+        let are_stops =
+            |reasons: &[FaultReason]| !reasons.is_empty() && reasons.iter().all(is_stop);
+        let EventKind::Transition { to: State::Fault, cause, .. } = &event.kind else {
+            return false;
+        };
+        match cause {
+            Cause::Fault { reasons } => are_stops(reasons),
+            Cause::Group { member, .. } => {
+                let member = self.engine.find(member).and_then(|it| self.engine.router(it));
+                member.is_some_and(|it| are_stops(&it.faults))
+            }
+            _ => false,
+        }
     }
 }
 
 fn is_transition(output: &Output) -> bool {
     matches!(output, Output::Event(Event { kind: EventKind::Transition { .. }, .. }))
-}
-
-/// Whether an event means that another node has the addresses or is about to add them.
-fn has_successor(event: &Event) -> bool {
-    match &event.kind {
-        EventKind::Yielded { successor, .. } => successor.is_some(),
-        EventKind::Transition { to: State::Backup, cause, .. } => {
-            matches!(
-                cause,
-                Cause::HigherPriority { .. } | Cause::HigherAddress { .. } | Cause::Group { .. }
-            )
-        }
-        _ => false,
-    }
 }

@@ -77,7 +77,7 @@ impl Role {
         self.ask_for_links();
         self.feed_interfaces();
         self.follow_anycast();
-        self.reload_drains();
+        self.feed_handover([handover::Input::Holding]);
         self.carry_out();
         if catches_up {
             self.sweep_routers();
@@ -172,11 +172,6 @@ impl Role {
         self.store.update(|kept| {
             kept.generation = generation;
             kept.reload_refused = refused;
-            // A reload may have renamed them. The old names stay: until the supervisor has heard of its end, the
-            // next process begins with the configuration before.
-            let mut renamed = self.departure.names(&self.engine);
-            renamed.retain(|name| !kept.departing.contains(name));
-            kept.departing.extend(renamed);
         });
         self.keep_devices();
     }

@@ -25,17 +25,13 @@ use crate::adverts::Adverts;
 use crate::announce::Announcements;
 use crate::anycast::Anycast;
 use crate::barriers::Barriers;
-use crate::connections::Connections;
-use crate::departure::Departure;
-use crate::drain::Drains;
 use crate::duplicates::Duplicates;
-use crate::fallback::Fallback;
 use crate::firewall::Firewall;
 use crate::fitness::Fitness;
-use crate::handover::Handovers;
 use crate::ids::Ids;
 use crate::interfaces::Interfaces;
 use crate::kernel::KernelState;
+use crate::leaving::Leaving;
 use crate::linkbeat::Linkbeat;
 use crate::mishaps::Stopwatch;
 use crate::notifications::Notifications;
@@ -93,16 +89,8 @@ pub struct Role {
     pub(crate) sessions: Sessions,
     pub(crate) announcements: Announcements,
     pub(crate) notifications: Notifications,
-    /// Clients that wait for the outcome of a handover.
-    pub(crate) handovers: Handovers,
-    /// What is handed over because of a proxy that stops.
-    pub(crate) departure: Departure,
-    /// The connections on addresses that leave.
-    pub(crate) connections: Connections,
-    /// Moves with forwarding, on both sides.
-    pub(crate) drains: Drains,
-    /// Moves without forwarding.
-    pub(crate) fallback: Fallback,
+    /// Addresses that leave this node, and forwarding for other nodes.
+    pub(crate) leaving: Leaving,
     pub(crate) anycast: Anycast,
     pub(crate) trackers: Trackers,
     pub(crate) fitness: Fitness,
@@ -116,6 +104,8 @@ pub struct Role {
     stopwatch: Stopwatch,
     /// Outputs of a resumed engine that are not carried out yet; its adverts are already sent.
     pub(crate) begun: Vec<Output>,
+    /// What was done to the addresses of routers, until `-D` has logged it after their transitions.
+    pub(crate) details: Vec<(RouterId, &'static str)>,
     pub(crate) stopped: bool,
     pub(crate) tuning: Tuning,
     /// `lvs_sync_daemon`
@@ -133,15 +123,11 @@ pub(crate) struct Timers {
     pub(crate) resign: Option<Time>,
     /// Deadline for a successor during a planned stop.
     pub(crate) stop: Option<Time>,
-    /// Until when a proxy that was told to stop is kept waiting for a successor.
-    pub(crate) departure: Option<Time>,
     /// Until when a MASTER keeps a source address that is gone.
     pub(crate) source: Option<Time>,
     /// When each `rp_filter` is looked at: somebody has switched on that of `all`, or may have done so unnoticed.
     /// Postponed kernel settings are tried again then too, and `disable_ipv6` of our interfaces is looked at.
     pub(crate) path_filter: Option<Time>,
-    /// Routers whose addresses are removed shortly after a successor took over.
-    pub(crate) lingering: Vec<(Time, RouterId)>,
     /// When routers announce their addresses, because an interface has another hardware address.
     pub(crate) new_mac: HashMap<RouterId, Time>,
     /// When scripts are told MASTER again, because somebody has removed these addresses.
@@ -150,18 +136,9 @@ pub(crate) struct Timers {
 
 impl Timers {
     fn poll_timeout(&self) -> Option<Time> {
-        let lingering = self.lingering.iter().map(|(at, _)| *at);
-        let timers = [
-            self.begin,
-            self.trim,
-            self.resign,
-            self.stop,
-            self.departure,
-            self.source,
-            self.path_filter,
-        ];
+        let timers = [self.begin, self.trim, self.resign, self.stop, self.source, self.path_filter];
         let later = self.new_mac.values().copied().chain(self.lost.values().map(|(at, _)| *at));
-        timers.into_iter().flatten().chain(lingering).chain(later).min()
+        timers.into_iter().flatten().chain(later).min()
     }
 }
 
@@ -229,7 +206,6 @@ impl Role {
         };
         let mut interfaces = Interfaces::default();
         interfaces.watch(plan.interfaces.iter().map(|(n, _)| n.clone()), plan.delays.clone());
-        let departure = Departure::resume(&engine, &store.kept().departing);
         let mut role = Self {
             routers: Routers::of(&engine),
             ids,
@@ -246,11 +222,7 @@ impl Role {
             sessions: Sessions::new(found.sessions),
             announcements: Announcements::new(frames),
             notifications: Notifications::default(),
-            handovers: Handovers::default(),
-            departure,
-            connections: Connections::new(events.waker()),
-            drains: Drains::new(&events.waker()),
-            fallback: Fallback::default(),
+            leaving: Leaving::new(&events.waker()),
             anycast: Anycast::resume(&store.kept().announcements),
             trackers: Trackers::default(),
             fitness: Fitness::default(),
@@ -261,6 +233,7 @@ impl Role {
             booted: None,
             stopwatch: Stopwatch::default(),
             begun: Vec::new(),
+            details: Vec::new(),
             stopped: false,
             tuning: Tuning::default(),
             sync_daemons: SyncDaemons::default(),
@@ -287,13 +260,7 @@ impl Role {
         }
         self.begin().map_err(io::Error::other)?;
         let mut ready = Vec::new();
-        let serves = |role: &Self| {
-            !role.timers.lingering.is_empty()
-                || role.drains.has_drains()
-                || role.fallback.is_closing()
-                || role.anycast.is_draining()
-        };
-        while !self.stopped || serves(&self) {
+        while !self.stopped || self.leaving.core.is_busy() || self.anycast.is_draining() {
             self.turn(&mut ready)?;
         }
         self.finish();
@@ -338,9 +305,7 @@ impl Role {
         self.log_fitness();
         self.timers(now);
         self.carry_out();
-        self.advance_fallback();
-        self.advance_drains();
-        self.advance_departure();
+        self.advance_handover();
         self.keep_news();
         // Last: what runs after it is mapped again, and stays until the next transition.
         if self.timers.trim.take_if(|at| *at <= now.mono).is_some() {
@@ -379,8 +344,7 @@ impl Role {
             self.firewall_was_seen();
             self.suspects_were_asked();
             self.links_were_told();
-            self.connections.receive();
-            self.receive_drain_reports();
+            self.receive_handover_reports();
             self.handle_clients();
         }
     }
@@ -395,8 +359,7 @@ impl Role {
             self.interfaces.poll_timeout(),
             self.kernel.poll_timeout(),
             self.timers.poll_timeout(),
-            self.drains.poll_timeout().map(|at| at.max(self.now().mono)),
-            self.fallback.poll_timeout(),
+            self.leaving.core.poll_timeout(),
             self.anycast.poll_timeout(),
             self.sessions.poll_timeout(),
             self.barriers.poll_timeout(),
@@ -412,9 +375,6 @@ impl Role {
         if self.timers.begin.take_if(due).is_some() {
             self.start_engine();
         }
-        self.end_grace_periods(now.mono);
-        self.continue_reclaims(now.mono);
-        self.timers.departure.take_if(due);
         if self.timers.source.take_if(due).is_some() {
             self.feed_sources_but_keep(false);
         }
@@ -440,7 +400,6 @@ impl Role {
                 role.interface_is(&name, up);
             }
         });
-        self.remove_lingering(|at| at <= now.mono);
         if self.anycast.poll_timeout().is_some_and(|at| at <= now.mono) {
             self.follow_anycast();
         }

@@ -33,8 +33,9 @@ impl Role {
             return;
         }
         self.timers.stop = Some(self.now().mono + timeout.saturating_sub(CLEANING_UP));
-        self.stop_after_grace(timeout.saturating_sub(CLEANING_UP + RELEASING));
-        self.limit_drains_for_stop();
+        let grace = timeout.saturating_sub(CLEANING_UP + RELEASING);
+        let keeps_addresses = self.frame.launch.options.keep_addresses;
+        self.feed_handover([handover::Input::Stop { grace, keeps_addresses }]);
     }
 
     /// Runs the scripts of STOP and resigns, having `waited` for connections to end.
@@ -119,11 +120,11 @@ impl Role {
             self.begun.retain(|it| !matches!(it, Output::Hold { .. } | Output::Withdraw { .. }));
         }
         self.carry_out();
-        self.remove_lingering(|_| true);
         if keep {
             self.devices.abandon();
         } else {
             for &router in &self.routers.ids {
+                self.kernel.withdraw(Owner::Router(router));
                 self.kernel.sweep(Owner::Router(router));
             }
             self.kernel.sweep(Owner::Static);

@@ -114,7 +114,7 @@ impl Role {
             self.kernel.hold(Owner::Router(router));
         }
         self.sweep_routers();
-        self.resume_drains();
+        self.resume_handover();
         // Now that it is known what is held: the rules of an earlier process are replaced.
         self.sync_firewall();
         self.begin_anycast(self.timers.begin.is_some() || !self.startup_delay().is_zero());
@@ -232,8 +232,10 @@ impl Role {
 
     pub(crate) fn define_holdings(&mut self) {
         self.kernel.define(Owner::Static, self.plan.statics.clone());
-        for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
-            self.kernel.define(Owner::Router(router), plan.holding.clone());
+        for &router in &self.routers.ids {
+            if let Some(holding) = self.holding_of(router) {
+                self.kernel.define(Owner::Router(router), holding);
+            }
         }
     }
 

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io;
 use std::net::IpAddr;
 
+use handover::SavedDrains;
 use role::Backlog;
 use role::store::{Earlier, Section};
 use serde::de::DeserializeOwned;
@@ -15,7 +16,6 @@ use status::{Record, Records};
 use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, State, Time, Transmit};
 
 use crate::anycast::Standing;
-use crate::drain::SavedDrains;
 use crate::duplicates::Suspect;
 use crate::kernel::HopInterfaces;
 use crate::routers::Routers;

@@ -194,16 +194,9 @@ impl Engine {
         self.routers.get(router).is_some_and(|router| router.yielding.is_some())
     }
 
-    /// A router, and the members of its sync group that wait for a successor.
-    pub fn yielding_with(&self, router: RouterId) -> Vec<RouterId> {
-        let mut unit = self.routers.get(router).map_or_else(Vec::new, |_| self.unit(router));
-        unit.retain(|&member| member == router || self.is_yielding(member));
-        unit
-    }
-
-    /// Whether `other` is this router, or a member of its sync group.
-    pub fn moves_with(&self, router: RouterId, other: RouterId) -> bool {
-        self.routers.get(router).is_some() && self.unit(router).contains(&other)
+    /// The routers that change state together with this one: its sync group, or only itself. Empty if it is unknown.
+    pub fn members(&self, router: RouterId) -> Vec<RouterId> {
+        self.routers.get(router).map_or_else(Vec::new, |_| self.unit(router))
     }
 
     /// Whether a router was handed over, and is BACKUP or has entered FAULT since.

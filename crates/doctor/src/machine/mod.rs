@@ -2,6 +2,7 @@
 //! [`HostSnapshot`] without I/O.
 
 mod balancing;
+mod drain;
 mod kernel;
 mod network;
 mod programs;
@@ -18,6 +19,7 @@ use keepalived_conf::checks::commands_of;
 use keepalived_conf::model::Model;
 use serde::Serialize;
 
+pub use drain::has_drains;
 pub use kernel::MARKS;
 pub use proxy::unreachable_proxy;
 pub use snapshot::HostSnapshot;
@@ -93,13 +95,14 @@ pub struct Subject<'a> {
 type Area = (&'static str, fn(&Subject<'_>, &mut Vec<Complaint>), fn(&Subject<'_>) -> bool);
 
 /// What is looked at, in this order.
-const AREAS: [Area; 14] = [
+const AREAS: [Area; 15] = [
     ("programs", programs::rivals, |_| true),
     ("firewall", network::firewall, |it| !it.model.vrrp.is_empty()),
     ("interfaces", network::interfaces, |it| it.routers().next().is_some()),
     ("duplicate addresses", network::duplicates, |it| it.routers().next().is_some()),
     ("ARP and routes", network::arp, |_| true),
     ("kernel", kernel::kernel, |_| true),
+    ("drains", drain::drain, |it| has_drains(it.model)),
     ("clock", kernel::clock, |_| true),
     ("disks", kernel::disks, |_| true),
     ("capabilities", kernel::capabilities, |_| true),

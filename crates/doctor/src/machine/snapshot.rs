@@ -65,6 +65,12 @@ pub struct HostSnapshot {
     pub closed_bfd: BTreeMap<u16, RuleLocation>,
     /// The port of the fast takeover, if it closes that.
     pub closed_takeover: Option<(u16, RuleLocation)>,
+    /// Why the kernel rejects the rules of a drain.
+    pub drain_rules_error: Option<String>,
+    /// There is no `/dev/net/tun`.
+    pub lacks_tun: bool,
+    /// The kernel has no `CONFIG_INET_DIAG_DESTROY`.
+    pub lacks_socket_destroy: bool,
     /// What FRR says of announced addresses, if it answers.
     pub routing: Option<Routing>,
     /// IPVS.
@@ -147,6 +153,8 @@ pub struct Interface {
     pub is_loopback: bool,
     /// It can send to multicast groups.
     pub has_multicast: bool,
+    /// Its card merges received TCP segments.
+    pub has_large_receive_offload: bool,
     /// Its own addresses, without those of virtual routers.
     pub addresses: Vec<Network>,
     /// If it joins others.

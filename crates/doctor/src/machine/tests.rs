@@ -136,6 +136,25 @@ fn an_address_of_two_machines_is_an_error_and_a_master_elsewhere_is_none() {
 }
 
 #[test]
+fn a_node_of_a_group_needs_what_a_drain_needs() {
+    let group = format!("global_defs {{\n api_node 192.0.2.2\n api_token /token\n}}\n{VRRP}");
+    let faults: [(fn(&mut HostSnapshot), _); 5] = [
+        (|it| it.kernel = Some((5, 10)), "cannot-drain"),
+        (|it| it.drain_rules_error = Some("not supported".into()), "cannot-drain"),
+        (|it| it.lacks_tun = true, "cannot-drain"),
+        (|it| it.lacks_socket_destroy = true, "cannot-reset"),
+        (|it| it.interfaces[0].has_large_receive_offload = true, "large-receive-offload"),
+    ];
+    assert_eq!(names(&healthy(), &group, None), [""; 0]);
+    for (fault, name) in faults {
+        let mut facts = healthy();
+        fault(&mut facts);
+        assert_eq!(names(&facts, &group, None)[0], name);
+        assert!(!names(&facts, VRRP, None).contains(&name), "{name} without a group");
+    }
+}
+
+#[test]
 fn the_required_kernel_version_depends_on_the_configuration() {
     let remedies = |kernel, text: &str| -> Vec<String> {
         let (facts, model) = (HostSnapshot { kernel: Some(kernel), ..healthy() }, model(text));

@@ -2,8 +2,8 @@
 
 use e2e::Outcome;
 
-use crate::handover::client::Protocol;
-use crate::handover::site::{Setup, Site};
+use crate::handover::client::{Connection, Protocol};
+use crate::handover::site::{ADDRESSES, Setup, Site};
 
 pub(crate) fn old_master_restarts() -> Outcome {
     let site = Site::start(Setup::PAIR)?;
@@ -21,23 +21,80 @@ pub(crate) fn old_master_restarts() -> Outcome {
     site.wait_no_forwarding(2)
 }
 
-/// Its rules were missing for a moment, so clients may have been reset without the old master's knowledge.
+/// The new process installs the rules again. Only a client that sends in between would be reset.
 pub(crate) fn new_master_restarts() -> Outcome {
     let site = Site::start(Setup::PAIR)?;
     let mut old = site.open(Protocol::OVER_TCP, 1)?;
     site.hand_over(1, "", 2)?;
-    site.until("the connections are listed", || {
-        let rules = site.node(2).command("nft list ruleset").unwrap_or_default();
-        rules.matches("elements = { tcp .").count() == 2
-            && !rules.contains("elements = { 198.51.100.100 . ")
-    })?;
+    site.wait_listed(2)?;
     site.run(2, "upgrade")?.is(1, &["would reset the connections that lb1 still drains"]);
     site.expect_served(&mut old, 1)?;
+    let table = || site.node(2).command("nft list tables netdev").unwrap_or_default();
+    let before = table();
     site.node(2).shell("kill -KILL $(cat /run/vrrp.pid)")?;
-    site.expect_closed(old)?;
-    site.wait_servers_closed()?;
+    site.until("lb2 has a new table", || !table().is_empty() && table() != before)?;
+    expect_forwarding_again(&site, old)
+}
+
+/// The old master is silent for longer than the new one forwards without a message.
+pub(crate) fn old_master_stalls() -> Outcome {
+    let site = Site::start(Setup::PAIR)?;
+    let old = site.open(Protocol::OVER_TCP, 1)?;
+    site.hand_over(1, "", 2)?;
+    site.node(1).shell("kill -STOP $(cat /run/vrrp.pid)")?;
+    let ended = site.wait_no_forwarding(2);
+    site.node(1).shell("kill -CONT $(cat /run/vrrp.pid)")?;
+    ended?;
+    expect_forwarding_again(&site, old)
+}
+
+fn expect_forwarding_again(site: &Site, mut old: Vec<Connection>) -> Outcome {
+    site.until("lb2 forwards again", || {
+        let status = site.node(2).told(&["/run/lab/standfast", "status"]);
+        status.is_ok_and(|it| it.matches("forwarding older connections").count() == 2)
+    })?;
+    site.expect_served(&mut old, 1)?;
+    drop(old);
     site.wait_released(1)?;
     site.wait_no_forwarding(2)
+}
+
+/// Loads these chains on both nodes.
+fn start_with_firewall(chains: &str) -> Outcome<Site> {
+    let mut site = Site::build(Setup::PAIR)?;
+    for number in [1, 2] {
+        site.node(number)
+            .feed(&["nft", "-f", "-"], &format!("table inet host {{\n{chains}\n}}\n"))?;
+    }
+    site.start_daemons()?;
+    Ok(site)
+}
+
+pub(crate) fn stateful_firewall() -> Outcome {
+    let site = start_with_firewall(
+        "chain input {\n type filter hook input priority 0; policy drop\n \
+         ct state established,related accept\n meta l4proto { ipv6-icmp, vrrp } accept\n \
+         ct state invalid drop\n udp dport { 443, 3784 } accept\n \
+         tcp dport { 80, 443, 5000, 5001, 7000, 9112 } tcp flags syn ct state new accept\n }",
+    )?;
+    let mut old = site.open(Protocol::ALL, 1)?;
+    let output = site.hand_over(1, "", 2)?;
+    assert!(output.contains("12 connections are kept"), "{output}");
+    site.expect_served(&mut old, 1)
+}
+
+/// The firewall accepts packets only for the addresses of the interface on which they arrive.
+pub(crate) fn strong_host_firewall() -> Outcome {
+    let site = start_with_firewall(
+        "chain prerouting {\n type filter hook prerouting priority 0\n \
+         meta nfproto ipv4 iif != lo fib daddr . iif type != { local, broadcast, multicast } drop\n }",
+    )?;
+    let reason = "lb2: this node's firewall";
+    site.run(1, "handover WEB --dry-run")?.is(0, &["would reset", reason]);
+    let old = vec![site.client.open(Protocol::Tcp, ADDRESSES[0])?];
+    let output = site.hand_over(1, "", 2)?;
+    assert!(output.contains("1 connection was reset") && output.contains(reason), "{output}");
+    site.expect_closed(old)
 }
 
 /// The rules leave with the instance, so responses could lose their route.

@@ -7,6 +7,7 @@ mod kept;
 mod operator;
 mod origin;
 mod own_traffic;
+mod server_side;
 mod site;
 
 use std::process::ExitCode;
@@ -35,6 +36,9 @@ const TESTS: &[(&str, Play)] = &[
     ("kept::while_notify_scripts_run_as_usual", kept::notify_scripts),
     ("disturbed::by_reloads_and_an_upgrade_of_the_old_master", disturbed::old_master_restarts),
     ("disturbed::by_a_crash_but_no_upgrade_of_the_new_master", disturbed::new_master_restarts),
+    ("disturbed::by_a_long_stall_of_the_old_master", disturbed::old_master_stalls),
+    ("disturbed::by_a_stateful_firewall", disturbed::stateful_firewall),
+    ("disturbed::by_a_strong_host_firewall", disturbed::strong_host_firewall),
     ("disturbed::by_virtual_rules", disturbed::virtual_rules),
     ("disturbed::by_an_init_script", || disturbed::stop_frees_the_pid_file(Setup::PAIR)),
     ("disturbed::by_an_init_script_without_a_group", || {
@@ -50,6 +54,12 @@ const TESTS: &[(&str, Play)] = &[
     ("own_traffic::from_the_new_master_with_a_vmac", || {
         own_traffic::from_the_new_master(Setup::VMAC)
     }),
+    ("server_side::from_the_virtual_ip", server_side::from_the_virtual_ip),
+    ("server_side::from_the_address_of_the_client", server_side::from_the_address_of_the_client),
+    (
+        "server_side::not_from_an_address_that_is_leaving",
+        server_side::not_from_an_address_that_is_leaving,
+    ),
     ("operator::sees_the_drain_on_both_nodes", operator::views),
     ("operator::previews_a_handover", operator::dry_run),
     ("operator::waits_until_the_node_is_free", operator::wait),

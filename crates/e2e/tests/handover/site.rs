@@ -34,6 +34,8 @@ pub(crate) struct Setup {
     pub(crate) global: &'static str,
     pub(crate) instance: &'static str,
     pub(crate) sync_group: &'static str,
+    /// Additional sections for haproxy.cfg.
+    pub(crate) proxy: &'static str,
 }
 
 impl Setup {
@@ -44,6 +46,7 @@ impl Setup {
         global: "",
         instance: "",
         sync_group: "",
+        proxy: "",
     };
     pub(crate) const VMAC: Self =
         Self { instance: "use_vmac", binds_addresses: true, ..Self::PAIR };
@@ -80,11 +83,12 @@ impl Setup {
             "defaults\n timeout connect 10s\n timeout client 5m\n timeout server 5m\n retries 0\n\
              listen db\n mode tcp\n{}{} server origin 198.51.100.9:8000\n\
              listen web\n mode http\n{}{} bind quic4@{v4}:443 {tls} alpn h3\n \
-             bind quic6@{v6}:443 v6only {tls} alpn h3\n server origin 198.51.100.9:8080\n",
+             bind quic6@{v6}:443 v6only {tls} alpn h3\n server origin 198.51.100.9:8080\n{}",
             bind(5000, ""),
             bind(5001, &tls),
             bind(80, ""),
             bind(443, &format!("{tls} alpn h2")),
+            self.proxy,
         )
     }
 }
@@ -244,6 +248,15 @@ impl Site {
             assert_eq!(claimants, [format!("n{master}")], "ARP or advertisements for {address}");
         }
         Ok(())
+    }
+
+    /// Waits until the switch is complete, so that a node forwards only listed connections.
+    pub(crate) fn wait_listed(&self, number: usize) -> Outcome {
+        Ok(self.until("the connections are listed", || {
+            let rules = self.node(number).command("nft list ruleset").unwrap_or_default();
+            rules.contains("elements = { tcp .")
+                && !rules.contains("elements = { 198.51.100.100 . ")
+        })?)
     }
 
     /// Waits until a node has neither the addresses nor forwarding rules.

@@ -2,6 +2,7 @@
 //! reported as not checked if a whole area depends on it.
 
 use std::collections::BTreeMap;
+use std::io::{Error, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use keepalived_conf::adverts::{Adverts, drops_clients, drops_datagrams};
 use keepalived_conf::checks::{Environment as _, ScriptProblem, commands_of};
 use keepalived_conf::model::announcement::ANNOUNCED;
 use keepalived_conf::model::{Address, Family, Instance, Model, Network};
-use netlink::nftables::{RuleLocation, Ruleset};
+use netlink::nftables::{ArpGuard, Detour, Forwarder, Hop, RuleLocation, Ruleset};
 use netlink::{ADDRESS_PROTO, Kernel as _, KernelError, Link, LinkFlags, LinkKind, Netlink};
 
 use super::{expired, system, unloaded_variables};
@@ -76,6 +77,9 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
     facts.lost_gateways = lost_gateways();
     facts.settings = settings(&links);
     firewall(model, proxy, &links, &mut facts);
+    if doctor::machine::has_drains(model) {
+        drains(&mut facts);
+    }
     duplicates(model, &links, &addresses, &mut facts);
     if let Some(config) = proxy {
         facts.certificates = certificates(config);
@@ -89,6 +93,27 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
         facts.unloaded_variables = unloaded_variables(config);
     }
     facts
+}
+
+fn drains(facts: &mut HostSnapshot) {
+    facts.lacks_tun = matches!(Path::new("/dev/net/tun").try_exists(), Ok(false));
+    facts.lacks_socket_destroy = netlink::tcp::can_reset() == Ok(false);
+    // With empty sets these tables match nothing, and they disappear when they are dropped.
+    let name = || format!("standfast_doctor_{}", std::process::id());
+    let hop = Hop { ifindex: 1, source: [0; 6], destination: [0; 6] };
+    let result = (Forwarder::create(name(), 0).and_then(|mut it| it.attach("lo", hop)))
+        .and_then(|()| Detour::create(name()).map(drop))
+        .and_then(|()| ArpGuard::create(name()).map(drop));
+    match result {
+        Err(error)
+            if error
+                .errno()
+                .is_some_and(|it| Error::from(it).kind() == ErrorKind::PermissionDenied) =>
+        {
+            facts.unseen.push(("drains", needs_root(&error.to_string())));
+        }
+        result => facts.drain_rules_error = result.err().map(|it| it.to_string()),
+    }
 }
 
 /// Missing or empty. A file that we may not look at is neither.
@@ -136,6 +161,8 @@ fn interface(link: &Link, addresses: &[netlink::Address], model: &Model) -> Inte
         is_running: link.is_running(),
         is_loopback,
         has_multicast: link.flags.contains(MULTICAST),
+        has_large_receive_offload: sys::link_state::has_large_receive_offload(&link.name)
+            .unwrap_or(false),
         addresses: own
             .filter(|it| is_loopback || !is_only_virtual(model, it.ip))
             .map(|it| Network::new(it.ip, it.prefix_len))

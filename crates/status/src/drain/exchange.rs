@@ -10,7 +10,7 @@
 //! message needs no repair.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -61,6 +61,12 @@ pub struct Offer {
     pub mac: [u8; 6],
     /// Until the switch is complete: the TCP ports on which the node may have connections that are not listed.
     pub switching: Option<Vec<u16>>,
+    /// Until then too: the servers to which it may have connections that are not listed.
+    #[serde(default)]
+    pub servers: Vec<SocketAddr>,
+    /// Until then too: the source and the destination of the probe that must pass its firewall.
+    #[serde(default)]
+    pub sample: Option<[SocketAddr; 2]>,
     /// The time until the deadline; `None`: the node is still master.
     pub deadline_in: Option<Duration>,
 }
@@ -70,7 +76,7 @@ pub struct Offer {
 pub struct Acceptance {
     /// The node's `router_id`, or its host name.
     pub name: String,
-    /// Is in the probes that it has sent. It changes if forwarding was interrupted.
+    /// Is in the probes that it has sent.
     pub token: u64,
     /// The offered addresses that it is master of.
     pub held: Vec<IpAddr>,

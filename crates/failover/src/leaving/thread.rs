@@ -1,6 +1,5 @@
 //! A thread for work that would block VRRP's timing. It starts with its first job.
 
-use std::io;
 use std::sync::mpsc;
 
 use sys::event_loop::Waker;
@@ -24,27 +23,30 @@ impl<State: Default + 'static, Report: Send + 'static> Thread<State, Report> {
     /// Queues a job.
     ///
     /// # Errors
-    /// The thread cannot be started. The job is dropped.
+    /// Why the thread cannot be started. The job is dropped.
     pub(super) fn run(
         &mut self,
         job: impl FnOnce(&mut State) -> Option<Report> + Send + 'static,
-    ) -> io::Result<()> {
+    ) -> Result<(), String> {
         let (jobs, _) = match &mut self.running {
             Some(running) => running,
             none => {
                 let (jobs, queued) = mpsc::channel::<Job<State, Report>>();
                 let ((reports, results), waker) = (queue::channel(), self.waker.clone());
-                std::thread::Builder::new().name(self.name.into()).spawn(move || {
-                    let mut state = State::default();
-                    for report in queued.iter().filter_map(|job| job(&mut state)) {
-                        let _ = reports.send(report);
-                        waker.wake();
-                    }
-                })?;
+                std::thread::Builder::new()
+                    .name(self.name.into())
+                    .spawn(move || {
+                        let mut state = State::default();
+                        for report in queued.iter().filter_map(|job| job(&mut state)) {
+                            let _ = reports.send(report);
+                            waker.wake();
+                        }
+                    })
+                    .map_err(|error| format!("cannot start a thread: {error}"))?;
                 none.insert((jobs, results))
             }
         };
-        jobs.send(Box::new(job)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        jobs.send(Box::new(job)).map_err(|_| "its thread has ended".to_owned())
     }
 
     pub(super) fn next_report(&self) -> Option<Report> {

@@ -1,62 +1,63 @@
-//! `standfast handover`: keeps clients waiting until a successor is known. Each client has its own
-//! thread.
+//! `standfast handover`: keeps clients waiting until a successor is known, and what has happened to the connections.
 
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use status::api::Reply;
-use vrrp::{Event, EventKind, RouterId, RouterSnapshot, Snapshot, State, TrackKind};
+use vrrp::{Engine, Event, EventKind, RouterId, RouterSnapshot, Snapshot, State, TrackKind};
 
 /// Clients that wait for the outcome of a handover.
 #[derive(Debug, Default)]
-pub(crate) struct Handovers(Vec<Client>);
+pub(crate) struct Clients(Vec<Client>);
 
 #[derive(Debug)]
 struct Client {
-    /// The routers of which no successor was heard yet.
+    routers: Vec<RouterId>,
+    /// Those that have no successor yet.
     awaited: Vec<RouterId>,
-    /// What it is told if all are taken over.
+    /// Its reply if all get one.
     success: Option<Reply>,
-    answer: SyncSender<Reply>,
+    sender: SyncSender<Reply>,
 }
 
-impl Client {
-    /// Notes how it has ended for a router. Returns whether the client goes on waiting.
-    fn note(&mut self, router: Option<RouterId>, reply: &Reply) -> bool {
-        let Some(at) = self.awaited.iter().position(|it| Some(*it) == router) else { return true };
-        self.awaited.remove(at);
-        let reply = match reply {
-            Reply::Done(_) => {
-                let first = self.success.get_or_insert_with(|| reply.clone());
-                if !self.awaited.is_empty() {
-                    return true;
-                }
-                first
-            }
-            failure => failure,
-        };
-        // The client may have disconnected.
-        let _ = self.answer.try_send(reply.clone());
-        false
-    }
-}
-
-impl Handovers {
+impl Clients {
     /// Adds a client that waits for the handover of these routers: one, or the members of a sync group.
-    pub(crate) fn wait(&mut self, awaited: Vec<RouterId>, answer: SyncSender<Reply>) {
-        self.0.push(Client { awaited, success: None, answer });
+    pub(super) fn wait(&mut self, routers: Vec<RouterId>, sender: SyncSender<Reply>) {
+        self.0.push(Client { awaited: routers.clone(), routers, success: None, sender });
     }
 
-    /// Ends the wait for a router whose result no event reports.
-    pub(crate) fn answer(&mut self, router: RouterId, reply: &Reply) {
-        self.0.retain_mut(|client| client.note(Some(router), reply));
+    /// Notes how the handover has ended for a router. A failure ends the wait at once.
+    pub(super) fn note(&mut self, router: RouterId, reply: &Reply) {
+        self.0.retain_mut(|client| {
+            let Some(at) = client.awaited.iter().position(|it| *it == router) else { return true };
+            client.awaited.remove(at);
+            if matches!(reply, Reply::Done(_)) {
+                client.success.get_or_insert_with(|| reply.clone());
+                return true;
+            }
+            // The client may have disconnected.
+            let _ = client.sender.try_send(reply.clone());
+            false
+        });
     }
 
-    /// Answers the clients if this event ends a handover. `router`: what the event has left of its router.
-    pub(crate) fn hear(&mut self, event: &Event, router: impl FnOnce() -> Option<RouterSnapshot>) {
-        if self.0.is_empty() {
-            return;
+    /// Replies to the clients whose routers all have a successor, unless the connections of one are undecided.
+    pub(super) fn reply_unless(&mut self, is_undecided: impl Fn(RouterId) -> bool) {
+        let is_done = |it: &mut Client| {
+            it.awaited.is_empty() && !it.routers.iter().any(|&it| is_undecided(it))
+        };
+        for Client { success, sender, .. } in self.0.extract_if(.., is_done) {
+            let _ = success.map(|reply| sender.try_send(reply));
         }
+    }
+
+    /// Notes the event if it ends a handover. `router`: what the event has left of its router.
+    pub(crate) fn follow(
+        &mut self,
+        event: &Event,
+        router: impl FnOnce() -> Option<RouterSnapshot>,
+    ) {
+        let Some(id) = event.router.filter(|_| !self.0.is_empty()) else { return };
         let name = &event.name;
         let reply = match &event.kind {
             EventKind::Yielded { successor: Some(successor), after } => {
@@ -76,12 +77,32 @@ impl Handovers {
             }
             _ => return,
         };
-        self.0.retain_mut(|client| client.note(event.router, &reply));
+        self.note(id, &reply);
     }
 }
 
+/// The reply to `handover --undo`, once the engine has handled it.
+pub(super) fn reclaimed(engine: &Engine, router: RouterId, was_handed_over: bool) -> Reply {
+    let Some(config) = engine.config(router) else {
+        return Reply::Error("a reload has removed the instance".to_owned());
+    };
+    let name = engine.group_name(router).unwrap_or(&config.name);
+    let done = match was_handed_over {
+        true => format!("{name} has rejoined the election"),
+        false => format!("{name} is not handed over on this node"),
+    };
+    let stays_backup = !config.preempt && engine.state(router) == Some(State::Backup);
+    Reply::Done(match engine.master(router).filter(|_| stays_backup) {
+        Some(master) => format!(
+            "{done}\nit has `nopreempt`, so the address stays on {master}\n\
+             to move it here, run `standfast handover {name}` on that node"
+        ),
+        None => done,
+    })
+}
+
 /// The answer for a router that is handed over already. A handover that has failed must not succeed by being repeated.
-pub(crate) fn repeated(name: &str, router: RouterId, all: &Snapshot) -> Reply {
+pub(super) fn repeated(name: &str, router: RouterId, all: &Snapshot) -> Reply {
     if all.routers.iter().any(|it| it.id == router && it.state == State::Fault) {
         return Reply::Done(format!(
             "{name} is handed over\n\
@@ -165,7 +186,7 @@ mod tests {
 
     #[test]
     fn the_answer_says_who_took_over_or_that_nobody_did() {
-        let mut handovers = Handovers::default();
+        let mut handovers = Clients::default();
         let successor = Some("198.51.100.12".parse().unwrap());
         let after = Duration::from_millis(613);
         for (kind, expected) in [
@@ -180,10 +201,14 @@ mod tests {
         ] {
             let (answer, answers) = sync_channel(1);
             handovers.wait(vec![RouterId(1)], answer);
-            handovers.hear(&event(2, kind.clone()), || None);
-            handovers.hear(&event(1, EventKind::HandedOver), || None);
+            handovers.follow(&event(2, kind.clone()), || None);
+            handovers.follow(&event(1, EventKind::HandedOver), || None);
+            handovers.reply_unless(|_| false);
             assert!(answers.try_recv().is_err(), "another router, or not the end");
-            handovers.hear(&event(1, kind), || None);
+            handovers.follow(&event(1, kind), || None);
+            handovers.reply_unless(|_| true);
+            assert_eq!(handovers.0.is_empty(), matches!(expected, Reply::Error(_)));
+            handovers.reply_unless(|_| false);
             assert_eq!(answers.try_recv(), Ok(expected));
             assert!(handovers.0.is_empty());
         }

@@ -6,13 +6,19 @@
 //! as the tables do.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::OwnedFd;
 
+use handover::{Endpoint, Kept, Proof};
 use netlink::nftables::{ArpGuard, Detour};
-use netlink::{Kernel, KernelError, Metric, Netlink, Network, NextHop, Request, Route, RouteKind};
-use sys::link_probe;
+use netlink::{
+    Family, Kernel, KernelError, Metric, Netlink, Network, NextHop, Request, Route, RouteKind,
+};
+use sys::link_probe::{self, Arrival, Stage};
+
+use crate::kernel::KernelState;
 
 const LOCAL_TABLE: u32 = 255;
 /// Distinguishes a route from the one that the kernel has while the address is on an interface.
@@ -31,8 +37,9 @@ pub(super) struct Keeper {
     /// The routes of each address.
     kept: BTreeMap<IpAddr, Vec<Route>>,
     probes: link_probe::Receiver,
-    /// The interface and the token of each probe that has arrived.
-    received: HashSet<(u32, u64)>,
+    /// The families whose stand-in for probes has its route.
+    probed: BTreeSet<Family>,
+    received: HashSet<Arrival>,
 }
 
 impl Keeper {
@@ -42,12 +49,14 @@ impl Keeper {
     /// What this machine lacks.
     pub(super) fn create(resumed: &HashSet<IpAddr>) -> Result<Self, String> {
         let pid = std::process::id();
-        let guard = ArpGuard::create(format!("standfast_drain_{pid}")).map_err(|error| {
+        // A ruleset that was saved with this table cannot be loaded while one of the same name exists.
+        let table = format!("standfast_drain_{:016x}", RandomState::new().hash_one(pid));
+        let guard = ArpGuard::create(table.clone()).map_err(|error| {
             format!(
                 "this node cannot filter ARP: {error} (it needs Linux 5.12 and nftables for ARP)"
             )
         })?;
-        let mut detour = Detour::create(format!("standfast_drain_{pid}")).map_err(|error| {
+        let mut detour = Detour::create(table).map_err(|error| {
             format!(
                 "this node cannot send its own traffic to the new master: {error} (it needs \
                  nftables for netdev with fwd)"
@@ -63,30 +72,48 @@ impl Keeper {
         netlink::tcp::remote_connections(resumed)
             .and_then(|connections| detour.adopt(&connections))
             .map_err(|error| format!("cannot keep the connections to the new master: {error}"))?;
-        let (kept, received) = Default::default();
-        Ok(Self { _device: device, ifindex: link.index, guard, detour, kept, probes, received })
+        let (kept, probed, received) = Default::default();
+        Ok(Self {
+            _device: device,
+            ifindex: link.index,
+            guard,
+            detour,
+            kept,
+            probes,
+            probed,
+            received,
+        })
     }
 
-    /// Prepares for the move of exactly these addresses.
+    /// Brings the kernel in line with the core.
     ///
     /// # Errors
     /// The kernel's error.
-    pub(super) fn offer(
-        &mut self,
-        addresses: impl Iterator<Item = IpAddr>,
-    ) -> Result<(), KernelError> {
-        let ipv4 = addresses.filter_map(|ip| match ip {
+    pub(super) fn keep(&mut self, kept: &Kept, kernel: &mut KernelState) -> Result<(), String> {
+        let uplink = |it: &Endpoint| {
+            let mtu = kernel.link_at(it.ifindex).map(|link| link.mtu);
+            (it.ip, Uplink { ifindex: it.ifindex, mtu, source: it.arp_sender })
+        };
+        let drained = kept.drained.iter().map(uplink).collect();
+        let ipv4 = kept.offered.iter().filter_map(|it| match it.ip {
             IpAddr::V4(ip) => Some(ip),
             IpAddr::V6(_) => None,
         });
-        self.guard.offer(ipv4.collect())
+        let result = self.drain(&drained, kernel.kernel());
+        result.and_then(|()| self.guard.offer(ipv4.collect())).map_err(|it| it.to_string())?;
+        for family in kept.offered.iter().map(|it| Family::of(&it.ip)) {
+            if self.probed.insert(family) {
+                let route = local_route(link_probe::stand_in(family), self.ifindex);
+                let results = kernel.kernel().apply(&[Request::AddRoute(route)]);
+                results.into_iter().collect::<Result<(), _>>().map_err(|it| it.to_string())?;
+                self.probes.listen(family).map_err(|it| it.to_string())?;
+            }
+        }
+        Ok(())
     }
 
-    /// Keeps exactly these addresses.
-    ///
-    /// # Errors
-    /// The kernel's error. No address is kept that the guard does not hide.
-    pub(super) fn keep(
+    /// Keeps exactly these addresses. After an error, none is kept that the guard does not hide.
+    fn drain(
         &mut self,
         wanted: &BTreeMap<IpAddr, Uplink>,
         kernel: &mut dyn Kernel,
@@ -113,34 +140,38 @@ impl Keeper {
         kernel.apply(&requests).into_iter().collect()
     }
 
-    /// Whether a probe with this token has arrived on an interface.
-    pub(super) fn has_probe(&mut self, ifindex: u32, token: u64) -> bool {
-        if !self.received.contains(&(ifindex, token)) {
-            self.received.extend(self.probes.receive().take(MAX_PROBES - self.received.len()));
-        }
-        self.received.contains(&(ifindex, token))
+    /// How far the probes with this token have come for each address.
+    pub(super) fn proofs(&mut self, endpoints: &[Endpoint], token: u64) -> HashMap<IpAddr, Proof> {
+        let room = MAX_PROBES - self.received.len();
+        self.received.extend(self.probes.receive().into_iter().take(room));
+        let proof = |&Endpoint { ip, ifindex, .. }: &Endpoint| {
+            let has = |stage| {
+                self.received.contains(&Arrival { ifindex, family: Family::of(&ip), token, stage })
+            };
+            match (has(Stage::Link), has(Stage::Socket)) {
+                (false, _) => (ip, Proof::Missing),
+                (true, false) => (ip, Proof::Filtered),
+                (true, true) => (ip, Proof::Received),
+            }
+        };
+        endpoints.iter().map(proof).collect()
     }
 }
 
 /// How this machine reaches the new master of an address.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Uplink {
-    pub(super) ifindex: u32,
+struct Uplink {
+    ifindex: u32,
     /// `None`: the interface is gone.
-    pub(super) mtu: Option<u32>,
+    mtu: Option<u32>,
     /// This machine's own address there: the sender of ARP requests, and the source of new IPv4 connections.
-    pub(super) source: Ipv4Addr,
+    source: Ipv4Addr,
 }
 
 impl Uplink {
     /// The routes that keep an address. The kernel removes them with the interface `device`.
     fn routes(&self, ip: IpAddr, device: u32) -> Vec<Route> {
-        let route = |hops| Route {
-            table: LOCAL_TABLE,
-            metric: Some(METRIC),
-            ..Route::new(Network::host(ip), hops)
-        };
-        let mut local = Route { kind: RouteKind::Local, ..route(vec![NextHop::dev(device)]) };
+        let mut local = local_route(ip, device);
         // Diverted packets are not fragmented again.
         local.metrics.values.extend(self.mtu.map(|mtu| (Metric::Mtu, mtu)));
         // IPv6 takes its source from the assigned addresses, and accepts packets from local ones.
@@ -151,6 +182,14 @@ impl Uplink {
         // The reverse path of the new master's packets. The first hop only ties the route to the device.
         let hops = [(device, 1), (self.ifindex, 256)]
             .map(|(ifindex, weight)| NextHop { weight, ..NextHop::dev(ifindex) });
-        vec![local, Route { tos: Detour::TOS, ..route(hops.into()) }]
+        vec![local, Route { tos: Detour::TOS, ..route(ip, hops.into()) }]
     }
+}
+
+fn local_route(ip: IpAddr, device: u32) -> Route {
+    Route { kind: RouteKind::Local, ..route(ip, vec![NextHop::dev(device)]) }
+}
+
+fn route(ip: IpAddr, hops: Vec<NextHop>) -> Route {
+    Route { table: LOCAL_TABLE, metric: Some(METRIC), ..Route::new(Network::host(ip), hops) }
 }

@@ -1,0 +1,223 @@
+//! The facts about this machine that the core and the threads need.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use handover::{Endpoint, Host, Scope};
+use keepalived_conf::model::{Address, Model};
+use netlink::nftables::Hop;
+use netlink::{Link, LinkFlags, LinkKind, Network, RouteKind};
+use role::Frame;
+use status::drain::exchange::Offer;
+use vrrp::{Engine, RouterId};
+
+use super::connections::{Site, Target};
+use super::forwarding::Path;
+use crate::anycast::Anycast;
+use crate::kernel::{KernelState, Owner};
+use crate::plan::{Holding, Plan};
+use crate::routers::Routers;
+use crate::vmac::Devices;
+
+/// The parts of the role that have them.
+pub(super) struct View<'a> {
+    pub(super) engine: &'a Engine,
+    pub(super) kernel: &'a KernelState,
+    pub(super) devices: &'a Devices,
+    pub(super) plan: &'a Plan,
+    pub(super) routers: &'a Routers,
+    pub(super) model: &'a Model,
+    pub(super) anycast: &'a Anycast,
+    pub(super) frame: &'a Frame,
+}
+
+impl Host for View<'_> {
+    fn engine(&self) -> &Engine {
+        self.engine
+    }
+
+    fn other_nodes(&self) -> Vec<IpAddr> {
+        let api = &self.model.global.api;
+        let listed = api.nodes.iter().copied().filter(|_| api.token.is_some());
+        listed.filter(|&it| !self.kernel.has_address(it)).collect()
+    }
+
+    fn drain_deadline(&self, router: RouterId) -> Duration {
+        self.routers.plan(self.plan, router).map_or(Duration::ZERO, |it| it.model.drain_deadline)
+    }
+
+    fn configured_addresses(&self, router: RouterId) -> Vec<IpAddr> {
+        self.holding(router).into_iter().flat_map(|it| &it.addresses).map(Address::ip).collect()
+    }
+
+    fn leaving_addresses(&self, router: RouterId) -> Vec<IpAddr> {
+        self.kernel.leaving_addresses(Owner::Router(router))
+    }
+
+    fn resettable_addresses(&self, router: RouterId) -> Vec<IpAddr> {
+        let held = self.kernel.held_addresses(Owner::Router(router));
+        let works = |index| self.kernel.link_at(index).is_some_and(Link::is_running);
+        let reachable: HashSet<_> = held.filter(|it| works(it.ifindex)).map(|it| it.ip).collect();
+        let mut addresses = self.leaving_addresses(router);
+        addresses.retain(|ip| reachable.contains(ip));
+        addresses
+    }
+
+    fn has_vmac(&self, router: RouterId) -> bool {
+        !self.devices.vmacs_of(router, self.kernel).is_empty()
+    }
+
+    fn endpoints(&self, router: RouterId) -> Result<Vec<Endpoint>, String> {
+        let mut leaving: HashSet<_> = self.leaving_addresses(router).into_iter().collect();
+        // Sockets on a link-local address are bound to its interface.
+        leaving.retain(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()));
+        let holding = self.holding(router);
+        let is_closed = holding.is_some_and(|it| it.is_closed);
+        let has_rules = holding.is_some_and(|it| !it.rules.is_empty());
+        let obstacles = [
+            (self.frame.is_orphaned(), "the supervisor has exited"),
+            (is_closed, "the addresses accept no connections (no_accept)"),
+            (has_rules, "responses may need the virtual_rules, which leave with the instance"),
+            (leaving.is_empty(), "no address leaves this machine"),
+        ];
+        if let Some((_, obstacle)) = obstacles.into_iter().find(|(applies, _)| *applies) {
+            return Err(obstacle.to_owned());
+        }
+        let held = self.kernel.held_addresses(Owner::Router(router));
+        held.filter(|it| leaving.remove(&it.ip)).map(|it| self.endpoint(it)).collect()
+    }
+
+    fn is_anycast_draining(&self) -> bool {
+        self.anycast.is_draining()
+    }
+}
+
+impl View<'_> {
+    /// What a survey examines.
+    pub(super) fn targets(&self, scopes: &[Scope]) -> HashMap<IpAddr, Target> {
+        let mut routes = HashMap::new();
+        let target = |&scope: &Scope| {
+            let leaving =
+                routes.entry(scope.router).or_insert_with(|| self.leaving_routes(scope.router));
+            let leaving_routes = if scope.has_moved { Vec::new() } else { leaving.clone() };
+            (scope.address, Target { scope, leaving_routes })
+        };
+        scopes.iter().map(target).collect()
+    }
+
+    /// What is around these virtual IPs. They may have left, and a reload may have removed them.
+    pub(super) fn site(&self, addresses: impl Iterator<Item = IpAddr>) -> Site {
+        let configured = self.configured();
+        let mut own_by_link = HashMap::new();
+        for link in self.kernel.links() {
+            let own =
+                self.kernel.addresses_of(&link.name).filter(|it| !self.kernel.is_virtual(it.ip));
+            own_by_link.insert(
+                link.index,
+                Vec::from_iter(own.map(|it| Network::new(it.ip, it.prefix_len))),
+            );
+        }
+        let link_of = |ip| {
+            let address = configured.get(&ip);
+            let index = address.and_then(|it| self.kernel.index_of(it.device()?));
+            let index =
+                index.and_then(|it| self.forwarding_link(it).ok()).map_or(0, |(it, _)| it.index);
+            let own = own_by_link.get(&index).into_iter().flatten().copied();
+            (
+                ip,
+                (
+                    index,
+                    own.chain(address.map(|it| Network::new(ip, it.kernel.prefix_len))).collect(),
+                ),
+            )
+        };
+        let links = addresses.map(link_of).collect();
+        let own: Vec<_> = own_by_link.into_values().flatten().collect();
+        let virtual_ips = self.model.virtual_addresses().map(Address::ip);
+        Site { links, local: own.iter().map(|it| it.address).chain(virtual_ips).collect(), own }
+    }
+
+    /// How the packets of offered addresses would reach their node. Adds the reason for each that they cannot.
+    pub(super) fn paths(
+        &self,
+        offers: &[Offer],
+        refused: &mut BTreeMap<IpAddr, String>,
+    ) -> HashMap<IpAddr, Path> {
+        let configured = self.configured();
+        let path = |&Offer { address, mac, .. }: &Offer| {
+            let device = configured.get(&address).and_then(|it| it.device());
+            let device = device.ok_or_else(|| format!("{address} is none of its virtual IPs"))?;
+            let index =
+                self.kernel.index_of(device).ok_or_else(|| format!("it has no {device}"))?;
+            let (link, source) = self.forwarding_link(index)?;
+            let hop = Hop { ifindex: link.index, source, destination: mac };
+            let above = self.kernel.link_at(index).filter(|it| it.index != link.index);
+            let vmac = above.and_then(|it| it.hw_address.as_slice().try_into().ok());
+            Ok(Path { device: link.name.clone(), vmac, hop })
+        };
+        let results = offers.iter().map(|it| (it.address, path(it)));
+        results
+            .filter_map(|(ip, it)| Some((ip, it.map_err(|why| refused.insert(ip, why)).ok()?)))
+            .collect()
+    }
+
+    fn holding(&self, router: RouterId) -> Option<&Holding> {
+        self.routers.plan(self.plan, router).map(|it| &it.holding)
+    }
+
+    /// The line of each virtual IP. If several instances have it, that of one that holds it.
+    fn configured(&self) -> HashMap<IpAddr, &Address> {
+        let mut all = HashMap::new();
+        for (plan, &router) in self.plan.routers.iter().zip(&self.routers.ids) {
+            for address in &plan.holding.addresses {
+                if self.engine.holds(router) || !all.contains_key(&address.ip()) {
+                    all.insert(address.ip(), address);
+                }
+            }
+        }
+        all
+    }
+
+    /// The destinations of the routes that leave with a router: its virtual routes, and the subnets of its addresses.
+    fn leaving_routes(&self, router: RouterId) -> Vec<Network> {
+        let held = self.kernel.held_addresses(Owner::Router(router));
+        let subnets = held.map(|it| Network::new(it.ip, it.prefix_len).masked());
+        let routes = self.holding(router).into_iter().flat_map(|it| &it.routes);
+        let routes = routes.filter(|it| it.kind == RouteKind::Unicast).map(|it| it.destination);
+        let mut all: Vec<_> = subnets.chain(routes).collect();
+        all.dedup();
+        all
+    }
+
+    fn endpoint(&self, address: &netlink::Address) -> Result<Endpoint, String> {
+        let (link, mac) = self.forwarding_link(address.ifindex)?;
+        let own = self.kernel.addresses_of(&link.name).find_map(|it| match it.ip {
+            IpAddr::V4(ip) if !self.kernel.is_virtual(it.ip) => Some(ip),
+            _ => None,
+        });
+        if own.is_none() && address.ip.is_ipv4() {
+            return Err(format!("{} has no IPv4 address besides the virtual IPs", link.name));
+        }
+        let arp_sender = own.unwrap_or(Ipv4Addr::UNSPECIFIED);
+        let above = self.kernel.link_at(address.ifindex).filter(|it| it.index != link.index);
+        let vmac = above.filter(|it| it.kind == LinkKind::Macvlan).map(|it| it.index);
+        Ok(Endpoint { ip: address.ip, ifindex: link.index, mac, vmac, arp_sender })
+    }
+
+    /// The interface and MAC address by which nodes exchange the packets of an address on this interface. Below a VMAC
+    /// that is its parent.
+    fn forwarding_link(&self, ifindex: u32) -> Result<(&Link, [u8; 6]), String> {
+        let link = self.kernel.link_at(ifindex).and_then(|it| match self.devices.made(&it.name) {
+            true => self.kernel.link_at(it.parent?),
+            false => Some(it),
+        });
+        let link = link.ok_or("the interface of an address is missing")?;
+        if self.kernel.table_of(link.index).is_some() {
+            return Err(format!("{} is in a VRF", link.name));
+        }
+        let has_neighbours = !link.flags.intersects(LinkFlags::NOARP | LinkFlags::LOOPBACK);
+        let mac = link.hw_address.as_slice().try_into().ok().filter(|_| has_neighbours);
+        Ok((link, mac.ok_or_else(|| format!("{} is no Ethernet interface", link.name))?))
+    }
+}
