@@ -69,11 +69,17 @@ impl Role {
                 Output::Stopped => self.stopped = true,
             }
         }
-        if !transmits.is_empty() {
-            self.transmit(&transmits);
-        }
+        // An advert from a virtual MAC makes switches send the clients here, so the addresses must be here first. It
+        // also moves the rest of its sync group.
+        let draws_clients =
+            |&it: &RouterId| self.engine.config(it).is_some_and(|it| it.adverts_draw_clients);
+        let needs_addresses = taken.iter().any(draws_clients);
+        let later: Vec<_> =
+            transmits.extract_if(.., |it| needs_addresses && taken.contains(&it.router)).collect();
+        self.transmit(&transmits);
         // Save right after the adverts: after a crash, the next process must be consistent with
         // them.
+        transmits.extend_from_slice(&later);
         self.store.put_changed(&events, &transmits, (&self.engine, &self.routers));
         let followed: HashSet<RouterId> =
             events.iter().filter(|it| has_successor(it)).filter_map(|it| it.router).collect();
@@ -91,6 +97,7 @@ impl Role {
         for _ in 0..=taken.len() / TAKEOVERS_PER_BATCH {
             self.flush_kernel();
         }
+        self.transmit(&later);
         self.devices.hear_announcements(|router| self.engine.is_yielding(router));
         let mut forwarding = Forwarding::default();
         for &(router, what, repeat) in &announcements {
@@ -207,6 +214,9 @@ impl Role {
     }
 
     pub(crate) fn transmit(&mut self, transmits: &[Transmit]) {
+        if transmits.is_empty() {
+            return;
+        }
         for transmit in transmits.iter().filter(|it| self.engine.is_yielding(it.router)) {
             self.devices.ignore_announcements(transmit.router, &self.kernel);
         }

@@ -183,9 +183,7 @@ impl Role {
                 other => self.begun.push(other),
             }
         }
-        if !transmits.is_empty() {
-            self.transmit(&transmits);
-        }
+        self.transmit(&transmits);
     }
 
     pub(crate) fn start_engine(&mut self) {

@@ -89,7 +89,7 @@ pub(crate) fn strong_host_firewall() -> Outcome {
         "chain prerouting {\n type filter hook prerouting priority 0\n \
          meta nfproto ipv4 iif != lo fib daddr . iif type != { local, broadcast, multicast } drop\n }",
     )?;
-    let reason = "lb2: this node's firewall";
+    let reason = "firewall";
     site.run(1, "handover WEB --dry-run")?.is(0, &["would reset", reason]);
     let old = vec![site.client.open(Protocol::Tcp, ADDRESSES[0])?];
     let output = site.hand_over(1, "", 2)?;

@@ -120,6 +120,25 @@ pub(crate) fn opened_during_the_switch(setup: Setup) -> Outcome {
     Ok(())
 }
 
+/// An advert from the virtual MAC draws the clients. A SYN that comes before the address would be lost.
+pub(crate) fn vmac_has_its_address_first() -> Outcome {
+    let site = Site::start(Setup::VMAC)?;
+    // `fib` can only look up an address of the packet, so the advert has the virtual IP as its destination meanwhile.
+    let rules = "table ip watch {\n counter early {}\n counter all {}\n chain output {\n \
+                 type filter hook output priority 0\n ip protocol != vrrp return\n \
+                 ip daddr set 198.51.100.100 fib daddr type != local counter name early\n \
+                 ip daddr set 224.0.0.18 counter name all\n }\n}\n";
+    site.node(2).feed(&["nft", "-f", "-"], rules)?;
+    site.hand_over(1, "", 2)?;
+    let is_zero = |name| {
+        site.node(2)
+            .command(&format!("nft list counter ip watch {name}"))
+            .map(|it| it.contains("packets 0 "))
+    };
+    assert_eq!([is_zero("early")?, is_zero("all")?], [true, false]);
+    Ok(())
+}
+
 pub(crate) fn keep_alive() -> Outcome {
     let site = Site::start(Setup::PAIR)?;
     let stream = site.lab().client().run(|| TcpStream::connect((ADDRESSES[0], 80)))?;

@@ -22,6 +22,7 @@ type Play = fn() -> Outcome;
 const TESTS: &[(&str, Play)] = &[
     ("kept::opened_during_the_switch", || kept::opened_during_the_switch(Setup::PAIR)),
     ("kept::opened_during_the_switch_with_a_vmac", || kept::opened_during_the_switch(Setup::VMAC)),
+    ("kept::by_a_vmac_that_has_its_address_first", kept::vmac_has_its_address_first),
     ("kept::through_a_handover", || kept::handover(Setup::PAIR)),
     ("kept::through_a_handover_with_a_vmac", || kept::handover(Setup::VMAC)),
     ("kept::through_a_preemption", kept::preemption),

@@ -109,6 +109,8 @@ pub(crate) struct Cluster {
     pub(crate) neighbours: BTreeMap<IpAddr, usize>,
     /// The longest time that a job of a thread takes, in milliseconds.
     pub(crate) job_time: u64,
+    /// Prints what the nodes do.
+    pub(crate) is_traced: bool,
     /// By time and order: the node, the process that it is for if any, and what.
     arrivals: BTreeMap<(Time, u64), (usize, Option<u64>, Arrival)>,
     serial: u64,
@@ -125,6 +127,7 @@ impl Cluster {
             connections: Vec::new(),
             neighbours: BTreeMap::new(),
             job_time: 5,
+            is_traced: false,
             arrivals: BTreeMap::new(),
             serial: 0,
         };
@@ -265,6 +268,13 @@ impl Cluster {
     }
 
     fn take_effect(&mut self, node: usize, effect: Effect) {
+        if self.is_traced && !matches!(effect, Effect::Advert(_)) {
+            let Slot { cut_until, paused_until, process, .. } = &self.slots[node];
+            println!(
+                "{:?} node {node} ({process}, {cut_until:?}, {paused_until:?}): {effect:?}",
+                self.now
+            );
+        }
         let soon = self.now + Duration::from_micros(self.rng.u64(100..3000));
         match effect {
             Effect::Advert(packet) => {

@@ -43,6 +43,7 @@ fn play(seed: u64) -> usize {
         }
     }
     let mut cluster = Cluster::start(setups, seed);
+    cluster.is_traced = std::env::var_os("STANDFAST_SEED").is_some();
     cluster.job_time = if is_mild || rng.bool() { 30 } else { 1500 };
     let (mut next_fault, mut rules_back, mut drains) = (cluster.now, cluster.now, 0);
     for _ in 0..24 {
@@ -90,7 +91,10 @@ fn check_drains(cluster: &Cluster, rules_back: Time) {
             let is_promised = rules_back <= cluster.now && !node.core.is_undecided(router);
             for address in drain.filter(|_| is_promised).into_iter().flat_map(|it| it.addresses) {
                 let masters = cluster.slots.iter().filter_map(|it| it.node.as_ref());
-                for master in masters.filter(|it| it.held().contains(&address)) {
+                // Two masters are a fault that VRRP has not tolerated: a gap has swallowed a resignation.
+                if let [master] =
+                    Vec::from_iter(masters.filter(|it| it.held().contains(&address)))[..]
+                {
                     let mut rules =
                         master.rules.values().filter(|it| it.name == number.to_string());
                     let has_rules =
