@@ -20,7 +20,6 @@ mod thread;
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
-use std::net::IpAddr;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
@@ -131,10 +130,7 @@ impl Role {
             self.carry_out();
         }
         self.start_closes();
-        // Addresses that have returned must be on their interfaces before their routes go.
-        if !self.kernel.has_work() {
-            self.apply_kept();
-        }
+        self.apply_kept();
         let Leaving { core, clients, .. } = &mut self.leaving;
         clients.reply_unless(|router| core.is_undecided(router));
     }
@@ -288,7 +284,8 @@ impl Role {
         let mut holding = self.routers.plan(&self.plan, router)?.holding.clone();
         // With IPv6 the kernel would otherwise choose a virtual IP as the source of any program's new connections.
         if self.leaving.kept.0.deprecated.contains(&router) {
-            let leaving = self.kernel.leaving_addresses(Owner::Router(router));
+            let leaving =
+                HashSet::<_>::from_iter(self.kernel.leaving_addresses(Owner::Router(router)));
             let addresses = holding.addresses.iter_mut().map(|it| &mut it.kernel);
             for address in addresses.filter(|it| it.ip.is_ipv6() && leaving.contains(&it.ip)) {
                 address.preferred_lft = 0;
@@ -449,17 +446,17 @@ impl Role {
                 self.receive_report(Report::Keeper(Err(reason)));
             }
         }
-        let drained: HashSet<IpAddr> = before.drained.iter().map(|it| it.ip).collect();
-        if kept.drained.iter().any(|it| !drained.contains(&it.ip)) {
-            self.apply_kept();
-        }
+        self.apply_kept();
     }
 
     fn apply_kept(&mut self) {
         let Leaving { kept: (kept, is_applied), keeper, connections, .. } = &mut self.leaving;
-        let Some(it) = keeper.as_mut().filter(|_| !std::mem::replace(is_applied, true)) else {
+        let Some(it) = keeper.as_mut().filter(|_| !*is_applied) else { return };
+        // Addresses that have returned must be on their interfaces before their routes go.
+        if self.kernel.has_work() && it.only_releases(&kept.drained) {
             return;
-        };
+        }
+        *is_applied = true;
         let result = it.keep(kept, &mut self.kernel);
         if let Some(keeper) = keeper.take_if(|_| kept.offered.is_empty() || result.is_err()) {
             // Without a thread it is dropped here.
@@ -475,20 +472,19 @@ impl Role {
 
     /// Starts the closes, unless addresses are being removed: nothing may be sent from a VMAC that has a successor.
     fn start_closes(&mut self) {
-        let (leaving, host) = self.leaving_and_host();
-        if leaving.deferred.is_empty() || host.kernel.is_sending() {
+        let leaving = &mut self.leaving;
+        if leaving.deferred.is_empty() || self.kernel.is_sending() {
             return;
         }
         let ids = std::mem::take(&mut leaving.deferred);
         let closes: Vec<_> = ids.iter().filter_map(|id| leaving.closes.get(id).cloned()).collect();
-        let site = host.site(closes.iter().flat_map(Close::addresses));
         let report = move |counts: Vec<u64>| {
             let results = ids.iter().zip(counts).map(|(&id, count)| Input::Closed { id, count });
             Report::Inputs(results.collect())
         };
         let (failure, nothing) = (report.clone(), vec![0; closes.len()]);
         if let Err(reason) =
-            leaving.connections.run(move |_| Some(report(connections::close(&closes, &site))))
+            leaving.connections.run(move |_| Some(report(connections::close(&closes))))
         {
             log::warn!("cannot close connections: {reason}");
             self.receive_report(failure(nothing));

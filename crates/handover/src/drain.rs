@@ -92,13 +92,9 @@ impl Drain {
         self.interruption.get_or_insert(reason);
     }
 
-    /// Why the drain ends now, if it does. `connections`: the result of the last survey.
-    pub(crate) fn end(
-        &self,
-        connections: Option<u64>,
-        timer: &mut Timer,
-    ) -> Option<(DrainEnd, String)> {
-        if !self.is_switching() && connections == Some(0) {
+    /// Why the drain ends now, if it does. `is_idle`: the last survey has found nothing to keep.
+    pub(crate) fn end(&self, is_idle: bool, timer: &mut Timer) -> Option<(DrainEnd, String)> {
+        if !self.is_switching() && is_idle {
             Some((DrainEnd::Finished, "no connection is left".to_owned()))
         } else if let Some(reason) = &self.interruption {
             Some((DrainEnd::Interrupted, reason.clone()))

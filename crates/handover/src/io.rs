@@ -275,6 +275,9 @@ pub struct Scope {
 pub struct Survey {
     /// One entry for each [`Scope`].
     pub addresses: HashMap<IpAddr, Found>,
+    /// The machine has connections from the addresses of clients (`usesrc`). Their servers respond through a gateway,
+    /// which may be any virtual IP.
+    pub has_transparent: bool,
     /// For `Message::flows`.
     pub flows: String,
 }

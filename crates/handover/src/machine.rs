@@ -154,6 +154,8 @@ struct Surveys {
     due: Option<Time>,
     /// The last message had offers or invitations, so the other nodes wait for another.
     owes_message: bool,
+    /// [`Survey::has_transparent`]
+    has_transparent: bool,
 }
 
 impl Move {
@@ -232,7 +234,9 @@ impl Move {
     /// Withdraws the offer, or interrupts the drain.
     fn fail(&mut self, obstacle: String, now: Time) {
         match &mut self.phase {
-            Phase::Offered(_) => self.phase = Phase::Grace { obstacle, since: now },
+            Phase::Offered(_) => {
+                (self.phase, self.connections) = (Phase::Grace { obstacle, since: now }, None);
+            }
             Phase::Yielding(plan @ Ok(_)) => *plan = Err(obstacle),
             Phase::Draining(drain) => drain.interrupt(obstacle),
             _ => {}
@@ -345,6 +349,9 @@ impl<C> Handover<C> {
     pub fn handle_timeout(&mut self, host: &dyn Host, now: Now) {
         let mut timer = Timer { now: now.mono, next: None };
         self.leases.advance(&mut timer, &mut self.outputs);
+        if self.surveys.has_transparent {
+            self.require_gateways(host.engine(), now.mono);
+        }
         for router in Vec::from_iter(self.moves.keys().copied()) {
             self.advance_move(router, host, now, &mut timer);
         }
@@ -823,6 +830,24 @@ impl<C> Handover<C> {
         self.moves.insert(router, it);
     }
 
+    /// With transparent connections a sync group drains as a whole or not at all: any member may be their gateway.
+    fn require_gateways(&mut self, engine: &Engine, now: Time) {
+        let undrained =
+            self.moves.iter().filter(|(_, it)| it.offer().is_none() && !it.addresses.is_empty());
+        for (router, name) in
+            Vec::from_iter(undrained.map(|(router, it)| (*router, it.name.clone())))
+        {
+            for member in engine.members(router) {
+                if let Some(it) = self.moves.get_mut(&member).filter(|it| it.offer().is_some()) {
+                    it.fail(
+                        format!("servers may respond through {name} (usesrc), which cannot drain"),
+                        now,
+                    );
+                }
+            }
+        }
+    }
+
     fn advance_move(&mut self, router: RouterId, host: &dyn Host, now: Now, timer: &mut Timer) {
         let engine = host.engine();
         let is_previewed = || self.requests.iter().any(|it| it.routers.contains(&router));
@@ -847,11 +872,12 @@ impl<C> Handover<C> {
                 After::Lingering(Some(std::mem::take(obstacle)))
             }
             Phase::Draining(drain) => {
+                let is_idle = it.connections == Some(0) && !self.surveys.has_transparent;
                 drain.progress.successor = engine.master(router).or(drain.progress.successor);
                 if !drain.has_successor() && !engine.is_yielding(router) {
                     drain.succeeded(tolerated_silence(engine, router), now.mono);
                 }
-                let Some((end, reason)) = drain.end(it.connections, timer) else { return };
+                let Some((end, reason)) = drain.end(is_idle, timer) else { return };
                 After::Drain(drain.clone(), end, reason)
             }
             Phase::Closing { until, .. } if timer.waits_for(*until) => return,
@@ -1000,6 +1026,7 @@ impl<C> Handover<C> {
             self.interrupt(&reason, now);
             Survey::default()
         });
+        self.surveys.has_transparent = survey.has_transparent;
         let (sequence, mut offers) = (started.nanos(), Vec::new());
         for it in self.moves.values_mut().filter(|it| it.is_surveyed()) {
             let found: Option<Vec<_>> =
@@ -1067,10 +1094,11 @@ impl<C> Handover<C> {
                 promised.extend(result.iter().flat_map(|it| &it.offering));
             }
         }
+        let held = result.iter().flat_map(|it| &it.held).collect();
         for it in self.moves.values_mut() {
             let has_probes = it.is_switching();
             let Some(offer) = it.offer_mut() else { continue };
-            let verdict = offer.responded((node, sequence), result, proofs, has_probes);
+            let verdict = offer.responded((node, sequence), (result, &held), proofs, has_probes);
             if let (Phase::Draining(drain), Some(verdict)) = (&mut it.phase, verdict) {
                 drain.master_responded(verdict, now);
             }

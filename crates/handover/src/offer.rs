@@ -1,6 +1,6 @@
 //! One router's request that the other nodes forward its connections, and what each of them has proved.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -76,11 +76,11 @@ impl Offer {
     }
 
     /// Notes a response. Returns what it means for a drain if it is from the master: that it forwards, or why not.
-    /// `has_probes`: the offer asks for them.
+    /// `held`: the response's list of that name. `has_probes`: the offer asks for them.
     pub(crate) fn responded(
         &mut self,
         (address, sequence): (IpAddr, u64),
-        result: &Result<Acceptance, String>,
+        (result, held): (&Result<Acceptance, String>, &HashSet<&IpAddr>),
         proofs: &HashMap<IpAddr, Proof>,
         has_probes: bool,
     ) -> Option<Result<(), String>> {
@@ -100,7 +100,7 @@ impl Offer {
             node.proof = node.proof.max(worst.unwrap_or_default());
             node.failed_probes = node.failed_probes.saturating_add(1);
         }
-        addresses().find(|ip| acceptance.held.contains(ip))?;
+        addresses().find(|ip| held.contains(ip))?;
         node.refusal().map(Err).or(node.forwards().then_some(Ok(())))
     }
 

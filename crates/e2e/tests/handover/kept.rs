@@ -124,10 +124,10 @@ pub(crate) fn opened_during_the_switch(setup: Setup) -> Outcome {
 pub(crate) fn vmac_has_its_address_first() -> Outcome {
     let site = Site::start(Setup::VMAC)?;
     // `fib` can only look up an address of the packet, so the advert has the virtual IP as its destination meanwhile.
-    let rules = "table ip watch {\n counter early {}\n counter all {}\n chain output {\n \
+    let rules = "table ip watch {\n counter early {}\n counter sent {}\n chain output {\n \
                  type filter hook output priority 0\n ip protocol != vrrp return\n \
                  ip daddr set 198.51.100.100 fib daddr type != local counter name early\n \
-                 ip daddr set 224.0.0.18 counter name all\n }\n}\n";
+                 ip daddr set 224.0.0.18 counter name sent\n }\n}\n";
     site.node(2).feed(&["nft", "-f", "-"], rules)?;
     site.hand_over(1, "", 2)?;
     let is_zero = |name| {
@@ -135,7 +135,7 @@ pub(crate) fn vmac_has_its_address_first() -> Outcome {
             .command(&format!("nft list counter ip watch {name}"))
             .map(|it| it.contains("packets 0 "))
     };
-    assert_eq!([is_zero("early")?, is_zero("all")?], [true, false]);
+    assert_eq!([is_zero("early")?, is_zero("sent")?], [true, false]);
     Ok(())
 }
 

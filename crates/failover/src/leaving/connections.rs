@@ -14,7 +14,7 @@ use handover::{Found, Scope, Survey};
 use netlink::conntrack::Conntrack;
 use netlink::nftables::{Flow, TCP, UDP};
 use netlink::tcp::{self, Connection, Selection};
-use netlink::{Family, KernelError, Network};
+use netlink::{Family, Kernel as _, KernelError, Netlink, Network, Rule, RuleAction};
 use status::drain::OpenConnections;
 use status::proxy::{AddressAction, ProxyReply, ProxyRequest};
 use sys::clock::Clock;
@@ -40,31 +40,6 @@ pub(super) struct Site {
     pub(super) own: Vec<Network>,
     /// Those addresses, and all virtual IPs.
     pub(super) local: HashSet<IpAddr>,
-}
-
-impl Site {
-    fn selection(&self) -> Selection {
-        let local = self.links.keys().copied().collect();
-        Selection { local, transparent_except: Some(self.local.clone()), ..Selection::default() }
-    }
-
-    /// The virtual IP on which a connection depends. For one from a client's address (`usesrc`), that is the server's
-    /// gateway.
-    fn address_of(&self, local: IpAddr, peer: IpAddr) -> Option<IpAddr> {
-        if self.links.contains_key(&local) {
-            return Some(local);
-        }
-        let is_gateway = |ip, subnet: &Network| subnet.contains(ip) && subnet.contains(&peer);
-        let gateways =
-            self.links.iter().filter(|(ip, (_, it))| it.iter().any(|it| is_gateway(ip, it)));
-        gateways.map(|(ip, _)| *ip).min()
-    }
-
-    /// The TCP connections of all programs and these flows of the proxies, each with the address that it depends on.
-    fn flows(&self, datagrams: Vec<Flow>) -> Result<Vec<(IpAddr, Flow)>, KernelError> {
-        let all = datagrams.into_iter().chain(tcp_flows(&self.selection())?);
-        Ok(all.filter_map(|it| Some((self.address_of(it.local.ip(), it.peer.ip())?, it))).collect())
-    }
 }
 
 /// An address in a survey.
@@ -99,7 +74,11 @@ impl Worker {
         }
         let mut datagrams = ask_proxies(&self.leaving, AddressAction::Leave).1;
         datagrams.extend(ask_proxies(&others, AddressAction::Count).1);
-        let survey = summarise(targets, site, &site.flows(datagrams)?, &tcp::listeners()?);
+        // The kernel cannot filter by that option, so it is only asked for where such sockets can work.
+        let transparent_except = may_have_policy_routing().then(|| site.local.clone());
+        let selection = Selection { transparent_except, ..Selection::on(targets.keys().copied()) };
+        let flows = datagrams.into_iter().chain(tcp_flows(&selection)?);
+        let survey = summarise(targets, site, flows, &tcp::listeners()?);
         for [source, destination] in
             BTreeSet::from_iter(survey.addresses.values().filter_map(|it| it.sample))
         {
@@ -121,10 +100,16 @@ impl Worker {
     }
 }
 
+/// Packets for a client's address (`usesrc`) reach a socket only through a routing table of their own.
+fn may_have_policy_routing() -> bool {
+    let is_built_in = |it: &Rule| matches!(it.action, RuleAction::Lookup(253..=255));
+    !Netlink::open().and_then(|mut it| it.rules()).is_ok_and(|all| all.iter().all(is_built_in))
+}
+
 fn summarise(
     targets: &HashMap<IpAddr, Target>,
     site: &Site,
-    flows: &[(IpAddr, Flow)],
+    flows: impl Iterator<Item = Flow>,
     listeners: &[SocketAddr],
 ) -> Survey {
     let mut survey = Survey::default();
@@ -135,15 +120,26 @@ fn summarise(
     }
     let link_of = |ip: &IpAddr| (site.links[ip].0, Family::of(ip));
     let (mut servers, mut clients) = (HashSet::new(), HashMap::new());
-    for (index, &(ip, Flow { protocol, local, peer })) in flows.iter().enumerate() {
-        let (Some(target), Some(found)) = (targets.get(&ip), survey.addresses.get_mut(&ip)) else {
-            continue;
-        };
-        found.connections += 1;
-        let is_accepted = local.ip() == ip && found.ports.binary_search(&local.port()).is_ok();
-        if protocol == TCP && !is_accepted && servers.insert((ip, peer)) {
+    // A transparent connection needs its server's gateway, which may be any of the addresses.
+    let gateway =
+        targets.values().filter(|it| it.scope.has_probes).map(|it| it.scope.address).min();
+    let has_any_moved = targets.values().any(|it| it.scope.has_moved);
+    for (index, Flow { protocol, local, peer }) in flows.enumerate() {
+        let (ip, target) = (local.ip(), targets.get(&local.ip()));
+        if index < MAX_FLOWS
+            && (target.map_or(has_any_moved, |it| it.scope.has_moved) || protocol != TCP)
+        {
+            let _ = writeln!(survey.flows, "{protocol} {local} {peer}");
+        }
+        survey.has_transparent |= target.is_none();
+        let owner = target.map_or(gateway, |_| Some(ip));
+        let Some(found) = owner.and_then(|it| survey.addresses.get_mut(&it)) else { continue };
+        let is_accepted = target.is_some() && found.ports.binary_search(&local.port()).is_ok();
+        if protocol == TCP && !is_accepted && servers.insert((owner, peer)) {
             found.servers.push(peer);
         }
+        let Some(target) = target else { continue };
+        found.connections += 1;
         let client = peer.ip();
         if protocol == TCP && is_accepted && !site.local.contains(&client) {
             clients.entry(link_of(&ip)).or_insert((client, local.port()));
@@ -156,9 +152,6 @@ fn summarise(
             found.obstacle = Some(format!(
                 "responses to {client} need the route to {route}, which leaves with the instance"
             ));
-        }
-        if index < MAX_FLOWS && (target.scope.has_moved || protocol != TCP) {
-            let _ = writeln!(survey.flows, "{protocol} {local} {peer}");
         }
     }
     // One sample serves all addresses of an interface and a family.
@@ -226,10 +219,6 @@ impl Close {
         Self(Arc::new(addresses.into_iter().map(|ip| (ip, AtomicBool::new(false))).collect()))
     }
 
-    pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        self.0.keys().copied()
-    }
-
     /// No connection that opens on this address from now on is closed, however late the thread or a proxy runs.
     pub(super) fn spare(&self, address: IpAddr) {
         self.0.get(&address).inspect(|it| it.store(true, SeqCst));
@@ -237,31 +226,30 @@ impl Close {
 }
 
 /// Closes both sides of all connections. Returns how many were open for each close.
-pub(super) fn close(closes: &[Close], site: &Site) -> Vec<u64> {
+pub(super) fn close(closes: &[Close]) -> Vec<u64> {
     let all: HashMap<_, _> = closes.iter().flat_map(|it| it.0.iter()).collect();
     let is_wanted = |ip: &IpAddr| all.get(ip).is_some_and(|is_back| !is_back.load(SeqCst));
-    let open = site.flows(Vec::new()).unwrap_or_default();
+    let selection = Selection::on(all.keys().copied().copied());
+    let open = tcp::connections(&selection).unwrap_or_default();
     let start = Instant::now();
     let close_in_proxies = || {
         let action = AddressAction::Close { opened_before: Clock::Monotonic.now() };
-        ask_proxies(&all.keys().copied().copied().filter(is_wanted).collect(), action)
+        ask_proxies(&selection.local.iter().copied().filter(is_wanted).collect(), action)
     };
     let (mut sessions, datagrams) = close_in_proxies();
     while sessions > 0 && start.elapsed() < PROXY_CLOSE_TIME {
         std::thread::sleep(PROXY_CLOSE_INTERVAL);
         (sessions, _) = close_in_proxies();
     }
-    let is_ours = |it: &Connection| {
-        site.address_of(it.local.ip(), it.peer.ip()).is_some_and(|it| is_wanted(&it))
-    };
-    if let Err(error) = tcp::reset(&site.selection(), Instant::now() + RESET_TIME, is_ours) {
+    let is_ours = |it: &Connection| is_wanted(&it.local.ip());
+    if let Err(error) = tcp::reset(&selection, Instant::now() + RESET_TIME, is_ours) {
         log_failed_reset(&error);
     }
     let mut counts = HashMap::<_, u64>::new();
-    for ip in open.iter().map(|(ip, _)| *ip).chain(datagrams.iter().map(|it| it.local.ip())) {
+    for ip in open.iter().map(|it| it.local.ip()).chain(datagrams.iter().map(|it| it.local.ip())) {
         *counts.entry(ip).or_default() += 1;
     }
-    closes.iter().map(|it| it.addresses().filter_map(|ip| counts.get(&ip)).sum()).collect()
+    closes.iter().map(|it| it.0.keys().filter_map(|ip| counts.get(ip)).sum()).collect()
 }
 
 /// Logs why the kernel did not reset connections.
@@ -327,12 +315,10 @@ mod tests {
         let links = addresses.map(|it| (it, (2, vec![Network::new(it, 24)]))).into();
         let site = Site { links, own: own.to_vec(), local: addresses.into() };
         let listeners = ["0.0.0.0:22", "198.51.100.100:80", "198.51.100.11:9112", "[::]:80"];
-        let of = |it: Flow| (site.address_of(it.local.ip(), it.peer.ip()).unwrap(), it);
-        let flows: Vec<_> = parse_flows(FLOWS).map(of).collect();
         summarise(
             &addresses.map(target).into(),
             &site,
-            &flows,
+            parse_flows(FLOWS),
             &listeners.map(|it| it.parse().unwrap()),
         )
     }
@@ -344,9 +330,10 @@ mod tests {
     }
 
     #[test]
-    fn connections_to_servers_belong_to_their_source_or_gateway() {
+    fn servers_are_named_and_transparent_connections_are_not_counted() {
+        assert!(survey(false, &[], &[]).has_transparent);
         let found = &survey(false, &[], &[]).addresses[&ip("198.51.100.100")];
-        assert_eq!((found.connections, &found.ports[..]), (3, &[22, 80][..]));
+        assert_eq!((found.connections, &found.ports[..]), (2, &[22, 80][..]));
         assert_eq!(
             found.servers,
             ["198.51.100.9:5432", "198.51.100.8:5432"].map(|it| it.parse().unwrap())
@@ -388,8 +375,7 @@ mod tests {
                 let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
                 (listener.accept().unwrap().0, client)
             });
-            let links = addresses.map(|it| (it, (1, Vec::new()))).into();
-            close(&[pending], &Site { links, ..Site::default() });
+            close(&[pending]);
             assert_eq!(sockets.map(|(mut server, _)| server.write(b"?").is_ok()), [false, true]);
         });
     }

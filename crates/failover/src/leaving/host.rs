@@ -106,7 +106,7 @@ impl View<'_> {
         scopes.iter().map(target).collect()
     }
 
-    /// What is around these virtual IPs. They may have left, and a reload may have removed them.
+    /// What is around these virtual IPs. They may have left.
     pub(super) fn site(&self, addresses: impl Iterator<Item = IpAddr>) -> Site {
         let configured = self.configured();
         let mut own_by_link = HashMap::new();

@@ -112,6 +112,11 @@ impl Keeper {
         Ok(())
     }
 
+    /// Whether keeping exactly these addresses would release some, and add none.
+    pub(super) fn only_releases(&self, drained: &[Endpoint]) -> bool {
+        drained.len() < self.kept.len() && drained.iter().all(|it| self.kept.contains_key(&it.ip))
+    }
+
     /// Keeps exactly these addresses. After an error, none is kept that the guard does not hide.
     fn drain(
         &mut self,

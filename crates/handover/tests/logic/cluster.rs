@@ -53,6 +53,8 @@ pub(crate) fn setups(nodes: usize, routers: u8, is_synced: bool) -> Vec<Setup> {
             has_vmac: false,
             deadline: Duration::from_secs(300),
             filters: false,
+            is_transparent: false,
+            obstacle: None,
         }
     };
     (0..nodes).map(setup).collect()
@@ -384,7 +386,7 @@ impl Cluster {
             let listed = self.open_on(node, scope.address).filter(|_| scope.has_moved);
             flows.extend(listed.map(|index| format!("{index} ")));
         }
-        Survey { addresses, flows }
+        Survey { addresses, has_transparent: self.setups[node].is_transparent, flows }
     }
 
     /// Invariant: no connection is closed on an address that the node holds.

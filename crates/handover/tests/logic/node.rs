@@ -38,6 +38,10 @@ pub(crate) struct Setup {
     pub(crate) deadline: Duration,
     /// Its firewall drops forwarded packets.
     pub(crate) filters: bool,
+    /// Its proxy has connections from the addresses of clients.
+    pub(crate) is_transparent: bool,
+    /// The address that it cannot drain.
+    pub(crate) obstacle: Option<IpAddr>,
 }
 
 /// What the core reads.
@@ -97,6 +101,9 @@ impl Host for Machine {
     }
 
     fn endpoints(&self, router: RouterId) -> Result<Vec<Endpoint>, String> {
+        if self.setup.obstacle.is_some_and(|it| self.leaving_addresses(router).contains(&it)) {
+            return Err("it is in a VRF".to_owned());
+        }
         let arp_sender = Ipv4Addr::UNSPECIFIED;
         let endpoint = |ip| Endpoint { ip, ifindex: 1, mac: [0; 6], vmac: None, arp_sender };
         let all: Vec<_> = self.leaving_addresses(router).into_iter().map(endpoint).collect();

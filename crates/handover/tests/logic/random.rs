@@ -37,6 +37,8 @@ fn play(seed: u64) -> usize {
     for it in &mut setups {
         (it.has_vmac, it.deadline) = (has_vmac, ms(rng.u64(1000..20_000)));
         it.config.routers.iter_mut().for_each(|it| it.is_exclusive = is_exclusive);
+        it.is_transparent = rng.u8(..4) == 0;
+        it.obstacle = (!is_mild && rng.u8(..8) == 0).then(|| virtual_ip(1));
         it.filters = !is_mild && rng.u8(..8) == 0;
         if !is_mild && rng.u8(..8) == 0 {
             it.other_nodes.clear();

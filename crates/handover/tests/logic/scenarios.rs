@@ -178,3 +178,21 @@ fn addresses_are_no_source_from_the_offer_on_but_not_in_a_dry_run() {
     hand_over(&mut cluster, 0);
     assert_eq!(cluster.node(0).kept.deprecated, [ROUTER]);
 }
+
+#[test]
+fn transparent_connections_need_a_drain_of_every_member() {
+    for obstacle in [None, Some(virtual_ip(1))] {
+        let mut setups = setups(2, 2, true);
+        (setups[0].is_transparent, setups[0].obstacle) = (true, obstacle);
+        let mut cluster = Cluster::start(setups, 1);
+        cluster.connect(virtual_ip(0), Duration::from_hours(1));
+        hand_over(&mut cluster, 10_000);
+        // The gateway has no connection of its own.
+        let gateway = cluster.node(0).core.drain(RouterId(1), cluster.now);
+        assert_eq!([gateway.is_some(), cluster.is_reachable(0)], [obstacle.is_none(); 2]);
+        if obstacle.is_some() {
+            let expected = "servers may respond through R1 (usesrc), which cannot drain";
+            assert!(cluster.connections[0].is_closed && outcome(&cluster).message == expected);
+        }
+    }
+}
