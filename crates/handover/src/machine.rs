@@ -773,9 +773,13 @@ impl<C> Handover<C> {
         });
         self.outcomes.remove(&router);
         let obstacle = match plan {
-            _ if !is_followed && !is_yielding => None,
-            Ok(offer) => return self.start_drain(router, it, offer, host, now),
-            Err(obstacle) => Some(obstacle),
+            // A member of a sync group moves with the others, even if its successor's advert is lost.
+            Ok(offer)
+                if is_followed || is_yielding || engine.state(router) == Some(State::Backup) =>
+            {
+                return self.start_drain(router, it, offer, host, now);
+            }
+            plan => plan.err().filter(|_| is_followed || is_yielding),
         };
         it.addresses = host.resettable_addresses(router);
         let is_exclusive = engine.config(router).is_some_and(|it| it.is_exclusive);
