@@ -428,7 +428,10 @@ impl Role {
                         (Some(reply), _) => reply,
                         (None, Err(reason)) => Reply::Error(reason),
                         (None, Ok(router)) => {
-                            self.feed_handover([Input::Reclaim { router, client: call.answer }]);
+                            self.feed_handover([Input::Reclaim {
+                                router,
+                                client: (call.answer, instance),
+                            }]);
                             continue;
                         }
                     }

@@ -45,7 +45,10 @@ use crate::kernel::Owner;
 use crate::plan::Holding;
 use crate::role::Role;
 
-type Client = SyncSender<Reply>;
+/// Receives the reply to a request.
+type Sender = SyncSender<Reply>;
+/// The same, and the instance or sync group that the request names.
+type Client = (Sender, String);
 
 /// The core, and the state of what it has asked for.
 pub(crate) struct Leaving {
@@ -62,7 +65,7 @@ pub(crate) struct Leaving {
     deferred: Vec<u64>,
     /// The latest message until the console fetches it, and the console if it waits for one.
     outbox: Option<Message>,
-    fetcher: Option<Client>,
+    fetcher: Option<Sender>,
     connections: Thread<Worker, Report>,
     forwarding: Thread<Tables, Report>,
 }
@@ -173,13 +176,15 @@ impl Role {
     }
 
     /// Handles a request of the console.
-    pub(crate) fn relay(&mut self, step: Relay, client: Client) {
+    pub(crate) fn relay(&mut self, step: Relay, client: Sender) {
         match step {
             Relay::Fetch => {
                 self.leaving.fetcher = Some(client);
                 self.leaving.pass_to_console();
             }
-            Relay::Deliver(message) => self.feed_handover([Input::Message { message, client }]),
+            Relay::Deliver(message) => {
+                self.feed_handover([Input::Message { message, client: (client, String::new()) }]);
+            }
             Relay::Report { node, sequence, result } => {
                 let Leaving { keeper, kept: (kept, _), .. } = &mut self.leaving;
                 let proofs = keeper.as_mut().zip(result.as_ref().ok());
@@ -196,7 +201,7 @@ impl Role {
         &mut self,
         instance: &str,
         deadline: Option<Duration>,
-        client: &Client,
+        client: &Sender,
     ) -> Result<Option<Reply>, String> {
         let (router, now) = (self.router_called(instance)?, self.now());
         let mut members = self.engine.members(router);
@@ -226,13 +231,17 @@ impl Role {
         &mut self,
         instance: &str,
         deadline: Option<Duration>,
-        client: &Client,
+        client: &Sender,
     ) -> Result<(), String> {
         let router = self.router_called(instance)?;
         if self.engine.state(router) != Some(State::Master) || self.engine.is_yielding(router) {
             return Err(nothing_to_hand_over(instance));
         }
-        self.feed_handover([Input::Preview { router, deadline, client: client.clone() }]);
+        self.feed_handover([Input::Preview {
+            router,
+            deadline,
+            client: (client.clone(), instance.to_owned()),
+        }]);
         Ok(())
     }
 
@@ -331,8 +340,14 @@ impl Role {
                     || self.engine.router(router).is_some_and(|it| it.handed_over)
                     || self.engine.is_yielding(router);
                 self.engine.handle(vrrp::Input::Reclaim { router }, self.now());
-                let reply = || clients::reclaimed(&self.engine, router, was_handed_over);
-                let _ = client.map(|it| it.try_send(reply()));
+                if let Some((client, name)) = client {
+                    let _ = client.try_send(clients::reclaimed(
+                        &name,
+                        &self.engine,
+                        router,
+                        was_handed_over,
+                    ));
+                }
             }
             Output::Stop { waited } => self.continue_stop(waited),
             Output::ExtendStop { resignation, exit } => {
@@ -340,7 +355,7 @@ impl Role {
                 self.frame.send(&FromRole::StopExtended { by: exit });
             }
             Output::ReleaseProxy { in_vain } => self.frame.handed_over(in_vain),
-            Output::Preview { client, preview, addresses } => {
+            Output::Preview { client: (client, _), preview, addresses } => {
                 // Without a thread the client learns that there is no response.
                 let _ = self.leaving.connections.run(move |_| {
                     let _ = client.try_send(match connections::by_port(&addresses) {
@@ -380,7 +395,7 @@ impl Role {
             Output::Forward { message, acceptance, client } => {
                 self.forward(message, Acceptance { name: self.node_name(), ..acceptance }, client);
             }
-            Output::Outdated(client) => {
+            Output::Outdated((client, _)) => {
                 let _ =
                     client.try_send(Reply::Error("a later message has arrived first".to_owned()));
             }
@@ -512,10 +527,12 @@ impl Role {
         let failure = client.clone();
         let queued = leaving.forwarding.run(move |tables| {
             let addresses = tables.apply(&message, &paths, &mut acceptance);
-            let _ = client.map(|it| it.try_send(Reply::DrainAcceptance(Box::new(acceptance))));
+            if let Some((client, _)) = client {
+                let _ = client.try_send(Reply::DrainAcceptance(Box::new(acceptance)));
+            }
             Some(Report::Inputs(vec![Input::Forwarding { sender: message.sender, addresses }]))
         });
-        if let (Err(reason), Some(client)) = (queued, failure) {
+        if let (Err(reason), Some((client, _))) = (queued, failure) {
             let _ = client.try_send(Reply::Error(reason));
         }
     }

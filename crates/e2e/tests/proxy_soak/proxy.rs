@@ -16,7 +16,7 @@ use nix::unistd::Pid;
 use tempfile::TempDir;
 
 /// How long anything may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Free, because the test has its own network.
 const PORT: u16 = 8000;
@@ -150,7 +150,7 @@ impl Proxy {
             answer.clear();
             let asked =
                 UnixStream::connect(self.folder.path().join("api")).and_then(|mut stream| {
-                    stream.set_read_timeout(Some(PATIENCE))?;
+                    stream.set_read_timeout(Some(TIMEOUT))?;
                     stream.write_all(format!("{order}\n").as_bytes())?;
                     stream.read_to_string(&mut answer)
                 });
@@ -176,7 +176,7 @@ impl Proxy {
         };
         let (mut last, mut since) = (look()?, Instant::now());
         let began = Instant::now();
-        while since.elapsed() < Duration::from_millis(1500) && began.elapsed() < PATIENCE {
+        while since.elapsed() < Duration::from_millis(1500) && began.elapsed() < TIMEOUT {
             thread::sleep(Duration::from_millis(50));
             let now = look()?;
             if now.descriptors < last.descriptors {
@@ -214,7 +214,7 @@ impl Drop for Proxy {
 }
 
 fn wait(what: &str, happened: impl FnMut() -> bool) -> Result<(), String> {
-    lab::journal::wait_for(what, PATIENCE, happened).map_err(|late| late.to_string())
+    lab::journal::wait_for(what, TIMEOUT, happened).map_err(|late| late.to_string())
 }
 
 /// A file that serves the same as all others, in another way.

@@ -47,7 +47,9 @@ impl Clients {
             it.awaited.is_empty() && !it.routers.iter().any(|&it| is_undecided(it))
         };
         for Client { success, sender, .. } in self.0.extract_if(.., is_done) {
-            let _ = success.map(|reply| sender.try_send(reply));
+            if let Some(reply) = success {
+                let _ = sender.try_send(reply);
+            }
         }
     }
 
@@ -82,11 +84,15 @@ impl Clients {
 }
 
 /// The reply to `handover --undo`, once the engine has handled it.
-pub(super) fn reclaimed(engine: &Engine, router: RouterId, was_handed_over: bool) -> Reply {
+pub(super) fn reclaimed(
+    name: &str,
+    engine: &Engine,
+    router: RouterId,
+    was_handed_over: bool,
+) -> Reply {
     let Some(config) = engine.config(router) else {
         return Reply::Error("a reload has removed the instance".to_owned());
     };
-    let name = engine.group_name(router).unwrap_or(&config.name);
     let done = match was_handed_over {
         true => format!("{name} has rejoined the election"),
         false => format!("{name} is not handed over on this node"),

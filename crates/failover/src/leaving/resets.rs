@@ -52,7 +52,7 @@ impl Resets {
         match tcp::reset(&Selection::on(addresses), start + left, is_safe) {
             Ok(0) => {}
             Ok(count) => {
-                log::info!("reset {count} connection(s) before removing their virtual IPs")
+                log::info!("reset {count} connection(s) before removing their virtual IPs");
             }
             Err(error) => log_failed_reset(&error),
         }

@@ -12,6 +12,7 @@ use crate::cluster::{Cluster, ms, setups, virtual_ip};
 use crate::node::Client;
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "only the core must not read the environment")]
 fn random_moves_keep_the_invariants() {
     let variable = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
     let seeds = match variable("STANDFAST_SEED") {
@@ -122,7 +123,7 @@ fn command(cluster: &mut Cluster, node: usize, is_mild: bool) {
         0..4 => cluster.command(node, |router| Input::Handover { router, deadline }),
         4..6 => cluster.command(node, |router| Input::Reclaim { router, client }),
         6 if is_master => {
-            cluster.command(node, |router| Input::Preview { router, deadline, client })
+            cluster.command(node, |router| Input::Preview { router, deadline, client });
         }
         7 if is_proxy_gone => cluster.command(node, |_| Input::ProxyGone),
         8 => cluster.command(node, |_| Input::ProxyStops(routers)),
