@@ -395,7 +395,7 @@ fn only_old_connections_to_servers_are_forwarded() {
             // The nodes must not choose the same port.
             for (node, ports) in lan.nodes.iter().zip(["40000 40999", "41000 41999"]) {
                 node.run(move || {
-                    std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", ports).unwrap()
+                    std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", ports).unwrap();
                 });
             }
             Lan::announce(1);
