@@ -1,5 +1,5 @@
-//! Carries out the engine's outputs: adverts first, then kernel changes, announcements, and the
-//! rest.
+//! Carries out the engine's outputs: adverts first, then kernel changes, announcements, and the rest. Only the first
+//! advert from a virtual MAC follows the kernel changes.
 
 use std::collections::HashSet;
 use std::net::IpAddr;

@@ -36,7 +36,6 @@ const INET_DIAG_SOCKOPT: u16 = 22;
 /// The sixth bit field of `struct inet_diag_sockopt`.
 const TRANSPARENT: u8 = if cfg!(target_endian = "little") { 1 << 5 } else { 1 << 2 };
 
-const SYN_SENT: u8 = 2;
 const FIN_WAIT2: u8 = 5;
 /// A bit for each of ESTABLISHED, SYN_SENT, SYN_RECV, FIN_WAIT1, FIN_WAIT2, CLOSE_WAIT, LAST_ACK and CLOSING. It lacks
 /// TIME_WAIT, CLOSE and LISTEN.
@@ -59,8 +58,6 @@ pub struct Connection {
     pub local: SocketAddr,
     /// The other end.
     pub peer: SocketAddr,
-    /// It has sent a SYN and has no response yet.
-    pub is_connecting: bool,
     is_transparent: bool,
     family: Family,
     /// Includes the socket's cookie, so it never matches a listener or a later connection.
@@ -86,7 +83,6 @@ impl Connection {
         Some(Self {
             local: end(0, 4)?,
             peer: end(2, 20)?,
-            is_connecting: state == SYN_SENT,
             is_transparent: options.and_then(|it| it.u8()).is_some_and(|it| it & TRANSPARENT != 0),
             family,
             id,

@@ -148,7 +148,6 @@ fn transparent_sockets_are_selected_only_with_a_foreign_address() {
         assert_eq!(listed(&foreign), ends.map(|it| it.0.parse().unwrap()).into());
         let all = tcp::connections(&Selection { local: own, ..foreign.clone() }).unwrap();
         assert_eq!(all.len(), 4);
-        assert!(all.iter().all(|it| it.is_connecting == foreign.contains(it)), "{all:?}");
         assert_eq!(tcp::reset(&foreign, far(), |_| true), Ok(2));
 
         // The clients' sockets are not transparent, whatever their address.
