@@ -11,7 +11,7 @@ TEST = $(CARGO) test --workspace --locked
 # So is the program that is tested (the test beside it brings the features of tests).
 PROGRAM = $(CARGO) build --workspace --locked --bin standfast --bin standfast-lab --test any_program
 
-# $(call GROUPS,NAME...) runs these groups of crates/e2e/tests/main.rs, all of them even if one fails.
+# $(call GROUPS,NAME...) runs these groups of crates/dev/e2e/tests/main.rs, all of them even if one fails.
 GROUPS = status=0; for group in $(1); do $(TEST) --test product -- $$group || status=1; done; exit $$status
 # Tests with these words in their names are left to the targets `system` and `process-events`.
 REAL_TIME = real_time_

@@ -1,0 +1,300 @@
+//! Three nodes behind a router that distributes clients over them. One node is added, drained,
+//! loses a process and is powered off; the impact on clients is printed. Routing uses FRR with the
+//! exact configuration from `docs/many-nodes.md`.
+
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::process::ExitCode;
+use std::thread;
+use std::time::Duration;
+
+use e2e::Test;
+use lab::cluster::{Cluster, LIMIT};
+use lab::journal::{wait_for, wait_until};
+use lab::subject::{Ready, Subject};
+use lab::visitor::Visitor;
+use lab::{Lab, LabError, Namespace};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+const PAGE: &str = include_str!("../../../../docs/many-nodes.md");
+
+/// The machine that is the router, with the address that the page gives it.
+const ROUTER: usize = 4;
+const NODES: [usize; 3] = [1, 2, 3];
+/// The service, as on the page.
+const ADDRESSES: [&str; 2] = ["203.0.113.80", "2001:db8:80::80"];
+const PORT: u16 = 5300;
+/// An answer from the next machine takes far less, however busy this one is.
+const ANSWER: Duration = Duration::from_secs(1);
+
+pub(crate) fn main() -> ExitCode {
+    e2e::run(1, || {
+        let play = || Ok(play(&e2e::standfast()?)?);
+        // FRR's programs run as a user of their own.
+        Ok(vec![Test::new("clients_are_served_while_nodes_come_and_go", play).needs_root(true)])
+    })
+}
+
+/// The first fenced code block after this heading of the page.
+fn on_page(heading: &str) -> String {
+    let after = PAGE.split_once(&format!("\n{heading}\n")).expect("a heading of the page").1;
+    let lines = after.lines().skip_while(|line| !line.starts_with("```")).skip(1);
+    let lines = lines.take_while(|line| *line != "```");
+    lines.flat_map(|line| [line, "\n"]).collect()
+}
+
+/// A program of FRR, as Debian starts it, but in the foreground.
+fn frr(name: &str) -> Subject {
+    let config = format!("/run/frr/{name}.conf");
+    // As the page advises: without it a router has no route of IPv6 for a moment whenever its paths change.
+    let replaces = (name == "zebra").then_some("--v6-rr-semantics");
+    let arguments = ["-A", "127.0.0.1", "-f", &config].into_iter().chain(replaces);
+    Subject {
+        arguments: arguments.map(str::to_owned).collect(),
+        config,
+        ready: Ready::File(format!("/run/frr/{name}.pid")),
+        ..Subject::new(name, format!("/usr/lib/frr/{name}"))
+    }
+}
+
+/// The routers' programs on a machine, with what the page says for `bgpd`.
+fn route(cluster: &mut Cluster, number: usize, config: &str) -> Result<(), LabError> {
+    cluster.node(number).command("install -d -o frr -g frr /run/frr")?;
+    for (name, config) in [("zebra", ""), ("bfdd", ""), ("bgpd", config)] {
+        cluster.start(number, &frr(name), config)?;
+    }
+    Ok(())
+}
+
+/// Everything that a node has.
+fn add_node(cluster: &mut Cluster, number: usize, ours: &Subject) -> Result<(), LabError> {
+    let own = format!("router-id 198.51.100.{number}");
+    route(
+        cluster,
+        number,
+        &on_page("### bgpd on each node").replace("router-id 198.51.100.1", &own),
+    )?;
+    let machine = cluster.node(number);
+    machine.write("/run/healthy", "0")?;
+    let tracked = "track_file healthy {\n    file /run/healthy\n}\n\n";
+    let config = on_page("### keepalived.conf on each node");
+    let config = tracked.to_owned() + &config.replace("track_proxy", "track_file {\n healthy\n }");
+    cluster.start(number, ours, &config)?;
+    serve(cluster.node(number))
+}
+
+/// A service that says who it is, on the addresses that a node has even before it is announced.
+fn serve(machine: &Namespace) -> Result<(), LabError> {
+    let name = machine.name().to_owned();
+    let served = machine.run(move || {
+        for address in ADDRESSES {
+            let address: IpAddr = address.parse().map_err(std::io::Error::other)?;
+            let (datagrams, streams) =
+                (UdpSocket::bind((address, PORT))?, TcpListener::bind((address, PORT))?);
+            let (first, second) = (name.clone(), name.clone());
+            thread::spawn(move || {
+                let mut question = [0; 16];
+                while let Ok((_, client)) = datagrams.recv_from(&mut question) {
+                    let _ = datagrams.send_to(first.as_bytes(), client);
+                }
+            });
+            thread::spawn(move || {
+                for mut client in streams.incoming().flatten() {
+                    // A connection that began elsewhere goes no further.
+                    let _ = client.set_read_timeout(Some(ANSWER));
+                    let mut question = [0; 1];
+                    let _ = client.read_exact(&mut question);
+                    let _ = client.write_all(second.as_bytes());
+                }
+            });
+        }
+        Ok(())
+    });
+    served.map_err(|source| LabError::Io { what: "serve".into(), source })
+}
+
+/// Asks with one datagram, each time from another port.
+fn ask(server: SocketAddr) -> Result<String, String> {
+    let answer = || {
+        let any: SocketAddr =
+            if server.is_ipv4() { ([0; 4], 0).into() } else { ([0; 16], 0).into() };
+        let socket = UdpSocket::bind(any)?;
+        socket.connect(server)?;
+        socket.set_read_timeout(Some(ANSWER / 10))?;
+        socket.send(b"?")?;
+        let mut answer = [0; 16];
+        // A response that a stalled machine delays is not lost.
+        let received = wait_until(ANSWER, || match socket.recv(&mut answer) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => None,
+            result => Some(result),
+        });
+        let length = received.ok_or(ErrorKind::TimedOut)??;
+        Ok(String::from_utf8_lossy(&answer[..length]).into_owned())
+    };
+    answer().map_err(|error: std::io::Error| error.to_string())
+}
+
+/// Asks over a connection of its own.
+fn connect(server: SocketAddr) -> Result<String, String> {
+    let answer = || {
+        let mut stream = TcpStream::connect_timeout(&server, ANSWER)?;
+        stream.set_read_timeout(Some(ANSWER))?;
+        stream.write_all(b"?")?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer)?;
+        Ok(answer)
+    };
+    answer().map_err(|error: std::io::Error| error.to_string())
+}
+
+/// Clients that ask without a pause: by datagrams over both families, and over connections.
+struct Clients([(&'static str, Visitor); 3]);
+
+impl Clients {
+    fn start(lab: &Lab) -> Self {
+        let at =
+            |place: usize| SocketAddr::new(ADDRESSES[place].parse().expect("an address"), PORT);
+        let (four, six) = (at(0), at(1));
+        let visitor = |ask: fn(SocketAddr) -> Result<String, String>, server| {
+            Visitor::start(lab, lab.client(), Duration::ZERO, move || ask(server))
+        };
+        Self([
+            ("IPv4 datagrams", visitor(ask, four)),
+            ("IPv6 datagrams", visitor(ask, six)),
+            ("connections", visitor(connect, four)),
+        ])
+    }
+
+    /// Waits until these nodes, and no others, serve all kinds of clients.
+    fn wait_only(&self, lab: &Lab, nodes: &[usize]) -> Result<(), LabError> {
+        let mut wanted: Vec<String> = nodes.iter().map(|number| format!("n{number}")).collect();
+        wanted.sort_unstable();
+        for (kind, visitor) in &self.0 {
+            wait_for(&format!("{kind}: served by {wanted:?}"), LIMIT, || {
+                let mut seen = visitor.next(60, lab.now(), LIMIT).unwrap_or_default();
+                seen.sort_unstable();
+                seen.dedup();
+                (seen == wanted)
+                    .then_some(())
+                    .ok_or_else(|| format!("{seen:?}, {:?}", visitor.complaint()))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Prints what was lost since then, and returns the lost datagrams.
+    fn tell(&self, what: &str, since: Duration) -> usize {
+        let mut lost = 0;
+        for (kind, visitor) in &self.0 {
+            let noticed = visitor.noticed(since);
+            let longest = noticed.longest.as_millis();
+            println!("{what}: {kind}: {} lost, longest wait {longest} ms", noticed.failed);
+            if *kind != "connections" {
+                lost += noticed.failed;
+            }
+        }
+        lost
+    }
+}
+
+fn play(ours: &Subject) -> Result<(), LabError> {
+    let programs = ["zebra", "bfdd", "bgpd"].map(frr);
+    let subjects: Vec<&Subject> = programs.iter().chain([ours]).collect();
+    let mut cluster = Cluster::build(ROUTER, &subjects, false)?;
+    let router = cluster.node(ROUTER);
+    router.command("ip addr add 198.51.100.254/24 dev eth0")?;
+    for setting in [
+        "net.ipv4.ip_forward=1",
+        "net.ipv6.conf.all.forwarding=1",
+        "net.ipv4.fib_multipath_hash_policy=1",
+        "net.ipv6.fib_multipath_hash_policy=1",
+        // The client is on the same network here, and would be sent to one of the nodes for good.
+        "net.ipv4.conf.all.send_redirects=0",
+        "net.ipv4.conf.eth0.send_redirects=0",
+    ] {
+        router.command(&format!("sysctl -qw {setting}"))?;
+    }
+    let client = cluster.lab().client();
+    client.command("sysctl -qw net.ipv6.conf.eth0.accept_redirects=0")?;
+    client.command("ip route add 203.0.113.0/24 via 198.51.100.254")?;
+    client.command(&format!("ip route add 2001:db8:80::/64 via 2001:db8:0::{ROUTER}"))?;
+    route(&mut cluster, ROUTER, &on_page("### bgpd on the router"))?;
+
+    add_node(&mut cluster, 1, ours)?;
+    add_node(&mut cluster, 2, ours)?;
+    let clients = Clients::start(cluster.lab());
+    clients.wait_only(cluster.lab(), &[1, 2])?;
+
+    let since = cluster.now();
+    add_node(&mut cluster, 3, ours)?;
+    let lab = cluster.lab();
+    clients.wait_only(lab, &NODES)?;
+    assert_eq!(clients.tell("a node is added", since), 0);
+
+    let since = lab.now();
+    cluster.run(1, "handover web")?.is(0, &[]);
+    clients.wait_only(lab, &[2, 3])?;
+    assert_eq!(clients.tell("a node is drained", since), 0);
+    cluster.run(1, "status")?.is(0, &["WITHDRAWN", "--undo"]);
+    cluster.run(1, "handover web --undo")?.is(0, &[]);
+    clients.wait_only(lab, &NODES)?;
+
+    // The role goes on with what it was: no router hears of it.
+    let since = lab.now();
+    let daemon = cluster.program(1, "keepalived")?;
+    let role = *daemon.roles().first().ok_or_else(|| LabError::Gone("the role".into()))?;
+    let _ = kill(Pid::from_raw(role), Signal::SIGKILL);
+    let again = || daemon.roles().first().filter(|pid| **pid != role).copied();
+    cluster.until("the role is started again", again)?;
+    clients.wait_only(lab, &NODES)?;
+    assert_eq!(clients.tell("a role crashes", since), 0);
+    let gone = lab.changes().look(|changes| {
+        let vip = |address: &str| ADDRESSES.iter().any(|vip| address.starts_with(vip));
+        let mut late = changes.iter().filter(|it| it.at >= since && it.node == "n1" && !it.added);
+        late.any(|it| vip(&it.address.to_string()))
+    });
+    assert!(!gone, "{}", lab.story());
+
+    // What fails is withdrawn; a node that fails is not asked.
+    let since = lab.now();
+    lab.write(2, "/run/healthy", "1")?;
+    clients.wait_only(lab, &[1, 3])?;
+    clients.tell("a service fails its check", since);
+    lab.write(2, "/run/healthy", "0")?;
+    clients.wait_only(lab, &NODES)?;
+
+    // Nobody is left who could withdraw anything.
+    let since = lab.now();
+    cluster.program(3, "keepalived")?.kill_tree();
+    clients.wait_only(lab, &[1, 2])?;
+    clients.tell("all of Standfast is killed", since);
+
+    let since = lab.now();
+    let (status, _) = cluster
+        .program(2, "keepalived")?
+        .stop(LIMIT)
+        .ok_or_else(|| cluster.late("Standfast stops on n2"))?;
+    assert!(status.success(), "{status}");
+    clients.wait_only(lab, &[1])?;
+    assert_eq!(clients.tell("Standfast is stopped", since), 0);
+    for number in [2, 3] {
+        cluster.restart(number, "keepalived")?;
+    }
+    clients.wait_only(cluster.lab(), &NODES)?;
+
+    // FRR is away for a moment: what it announces is there when it comes back.
+    let since = cluster.now();
+    cluster.program(3, "bgpd")?.kill_tree();
+    clients.wait_only(cluster.lab(), &[1, 2])?;
+    cluster.run(3, "explain web")?.is(0, &["bgpd is not running"]);
+    cluster.run(3, "explain 2001:db8:80::80")?.is(0, &["web is "]);
+    clients.tell("bgpd is killed", since);
+    cluster.restart(3, "bgpd")?;
+    clients.wait_only(cluster.lab(), &NODES)?;
+
+    let since = cluster.power_off(2)?;
+    clients.wait_only(cluster.lab(), &[1, 3])?;
+    clients.tell("a node is switched off", since);
+    Ok(())
+}

@@ -1,0 +1,437 @@
+//! The demo: failovers with real daemons, addresses and packets, and a proxy with web servers. It
+//! prints each event and its impact on a client, and finishes in less than a minute.
+
+use std::fs;
+use std::io::Write;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use crate::cluster::{Cluster, LIMIT};
+use crate::download::{self, Download};
+use crate::meter::Meter;
+use crate::narrator::{Narrator, span};
+use crate::subject::Subject;
+use crate::visitor::{Browser, Visitor};
+use crate::{LabError, Namespace, group};
+
+/// The keepalived.conf of n1 and n2, in `examples/`.
+const CONFIGS: [&str; 2] = [
+    include_str!("../../../../examples/n1/keepalived.conf"),
+    include_str!("../../../../examples/n2/keepalived.conf"),
+];
+
+/// What Keepalived has in the place of `track_proxy`.
+const SCRIPT: [&str; 2] = [
+    "vrrp_script chk_haproxy {\n    script \"/usr/bin/killall -0 haproxy\"\n}\n",
+    "track_script { chk_haproxy }",
+];
+
+/// Their haproxy.cfg.
+const PROXY: &str = include_str!("../../../../examples/n1/haproxy.cfg");
+
+/// The web servers' one.
+pub(crate) const WEB: &str = include_str!("../../../../examples/web/haproxy.cfg");
+
+/// The virtual IP of the files.
+pub const VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 100);
+
+/// The instance of the files.
+pub const INSTANCE: &str = "WEB";
+
+/// The client asks a thousand times a second whether the address answers.
+const PACE: Duration = Duration::from_millis(1);
+
+/// And for a page after each of these pauses.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// What the client noticed of an event.
+#[derive(Debug, Clone, Copy)]
+pub struct Noticed {
+    /// The longest time for which the address did not answer.
+    pub silent: Duration,
+    /// Pages that were asked for in vain.
+    pub failed: usize,
+    /// The longest time without a page.
+    pub without: Duration,
+}
+
+/// What the client noticed of each event.
+#[derive(Debug, Clone, Copy)]
+pub struct Report {
+    /// The master handed over during a download, and took the address back. Only in a group.
+    pub handover: Option<Noticed>,
+    /// A web server was killed.
+    pub server: Noticed,
+    /// The part of the master's proxy that serves was killed. HAProxy ends then; ours starts another.
+    pub worker: Option<Noticed>,
+    /// The master's proxy was killed.
+    pub proxy: Noticed,
+    /// The master's cable was pulled.
+    pub cable: Noticed,
+    /// The old master took over again.
+    pub comeback: Noticed,
+    /// The proxy read a new file.
+    pub reload: Noticed,
+    /// The master was stopped as planned.
+    pub stop: Noticed,
+}
+
+/// Plays the demonstration with `first` on n1 and `second` on n2, and tells it to `out` in lines
+/// of at most 80 columns. The process must be in an enclosure ([`crate::enter`]).
+///
+/// # Errors
+///
+/// When the laboratory cannot be built, or something does not happen in time.
+pub fn run(first: &Subject, second: &Subject, out: &mut dyn Write) -> Result<Report, LabError> {
+    let mut narrator = Narrator(out);
+    introduce(first, second, &mut narrator)?;
+    let mut cluster = build([first, second])?;
+    let report = play(&mut cluster, &mut narrator)?;
+    narrator.line("")?;
+    narrator.line("Everything has been removed. `standfast lab` keeps this lab running")?;
+    narrator.line("and gives you a shell on each node.")?;
+    Ok(report)
+}
+
+fn introduce(
+    first: &Subject,
+    second: &Subject,
+    narrator: &mut Narrator<'_>,
+) -> Result<(), LabError> {
+    narrator.line(&format!(
+        "Four nodes, a client and a switch, each in a network namespace:\n\n\
+         \x20     n1 198.51.100.1          n2 198.51.100.2       virtual IP and proxy\n\
+         \x20          |                        |\n\
+         \x20          +-------- switch --------+--- client 198.51.100.9\n\
+         \x20          |                        |\n\
+         \x20     n3 198.51.100.3          n4 198.51.100.4       web servers\n\n\
+         n1 runs {first}, n2 runs {second}; their files are in examples/.\n\
+         The virtual IP is {VIP}. n1 has the higher priority."
+    ))
+}
+
+/// Web servers on n3 and n4; proxies and VRRP daemons on n1 and n2.
+pub(crate) fn build(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
+    let proxies = [subjects[0].proxy()?, subjects[1].proxy()?];
+    let all = [subjects[0], subjects[1], &proxies[0], &proxies[1]];
+    let mut cluster = Cluster::build(4, &all, false)?;
+    for number in [3, 4] {
+        cluster.start(number, &proxies[0], WEB)?;
+    }
+    download::serve(cluster.lab().node(3))?;
+    let is_group = subjects.iter().all(|it| it.is_standfast());
+    for (number, (subject, proxy)) in (1..).zip(subjects.into_iter().zip(&proxies)) {
+        let daemon = subject.at_home();
+        let mut config = configuration(number, &daemon);
+        if is_group {
+            group::write_token(cluster.lab().node(number), group::TOKEN)?;
+            config = group::join(&config, number, 2);
+        }
+        // The proxy looks there for addresses that come later.
+        cluster.lab().write(number, &daemon.config, &config)?;
+        if !proxy.is_standfast() {
+            bind_early(cluster.lab().node(number))?;
+        }
+        cluster.start(number, proxy, PROXY)?;
+        cluster.start(number, &daemon, &config)?;
+    }
+    Ok(cluster)
+}
+
+fn configuration(number: usize, subject: &Subject) -> String {
+    let ours = CONFIGS[number - 1];
+    if subject.is_standfast() {
+        return ours.to_owned();
+    }
+    let [definition, line] = SCRIPT;
+    let common = ours.split_inclusive('\n').filter(|it| !it.contains("fast_takeover"));
+    definition.to_owned() + &common.collect::<String>().replace("track_proxy", line)
+}
+
+/// What HAProxy's users set on a node that does not have the virtual IP yet.
+pub(crate) fn bind_early(machine: &Namespace) -> Result<(), LabError> {
+    machine
+        .run(|| fs::write("/proc/sys/net/ipv4/ip_nonlocal_bind", "1"))
+        .map_err(|source| LabError::Io { what: "set ip_nonlocal_bind".into(), source })
+}
+
+/// The client, with both of its questions.
+struct Client {
+    meter: Meter,
+    visitor: Visitor,
+}
+
+impl Client {
+    fn start(cluster: &Cluster) -> Result<Self, LabError> {
+        let lab = cluster.lab();
+        let mut browser = Browser::new((VIP, 80).into());
+        Ok(Self {
+            meter: lab.meter(VIP.into(), PACE)?,
+            visitor: Visitor::start(lab, lab.client(), PAUSE, move || browser.page()),
+        })
+    }
+
+    /// Waits until the client gets answers again, and for a while after, so that a second gap that
+    /// belongs to the same event is counted too. Tells what it noticed since `event`.
+    fn settled(
+        &self,
+        cluster: &Cluster,
+        event: Duration,
+        since: Duration,
+    ) -> Result<Noticed, LabError> {
+        let after = since + Duration::from_millis(300);
+        let answers = self.meter.wait_answer(after, LIMIT).is_some()
+            && self.visitor.wait(after, LIMIT, |_| true).is_some();
+        if !answers {
+            let complaint = self.visitor.complaint().unwrap_or_default();
+            return Err(cluster.late(&format!("the client gets a page ({complaint})")));
+        }
+        let pages = self.visitor.noticed(event);
+        let silent = self.meter.outage_since(event).longest;
+        Ok(Noticed { silent, failed: pages.failed, without: pages.longest })
+    }
+}
+
+/// Plays it on a cluster that was just built.
+pub(crate) fn play(cluster: &mut Cluster, narrator: &mut Narrator<'_>) -> Result<Report, LabError> {
+    narrator.step("Everything starts")?;
+    let started = cluster.program(1, "keepalived")?.started();
+    let held = cluster.wait_holder(1, VIP.into(), started)?;
+    let client = Client::start(cluster)?;
+    client.settled(cluster, held, held)?;
+    narrator
+        .line(&format!("n1 received no adverts for {} and became master.", span(held - started)))?;
+    narrator.line(&format!("{VIP} is on n1. From now on the client pings it 1,000 times"))?;
+    narrator.line("per second to measure outages. It also requests a page from the proxy")?;
+    narrator.line("in a loop.")?;
+
+    let mut handover = None;
+    if group::runs_on(cluster, 2) {
+        narrator.step("n1 hands over during a download")?;
+        handover = Some(hand_over(cluster, &client, narrator)?);
+    }
+    narrator.step("The web server on n4 is killed")?;
+    let server = kill_server(cluster, &client, narrator)?;
+    let mut worker = None;
+    if cluster.program(1, "haproxy")?.subject().is_standfast() {
+        narrator.step("The proxy's worker on n1 is killed")?;
+        worker = Some(kill_worker(cluster, &client, narrator)?);
+    }
+    narrator.step("The whole proxy on n1 is killed")?;
+    let proxy = kill_proxy(cluster, &client, narrator)?;
+    narrator.step("The cable of n1 is pulled")?;
+    let cable = pull_cable(cluster, &client, narrator)?;
+    narrator.step("The cable is plugged back in")?;
+    let comeback = plug_cable(cluster, &client, narrator)?;
+    narrator.step("The proxy reloads a new configuration")?;
+    let reload = reload(cluster, &client, narrator)?;
+    narrator.step("n1 is stopped as planned (SIGTERM)")?;
+    let stop = stop(cluster, &client, narrator)?;
+    narrator.step("Who is master now, and why?")?;
+    explain(cluster, narrator)?;
+
+    let report = Report { handover, server, worker, proxy, cable, comeback, reload, stop };
+    narrator.line("")?;
+    narrator.line("Client impact             ping outage      HTTP outage      failed requests")?;
+    let rows = [
+        ("n1 handed over", handover),
+        ("a web server was killed", Some(server)),
+        ("the worker was killed", worker),
+        ("the proxy was killed", Some(proxy)),
+        ("the cable was pulled", Some(cable)),
+        ("n1 came back", Some(comeback)),
+        ("the proxy was reloaded", Some(reload)),
+        ("n1 was stopped", Some(stop)),
+    ];
+    for (event, it) in rows.into_iter().filter_map(|(event, it)| Some((event, it?))) {
+        let (silent, without) = (span(it.silent), span(it.without));
+        narrator.line(&format!("{event:<25} {silent:<16} {without:<16} {}", it.failed))?;
+    }
+    Ok(report)
+}
+
+fn hand_over(
+    cluster: &Cluster,
+    client: &Client,
+    narrator: &mut Narrator<'_>,
+) -> Result<Noticed, LabError> {
+    let (lab, size) = (cluster.lab(), download::MEGABYTES);
+    let download = Download::start(lab.client(), (VIP, 80).into())?;
+    narrator.line(&format!(
+        "The client starts to download {size} MB through n1. The nodes are a group"
+    ))?;
+    narrator.line("(`api_node` and `api_token`), so n2 will forward that connection to n1.")?;
+    let started = lab.now();
+    narrator.command(cluster, 1, &format!("handover {INSTANCE} --wait"))?;
+    download.finish()?;
+    narrator.line(&format!("All {size} MB have arrived, over the same connection."))?;
+    let undone = lab.now();
+    narrator.command(cluster, 1, &format!("handover {INSTANCE} --undo"))?;
+    let back = cluster.wait_holder(1, VIP.into(), undone)?;
+    let noticed = client.settled(cluster, started, back)?;
+    narrator.line(&format!("n1 has the address again. {}", pages(noticed)))?;
+    Ok(noticed)
+}
+
+fn kill_server(
+    cluster: &mut Cluster,
+    client: &Client,
+    narrator: &mut Narrator<'_>,
+) -> Result<Noticed, LabError> {
+    let killed = cluster.lab().now();
+    cluster.program(4, "haproxy")?.kill_tree();
+    let down = cluster
+        .program(1, "haproxy")?
+        .wait_line("web4 is DOWN", killed, LIMIT)
+        .ok_or_else(|| cluster.late("the proxy marks the server down"))?
+        .at;
+    let noticed = client.settled(cluster, killed, down)?;
+    narrator
+        .line("The proxy retries refused connections on the other server. Two failed checks")?;
+    narrator.line(&format!(
+        "mark n4 down after {}. {}",
+        span(down.saturating_sub(killed)),
+        pages(noticed)
+    ))?;
+    cluster.restart(4, "haproxy")?;
+    Ok(noticed)
+}
+
+fn kill_worker(
+    cluster: &Cluster,
+    client: &Client,
+    narrator: &mut Narrator<'_>,
+) -> Result<Noticed, LabError> {
+    let killed = cluster.lab().now();
+    let proxy = cluster.program(1, "haproxy")?;
+    for worker in proxy.roles() {
+        let _ = kill(Pid::from_raw(worker), Signal::SIGKILL);
+    }
+    let serves = proxy
+        .wait_line("Loading success", killed, LIMIT)
+        .ok_or_else(|| cluster.late("a new worker starts"))?
+        .at;
+    let noticed = client.settled(cluster, killed, serves)?;
+    narrator.line(&format!(
+        "The master process started a new worker with the same sockets after {}.",
+        span(serves.saturating_sub(killed))
+    ))?;
+    narrator.line(&pages(noticed))?;
+    Ok(noticed)
+}
+
+fn kill_proxy(
+    cluster: &mut Cluster,
+    client: &Client,
+    narrator: &mut Narrator<'_>,
+) -> Result<Noticed, LabError> {
+    let killed = cluster.lab().now();
+    cluster.program(1, "haproxy")?.kill_tree();
+    let taken = cluster.wait_holder(2, VIP.into(), killed)?;
+    let noticed = client.settled(cluster, killed, taken)?;
+    narrator.line("n1 released the address because its proxy died (`track_proxy`, or a script")?;
+    let after = span(taken - killed);
+    narrator.line(&format!("with Keepalived). n2 took over {after} after the kill."))?;
+    narrator.line(&pages(noticed))?;
+    let started = cluster.lab().now();
+    cluster.restart(1, "haproxy")?;
+    let back = cluster.wait_holder(1, VIP.into(), started)?;
+    client.settled(cluster, started, back)?;
+    narrator.line("The proxy is restarted, and n1 takes the address back.")?;
+    Ok(noticed)
+}
+
+fn pull_cable(
+    cluster: &Cluster,
+    client: &Client,
+    narrator: &mut Narrator<'_>,
+) -> Result<Noticed, LabError> {
+    let pulled = cluster.lab().pull(1, 0)?;
+    let taken = cluster.wait_holder(2, VIP.into(), pulled)?;
+    let noticed = client.settled(cluster, pulled, taken)?;
+    narrator.line(&format!(
+        "n2 stopped receiving adverts from n1 and took over after {}.",
+        span(taken - pulled)
+    ))?;
+    narrator.line(&format!("The client saw an outage of {}.", span(noticed.silent)))?;
+    Ok(noticed)
+}
+
+fn plug_cable(
+    cluster: &Cluster,
+    client: &Client,
+    narrator: &mut Narrator<'_>,
+) -> Result<Noticed, LabError> {
+    let plugged = cluster.lab().plug(1, 0)?;
+    let back = cluster.wait_holder(1, VIP.into(), plugged)?;
+    cluster
+        .lab()
+        .wait_address(2, VIP.into(), false, plugged, LIMIT)
+        .ok_or_else(|| cluster.late("n2 releases the address"))?;
+    let noticed = client.settled(cluster, plugged, back)?;
+    narrator.line(&format!("n1 waited {}, then took the address back.", span(back - plugged)))?;
+    narrator.line(&format!("The client saw an outage of {}.", span(noticed.silent)))?;
+    Ok(noticed)
+}
+
+fn reload(
+    cluster: &Cluster,
+    client: &Client,
+    narrator: &mut Narrator<'_>,
+) -> Result<Noticed, LabError> {
+    let proxy = cluster.program(1, "haproxy")?;
+    let shorter: Vec<&str> = PROXY.lines().filter(|line| !line.contains("server web4")).collect();
+    cluster.lab().write(1, &proxy.subject().config, &(shorter.join("\n") + "\n"))?;
+    let reloaded = cluster.lab().now();
+    proxy.reload();
+    proxy
+        .wait_line("Loading success", reloaded, LIMIT)
+        .ok_or_else(|| cluster.late("the proxy reloads its configuration"))?;
+    let read = cluster.lab().now();
+    let noticed = client.settled(cluster, reloaded, read)?;
+    let all = client.visitor.next(10, read, LIMIT).unwrap_or_default();
+    if all.iter().any(|page| page != "198.51.100.3") {
+        return Err(cluster.late("all pages come from n3"));
+    }
+    narrator.line("n4 is removed from haproxy.cfg. After SIGUSR2, all pages come from n3.")?;
+    narrator.line(&pages(noticed))?;
+    Ok(noticed)
+}
+
+fn stop(
+    cluster: &Cluster,
+    client: &Client,
+    narrator: &mut Narrator<'_>,
+) -> Result<Noticed, LabError> {
+    let stopping = cluster.lab().now();
+    let stopped = cluster.program(1, "keepalived")?.stop(LIMIT);
+    let taken = cluster.wait_holder(2, VIP.into(), stopping)?;
+    let noticed = client.settled(cluster, stopping, taken)?;
+    stopped.ok_or_else(|| cluster.late("n1 ends"))?;
+    narrator.line("n1 sent an advert with priority 0, so n2 did not wait for its timer.")?;
+    narrator.line(&format!("n2 took over after {}.", span(taken - stopping)))?;
+    narrator.line(&format!("The client saw an outage of {}.", span(noticed.silent)))?;
+    if noticed.failed > 0 {
+        narrator.line("Requests that n1 was serving at that moment failed.")?;
+    }
+    Ok(noticed)
+}
+
+/// What n2 itself says about it.
+fn explain(cluster: &Cluster, narrator: &mut Narrator<'_>) -> Result<(), LabError> {
+    if !cluster.program(2, "keepalived")?.subject().is_standfast() {
+        return narrator.line("n2: n1 sent priority 0, and no other node has a higher priority.");
+    }
+    narrator.command(cluster, 2, &format!("explain {INSTANCE}"))
+}
+
+fn pages(noticed: Noticed) -> String {
+    match noticed.failed {
+        0 => "No request failed.".to_owned(),
+        1 => "1 request failed.".to_owned(),
+        many => format!("{many} requests failed within {}.", span(noticed.without)),
+    }
+}

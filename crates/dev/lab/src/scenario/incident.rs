@@ -1,0 +1,77 @@
+//! Ten common incidents of a load balancer pair. `crates/dev/e2e/tests/incidents.rs` checks that each
+//! is diagnosed correctly, and `standfast lab --scenario` shows them.
+
+mod machines;
+mod network;
+mod proxy;
+
+use std::time::Duration;
+
+use super::{Answer, Scenario};
+use crate::LabError;
+use crate::cluster::Cluster;
+use crate::demo::VIP;
+use crate::subject::Subject;
+
+/// The incidents, in the order of the manual.
+pub(super) const ALL: [Scenario; 13] = [
+    network::FIREWALL,
+    network::PASSWORDS,
+    network::PRIORITIES,
+    machines::SCRIPT,
+    network::ADDRESS,
+    machines::CLOCK,
+    machines::FROZEN,
+    machines::AWAKE,
+    proxy::SLOW,
+    proxy::CERTIFICATES,
+    proxy::BEHIND,
+    proxy::FULL,
+    proxy::LIMIT,
+];
+
+/// The virtual router of one node. It tells changes within half a second.
+fn vrrp(number: usize, priority: u8, lines: &str) -> String {
+    format!(
+        "global_defs {{
+    router_id lb{number}
+}}
+vrrp_instance WEB {{
+    interface eth0
+    virtual_router_id 51
+    priority {priority}
+    version 3
+    advert_int 0.1
+    virtual_ipaddress {{
+        {VIP}/24
+    }}
+{lines}}}
+"
+    )
+}
+
+/// Two nodes with these files.
+fn pair(subjects: [&Subject; 2], files: [String; 2]) -> Result<Cluster, LabError> {
+    let mut cluster = Cluster::build(2, &subjects, false)?;
+    for (number, (subject, file)) in (1..).zip(subjects.into_iter().zip(files)) {
+        cluster.start(number, &subject.at_home(), &file)?;
+    }
+    Ok(cluster)
+}
+
+/// Two nodes of which the first one is MASTER, and the second one knows it.
+fn healthy(subjects: [&Subject; 2]) -> Result<Cluster, LabError> {
+    let cluster = pair(subjects, [vrrp(1, 150, ""), vrrp(2, 100, "")])?;
+    settled(&cluster)?;
+    Ok(cluster)
+}
+
+fn settled(cluster: &Cluster) -> Result<(), LabError> {
+    cluster.wait_holder(1, VIP.into(), Duration::ZERO)?;
+    let only = || {
+        let lab = cluster.lab();
+        let explained = lab.node(2).told(&["/run/lab/standfast", "explain", "WEB"]).ok()?;
+        (!lab.holds(2, VIP.into()) && explained.contains("master       198.51.100.1")).then_some(())
+    };
+    cluster.until("n2 receives adverts from n1", only)
+}

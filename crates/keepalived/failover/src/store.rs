@@ -1,0 +1,493 @@
+//! The role's data in the [state store](role::store), from which it resumes after a crash. JSON,
+//! because it contains the causes of transitions.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fs::File;
+use std::io;
+use std::net::IpAddr;
+
+use handover::SavedDrains;
+use role::Backlog;
+use role::store::{Earlier, Section};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use sorting::Arrange as _;
+use status::{Record, Records};
+use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, State, Time, Transmit};
+
+use crate::anycast::Standing;
+use crate::duplicates::Suspect;
+use crate::kernel::HopInterfaces;
+use crate::routers::Routers;
+use crate::sessions::SavedSession;
+use crate::trackers::SavedTrackers;
+
+const KEPT: Section = 0;
+const TRACKERS: Section = 1;
+const RECORDS: Section = 2;
+const ROUTERS: Section = 3;
+const SESSIONS: Section = 4;
+/// When routers with `nopreempt` sent their last advert: too often to save the whole router.
+const ADVERTS: Section = 5;
+
+/// Number of adverts, over all routers, after which routers with authentication are saved. The
+/// engine requires at least every 65,000 adverts of a router.
+const KEEP_EVERY: u32 = 4096;
+/// Number of saved records.
+const LATEST: u64 = 2048;
+
+/// General data of the role.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct GeneralData {
+    /// Generation of the configuration that the rest belongs to.
+    pub(crate) generation: u64,
+    /// FIFOs that we created and must remove at the end.
+    pub(crate) fifos: Vec<String>,
+    /// Changed kernel settings: path below /proc/sys and the value to restore.
+    pub(crate) sysctls: Vec<(String, String)>,
+    /// Interfaces that we created.
+    pub(crate) interfaces: Vec<String>,
+    /// Addresses, routes and rules that we added and that carry no mark.
+    pub(crate) unmarked: Vec<String>,
+    /// Why the last reload was refused, if it was.
+    pub(crate) reload_refused: Option<String>,
+    /// Instances that are handed over because a proxy stops.
+    pub(crate) departing: Vec<String>,
+    /// What each `announce_instance` is.
+    pub(crate) announcements: Vec<Standing>,
+    /// Addresses that somebody has removed, for which scripts have yet to be told MASTER again.
+    pub(crate) lost: BTreeSet<IpAddr>,
+    /// The interfaces of routes that name none.
+    pub(crate) ways: HopInterfaces,
+    /// When the delay of the start ends, or has ended.
+    pub(crate) begins: Option<Time>,
+    /// Our interfaces that are left without IPv6, with what to tell.
+    pub(crate) refused_ipv6: BTreeMap<String, String>,
+    /// The highest `all/rp_filter` that other interfaces have got from us, and that somebody has replaced since.
+    pub(crate) replaced_filter: Option<u32>,
+    /// Routers that may be MASTER without sending adverts.
+    pub(crate) suspects: Vec<Suspect>,
+    /// The drains in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) drains: Option<SavedDrains>,
+}
+
+/// The data of the previous process.
+#[derive(Debug, Default)]
+pub(crate) struct PreviousData {
+    /// There was one.
+    pub(crate) earlier: bool,
+    pub(crate) routers: Vec<SavedRouter>,
+    pub(crate) trackers: SavedTrackers,
+    pub(crate) sessions: Vec<SavedSession>,
+    pub(crate) backlog: Backlog,
+}
+
+/// The store.
+#[derive(Debug)]
+pub(crate) struct Store {
+    store: role::Store,
+    kept: GeneralData,
+    /// The location of the earlier processes' records.
+    earlier: Earlier,
+    /// Adverts sent since routers with authentication were saved.
+    unsaved_adverts: u32,
+    /// During a reload: the routers before it, whose places the entries still have.
+    former: Option<Routers>,
+}
+
+impl Store {
+    /// Opens the store and reads the previous process's data; empty at the first start.
+    ///
+    /// # Errors
+    /// The store has a later format version, or writing failed: out of memory.
+    pub(crate) fn open(file: File) -> io::Result<(Self, PreviousData)> {
+        let (store, earlier) = role::Store::open(file)?;
+        let kept = all(&earlier, KEPT).next();
+        let trackers: SavedTrackers = all(&earlier, TRACKERS).next().unwrap_or_default();
+        let mut routers = routers_of(&earlier);
+        bring_up_to_date(&mut routers, &trackers);
+        let found = PreviousData {
+            earlier: kept.is_some(),
+            routers,
+            trackers,
+            sessions: all(&earlier, SESSIONS).next().unwrap_or_default(),
+            backlog: Backlog::of(&earlier),
+        };
+        let kept = kept.unwrap_or_default();
+        Ok((Self { store, kept, earlier, unsaved_adverts: 0, former: None }, found))
+    }
+
+    /// Saves routers by their index in the configuration.
+    pub(crate) fn put_routers(&mut self, routers: impl IntoIterator<Item = (usize, SavedRouter)>) {
+        self.put(ROUTERS, routers.into_iter().map(|(place, router)| (place as u32, router)));
+    }
+
+    /// Saves when these adverts were sent, of routers that do not take their addresses back from another master.
+    pub(crate) fn put_adverts(
+        &mut self,
+        transmits: &[Transmit],
+        now: Time,
+        (engine, routers): (&Engine, &Routers),
+    ) {
+        let senders = transmits.iter().map(|transmit| transmit.router);
+        let modest = senders.filter(|&id| engine.config(id).is_some_and(|config| !config.preempt));
+        let routers = self.former.as_ref().unwrap_or(routers);
+        let places: Vec<usize> = modest.filter_map(|id| routers.place(id)).collect();
+        if !places.is_empty() {
+            self.put(ADVERTS, places.into_iter().map(|place| (place as u32, (place, now))));
+        }
+    }
+
+    /// Saves the routers whose state changed, and those whose sequence numbers must not go back.
+    pub(crate) fn put_changed(
+        &mut self,
+        events: &[Event],
+        transmits: &[Transmit],
+        (engine, routers): (&Engine, &Routers),
+    ) {
+        let rejected = |kind: &EventKind| {
+            matches!(kind, EventKind::Rejected { .. } | EventKind::UnknownVrid { .. })
+        };
+        let events = events.iter().filter(|event| !rejected(&event.kind));
+        let mut changed: BTreeSet<RouterId> = events.filter_map(|event| event.router).collect();
+        // Stamps and sequence numbers skip ahead after a restart, so that not each one must be
+        // saved.
+        self.unsaved_adverts = self.unsaved_adverts.saturating_add(transmits.len() as u32);
+        if self.unsaved_adverts >= KEEP_EVERY {
+            self.unsaved_adverts = 0;
+            let numbered = |id: &RouterId| {
+                let auth = engine.config(*id).map(|config| &config.auth);
+                matches!(auth, Some(vrrp::Auth::Ah(_) | vrrp::Auth::Hmac(_)))
+            };
+            changed.extend(routers.ids.iter().copied().filter(numbered));
+        }
+        if !changed.is_empty() {
+            let former = self.former.take();
+            self.put_routers(saved(changed, engine, former.as_ref().unwrap_or(routers)));
+            self.former = former;
+        }
+    }
+
+    /// A reload begins. Until [`Self::put_all`] routers are saved at their `former` places, and new ones not at all: they
+    /// would overwrite others, and the next process would begin with the former configuration.
+    pub(crate) fn hold_places(&mut self, former: Routers) {
+        self.former = Some(former);
+    }
+
+    /// Saves all routers, after a start or reload.
+    pub(crate) fn put_all(&mut self, engine: &Engine, routers: &Routers) {
+        self.former = None;
+        self.store.truncate(ROUTERS, routers.ids.len() as u32);
+        // Their places may have changed.
+        self.store.truncate(ADVERTS, 0);
+        self.put_routers(saved(routers.ids.iter().copied(), engine, routers));
+    }
+
+    /// Saves the states of all tracked objects.
+    pub(crate) fn put_trackers(&mut self, trackers: &SavedTrackers) {
+        self.put(TRACKERS, [(0, trackers)]);
+    }
+
+    /// Saves the BFD sessions: the next process goes on with them.
+    pub(crate) fn put_sessions(&mut self, sessions: &[SavedSession]) {
+        self.put(SESSIONS, [(0, sessions)]);
+    }
+
+    /// Saves the scripts that wait.
+    pub(crate) fn put_backlog(&mut self, backlog: &mut Backlog) {
+        if let Err(error) = backlog.save(&mut self.store) {
+            log::warn!("state store: {error}");
+        }
+    }
+
+    /// Keeps more records.
+    pub(crate) fn add_records(&mut self, records: &[Record]) {
+        self.put(RECORDS, records.iter().map(|record| ((record.seq % LATEST) as u32, record)));
+    }
+
+    /// Keeps the latest of these records in place of all others.
+    pub(crate) fn replace_records(&mut self, records: &Records) {
+        self.store.truncate(RECORDS, 0);
+        self.add_records(&records.after(records.last_number().saturating_sub(LATEST)));
+    }
+
+    /// Changes the general data.
+    pub(crate) fn update(&mut self, change: impl FnOnce(&mut GeneralData)) {
+        let mut kept = self.kept.clone();
+        change(&mut kept);
+        if self.kept != kept {
+            self.put(KEPT, [(0, &kept)]);
+            self.kept = kept;
+        }
+    }
+
+    /// The general data.
+    pub(crate) fn kept(&self) -> &GeneralData {
+        &self.kept
+    }
+
+    /// The latest records of earlier processes, oldest first; only once. There may be thousands: do
+    /// urgent work first.
+    pub(crate) fn records(&mut self) -> Vec<Record> {
+        let mut records: Vec<Record> = all(&std::mem::take(&mut self.earlier), RECORDS).collect();
+        records.arrange_by_key(|record| record.seq);
+        records
+    }
+
+    /// Writes entries; it fails only when memory is exhausted, which is logged.
+    fn put<T: Serialize>(&mut self, section: Section, entries: impl IntoIterator<Item = (u32, T)>) {
+        let mut entries = entries.into_iter();
+        let put = entries.try_for_each(|(place, value)| {
+            let bytes = serde_json::to_vec(&value).map_err(io::Error::other)?;
+            self.store.put(section, place, &bytes)
+        });
+        if let Err(error) = put.and_then(|()| self.store.commit()) {
+            log::warn!("state store: {error}");
+        }
+    }
+}
+
+/// The states of routers, by their index in the configuration.
+fn saved<'a>(
+    ids: impl IntoIterator<Item = RouterId> + 'a,
+    engine: &'a Engine,
+    routers: &'a Routers,
+) -> impl Iterator<Item = (usize, SavedRouter)> + 'a {
+    ids.into_iter().filter_map(|id| Some((routers.place(id)?, engine.save(id)?)))
+}
+
+/// The saved routers, each with the time of its last advert.
+fn routers_of(earlier: &Earlier) -> Vec<SavedRouter> {
+    let mut routers: Vec<SavedRouter> = earlier.section(ROUTERS).filter_map(router_of).collect();
+    for (place, sent) in all::<(usize, Time)>(earlier, ADVERTS) {
+        if let Some(last) = routers.get_mut(place).and_then(|it| it.last_advert.as_mut()) {
+            *last = sent.max(*last);
+        }
+    }
+    routers
+}
+
+/// Reads a router. Another version may have causes of transitions that this one lacks: it goes on without that.
+fn router_of(bytes: &[u8]) -> Option<SavedRouter> {
+    serde_json::from_slice(bytes).ok().or_else(|| {
+        let mut router: serde_json::Value = serde_json::from_slice(bytes).ok()?;
+        router.as_object_mut()?.remove("last_transition");
+        serde_json::from_value(router).ok()
+    })
+}
+
+/// A router is saved at its events, and one that stays in FAULT has none when its reasons change. The engine would
+/// act on what it knew then, also for other routers that track the same.
+fn bring_up_to_date(routers: &mut [SavedRouter], trackers: &SavedTrackers) {
+    let latest: HashMap<_, _> =
+        trackers.iter().map(|(kind, name, it)| ((*kind, name.as_str()), it.state)).collect();
+    for router in routers {
+        for (kind, name, state) in router.trackers.iter_mut().chain(&mut router.needs) {
+            *state = latest.get(&(*kind, name.as_str())).copied().unwrap_or(*state);
+        }
+        if router.state == State::Fault {
+            // Its source address may have gone since, or a socket have failed. The first look at them ends this.
+            router.obstacle.get_or_insert_with(|| "its link has not been checked yet".to_owned());
+        }
+    }
+}
+
+/// All readable entries of a section.
+fn all<T: DeserializeOwned>(earlier: &Earlier, section: Section) -> impl Iterator<Item = T> {
+    earlier.section(section).filter_map(|bytes| serde_json::from_slice(bytes).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use serde_json::{Value, json};
+    use status::{Severity, Timestamp};
+    use vrrp::{Family, Peer, RouterKey, Statistics};
+
+    use super::*;
+
+    fn router(vrid: u8, state: State) -> SavedRouter {
+        SavedRouter {
+            key: RouterKey {
+                vrid,
+                family: Family::V4,
+                interface: Some("eth0".into()),
+                unicast_source: None,
+            },
+            name: "A".into(),
+            state,
+            yielding: false,
+            handed_over: false,
+            source: None,
+            master: None,
+            master_interval: Duration::from_secs(1),
+            ah_sequence: 7,
+            ip_id: 0,
+            hmac_sent: 0,
+            hmac_seen: Vec::new(),
+            trackers: Vec::new(),
+            needs: Vec::new(),
+            peers: Vec::new(),
+            last_transition: None,
+            statistics: Statistics::default(),
+            watch: vrrp::Watch::default(),
+            is_starting: false,
+            last_advert: None,
+            best: None,
+            preempt_at: None,
+            lost_by_bfd: None,
+            obstacle: None,
+        }
+    }
+
+    fn record(seq: u64) -> Record {
+        Record {
+            seq,
+            time: Timestamp::from_micros(seq),
+            severity: Severity::Info,
+            subject: Some("A".into()),
+            kind: "test".into(),
+            from: None,
+            to: None,
+            message: "m".repeat(400),
+            cause: None,
+            hint: None,
+        }
+    }
+
+    #[test]
+    fn the_next_life_reads_what_the_last_one_kept() {
+        let file = tempfile::tempfile().unwrap();
+        let (mut store, found) = Store::open(file.try_clone().unwrap()).unwrap();
+        assert!(!found.earlier && found.routers.is_empty());
+        let routers =
+            [router(1, State::Master), router(2, State::Backup), router(3, State::Backup)];
+        store.put_routers(routers.into_iter().enumerate());
+        store.store.truncate(ROUTERS, 2);
+        store.put_routers([(0, router(1, State::Init))]);
+        store.update(|kept| {
+            kept.generation = 3;
+            kept.fifos.push("/run/fifo".into());
+        });
+        let (store, found) = Store::open(file).unwrap();
+        assert_eq!((store.kept().generation, store.kept().fifos.len()), (3, 1));
+        assert_eq!(found.routers, [router(1, State::Init), router(2, State::Backup)]);
+    }
+
+    #[test]
+    fn the_time_of_the_last_advert_is_the_latest_that_was_saved() {
+        let file = tempfile::tempfile().unwrap();
+        let (mut store, _) = Store::open(file.try_clone().unwrap()).unwrap();
+        let sent =
+            |at: Option<u64>| SavedRouter { last_advert: at.map(Time), ..router(1, State::Master) };
+        store.put_routers([Some(3), Some(3), Some(9), None].map(sent).into_iter().enumerate());
+        store.put(ADVERTS, (1..4).map(|place| (place, (place, Time(5)))));
+        let found = Store::open(file).unwrap().1;
+        assert_eq!(found.routers, [Some(3), Some(5), Some(9), None].map(sent));
+    }
+
+    #[test]
+    fn a_router_that_a_reload_adds_overwrites_no_other() {
+        let config = |vrids: &[u8]| {
+            let routers = vrids.iter().map(|&vrid| {
+                let interface = vrrp::Interface { id: vrrp::InterfaceId(1), name: "eth0".into() };
+                let (name, vrid) = (vrid.to_string(), std::num::NonZeroU8::new(vrid).unwrap());
+                vrrp::RouterConfig::new(&name, interface, vrrp::Version::V3, Family::V4, vrid)
+            });
+            vrrp::Config { routers: routers.collect(), ..vrrp::Config::default() }
+        };
+        let file = tempfile::tempfile().unwrap();
+        let open = || Store::open(file.try_clone().unwrap()).unwrap();
+        let vrids = || open().1.routers.iter().map(|it| it.key.vrid).collect::<Vec<_>>();
+        let (mut store, now) = (open().0, vrrp::Now::default());
+        let mut engine = Engine::new(config(&[5]), now);
+        store.put_all(&engine, &Routers::of(&engine));
+        store.hold_places(Routers::of(&engine));
+        engine.handle(vrrp::Input::Reload(Box::new(config(&[6, 5]))), now);
+        let mut events = Vec::new();
+        while let Some(output) = engine.poll_output() {
+            if let vrrp::Output::Event(event) = output {
+                events.push(event);
+            }
+        }
+        let routers = Routers::of(&engine);
+        store.put_changed(&events, &[], (&engine, &routers));
+        assert_eq!(vrids(), [5]);
+        store.put_all(&engine, &routers);
+        assert_eq!(vrids(), [6, 5]);
+    }
+
+    #[test]
+    fn a_router_with_a_thousand_peers_is_kept_whole() {
+        let file = tempfile::tempfile().unwrap();
+        let (mut store, _) = Store::open(file.try_clone().unwrap()).unwrap();
+        let mut crowded = router(9, State::Master);
+        crowded.peers = (0..1000_u32)
+            .map(|n| Peer {
+                priority: Some(100),
+                interval: Some(Duration::from_secs(1)),
+                ..Peer::new(std::net::Ipv4Addr::from(n).into(), true)
+            })
+            .collect();
+        store.put_routers([(0, crowded.clone()), (1, router(1, State::Backup))]);
+        assert_eq!(Store::open(file).unwrap().1.routers, [crowded, router(1, State::Backup)]);
+    }
+
+    #[test]
+    fn the_latest_records_survive_every_life() {
+        let file = tempfile::tempfile().unwrap();
+        let mut seq = 0;
+        for _ in 0..5 {
+            let (mut store, _) = Store::open(file.try_clone().unwrap()).unwrap();
+            let found = store.records();
+            assert_eq!(found.last().map_or(0, |record| record.seq), seq);
+            assert!(found.windows(2).all(|pair| pair[0].seq + 1 == pair[1].seq));
+            assert!(found.len() as u64 >= seq.min(1900), "{}", found.len());
+            for _ in 0..1300 {
+                seq += 1;
+                store.add_records(&[record(seq)]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_drain_of_release_0_2_0_is_read() {
+        let mut file = tempfile::tempfile().unwrap();
+        let stored = include_bytes!("../../../../tests/fixtures/release-0.2.0/failover.state");
+        io::Write::write_all(&mut file, stored).unwrap();
+        let (_, raw) = role::Store::open(file.try_clone().unwrap()).unwrap();
+        let (store, found) = Store::open(file).unwrap();
+        let routers: Vec<_> = found.routers.iter().map(|it| (&*it.name, it.state)).collect();
+        assert_eq!(routers, [("WEB", State::Backup)]);
+        let drain = &json!(store.kept.drains)["drains"][0];
+        assert_eq!(drain["endpoints"][0]["ip"], "198.51.100.100");
+        assert_eq!(drain["progress"]["successor"], "198.51.100.12");
+        assert_eq!(json!([store.kept]), all::<Value>(&raw, KEPT).collect::<Value>());
+    }
+
+    #[test]
+    fn format_1_is_read() {
+        let mut file = tempfile::tempfile().unwrap();
+        let stored =
+            include_bytes!("../../../../tests/fixtures/format-1/failover-upgrade/failover.state");
+        io::Write::write_all(&mut file, stored).unwrap();
+        let (_, raw) = role::Store::open(file.try_clone().unwrap()).unwrap();
+        let stored = |section| all::<Value>(&raw, section).collect::<Value>();
+        let (mut store, found) = Store::open(file).unwrap();
+        let routers: Vec<_> = found.routers.iter().map(|it| (&*it.name, it.state)).collect();
+        assert_eq!((store.kept.generation, routers), (2, vec![("WEB", State::Master)]));
+        let records = store.records();
+        assert_eq!((found.trackers.len(), found.sessions.len(), records.len()), (4, 1, 15));
+
+        // Every field has kept its value.
+        let mut routers = stored(ROUTERS);
+        routers[0]["last_advert"] = stored(ADVERTS)[0][1].clone();
+        assert_eq!(json!(found.routers), routers);
+        assert_eq!(json!([store.kept]), stored(KEPT));
+        assert_eq!(json!([found.trackers]), stored(TRACKERS));
+        assert_eq!(json!([found.sessions]), stored(SESSIONS));
+        assert_eq!(json!(records), stored(RECORDS));
+    }
+}

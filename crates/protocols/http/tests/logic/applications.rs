@@ -1,0 +1,212 @@
+//! Checks the invariants of `fuzz/src/fcgi.rs` for valid and hostile FastCGI output, split at any byte, and checks
+//! what is sent to applications.
+
+use std::path::Path;
+
+use http::fcgi::{Connection, Settings};
+use http::h1::Framing;
+use http::h2::Read;
+use proptest::prelude::*;
+
+#[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
+#[path = "../../../../../fuzz/src/fcgi.rs"]
+mod fcgi;
+
+use crate::portions;
+
+fn seeds() -> Vec<Vec<u8>> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../fuzz/seeds/fcgi");
+    let files = std::fs::read_dir(folder).expect("seeds");
+    files.map(|entry| std::fs::read(entry.expect("a seed").path()).expect("a file")).collect()
+}
+
+#[test]
+fn all_seeds_in_all_portions() {
+    let seeds = seeds();
+    assert!(seeds.len() >= 10);
+    for mut data in seeds {
+        for portion in 0..40 {
+            data[0] = portion;
+            fcgi::run(&data);
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(2000))]
+
+    /// One after the other on a connection, with some bytes changed.
+    #[test]
+    fn seeds_that_were_changed(
+        which in prop::collection::vec(0..1000_usize, 1..4),
+        changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..5),
+        portions: [u8; 2],
+    ) {
+        let seeds = seeds();
+        let parts = which.iter().flat_map(|at| &seeds[at % seeds.len()][2..]).copied();
+        let mut data: Vec<u8> = portions.into_iter().chain(parts).collect();
+        for (at, byte) in changes {
+            let at = at.index(data.len());
+            data[at] = byte;
+        }
+        fcgi::run(&data);
+    }
+}
+
+/// A record: its type, its request, its content.
+fn record(kind: u8, request: u8, content: &[u8]) -> Vec<u8> {
+    let head = [1, kind, 0, request, 0, content.len() as u8, 0, 0];
+    [&head, content].concat()
+}
+
+fn read(connection: &mut Connection<()>, id: u32) -> (Vec<u8>, Read) {
+    let (mut room, mut data) = ([0; 64], Vec::new());
+    loop {
+        match connection.read(id, &mut room) {
+            Read::Data(length) => data.extend_from_slice(&room[..length]),
+            other => return (data, other),
+        }
+    }
+}
+
+#[test]
+fn a_request_goes_out_record_by_record() {
+    let mut connection = Connection::<()>::new(Settings::default());
+    let id = connection.open().expect("there is room");
+    assert_eq!(connection.open(), None, "one after the other");
+    connection.begin(id, b"\x01\x01ab", false, false);
+    connection.send(id, b"body", false);
+    connection.send(id, b"", true);
+    let sent = [
+        record(1, 1, &[0, 1, 1, 0, 0, 0, 0, 0]),
+        record(4, 1, b"\x01\x01ab"),
+        record(4, 1, b""),
+        record(5, 1, b"body"),
+        record(5, 1, b""),
+    ];
+    assert_eq!(connection.output(), sent.concat());
+}
+
+#[test]
+fn a_connection_goes_on_when_the_application_is_done() {
+    let mut connection = Connection::<()>::new(Settings::default());
+    let id = connection.open().expect("there is room");
+    connection.begin(id, b"", false, true);
+    connection.receive(&record(6, 1, b"a: b\r\n\r\nhello"));
+    connection.receive(&record(6, 1, b""));
+    let (_, parsed) = connection.take_head(id).expect("an answer");
+    assert_eq!(parsed.framing, Framing::Length(5));
+    assert_eq!(read(&mut connection, id), (b"hello".to_vec(), Read::End));
+    connection.sent(connection.output().len());
+    assert!(connection.is_reusable(id));
+    connection.release(id);
+    assert_eq!(connection.open(), None, "the application is not done yet");
+    connection.receive(&record(3, 1, &[0; 8]));
+    assert_eq!(connection.output(), b"", "nothing is given up");
+    assert_eq!(connection.open(), Some(id + 1));
+}
+
+#[test]
+fn what_a_script_writes_after_its_end_is_not_the_next_answer() {
+    let mut connection = Connection::<()>::new(Settings::default());
+    let first = connection.open().expect("there is room");
+    connection.begin(first, b"", false, true);
+    connection.receive(&[record(6, 1, b"\r\nfirst"), record(3, 1, &[0; 8])].concat());
+    connection.release(first);
+    let second = connection.open().expect("there is room");
+    connection.begin(second, b"", false, true);
+    connection.receive(&[record(6, 1, b"\r\nsecret"), record(3, 1, &[0; 8])].concat());
+    assert!(!connection.has_head(second));
+    connection.receive(&record(6, second as u8, b"\r\nsecond"));
+    assert_eq!(read(&mut connection, second).0, b"second");
+}
+
+#[test]
+fn numbers_begin_anew_and_pass_over_those_in_use() {
+    let settings = Settings { multiplexes: true, requests: 2, ..Settings::default() };
+    let mut connection = Connection::<()>::new(settings);
+    assert_eq!(connection.open(), Some(1));
+    for id in 2..=u16::MAX {
+        assert_eq!(connection.open(), Some(id.into()));
+        let [high, low] = id.to_be_bytes();
+        connection.receive(&[1, 3, high, low, 0, 0, 0, 0]);
+        connection.release(id.into());
+    }
+    assert_eq!(connection.open(), Some(2));
+}
+
+#[test]
+fn who_leaves_early_aborts_and_the_number_stays_taken() {
+    let settings = Settings { multiplexes: true, requests: 2, ..Settings::default() };
+    let mut connection = Connection::<()>::new(settings);
+    let id = connection.open().expect("there is room");
+    connection.begin(id, b"", false, true);
+    connection.sent(connection.output().len());
+    connection.release(id);
+    assert_eq!(connection.output(), record(2, 1, b""));
+    assert_eq!((connection.streams(), connection.room_for_streams()), (0, 1));
+    assert_eq!(connection.open(), Some(2));
+    connection.receive(&record(6, 1, b"a: b\r\n\r\nfor nobody"));
+    connection.receive(&record(3, 1, &[0; 8]));
+    assert_eq!(connection.room_for_streams(), 1);
+    assert!(!connection.is_full());
+}
+
+#[test]
+fn an_answer_that_is_cut_off_is_noticed() {
+    let mut connection = Connection::<()>::new(Settings::default());
+    let id = connection.open().expect("there is room");
+    connection.begin(id, b"", false, true);
+    connection.receive(&record(6, 1, b"a: b\r\n\r\nhel"));
+    let (_, parsed) = connection.take_head(id).expect("an answer");
+    assert_eq!(parsed.framing, Framing::Chunked);
+    connection.end();
+    assert_eq!(read(&mut connection, id), (b"hel".to_vec(), Read::Reset));
+}
+
+#[test]
+fn a_script_that_ends_without_a_head_is_told_from_one_that_has_not_run() {
+    let is_broken = |said: &[u8]| {
+        let mut connection = Connection::<()>::new(Settings::default());
+        let id = connection.open().expect("there is room");
+        connection.begin(id, b"", false, true);
+        connection.receive(said);
+        connection.end();
+        connection.is_broken(id)
+    };
+    assert!(is_broken(&[record(6, 1, b"a: b\r\n"), record(6, 1, b"")].concat()));
+    assert!(is_broken(&record(3, 1, &[0; 8])));
+    assert!(!is_broken(&record(3, 1, &[0, 0, 0, 0, 2, 0, 0, 0])), "it has too much to do");
+    assert!(!is_broken(b""));
+}
+
+#[test]
+fn the_application_says_how_much_it_takes() {
+    let settings = Settings { ask: true, multiplexes: true, requests: 3, ..Settings::default() };
+    let told = |values: &[u8]| {
+        let mut connection = Connection::<()>::new(settings);
+        assert!(!connection.has_peer_settings());
+        connection.receive(&record(10, 0, values));
+        assert!(connection.has_peer_settings());
+        connection.room_for_streams()
+    };
+    assert_eq!(told(b"\x0d\x02FCGI_MAX_REQS50\x0f\x01FCGI_MPXS_CONNS1"), 50);
+    assert_eq!(told(b"\x0f\x01FCGI_MPXS_CONNS0"), 1);
+    assert_eq!(told(b""), 3);
+}
+
+#[test]
+fn who_reads_nothing_holds_up_the_connection() {
+    let mut connection = Connection::<()>::new(Settings::default());
+    let id = connection.open().expect("there is room");
+    connection.begin(id, b"", false, true);
+    connection.receive(&record(6, 1, b"\r\n"));
+    let mut sent = 0;
+    while !connection.is_full() {
+        connection.receive(&record(6, 1, &[b'x'; 200]));
+        sent += 200;
+    }
+    assert!(sent <= 70_000);
+    assert_eq!(read(&mut connection, id).0.len(), sent);
+    assert!(!connection.is_full());
+}

@@ -1,0 +1,16 @@
+//! The parsers and state machines of HTTP and FastCGI.
+
+// The name that the shared fuzz targets use.
+extern crate standfast_http as http;
+
+#[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
+#[path = "../../../../../fuzz/src/portions.rs"]
+mod portions;
+
+mod applications;
+mod frames;
+mod http2;
+mod requests;
+mod responses;
+mod streams;
+mod tolerant;
