@@ -3,7 +3,7 @@
 //!
 //! Input: the configured weight, then the reply.
 
-use balance::health::{Report, parse_weight};
+use proxy_select::health::{Report, parse_weight};
 
 pub fn run(data: &[u8]) {
     let Some((&initial, answer)) = data.split_first() else { return };

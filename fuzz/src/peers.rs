@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use balance::Time;
-use balance::stick::{Data, KeyType, Settings, Store, Table};
 use peers::{Event, Fault, Greeting, Position, Session, Shared, Status};
+use proxy_select::Time;
+use proxy_select::stick::{Data, KeyType, Settings, Store, Table};
 
 use super::portions::portions;
 

@@ -1,8 +1,8 @@
 //! The header that another proxy sends before a client's data: nothing panics, a prefix of a header
 //! never parses as a different header, and parsed addresses can be forwarded to the next proxy.
 
-use proxy::netscaler;
-use proxy::proxy_protocol::{ClientInfo, read, write_binary, write_text};
+use proxy_admin::netscaler;
+use proxy_admin::proxy_protocol::{ClientInfo, read, write_binary, write_text};
 
 /// The number that both sides know.
 const MAGIC: u32 = 0x0101_0101;

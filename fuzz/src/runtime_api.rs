@@ -8,11 +8,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use haproxy_cfg::{Config, Memory, Options, load};
-use proxy::api::run_for_script;
-use proxy::listen::Listeners;
-use proxy::restore_states;
-use proxy::state::Generation;
-use proxy::{Running, Token};
+use proxy_admin::api::run_for_script;
+use proxy_admin::listen::Listeners;
+use proxy_admin::restore_states;
+use proxy_admin::state::Generation;
+use proxy_admin::{Running, Token};
 
 const CONFIG: &str = "\
 defaults
@@ -89,7 +89,7 @@ fn first() -> Config {
 
 impl Still {
     fn new() -> Self {
-        let process = Arc::new(proxy::new_process());
+        let process = Arc::new(proxy_admin::new_process());
         Self(Mutex::new(Arc::new(Generation::new(FIRST.with(Arc::clone), process, None, 1))))
     }
 }

@@ -8,9 +8,9 @@ use std::cell::RefCell;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use balance::stick::{Data, KeyType, Settings, Store, Table};
 use http::Head;
 use http::h1::{Limits, parse_request, parse_response};
+use proxy_select::stick::{Data, KeyType, Settings, Store, Table};
 use sample::inputs::{
     Bytes, Connection, Inputs, Overrides, ProcessStatus, ProcessView, ProxyStatus, ServerStatus,
 };
@@ -275,7 +275,7 @@ impl ProcessView for Process {
     fn table(&self, name: &str) -> Option<Arc<Table>> {
         (name == "tb").then(|| Arc::clone(&self.table))
     }
-    fn table_time(&self) -> balance::Time {
+    fn table_time(&self) -> proxy_select::Time {
         Duration::ZERO.into()
     }
     fn process_variables(&self) -> &Mutex<Variables> {

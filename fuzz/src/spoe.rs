@@ -1,7 +1,7 @@
 //! Frames from an SPOE agent: nothing panics, and the result is independent of how the input is
 //! split.
 
-use proxy::spoe_frames;
+use proxy_admin::spoe_frames;
 
 pub fn run(data: &[u8]) {
     let whole = spoe_frames(data);

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use haproxy_cfg::model::log::LineFormat;
-use proxy::log::message::{Message, split_message};
+use proxy_admin::log::message::{Message, split_message};
 
 pub fn run(data: &[u8]) {
     forward(data);

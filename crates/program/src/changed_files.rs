@@ -133,7 +133,7 @@ impl Comparer {
         if file.generated || is_volatile || is_system_ca {
             return false;
         }
-        match self.loaded.get(&file.path, || proxy::inputs::current_sha256(file, &System)) {
+        match self.loaded.get(&file.path, || proxy_admin::inputs::current_sha256(file, &System)) {
             // A file that exists and cannot be read proves nothing.
             None => file.sha256.is_some() && matches!(file.path.try_exists(), Ok(false)),
             now => now != file.sha256,
@@ -151,7 +151,7 @@ impl Comparer {
         };
         let digests = self.contents.get(&file.path, || {
             let text = System.read(&file.path).ok().and_then(|it| textfile::decode(&it).ok());
-            text.map(|text| proxy::digests::of_file(kind, &text)).unwrap_or_default()
+            text.map(|text| proxy_admin::digests::of_file(kind, &text)).unwrap_or_default()
         });
         // Items have their names as configured: a relative path, or an alias in a `crt-store`.
         let is_it = |name: &str| {

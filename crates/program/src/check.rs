@@ -167,10 +167,12 @@ fn compare(nodes: &[Checked], form: Form) -> Vec<RenderedFindings> {
     let proxies: Vec<_> = nodes
         .iter()
         .filter_map(|it| it.proxy.as_ref())
-        .filter_map(|it| Some(doctor::Proxy { sources: &it.sources, config: it.config.as_ref()? }))
+        .filter_map(|it| {
+            Some(diagnose::Proxy { sources: &it.sources, config: it.config.as_ref()? })
+        })
         .collect();
     let models: Vec<_> = failover.iter().map(|it| &it.model).collect();
-    let proxies = doctor::compare(&proxies, &models);
+    let proxies = diagnose::compare(&proxies, &models);
     let mut told = Vec::new();
     if !virtual_routers.diagnostics.is_empty() {
         told.push(RenderedFindings::new(
@@ -245,7 +247,7 @@ pub(crate) fn read(paths: &[PathBuf], scope: &Scope<'_>) -> (Vec<Checked>, Found
 }
 
 /// Like [`read`], with the contents that `texts` keeps in place of those on disk. The files that a haproxy.cfg has read
-/// are listed by [`proxy::inputs::inventory`].
+/// are listed by [`proxy_admin::inputs::inventory`].
 pub(crate) fn read_from(
     paths: &[PathBuf],
     texts: &Texts,

@@ -15,7 +15,7 @@ pub(crate) use system::{
 pub(crate) use variables::unloaded_variables;
 
 use console::problems::PROXY;
-use doctor::machine::{self, Complaint, Examination, Severity, Subject};
+use diagnose::machine::{self, Complaint, Examination, Severity, Subject};
 use sorting::Arrange as _;
 
 use findings::files::ReadError;

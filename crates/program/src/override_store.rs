@@ -2,8 +2,8 @@
 
 use std::os::unix::net::UnixStream;
 
-use group::Store;
-use group::node::Node;
+use overrides::Store;
+use overrides::node::Node;
 use status::control::fd;
 
 /// The hidden argument, in place of a role's name, that starts this process. The store, the API socket and the node's
@@ -16,7 +16,7 @@ pub(crate) fn run(path: &str, socket: &str, name: &str) -> u8 {
         Ok(channel) => {
             let node = Node::new(Store::new(path.into(), socket.into()), name.to_owned());
             // A role that has exited needs no response.
-            let _ = group::service::serve(&UnixStream::from(channel), node);
+            let _ = overrides::service::serve(&UnixStream::from(channel), node);
             0
         }
         Err(error) => {

@@ -362,7 +362,7 @@ fn runtime_changes(nodes: &[Checked], running: &Running) -> Option<Vec<Change>> 
     for file in nodes.iter().filter_map(|node| node.proxy.as_ref()) {
         if let Some((config, now)) = file.config.as_ref().zip(proxy_of(Some(&file.path), running)) {
             let changes = client::proxies::runtime_changes(now.pid)?;
-            let dropped = proxy::reload::changes::dropped_by(Config::clone(config), changes);
+            let dropped = proxy_admin::reload::changes::dropped_by(Config::clone(config), changes);
             all.extend(proxies::dropped(&dropped, now));
         }
     }

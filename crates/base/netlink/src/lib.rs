@@ -28,6 +28,7 @@ mod message;
 mod monitor;
 pub mod nftables;
 mod request;
+mod routing;
 mod socket;
 pub mod tcp;
 

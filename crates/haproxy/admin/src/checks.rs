@@ -32,7 +32,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use balance::health::{Event, Outcome, State, Verdict};
 use haproxy_cfg::model::check::Agent;
 use proxy_core::state::health::{Check, EventContext, handle_event};
 use proxy_core::state::log::level;
@@ -41,6 +40,7 @@ use proxy_io::background::Background;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::timer::{Timer, sleep};
+use proxy_select::health::{Event, Outcome, State, Verdict};
 use tokio::sync::mpsc;
 
 use self::external::ChildReaper;
@@ -233,7 +233,7 @@ async fn run_slow_start(mut generation: Arc<Generation>) {
     loop {
         sleep(SLOW_START_INTERVAL).await;
         generation = generation.process.newer(&generation).unwrap_or(generation);
-        let now = balance::Time::from_millis(clock::tick());
+        let now = proxy_select::Time::from_millis(clock::tick());
         for proxy in &generation.proxies {
             for server in proxy.servers.iter().filter(|server| starts(server)) {
                 let mut pool = lock(&proxy.pool);

@@ -27,7 +27,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use balance::health::{Event, Status};
 use haproxy_cfg::model::section::{Hold, Resolvers};
 use haproxy_cfg::model::server::{Host, Origin, Server};
 use hickory_resolver::net::NetError;
@@ -39,6 +38,7 @@ use proxy_core::state::{Generation, ProxyState, Resolution, ServerState};
 use proxy_io::clock::{self, Millis};
 use proxy_io::hosts;
 use proxy_io::lock::lock;
+use proxy_select::health::{Event, Status};
 use sample::pattern::Net;
 use sample::xxh32;
 use sorting::Arrange as _;

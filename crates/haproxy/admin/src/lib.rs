@@ -43,7 +43,7 @@ mod tracing;
 mod fuzzed;
 // The name by which the fuzz targets know this crate.
 #[cfg(test)]
-extern crate self as proxy;
+extern crate self as proxy_admin;
 
 pub use proxy_core::build::restore::restore as restore_states;
 pub use proxy_core::dry_run as trial;

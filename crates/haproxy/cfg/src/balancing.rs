@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use balance::hash::{Function, HashType};
-use balance::select::{Affinity, Algorithm};
+use proxy_select::hash::{Function, HashType};
+use proxy_select::select::{Affinity, Algorithm};
 use sample::inputs::Inputs;
 use sample::{Expression, Needs, Value};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use balance::stick::Data;
+use proxy_select::stick::Data;
 use sample::Expression;
 
 use crate::action::Action;

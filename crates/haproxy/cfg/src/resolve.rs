@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use balance::stick::KeyType;
 use findings::files::ReadError;
 use findings::meant;
 use findings::source::Span;
+use proxy_select::stick::KeyType;
 use sample::pattern::file::{self, Layout};
 use sample::{Expression, Files as _, Format, Makes, Mention, Type, raw};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use balance::stick::{Data, KeyType, Settings, Store};
+use proxy_select::stick::{Data, KeyType, Settings, Store};
 use sample::Needs;
 
 use crate::arguments::{Args, Fault, bad, bad_name};

@@ -12,8 +12,6 @@ use std::sync::atomic::{AtomicI64, AtomicU32};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 use std::time::Duration;
 
-use balance::select::{self, Member, Pool};
-use balance::stick::{Data, Store, Table};
 use haproxy_cfg::States;
 use haproxy_cfg::model::bind::{Bind, Endpoint, ServerTls};
 use haproxy_cfg::model::proxy::{BackendChoice, Kind};
@@ -21,6 +19,8 @@ use haproxy_cfg::model::server::Server;
 use haproxy_cfg::model::stick::StickTable;
 use haproxy_cfg::model::{Config, Proxy, SharedList};
 use proxy_io::lock::lock;
+use proxy_select::select::{self, Member, Pool};
+use proxy_select::stick::{Data, Store, Table};
 use proxy_transport::accept::BindState;
 
 use self::reload::{Reload, kept_tables};
@@ -294,7 +294,7 @@ impl<'a> Predecessors<'a> {
 }
 
 /// A table with the entries of the `old` one.
-fn stick_table(settings: balance::stick::Settings, old: Option<&Arc<Table>>) -> Arc<Table> {
+fn stick_table(settings: proxy_select::stick::Settings, old: Option<&Arc<Table>>) -> Arc<Table> {
     if let Some(same) = old.filter(|old| *old.settings() == settings) {
         return Arc::clone(same);
     }
@@ -476,7 +476,7 @@ fn settings_of(
     used_tables: &HashSet<&str>,
     name: &str,
     table: &StickTable,
-) -> balance::stick::Settings {
+) -> proxy_select::stick::Settings {
     let mut settings = table.settings.clone();
     if used_tables.contains(name) {
         for data in [Data::ServerId, Data::ServerKey] {

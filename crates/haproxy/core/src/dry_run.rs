@@ -9,8 +9,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balance::health::Initial;
-use balance::select::{Algorithm, Assignment, Pool, Usable};
 use findings::source::Span;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::proxy::Mode;
@@ -20,6 +18,8 @@ use proxy_io::clock;
 use proxy_io::lock::lock;
 use proxy_io::runtime::runtime;
 use proxy_io::socket::Socket;
+use proxy_select::health::Initial;
+use proxy_select::select::{Algorithm, Assignment, Pool, Usable};
 use proxy_transport::accept::BindState;
 use proxy_transport::proxy_protocol::{self, ClientInfo};
 use proxy_transport::transport::Transport;

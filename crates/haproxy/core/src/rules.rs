@@ -3,10 +3,10 @@
 
 use std::net::SocketAddr;
 
-use balance::stick::Data;
 use haproxy_cfg::model::action::{Action, Message, Refused, Rule, Set};
 use http::Head;
 use proxy_io::clock::{self, Millis};
+use proxy_select::stick::Data;
 use proxy_transport::sockopt::Disconnect;
 use sample::inputs::{Inputs, Overrides, Tracked};
 use sample::variables::Conditions;
@@ -388,7 +388,7 @@ impl Message for EditedMessage<'_> {
         self.txn.tracked.get(counter)?.as_ref()
     }
 
-    fn now(&self) -> balance::Time {
+    fn now(&self) -> proxy_select::Time {
         time()
     }
 }

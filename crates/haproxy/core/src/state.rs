@@ -33,16 +33,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 
-use balance::hash::avalanche;
-use balance::health::Health;
-use balance::select::{Pool, Ticket};
-use balance::stick::Table;
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::{Cookie, HashKey, Host, Port, Server};
 use haproxy_cfg::model::{Config, Proxy, SharedList};
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::memory;
+use proxy_select::hash::avalanche;
+use proxy_select::health::Health;
+use proxy_select::select::{Pool, Ticket};
+use proxy_select::stick::Table;
 use proxy_transport::accept::BindState;
 use sample::inputs::{Call, Inputs};
 use sample::{Value, raw, xxh32, xxh64};
@@ -617,6 +617,6 @@ impl Drop for StopBlocker {
 }
 
 /// The current time, in the type that `balance` uses.
-pub fn time() -> balance::Time {
-    balance::Time::from_millis(clock::now())
+pub fn time() -> proxy_select::Time {
+    proxy_select::Time::from_millis(clock::now())
 }

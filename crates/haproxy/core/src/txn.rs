@@ -25,12 +25,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use balance::stick::Table;
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::Capture;
 use http::Head;
 use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
+use proxy_select::stick::Table;
 use sample::inputs::{Bytes, Connection, Inputs, Overrides, Tracked};
 use sample::record::{Record, UniqueId};
 use sample::variables::{Scope, Variables};
@@ -172,7 +172,7 @@ impl TrackedEntries {
     pub fn count_request_except(&self, counters: u128) {
         for (_, entry) in (0..).zip(&self.entries).filter(|(index, _)| counters >> index & 1 == 0) {
             if let Some(Tracked { table, key }) = entry {
-                table.add(key, balance::stick::Data::RequestCount, 0, 1, time());
+                table.add(key, proxy_select::stick::Data::RequestCount, 0, 1, time());
             }
         }
     }
@@ -485,7 +485,7 @@ impl Transaction {
     }
 
     /// Adds `amount` to a counter in all tracked stick table entries.
-    pub fn count(&self, data: balance::stick::Data, amount: u64) {
+    pub fn count(&self, data: proxy_select::stick::Data, amount: u64) {
         if amount > 0 {
             for tracked in self.tracked.iter().flatten() {
                 tracked.table.add(&tracked.key, data, 0, amount, time());

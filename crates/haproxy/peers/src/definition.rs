@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use balance::stick::{Data, KeyType, Settings, Store};
+use proxy_select::stick::{Data, KeyType, Settings, Store};
 
 use crate::Fault;
 use crate::encoding::{Reader, put, put_bytes};

@@ -3,7 +3,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
-use balance::stick::{Changed, Data, Datum, Key, KeyType, Settings, Store, Table};
+use proxy_select::stick::{Changed, Data, Datum, Key, KeyType, Settings, Store, Table};
 
 use crate::Fault;
 use crate::encoding::{Reader, put, put_bytes};

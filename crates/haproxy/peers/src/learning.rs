@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use balance::Time;
+use proxy_select::Time;
 
 /// How long it waits for the process before it, and then for a peer that knows all.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!             bytes of a connection          ┌──────────┐   entries    ┌────────────────┐
-//!   ───────► Session::handle ───────────────►│ Session  │◄────────────►│ balance::Table │
+//!   ───────► Session::handle ───────────────►│ Session  │◄────────────►│ proxy_select::Table │
 //!   ◄─────── Session::poll_output ◄──────────│          │   changes    └────────────────┘
 //!             deadlines: poll_timeout        └────┬─────┘
 //!                                                 │ events: resync requested, resync finished

@@ -6,8 +6,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balance::Time;
-use balance::stick::{Changed, Data, DumpCursor, Table};
+use proxy_select::Time;
+use proxy_select::stick::{Changed, Data, DumpCursor, Table};
 
 use crate::Fault;
 use crate::definition::{Definition, put_definition};

@@ -8,10 +8,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
 
-use balance::Time;
-use balance::stick::Table;
 use findings::source::Span;
 use http::Head;
+use proxy_select::Time;
+use proxy_select::stick::Table;
 
 use crate::handshake::ClientHello;
 use crate::origin::LogLine;
@@ -231,7 +231,7 @@ pub struct Tracked {
     /// The table.
     pub table: Arc<Table>,
     /// Its key.
-    pub key: balance::stick::Key,
+    pub key: proxy_select::stick::Key,
 }
 
 /// One connection, on either side.

@@ -46,9 +46,7 @@ mod verdicts;
 
 pub use compiler::{Acls, Compiler, Files, Mention, NoFiles};
 pub use condition::{Condition, Holds, Series};
-pub use convert::codes::{
-    base64, from_hex, in_base64, in_url_base64, put_number, take_number, url_base64,
-};
+pub use convert::codes::{base64, from_hex, in_base64, put_number, take_number, url_base64};
 pub use convert::digest::{crc32c, sha1, xxh32, xxh64};
 pub use convert::json::PublicKeys;
 pub use convert::jwe::JweAlgorithms;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use balance::stick::{Key, KeyType};
+use proxy_select::stick::{Key, KeyType};
 
 /// The types of values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

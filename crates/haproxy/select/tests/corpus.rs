@@ -1,7 +1,7 @@
 //! Runs the fuzz target `agent_reply` on its seeds.
 
 // By the name that the fuzz crate knows it by.
-extern crate standfast_balance as balance;
+extern crate standfast_proxy_select as proxy_select;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
 #[path = "../../../../fuzz/src/agent_reply.rs"]

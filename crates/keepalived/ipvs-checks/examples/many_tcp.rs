@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use keepalived_conf::model::checker::{Checker, CheckerKind, Timing};
 use probe::Target;
-use standfast_checkers::{CheckId, CheckSpec, Checkers, Environment, Start};
+use standfast_ipvs_checks::{CheckId, CheckSpec, Checkers, Environment, Start};
 use tokio::runtime::LocalOptions;
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::{Instant, sleep};
@@ -85,7 +85,7 @@ async fn measure(
     );
     let mut troubles = 0;
     while let Ok(event) = heard.try_recv() {
-        if !matches!(event.change, standfast_checkers::Change::Up(_)) {
+        if !matches!(event.change, standfast_ipvs_checks::Change::Up(_)) {
             troubles += 1;
             if troubles < 4 {
                 println!("{:?}", event.change);

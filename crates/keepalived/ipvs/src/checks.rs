@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::future::pending;
 use std::rc::Rc;
 
-use checkers::{Change, CheckId, CheckSpec, Checkers, Environment, Start};
+use ipvs_checks::{Change, CheckId, CheckSpec, Checkers, Environment, Start};
 use notify::settings::ScriptCommand;
 use probe::Cause;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -16,7 +16,7 @@ pub(crate) struct Checks {
     pub(crate) checkers: Checkers,
     /// The core's orders that started them.
     running: HashMap<CheckId, CheckRequest>,
-    events: UnboundedReceiver<checkers::Event>,
+    events: UnboundedReceiver<ipvs_checks::Event>,
 }
 
 impl Checks {
@@ -56,7 +56,7 @@ impl Checks {
     }
 
     /// Waits for the next event.
-    pub(crate) async fn event(&mut self) -> checkers::Event {
+    pub(crate) async fn event(&mut self) -> ipvs_checks::Event {
         match self.events.recv().await {
             Some(event) => event,
             None => pending().await,
@@ -64,12 +64,12 @@ impl Checks {
     }
 
     /// The next event that is there already.
-    pub(crate) fn pending_event(&mut self) -> Option<checkers::Event> {
+    pub(crate) fn pending_event(&mut self) -> Option<ipvs_checks::Event> {
         self.events.try_recv().ok()
     }
 
     /// What an event means for the core; `None` if it is only logged.
-    pub(crate) fn result(&self, event: checkers::Event) -> Option<Input> {
+    pub(crate) fn result(&self, event: ipvs_checks::Event) -> Option<Input> {
         let order = self.running.get(&event.id)?;
         let of = format_args!("{} VS {}", order.server, order.service);
         let keyword = order.check.keyword();

@@ -38,10 +38,10 @@ mod snapshot;
 mod stop;
 mod text;
 
-pub use checkers::CheckId;
 pub use engine::{Core, Draining};
 pub use event::{DownCause, Event, EventKind, Notice, Quorum, Server, UpCause, WeightCause};
 pub use io::{Answer, CheckRequest, CheckResult, Input, Lookup, Now, Output};
+pub use ipvs_checks::CheckId;
 pub use key::{RsKey, VsKey};
 pub use marks::{MarkNumbers, Marking};
 pub use overrides::SideEffects;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use checkers::CheckId;
+use ipvs_checks::CheckId;
 use keepalived_conf::model::TrackFile;
 use keepalived_conf::model::checker::CheckerKind;
 use notify::event::{TrackKind, TrackerState};

@@ -48,7 +48,7 @@ impl Balancer {
     // ---- checks and addresses ---------------------------------------------------------------
 
     /// Handles all pending events of checks.
-    pub(crate) fn handle_check_events(&mut self, first: checkers::Event) {
+    pub(crate) fn handle_check_events(&mut self, first: ipvs_checks::Event) {
         self.handle_check_event(first);
         for _ in 1..MAX_PER_TURN {
             let Some(event) = self.checks.pending_event() else { break };
@@ -56,7 +56,7 @@ impl Balancer {
         }
     }
 
-    fn handle_check_event(&mut self, event: checkers::Event) {
+    fn handle_check_event(&mut self, event: ipvs_checks::Event) {
         if let Some(input) = self.checks.result(event) {
             self.core.handle(input, now());
         }

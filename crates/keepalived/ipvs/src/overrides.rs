@@ -17,7 +17,7 @@ const SHOWN: usize = 4;
 
 /// Where the overrides come from.
 pub(crate) struct Source {
-    store: Option<group::Store>,
+    store: Option<overrides::Store>,
     /// Overrides of a process of release 0.1.0 that are not in the store yet.
     inherited: Vec<Override>,
 }
@@ -31,7 +31,7 @@ impl Source {
         node: Option<&str>,
     ) -> (Self, Vec<Override>) {
         let store = launch.options.override_store.clone().filter(|_| !launch.release);
-        let store = store.map(|(path, socket)| group::Store::new(path, socket));
+        let store = store.map(|(path, socket)| overrides::Store::new(path, socket));
         let node = node.map_or_else(sys::users::host_name, str::to_owned);
         let saved = || SavedService::overrides(&previous.services, plan, &node, now());
         let inherited = if previous.kept.overrides_stored { Vec::new() } else { saved() };
@@ -48,7 +48,7 @@ impl Source {
         self.inherited.is_empty()
     }
 
-    fn list(&mut self) -> Result<Vec<Override>, group::store::Error> {
+    fn list(&mut self) -> Result<Vec<Override>, overrides::store::Error> {
         let Some(store) = &self.store else { return Ok(self.inherited.clone()) };
         if !self.inherited.is_empty() {
             match store.add(&self.inherited) {

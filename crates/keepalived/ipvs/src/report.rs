@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
-use checkers::{CheckId, State};
+use ipvs_checks::{CheckId, State};
 use keepalived_conf::model::checker::{Checker, CheckerKind};
 use keepalived_conf::model::global::FlushOnStop;
 use netlink::ipvs::{DestinationState, ServiceKey, ServiceState};

@@ -224,7 +224,7 @@ mod tests {
         let inherited =
             SavedService::overrides(&found.services, &plan(text), "lb1", Now::default());
         let inherited: Vec<_> =
-            inherited.iter().map(|it| (group::set::describe(it), it.local)).collect();
+            inherited.iter().map(|it| (overrides::set::describe(it), it.local)).collect();
         let drain = "drain [127.0.0.1]:tcp:9000 of [198.51.100.100]:tcp:8080";
         assert_eq!(inherited, [(drain.to_owned(), true)]);
         let service = format!("{:?}", found.services[0]);

@@ -1,8 +1,8 @@
 //! `realServerWeight`, the only writable object. A write does the same as `standfast server weight --local --force`.
 
-use group::node::Change;
-use group::plan::Intent;
 use link::Link;
+use overrides::node::Change;
+use overrides::plan::Intent;
 use status::api::{ApiRequest as _, Reply, ServerRequest};
 use status::balancing::{Override, RealServer, VirtualServer};
 use status::control::SupervisorRequest;
@@ -60,7 +60,8 @@ impl Weight {
         let mut change = async |change: Change| {
             store.say(&change).await.ok()?;
             let response =
-                tokio::time::timeout(change.timeout(), store.reply_by(group::service::parse)).await;
+                tokio::time::timeout(change.timeout(), store.reply_by(overrides::service::parse))
+                    .await;
             response
                 .ok()?
                 .ok()?
@@ -69,7 +70,7 @@ impl Weight {
         };
         let state = change(Change::Read).await?;
         let node = NodeServers { name: state.name, servers, ..NodeServers::default() };
-        let plan = intent.plan(&[node], &state.set, "SNMP", group::now()).ok()?;
+        let plan = intent.plan(&[node], &state.set, "SNMP", overrides::now()).ok()?;
         change(Change::Issue(plan.records)).await?;
         let reply = link.role(BALANCER, &ServerRequest::Overrides).await;
         matches!(reply, Ok(Some(Reply::Done(_)))).then_some(())

@@ -15,8 +15,8 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use group::node::{Change, State};
-use group::set::Shared;
+use overrides::node::{Change, State};
+use overrides::set::Shared;
 use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
 use status::Timestamp;
@@ -244,7 +244,7 @@ async fn exchange(console: &Rc<Console>, address: IpAddr, plan: &Exchange) -> No
     let fingerprint = state.as_ref().map(|it| it.set.fingerprint());
     let shared = state
         .filter(|_| plan.confirms || fingerprint != peer.fingerprint)
-        .map(|it| it.set.share(group::now()));
+        .map(|it| it.set.share(overrides::now()));
     let offer = Offer { fingerprint, shared, query: plan.query.clone() };
     let body = serde_json::to_vec(&offer).unwrap_or_default();
     let timeout = if peer.is_unreachable { plan.timeout_if_down } else { plan.timeout };
@@ -254,9 +254,9 @@ async fn exchange(console: &Rc<Console>, address: IpAddr, plan: &Exchange) -> No
         Ok(Answer { id, name, now, fingerprint, shared, missed, servers }) => {
             let mut node = servers.unwrap_or(NodeServers { missed, ..NodeServers::default() });
             let (effects, here) =
-                (node.servers.iter_mut().map(|it| &mut it.overrides), group::now());
+                (node.servers.iter_mut().map(|it| &mut it.overrides), overrides::now());
             let records = effects.flat_map(|it| it.state.iter_mut().chain(&mut it.weight));
-            records.for_each(|record| group::set::shift(record, now, here));
+            records.for_each(|record| overrides::set::shift(record, now, here));
             if let Some(shared) = shared {
                 // If this node cannot store them, the fingerprints still differ and the exchange is repeated.
                 let _ = replica::change(console, Change::Merge(shared)).await;
@@ -315,7 +315,7 @@ pub(crate) async fn respond(
         Some(query) => Some(servers::of_this_node(console, state.as_deref(), &query).await),
         None => None,
     };
-    let now = group::now();
+    let now = overrides::now();
     let is_wanted = |state: &&State| fingerprint.is_some() && !is_same(state);
     Answer {
         id: console.peers.id.clone(),

@@ -55,7 +55,7 @@ async fn overrides(console: &Console) -> Option<Vec<String>> {
         return None;
     }
     let state = timeout(FILES_TIMEOUT, crate::replica::state(console)).await.ok()?.ok()?;
-    Some(state.set.commands(group::now()).into_iter().collect())
+    Some(state.set.commands(overrides::now()).into_iter().collect())
 }
 
 /// What this node could serve now.

@@ -36,7 +36,7 @@ pub(crate) async fn respond(
     let [since, frontend, backend, server, status, path, local] = request
         .parameters(["since", "frontend", "backend", "server", "status", "path", "local"])?;
     let since = history::time("since", since)?;
-    let since = since.unwrap_or_else(|| Query::last(DEFAULT_WINDOW, group::now()).since);
+    let since = since.unwrap_or_else(|| Query::last(DEFAULT_WINDOW, overrides::now()).since);
     let is_local = local.as_deref().map_or(Ok(false), str::parse);
     let is_local = is_local.map_err(|_| Problem::new(400, "`local` must be true or false"))?;
     if path.is_some() && !right.sees_paths() {
@@ -65,7 +65,7 @@ pub(crate) async fn for_page(
     may_change: bool,
     known: &[Node],
 ) -> Report {
-    let query = Query::last(span.unwrap_or(PAGE_WINDOW), group::now());
+    let query = Query::last(span.unwrap_or(PAGE_WINDOW), overrides::now());
     let right = if may_change { Right::Change } else { Right::Read };
     let others = console.way.borrow().others();
     collect(console, &query, right, others, known).await
@@ -124,7 +124,7 @@ async fn of_this_node(console: &Console, query: &Query, known: Option<&Node>) ->
     let request = ProxyRequest::Recent { query: query.clone() };
     let replies = console.link.ask_proxies_within(&request, PROXY_TIMEOUT).await;
     let replies = replies.into_iter().map(|(reply, _)| reply);
-    let mut report = Report::of_node(name, query, replies, group::now());
+    let mut report = Report::of_node(name, query, replies, overrides::now());
     report.nodes.iter_mut().for_each(|it| it.id = Some(console.peers.id().to_owned()));
     report
 }
@@ -141,7 +141,7 @@ async fn of_other_node(
         way.call::<Report>(address, Call { timeout: NODE_TIMEOUT, ..Call::get(&target) }).await
     };
     let report = ask(&query).await?;
-    let ahead = report.until.micros.wrapping_sub(group::now().micros).cast_signed();
+    let ahead = report.until.micros.wrapping_sub(overrides::now().micros).cast_signed();
     if (ahead as f64 / 1e6).abs() < CLOCK_TOLERANCE {
         return Ok(report);
     }

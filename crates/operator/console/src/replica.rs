@@ -5,9 +5,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use group::node::{Change, State};
-use group::service::{Failure, Response};
 use link::Connection;
+use overrides::node::{Change, State};
+use overrides::service::{Failure, Response};
 use status::api::{ApiRequest as _, Reply, ServerRequest};
 use status::control::SupervisorRequest;
 use status::server_commands::{Missed, Reason};
@@ -70,7 +70,7 @@ impl Replica {
     fn next_expiry(&self) -> Option<Instant> {
         let state = self.state.borrow();
         let (read, state) = state.as_ref()?;
-        let (now, age) = (group::now().micros, read.elapsed().as_micros() as u64);
+        let (now, age) = (overrides::now().micros, read.elapsed().as_micros() as u64);
         let expiries = state.set.records().filter_map(|it| it.until);
         let next = expiries.map(|it| it.micros).filter(|it| *it > now.saturating_sub(age)).min()?;
         Instant::now().checked_add(Duration::from_micros(next.saturating_sub(now)))
@@ -153,7 +153,7 @@ async fn request(
         }
     };
     connection.say(change).await.map_err(failure)?;
-    let response = connection.reply_by(group::service::parse).await.map_err(failure)?;
+    let response = connection.reply_by(overrides::service::parse).await.map_err(failure)?;
     *process = Some(connection);
     Ok(response)
 }

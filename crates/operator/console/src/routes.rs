@@ -230,7 +230,7 @@ async fn carry_out(
                     let named = Named::among(&seen.status.proxies, &name);
                     let mut named = named.ok_or_else(|| Problem::new(404, reason))?;
                     let right = access::right(client, &request.head, &console.tokens.borrow())?;
-                    let query = named.recent_query(&name, group::now());
+                    let query = named.recent_query(&name, overrides::now());
                     named.set_recent(&name, recent::of_group(console, &query, right).await);
                     Response::json(200, &named)
                 }

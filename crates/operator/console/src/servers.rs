@@ -10,10 +10,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use group::node::{Change, State};
-use group::plan::{Intent, Refusal};
-use group::service::Failure;
-use group::set::describe;
+use overrides::node::{Change, State};
+use overrides::plan::{Intent, Refusal};
+use overrides::service::Failure;
+use overrides::set::describe;
 use serde::{Deserialize, Serialize};
 use status::api::{Reply, ServerRequest};
 use status::overrides::Target;
@@ -111,7 +111,7 @@ pub(crate) async fn of_this_node(
             match reply {
                 Some(ProxyReply::Servers(servers)) => node.servers.extend(servers),
                 Some(ProxyReply::Error(reason)) => {
-                    node.missed = Some(group::node::rejected(&reason));
+                    node.missed = Some(overrides::node::rejected(&reason));
                 }
                 _ => node.missed = silent("proxy"),
             }
@@ -159,7 +159,7 @@ pub(crate) async fn run(
     let turn = console.commands.lock().await;
     nodes.insert(0, of_this_node(console, Some(&state), &query).await);
     let state = console.replica.known().unwrap_or(state);
-    let plan = match intent.plan(&nodes, &state.set, &request.by, group::now()) {
+    let plan = match intent.plan(&nodes, &state.set, &request.by, overrides::now()) {
         Ok(plan) => plan,
         Err(refusal) => {
             drop(turn);

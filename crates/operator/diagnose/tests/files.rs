@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use doctor::{Failover, Files, Proxy, Report, Surroundings};
+use diagnose::{Failover, Files, Proxy, Report, Surroundings};
 use findings::source::SourceMap;
 use haproxy_cfg::model::Config;
 use keepalived_conf::model::Model;
@@ -58,7 +58,7 @@ fn proxy(text: &str) -> (SourceMap, Config) {
 /// Names of the findings, with the characters that each points at.
 fn names(told: &Report) -> Vec<String> {
     let place =
-        |it: &doctor::Finding| told.sources.text(it.primary.as_ref().unwrap().span).to_owned();
+        |it: &diagnose::Finding| told.sources.text(it.primary.as_ref().unwrap().span).to_owned();
     told.findings.iter().map(|it| format!("{}: {}", it.code.name(), place(it))).collect()
 }
 
@@ -66,7 +66,7 @@ fn together(vrrp: &str, cfg: &str, around: Surroundings<'_>) -> Report {
     let ((a, model), (b, config)) = (failover(vrrp), proxy(cfg));
     let failover = Failover { sources: &a, model: &model };
     let proxy = Proxy { sources: &b, config: &config };
-    doctor::check(&Files { failover, proxy }, around)
+    diagnose::check(&Files { failover, proxy }, around)
 }
 
 fn said(vrrp: &str, cfg: &str) -> Vec<String> {
@@ -186,7 +186,7 @@ fn a_table_that_dies_with_the_node_is_mentioned() {
 fn compared(one: &str, other: &str) -> Vec<String> {
     let ((_, model), (a, one), (b, other)) = (failover(VRRP), proxy(one), proxy(other));
     let sides = [Proxy { sources: &a, config: &one }, Proxy { sources: &b, config: &other }];
-    let told = doctor::compare(&sides, &[&model]);
+    let told = diagnose::compare(&sides, &[&model]);
     told.findings.iter().map(|it| it.code.name().to_owned()).collect()
 }
 
@@ -195,7 +195,7 @@ fn the_proxies_behind_an_announced_address_listen_alike() {
     let (_, model) = failover("announce_instance A {\n virtual_ipaddress {\n 192.0.2.100\n }\n}\n");
     let ((a, one), (b, other)) = (proxy(PROXY), proxy(&PROXY.replace("100:80", "100:81")));
     let sides = [Proxy { sources: &a, config: &one }, Proxy { sources: &b, config: &other }];
-    let found = doctor::compare(&sides, &[&model]).findings;
+    let found = diagnose::compare(&sides, &[&model]).findings;
     assert_eq!(found.iter().map(|it| it.code.name()).collect::<Vec<_>>(), ["pair-listens"; 2]);
 }
 
@@ -269,7 +269,7 @@ fn a_differing_rule_is_shown_on_both_nodes() {
     let other =
         format!("# one more line\n{}", RULES.replace("default_backend a", "default_backend b"));
     let ((a, one), (b, other)) = (proxy(RULES), proxy(&other));
-    let report = doctor::compare(
+    let report = diagnose::compare(
         &[Proxy { sources: &a, config: &one }, Proxy { sources: &b, config: &other }],
         &[],
     );
@@ -293,7 +293,7 @@ fn client_certificates_and_lists_are_compared_by_content() {
     let compared = |other: haproxy_cfg::Loaded| {
         let sides = [&one, &other]
             .map(|it| Proxy { sources: &it.sources, config: it.config.as_ref().unwrap() });
-        doctor::compare(&sides, &[]).findings.iter().map(|it| it.code.name()).collect::<Vec<_>>()
+        diagnose::compare(&sides, &[]).findings.iter().map(|it| it.code.name()).collect::<Vec<_>>()
     };
     assert_eq!(compared(node("required", "# comment\n192.0.2.1\n")), [""; 0]);
     assert_eq!(compared(node("optional", "192.0.2.2\n")), ["pair-client-certificates", "pair-acl"]);

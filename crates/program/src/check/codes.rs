@@ -10,7 +10,7 @@ fn all() -> impl Iterator<Item = CodeInfo> {
     keepalived_conf::diagnostic::Code::all()
         .map(keepalived_conf::diagnostic::Code::info)
         .chain(haproxy_cfg::Code::all().map(haproxy_cfg::Code::info))
-        .chain(doctor::Code::all().map(doctor::Code::info))
+        .chain(diagnose::Code::all().map(diagnose::Code::info))
 }
 
 /// What a code means, found by identifier or name; `None`: it is none.

@@ -38,7 +38,7 @@ pub(crate) struct Checked {
     pub(crate) failover: Option<FailoverFile>,
     pub(crate) proxy: Option<ProxyFile>,
     /// What shows when both are there.
-    pub(crate) together: Option<doctor::Report>,
+    pub(crate) together: Option<diagnose::Report>,
 }
 
 /// A keepalived.conf that was checked.
@@ -87,15 +87,15 @@ pub(crate) fn check_for(
         judge_proxy(path, &node.more, model, texts, scope, process)
     });
     let together = failover.as_ref().zip(proxy.as_ref()).and_then(|(failover, proxy)| {
-        let files = doctor::Files {
-            failover: doctor::Failover {
+        let files = diagnose::Files {
+            failover: diagnose::Failover {
                 sources: &failover.loaded.sources,
                 model: &failover.model,
             },
-            proxy: doctor::Proxy { sources: &proxy.sources, config: proxy.config.as_ref()? },
+            proxy: diagnose::Proxy { sources: &proxy.sources, config: proxy.config.as_ref()? },
         };
         if scope.elsewhere {
-            return Some(doctor::check(&files, doctor::Surroundings::default()));
+            return Some(diagnose::check(&files, diagnose::Surroundings::default()));
         }
         let own = machine::addresses();
         // Where programs may listen on anything, the list of addresses has to do.
@@ -107,7 +107,7 @@ pub(crate) fn check_for(
         };
         let refuses_absent =
             refuses && machine::has_original("haproxy") && !crate::doctor::runs_own_proxy();
-        Some(doctor::check(&files, doctor::Surroundings { has: Some(&has), refuses_absent }))
+        Some(diagnose::check(&files, diagnose::Surroundings { has: Some(&has), refuses_absent }))
     });
     Checked { failover, proxy, together }
 }
@@ -167,7 +167,7 @@ fn judge_proxy(
             findings.push(Finding::error(Syntax::Empty, message));
         }
         // A start would be refused, for example for a key that does not belong to its certificate.
-        let unusable = proxy::run::check(config).err();
+        let unusable = proxy_admin::run::check(config).err();
         findings.extend(unusable.map(|cause| Finding::error(Consistency::Certificate, cause)));
         findings.extend(outages::find(config, &world));
         findings.extend(outages::privileged(config));

@@ -173,7 +173,7 @@ fn apply(text: &str, mut edits: Vec<Edit>) -> Vec<u8> {
 
 /// What changes, with stars for passwords.
 fn difference(path: &Path, before: &str, after: &str, colour: bool) -> String {
-    let (before, after) = (shown::<doctor::Both>(before), shown::<doctor::Both>(after));
+    let (before, after) = (shown::<diagnose::Both>(before), shown::<diagnose::Both>(after));
     let [old, new] = [&before, &after].map(|text| text.split_inclusive('\n').collect::<Vec<_>>());
     let show = |line: &str| match line.strip_suffix('\n') {
         Some(line) => line.to_owned(),

@@ -30,7 +30,7 @@ pub(super) fn unloaded_lists(config: &Config, in_force: &[LoadedList]) -> Vec<Pa
         let mut known = in_force.iter().filter(|it| it.path == list.path).peekable();
         known.peek().is_some() && known.all(|it| it.issuer != list.issuer || it.since < list.since)
     };
-    let lists = proxy::api::revocation_lists(config).into_iter();
+    let lists = proxy_admin::api::revocation_lists(config).into_iter();
     let mut paths: Vec<PathBuf> = lists.filter(is_new).map(|it| it.path).collect();
     paths.dedup();
     paths

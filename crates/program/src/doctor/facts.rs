@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bfd::Hops;
-use doctor::machine::HostSnapshot;
-use doctor::machine::snapshot::{
+use diagnose::machine::HostSnapshot;
+use diagnose::machine::snapshot::{
     AddressProbe, Certificate, Folder, Interface, OF_INTERFACES, SETTINGS, Script,
 };
 use haproxy_cfg::model::Config;
@@ -77,7 +77,7 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
     facts.lost_gateways = lost_gateways();
     facts.settings = settings(&links);
     firewall(model, proxy, &links, &mut facts);
-    if doctor::machine::has_drains(model) {
+    if diagnose::machine::has_drains(model) {
         drains(&mut facts);
     }
     duplicates(model, &links, &addresses, &mut facts);
@@ -292,7 +292,7 @@ fn duplicates(
         facts.unseen.push(("duplicate addresses", "IPv6 addresses are not probed".to_owned()));
     }
     // Whether it can be seen which addresses are those of the daemon.
-    let is_marked = facts.kernel >= Some(doctor::machine::MARKS)
+    let is_marked = facts.kernel >= Some(diagnose::machine::MARKS)
         && facts.programs.iter().any(|it| it.role == "keepalived" && it.is_ours);
     for link in links.iter().filter(|it| it.is_running() && used.contains(&it.name.as_str())) {
         let Ok(mac) = <[u8; 6]>::try_from(link.hw_address.as_slice()) else { continue };

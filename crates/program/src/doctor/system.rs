@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use doctor::machine::snapshot::{Bond, Modules, Program, Routing};
+use diagnose::machine::snapshot::{Bond, Modules, Program, Routing};
 
 use crate::cli::{haproxy, keepalived};
 use crate::machine::is_ours;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use doctor::machine::snapshot::Program;
+use diagnose::machine::snapshot::Program;
 use haproxy_cfg::model::Config;
 
 use super::system;

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
-use proxy::listen::dedicated::{self, Request};
+use proxy_admin::listen::dedicated::{self, Request};
 use serde::{Deserialize, Serialize};
 use sys::channel::{Channel, Incoming};
 use sys::clock::Clock;
@@ -273,7 +273,7 @@ impl WriterClient {
     }
 }
 
-impl proxy::acme::CertificateWriter for WriterClient {
+impl proxy_admin::acme::CertificateWriter for WriterClient {
     fn write(&self, file: &Path, pem: &str) -> Result<(), String> {
         let failed = |error: io::Error| error.to_string();
         let channel = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
@@ -358,7 +358,7 @@ pub(crate) fn run() -> u8 {
 mod tests {
     use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 
-    use proxy::acme::CertificateWriter as _;
+    use proxy_admin::acme::CertificateWriter as _;
 
     use super::*;
 

@@ -29,7 +29,8 @@ pub(super) struct Confinement {
 impl Confinement {
     pub(super) fn of(config: &Config) -> Self {
         let global = &config.global;
-        let opened_early = global.chroot.iter().flat_map(|_| proxy::listen::namespaces(config));
+        let opened_early =
+            global.chroot.iter().flat_map(|_| proxy_admin::listen::namespaces(config));
         let root_identity = global.chroot.as_ref().and_then(|it| it.metadata().ok());
         Self {
             root: global.chroot.clone(),

@@ -90,7 +90,7 @@ fn build_options() -> String {
     for name in names {
         let _ = write!(features, " {}{name}", if has(name) { '+' } else { '-' });
     }
-    let old_tls = proxy::legacy_tls_library().unwrap_or("none");
+    let old_tls = proxy_admin::legacy_tls_library().unwrap_or("none");
     let libc = if cfg!(target_env = "musl") { "musl" } else { "glibc" };
     let options = [if_built("LUA", "USE_LUA=1 "), if_built("QUIC", "USE_QUIC=1 ")].concat();
     let lua = if_built("LUA", "Built with Lua version : Lua 5.3.6\n");

@@ -196,7 +196,7 @@ impl Invocation {
         let lines = if shows_values { loaded.lines(pid) } else { loaded.public_lines(pid) };
         match loaded.config.take() {
             Some(config) if verdict == Verdict::Valid => {
-                proxy::run::check(&config).map(|()| config)
+                proxy_admin::run::check(&config).map(|()| config)
             }
             _ if verdict == Verdict::NoListener => Err("there is nothing to listen on".to_owned()),
             _ => {

@@ -84,8 +84,8 @@ impl ProxyJournal {
         let configuration = keepalived_conf(options);
         writer.follow_webhooks(Published::of(&configuration));
         Self::load_webhooks(&writer, options);
-        let store = group::Store::of_proxies().ok();
-        writer.relay_commands(store.as_ref().map(group::Store::path), &configuration);
+        let store = overrides::Store::of_proxies().ok();
+        writer.relay_commands(store.as_ref().map(overrides::Store::path), &configuration);
         self.writer = Some(writer);
     }
 

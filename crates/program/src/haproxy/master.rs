@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use haproxy_cfg::Environment;
 use haproxy_cfg::model::section::Program;
 use haproxy_cfg::model::{Config, Variables};
-use proxy::listen::{self, Listeners};
+use proxy_admin::listen::{self, Listeners};
 use status::proxy::{RELEASE_WITHIN, STOP_DRAIN_LIMIT};
 use sys::channel::Incoming;
 use sys::clock::Clock;

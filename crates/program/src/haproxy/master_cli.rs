@@ -20,7 +20,7 @@ use findings::files::ReadError;
 use haproxy_cfg::model::bind::{Bind, Endpoint, Level};
 use haproxy_cfg::model::{Config, Global, Variables};
 use haproxy_cfg::{Environment, HaproxyLevel, Options, System};
-use proxy::listen::{self, Listeners};
+use proxy_admin::listen::{self, Listeners};
 use sys::channel::Channel;
 
 use super::programs::ProgramEntry;
@@ -237,7 +237,7 @@ fn parse_bind(text: &str, system: &dyn Environment) -> Result<Bind, String> {
 /// file that is still bound belongs to a newer proxy (`-sf`) and must not be taken from it.
 pub(super) fn addresses_to_bind(addresses: &[String], is_upgrade: bool) -> Vec<String> {
     let is_bound =
-        |it: &Endpoint| matches!(it, Endpoint::Unix(path) if proxy::listen::is_bound(path));
+        |it: &Endpoint| matches!(it, Endpoint::Unix(path) if proxy_admin::listen::is_bound(path));
     let is_taken =
         |text: &str| parse_bind(text, &System).is_ok_and(|it| it.endpoints.iter().any(is_bound));
     addresses.iter().filter(|it| !(is_upgrade && is_taken(it))).cloned().collect()

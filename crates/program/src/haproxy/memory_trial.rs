@@ -148,7 +148,7 @@ fn load(options: &Options, environment: impl Environment) -> io::Result<(u64, Re
     let (before, _) = memory_limits::address_space()?;
     let recorder = Recorder::new(environment);
     let config = start::load(options, &recorder, 0).config;
-    let tasks = config.map_or(0, proxy::run::build_without_serving);
+    let tasks = config.map_or(0, proxy_admin::run::build_without_serving);
     let (_, peak) = memory_limits::address_space()?;
     Ok((peak - before + tasks, recorder.into_record()))
 }

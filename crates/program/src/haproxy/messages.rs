@@ -20,7 +20,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 
 use haproxy_cfg::model::bind::{Endpoint, Network};
-use proxy::listen::{self, Listeners};
+use proxy_admin::listen::{self, Listeners};
 use serde::{Deserialize, Serialize};
 use sys::channel::{Channel, Incoming, MAX_DESCRIPTORS};
 use sys::clock::Clock;
@@ -103,7 +103,7 @@ impl Generation {
         // serialized.
         let current = options.directory.take().and_then(|_| std::env::current_dir().ok());
         options.directory = current.filter(|it| it.to_str().is_some());
-        let address = |it: &proxy::listen::Listener| {
+        let address = |it: &proxy_admin::listen::Listener| {
             let Network { interface, namespace } = it.network.clone();
             (SocketEndpoint::from(&it.endpoint), interface, namespace)
         };
@@ -271,7 +271,8 @@ impl Inbox {
                     };
                     let file = std::fs::File::from(file);
                     // For the bytes and for the record that they encode.
-                    let _memory = match proxy::run::reserve_memory(2 * file.metadata()?.len()) {
+                    let _memory = match proxy_admin::run::reserve_memory(2 * file.metadata()?.len())
+                    {
                         Ok(reserved) => reserved,
                         Err(reason) => return Ok(MasterMessage::OutOfMemory(reason)),
                     };
@@ -337,7 +338,7 @@ mod tests {
         };
         let sockets = received.listeners(Listeners::default(), sockets).unwrap();
         assert_eq!(received.options, options);
-        let address = |it: &proxy::listen::Listener| {
+        let address = |it: &proxy_admin::listen::Listener| {
             let socket = std::net::TcpListener::from(it.as_fd().try_clone_to_owned().unwrap());
             (it.endpoint.clone(), socket.local_addr().unwrap())
         };

@@ -77,5 +77,5 @@ fn read() -> Option<Vec<Override>> {
 }
 
 fn stored() -> Result<Vec<Override>, String> {
-    group::Store::of_proxies().and_then(|store| store.list()).map_err(|error| error.to_string())
+    overrides::Store::of_proxies().and_then(|store| store.list()).map_err(|error| error.to_string())
 }

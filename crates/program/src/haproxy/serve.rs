@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use haproxy_cfg::model::{Config, Global};
-use proxy::listen::Listeners;
-use proxy::run::{self, Cause, Proxy};
+use proxy_admin::listen::Listeners;
+use proxy_admin::run::{self, Cause, Proxy};
 use sorting::Arrange as _;
 use status::overrides::Override;
 use status::proxy::{RELEASE_WITHIN, STOP_DRAIN_LIMIT};
@@ -126,7 +126,7 @@ impl ServingProcess {
         events
             .register(&signals, SIGNALS, Interest::Readable)
             .map_err(|error| error.to_string())?;
-        proxy::listen::keep_namespaces(&config)
+        proxy_admin::listen::keep_namespaces(&config)
             .map_err(|error| format!("[haproxy.main()] {error}"))?;
         // Before the `chroot`, because the CPU quota is read from /proc and /sys.
         config.global.threads = Some(config.global.wanted_threads());
@@ -526,10 +526,10 @@ impl ServingProcess {
         {
             return Err(format!("{}; restart the proxy", start::NO_PRIVILEGE));
         }
-        proxy::listen::keep_namespaces(&config)?;
+        proxy_admin::listen::keep_namespaces(&config)?;
         let limits = |config: &haproxy_cfg::model::Config| {
             let Global { maxconn, descriptors, fd_hard_limit, .. } = config.global;
-            (maxconn, descriptors, fd_hard_limit, proxy::run::udp_sessions(config))
+            (maxconn, descriptors, fd_hard_limit, proxy_admin::run::udp_sessions(config))
         };
         let maxconn = match limits(&self.proxy.generation().config) == limits(&config) {
             true => None,

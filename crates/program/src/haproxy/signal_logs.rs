@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use proxy::log::level;
-use proxy::state::{Counters, Generation, ProxyState};
+use proxy_admin::log::level;
+use proxy_admin::state::{Counters, Generation, ProxyState};
 use sample::inputs::ProcessView as _;
 
 /// Logs that the frontends were paused or resumed.
@@ -86,7 +86,7 @@ pub(super) fn dump_servers(generation: &Generation) {
 
 /// Prints the memory usage. It has many lines, so it goes only to standard error.
 pub(super) fn dump_memory(generation: &Generation) {
-    super::stderr::print(&proxy::api::usage(generation));
+    super::stderr::print(&proxy_admin::api::usage(generation));
 }
 
 /// Requests that wait for a server of this proxy.

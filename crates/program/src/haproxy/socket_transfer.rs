@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use haproxy_cfg::model::bind::{Endpoint, Network};
-use proxy::listen::{self, Listeners};
+use proxy_admin::listen::{self, Listeners};
 
 const IO_TIMEOUT: Duration = Duration::from_secs(1);
 /// A socket's metadata: two names of at most 255 bytes with their lengths, and options.

@@ -12,7 +12,7 @@ use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::global::Capability as ConfiguredCapability;
 use haproxy_cfg::{Environment, HaproxyLevel, Verdict, outages};
-use proxy::listen::{self, Listeners};
+use proxy_admin::listen::{self, Listeners};
 use sys::caps::Capability;
 use sys::channel::Channel;
 use sys::daemon::Starting;
@@ -135,7 +135,7 @@ pub(super) fn read_config(
     let has_warnings = loaded.findings.iter().any(|it| it.class == HaproxyLevel::Warning);
     let first = || first_alert(&lines);
     let config = loaded.config.filter(|_| verdict != Verdict::Invalid).ok_or_else(first);
-    let usable = config.and_then(|config| match proxy::run::check(&config) {
+    let usable = config.and_then(|config| match proxy_admin::run::check(&config) {
         Ok(()) => Ok(config),
         Err(error) => {
             log::error!("config : {error}");
@@ -176,7 +176,7 @@ pub(super) fn load(
     let _steps = LargeSteps::to_read(size);
     let loaded = haproxy_cfg::load(&options.files, &load_options(options), environment);
     let warnings = loaded.findings.iter().filter(|it| it.class == HaproxyLevel::Warning);
-    proxy::WARNINGS.fetch_add(warnings.count() as u64, Ordering::Relaxed);
+    proxy_admin::WARNINGS.fetch_add(warnings.count() as u64, Ordering::Relaxed);
     loaded
 }
 
@@ -206,7 +206,7 @@ pub(super) fn load_options(options: &Options) -> haproxy_cfg::Options {
 pub(super) fn list_libraries(options: &Options) {
     if options.lists_libraries {
         let title = if options.quiet { "" } else { "List of loaded object files:\n" };
-        let objects = proxy::api::loaded_objects(options.verbose && !options.quiet);
+        let objects = proxy_admin::api::loaded_objects(options.verbose && !options.quiet);
         let _ = crate::print(&format!("{title}{objects}"));
     }
 }
@@ -299,7 +299,7 @@ pub(super) fn run(mut options: Options) -> u8 {
     }
     add_masters(&mut options.finish, &options.terminate);
     add_masters(&mut options.terminate, &options.finish);
-    proxy::run::install_panic_hook();
+    proxy_admin::run::install_panic_hook();
     let signals = match Signals::block(&Signal::HAPROXY) {
         Ok(signals) => signals,
         Err(error) => {
@@ -553,7 +553,7 @@ pub(super) fn raise_descriptor_limit() {
 pub(super) fn max_connections(options: &Options, config: &Config) -> Result<u32, String> {
     let global = &config.global;
     let configured_max = options.maxconn.or(global.maxconn);
-    let reserved = proxy::run::descriptors(config);
+    let reserved = proxy_admin::run::descriptors(config);
     let wanted = configured_max.map(|max| outages::descriptors(max) + reserved);
     let max = global.descriptors.or(global.fd_hard_limit).unwrap_or(u64::MAX);
     let is_automatic = wanted.is_none();

@@ -127,7 +127,7 @@ impl Log for StderrLogger {
             Level::Debug | Level::Trace => "[DEBUG]   ",
         };
         if record.level() == Level::Warn {
-            proxy::WARNINGS.fetch_add(1, Ordering::Relaxed);
+            proxy_admin::WARNINGS.fetch_add(1, Ordering::Relaxed);
         }
         if record.level() <= Level::Warn {
             print_banner();

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use findings::files::ReadError;
 use keepalived_conf::model::Model;
 use notify::webhook::WebhookConfig;
-use proxy::listen::BindError;
+use proxy_admin::listen::BindError;
 
 use crate::cli::haproxy::Options;
 use crate::reading::{self, Opened};

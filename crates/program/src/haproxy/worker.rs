@@ -1,7 +1,7 @@
 //! The worker: the master starts it as the same program and sends it a configuration and its
 //! sockets; it drops privileges and serves.
 
-use proxy::listen::Listeners;
+use proxy_admin::listen::Listeners;
 use sys::clock::Clock;
 use sys::daemon::DevNull;
 use sys::event_loop::{EventLoop, Interest, Token};
@@ -31,7 +31,7 @@ pub(crate) fn run() -> u8 {
     crate::called::hide();
     start::raise_descriptor_limit();
     stderr::init(false, false);
-    proxy::run::install_panic_hook();
+    proxy_admin::run::install_panic_hook();
     match start_serving() {
         Ok(serving) => serving.run(None),
         Err(error) => {

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use doctor::lines::{self, Groups, Line};
-use doctor::sections::GroupDifference;
+use diagnose::lines::{self, Groups, Line};
+use diagnose::sections::GroupDifference;
 use findings::Language as _;
 use haproxy_cfg::outline::short_digest;
 use keepalived_conf::diagnostic::Keepalived;

@@ -22,13 +22,14 @@ pub(super) fn compare(
     new: &Config,
     query: impl FnOnce(Vec<String>) -> Option<Vec<Option<ListContent>>>,
 ) -> Vec<Change> {
-    let (inventory, used) = (proxy::inputs::inventory(new), proxy::inputs::certificates(new));
+    let (inventory, used) =
+        (proxy_admin::inputs::inventory(new), proxy_admin::inputs::certificates(new));
     let [before, after] = [&old.files, &inventory]
         .map(|files| files.iter().map(|it| (it.path.as_path(), it)).collect::<Files<'_>>());
     let mut changes = certificates(&old.certificates, &used);
 
     let digest = |files: &Files<'_>, path: &Path| files.get(path).map(|it| it.sha256.clone());
-    let mut lists = proxy::inputs::lists_by_name(new);
+    let mut lists = proxy_admin::inputs::lists_by_name(new);
     lists.retain(|name, _| {
         new.inputs.lists.get(*name).is_some_and(|it| digest(&before, it) != digest(&after, it))
     });
@@ -72,7 +73,7 @@ pub(super) fn has_same_text(old: &LoadedConfiguration, new: &Config) -> bool {
     let texts = |files: &[InputFile]| -> Vec<InputFile> {
         files.iter().filter(|it| it.kind == InputKind::Configuration).cloned().collect()
     };
-    texts(&old.files) == texts(&proxy::inputs::inventory(new))
+    texts(&old.files) == texts(&proxy_admin::inputs::inventory(new))
 }
 
 /// The change of a file whose content is known by its digest only.
@@ -259,8 +260,8 @@ mod tests {
         let [old, new] = [files.clone(), files.with(path, content)].map(|files| {
             haproxy_cfg::load(&["/h".into()], &Options::default(), &files).config.unwrap()
         });
-        let query = |names: Vec<String>| Some(proxy::inputs::lists(&old, &names));
-        let changes = compare(&proxy::inputs::loaded(&old), &new, query);
+        let query = |names: Vec<String>| Some(proxy_admin::inputs::lists(&old, &names));
+        let changes = compare(&proxy_admin::inputs::loaded(&old), &new, query);
         changes.iter().map(|it| it.line(false).trim_end().to_owned()).collect()
     }
 

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, SocketAddrV4};
 use std::ops::RangeInclusive;
 
-use doctor::lines::{Difference, Line};
-use doctor::sections::{GroupDifference, first_word};
+use diagnose::lines::{Difference, Line};
+use diagnose::sections::{GroupDifference, first_word};
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::server::Host;
 use haproxy_cfg::{Config, Outline};
-use proxy::listen::BindError;
+use proxy_admin::listen::BindError;
 use status::proxy::{Backend, ProxyStatus, RuntimeChange, Server};
 
 use super::{Change, Kind, wording};
@@ -38,7 +38,7 @@ struct Section<'a> {
     /// Its own lines. If it is `disabled`, it has no sockets and no servers.
     lines: Vec<&'a str>,
     /// All its lines, with those that it inherits. `None`: the section does not exist.
-    effective: Option<doctor::sections::Section<'a>>,
+    effective: Option<diagnose::sections::Section<'a>>,
 }
 
 /// Sections by their type and name.
@@ -74,7 +74,7 @@ pub(super) struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     pub(super) fn new(outline: &'a Outline) -> Self {
-        let section = |(name, effective): (String, doctor::sections::Section<'a>)| {
+        let section = |(name, effective): (String, diagnose::sections::Section<'a>)| {
             let is_disabled = is_proxy(&name) && effective.is_disabled();
             let runs = |line: &&str| !is_disabled || !line.starts_with("bind ") && !is_server(line);
             let lines = effective.lines.iter().map(|it| it.text.as_str()).filter(runs).collect();
@@ -82,7 +82,7 @@ impl<'a> Reading<'a> {
         };
         Self {
             outline,
-            sections: doctor::sections::sections(outline).into_iter().map(section).collect(),
+            sections: diagnose::sections::sections(outline).into_iter().map(section).collect(),
         }
     }
 
@@ -220,7 +220,7 @@ fn settings<'h>(
             _ => matches!(first_word(found.key), "bind" | "server") && found.sizes.contains(&0),
         };
         let [from, to] = found.difference.lines();
-        let keyword = to.or(from).map_or("", |it| doctor::sections::keyword(&it.text));
+        let keyword = to.or(from).map_or("", |it| diagnose::sections::keyword(&it.text));
         if from.is_none_or(|it| old.inherits(it)) && to.is_none_or(|it| new.inherits(it)) {
             // The position of an inherited line differs from section to section.
             let found = GroupDifference { is_ordered: false, ..found };
@@ -286,7 +286,7 @@ pub(super) fn in_use(old: &Reading<'_>, new: &Config) -> Vec<Change> {
         ports(address).is_none_or(|it| own.any(|own| may_have(own, *it.start())))
     };
     let foreign =
-        proxy::listen::addresses_in_use(new).into_iter().filter(|it| !is_own(&it.address));
+        proxy_admin::listen::addresses_in_use(new).into_iter().filter(|it| !is_own(&it.address));
     let change = |BindError { owner, address, .. }| {
         let what = format!(
             "{address} is in use: binding fails, or its connections are split between processes"

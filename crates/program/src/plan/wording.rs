@@ -1,7 +1,7 @@
 //! Puts differences between configuration lines into words, for both languages.
 
-use doctor::lines::Difference;
-use doctor::sections::{GroupDifference, first_word};
+use diagnose::lines::Difference;
+use diagnose::sections::{GroupDifference, first_word};
 
 use super::Change;
 

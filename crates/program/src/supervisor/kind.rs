@@ -135,9 +135,9 @@ static ROLES: [Descriptor; 5] = [
         renew_share: |bytes, known, to| passing::encode_anew(bytes, known, Share::Balancer, to),
         listens: |_, _| Vec::new(),
         may_ask: |_| false,
-        run: |inherited| balancer::run(inherited).map_err(|error| error.to_string()),
+        run: |inherited| ipvs::run(inherited).map_err(|error| error.to_string()),
         take_away: |configuration, store, keep| {
-            balancer::take_away(configuration, store, keep.services)
+            ipvs::take_away(configuration, store, keep.services)
         },
     },
     Descriptor {

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use findings::render::{self, Style};
 use findings::source::SourceMap;
 use haproxy_cfg::{Environment, HaproxyLevel};
-use proxy::trial::DryRun;
+use proxy_admin::trial::DryRun;
 
 use self::report::Report;
 use crate::check::{CheckEnvironment, Texts};
@@ -105,8 +105,10 @@ impl Subject {
 
     fn ask(&self, request: &[String], client: &Client) -> Result<Report, String> {
         let question = question::question(self.trial.config(), request, client)?;
-        let course =
-            self.trial.run(proxy::new_process(), &question).map_err(|error| error.to_string())?;
+        let course = self
+            .trial
+            .run(proxy_admin::new_process(), &question)
+            .map_err(|error| error.to_string())?;
         Ok(Report::new(self, request, &question, course))
     }
 }

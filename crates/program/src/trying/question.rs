@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use haproxy_cfg::model::bind::{Bind, Endpoint};
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::{Config, Proxy};
-use proxy::trial::{DryRunRequest, client_hello};
+use proxy_admin::trial::{DryRunRequest, client_hello};
 use sample::inputs::Tls;
 
 use crate::cli::standfast::Client;
@@ -224,7 +224,7 @@ fn listener(
             others.push(format!(
                 "{} on {}{tls}{mode}",
                 proxy.name,
-                proxy::listen::address(endpoint)
+                proxy_admin::listen::address(endpoint)
             ));
         }
     }

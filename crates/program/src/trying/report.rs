@@ -6,7 +6,7 @@ use findings::source::Span;
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::bind::{Bind, Verify};
 use haproxy_cfg::model::server::Host;
-use proxy::trial::{
+use proxy_admin::trial::{
     AffinityReason, Change, Disposition, DryRunRequest, DryRunResult, SelectionReason, Step,
 };
 use sample::Holds;

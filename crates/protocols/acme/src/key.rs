@@ -10,10 +10,11 @@ use aws_lc_rs::signature::{
     EcdsaSigningAlgorithm, KeyPair as _, RSA_PKCS1_SHA256,
 };
 use aws_lc_rs::{digest, hmac};
-use sample::in_url_base64;
 use serde_json::{Value, json};
 use x509::issue::Algorithm;
 use x509::pem;
+
+use crate::base64url;
 
 /// `keytype` with `bits` or `curves`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,13 +180,13 @@ impl Key {
             Inner::Rsa(pair) => {
                 let (modulus, exponent) =
                     x509::rsa_components(pair.public_key().as_ref()).unwrap_or_default();
-                let [modulus, exponent] = [modulus, exponent].map(in_url_base64);
+                let [modulus, exponent] = [modulus, exponent].map(base64url);
                 format!(r#"{{"e":"{exponent}","kty":"RSA","n":"{modulus}"}}"#)
             }
             Inner::Ecdsa(curve, pair) => {
                 let point = pair.public_key().as_ref().get(1..).unwrap_or_default();
                 let (x, y) = point.split_at(point.len() / 2);
-                let [x, y] = [x, y].map(in_url_base64);
+                let [x, y] = [x, y].map(base64url);
                 let name = match curve {
                     Curve::P256 => "P-256",
                     Curve::P384 => "P-384",
@@ -198,7 +199,7 @@ impl Key {
 
     /// The JWK thumbprint (RFC 7638), which is part of each key authorization.
     pub fn thumbprint(&self) -> String {
-        in_url_base64(digest::digest(&digest::SHA256, self.public_json().as_bytes()).as_ref())
+        base64url(digest::digest(&digest::SHA256, self.public_json().as_bytes()).as_ref())
     }
 
     /// A signed request (RFC 8555, section 6.2). `account` is the account's URL, once it is known.
@@ -284,9 +285,9 @@ fn token(
     payload: &[u8],
     sign: impl FnOnce(&[u8]) -> Result<Vec<u8>, KeyError>,
 ) -> Result<Value, KeyError> {
-    let protected = in_url_base64(header.to_string().as_bytes());
-    let payload = in_url_base64(payload);
-    let signature = in_url_base64(&sign(format!("{protected}.{payload}").as_bytes())?);
+    let protected = base64url(header.to_string().as_bytes());
+    let payload = base64url(payload);
+    let signature = base64url(&sign(format!("{protected}.{payload}").as_bytes())?);
     Ok(json!({ "protected": protected, "payload": payload, "signature": signature }))
 }
 
@@ -335,7 +336,7 @@ mod tests {
             r#"vMQFh6WeZu0fM4lFd2NcRwr3XPksINHaQ-G_xBniIqbw0Ls1jF44-csFCur-kEgU8awapJzKnqDKgw"}"#
         );
         let digest = digest::digest(&digest::SHA256, text.as_bytes());
-        assert_eq!(in_url_base64(digest.as_ref()), "NzbLsXh8uDCcd-6MNwXF4W_7noWXFZAfHkxZsRGC9Xs");
+        assert_eq!(base64url(digest.as_ref()), "NzbLsXh8uDCcd-6MNwXF4W_7noWXFZAfHkxZsRGC9Xs");
         // Ours has the same form.
         let own = Key::generate(KeyKind::Rsa(2048)).unwrap().public_json();
         assert!(own.starts_with(r#"{"e":"AQAB","kty":"RSA","n":""#) && own.ends_with(r#""}"#));

@@ -34,6 +34,8 @@ pub mod order;
 pub mod renewal;
 pub mod schedule;
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+
 pub use certificate::Subject;
 pub use failure::Failure;
 pub use key::{Curve, Key, KeyKind};
@@ -45,3 +47,7 @@ pub use schedule::Schedule;
 const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
+
+fn base64url(bytes: &[u8]) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(bytes)
+}

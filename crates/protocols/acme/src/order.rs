@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::digest;
-use sample::in_url_base64;
 use serde_json::{Value, json};
 
+use crate::base64url;
 use crate::certificate::{self, Subject};
 use crate::failure::{Failure, problem_type};
 use crate::key::{ExternalAccount, Key, KeyError};
@@ -93,7 +93,7 @@ impl Challenge {
 
     /// The value of the TXT record.
     pub fn text(&self) -> String {
-        in_url_base64(digest::digest(&digest::SHA256, self.key_authorization.as_bytes()).as_ref())
+        base64url(digest::digest(&digest::SHA256, self.key_authorization.as_bytes()).as_ref())
     }
 }
 
@@ -341,7 +341,7 @@ impl Order {
             Step::PollAuthorization(index) => (self.pending[*index].url.clone(), None),
             Step::Finalize => {
                 let request = certificate::request(&plan.key, &plan.subjects)?;
-                (self.finalize.clone(), Some(json!({ "csr": in_url_base64(&request) })))
+                (self.finalize.clone(), Some(json!({ "csr": base64url(&request) })))
             }
             Step::Download => (self.certificate.clone(), None),
             Step::Directory

@@ -5,11 +5,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use aws_lc_rs::digest;
-use sample::in_url_base64;
 
-use crate::DAY;
 use crate::failure::{Failure, one_line};
 use crate::message::{Request, Response, timestamp};
+use crate::{DAY, base64url};
 
 /// The step that failures of a renewal information request name.
 pub const STEP: &str = "fetching renewal information";
@@ -33,12 +32,12 @@ impl Leaf {
     pub fn from_pem(pem: &[u8]) -> Option<Self> {
         let der = x509::from_pem(pem)?;
         let certificate = x509::Certificate::parse(&der)?;
-        let serial = in_url_base64(certificate.serial);
+        let serial = base64url(certificate.serial);
         let digest = digest::digest(&digest::SHA256, &der);
         Some(Self {
             not_before: x509::seconds(certificate.not_before)?,
             not_after: x509::seconds(certificate.not_after)?,
-            id: certificate.issuer_key_id().map(|key| format!("{}.{serial}", in_url_base64(key))),
+            id: certificate.issuer_key_id().map(|key| format!("{}.{serial}", base64url(key))),
             jitter: u16::from_be_bytes(*digest.as_ref().first_chunk()?),
         })
     }

@@ -715,10 +715,10 @@ fn planned_same(stage: &mut Stage) {
 
 /// With a master, in a `chroot`, and again after a reload.
 fn planned_files(stage: &mut Stage) {
-    const EXPIRED: &str = include_str!("../../../../dev/lab/src/scenario/incident/expired.pem");
+    const EXPIRED: &str = include_str!("../../../dev/lab/src/scenario/incident/expired.pem");
     let valid = [
-        include_str!("../../../e2e/tests/balancing/tls/cert.pem"),
-        include_str!("../../../e2e/tests/balancing/tls/key.pem"),
+        include_str!("../../../dev/e2e/tests/balancing/tls/cert.pem"),
+        include_str!("../../../dev/e2e/tests/balancing/tls/key.pem"),
     ];
     stage.start(CONFIG);
     stage.lab.node(1).command("mkdir /run/jail /run/certs").expect("directories");

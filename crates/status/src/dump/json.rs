@@ -8,7 +8,6 @@ use crate::snapshot::{Instance, Item, State};
 
 /// A process tracker as `json_version 2` prints it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
-#[allow(missing_docs, reason = "each field is the key of the same name in keepalived.json")]
 pub struct ProcessDump {
     pub process: String,
     pub parameters: String,

@@ -1,8 +1,8 @@
 //! Which commands are refused, and the records of the others.
 
-use standfast_group::Set;
-use standfast_group::plan::{Intent, Plan, Refusal};
-use standfast_group::set::describe;
+use standfast_overrides::Set;
+use standfast_overrides::plan::{Intent, Plan, Refusal};
+use standfast_overrides::set::describe;
 use status::overrides::{Effect, ServerState, Target};
 use status::server_commands::{NodeServers, Verb, server_target};
 

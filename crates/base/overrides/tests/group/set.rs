@@ -1,7 +1,7 @@
 //! The order of records, local records, and the limits.
 
-use standfast_group::Set;
-use standfast_group::set::{Full, INERT, LIMIT, describe};
+use standfast_overrides::Set;
+use standfast_overrides::set::{Full, INERT, LIMIT, describe};
 use status::overrides::{Action, Override};
 
 use crate::support::{DRAIN, at, record};

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use standfast_group::Set;
-use standfast_group::set::{INERT, Shared, Stamp, describe};
+use standfast_overrides::Set;
+use standfast_overrides::set::{INERT, Shared, Stamp, describe};
 use status::Timestamp;
 use status::overrides::{Action, Effect, Override};
 

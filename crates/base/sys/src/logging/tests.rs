@@ -156,7 +156,7 @@ fn levels_follow_the_detail() {
     let logger = Logger::open(Settings::console("x"), &Paths::default()).unwrap();
     let says =
         |target, level| logger.enabled(&Metadata::builder().target(target).level(level).build());
-    let enabled = |level| says("standfast_checkers::tls", level);
+    let enabled = |level| says("standfast_ipvs_checks::tls", level);
     let others = |level| says("rustls::client", level);
     set_detail(0);
     assert!(enabled(Level::Info) && !enabled(Level::Debug));

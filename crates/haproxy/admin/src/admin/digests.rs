@@ -75,7 +75,7 @@ pub(super) async fn for_nodes(
     }
     items.extend(cache.lists(config).await);
     items.extend(other_files(config));
-    let total = Digest(balance::hash::digest(&items));
+    let total = Digest(proxy_select::hash::digest(&items));
     if known.contains(&total) {
         items.clear();
     }

@@ -10,14 +10,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
 
-use balance::health::Outcome;
-use balance::select::Usable;
 use haproxy_cfg::model::proxy::Mode;
 use proxy_core::state::events::{QUEUE, backend_event, event, now};
 use proxy_core::state::failures::Totals;
 use proxy_core::state::health::with_tracked;
 use proxy_core::state::{Generation, ProxyState, ServerState};
 use proxy_io::lock::lock;
+use proxy_select::health::Outcome;
+use proxy_select::select::Usable;
 use status::proxy::ServedCertificate;
 use status::{Record, Severity, Timestamp};
 
@@ -315,8 +315,8 @@ fn run(proxy: &dyn Running, records: &Receiver<Record>, mut sink: RecordSink) {
 mod tests {
     use std::sync::Arc;
 
-    use balance::health::{Status, Verdict};
     use haproxy_cfg::{Memory, Options};
+    use proxy_select::health::{Status, Verdict};
 
     use super::*;
 

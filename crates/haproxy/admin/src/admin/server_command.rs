@@ -1,8 +1,8 @@
 //! Operator commands on a server, shared by the runtime API and the statistics page.
 
-use balance::health::{Event, Order as HealthCommand};
 use proxy_core::state::{Generation, ProxyState, ServerState, health};
 use proxy_io::lock::lock;
+use proxy_select::health::{Event, Order as HealthCommand};
 
 /// A command on a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use balance::select::Usable;
 use findings::render::whole;
 use findings::source::SourceFile;
 use haproxy_cfg::diagnostics::HaProxy;
@@ -24,6 +23,7 @@ use proxy_core::state::{Generation, ServerState, health};
 use proxy_io::lock::lock;
 use proxy_io::thread::current_number;
 use proxy_io::{background, clock, memory, reserve};
+use proxy_select::select::Usable;
 use proxy_transport::listen::retry_until_listening;
 use status::daemon::ConfigurationFile;
 use status::inputs::ProxyInputs;
@@ -655,7 +655,7 @@ mod tests {
 
     #[test]
     fn a_server_that_tracks_another_is_untried_until_that_one_is_checked() {
-        use balance::health::{Event, Outcome, Status, Verdict};
+        use proxy_select::health::{Event, Outcome, Status, Verdict};
         let generation = generation(
             "listen web\n bind :80\n server a 127.0.0.1:9 check\n\
              backend near\n server a 127.0.0.1:9 track web/a\n\
@@ -696,7 +696,7 @@ mod tests {
 
     #[test]
     fn check_output_cannot_control_a_terminal() {
-        use balance::health::{Status, Verdict};
+        use proxy_select::health::{Status, Verdict};
         let generation = generation("listen web\n bind :80\n server a 127.0.0.1:9 check\n");
         let server = &generation.proxies[0].servers[0];
         *lock(&server.checks.check) = Some(Verdict::new(Status::L4Ok));

@@ -1,8 +1,8 @@
 //! `agent-check`: a connection to an agent on the server, which responds with words such as `up 75%`.
 
-use balance::health::{Report, Status, Verdict};
 use haproxy_cfg::model::check::Agent;
 use proxy_io::clock;
+use proxy_select::health::{Report, Status, Verdict};
 
 use super::connection::{CheckConnection, ConnectSpec, Deadline};
 use super::subject::Subject;

@@ -8,7 +8,6 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balance::health::{Status, Verdict};
 use haproxy_cfg::model::check::{Agent, Connect};
 use haproxy_cfg::model::fcgi::Application;
 use haproxy_cfg::model::proxy::TcpProbes;
@@ -26,6 +25,7 @@ use proxy_io::reserve::is_exhausted;
 use proxy_io::simulation;
 use proxy_io::socket::Socket;
 use proxy_io::timer::{Timer, timeout};
+use proxy_select::health::{Status, Verdict};
 use proxy_transport::mux::{self, Codec};
 use proxy_transport::proxy_protocol::{ClientInfo, write_binary, write_text};
 use proxy_transport::side::Side;

@@ -4,8 +4,8 @@
 
 use std::borrow::Cow;
 
-use balance::health::{Status, Verdict};
 use haproxy_cfg::model::check::{Expect, Expected, HeaderPattern, Step, StepAction};
+use proxy_select::health::{Status, Verdict};
 use sample::inputs::Bytes;
 use sample::pattern::{Patterns, Regex, TooManySteps};
 

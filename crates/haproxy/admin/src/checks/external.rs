@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use balance::health::{Status, Verdict};
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::Host;
 use proxy_io::lock::lock;
+use proxy_select::health::{Status, Verdict};
 use sys::process::in_path;
 use sys::script::{Outcome, ScriptCommand};
 use tokio::sync::OwnedMutexGuard;

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use balance::health::{Status, Verdict};
 use haproxy_cfg::model::action::Set;
 use haproxy_cfg::model::check::{Connect, Expect, Expected, Step, StepAction};
 use haproxy_cfg::model::proxy::Mode;
 use http::h1::Limits;
 use proxy_core::txn::Transaction;
 use proxy_core::txn::conditions::set_variable;
+use proxy_select::health::{Status, Verdict};
 use sample::inputs::{Bytes, Connection};
 use sample::{Expression, Format, Found, Value};
 

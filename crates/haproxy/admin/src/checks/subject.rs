@@ -5,8 +5,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use balance::health::{Status, Verdict};
-use balance::select::Usable;
 use haproxy_cfg::model::check::{
     CheckKind, Checks, Conversation, ConversationStep as Step, LoginAction, MysqlLogin,
 };
@@ -14,6 +12,8 @@ use haproxy_cfg::model::server::{ClientTls, Source};
 use proxy_core::state::{Generation, ProxyState, ServerState};
 use proxy_io::clock;
 use proxy_io::lock::lock;
+use proxy_select::health::{Status, Verdict};
+use proxy_select::select::Usable;
 use proxy_transport::tls::Connector;
 
 use super::connection::{CheckConnection, ConnectSpec, Deadline};

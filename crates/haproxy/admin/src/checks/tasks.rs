@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use balance::health::Event;
 use haproxy_cfg::model::section::Resolvers;
 use proxy_core::state::health::{EventContext, handle_event, sync_outages, tracked_view};
 use proxy_core::state::{Generation, ProxyState, ServerState};
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::timer::Timer;
+use proxy_select::health::Event;
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
 

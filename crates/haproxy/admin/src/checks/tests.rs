@@ -1,9 +1,9 @@
 //! Tests of concurrent checks, commands and reloads.
 
-use balance::health::Order;
 use haproxy_cfg::model::Config;
 use proxy_core::build::Cause;
 use proxy_core::state::health::{report_event, sync_pool};
+use proxy_select::health::Order;
 
 use super::*;
 

@@ -184,10 +184,10 @@ impl Snapshot {
 
 #[cfg(test)]
 mod tests {
-    use balance::health::{Event, Order};
-    use balance::stick::Key;
     use haproxy_cfg::{Memory, Options};
     use proxy_core::state::health::report_event;
+    use proxy_select::health::{Event, Order};
+    use proxy_select::stick::Key;
 
     use super::*;
 

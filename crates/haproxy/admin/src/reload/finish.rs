@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use balance::health::{Cause, Change};
-use balance::select::Usable;
 use proxy_core::state::{Generation, ServerState};
 use proxy_io::lock::lock;
+use proxy_select::health::{Cause, Change};
+use proxy_select::select::Usable;
 
 use crate::pause;
 

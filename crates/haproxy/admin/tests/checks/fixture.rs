@@ -9,8 +9,8 @@ use proxy_core::state::Generation;
 use proxy_io::clock::Millis;
 use proxy_io::lock::lock;
 use proxy_transport::listen::Listeners;
-use standfast_proxy::checks::CheckTasks;
-use standfast_proxy::{Running, Token, api, restore_states};
+use standfast_proxy_admin::checks::CheckTasks;
+use standfast_proxy_admin::{Running, Token, api, restore_states};
 
 use crate::harness::{self, GET, Listener, Proxy, load, until};
 

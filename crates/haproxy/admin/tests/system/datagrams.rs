@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Memory, Options};
 use socket2::{Domain, Socket, Type};
-use standfast_proxy::listen;
-use standfast_proxy::run::{self, Cause, Proxy};
+use standfast_proxy_admin::listen;
+use standfast_proxy_admin::run::{self, Cause, Proxy};
 
 /// The bound of every wait.
 const TIMEOUT: Duration = Duration::from_secs(30);

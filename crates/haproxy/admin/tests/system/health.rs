@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Memory, Options};
 use proxy_core::state::health;
-use standfast_proxy::checks::Checks;
-use standfast_proxy::state::Generation;
+use standfast_proxy_admin::checks::Checks;
+use standfast_proxy_admin::state::Generation;
 
 /// The responses for each connection to a server. `None` closes the connection.
 type Script = fn() -> Vec<Option<&'static [u8]>>;
@@ -91,7 +91,7 @@ impl Fixture {
         let loaded = haproxy_cfg::load(&[file], &Options::default(), &files);
         let logged = loaded.lines(1);
         let config = Arc::new(loaded.config.unwrap_or_else(|| panic!("{logged}")));
-        let process = Arc::new(standfast_proxy::new_process());
+        let process = Arc::new(standfast_proxy_admin::new_process());
         process.logger.configure(&config);
         let generation = Arc::new(Generation::new(config, process, None, 1));
         let checks = Checks::start().expect("a thread");
@@ -423,7 +423,7 @@ fn send_state_sends_the_server_its_state() {
 
 #[test]
 fn commands_and_traffic_errors_are_logged_like_checks() {
-    use balance::health::{Event, Order};
+    use proxy_select::health::{Event, Order};
     let server = Server::start(false, Vec::new);
     let port = server.port;
     let mut fixture = Fixture::start(&format!(

@@ -6,8 +6,8 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Memory, Options};
-use standfast_proxy::listen::{self, Listeners};
-use standfast_proxy::run::{self, Cause, Proxy};
+use standfast_proxy_admin::listen::{self, Listeners};
+use standfast_proxy_admin::run::{self, Cause, Proxy};
 use status::proxy::{AddressAction, Flow, ProxyReply, ProxyRequest};
 use sys::clock::Clock;
 

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Memory, Options};
 use socket2::{SockFilter, SockRef};
-use standfast_proxy::listen;
-use standfast_proxy::run::{self, Proxy};
+use standfast_proxy_admin::listen;
+use standfast_proxy_admin::run::{self, Proxy};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 

@@ -12,8 +12,8 @@ use haproxy_cfg::{Memory, Options};
 use hickory_resolver::proto::op::{Message, ResponseCode};
 use hickory_resolver::proto::rr::rdata::{CNAME, SRV};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
-use standfast_proxy::listen::Listeners;
-use standfast_proxy::run::{self, Proxy};
+use standfast_proxy_admin::listen::Listeners;
+use standfast_proxy_admin::run::{self, Proxy};
 
 /// The address that all names resolve to, if any.
 type Zone = Arc<Mutex<Option<Ipv4Addr>>>;
@@ -431,7 +431,7 @@ fn a_server_whose_name_was_lost_during_a_reload_comes_back() {
     fixture.expect(&["203.0.113.1:80"]);
     // The server of the new configuration has the address, and shares its health with the one that has lost it.
     let generation = fixture.proxy.generation();
-    let (proxy, lost) = (&generation.proxies[0], balance::health::Event::Resolved(false));
+    let (proxy, lost) = (&generation.proxies[0], proxy_select::health::Event::Resolved(false));
     proxy_core::state::health::report_event(&generation, proxy, &proxy.servers[0], lost, None);
     for last in [2, 3] {
         *fixture.zone.lock().expect("not poisoned") = Some(Ipv4Addr::new(203, 0, 113, last));

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Memory, Options};
 use socket2::SockRef;
-use standfast_proxy::listen;
-use standfast_proxy::run::{self, Proxy};
+use standfast_proxy_admin::listen;
+use standfast_proxy_admin::run::{self, Proxy};
 
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
 const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\nok";

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Memory, Options};
-use standfast_proxy::listen;
-use standfast_proxy::run::{self, Cause, Proxy};
-use standfast_proxy::state::Generation;
+use standfast_proxy_admin::listen;
+use standfast_proxy_admin::run::{self, Cause, Proxy};
+use standfast_proxy_admin::state::Generation;
 
 /// What a command prints.
 fn output(line: &str) -> String {

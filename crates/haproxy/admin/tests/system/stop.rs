@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use haproxy_cfg::{Memory, Options};
-use standfast_proxy::listen;
-use standfast_proxy::run::{self, Proxy};
+use standfast_proxy_admin::listen;
+use standfast_proxy_admin::run::{self, Proxy};
 
 /// Starts a proxy with one thread that responds to everything itself. Returns once it listens on the returned port.
 fn proxy(global: &str) -> (Proxy, u16) {

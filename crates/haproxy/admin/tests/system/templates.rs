@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use haproxy_cfg::model::Config;
 use haproxy_cfg::{Memory, Options};
 use socket2::{Domain, Socket, Type};
-use standfast_proxy::listen::{self, Listeners};
-use standfast_proxy::run::{self, Cause, Proxy};
+use standfast_proxy_admin::listen::{self, Listeners};
+use standfast_proxy_admin::run::{self, Cause, Proxy};
 use status::proxy::{ProxyReply, ProxyRequest, ProxyStatus, SlotShortage};
 
 const TIMEOUT: Duration = Duration::from_secs(60);

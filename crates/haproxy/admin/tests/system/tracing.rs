@@ -18,9 +18,9 @@ use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use prost::Message as _;
-use standfast_proxy::listen::{self, Listeners};
-use standfast_proxy::run::{self, Cause, Proxy};
-use standfast_proxy::state::spans::{BATCH_SIZE, QUEUE_CAPACITY};
+use standfast_proxy_admin::listen::{self, Listeners};
+use standfast_proxy_admin::run::{self, Cause, Proxy};
+use standfast_proxy_admin::state::spans::{BATCH_SIZE, QUEUE_CAPACITY};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";

@@ -1,6 +1,6 @@
 //! Actions on the stick table entries that `track-sc` tracks.
 
-use balance::stick::Data;
+use proxy_select::stick::Data;
 use sample::Expression;
 
 use super::edit::edit;

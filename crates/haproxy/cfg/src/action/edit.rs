@@ -5,8 +5,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use balance::Time;
 use http::Head;
+use proxy_select::Time;
 use sample::inputs::{Inputs, Overrides, Tracked};
 use sample::{Expression, Format};
 

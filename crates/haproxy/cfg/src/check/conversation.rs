@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use balance::health::{Status, Verdict};
+use proxy_select::health::{Status, Verdict};
 
 use super::mysql::MysqlLogin;
 

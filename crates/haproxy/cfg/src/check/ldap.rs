@@ -1,6 +1,6 @@
 //! `option ldap-check`: checks that the server accepts an anonymous LDAPv3 bind.
 
-use balance::health::{Status, Verdict};
+use proxy_select::health::{Status, Verdict};
 
 use super::conversation::{Conversation, Evaluation, expect, invalid, pass, send};
 use crate::arguments::{Args, Fault};

@@ -3,7 +3,7 @@
 //! MySQL and MariaDB count every unfinished handshake against `max_connect_errors` and then block the host. So a login
 //! uses the plugin that the server offers, and responds to each challenge until the server sends OK or an error.
 
-use balance::health::{Status, Verdict};
+use proxy_select::health::{Status, Verdict};
 
 use super::conversation::{Conversation, Evaluation, Step, expect, first_line, pass};
 use crate::arguments::{Args, Fault};

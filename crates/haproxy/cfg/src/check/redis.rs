@@ -1,6 +1,6 @@
 //! `option redis-check`: checks that the server responds to `PING` with `PONG`.
 
-use balance::health::Status;
+use proxy_select::health::Status;
 
 use super::conversation::{Conversation, Evaluation, expect_or, failed, first_line, pass, send};
 use crate::arguments::{Args, Fault};

@@ -1,6 +1,6 @@
 //! `option smtpchk`: checks that a mail server sends a greeting and accepts `HELO` or `EHLO`.
 
-use balance::health::{Status, Verdict};
+use proxy_select::health::{Status, Verdict};
 
 use super::conversation::{Conversation, Evaluation, expect, expect_or, first_line, invalid, send};
 use crate::arguments::{Args, Fault};

@@ -1,6 +1,6 @@
 //! `option ssl-hello-chk`: checks that the server responds to an SSLv3 ClientHello.
 
-use balance::health::{Status, Verdict};
+use proxy_select::health::{Status, Verdict};
 
 use super::conversation::{Conversation, Evaluation, Step, expect_or};
 use crate::arguments::{Args, Fault};

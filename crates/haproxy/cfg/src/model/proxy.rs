@@ -106,11 +106,11 @@ pub struct Proxy {
     /// `balance`
     pub balance: Balance,
     /// `hash-type`
-    pub hash: balance::hash::HashType,
+    pub hash: proxy_select::hash::HashType,
     /// `hash-balance-factor`, in percent; 0: off.
     pub balance_factor: u32,
     /// `hash-preserve-affinity`
-    pub affinity: balance::select::Affinity,
+    pub affinity: proxy_select::select::Affinity,
     /// `server` lines, and expanded `server-template` lines.
     pub servers: SharedList<Arc<Server>>,
     /// The `server-template` lines without a count, once the running proxy has moved them out of `servers`.

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use balance::health::{Initial, OnError};
 use findings::source::Span;
+pub use proxy_select::health::{Initial, OnError};
 use sample::{Expression, Needs};
 
 use super::Name;

@@ -8,7 +8,7 @@ use super::When;
 #[derive(Clone, Debug)]
 pub struct StickTable {
     /// The table's type, size, expiry and stored data.
-    pub settings: balance::stick::Settings,
+    pub settings: proxy_select::stick::Settings,
     /// `peers`
     pub peers: Option<String>,
     /// `write-to`, with its location: the table that also gets the servers and tags that peers send for this one.

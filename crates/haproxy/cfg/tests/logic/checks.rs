@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use balance::health::Status;
 use haproxy_cfg::model::check::{CheckKind, ConversationStep as Step, StepAction};
 use haproxy_cfg::{Memory, Options, load};
+use proxy_select::health::Status;
 
 /// The steps of a check such as `redis-check`.
 fn steps(option: &str) -> Vec<Step> {

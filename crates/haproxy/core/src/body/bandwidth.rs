@@ -9,10 +9,10 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use balance::stick::{Data, Key, Table};
 use haproxy_cfg::model::proxy::{BandwidthLimit, Mode};
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
+use proxy_select::stick::{Data, Key, Table};
 use sample::Found;
 
 use crate::state::sessions::Timer;

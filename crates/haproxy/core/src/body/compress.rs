@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use balance::rate::Rate;
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::{Algorithm, Compression, CompressionRules};
 use http::h1::{Body, Framing, write_chunk_size};
 use http::{Head, Version, list};
+use proxy_select::rate::Rate;
 
 use self::engine::{Checksum, Engines, Flush, Frame};
 use crate::cache::CacheWriter;

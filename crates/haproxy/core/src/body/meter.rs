@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use balance::stick::Data;
 use proxy_io::clock::{self, Millis};
+use proxy_select::stick::Data;
 use sample::inputs::Tracked;
 
 use crate::state::{Counters, time};

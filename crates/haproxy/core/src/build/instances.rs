@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
 
-use balance::health::Event;
-use balance::select::Update;
 use haproxy_cfg::model::proxy::ServerChoice;
 use haproxy_cfg::model::server::{Host, Instance, Origin, Port, Server};
 use haproxy_cfg::model::{Config, Name, Proxy};
 use proxy_io::lock::lock;
+use proxy_select::health::Event;
+use proxy_select::select::Update;
 use sorting::Arrange as _;
 
 use super::restore::{ADDRESS, ADMIN, CONFIGURED_WEIGHT, FQDN, PORT, SERVICE, number};

@@ -20,10 +20,10 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, PoisonError};
 
-use balance::health::Event;
 use haproxy_cfg::model::server::{Host, Server};
 use haproxy_cfg::model::{Config, Proxy};
 use proxy_io::lock::lock;
+use proxy_select::health::Event;
 
 use super::{configured_port, is_srv_name, new_server, restore};
 use crate::state::health::{sync_pool, tracked_view};

@@ -7,11 +7,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-use balance::health::Event;
 use haproxy_cfg::States;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::server::{Host, Port, Server};
 use proxy_io::lock::lock;
+use proxy_select::health::Event;
 
 use crate::state::{Generation, ServerState, health, time};
 

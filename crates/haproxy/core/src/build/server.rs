@@ -5,10 +5,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
-use balance::health::{self, Health};
-use balance::select::Member;
 use haproxy_cfg::model::server::{Host, Port, Server};
 use proxy_io::lock::lock;
+use proxy_select::health::{self, Health};
+use proxy_select::select::Member;
 
 use super::new_counters;
 use crate::state::{ServerState, time};

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use balance::health;
-use balance::select::{Assignment, SelectionCriteria};
 use haproxy_cfg::{Memory, Options};
 use proxy_io::timer::Cancellation as _;
+use proxy_select::health;
+use proxy_select::select::{Assignment, SelectionCriteria};
 
 use super::*;
 use crate::state::ServerState;

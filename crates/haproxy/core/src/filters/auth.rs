@@ -4,9 +4,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use balance::hash::digest;
 use haproxy_cfg::model::action::AuthRequest;
 use http::{Head, Version, h1, list, spelling, url};
+use proxy_select::hash::digest;
 use sample::Value;
 use sample::variables::{Name, Scope};
 

@@ -4,13 +4,13 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use balance::stick::Data;
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::proxy::Stats;
 use http::h1::Framing;
 use http::{Head, Version};
 use proxy_io::guarded::guarded;
 use proxy_io::socket::Socket;
+use proxy_select::stick::Data;
 use proxy_transport::side::Side;
 use proxy_transport::transport::Transport;
 use sample::base64;

@@ -188,6 +188,6 @@ impl ConnectSpec {
     pub(crate) fn digest(&self) -> u64 {
         let name = self.pool_name.as_deref().or(self.name.as_ref().map(String::as_bytes));
         let parts = (self.owner, &self.to, self.from, name, &self.header);
-        balance::hash::digest(parts)
+        proxy_select::hash::digest(parts)
     }
 }

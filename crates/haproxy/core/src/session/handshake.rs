@@ -129,7 +129,7 @@ pub(crate) async fn establish(
     txn.end_request();
     txn.stage = Stage::Request;
     front.front.count_session();
-    txn.count(balance::stick::Data::SessionCount, 1);
+    txn.count(proxy_select::stick::Data::SessionCount, 1);
     let alpn = txn.client.tls.as_ref().and_then(|tls| tls.alpn.as_deref());
     let client_protocol = match (bind_state.bind.protocol.as_deref(), alpn) {
         (Some(protocol), _) if bind_state.bind.quic.is_none() => {

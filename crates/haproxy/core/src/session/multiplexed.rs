@@ -7,13 +7,13 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-use balance::stick::Data;
 use haproxy_cfg::model::global::LoggedErrors;
 use http::h1::Parsed;
 use http::h2::{Reason, Role};
 use proxy_io::clock::{self, Millis};
 use proxy_io::memory::StreamReservation;
 use proxy_io::thread::current_number;
+use proxy_select::stick::Data;
 use proxy_transport::driver::{Driver, DriverEvent, Supervision};
 use proxy_transport::mux;
 use proxy_transport::side::Side;

@@ -2,8 +2,8 @@
 
 use std::pin::pin;
 
-use balance::stick::Data;
 use proxy_io::clock::{self, Millis};
+use proxy_select::stick::Data;
 use proxy_transport::side::{Gone, unless_gone};
 
 use super::Session;

@@ -6,11 +6,11 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use balance::stick::Data;
 use haproxy_cfg::model::action::{Action, BodyAmount, Reply, Rule};
 use http::h1::Framing;
 use proxy_io::buffer::Buffer;
 use proxy_io::clock::{self, Millis};
+use proxy_select::stick::Data;
 use proxy_transport::side::{Gone, unless_gone};
 use proxy_transport::sockopt::Disconnect;
 use proxy_transport::transport::Transport;

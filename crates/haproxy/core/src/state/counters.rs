@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
-use balance::Time;
 use proxy_io::clock;
+use proxy_select::Time;
 use proxy_transport::linger;
 use proxy_transport::mux::statistics::Statistics;
 
@@ -177,7 +177,7 @@ pub struct Times {
 /// Events in the last second, and the peak of any second.
 #[derive(Debug, Default)]
 pub struct Rate {
-    rate: balance::rate::Rate,
+    rate: proxy_select::rate::Rate,
     max: AtomicU32,
 }
 

@@ -16,8 +16,8 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use balance::health::{Cause, Change};
 use proxy_io::lock::lock;
+use proxy_select::health::{Cause, Change};
 use status::journal::{BACKEND_DOWN, BACKEND_UP};
 use status::{Record, Severity, Timestamp};
 

@@ -7,14 +7,14 @@ use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use balance::Time;
-use balance::health::{
-    Cause, Change, Event, Health, Order, Outcome, Settings, State, Status, Tail, Verdict, View,
-};
-use balance::select::Usable;
 use haproxy_cfg::model::server::Host;
 use proxy_io::clock;
 use proxy_io::lock::lock;
+use proxy_select::Time;
+use proxy_select::health::{
+    Cause, Change, Event, Health, Order, Outcome, Settings, State, Status, Tail, Verdict, View,
+};
+use proxy_select::select::Usable;
 
 use super::log::level;
 use super::{Generation, ProxyState, ServerState, time};

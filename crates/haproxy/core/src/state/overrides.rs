@@ -12,9 +12,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, Weak};
 
-use balance::health::{Event, Hold};
-use balance::select::Usable;
 use proxy_io::lock::lock;
+use proxy_select::health::{Event, Hold};
+use proxy_select::select::Usable;
 use status::Timestamp;
 use status::overrides::{Action, Effect, Override, ServerState as Listed, Target};
 

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use balance::select::{Algorithm, Assignment, SelectionCriteria, Ticket, Unavailable};
 use proxy_io::clock::Millis;
 use proxy_io::lock::lock;
+use proxy_select::select::{Algorithm, Assignment, SelectionCriteria, Ticket, Unavailable};
 use tokio::sync::oneshot;
 
 use super::sessions::{SessionHandle, Timer};

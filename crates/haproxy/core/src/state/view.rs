@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use balance::select::Usable;
-use balance::stick::Table;
 use findings::source::Span;
 use haproxy_cfg::model::action::Set;
 use proxy_io::clock;
 use proxy_io::lock::lock;
+use proxy_select::select::Usable;
+use proxy_select::stick::Table;
 use sample::inputs::{
     self, Call, Capacity, ProcessStatus, ProxyStatus, ServerStatus, SocketId, TcpState,
     TransportInfo,
@@ -216,7 +216,7 @@ impl inputs::ProcessView for Generation {
         }
     }
 
-    fn table_time(&self) -> balance::Time {
+    fn table_time(&self) -> proxy_select::Time {
         crate::state::time()
     }
 

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
-use balance::stick::Data;
 use http::Version;
 use http::h1::{Framing, Malformed};
 use proxy_io::buffer::Buffer;
 use proxy_io::clock;
+use proxy_select::stick::Data;
 use proxy_transport::framing;
 
 use super::Transaction;
@@ -162,8 +162,8 @@ impl Transaction {
         }
         record.early |= record.http && self.front.config.options.log_early;
         self.record_connection_counts();
-        self.count(balance::stick::Data::BytesInCount, uploaded);
-        self.count(balance::stick::Data::BytesOutCount, read);
+        self.count(proxy_select::stick::Data::BytesInCount, uploaded);
+        self.count(proxy_select::stick::Data::BytesOutCount, read);
         self.generation.process.recent.observe(&self.record, spent);
         self.generation.process.tails.publish(|| self.plain_inputs(), spent);
         self.finish_tracing();

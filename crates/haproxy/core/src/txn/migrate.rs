@@ -173,7 +173,7 @@ fn would_expect(rules: &[Rule], txn: &Transaction) -> bool {
 fn tracking_tables<'a>(
     front: &'a ProxyState,
     generation: &'a Generation,
-) -> impl Iterator<Item = (usize, &'a str, balance::stick::KeyType)> + 'a {
+) -> impl Iterator<Item = (usize, &'a str, proxy_select::stick::KeyType)> + 'a {
     let rules = front.config.connection_rules.iter().chain(&front.config.session_rules);
     rules.filter_map(|rule| {
         let Action::Track { counter, table, .. } = &rule.action else { return None };

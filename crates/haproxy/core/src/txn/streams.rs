@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use balance::stick::Data;
+use proxy_select::stick::Data;
 use proxy_transport::mux::glitches::Penalty;
 use proxy_transport::transport::Transport;
 use sample::Needs;

@@ -97,7 +97,7 @@ impl Transaction {
         }
         if halt == Halt::BadClient {
             self.count_front(|counters| &counters.request_errors);
-            self.count(balance::stick::Data::GlitchCount, 1);
+            self.count(proxy_select::stick::Data::GlitchCount, 1);
         }
         self.set_termination(&[cause, phase]);
     }

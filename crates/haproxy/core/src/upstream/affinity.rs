@@ -3,11 +3,11 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use balance::select::Usable;
 use haproxy_cfg::model::When;
 use haproxy_cfg::model::proxy::ServerChoice;
 use haproxy_cfg::model::stick::StickKind;
 use proxy_io::lock::lock;
+use proxy_select::select::Usable;
 use sample::Found;
 
 use super::stick::{StickKey, address_in, stick_key};

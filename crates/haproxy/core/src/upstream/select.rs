@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use balance::select::{Algorithm, SelectionCriteria, Usable};
 use haproxy_cfg::model::proxy::Mode;
 use http::h1::Framing;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
+use proxy_select::select::{Algorithm, SelectionCriteria, Usable};
 use proxy_transport::side::{Gone, Side, unless_gone};
 use proxy_transport::tls;
 use proxy_transport::transport::Transport;

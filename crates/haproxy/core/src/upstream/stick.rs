@@ -10,7 +10,7 @@ use crate::txn::Transaction;
 use crate::txn::conditions::{Received, applies};
 
 /// A key, and the table that it is for.
-pub(crate) type StickKey = (Arc<balance::stick::Table>, balance::stick::Key);
+pub(crate) type StickKey = (Arc<proxy_select::stick::Table>, proxy_select::stick::Key);
 
 /// `stick store-response`: the keys under which the server is to be stored.
 pub(crate) fn stick_keys(
@@ -45,7 +45,10 @@ pub(crate) fn store_server(txn: &Transaction, keys: Vec<StickKey>) {
 }
 
 /// The server's key in a table with `srvkey addr`, if it has an address.
-pub(crate) fn address_in(table: &balance::stick::Table, server: &ServerState) -> Option<Arc<str>> {
+pub(crate) fn address_in(
+    table: &proxy_select::stick::Table,
+    server: &ServerState,
+) -> Option<Arc<str>> {
     let address = || server.address();
     let address = table.settings().by_address.then(address).flatten()?;
     let sign = if address.port() == 0 && server.port_or_offset() >= 0 { "+" } else { "" };

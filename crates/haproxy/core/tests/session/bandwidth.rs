@@ -1,7 +1,7 @@
 //! Bytes over time: bandwidth limits, and the counters of a transfer in progress.
 
-use balance::Time;
 use proxy_io::clock;
+use proxy_select::Time;
 
 use crate::harness::{SWITCHED, UPGRADE, get, ok, post, simulate, until};
 

@@ -1,6 +1,6 @@
 //! Pairs of sessions in virtual time, and messages recorded from HAProxy.
 
-use balance::stick::{Data, Datum, Key, KeyType, Settings, Store};
+use proxy_select::stick::{Data, Datum, Key, KeyType, Settings, Store};
 
 use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use balance::Time;
-use balance::stick::{Key, KeyType, Settings, Table};
+use proxy_select::Time;
+use proxy_select::stick::{Key, KeyType, Settings, Table};
 use standfast_peers::{Event, Fault, Session, Shared};
 
 const HEARTBEAT: &[u8] = &[0, 4];

@@ -47,12 +47,7 @@ pub fn base64(text: &[u8]) -> Option<Vec<u8>> {
     from_base64(text, STANDARD)
 }
 
-/// Bytes as base64 without signs that mean something in a URL, as signed tokens have it.
-pub fn in_url_base64(bytes: &[u8]) -> String {
-    URL.encode(bytes)
-}
-
-/// Bytes from base64 as [`in_url_base64`] has it.
+/// Decodes base64url (RFC 4648, section 5).
 pub fn url_base64(text: &[u8]) -> Option<Vec<u8>> {
     from_base64(text, URL)
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use balance::hash::{avalanche, crc32, djb2, sdbm, wt6};
+use proxy_select::hash::{avalanche, crc32, djb2, sdbm, wt6};
 
 use super::codes::{STANDARD, URL, from_base64, to_base64, to_hex, url_decode, url_encode};
 use super::digest::{ALGORITHMS, crc32c, digest, hmac, sha1, xxh3, xxh32, xxh64};

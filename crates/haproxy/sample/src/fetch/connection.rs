@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use balance::stick::Key;
+use proxy_select::stick::Key;
 
 use super::state::here;
 use super::{Row, number, owned};

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use balance::Time;
-use balance::stick::{Data, Key, Table};
+use proxy_select::Time;
+use proxy_select::stick::{Data, Key, Table};
 
 use super::state::{clock, here};
 use crate::args::{Arg, Args, Kind};

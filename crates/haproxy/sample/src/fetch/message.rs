@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use balance::hash::{avalanche, sdbm};
 use http::list::values;
 use http::url::{path, path_and_query};
 use http::{Head, Version, cookie};
+use proxy_select::hash::{avalanche, sdbm};
 
 use super::{Row, number, owned};
 use crate::args::{Arg, Args, Kind};

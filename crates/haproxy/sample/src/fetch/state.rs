@@ -3,7 +3,7 @@
 use std::sync::PoisonError;
 use std::time::{Duration, UNIX_EPOCH};
 
-use balance::Time;
+use proxy_select::Time;
 
 use super::{Row, number, owned};
 use crate::args::{Arg, Args, Kind};
@@ -173,7 +173,7 @@ pub(super) static ROWS: &[Row] = &[
     .args(0, &[Kind::Table]),
     Row::new(&["table_avl"], Int, |inputs, args| {
         let table = inputs.process.table(here(inputs, args.name(0)));
-        let free = |table: &balance::stick::Table| {
+        let free = |table: &proxy_select::stick::Table| {
             table.settings().size.saturating_sub(table.len(clock(inputs))) as u64
         };
         table.map(|table| number(free(&table))).into()

@@ -298,7 +298,7 @@ impl Reference {
 fn digest_with(digest: u64, entry: &Entry) -> u64 {
     let value = entry.value();
     let value = value.as_ref().map(|it| raw::show(it.as_bytes()));
-    digest.wrapping_add(balance::hash::digest((entry.key.as_str(), value)))
+    digest.wrapping_add(proxy_select::hash::digest((entry.key.as_str(), value)))
 }
 
 /// The path in the name of a list: `file@` says that it is one, `opt@` that the file may be missing.

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use balance::stick::{Data, KeyType, Settings, Store, Table};
 use http::{Head, Version};
+use proxy_select::stick::{Data, KeyType, Settings, Store, Table};
 
 use crate::compiler::{Compiler, Files};
 use crate::inputs::{
@@ -49,7 +49,7 @@ impl ProcessView for Process {
     fn process_variables(&self) -> &Mutex<Variables> {
         &self.variables
     }
-    fn table_time(&self) -> balance::Time {
+    fn table_time(&self) -> proxy_select::Time {
         self.process().uptime.into()
     }
 

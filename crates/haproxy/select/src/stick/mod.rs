@@ -3,7 +3,7 @@
 //!
 //! ```
 //! use std::time::Duration;
-//! use standfast_balance::{Time, stick::{Data, Key, KeyType, Settings, Store, Table}};
+//! use standfast_proxy_select::{Time, stick::{Data, Key, KeyType, Settings, Store, Table}};
 //!
 //! let second = Duration::from_secs(1);
 //! let table = Table::new(Settings {

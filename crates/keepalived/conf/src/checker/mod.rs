@@ -36,7 +36,6 @@ use crate::tree::Item;
 
 /// The blocks of checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[allow(missing_docs)] // The table says what each is.
 pub enum Check {
     Tcp,
     Http,

@@ -444,7 +444,6 @@ pub fn decimal(micros: u64) -> String {
 
 /// A kind of block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[allow(missing_docs)] // The table says what each is.
 pub enum BlockId {
     Root,
     GlobalDefs,

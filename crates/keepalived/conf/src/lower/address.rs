@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use findings::source::Span;
-use routing::{AddressFlags, FOREVER};
+use netlink::{AddressFlags, FOREVER};
 
 use super::context::{Context, NetworkError, Words, parse_network};
 use super::names::NameKind;
@@ -29,7 +29,7 @@ impl Context<'_> {
         let mut words = Words::of(item);
         let first = words.next()?;
         let (network, prefix_written) = self.virtual_network(first)?;
-        let mut kernel = routing::Address::new(0, network.address, network.prefix);
+        let mut kernel = netlink::Address::new(0, network.address, network.prefix);
         if network.family() == Family::V6 {
             // Duplicate address detection is not needed: VRRP has just elected the owner, and a
             // tentative address does not answer. `-nodad` enables it nevertheless.

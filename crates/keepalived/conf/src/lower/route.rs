@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use findings::source::Span;
-use routing::{Encap, Metric, Metrics, NextHop, RouteKind, RouteMode, RouterPreference};
+use netlink::{Encap, Metric, Metrics, NextHop, RouteKind, RouteMode, RouterPreference};
 
 use super::context::{Context, NetworkError, Words, parse_network, unsigned};
 use super::literal::{self, micros};
@@ -59,7 +59,7 @@ struct Draft {
 impl Context<'_> {
     /// One line; anything wrong drops it, because half a route is worse than none.
     fn route(&mut self, item: &Item, is_static: bool) -> Option<Route> {
-        let empty = routing::Route::new(Network::everything(Family::V4), Vec::new());
+        let empty = netlink::Route::new(Network::everything(Family::V4), Vec::new());
         let mut draft = Draft {
             route: Route::new(empty, item.line_span),
             destination: None,

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use findings::source::Span;
-use routing::RuleAction;
+use netlink::RuleAction;
 
 use super::context::{Context, NetworkError, Words, parse_network, unsigned};
 use super::literal::unsigned_or_octal;
@@ -32,7 +32,7 @@ const ACTIONS: [(&str, RuleAction); 4] = [
 impl Context<'_> {
     /// One line; anything wrong drops it, because half a rule is worse than none.
     fn rule(&mut self, item: &Item, is_static: bool) -> Option<Rule> {
-        let empty = routing::Rule::new(Family::V4, RuleAction::Nop);
+        let empty = netlink::Rule::new(Family::V4, RuleAction::Nop);
         let mut draft =
             Draft { rule: Rule::new(empty, item.line_span), family: None, action: None };
         let mut words = Words::of(item);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use wire::Family;
 
 use super::setting::Name;
-use routing::Network;
+use netlink::Network;
 
 /// A line. Two are equal if they say the same, wherever they stand.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -26,9 +26,9 @@ pub struct Line<T> {
 /// A line of an address.
 pub type Address = Line<ManagedAddress>;
 /// A line of a route.
-pub type Route = Line<routing::Route>;
+pub type Route = Line<netlink::Route>;
 /// A line of a policy rule.
-pub type Rule = Line<routing::Rule>;
+pub type Rule = Line<netlink::Rule>;
 
 impl<T> Line<T> {
     /// A line without `no_track` and `track_group`.
@@ -75,7 +75,7 @@ pub struct ManagedAddress {
     /// The VMAC on top of the interface that holds it. It has a name when all instances are known.
     pub vmac: Option<String>,
     /// What the kernel gets, without the interface's index.
-    pub kernel: routing::Address,
+    pub kernel: netlink::Address,
 }
 
 /// A VMAC for addresses (`use_vmac_addr`, or `use_vmac` on one of them). An interface has one for each MAC,

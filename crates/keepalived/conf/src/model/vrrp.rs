@@ -206,7 +206,7 @@ pub enum OwnDevice {
         /// Its name: written, or the default.
         name: String,
         /// An address for it.
-        address: Option<routing::Network>,
+        address: Option<netlink::Network>,
         /// Its mode flags.
         mode: IpvlanMode,
         /// `group`: interface group.

@@ -268,7 +268,7 @@ fn ask_proxies(addresses: &HashSet<IpAddr>, action: AddressAction) -> (u32, Vec<
     }
     let plain = |end: SocketAddr| SocketAddr::new(end.ip().to_canonical(), end.port());
     let request = ProxyRequest::Clients { addresses: addresses.iter().copied().collect(), action };
-    for reply in group::proxies::ask_in_namespace(&request, PROXY_TIMEOUT) {
+    for reply in overrides::proxies::ask_in_namespace(&request, PROXY_TIMEOUT) {
         if let ProxyReply::Clients { count, flows } = reply {
             total += count;
             all.extend(flows.iter().map(|it| Flow {

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use checkers::schedule::{Schedule, Verdict};
-use checkers::{Start, State};
+use ipvs_checks::schedule::{Schedule, Verdict};
+use ipvs_checks::{Start, State};
 use keepalived_conf::model::checker::Timing;
 use proptest::prelude::*;
-use standfast_checkers as checkers;
+use standfast_ipvs_checks as ipvs_checks;
 use tokio::time::Instant;
 
 /// `delay_loop 4`, `retry 2`, `delay_before_retry 1`, no warm-up.

@@ -15,11 +15,11 @@ use std::process::{Command, ExitCode};
 use std::rc::Rc;
 use std::time::Duration;
 
-use checkers::{Change, CheckId, CheckSpec, Checkers, Environment, Event, Start};
+use ipvs_checks::{Change, CheckId, CheckSpec, Checkers, Environment, Event, Start};
 use keepalived_conf::model::checker::{Checker, CheckerKind, Timing};
 use libtest_mimic::{Arguments, Trial};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use standfast_checkers as checkers;
+use standfast_ipvs_checks as ipvs_checks;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::LocalSet;
 use tokio::time::timeout;

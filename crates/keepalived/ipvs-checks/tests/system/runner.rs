@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keepalived_conf::model::checker::{Checker, CheckerKind, File, Timing};
 use probe::{Target, Weight};
-use standfast_checkers::{Change, CheckId, CheckSpec, Checkers, Environment, Start, State};
+use standfast_ipvs_checks::{Change, CheckId, CheckSpec, Checkers, Environment, Start, State};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::time::sleep;
 

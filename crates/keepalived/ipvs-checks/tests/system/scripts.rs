@@ -9,7 +9,7 @@ use keepalived_conf::model::Command;
 use keepalived_conf::model::checker::{CheckerKind, Misc};
 use nix::sys::signal::Signal;
 use probe::Weight;
-use standfast_checkers::{Change, Start, State};
+use standfast_ipvs_checks::{Change, Start, State};
 use sys::process::Credentials;
 use sys::script::ScriptCommand;
 use tempfile::TempDir;

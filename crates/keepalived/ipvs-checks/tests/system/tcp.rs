@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keepalived_conf::model::checker::{CheckerKind, Timing};
 use probe::Target;
-use standfast_checkers::{Change, Start};
+use standfast_ipvs_checks::{Change, Start};
 
 use crate::{ID, Test, Watched, address, ip, nft, often, run};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use keepalived_conf::model::checker::CheckerKind;
 use probe::Target;
 use probe::udp::{Reply, Udp};
-use standfast_checkers::Start;
+use standfast_ipvs_checks::Start;
 
 use crate::{TEST_TIMEOUT, Test, Watched, address, ip, nft, often, run};
 

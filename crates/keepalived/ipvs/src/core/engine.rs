@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::CheckId;
+use ipvs_checks::CheckId;
 use netlink::ipvs::{ServiceKey, Table};
 use notify::event::Subject;
 use notify::mail::text::ServerCause;

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::CheckId;
+use ipvs_checks::CheckId;
 use probe::Weight;
 use serde::{Deserialize, Serialize};
 

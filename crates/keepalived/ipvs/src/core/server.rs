@@ -6,7 +6,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::time::Duration;
 
-use checkers::CheckId;
+use ipvs_checks::CheckId;
 use keepalived_conf::model::checker::CheckerKind;
 use netlink::ipvs::{Destination, Endpoint, Forwarding};
 use probe::Weight;

@@ -10,7 +10,7 @@ use super::engine::Core;
 use super::io::Now;
 use super::plan::{CheckPlan, VsPlan};
 use super::server::{Check, Doubt, OverrideKind, RealServer, VirtualServer};
-use checkers::CheckId;
+use ipvs_checks::CheckId;
 use keepalived_conf::model::Command;
 use keepalived_conf::model::balancer::Service;
 

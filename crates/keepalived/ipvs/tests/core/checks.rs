@@ -1,7 +1,7 @@
 //! The state and the weight of a real server with one or several checks. The sequences named "as 2.2.7"
 //! were seen with Keepalived 2.2.7 on a kernel with IPVS.
 
-use standfast_balancer::core::{CheckResult, Input, Weight};
+use standfast_ipvs::core::{CheckResult, Input, Weight};
 
 use crate::harness::{Harness, rs, rs_with, vs, vs_on};
 use crate::{A, B, two};

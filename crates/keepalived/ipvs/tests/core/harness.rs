@@ -9,7 +9,7 @@ use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::model::Model;
 use keepalived_conf::{Options, load_text};
 use netlink::ipvs::{Entry, Forwarding, Table};
-use standfast_balancer::core::{
+use standfast_ipvs::core::{
     Answer, CheckId, CheckRequest, CheckResult, Core, Event, Input, Lookup, Now, Output, Plan,
     SavedService, ScriptId, VsKey, Weight,
 };

@@ -1,7 +1,7 @@
 //! A check's state survives a new schedule, a move within the file and a process restart. Also
 //! covers checks that cannot run.
 
-use standfast_balancer::core::Weight;
+use standfast_ipvs::core::Weight;
 
 use crate::harness::{Harness, rs, rs_with, vs, vs_on};
 use crate::{A, B};

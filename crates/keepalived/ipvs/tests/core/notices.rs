@@ -1,7 +1,7 @@
 //! Scripts, FIFO lines, mail, events and the snapshot. The sequences named "as 2.2.7" were seen with
 //! Keepalived 2.2.7 on a kernel with IPVS.
 
-use standfast_balancer::core::Input;
+use standfast_ipvs::core::Input;
 use status::balancing::Health;
 
 use crate::harness::{Harness, OperatorCommand, rs, rs_with, secs, vs};
@@ -176,8 +176,7 @@ fn the_state_is_unknown_until_something_is_known() {
 fn records_carry_cause_and_severity() {
     let mut harness = Harness::new(&vs(&rs(11, "")));
     harness.down(A, 0);
-    let records: Vec<_> =
-        harness.events.iter().map(standfast_balancer::core::Event::record).collect();
+    let records: Vec<_> = harness.events.iter().map(standfast_ipvs::core::Event::record).collect();
     let words: Vec<_> = records.iter().map(|record| record.kind.as_str()).collect();
     assert_eq!(words, ["quorum-gained", "check-down", "server-down", "quorum-lost"]);
     assert_eq!(

@@ -1,6 +1,6 @@
 //! Operator overrides: drain, disable, enable and weights.
 
-use standfast_balancer::core::{Input, Weight};
+use standfast_ipvs::core::{Input, Weight};
 
 use status::overrides::Target;
 

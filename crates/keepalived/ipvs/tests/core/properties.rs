@@ -5,9 +5,7 @@
 use std::collections::HashMap;
 
 use proptest::prelude::*;
-use standfast_balancer::core::{
-    Answer, CheckId, CheckResult, Event, EventKind, Input, VsKey, Weight,
-};
+use standfast_ipvs::core::{Answer, CheckId, CheckResult, Event, EventKind, Input, VsKey, Weight};
 
 use crate::harness::{Harness, OperatorCommand, secs};
 
@@ -202,7 +200,7 @@ impl Onlooker {
         for (id, up) in &self.results {
             let order = &harness.checks[id];
             let mine =
-                |vs: &&std::sync::Arc<standfast_balancer::core::VsPlan>| vs.name == order.service;
+                |vs: &&std::sync::Arc<standfast_ipvs::core::VsPlan>| vs.name == order.service;
             let plan = harness.core.plans().find(mine).expect("its virtual server");
             for (key, _) in &plan.services {
                 let there = harness.kernel.destination(key, &order.server);

@@ -1,7 +1,7 @@
 //! The quorum: when a virtual server is up, and when its sorry server replaces the others. The sequences
 //! named "as 2.2.7" were seen with Keepalived 2.2.7 on a kernel with IPVS.
 
-use standfast_balancer::core::Weight;
+use standfast_ipvs::core::Weight;
 
 use crate::harness::{Harness, rs, rs_with, vs, vs_on};
 use crate::{A, B, C, two};

@@ -1,7 +1,7 @@
 //! What a reload and a restart of the process do to virtual and real servers. The sequences named
 //! "as 2.2.7" were seen with Keepalived 2.2.7 on a kernel with IPVS.
 
-use standfast_balancer::core::{Input, Weight};
+use standfast_ipvs::core::{Input, Weight};
 
 use crate::harness::{Harness, OperatorCommand, rs, rs_with, secs, vs, vs_on};
 use crate::{A, B, C, VS, two};

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use standfast_balancer::core::{CheckResult, Input};
+use standfast_ipvs::core::{CheckResult, Input};
 
 use crate::harness::Harness;
 

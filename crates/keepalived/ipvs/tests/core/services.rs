@@ -1,7 +1,7 @@
 //! Groups, firewall marks, blocks for the same service, and servers behind DNS names. The sequences named
 //! "as 2.2.7" were seen with Keepalived 2.2.7 on a kernel with IPVS.
 
-use standfast_balancer::core::{Answer, Input, VsKey};
+use standfast_ipvs::core::{Answer, Input, VsKey};
 
 use crate::harness::{Harness, OperatorCommand, address, rs, secs, vs, vs_on};
 use crate::{A, B, C, VS, two};
@@ -123,8 +123,7 @@ fn groups_and_marks_have_their_names_as_2_2_7() {
     );
     let mut harness = Harness::new(&text);
     for id in harness.checks_of("203.0.113.11") {
-        let result =
-            standfast_balancer::core::CheckResult::Up { weight: None, detail: "echo".into() };
+        let result = standfast_ipvs::core::CheckResult::Up { weight: None, detail: "echo".into() };
         harness.input(Input::Check { id, result });
     }
     let fifo: Vec<_> = harness.told().into_iter().filter(|line| line.starts_with("fifo")).collect();

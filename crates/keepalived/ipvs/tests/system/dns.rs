@@ -12,7 +12,7 @@ use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::proto::op::{Message, MessageType, OpCode, ResponseCode};
 use hickory_resolver::proto::rr::rdata::{A, AAAA, SRV};
 use hickory_resolver::proto::rr::{Name, RData, Record, RecordType};
-use standfast_balancer::{NameServers, Scoped, Source};
+use standfast_ipvs::{NameServers, Scoped, Source};
 
 use crate::support::{Scene, ServerCommand, Stage, eventually};
 

@@ -2,7 +2,7 @@
 //! `vrrpRouteNextHopTable`, `vrrpRuleTable`.
 
 use keepalived_conf::model::{Address, Network, Route, Rule};
-use routing::{Encap, Metric, NextHop, RouteKind, RouterPreference, RuleAction};
+use netlink::{Encap, Metric, NextHop, RouteKind, RouterPreference, RuleAction};
 
 use super::instances::Router;
 use super::show::{address, address_type, counter64, gauge, int, text, truth};

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use group::standalone;
+use overrides::standalone;
 use status::overrides::Target;
 use status::server_commands::{Command, GroupServers, NodeServers, Outcome, Verb};
 
@@ -83,7 +83,7 @@ impl Nodes {
     ) -> Result<Outcome, Refusal> {
         let by = sys::users::who(std::process::id(), sys::users::own_ids().0);
         let mut outcome = standalone::run(verb, command, &by).map_err(|failure| match failure {
-            standalone::Error::Refused(group::plan::Refusal::Unknown { .. }) => {
+            standalone::Error::Refused(overrides::plan::Refusal::Unknown { .. }) => {
                 Refusal::Unknown(explain(failure, cause))
             }
             _ => Refusal::Other(explain(failure, cause)),

@@ -15,7 +15,7 @@ use std::os::fd::{OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 
 use haproxy_cfg::model::bind::Network;
-use proxy::listen::Listeners;
+use proxy_admin::listen::Listeners;
 use serde::{Deserialize, Serialize};
 use status::format::{Format, TooNew};
 use sys::signals::Signal;

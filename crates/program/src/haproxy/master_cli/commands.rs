@@ -47,7 +47,7 @@ pub(super) fn run(
         [] => String::new(),
         ["show", "version", ..] => format!("{}\n", lock(shared).version),
         ["show", "cli", "level", ..] => format!("{}\n", level.word()),
-        ["show", "cli", "sockets", ..] => proxy::api::list_sockets(&lock(shared).binds),
+        ["show", "cli", "sockets", ..] => proxy_admin::api::list_sockets(&lock(shared).binds),
         ["echo", ref text @ ..] => format!("{}\n", text.join(" ")),
         ["help", ..] => HELP.to_owned(),
         ["reload" | "hard-reload"] | ["show", "env" | "proc" | "startup-logs", ..]
@@ -57,7 +57,8 @@ pub(super) fn run(
         }
         ["show", "env", ref names @ ..] => {
             let name = names.first().unwrap_or(&"");
-            proxy::api::list_environment(&lock(shared).environment, name).unwrap_or_else(|why| why)
+            proxy_admin::api::list_environment(&lock(shared).environment, name)
+                .unwrap_or_else(|why| why)
         }
         ["show", "proc"] => show_proc(&lock(shared), false),
         ["show", "proc", "debug", ..] => show_proc(&lock(shared), true),

@@ -34,7 +34,7 @@ impl Ending {
     pub(super) fn of(command: &str) -> Self {
         match command.split_ascii_whitespace().next() {
             Some("wait") => Self::Delayed,
-            _ if proxy::api::is_follow_command(command) => Self::Interrupted,
+            _ if proxy_admin::api::is_follow_command(command) => Self::Interrupted,
             _ => Self::Immediate,
         }
     }
@@ -45,7 +45,7 @@ impl Ending {
             Some("prompt") => Self::Interactive,
             _ => Self::of(command),
         };
-        proxy::api::split(line, [';']).map(of).max().unwrap_or(Self::Immediate)
+        proxy_admin::api::split(line, [';']).map(of).max().unwrap_or(Self::Immediate)
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::{self, BufRead as _, BufReader, Read, Write as _};
 use std::ops::ControlFlow;
 
 use haproxy_cfg::model::bind::Level;
-use proxy::api::Prompt;
+use proxy_admin::api::Prompt;
 
 use super::commands::{self, DENIED};
 use super::forward::{self, Ending};
@@ -51,10 +51,10 @@ impl Session<'_> {
     /// Reads a line and runs its commands. `Break` closes the session.
     fn run_line(&mut self) -> io::Result<ControlFlow<()>> {
         let line = read_line(&mut self.input, MAX_LINE_BYTES, true)?;
-        let Some(line) = line.filter(|line| !proxy::api::is_http(line)) else {
+        let Some(line) = line.filter(|line| !proxy_admin::api::is_http(line)) else {
             return Ok(ControlFlow::Break(()));
         };
-        let (commands, payload) = match proxy::api::with_payload(&line) {
+        let (commands, payload) = match proxy_admin::api::with_payload(&line) {
             Some((commands, end)) => (commands, Some(self.read_payload(end)?)),
             None => (&*line, None),
         };
@@ -243,7 +243,7 @@ impl Settings {
 /// Splits a line into commands. `@@1 a; b` is a single one: the worker gets the rest of the line.
 fn split_commands(line: &str) -> Vec<&str> {
     let (mut commands, mut at) = (Vec::new(), 0);
-    for part in proxy::api::split(line, [';']) {
+    for part in proxy_admin::api::split(line, [';']) {
         if part.trim_start().starts_with("@@") {
             commands.push(line[at..].trim_start());
             break;
@@ -266,7 +266,7 @@ fn read_line(
     let mut line = Vec::new();
     let is_within_limit = (reader.take(max_bytes).read_until(b'\n', &mut line)? as u64) < max_bytes;
     if line.pop_if(|last| *last == b'\n').is_none() {
-        let end = proxy::api::last_separator(&line).filter(|_| is_command && is_within_limit);
+        let end = proxy_admin::api::last_separator(&line).filter(|_| is_command && is_within_limit);
         let Some(end) = end else { return Ok(None) };
         line.truncate(end);
     }

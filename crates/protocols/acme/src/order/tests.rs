@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::key::{Curve, KeyKind};
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 
 fn plan(names: &[&str]) -> Plan {
     let key = || Arc::new(Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap());
@@ -56,7 +57,7 @@ impl MockCa {
         self.requests.push(path.to_owned());
         if path == "order" {
             let signed: Value = serde_json::from_slice(&request.body).unwrap();
-            let payload = sample::url_base64(signed["payload"].as_str().unwrap().as_bytes());
+            let payload = BASE64_URL_SAFE_NO_PAD.decode(signed["payload"].as_str().unwrap());
             let payload: Value = serde_json::from_slice(&payload.unwrap()).unwrap();
             self.replaces.push(payload["replaces"].clone());
         }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use Level::{Admin, Operator, User};
-use balance::health::Order;
 use certificates::Kind;
 use haproxy_cfg::Change::{self, ActivityLevel, AdminLevel};
 use haproxy_cfg::Version;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Level;
 use proxy_core::state::Generation;
+use proxy_select::health::Order;
 
 use super::connection::{Session, Severity};
 use super::{

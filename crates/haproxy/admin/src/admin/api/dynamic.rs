@@ -4,8 +4,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use balance::health::State;
-use balance::select::Algorithm;
 use haproxy_cfg::model::check::CheckKind;
 use haproxy_cfg::model::proxy::{Mode, ServerChoice};
 use haproxy_cfg::model::server::Server;
@@ -13,6 +11,8 @@ use haproxy_cfg::model::{Global, Proxy};
 use haproxy_cfg::{Change, Environment as _, HaproxyLevel, Memory, Options};
 use proxy_core::state::ProxyState;
 use proxy_io::lock::lock;
+use proxy_select::health::State;
+use proxy_select::select::Algorithm;
 
 use super::command::{Call, CommandResult};
 use super::limit::backend_index;

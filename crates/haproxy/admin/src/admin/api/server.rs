@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError};
 
-use balance::health::{Event, Hold, Order as HealthCommand, parse_weight};
 use haproxy_cfg::model::server::{Host, Port, Server};
 use proxy_core::state::{Generation, ProxyState, ServerState, Servers, events, health};
 use proxy_io::lock::lock;
+use proxy_select::health::{Event, Hold, Order as HealthCommand, parse_weight};
 use status::overrides::{Effect, Override};
 
 use super::command::{Call, CommandResult};

@@ -5,8 +5,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balance::Time;
-use balance::health::{Outcome, Verdict};
 use haproxy_cfg::model::Variables;
 use haproxy_cfg::model::bind::{Bind, Endpoint, Level};
 use haproxy_cfg::model::server::{Host, Instance};
@@ -15,6 +13,8 @@ use proxy_core::build::{configured_port, is_srv_name};
 use proxy_core::state::log::Logger;
 use proxy_core::state::{Generation, ProxyState, ServerState};
 use proxy_io::lock::lock;
+use proxy_select::Time;
+use proxy_select::health::{Outcome, Verdict};
 use proxy_transport::listen::address;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 

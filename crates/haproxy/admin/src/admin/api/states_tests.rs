@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use balance::health;
 use haproxy_cfg::{Memory, Options};
 use proxy_core::build::Cause;
 use proxy_core::build::restore::restore;
 use proxy_core::state::{Generation, Resolution};
 use proxy_io::lock::lock;
+use proxy_select::health;
 
 use super::states;
 

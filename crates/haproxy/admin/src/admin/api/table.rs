@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use balance::Time;
-use balance::hash::digest;
-use balance::stick::{Data, Key, KeyType, Removed, Row, Shown, Table};
 use haproxy_cfg::Change;
 use haproxy_cfg::model::bind::Level;
+use proxy_select::Time;
+use proxy_select::hash::digest;
+use proxy_select::stick::{Data, Key, KeyType, Removed, Row, Shown, Table};
 use sorting::Arrange as _;
 
 use super::command::{Call, CommandResult, DENIED};

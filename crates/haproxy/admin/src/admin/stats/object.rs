@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use balance::health::State;
 use haproxy_cfg::model::bind::{Endpoint, padded_abstract_name};
 use haproxy_cfg::model::proxy::Mode;
 use haproxy_cfg::model::server::{Host, Server};
@@ -15,6 +14,7 @@ use proxy_core::state::{
     Counters, Generation, ListenerState, NO_CLIENTS, ProxyState, ServerState, time,
 };
 use proxy_io::lock::lock;
+use proxy_select::health::State;
 use proxy_transport::mux::statistics::Statistic;
 
 use super::column::{B, F, L, S};

@@ -317,11 +317,11 @@ fn resolvers(out: &mut String, generation: &Generation, query: &Query) {
 }
 
 fn tables(out: &mut String, generation: &Generation, query: &Query) {
-    let now = balance::Time::from_millis(proxy_io::clock::tick());
+    let now = proxy_select::Time::from_millis(proxy_io::clock::tick());
     let mut tables: Vec<_> = generation.tables.iter().collect();
     tables.arrange_by_key(|(name, _)| *name);
     let mut each =
-        |name: &str, description: &str, read: &dyn Fn(&balance::stick::Table) -> usize| {
+        |name: &str, description: &str, read: &dyn Fn(&proxy_select::stick::Table) -> usize| {
             if tables.is_empty() || !query.wants(name) {
                 return;
             }

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use balance::Time;
-use balance::health::{Counter, Verdict};
 use proxy_core::state::{ProxyState, ServerState};
 use proxy_io::lock::lock;
+use proxy_select::Time;
+use proxy_select::health::{Counter, Verdict};
 
 /// A snapshot of a backend's pool, or of one server in it.
 #[derive(Clone, Copy, Debug, Default)]

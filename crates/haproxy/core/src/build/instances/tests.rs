@@ -1,7 +1,7 @@
 //! Tests of the servers that DNS records give, without DNS.
 
-use balance::select::{Assignment, SelectionCriteria};
 use haproxy_cfg::{Memory, Options};
+use proxy_select::select::{Assignment, SelectionCriteria};
 use status::Timestamp;
 use status::overrides::{Action, Override, Target};
 
@@ -42,7 +42,7 @@ fn follow(before: &Generation, numbers: &[u8]) -> Arc<Generation> {
 fn choices(generation: &Generation) -> Vec<(Name, u32)> {
     let mut pool = lock(&generation.proxies[0].pool);
     let choose = |number: u32| {
-        let hash = Some(balance::hash::avalanche(number));
+        let hash = Some(proxy_select::hash::avalanche(number));
         let criteria = SelectionCriteria { hash, ..SelectionCriteria::default() };
         let Assignment::Server(index) = pool.assign(&criteria, time()) else { panic!("no server") };
         let config = &pool.who(index).unwrap().config;

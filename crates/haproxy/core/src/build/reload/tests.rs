@@ -1,9 +1,9 @@
 //! One test for each row of the rule, without sockets.
 
-use balance::health::{Order, Outcome, Report};
-use balance::select::{Assignment, SelectionCriteria};
-use balance::stick::Key;
 use haproxy_cfg::{Memory, Options};
+use proxy_select::health::{Order, Outcome, Report};
+use proxy_select::select::{Assignment, SelectionCriteria};
+use proxy_select::stick::Key;
 
 use super::*;
 use crate::build::Cause::Reload;

@@ -1,7 +1,7 @@
 //! The class `StickTable`.
 
-use balance::stick::{Key, KeyType, Row, Shown, Table};
 use lua::Datum;
+use proxy_select::stick::{Key, KeyType, Row, Shown, Table};
 use sample::Value;
 
 use crate::state::{Generation, time};

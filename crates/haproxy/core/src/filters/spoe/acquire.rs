@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use balance::select::SelectionCriteria;
 use haproxy_cfg::model::spoe::Engine;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use proxy_io::thread::current_number;
 use proxy_io::timer::timeout;
+use proxy_select::select::SelectionCriteria;
 use tokio::sync::oneshot;
 
 use super::frame::{self, Frame, Status};

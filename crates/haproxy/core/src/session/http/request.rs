@@ -5,7 +5,6 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-use balance::stick::Data;
 use haproxy_cfg::Change;
 use haproxy_cfg::model::action::{BodyAmount, Content};
 use haproxy_cfg::model::proxy::Mode;
@@ -15,6 +14,7 @@ use http::h2::PREFACE;
 use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
 use proxy_io::timer::Elapsed;
+use proxy_select::stick::Data;
 use proxy_transport::framing;
 use proxy_transport::mux::glitches::Penalty;
 use proxy_transport::mux::websocket;

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use balance::stick::Data;
 use haproxy_cfg::model::action::{Action, BodyAmount, Rule};
 use haproxy_cfg::model::proxy::Stats;
 use http::h1::Framing;
 use proxy_io::buffer::Buffer;
 use proxy_io::clock;
+use proxy_select::stick::Data;
 use proxy_transport::framing;
 use proxy_transport::sockopt::Disconnect;
 use sample::inputs::{Bytes, Waiting};

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use balance::stick::Data;
 use haproxy_cfg::model::fcgi::Application;
 use http::h1::{self, Framing, Parsed};
 use http::spelling::Names;
 use proxy_io::buffer::Text;
 use proxy_io::clock::{self, Millis};
+use proxy_select::stick::Data;
 use proxy_transport::mux::glitches::Penalty;
 use proxy_transport::side::Side;
 use proxy_transport::transport::Transport;

@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use balance::Time;
-use balance::health::Verdict;
 use proxy_io::clock::Millis;
 use proxy_io::lock::lock;
+use proxy_select::Time;
+use proxy_select::health::Verdict;
 use tokio::sync::Notify;
 
 /// The check results of one server.

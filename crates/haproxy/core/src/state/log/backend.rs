@@ -5,13 +5,13 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
-use balance::health::State;
-use balance::select::{Assignment, SelectionCriteria};
-use balance::stick::Table;
 use haproxy_cfg::model::log::Sink;
 use haproxy_cfg::model::proxy::hash_value;
 use haproxy_cfg::model::{Config, Proxy};
 use proxy_io::lock::lock;
+use proxy_select::health::State;
+use proxy_select::select::{Assignment, SelectionCriteria};
+use proxy_select::stick::Table;
 use sample::Value;
 use sample::inputs::{Inputs, ProcessStatus, ProcessView, ProxyStatus, ServerStatus};
 use sample::variables::Variables;
@@ -152,7 +152,7 @@ impl ProcessView for NoProcess {
         None
     }
 
-    fn table_time(&self) -> balance::Time {
+    fn table_time(&self) -> proxy_select::Time {
         time()
     }
 

@@ -1,5 +1,5 @@
-use balance::health::Order;
-use balance::select::{Assignment, SelectionCriteria};
+use proxy_select::health::Order;
+use proxy_select::select::{Assignment, SelectionCriteria};
 
 use super::*;
 use crate::build::Cause;
@@ -149,7 +149,7 @@ fn saved_states_do_not_carry_an_override() {
     for action in [DRAIN, Action::Disable] {
         let generation = start(vec![record("app/a", action)]);
         let saved = lock(&generation.proxies[0].servers[0].health).clone();
-        let mut restored = balance::health::Health::new(saved.settings().clone(), time());
+        let mut restored = proxy_select::health::Health::new(saved.settings().clone(), time());
         restored.restore(saved.state() as u8, saved.admin(), saved.check().number(), time());
         assert_eq!((saved.usable() == Usable::Yes, restored.usable()), (false, Usable::Yes));
     }

@@ -8,7 +8,7 @@ use keepalived_conf::lower::{BuiltinNames, NameKind, NameTables, lower};
 use keepalived_conf::model::vrrp::OwnDevice;
 use keepalived_conf::model::{Family, Instance};
 use keepalived_conf::{Options, load_text};
-use routing::{AddressFlags, FOREVER, Metric, RouteKind, RouteMode, RuleAction};
+use netlink::{AddressFlags, FOREVER, Metric, RouteKind, RouteMode, RuleAction};
 
 use crate::lowering::{codes, instance, read, router};
 

@@ -15,7 +15,7 @@ use netlink::ipvs::{
     DestinationState, FakeIpvs, IpvsKernel, Request, ServiceKey, ServiceState, SyncDaemon, Timeouts,
 };
 use role::Inherited;
-use standfast_balancer::{BoxedIpvs, Opener, Replacements, Source, Unavailable, run_with};
+use standfast_ipvs::{BoxedIpvs, Opener, Replacements, Source, Unavailable, run_with};
 use status::Balancing;
 use status::api::{Reply, Request as Ask, ServerRequest};
 use status::control::{FromRole, Launch, Options, ToRole};
@@ -291,13 +291,13 @@ impl Stage {
             force,
             ..Command::default()
         };
-        let intent = group::plan::Intent::new(verb, &command).unwrap();
+        let intent = overrides::plan::Intent::new(verb, &command).unwrap();
         let states =
             ServerRequest::States { target: Some(intent.target.clone()), connections: false };
         let Reply::Servers(servers) = self.ask(&states) else { panic!("no servers") };
-        let store = group::Store::new(self.path("overrides.json"), self.path("api.sock"));
+        let store = overrides::Store::new(self.path("overrides.json"), self.path("api.sock"));
         let nodes = [NodeServers { name: "lb1".into(), servers, ..NodeServers::default() }];
-        let plan = match intent.plan(&nodes, &store.read().unwrap(), "root", group::now()) {
+        let plan = match intent.plan(&nodes, &store.read().unwrap(), "root", overrides::now()) {
             Ok(plan) => plan,
             Err(refusal) => return Reply::Error(refusal.to_string()),
         };

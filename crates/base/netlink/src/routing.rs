@@ -3,8 +3,6 @@
 //! The configuration parser creates them, the failover role resolves their interface indexes, and netlink sends
 //! them. Numeric values are the kernel's.
 
-#![forbid(unsafe_code)]
-
 mod address;
 mod network;
 mod route;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use bitflags::bitflags;
 use serde::{Deserialize, Serialize};
 
-use crate::Family;
+use super::Family;
 
 /// The `IFA_PROTO` value that marks an address as added by us (kernels since 5.18 keep it).
 pub const ADDRESS_PROTO: u8 = 0x5f;

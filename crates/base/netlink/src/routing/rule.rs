@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Family, Network, ROUTE_PROTO};
+use super::{Family, Network, ROUTE_PROTO};
 
 /// A policy routing rule.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
