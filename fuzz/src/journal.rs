@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use status::journal::Journal;
-use status::timeline::{Choice, Timeline};
+use control::journal::Journal;
+use diagnose::timeline::{Choice, Timeline};
 
 pub fn run(data: &[u8]) {
     // The only possible error is a later format version.
@@ -29,8 +29,8 @@ pub fn run(data: &[u8]) {
         let _ = timeline.text(&|time| time.micros.to_string());
     }
     let steps = journal.entries.into_iter().filter_map(|entry| match entry.what {
-        status::journal::What::Input(step) => Some(*step),
-        status::journal::What::Event(_) => None,
+        control::journal::What::Input(step) => Some(*step),
+        control::journal::What::Event(_) => None,
     });
     let _ = vrrp::replay(steps, 10_000);
 }

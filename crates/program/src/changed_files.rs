@@ -11,12 +11,12 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use control::drift::{APPLY_LOCK, ChangedFiles, Digest, Item, ItemKind};
+use control::inputs::{InputFile, InputKind};
+use control::supervisor::fd;
 use findings::files::{FileSystem as _, ReadError, RealFiles};
 use haproxy_cfg::{Environment as _, System};
 use keepalived_conf::files::read_main;
-use status::control::fd;
-use status::drift::{APPLY_LOCK, ChangedFiles, Digest, Item, ItemKind};
-use status::inputs::{InputFile, InputKind};
 
 use crate::client::proxies;
 use crate::reading::Text;
@@ -74,7 +74,7 @@ pub(crate) fn of_proxies() -> ChangedFiles {
 
 /// Whether an apply holds the lock. One that starts at this moment retries.
 fn is_applying() -> bool {
-    let file = File::open(Path::new(status::proxy::DIRECTORY).join(APPLY_LOCK));
+    let file = File::open(Path::new(control::proxy::DIRECTORY).join(APPLY_LOCK));
     file.is_ok_and(|it| matches!(it.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 

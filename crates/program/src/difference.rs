@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use control::daemon::ConfigurationFile;
 use findings::Language;
 use findings::render::shown;
 use similar::algorithms::{Capture, Compact, Replace, myers};
 use similar::udiff::UnifiedHunkHeader;
 use similar::{Change, ChangeTag, DiffOp, group_diff_ops};
-use status::daemon::ConfigurationFile;
 
 /// Maximum number of lines in a difference.
 const MOST_LINES: usize = 500;

@@ -9,21 +9,19 @@ mod variables;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-pub(crate) use system::{
-    full_folders, idle_proxy_service, runs_only_original, runs_original_proxy, runs_own_proxy,
-};
-pub(crate) use variables::unloaded_variables;
-
 use console::problems::PROXY;
+use control::overview::{Kind, Problem, Weight};
 use diagnose::machine::{self, Complaint, Examination, Severity, Subject};
-use sorting::Arrange as _;
-
 use findings::files::ReadError;
 use haproxy_cfg::model::Config;
 use keepalived_conf::diagnostic::{Addresses, Code, Diagnostic, Setup};
 use keepalived_conf::model::{Instance, Model};
 use serde::Serialize;
-use status::overview::{Kind, Problem, Weight};
+use sorting::Arrange as _;
+pub(crate) use system::{
+    full_folders, idle_proxy_service, runs_only_original, runs_original_proxy, runs_own_proxy,
+};
+pub(crate) use variables::unloaded_variables;
 
 use crate::check::{self, Checked, FOUND, UNREADABLE, WARNED};
 use crate::cli::offline::DoctorOptions;

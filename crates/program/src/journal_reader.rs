@@ -1,7 +1,7 @@
 //! Reads the journals for the console, which is not allowed to open files. The supervisor starts one process per
 //! connection, so a hung disk blocks only that client and the memory is freed afterwards.
 //!
-//! It uses the same protocol as a role (`status::api`). Its own events are those of the proxies and the overrides,
+//! It uses the same protocol as a role (`control::api`). Its own events are those of the proxies and the overrides,
 //! which are not roles and have no other path to the console.
 
 use std::collections::{BTreeMap, HashSet};
@@ -10,11 +10,11 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use control::Record;
+use control::api::{JournalRequest, MAX_REQUEST, Reply, Request};
+use control::journal::{APPLY, Entry, Excerpt, Tail, Wanted, directory, of_proxies, path};
+use control::supervisor::fd;
 use sorting::Arrange as _;
-use status::Record;
-use status::api::{JournalRequest, MAX_REQUEST, Reply, Request};
-use status::control::fd;
-use status::journal::{APPLY, Entry, Excerpt, Tail, Wanted, directory, of_proxies, path};
 
 /// The hidden argument, in place of a role's name, that starts this process. The journal of the overrides and
 /// those of the daemon's roles follow.
@@ -143,8 +143,8 @@ fn write(stream: &mut UnixStream, reply: &Reply) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use status::Severity;
-    use status::journal::{PROXY, What, path};
+    use control::Severity;
+    use control::journal::{PROXY, What, path};
 
     use super::*;
 
@@ -154,7 +154,7 @@ mod tests {
         let roles = vec![path(directory.path(), "failover", "")];
         let journals = Journals { roles, places: vec![directory.path().to_owned()] };
         let line = |seq: u64| {
-            let time = status::Timestamp::from_micros(seq);
+            let time = control::Timestamp::from_micros(seq);
             let record = role::journal::event(time, Severity::Info, "server-up", "x".to_owned());
             let entry = Entry {
                 number: seq,

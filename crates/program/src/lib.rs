@@ -49,7 +49,7 @@ use std::sync::OnceLock;
 use clap::Parser as _;
 use cli::keepalived::Action;
 use cli::standfast::{Cli, Command};
-use status::timeline::Choice;
+use diagnose::timeline::Choice;
 use supervisor::kind::Kind;
 
 /// Exit status of `standfast status` when two nodes are MASTER, or reject each other's adverts.

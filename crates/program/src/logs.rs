@@ -1,6 +1,6 @@
 //! Sets up the process's logger according to the command line.
 
-use status::control::LogOptions;
+use control::supervisor::LogOptions;
 use sys::logging::{self, Settings};
 
 /// Starts logging under this name. Errors do not prevent the start.

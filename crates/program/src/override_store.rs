@@ -2,9 +2,9 @@
 
 use std::os::unix::net::UnixStream;
 
+use control::supervisor::fd;
 use overrides::Store;
 use overrides::node::Node;
-use status::control::fd;
 
 /// The hidden argument, in place of a role's name, that starts this process. The store, the API socket and the node's
 /// name follow.

@@ -26,6 +26,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use control::daemon::{ChangedSettings, Configuration, ConfigurationFile, Status};
+use control::inputs::LoadedConfiguration;
+use control::proxy::ProxyStatus;
 use findings::files::{FileSystem as _, MemoryFiles, RealFiles};
 use findings::render::{Style, group, shown, whole};
 use findings::repeated::repeated;
@@ -37,9 +40,6 @@ use keepalived_conf::Loaded;
 use keepalived_conf::diagnostic::Keepalived;
 use keepalived_conf::model::Model;
 use serde::Serialize;
-use status::daemon::{ChangedSettings, Configuration, ConfigurationFile, Status};
-use status::inputs::LoadedConfiguration;
-use status::proxy::ProxyStatus;
 
 use self::proxies::Reading;
 use crate::check::{self, CheckEnvironment, Checked, Process, Scope, Texts};
@@ -617,8 +617,8 @@ fn load<'f>(files: &'f [ConfigurationFile], id: Option<&str>) -> Option<(&'f Pat
 
 #[cfg(test)]
 mod tests {
-    use status::snapshot::{Instance, Peer, Priority, State};
-    use status::{Balancing, Snapshot};
+    use control::snapshot::{Instance, Peer, Priority, State};
+    use control::{Balancing, Snapshot};
 
     use super::*;
 
@@ -808,7 +808,7 @@ mod tests {
 
     #[test]
     fn a_real_server_that_is_down_is_not_left() {
-        use status::balancing::{RealServer, VirtualServer, Weight};
+        use control::balancing::{RealServer, VirtualServer, Weight};
 
         let weight = Weight { configured: 1, ..Weight::default() };
         let down = RealServer { name: "10.0.0.1:80".into(), weight, ..RealServer::default() };

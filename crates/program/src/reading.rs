@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use control::daemon::ConfigurationFile;
 use findings::files::{FileSystem, ReadError};
 use findings::source::{SourceFile, SourceMap};
 use findings::{Public, Severity, render};
@@ -16,7 +17,6 @@ use keepalived_conf::files::{PlainFiles, read_main};
 use keepalived_conf::model::Model;
 use keepalived_conf::{Loaded, Options as LoadOptions};
 use serde::{Deserialize, Serialize};
-use status::daemon::ConfigurationFile;
 use sys::memory::LargeSteps;
 
 use crate::cli::keepalived::Options;

@@ -1,7 +1,7 @@
 //! The hidden command with which the supervisor starts this binary as a role.
 
+use control::supervisor::FromRole;
 use role::Inherited;
-use status::control::FromRole;
 
 use crate::supervisor::exit;
 use crate::supervisor::kind::Kind;

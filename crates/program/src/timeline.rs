@@ -6,10 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use status::format::Format;
-use status::journal::{self, Entry, Journal, What};
-use status::timeline::{Choice, Timeline};
-use status::{Severity, Timestamp};
+use control::format::Format;
+use control::journal::{Entry, Journal, What};
+use control::{Severity, Timestamp, journal};
+use diagnose::timeline::{Choice, Timeline};
 use sys::logging::Local;
 use vrrp::{Event, EventKind};
 

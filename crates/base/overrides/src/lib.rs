@@ -22,6 +22,6 @@ pub use crate::set::Set;
 pub use crate::store::Store;
 
 /// The time by this node's clock.
-pub fn now() -> status::Timestamp {
+pub fn now() -> control::Timestamp {
     role::timestamp(sys::clock::unix_now())
 }

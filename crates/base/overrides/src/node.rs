@@ -1,13 +1,13 @@
 //! Changes the overrides of this node: in its store, its proxies and its journal.
 
+use control::journal::OVERRIDES;
+use control::overrides::{Action, Override, Target};
+use control::proxy::{ProxyReply, ProxyRequest};
+use control::server_commands::{Missed, Reason};
+use control::{Record, Severity, Timestamp, span};
 use role::journal::{Journal, Origin, event};
 use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
-use status::journal::OVERRIDES;
-use status::overrides::{Action, Override, Target};
-use status::proxy::{ProxyReply, ProxyRequest};
-use status::server_commands::{Missed, Reason};
-use status::{Record, Severity, Timestamp, span};
 
 use crate::proxies;
 pub use crate::proxies::rejected;

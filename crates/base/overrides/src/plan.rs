@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use status::balancing::{ALL, ServerPattern};
-use status::overrides::{Action, Override, ServerState, Target};
-use status::server_commands::{Command, NO_TARGET, NodeServers, Verb};
-use status::{Timestamp, span};
+use control::balancing::{ALL, ServerPattern};
+use control::overrides::{Action, Override, ServerState, Target};
+use control::server_commands::{Command, NO_TARGET, NodeServers, Verb};
+use control::{Timestamp, span};
 
 use crate::set::{Set, is_undo, replaces};
 

@@ -5,8 +5,8 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use status::proxy::{DIRECTORY, ProxyReply, ProxyRequest, is_socket_name};
-use status::server_commands::{Missed, Reason};
+use control::proxy::{DIRECTORY, ProxyReply, ProxyRequest, is_socket_name};
+use control::server_commands::{Missed, Reason};
 
 /// Time for a proxy to respond.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,8 +4,8 @@
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 
+use control::api::ApiRequest;
 use serde::{Deserialize, Serialize};
-use status::api::ApiRequest;
 
 use crate::node::{Change, Node, State};
 use crate::store::Error;

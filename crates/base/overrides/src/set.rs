@@ -14,12 +14,12 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::mem::discriminant;
 use std::net::IpAddr;
 
+use control::Timestamp;
+use control::balancing::ALL;
+use control::overrides::{Action, Override, Target};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use sorting::Arrange as _;
-use status::Timestamp;
-use status::balancing::ALL;
-use status::overrides::{Action, Override, Target};
 
 /// Maximum number of records in effect. Commands that undo something are accepted up to twice this number.
 pub const LIMIT: usize = 2000;

@@ -1,8 +1,8 @@
 //! `standfast server …` on a machine that has a proxy but no running daemon.
 
-use status::overrides::Target;
-use status::proxy::{ProxyReply, ProxyRequest};
-use status::server_commands::{Command, GroupServers, NodeOutcome, NodeServers, Outcome, Verb};
+use control::overrides::Target;
+use control::proxy::{ProxyReply, ProxyRequest};
+use control::server_commands::{Command, GroupServers, NodeOutcome, NodeServers, Outcome, Verb};
 
 use crate::node::{Change, Node};
 use crate::plan::{Intent, Refusal};

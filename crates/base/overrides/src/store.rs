@@ -9,12 +9,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use control::format::Format;
+use control::journal::OVERRIDES;
+use control::overrides::Override;
+use control::{Timestamp, journal};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use status::Timestamp;
-use status::format::Format;
-use status::journal::{self, OVERRIDES};
-use status::overrides::Override;
 
 use crate::set::{Full, Set};
 
@@ -108,7 +108,7 @@ impl Store {
         let directory = journal::directory();
         Ok(read(&directory.join(PROXY_STORE))?.unwrap_or_else(|| Self {
             path: journal::path(&directory, OVERRIDES, "").with_extension("json"),
-            socket: Path::new(status::proxy::DIRECTORY).join("api.sock"),
+            socket: Path::new(control::proxy::DIRECTORY).join("api.sock"),
         }))
     }
 

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, MutexGuard};
 
+use control::proxy::LoadedList;
 use haproxy_cfg::Memory;
 use haproxy_cfg::model::bind::{Bind, Certificate, PemFile, ServerTls};
 use haproxy_cfg::model::certificates::{Selection, StoredCertificate};
@@ -15,7 +16,6 @@ use proxy_core::state::Process;
 use proxy_io::lock::lock;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
-use status::proxy::LoadedList;
 use x509::RevocationList;
 
 use crate::running::Running;

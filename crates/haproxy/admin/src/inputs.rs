@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use control::inputs::{
+    CertificateSummary, Certificates, InputFile, InputKind, ListContent, LoadedConfiguration,
+};
 use haproxy_cfg::inputs::{Digest, Input, Kind, current_digest, sha256};
 use haproxy_cfg::outline::Section;
 use haproxy_cfg::{Config, Environment};
 use sample::pattern::Reference;
-use status::inputs::{
-    CertificateSummary, Certificates, InputFile, InputKind, ListContent, LoadedConfiguration,
-};
 
 use crate::certificates::{Kind as PemKind, used};
 

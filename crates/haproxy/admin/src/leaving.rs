@@ -7,13 +7,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use control::proxy::{AddressAction, Flow, LEAVING_LEASE};
 use proxy_core::state::log::level;
 use proxy_core::state::sessions::SessionHandle;
 use proxy_core::state::{Generation, Process};
 use proxy_io::clock;
 use proxy_io::lock::lock;
 use proxy_io::timer::Cancellation as _;
-use status::proxy::{AddressAction, Flow, LEAVING_LEASE};
 use sys::clock::Clock;
 use tokio::sync::Notify;
 

@@ -6,10 +6,10 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use link::Link;
-use status::api::{Attributed, Reply, RouterRequest};
-use status::control::SupervisorRequest;
-use status::daemon::Verdict;
+use control::api::{Attributed, Reply, RouterRequest};
+use control::daemon::Verdict;
+use control::link::Link;
+use control::supervisor::SupervisorRequest;
 use tokio::time::{sleep, timeout};
 use zbus::connection::Builder;
 use zbus::export::futures_core::Stream as _;

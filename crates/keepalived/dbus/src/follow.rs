@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use link::Events;
-use status::api::{Reply, Request};
+use control::api::{Reply, Request};
+use control::link::Events;
 use tokio::time::{sleep, timeout};
 
 use crate::bus;

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use control::Record;
+use control::api::RouterRequest;
+use control::snapshot::{Snapshot, State};
+use control::supervisor::{Dump, Options};
 use keepalived_conf::model::global::Dbus;
-use status::control::{Dump, Options};
-use status::snapshot::{Snapshot, State};
-use status::{Record, api::RouterRequest};
 use zbus::Variant;
 use zbus::fdo::Error;
 
@@ -336,8 +337,8 @@ const INSTANCE_DESCRIPTION: &str = r#"  <interface name="org.keepalived.Vrrp1.In
 
 #[cfg(test)]
 mod tests {
-    use status::snapshot::Instance;
-    use status::{Severity, Timestamp};
+    use control::snapshot::Instance;
+    use control::{Severity, Timestamp};
 
     use super::*;
 

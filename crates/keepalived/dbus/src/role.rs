@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::link::Link;
+use control::supervisor::FromRole;
 use keepalived_conf::model::global::Dbus;
-use link::Link;
 use role::{Frame, Inherited, RoleCommand};
-use status::control::FromRole;
 use sys::memfd::Mapped;
 use sys::readiness::Readiness;
 use tokio::runtime::LocalOptions;

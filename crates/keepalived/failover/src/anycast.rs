@@ -15,23 +15,22 @@ mod machine;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use control::api::Reply;
+use control::snapshot::{Item, Reach};
+use control::{Record, Severity, snapshot};
 use keepalived_conf::model::announcement::{ANNOUNCED, SERVICE};
 use keepalived_conf::model::{Address, Announcement, Name, TrackProcess, Tracks};
 use role::{log_record, timestamp};
-use status::api::Reply;
-use status::snapshot::{Item, Reach};
-use status::{Record, Severity, snapshot};
 use vrrp::{Track, TrackKind, TrackerState};
 
+use self::machine::{Change, Machine};
+pub(crate) use self::machine::{Halt, Settings, Standing};
 use crate::kernel::Owner;
 use crate::plan::Holding;
 use crate::report::What;
 use crate::role::Role;
 use crate::text;
 use crate::trackers::Trackers;
-
-use self::machine::{Change, Machine};
-pub(crate) use self::machine::{Halt, Settings, Standing};
 
 /// Metric of the addresses on `sf-service`. Of two connected routes for one address FRR takes the one with the
 /// lower metric: that on `sf-announced`.

@@ -4,11 +4,11 @@
 use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
+use control::{Severity, Timestamp, snapshot};
 use keepalived_conf::adverts::{Adverts, Barrier};
 use netlink::KernelError;
 use netlink::nftables::Ruleset;
 use role::timestamp;
-use status::{Severity, Timestamp, snapshot};
 use sys::queue::{Receiver, channel};
 use vrrp::{Cause, Event, EventKind, State, Time};
 

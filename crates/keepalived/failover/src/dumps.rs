@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use control::snapshot::{Interface, Snapshot};
+use control::supervisor::Dump;
 use role::dump::{GlobalLines, log_dump};
 use role::timestamp;
-use status::control::Dump;
-use status::snapshot::{Interface, Snapshot};
 use vrrp::TrackKind;
 
 use crate::kernel::Owner;
@@ -78,7 +78,7 @@ impl Role {
 
     /// The text of `keepalived.data`.
     fn data(&self, snapshot: &Snapshot) -> String {
-        status::dump::data(snapshot, &self.global_lines(snapshot), &|time| {
+        role::dump::data(snapshot, &self.global_lines(snapshot), &|time| {
             sys::logging::local_time_micros(time.micros)
         })
     }
@@ -101,14 +101,14 @@ impl Role {
             }
             Dump::Stats | Dump::StatsAndClear => {
                 log::info!("Printing VRRP stats for process({pid}) on signal");
-                (&dumps.stats, "keepalived.stats", status::dump::stats(&snapshot))
+                (&dumps.stats, "keepalived.stats", role::dump::stats(&snapshot))
             }
             Dump::Json => {
                 log::info!("Printing VRRP as json for process({pid}) on signal");
                 let text = if dumps.json_version >= 2 {
-                    status::dump::json_v2(&snapshot, &self.process_dumps())
+                    role::dump::json_v2(&snapshot, &self.process_dumps())
                 } else {
-                    status::dump::json(&snapshot)
+                    role::dump::json(&snapshot)
                 };
                 (&dumps.json, "keepalived.json", text)
             }
@@ -119,14 +119,14 @@ impl Role {
         }
     }
 
-    fn process_dumps(&self) -> Vec<status::dump::ProcessDump> {
+    fn process_dumps(&self) -> Vec<role::dump::ProcessDump> {
         self.model
             .track_processes
             .iter()
             .map(|process| {
                 let fact = self.trackers.get(TrackKind::Process, &process.name.text);
                 let count = fact.and_then(|f| f.detail.split(' ').next()?.parse().ok());
-                status::dump::ProcessDump {
+                role::dump::ProcessDump {
                     process: process.process.clone(),
                     parameters: process.params.join(" "),
                     param_match: match process.param_match {

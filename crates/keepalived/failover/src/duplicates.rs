@@ -8,10 +8,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
+use control::snapshot::Duplicate;
+use control::{Severity, Timestamp};
 use role::timestamp;
 use serde::{Deserialize, Serialize};
-use status::snapshot::Duplicate;
-use status::{Severity, Timestamp};
 use sys::queue::{Receiver, channel};
 use sys::who_has::{Answer, Question, who_has};
 use vrrp::{Event, EventKind, Family, Now, RouterSnapshot, State, Time};

@@ -1,8 +1,8 @@
 //! Collects the reasons that make this node unfit: no IPVS for its virtual servers, a missing interface, a tracked
 //! check that cannot be run, a tracked proxy in a crash loop. The engine decides the consequences.
 
+use control::Severity;
 use keepalived_conf::model::Model;
-use status::Severity;
 use vrrp::{Track, TrackKind, TrackerState};
 
 use crate::ids::Ids;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use control::Severity;
+use control::api::{Reply, Request, RouterRequest};
+use control::record::REMOVED;
+use control::supervisor::IPVS;
 use handover::Input;
 use netlink::MonitorEvent;
 use notify::event::{Outcome, ProxyFinding, Report, Run, TrackerDetail, TrackerReport};
 use role::{ClientRequest, RoleCommand};
-use status::Severity;
-use status::api::{Reply, Request, RouterRequest};
-use status::attention::REMOVED;
-use status::control::IPVS;
 use vrrp::{Announced, RouterId, TrackKind, TrackerState};
 
 use crate::announce::Forwarding;

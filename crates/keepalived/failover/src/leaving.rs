@@ -23,14 +23,14 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use control::api::Reply;
+use control::drain::HandoverPreview;
+use control::drain::exchange::{Acceptance, Message, Relay};
+use control::snapshot::Instance;
+use control::supervisor::FromRole;
 use handover::{Handover, Input, Kept, Output, Scope};
 use keepalived_conf::model::Tracks;
 use netlink::nftables::Closed;
-use status::api::Reply;
-use status::control::FromRole;
-use status::drain::HandoverPreview;
-use status::drain::exchange::{Acceptance, Message, Relay};
-use status::snapshot::Instance;
 use sys::event_loop::Waker;
 use vrrp::{RouterId, State};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use control::{Record, Severity, Timestamp, span};
 use role::{log_record, timestamp};
-use status::{Record, Severity, Timestamp, span};
 use vrrp::{Now, Time};
 
 use crate::role::Role;

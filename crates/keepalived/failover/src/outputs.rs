@@ -5,9 +5,9 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use control::Severity;
 use handover::{Input, has_successor};
 use role::log_record;
-use status::Severity;
 use vrrp::{
     Announced, Cause, Event, EventKind, FaultReason, Notify, Output, RouterId, State, Time,
     Transmit,

@@ -1,7 +1,7 @@
 //! Converts engine events to records, which are kept for `explain` and logged.
 
+use control::Record;
 use role::{Routers, timestamp};
-use status::Record;
 use vrrp::{Engine, Event, EventKind};
 
 /// The record of an engine event.

@@ -3,14 +3,14 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use keepalived_conf::model::vrrp as m;
-use role::timestamp;
-use sorting::Arrange as _;
-use status::snapshot::{
+use control::snapshot::{
     Group, Instance, Interface, Item, Node, Peer, Priority, Rejected, SecondMaster, Session,
     Settings, Snapshot, Takeover, Term, Tracker,
 };
-use status::{Record, Records, SCHEMA};
+use control::{Record, Records, SCHEMA};
+use keepalived_conf::model::vrrp as m;
+use role::timestamp;
+use sorting::Arrange as _;
 use vrrp::{Now, RouterSnapshot, Time, TrackKind, TrackerState};
 
 use crate::barriers::Barriers;

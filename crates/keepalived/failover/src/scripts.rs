@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use control::proxy::Part;
 use keepalived_conf::model::vrrp::NotifyScripts;
 use keepalived_conf::model::{Model, TrackProcess, Weight};
 use notify::event::{NotifyKind, NotifyScript, StateChange};
 use notify::resolve::Resolver;
 use notify::settings::{ProxyTrackerConfig, ScriptCommand, ScriptTrackerConfig, WorkerConfig};
-use status::proxy::Part;
 
 use crate::anycast;
 
@@ -109,7 +109,7 @@ pub(crate) fn worker_config(
     out.proxies = ProxyTrackerConfig {
         parts: parts.into_iter().collect(),
         grace: model.global.vrrp.proxy_grace,
-        directory: status::proxy::DIRECTORY.into(),
+        directory: control::proxy::DIRECTORY.into(),
     };
     let counted = |it: &&TrackProcess| all().any(|t| t.processes.iter().any(|p| p.name == it.name));
     let processes = model.track_processes.iter().filter(counted);

@@ -18,11 +18,11 @@ use bfd::{
     Arrival, Cause, Change, Hops, Key, Output, Rejection, Saved, SessionId, Settings, State,
     Stranger,
 };
+use control::Severity;
+use control::snapshot::Session;
+use control::supervisor::FromRole;
 use keepalived_conf::model::BfdInstance;
 use role::timestamp;
-use status::Severity;
-use status::control::FromRole;
-use status::snapshot::Session;
 use vrrp::{Now, TrackKind, TrackerState};
 
 use self::hearing::Hearing;

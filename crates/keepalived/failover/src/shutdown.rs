@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use control::supervisor::FromRole;
 use notify::event::KnownTrackers;
 use notify::settings::WorkerConfig;
-use status::control::FromRole;
 use vrrp::{EventKind, Input, Notify, NotifyKind, Now, Output, State};
 
 use crate::kernel::Owner;

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use control::Severity;
 use notify::webhook::WebhookConfig;
 use role::{StartError, timestamp};
-use status::Severity;
 use vrrp::{Input, Output, TrackKind, TrackerState};
 
 use crate::kernel::{Goal, KernelState, Owner};

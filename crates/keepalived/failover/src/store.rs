@@ -6,13 +6,13 @@ use std::fs::File;
 use std::io;
 use std::net::IpAddr;
 
+use control::{Record, Records};
 use handover::SavedDrains;
 use role::Backlog;
 use role::store::{Earlier, Section};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
-use status::{Record, Records};
 use vrrp::{Engine, Event, EventKind, RouterId, SavedRouter, State, Time, Transmit};
 
 use crate::anycast::Standing;
@@ -302,8 +302,8 @@ fn all<T: DeserializeOwned>(earlier: &Earlier, section: Section) -> impl Iterato
 mod tests {
     use std::time::Duration;
 
+    use control::{Severity, Timestamp};
     use serde_json::{Value, json};
-    use status::{Severity, Timestamp};
     use vrrp::{Family, Peer, RouterKey, Statistics};
 
     use super::*;

@@ -2,11 +2,11 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
+use control::Timestamp;
 use keepalived_conf::model::{Model, TrackProcess, Tracked, Tracks};
 use notify::event::{KnownTrackers, TrackerId};
 use notify::settings::{ScriptCommand, ScriptTrackerConfig, WorkerConfig};
 use serde::{Deserialize, Serialize};
-use status::Timestamp;
 use vrrp::{Family, TrackKind, TrackerState};
 
 use crate::plan::Plan;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use status::drain::DrainEnd;
+use control::drain::DrainEnd;
 use vrrp::Time;
 
 use crate::offer::Offer;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use status::Severity;
+use control::Severity;
 
 /// An entry for the log and the journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::DrainStarted { name, limit } => {
-                let limit = status::span(limit.as_secs_f64());
+                let limit = control::span(limit.as_secs_f64());
                 write!(f, "({name}) draining: open connections stay on this node for up to {limit}")
             }
             Self::DrainEnded { name, message, .. } => write!(f, "({name}) {message}"),

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use control::Timestamp;
+use control::drain::HandoverPreview;
+use control::drain::exchange::{Acceptance, Message};
 use serde::{Deserialize, Serialize};
-use status::Timestamp;
-use status::drain::HandoverPreview;
-use status::drain::exchange::{Acceptance, Message};
 use vrrp::{Cause, Engine, EventKind, RouterId, State, Time};
 
 use crate::Event;

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use status::drain::Forwarding;
-use status::drain::exchange::{Acceptance, Message, Offer};
+use control::drain::Forwarding;
+use control::drain::exchange::{Acceptance, Message, Offer};
 use vrrp::Time;
 
 use crate::{Event, MAX_DEADLINE, Output, Timer};

@@ -44,7 +44,7 @@ pub use self::io::{
 pub use self::machine::Handover;
 use vrrp::{Engine, RouterId, Time};
 
-const MAX_DEADLINE: Duration = Duration::from_secs(status::drain::MAX_DEADLINE as u64);
+const MAX_DEADLINE: Duration = Duration::from_secs(control::drain::MAX_DEADLINE as u64);
 
 /// The longest silence between two nodes that a drain of this router outlasts: whatever VRRP outlasts, plus the time
 /// until the next message and the timeout of one that was sent into the gap.

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use status::Timestamp;
-use status::drain::exchange::{self, Acceptance, Message};
-use status::drain::{DrainEnd, DrainOutcome, Forwarding, HandoverPreview};
-use status::proxy::{RELEASE_WITHIN, STOP_DRAIN_LIMIT};
+use control::Timestamp;
+use control::drain::exchange::{Acceptance, Message};
+use control::drain::{DrainEnd, DrainOutcome, Forwarding, HandoverPreview, exchange};
+use control::proxy::{RELEASE_WITHIN, STOP_DRAIN_LIMIT};
 use vrrp::{Engine, Now, RouterId, State, Time};
 
 use crate::drain::Drain;
@@ -408,12 +408,12 @@ impl<C> Handover<C> {
     }
 
     /// The router's drain in progress.
-    pub fn drain(&self, router: RouterId, now: Time) -> Option<status::drain::Drain> {
+    pub fn drain(&self, router: RouterId, now: Time) -> Option<control::drain::Drain> {
         let it = self.moves.get(&router)?;
         let Progress { since, deadline, successor } = it.drain()?.progress;
         let (addresses, connections) = (it.addresses.clone(), it.connections);
         let deadline_in = deadline.since(now).as_secs_f64();
-        Some(status::drain::Drain { addresses, successor, since, deadline_in, connections })
+        Some(control::drain::Drain { addresses, successor, since, deadline_in, connections })
     }
 
     /// How the router's last planned move has ended for its connections.

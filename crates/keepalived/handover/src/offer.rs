@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use status::drain::exchange::Acceptance;
+use control::drain::exchange::Acceptance;
 
 use crate::{Endpoint, Proof};
 

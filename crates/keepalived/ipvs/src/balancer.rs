@@ -10,6 +10,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::Timestamp;
 use keepalived_conf::model::global::ProcessTuning;
 use keepalived_conf::model::{Global, TrackFile};
 use notify::event::KnownTrackers;
@@ -17,7 +18,6 @@ use notify::mail::MailConfig;
 use notify::settings::WorkerConfig;
 use notify::webhook::WebhookConfig;
 use role::{Frame, Inherited, StartError, failed, timestamp};
-use status::Timestamp;
 use sys::caps::Capability;
 use sys::readiness::Readiness;
 use tokio::runtime::LocalOptions;

@@ -1,10 +1,10 @@
 //! Handles inputs: supervisor commands, check results, addresses, reports from other threads and
 //! client requests.
 
+use control::Severity;
+use control::api::{Reply, Request, ServerRequest};
+use control::balancing::ALL;
 use role::{ClientRequest, RoleCommand};
-use status::Severity;
-use status::api::{Reply, Request, ServerRequest};
-use status::balancing::ALL;
 
 use crate::addresses::Change;
 use crate::balancer::{Balancer, now};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use control::api::Reply;
+use control::supervisor::{FromRole, IPVS};
+use control::{Severity, Timestamp};
 use netlink::ReceiveBuffer;
 use netlink::ipvs::{Ipvs, IpvsKernel};
-use status::api::Reply;
-use status::control::{FromRole, IPVS};
-use status::{Severity, Timestamp};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::balancer::{Balancer, Retry, now, stamp};

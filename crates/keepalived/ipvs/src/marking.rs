@@ -3,11 +3,11 @@
 use std::io;
 use std::num::NonZeroU16;
 
+use control::Severity;
 use keepalived_conf::model::Global;
 use netlink::KernelError;
 use netlink::ipvs::ServiceKey;
 use netlink::nftables::{Marked, Marks, Nftables, NftablesOptions, Watch};
-use status::Severity;
 
 use crate::balancer::Balancer;
 

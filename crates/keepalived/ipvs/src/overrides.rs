@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use status::api::Reply;
-use status::balancing::Connections;
-use status::control::Launch;
-use status::overrides::{Override, Target};
+use control::api::Reply;
+use control::balancing::Connections;
+use control::overrides::{Override, Target};
+use control::supervisor::Launch;
 
 use crate::balancer::{Balancer, now};
 use crate::core::{Plan, SavedService, SideEffects, VsPlan};

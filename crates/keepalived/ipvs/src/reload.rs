@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::time::Duration;
 
+use control::Severity;
+use control::api::Reply;
+use control::balancing::ServerPattern;
 use keepalived_conf::model::global::FlushOnStop;
 use notify::mail::MailConfig;
 use notify::webhook::WebhookConfig;
-use status::Severity;
-use status::api::Reply;
-use status::balancing::ServerPattern;
 
 use crate::balancer::{Balancer, now};
 use crate::core::Input;
@@ -102,7 +102,7 @@ impl Balancer {
     }
 
     /// The records of everything, of a virtual server or of a real server.
-    pub(crate) fn history(&self, subject: Option<&str>) -> Vec<status::Record> {
+    pub(crate) fn history(&self, subject: Option<&str>) -> Vec<control::Record> {
         let Some(subject) = subject else { return self.frame.records.all() };
         let exact = self.frame.records.of(subject);
         if !exact.is_empty() {

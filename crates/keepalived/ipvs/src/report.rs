@@ -5,15 +5,15 @@ use std::net::SocketAddr;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use control::api::Reply;
+use control::balancing::{Balancing, Health};
+use control::supervisor::Dump;
+use control::{Record, Records, SCHEMA, Timestamp, balancing as out};
 use ipvs_checks::{CheckId, State};
 use keepalived_conf::model::checker::{Checker, CheckerKind};
 use keepalived_conf::model::global::FlushOnStop;
 use netlink::ipvs::{DestinationState, ServiceKey, ServiceState};
 use role::dump::{GlobalLines, log_dump};
-use status::api::Reply;
-use status::balancing::{self as out, Balancing, Health};
-use status::control::Dump;
-use status::{Record, Records, SCHEMA, Timestamp};
 use tokio::time::Instant;
 
 use crate::balancer::{Balancer, now, stamp};
@@ -165,7 +165,7 @@ impl Balancer {
     fn data(&mut self) -> String {
         let counted = self.count(None);
         let snapshot = self.picture(None, counted, true);
-        status::dump::check_data(&snapshot, &self.global_lines(&snapshot))
+        role::dump::check_data(&snapshot, &self.global_lines(&snapshot))
     }
 
     /// Writes `keepalived_check.data`; the failover role writes the other files.

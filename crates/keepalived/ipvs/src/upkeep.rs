@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use control::Severity;
 use netlink::ipvs::{DestinationState, ServiceKey, SyncDaemon, SyncRole, Table, Timeouts};
-use status::Severity;
 
 use crate::balancer::{Balancer, Retry, now};
 use crate::core::Input;

@@ -4,10 +4,10 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use control::proxy::Part;
 use keepalived_conf::model::command::Fifo;
 use keepalived_conf::model::liveness::LivenessCheck;
 use keepalived_conf::model::{Model, TrackFile, TrackProcess, Weight};
-use status::proxy::Part;
 pub use sys::process::Credentials;
 pub use sys::script::ScriptCommand;
 

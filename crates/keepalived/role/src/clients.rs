@@ -10,12 +10,12 @@ use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
+use control::api::{Attributed, MAX_REQUEST, Reply, Request};
+use control::{Record, Records};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::Deserialize as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use status::api::{Attributed, MAX_REQUEST, Reply, Request};
-use status::{Record, Records};
 use sys::queue;
 
 use crate::Bell;
@@ -285,9 +285,9 @@ fn write_reply(stream: &mut UnixStream, reply: &Reply) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use control::api::RouterRequest;
 
-    use status::api::RouterRequest;
+    use super::*;
 
     fn clients() -> Clients {
         Clients::new(Arc::new(|| {})).unwrap()
@@ -312,8 +312,8 @@ mod tests {
     fn record() -> Record {
         Record {
             seq: 1,
-            time: status::Timestamp::default(),
-            severity: status::Severity::Info,
+            time: control::Timestamp::default(),
+            severity: control::Severity::Info,
             subject: None,
             kind: "test".into(),
             from: None,

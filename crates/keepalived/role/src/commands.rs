@@ -6,8 +6,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use status::Severity;
-use status::control::{Address, Dump, FromRole, ToRole};
+use control::Severity;
+use control::supervisor::{Address, Dump, FromRole, ToRole};
 use sys::channel::{Channel, Incoming};
 use sys::signals::{Signal, Signals};
 

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io;
 
-use status::control::{Launch, fd};
+use control::supervisor::{Launch, fd};
 use sys::channel::Channel;
 
 /// The largest launch message, in bytes.

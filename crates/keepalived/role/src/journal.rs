@@ -1,4 +1,4 @@
-//! Writes the journal ([`status::journal`]) on a separate thread, because the role's loop must never wait for a disk.
+//! Writes the journal ([`control::journal`]) on a separate thread, because the role's loop must never wait for a disk.
 //!
 //! ```text
 //!  role's thread                       journal thread
@@ -9,7 +9,7 @@
 //!
 //! Each role and each proxy master writes its own file. They need no coordination, and events of thousands of servers
 //! cannot push out those of the virtual IPs. The supervisor has no threads, so it reports a role's death to the role's
-//! next process ([`status::control::Launch::death`]).
+//! next process ([`control::supervisor::Launch::death`]).
 //!
 //! Only proxies, as after `-sf`, and the writers of the override store may share a file. They write one at a time, and
 //! each continues the other's numbering.
@@ -21,21 +21,19 @@ mod outages;
 mod relay;
 
 use std::cell::Cell;
-use std::fmt;
-use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fmt, io, thread};
 
+use control::format::Format;
+use control::journal::{APPLY, DIED, Entry, OVERRIDES, PROXY, STOPPED, STOPPING, What};
+use control::supervisor::Reason;
+use control::{Record, Severity, Timestamp, journal};
 use notify::webhook::{Published, WebhookConfig};
-use status::control::Reason;
-use status::format::Format;
-use status::journal::{self, APPLY, DIED, Entry, OVERRIDES, PROXY, STOPPED, STOPPING, What};
-use status::{Record, Severity, Timestamp};
 use vrrp::{Recorded, Step};
 
 use self::delivery::Delivery;

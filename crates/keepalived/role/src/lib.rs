@@ -25,28 +25,27 @@ pub mod store;
 mod tests;
 mod threads;
 
-pub use backlog::Backlog;
-pub use clients::{Call, ClientRequest, has_hung_up};
-pub use commands::RoleCommand;
-pub use inherited::Inherited;
-pub use journal::Routers;
-pub use process::{
-    StartError, apply_scheduling, become_nobody, drop_capabilities, failed, receive_buffer,
-};
-pub use reporting::{log_record, timestamp};
-pub use store::Store;
-
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use backlog::Backlog;
+pub use clients::{Call, ClientRequest, has_hung_up};
+pub use commands::RoleCommand;
+use control::supervisor::{Address, FromRole, Launch, Reason};
+use control::{Record, Records, Timestamp};
+pub use inherited::Inherited;
+pub use journal::Routers;
 use notify::Worker;
 use notify::event::{Notification, Report};
 use notify::mail::{MailConfig, Mailer};
-use status::control::{Address, FromRole, Launch, Reason};
-use status::{Record, Records, Timestamp};
+pub use process::{
+    StartError, apply_scheduling, become_nobody, drop_capabilities, failed, receive_buffer,
+};
+pub use reporting::{log_record, timestamp};
+pub use store::Store;
 use sys::channel::Channel;
 use sys::signals::Signals;
 
@@ -78,7 +77,7 @@ pub struct Frame {
     /// Sockets that the supervisor bound for the latest configuration. Non-blocking; those that
     /// could not be bound are missing.
     pub sockets: Vec<(Address, OwnedFd)>,
-    /// Answers to the role's questions ([`status::control::FromRole::Ask`]) by their numbers: a
+    /// Answers to the role's questions ([`control::supervisor::FromRole::Ask`]) by their numbers: a
     /// connection, or a memfd with JSON.
     pub answers: Vec<(u64, Option<OwnedFd>)>,
     /// The sockets for the next reload.

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use control::snapshot::Node;
+use control::{Record, Records, Severity, Timestamp};
 use serde::de::DeserializeOwned;
-use status::snapshot::Node;
-use status::{Record, Records, Severity, Timestamp};
 
 use crate::clients::Clients;
 use crate::{Call, Frame, Routers};
@@ -151,7 +151,7 @@ impl Frame {
     ) {
         let options = &self.launch.options;
         let instance = options.instance_name.as_deref().filter(|_| use_instance);
-        let path = status::dump::path(&options.dump_dir, own, name, instance);
+        let path = crate::dump::path(&options.dump_dir, own, name, instance);
         let mode = 0o666 & !umask;
         let written = std::thread::Builder::new().name("dump".into()).spawn(move || {
             if let Err(error) = sys::fsafe::replace(&path, text.as_bytes(), mode) {

@@ -18,7 +18,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
-use status::format::{FIRST, Format};
+use control::format::{FIRST, Format};
 
 const MAGIC: [u8; 8] = *b"sf-state";
 /// Size of the header in bytes.

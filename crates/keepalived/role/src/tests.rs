@@ -6,9 +6,9 @@ use std::os::unix::net::UnixStream;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
+use control::api::{Reply, Request};
+use control::supervisor::{Dump, FromRole, Options, ToRole};
 use notify::mail::MailReport;
-use status::api::{Reply, Request};
-use status::control::{Dump, FromRole, Options, ToRole};
 use sys::channel::Incoming;
 
 use super::*;
@@ -125,16 +125,16 @@ fn real_time_clients_are_answered_and_see_what_goes_wrong_beside_the_role() {
     assert!(reason.contains("unknown variant `handover`"), "{reason}");
     assert_eq!(reply(), Reply::Records(Vec::new()));
     let Reply::Event(record) = reply() else { panic!() };
-    assert_eq!((record.kind.as_str(), record.severity), ("mail-failed", status::Severity::Error));
+    assert_eq!((record.kind.as_str(), record.severity), ("mail-failed", control::Severity::Error));
     assert_eq!(frame.records.all(), [record]);
 }
 
 #[test]
 fn records_of_earlier_lives_come_before_those_since_the_start() {
     let (mut before, ..) = frame(Options::default());
-    before.note(status::Severity::Info, Some("A"), "test", "first".into(), None);
+    before.note(control::Severity::Info, Some("A"), "test", "first".into(), None);
     let (mut frame, ..) = frame(Options::default());
-    frame.note(status::Severity::Info, Some("A"), "test", "second".into(), None);
+    frame.note(control::Severity::Info, Some("A"), "test", "second".into(), None);
     let first = before.records.all()[0].seq;
     frame.resume_records(before.records.all());
     let all: Vec<_> = frame.records.all().into_iter().map(|it| (it.seq, it.message)).collect();

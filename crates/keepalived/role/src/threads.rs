@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use control::Severity;
+use control::supervisor::FromRole;
 use notify::Worker;
 use notify::event::{FifoEvent, KnownTrackers, Notification, Report, Subject, TrackerReport};
 use notify::mail::{Mail, MailConfig, MailReport, Mailer};
 use notify::settings::{Occasion, WorkerConfig};
-use status::Severity;
-use status::control::FromRole;
 
 use crate::{Bell, Frame, StartError, failed};
 

@@ -10,10 +10,10 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use agentx::{Body, Input, Message, Oid, Output, Range, Session, Settings, Value, VarBind, error};
+use control::Record;
+use control::api::{Reply, Request};
+use control::link::Link;
 use keepalived_conf::model::Model;
-use link::Link;
-use status::Record;
-use status::api::{Reply, Request};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};

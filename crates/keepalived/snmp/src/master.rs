@@ -4,9 +4,9 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use control::link::Link;
+use control::supervisor::SupervisorRequest;
 use keepalived_conf::model::global::Snmp;
-use link::Link;
-use status::control::SupervisorRequest;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 

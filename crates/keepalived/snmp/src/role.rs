@@ -6,11 +6,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::link::{Events, Link};
+use control::supervisor::FromRole;
 use keepalived_conf::model::Model;
 use keepalived_conf::passing::decode;
-use link::{Events, Link};
 use role::{Frame, Inherited, RoleCommand};
-use status::control::FromRole;
 use sys::memfd::Mapped;
 use sys::readiness::Readiness;
 use tokio::runtime::LocalOptions;

@@ -1,12 +1,12 @@
 //! `realServerWeight`, the only writable object. A write does the same as `standfast server weight --local --force`.
 
-use link::Link;
+use control::api::{ApiRequest as _, Reply, ServerRequest};
+use control::balancing::{Override, RealServer, VirtualServer};
+use control::link::Link;
+use control::server_commands::{Command, NodeServers, Verb};
+use control::supervisor::SupervisorRequest;
 use overrides::node::Change;
 use overrides::plan::Intent;
-use status::api::{ApiRequest as _, Reply, ServerRequest};
-use status::balancing::{Override, RealServer, VirtualServer};
-use status::control::SupervisorRequest;
-use status::server_commands::{Command, NodeServers, Verb};
 
 use crate::role::BALANCER;
 

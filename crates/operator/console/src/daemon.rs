@@ -7,14 +7,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use link::{Connection, Error};
+use control::api::{ApiRequest, Attributed, Reply, Request};
+use control::daemon::{Daemon, RoleState, Status};
+use control::journal::PROXY;
+use control::link::{Connection, Error};
+use control::proxy::{ProxyReply, ProxyRequest, ProxyStatus, ServedCertificate};
+use control::snapshot::Snapshot;
+use control::supervisor::SupervisorRequest;
 use serde::de::DeserializeOwned;
-use status::api::{ApiRequest, Attributed, Reply, Request};
-use status::control::SupervisorRequest;
-use status::daemon::{Daemon, RoleState, Status};
-use status::journal::PROXY;
-use status::proxy::{ProxyReply, ProxyRequest, ProxyStatus, ServedCertificate};
-use status::snapshot::Snapshot;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
@@ -40,7 +40,7 @@ const CERTIFICATES_FRESH: Duration = Duration::from_secs(30);
 
 /// The supervisor, and what is known of the roles.
 pub(crate) struct Link {
-    pub(crate) roles: link::Link,
+    pub(crate) roles: control::link::Link,
     seen: Latest<CachedStatus>,
     routers: Latest<Option<Snapshot>>,
     certificates: Latest<Vec<ServedCertificate>>,
@@ -65,7 +65,7 @@ impl CachedStatus {
 }
 
 impl Link {
-    pub(crate) fn new(roles: link::Link) -> Self {
+    pub(crate) fn new(roles: control::link::Link) -> Self {
         Self {
             roles,
             seen: Mutex::default(),

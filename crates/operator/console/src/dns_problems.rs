@@ -1,7 +1,7 @@
 //! The problems of backends that get their servers from DNS.
 
-use status::overview::{Problem, Weight};
-use status::proxy::{Backend, ProxyStatus, SlotShortage};
+use control::overview::{Problem, Weight};
+use control::proxy::{Backend, ProxyStatus, SlotShortage};
 
 /// The problems of one proxy.
 pub(crate) fn of(proxy: &ProxyStatus) -> impl Iterator<Item = Problem> {
@@ -34,7 +34,7 @@ fn empty(backend: &Backend) -> Option<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use status::Timestamp;
+    use control::Timestamp;
 
     use super::*;
     use crate::problems::of_proxies;

@@ -1,12 +1,12 @@
-//! Carries the messages of drains between the failover roles of a group ([`status::drain::exchange`]).
+//! Carries the messages of drains between the failover roles of a group ([`control::drain::exchange`]).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use status::api::{Reply, RouterRequest};
-use status::drain::exchange::{Acceptance, Message, Relay};
+use control::api::{Reply, RouterRequest};
+use control::drain::exchange::{Acceptance, Message, Relay};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;

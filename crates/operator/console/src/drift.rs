@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use status::daemon::list_of;
-use status::drift::{Digests, Item, ItemKind, ProxyState, Serving};
-use status::overview::{Kind, Node, Problem, Router, Weight};
-use status::snapshot::State;
+use control::daemon::list_of;
+use control::drift::{Digests, Item, ItemKind, ProxyState, Serving};
+use control::overview::{Kind, Node, Problem, Router, Weight};
+use control::snapshot::State;
 
 use crate::nodes::{Row, has_answered};
 
@@ -71,7 +71,7 @@ fn overrides(here: &Node, other: &Node) -> Option<Problem> {
 fn clock(here: &Node, other: &Node) -> Option<Problem> {
     let offset = other.clock_offset?;
     let side = if offset > 0.0 { "ahead of" } else { "behind" };
-    let what = format!("the clock is {} {side} that of {}", status::span(offset), here.name);
+    let what = format!("the clock is {} {side} that of {}", control::span(offset), here.name);
     Some(Problem {
         remedy: "enable time synchronization on both nodes: `timedatectl set-ntp true`".to_owned(),
         ..problem(Kind::OtherClock, other, what)

@@ -2,19 +2,18 @@
 //! without loss, even after a role or this process has restarted.
 
 use std::cell::Cell;
-use std::fmt;
-use std::io;
 use std::rc::Rc;
 use std::str::FromStr;
 use std::time::Duration;
+use std::{fmt, io};
 
+use control::balancing::{RealServer, VirtualServer};
+use control::daemon::Event;
+use control::journal::PROXY;
+use control::link::Events;
+use control::{Balancing, Record};
 use http::{Head, Version};
-use link::Events;
 use sorting::Arrange as _;
-use status::balancing::{RealServer, VirtualServer};
-use status::daemon::Event;
-use status::journal::PROXY;
-use status::{Balancing, Record};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::interval;
@@ -268,8 +267,8 @@ impl Filter {
 
 #[cfg(test)]
 mod tests {
-    use status::balancing::Settings;
-    use status::{Severity, Timestamp};
+    use control::balancing::Settings;
+    use control::{Severity, Timestamp};
 
     use super::*;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use control::api::{Reply, RouterRequest};
+use control::daemon::{Found, HandoverOptions, Status};
+use control::drain::{HandoverPreview, MAX_DEADLINE};
+use diagnose::text::drain as text;
 use serde::Serialize;
-use status::api::{Reply, RouterRequest};
-use status::daemon::{Found, HandoverOptions, Status};
-use status::drain::{HandoverPreview, MAX_DEADLINE};
-use status::text::drain as text;
 
 use crate::daemon::{FAILOVER, unexpected};
 use crate::overview;
@@ -74,7 +74,7 @@ fn find<'a>(status: &'a Status, name: &str) -> Result<Option<Found<'a>>, Problem
 }
 
 /// Refuses an upgrade while this node forwards packets for a drain: the new process would start without the rules.
-pub(crate) async fn upgrade_refusal(console: &Console) -> Option<status::daemon::Upgrade> {
+pub(crate) async fn upgrade_refusal(console: &Console) -> Option<control::daemon::Upgrade> {
     let seen = console.link.status().await.ok()?;
     let instances = seen.status.failover.iter().flat_map(|it| &it.instances);
     let forwarding = instances.flat_map(|it| &it.forwarding).next()?;
@@ -82,8 +82,8 @@ pub(crate) async fn upgrade_refusal(console: &Console) -> Option<status::daemon:
         "it would reset the connections that {} still drains; repeat it when that has ended, in at \
          most {}",
         forwarding.node,
-        status::span(forwarding.deadline_in)
+        control::span(forwarding.deadline_in)
     );
     let version = seen.status.daemon.version.clone();
-    Some(status::daemon::Upgrade { version, refused: Some(reason) })
+    Some(control::daemon::Upgrade { version, refused: Some(reason) })
 }

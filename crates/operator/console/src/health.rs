@@ -1,7 +1,7 @@
 //! The health of this node, for load balancers and monitoring.
 
-use status::daemon::{Health, RoleState, Status};
-use status::snapshot::{Item, Reach, Snapshot, State};
+use control::daemon::{Health, RoleState, Status};
+use control::snapshot::{Item, Reach, Snapshot, State};
 
 use crate::request::Response;
 
@@ -87,9 +87,9 @@ pub(crate) fn of_instance(routers: Option<&Snapshot>, name: &str) -> Vec<String>
 
 #[cfg(test)]
 mod tests {
-    use status::balancing::{Balancing, RealServer, Service, VirtualServer, Weight};
-    use status::daemon::{Daemon, Role};
-    use status::snapshot::{Barrier, Instance};
+    use control::balancing::{Balancing, RealServer, Service, VirtualServer, Weight};
+    use control::daemon::{Daemon, Role};
+    use control::snapshot::{Barrier, Instance};
 
     use super::*;
 

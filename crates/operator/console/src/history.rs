@@ -7,12 +7,12 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use control::api::{JournalRequest, Reply};
+use control::daemon::Status;
+use control::journal::{Entry, Excerpt, PROXY, Wanted};
+use control::{Record, Timestamp};
+use diagnose::timeline::{Choice, Timeline};
 use sorting::Arrange as _;
-use status::api::{JournalRequest, Reply};
-use status::daemon::Status;
-use status::journal::{Entry, Excerpt, PROXY, Wanted};
-use status::timeline::{Choice, Timeline};
-use status::{Record, Timestamp};
 use tokio::sync::Mutex;
 
 use crate::daemon::{Link, unexpected};
@@ -91,7 +91,7 @@ pub(crate) async fn timeline(
     let Excerpt { mut entries, mut left_out, mut errors } = excerpt(link, wanted.clone()).await?;
     let wanted = Wanted { most: Some(OF_OTHERS), ..wanted };
     for (address, mut other) in neighbours.journals(&seen.status, way, &wanted).await {
-        status::journal::name_apart(&entries, &mut other.entries, &address.to_string());
+        control::journal::name_apart(&entries, &mut other.entries, &address.to_string());
         other.entries.iter_mut().for_each(Entry::withhold);
         entries.extend(other.entries);
         left_out += other.left_out;

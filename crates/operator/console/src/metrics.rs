@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
-use status::balancing::{Balancing, Counters, Health, RealServer, VirtualServer};
-use status::daemon::{RoleState, Status};
-use status::overview::{Kind, Nodes, Weight};
-use status::snapshot::{Instance, Session, State, Statistics};
+use control::balancing::{Balancing, Counters, Health, RealServer, VirtualServer};
+use control::daemon::{RoleState, Status};
+use control::overview::{Kind, Nodes, Weight};
+use control::snapshot::{Instance, Session, State, Statistics};
 
 /// The media type.
 pub(crate) const KIND: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -325,7 +325,7 @@ fn balancer(text: &mut Text, balancing: &Balancing) {
     }
 }
 
-fn seconds(time: status::Timestamp) -> f64 {
+fn seconds(time: control::Timestamp) -> f64 {
     time.micros as f64 / 1e6
 }
 
@@ -333,12 +333,12 @@ fn seconds(time: status::Timestamp) -> f64 {
 mod tests {
     use std::collections::BTreeSet;
 
-    use status::Snapshot;
-    use status::balancing::Service;
-    use status::daemon::{Daemon, Role};
-    use status::overview::{Node, Problem};
-    use status::proxy::{PeerLink, ProxyStatus};
-    use status::snapshot::{Announcement, Reach, Tracker};
+    use control::Snapshot;
+    use control::balancing::Service;
+    use control::daemon::{Daemon, Role};
+    use control::overview::{Node, Problem};
+    use control::proxy::{PeerLink, ProxyStatus};
+    use control::snapshot::{Announcement, Reach, Tracker};
 
     use super::*;
 
@@ -385,7 +385,7 @@ mod tests {
             neighbor: [198, 51, 100, 1].into(),
             interface: None,
             state: "Up".into(),
-            since: status::Timestamp::default(),
+            since: control::Timestamp::default(),
             diagnostic: String::new(),
             interval: Some(0.01),
             detection_time: Some(0.03),

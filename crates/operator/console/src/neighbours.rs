@@ -9,12 +9,12 @@ use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use control::Timestamp;
+use control::daemon::Status;
+use control::journal::{Excerpt, SHARE, Wanted};
+use control::overview::{Node, Router};
+use control::snapshot::{Instance, Peer, State};
 use sorting::Arrange as _;
-use status::Timestamp;
-use status::daemon::Status;
-use status::journal::{Excerpt, SHARE, Wanted};
-use status::overview::{Node, Router};
-use status::snapshot::{Instance, Peer, State};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -260,8 +260,8 @@ fn of_adverts(instance: &Instance, peer: &Peer) -> Router {
 
 #[cfg(test)]
 mod tests {
-    use status::Snapshot;
-    use status::snapshot::Interface;
+    use control::Snapshot;
+    use control::snapshot::Interface;
 
     use super::*;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use status::daemon::Status;
-use status::journal::Entry;
-use status::overview::{Announced, Kind, Node, Period, Problem, Router, Weight};
-use status::snapshot::{Announcement, Instance, Item, State};
-use status::{Record, Timestamp};
+use control::daemon::Status;
+use control::journal::Entry;
+use control::overview::{Announced, Kind, Node, Period, Problem, Router, Weight};
+use control::snapshot::{Announcement, Instance, Item, State};
+use control::{Record, Timestamp};
 
 use crate::daemon::FAILOVER;
 use crate::{drift, problems};

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
+use control::api::{Reply, ServerRequest};
+use control::daemon::Status;
+use control::overrides::{Effect, Target};
+use control::overview::{Kind, Node, Nodes};
+use control::snapshot::State;
+use control::{Timestamp, overview};
 use sorting::Arrange as _;
-use status::Timestamp;
-use status::api::{Reply, ServerRequest};
-use status::daemon::Status;
-use status::overrides::{Effect, Target};
-use status::overview::{self, Kind, Node, Nodes};
-use status::snapshot::State;
 
 use crate::daemon::BALANCER;
 use crate::neighbours::Neighbours;

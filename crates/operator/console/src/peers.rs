@@ -15,13 +15,13 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use control::Timestamp;
+use control::api::{Reply, Request};
+use control::server_commands::{Missed, NodeServers, Reason};
 use overrides::node::{Change, State};
 use overrides::set::Shared;
 use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
-use status::Timestamp;
-use status::api::{Reply, Request};
-use status::server_commands::{Missed, NodeServers, Reason};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::{sleep, timeout};

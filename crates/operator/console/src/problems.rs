@@ -1,14 +1,15 @@
 //! All problems of a node, with causes and remedies, worst first.
 
+use control::balancing::{Balancing, Health, Override, RealServer, VirtualServer};
+use control::daemon::{RoleState, Status};
+use control::drift::ChangedFiles;
+use control::journal::{DIED, Entry, STOPPED, STOPPING};
+use control::overview::{Kind, Problem, Weight};
+use control::proxy::{Backend, Failures, Outage, PeerLink, ProxyStatus, ServedCertificate, Server};
+use control::snapshot::{Announcement, Reach, Snapshot, State, Tracker};
+use control::{Timestamp, journal, termination};
+use diagnose::attention;
 use sorting::Arrange as _;
-use status::balancing::{Balancing, Health, Override, RealServer, VirtualServer};
-use status::daemon::{RoleState, Status};
-use status::drift::ChangedFiles;
-use status::journal::{self, DIED, Entry, STOPPED, STOPPING};
-use status::overview::{Kind, Problem, Weight};
-use status::proxy::{Backend, Failures, Outage, PeerLink, ProxyStatus, ServedCertificate, Server};
-use status::snapshot::{Announcement, Reach, Snapshot, State, Tracker};
-use status::{Timestamp, attention, termination};
 
 use crate::page::html::plain;
 
@@ -243,7 +244,7 @@ fn failover(snapshot: &Snapshot, found: &mut Vec<Problem>) {
         }
         if let Some(drain) = &instance.drain {
             found.push(Problem {
-                why: status::text::drain::progress(drain),
+                why: diagnose::text::drain::progress(drain),
                 command: format!("standfast handover {} --wait", instance.name),
                 since: Some(drain.since),
                 ..problem(Weight::Intended, &instance.name, "draining")
@@ -548,7 +549,7 @@ fn overridden(backend: &Backend, server: &Server, now: Timestamp) -> Option<Prob
     let record = records().next()?;
     let name = format!("{}/{}", backend.name, server.name);
     // Without times, so that all nodes report the same.
-    let what = records().map(status::overrides::Override::origin).collect::<Vec<_>>().join("; ");
+    let what = records().map(control::overrides::Override::origin).collect::<Vec<_>>().join("; ");
     Some(Problem {
         why: records().flat_map(|it| it.schedule(now)).collect::<Vec<_>>().join(", "),
         command: format!("standfast server enable {}", word(&record.target.to_string())),
@@ -616,8 +617,8 @@ fn by_hand(backend: &Backend, server: &Server) -> String {
 
 #[cfg(test)]
 mod tests {
-    use status::balancing::Ipvs;
-    use status::overview::Weight::{Degraded, Intended, Outage};
+    use control::balancing::Ipvs;
+    use control::overview::Weight::{Degraded, Intended, Outage};
 
     use super::*;
 
@@ -632,8 +633,8 @@ mod tests {
         for reverse in [false, true] {
             let term = serde_json::json!({"kind": "", "name": "", "state": "down", "adds": 0});
             let term = serde_json::from_value(term).unwrap();
-            let mut instance = status::snapshot::Instance::default();
-            instance.priority.terms.push(status::snapshot::Term {
+            let mut instance = control::snapshot::Instance::default();
+            instance.priority.terms.push(control::snapshot::Term {
                 weight: Some(-30),
                 reverse,
                 ..term
@@ -660,7 +661,7 @@ mod tests {
             public: true,
             what: journal::What::Event(role::journal::event(
                 now,
-                status::Severity::Info,
+                control::Severity::Info,
                 kind,
                 String::new(),
             )),

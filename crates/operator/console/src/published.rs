@@ -6,18 +6,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hmac::{Hmac, KeyInit as _, Mac as _};
-use link::Connection;
-use sha2::Sha256;
-use status::balancing::{Health, VirtualServer};
-use status::control::SupervisorRequest;
-use status::daemon::Status;
-use status::drift::{
+use control::balancing::{Health, VirtualServer};
+use control::daemon::Status;
+use control::drift::{
     ChangedFiles, CompareFiles, Digest, DigestOptions, Digests, Item, ProxyDigests, ProxyState,
     Serving,
 };
-use status::overview::Node;
-use status::proxy::{ProxyReply, ProxyRequest, ProxyStatus};
+use control::link::Connection;
+use control::overview::Node;
+use control::proxy::{ProxyReply, ProxyRequest, ProxyStatus};
+use control::supervisor::SupervisorRequest;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use sha2::Sha256;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 

@@ -5,10 +5,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use control::overview::Node;
+use control::proxy::ProxyRequest;
+use control::recent::{DEFAULT_WINDOW, Query, Report, Source};
 use sorting::Arrange as _;
-use status::overview::Node;
-use status::proxy::ProxyRequest;
-use status::recent::{DEFAULT_WINDOW, Query, Report, Source};
 use tokio::task::spawn_local;
 
 use crate::access::{Client, Right};

@@ -5,12 +5,12 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use link::Connection;
+use control::api::{ApiRequest as _, Reply, ServerRequest};
+use control::link::Connection;
+use control::server_commands::{Missed, Reason};
+use control::supervisor::SupervisorRequest;
 use overrides::node::{Change, State};
 use overrides::service::{Failure, Response};
-use status::api::{ApiRequest as _, Reply, ServerRequest};
-use status::control::SupervisorRequest;
-use status::server_commands::{Missed, Reason};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -120,16 +120,17 @@ async fn apply(console: &Console, change: &Change) -> Result<Applied, Failure> {
     if *change != Change::Read {
         // A balancer that is not running reads the store when it starts.
         let reply = console.link.roles.role(BALANCER, &ServerRequest::Overrides);
-        let refused = match timeout(BALANCER_TIMEOUT, reply).await.unwrap_or(Err(link::Error::Late))
-        {
-            Ok(Some(Reply::Error(reason))) => Some(reason),
-            Ok(Some(Reply::Done(text))) => {
-                notes = text;
-                None
-            }
-            Ok(_) => None,
-            Err(error) => Some(error.to_string()),
-        };
+        let refused =
+            match timeout(BALANCER_TIMEOUT, reply).await.unwrap_or(Err(control::link::Error::Late))
+            {
+                Ok(Some(Reply::Error(reason))) => Some(reason),
+                Ok(Some(Reply::Done(text))) => {
+                    notes = text;
+                    None
+                }
+                Ok(_) => None,
+                Err(error) => Some(error.to_string()),
+            };
         let refused = refused.map(|it| Missed::new(Reason::NotInEffect, format!("balancer: {it}")));
         replica.undelivered.replace(state.undelivered.clone().or(refused));
         replica.changed.notify_one();

@@ -5,9 +5,9 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use link::Connection as ProxyConnection;
-use status::proxy::{ProxyReply, ProxyRequest};
-use status::requests::{Batch, Choice};
+use control::link::Connection as ProxyConnection;
+use control::proxy::{ProxyReply, ProxyRequest};
+use control::requests::{Batch, Choice};
 use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::sleep;
 

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::supervisor::{Address, FromRole};
 use role::{Frame, Inherited, RoleCommand};
-use status::control::{Address, FromRole};
 use sys::memfd::Mapped;
 use sys::readiness::Readiness;
 use tokio::runtime::LocalOptions;
@@ -70,7 +70,7 @@ pub fn run(inherited: Inherited) -> io::Result<()> {
         // It leaves nothing behind.
         return Ok(());
     }
-    let link = Link::new(link::Link::new(channel.try_clone()?));
+    let link = Link::new(control::link::Link::new(channel.try_clone()?));
     let frame = Frame::new(launch, channel, Arc::new(|| {}))?;
     let (owner, _) = sys::users::own_ids();
     role::become_nobody("the API");

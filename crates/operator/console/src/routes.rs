@@ -3,16 +3,16 @@
 use std::borrow::Cow;
 use std::rc::Rc;
 
+use control::api::{Reply, Request as Common, ServerRequest};
+use control::balancing::ALL;
+use control::daemon::{Configuration, Daemon, Done, Event, Found, History, Upgrade, Verdict};
+use control::overrides::Target;
+use control::proxy::{Named, ProxyReply, ProxyRequest};
+use control::server_commands::{GroupServers, NodeServers, Verb};
+use control::snapshot::Instance;
+use control::supervisor::SupervisorRequest;
 use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
-use status::api::{Reply, Request as Common, ServerRequest};
-use status::balancing::ALL;
-use status::control::SupervisorRequest;
-use status::daemon::{Configuration, Daemon, Done, Event, Found, History, Upgrade, Verdict};
-use status::overrides::Target;
-use status::proxy::{Named, ProxyReply, ProxyRequest};
-use status::server_commands::{GroupServers, NodeServers, Verb};
-use status::snapshot::Instance;
 
 use crate::access::{self, Client, Right};
 use crate::daemon::{BALANCER, ROLES, unexpected};
@@ -392,7 +392,7 @@ struct Log {
 #[derive(Serialize)]
 struct AllServers {
     #[serde(flatten)]
-    balancing: Option<Box<status::Balancing>>,
+    balancing: Option<Box<control::Balancing>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     nodes: Vec<NodeServers>,
 }

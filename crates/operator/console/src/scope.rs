@@ -1,6 +1,6 @@
 //! The servers that a client may see and change. Only a token from `api_backend_token` is limited.
 
-use status::overrides::Target;
+use control::overrides::Target;
 
 use crate::request::Problem;
 

@@ -10,15 +10,15 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use control::api::{Reply, ServerRequest};
+use control::overrides::Target;
+use control::proxy::{ProxyReply, ProxyRequest};
+use control::server_commands::{Command, Missed, NodeOutcome, NodeServers, Outcome, Reason, Verb};
 use overrides::node::{Change, State};
 use overrides::plan::{Intent, Refusal};
 use overrides::service::Failure;
 use overrides::set::describe;
 use serde::{Deserialize, Serialize};
-use status::api::{Reply, ServerRequest};
-use status::overrides::Target;
-use status::proxy::{ProxyReply, ProxyRequest};
-use status::server_commands::{Command, Missed, NodeOutcome, NodeServers, Outcome, Reason, Verb};
 
 use crate::daemon::BALANCER;
 use crate::peers::{self, Exchange};

@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use control::Timestamp;
+use control::daemon::Status;
+use control::overview::{Node, Rates, ServiceRate, Traffic};
 use sorting::Arrange as _;
-use status::Timestamp;
-use status::daemon::Status;
-use status::overview::{Node, Rates, ServiceRate, Traffic};
 
 /// Readings that are closer than this many seconds give the previous rates.
 const SHORTEST: f64 = 0.5;
@@ -137,7 +137,8 @@ fn busiest<'a>(services: impl Iterator<Item = (&'a str, f64)>) -> Vec<ServiceRat
 
 #[cfg(test)]
 mod tests {
-    use status::proxy::{self, Backend, ProxyStatus};
+    use control::proxy;
+    use control::proxy::{Backend, ProxyStatus};
 
     use super::*;
 

@@ -13,6 +13,7 @@
 //! ```
 #![forbid(unsafe_code)]
 
+pub mod attention;
 mod codes;
 pub mod lines;
 pub mod machine;
@@ -20,6 +21,8 @@ mod node;
 mod nodes;
 mod rules;
 pub mod sections;
+pub mod text;
+pub mod timeline;
 mod watched;
 
 pub use codes::{Both, Code, Finding, Group, Node as NodeCode};

@@ -7,11 +7,11 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use control::daemon::Status;
 use findings::render::shown;
 use findings::source::{SourceMap, TrailId};
 use findings::{Finding, Language};
 use sorting::Arrange as _;
-use status::daemon::Status;
 
 use super::files::Checked;
 use super::texts::Texts;

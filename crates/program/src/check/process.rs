@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use control::inputs::LoadedConfiguration;
 use findings::files::ReadError;
 use haproxy_cfg::{Environment, Options, PassphraseCommand};
-use status::inputs::LoadedConfiguration;
 
 /// What a reload takes from the running process, and not from the files.
 #[derive(Debug)]

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use status::Timestamp;
-use status::recent::Query;
-use status::requests::Choice;
+use control::Timestamp;
+use control::recent::Query;
+use control::requests::Choice;
 
 use super::standfast::{Color, Daemon};
 use crate::client::duration;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use status::Timestamp;
+use control::Timestamp;
 
 use super::apply::{ApplyOptions, RolloutOptions};
 use super::live::{PlanOptions, TailOptions, TopOptions};

@@ -1,6 +1,6 @@
 //! The drift in the group, for `standfast status` and `standfast doctor`.
 
-use status::overview::{Kind, Nodes, Problem};
+use control::overview::{Kind, Nodes, Problem};
 
 /// The drift that this node's own problems do not include, each problem with its node in the subject.
 pub(super) fn of_others(nodes: &Nodes) -> Vec<Problem> {

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use status::daemon::{Event, History};
+use control::daemon::{Event, History};
 
 use super::http::encoded;
 use super::{Api, Error, local_time};

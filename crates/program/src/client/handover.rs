@@ -4,10 +4,10 @@ use std::io::Write;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use status::Timestamp;
-use status::daemon::{HandoverOptions, Status};
-use status::snapshot::State;
-use status::text::drain as text;
+use control::Timestamp;
+use control::daemon::{HandoverOptions, Status};
+use control::snapshot::State;
+use diagnose::text::drain as text;
 
 use super::http::encoded;
 use super::{Api, Error, done, now};
@@ -76,7 +76,7 @@ fn wait_until_free(
         if let Some(count @ 1..) = drain.connections
             && shown.is_none_or(|(last, at)| last != count && at.elapsed() > PROGRESS_INTERVAL)
         {
-            writeln!(out, "open connections: {count} ({} left)", status::span(drain.deadline_in))?;
+            writeln!(out, "open connections: {count} ({} left)", control::span(drain.deadline_in))?;
             out.flush()?;
             shown = Some((count, Instant::now()));
         }

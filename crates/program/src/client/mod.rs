@@ -19,13 +19,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use control::daemon::{Configuration, Done, Found, Health, RoleState, Status};
+use control::overview::{Kind, Nodes, Problem, Weight};
+use control::proxy::Named;
+use control::snapshot::State;
+use control::{Snapshot, Timestamp};
+use diagnose::timeline::{Choice, Timeline};
 use sorting::Arrange as _;
-use status::daemon::{Configuration, Done, Found, Health, RoleState, Status};
-use status::overview::{Kind, Nodes, Problem, Weight};
-use status::proxy::Named;
-use status::snapshot::State;
-use status::timeline::{Choice, Timeline};
-use status::{Snapshot, Timestamp};
 
 pub(crate) use self::events::events;
 pub(crate) use self::handover::handover;
@@ -265,7 +265,7 @@ fn problems_without_daemon() -> Vec<Problem> {
 fn overview(status: &Status, nodes: Result<Nodes, Error>) -> String {
     let mut out = String::new();
     match &status.failover {
-        Some(snapshot) => out.push_str(&status::text::status(snapshot, &local_time)),
+        Some(snapshot) => out.push_str(&diagnose::text::status(snapshot, &local_time)),
         None => {
             let node = status.balancing.as_ref().map(|balancing| &balancing.node);
             let time = node.map_or(status.daemon.started, |node| node.config_time);
@@ -282,7 +282,7 @@ fn overview(status: &Status, nodes: Result<Nodes, Error>) -> String {
         if status.failover.is_some() {
             out.push('\n');
         }
-        out.push_str(&status::text::balancing::status(balancing));
+        out.push_str(&diagnose::text::balancing::status(balancing));
     }
     if let Some(what) = status.daemon.idleness() {
         out.push_str(&format!("! {what}\n"));
@@ -301,10 +301,10 @@ fn overview(status: &Status, nodes: Result<Nodes, Error>) -> String {
     });
     troubles_of_proxies(&mut out, status);
     if let Some(problem) = missing_proxy(&nodes, status).or_else(|| crashed_proxy(&nodes, status)) {
-        status::text::trouble(&mut out, &problem, now());
+        diagnose::text::trouble(&mut out, &problem, now());
     }
     for problem in drift::all(&nodes) {
-        status::text::trouble(&mut out, &problem, now());
+        diagnose::text::trouble(&mut out, &problem, now());
     }
     let full = crate::doctor::full_folders();
     if let Some(first) = full.first() {
@@ -362,7 +362,7 @@ fn troubles_of_proxies(out: &mut String, status: &Status) {
 
 fn troubles(out: &mut String, all: &[Problem]) {
     for problem in all.iter().take(MOST_TROUBLES) {
-        status::text::trouble(out, problem, now());
+        diagnose::text::trouble(out, problem, now());
     }
     if let Some(more @ 1..) = all.len().checked_sub(MOST_TROUBLES) {
         out.push_str(&format!("! and {more} more: standfast top\n"));
@@ -414,11 +414,11 @@ pub(crate) fn explain(api: &Api, name: &str, json: bool) -> Result<String, Error
     let name = holder.filter(|_| status.find(name).is_err()).map_or(name, |(name, _)| name);
     let text = match status.find(name) {
         Ok(Found::Instance(_) | Found::Announcement(_) | Found::Group(_)) => {
-            status.failover.as_ref().and_then(|it| status::text::explain(it, name, &local_time))
+            status.failover.as_ref().and_then(|it| diagnose::text::explain(it, name, &local_time))
         }
         Ok(Found::Servers { .. }) => {
             let balancing = status.balancing.as_ref();
-            balancing.and_then(|it| status::text::balancing::explain(it, name, &local_time))
+            balancing.and_then(|it| diagnose::text::balancing::explain(it, name, &local_time))
         }
         Err(reason) => {
             let of_proxy = match &*proxies {

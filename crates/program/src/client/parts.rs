@@ -1,10 +1,10 @@
 //! `standfast explain` for a proxy's frontends, backends and servers.
 
-use status::Timestamp;
-use status::daemon::Status;
-use status::overview::{Problem, Weight};
-use status::proxy::{Backend, Failures, ProxyStatus, Server};
-use status::text::{sentence, what_to_do, wrap};
+use control::Timestamp;
+use control::daemon::Status;
+use control::overview::{Problem, Weight};
+use control::proxy::{Backend, Failures, ProxyStatus, Server};
+use diagnose::text::{sentence, what_to_do, wrap};
 
 /// Explains a frontend, a backend, or a server (`app/web1`, `web1` or its address, with or without the port). `None`: no proxy has it.
 pub(super) fn explain(

@@ -2,22 +2,21 @@
 //! the supervisor.
 
 use std::collections::{BTreeSet, HashMap};
-use std::fs;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
-use status::drift::Item;
-use status::inputs::{ListContent, LoadedConfiguration, ProxyInputs};
-use status::proxy::{
+use control::drift::Item;
+use control::inputs::{ListContent, LoadedConfiguration, ProxyInputs};
+use control::proxy::{
     DIRECTORY, LoadedList, ProxyConfiguration, ProxyReply, ProxyRequest, ProxyStatus,
     RuntimeChange, ServedCertificate, is_socket_name,
 };
-use status::recent::Query;
-use status::requests::{Batch, Choice};
+use control::recent::Query;
+use control::requests::{Batch, Choice};
 
 use super::Error;
 
@@ -137,7 +136,7 @@ pub(crate) fn runtime_changes(of: u32) -> Option<Vec<RuntimeChange>> {
 }
 
 /// The servers that `standfast server` has drained or disabled.
-pub(crate) fn overridden_servers() -> Vec<status::overrides::Target> {
+pub(crate) fn overridden_servers() -> Vec<control::overrides::Target> {
     let answers = ask(&ProxyRequest::Servers { target: None }).unwrap_or_default().into_iter();
     let servers = answers.filter_map(|(_, reply)| match reply {
         ProxyReply::Servers(servers) => Some(servers),
@@ -149,7 +148,7 @@ pub(crate) fn overridden_servers() -> Vec<status::overrides::Target> {
 /// Asks the proxy whose serving process is `pid`. With `-W`, its socket is named after its master.
 fn ask_one(pid: u32, request: &ProxyRequest) -> Option<ProxyReply> {
     let owners = [Some(pid), sys::process::parent_of(pid)].into_iter().flatten();
-    let mut sockets = owners.map(|it| Path::new(DIRECTORY).join(status::proxy::socket_name(it)));
+    let mut sockets = owners.map(|it| Path::new(DIRECTORY).join(control::proxy::socket_name(it)));
     sockets.find_map(|it| Connection::ask(&it, request).ok()).map(|(_, reply)| reply)
 }
 

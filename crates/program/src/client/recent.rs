@@ -1,9 +1,9 @@
 //! Recent failed and slow requests, for `standfast tail --since` and `standfast explain`.
 
-use status::Timestamp;
-use status::proxy::Named;
-use status::recent::{Group, Query, Report};
-use status::text::wrap;
+use control::Timestamp;
+use control::proxy::Named;
+use control::recent::{Group, Query, Report};
+use diagnose::text::wrap;
 use sys::logging::Local;
 
 use super::http::encoded;
@@ -93,7 +93,7 @@ fn text(report: &Report, colour: bool, clock: &dyn Fn(Timestamp) -> String) -> S
     }
     for group in &report.summary.groups {
         let Group { cause, tally, paths, examples, .. } = group;
-        let hue = if cause.kind == status::recent::Kind::Slow { 3 } else { 1 };
+        let hue = if cause.kind == control::recent::Kind::Slow { 3 } else { 1 };
         let count = painted(&format!("{:>7}", tally.count), hue, colour);
         out.push_str(&format!("\n{count}  {}  {}\n", cause.route(), cause.describe()));
         let (first, last, wait) = (clock(tally.first), clock(tally.last), tally.longest_wait_ms);

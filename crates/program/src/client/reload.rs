@@ -5,11 +5,11 @@ use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use control::Timestamp;
+use control::daemon::{History, Status, Verdict};
 use findings::render::whole;
 use haproxy_cfg::diagnostics::HaProxy;
 use serde_json::json;
-use status::Timestamp;
-use status::daemon::{History, Status, Verdict};
 
 use super::{Api, Error, now, proxies};
 use crate::plan;
@@ -192,8 +192,8 @@ fn waiting_for_the_proxy() -> String {
 
 #[cfg(test)]
 mod tests {
-    use status::proxy::ProxyStatus;
-    use status::snapshot::{Snapshot, Tracker};
+    use control::proxy::ProxyStatus;
+    use control::snapshot::{Snapshot, Tracker};
 
     use super::*;
 

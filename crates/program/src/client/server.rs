@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::time::Duration;
 
+use control::overrides::Target;
+use control::server_commands::{Command, Outcome, Verb};
 use serde_json::json;
-use status::overrides::Target;
-use status::server_commands::{Command, Outcome, Verb};
 
 use self::nodes::{Nodes, Refusal, TIMEOUT};
 use super::{Error, done, pretty};
@@ -203,9 +203,9 @@ pub(crate) fn weight(text: &str) -> Result<Option<u32>, String> {
 
 #[cfg(test)]
 mod tests {
-    use status::Timestamp;
-    use status::overrides::{Action, Effect, Override, ServerState};
-    use status::server_commands::NodeServers;
+    use control::Timestamp;
+    use control::overrides::{Action, Effect, Override, ServerState};
+    use control::server_commands::NodeServers;
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::io::{self, Write};
 
-use status::requests::{Batch, Choice, Passed, Spent, route};
-use status::termination;
+use control::requests::{Batch, Choice, Passed, Spent, route};
+use control::termination;
 use sys::logging::Local;
 
 use super::http::encoded;
@@ -153,7 +153,7 @@ pub(super) fn time(milliseconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use status::Timestamp;
+    use control::Timestamp;
 
     use super::*;
 

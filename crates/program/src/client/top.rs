@@ -15,9 +15,9 @@ use std::sync::mpsc::{TryRecvError, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use status::Timestamp;
-use status::daemon::Status;
-use status::overview::{Node, Nodes, Problem, Weight};
+use control::Timestamp;
+use control::daemon::Status;
+use control::overview::{Node, Nodes, Problem, Weight};
 
 use self::figures::{Figures, Sample};
 use self::picture::View;
@@ -161,7 +161,7 @@ fn look(api: &Api) -> Result<Sample, Error> {
 }
 
 /// A machine on which only the proxy runs.
-fn alone(proxies: Vec<status::proxy::ProxyStatus>) -> (Status, Nodes) {
+fn alone(proxies: Vec<control::proxy::ProxyStatus>) -> (Status, Nodes) {
     let status = Status { proxies, ..Status::default() };
     let (name, problems) = (sys::users::host_name(), console::problems::of(&status, now()));
     let nodes = vec![Node { name, problems, ..Node::default() }];

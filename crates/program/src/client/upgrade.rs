@@ -3,8 +3,8 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use control::daemon::{Daemon, RoleState, Status, Upgrade};
 use serde_json::json;
-use status::daemon::{Daemon, RoleState, Status, Upgrade};
 
 use super::{Error, Target};
 

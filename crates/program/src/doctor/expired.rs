@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use control::proxy::LoadedList;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::{Bind, PemFile, ServerTls, Verify};
-use status::proxy::LoadedList;
 use x509::verify::{certificates, has_signed};
 use x509::{Certificate, RevocationList, blocks};
 

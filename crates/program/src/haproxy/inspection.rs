@@ -13,11 +13,11 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use control::format::Format;
+use control::proxy::DIRECTORY;
 use haproxy_cfg::{Config, Environment, Verdict};
 use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
-use status::format::Format;
-use status::proxy::DIRECTORY;
 
 use super::messages::MAX_BYTES;
 use super::record::Record;

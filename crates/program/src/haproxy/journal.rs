@@ -8,12 +8,12 @@
 
 use std::path::{Path, PathBuf};
 
+use control::daemon::ConfigurationFile;
+use control::journal::{DIED, PROXY, STOPPED, STOPPING, directory, path};
+use control::{Record as Event, Severity, Timestamp};
 use haproxy_cfg::HaProxy;
 use notify::webhook::Published;
 use role::journal::{Journal, Origin, event};
-use status::daemon::ConfigurationFile;
-use status::journal::{DIED, PROXY, STOPPED, STOPPING, directory, path};
-use status::{Record as Event, Severity, Timestamp};
 use sys::signals::Signal;
 
 use super::record::Record;

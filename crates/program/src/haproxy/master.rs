@@ -3,8 +3,6 @@
 
 mod upgrade;
 
-pub(super) use upgrade::Predecessor;
-
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::ExitStatusExt as _;
@@ -14,16 +12,17 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::time::{Duration, Instant};
 
+use control::proxy::{RELEASE_WITHIN, STOP_DRAIN_LIMIT};
 use haproxy_cfg::Environment;
 use haproxy_cfg::model::section::Program;
 use haproxy_cfg::model::{Config, Variables};
 use proxy_admin::listen::{self, Listeners};
-use status::proxy::{RELEASE_WITHIN, STOP_DRAIN_LIMIT};
 use sys::channel::Incoming;
 use sys::clock::Clock;
 use sys::daemon::Starting;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
+pub(super) use upgrade::Predecessor;
 
 use super::certificate_writer::{WorkerRequest, WritablePaths};
 use super::confinement::Confinement;

@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use status::overrides::Override;
+use control::overrides::Override;
 use sys::channel::Channel;
 
 use super::messages::{FORMER_WORKER, OVERRIDES, SUCCESSOR, send};

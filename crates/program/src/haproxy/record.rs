@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use control::daemon::ConfigurationFile;
 use findings::files::ReadError;
 use haproxy_cfg::{Environment, PassphraseCommand, System};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use status::daemon::ConfigurationFile;
 
 use super::journal::is_configuration;
 

@@ -5,12 +5,12 @@ use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::overrides::Override;
+use control::proxy::{RELEASE_WITHIN, STOP_DRAIN_LIMIT};
 use haproxy_cfg::model::{Config, Global};
 use proxy_admin::listen::Listeners;
 use proxy_admin::run::{self, Cause, Proxy};
 use sorting::Arrange as _;
-use status::overrides::Override;
-use status::proxy::{RELEASE_WITHIN, STOP_DRAIN_LIMIT};
 use sys::channel::Channel;
 use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};

@@ -1,4 +1,4 @@
-//! The socket through which other processes monitor this proxy (`status::proxy`). It is created before privileges are
+//! The socket through which other processes monitor this proxy (`control::proxy`). It is created before privileges are
 //! dropped, so the serving process needs no access to its directory.
 
 use std::fs::{self, Permissions};
@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
-use status::proxy::{DIRECTORY, is_socket_name, socket_name};
+use control::proxy::{DIRECTORY, is_socket_name, socket_name};
 use sys::channel::Channel;
 
 use super::messages::TRACKING_SOCKET;

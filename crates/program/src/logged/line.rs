@@ -1,7 +1,7 @@
 //! Explains lines of `option httplog`, `option httpslog` and `option tcplog`, with or without the
 //! syslog header; and lines about connections that ended before a session began.
 
-use status::termination::{NO_BACKEND, NO_SERVER};
+use control::termination::{NO_BACKEND, NO_SERVER};
 
 use super::{Explained, letters};
 

@@ -5,8 +5,8 @@ mod line;
 
 use std::fmt::Write as _;
 
+use control::termination;
 use serde::Serialize;
-use status::termination;
 
 /// An explanation: a summary and rows of details.
 #[derive(Debug, PartialEq, Eq, Serialize)]

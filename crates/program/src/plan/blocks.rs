@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
+use control::daemon::ConfigurationFile;
 use diagnose::lines::{self, Groups, Line};
 use diagnose::sections::GroupDifference;
 use findings::Language as _;
@@ -12,7 +13,6 @@ use haproxy_cfg::outline::short_digest;
 use keepalived_conf::diagnostic::Keepalived;
 use keepalived_conf::model::Model;
 use keepalived_conf::tree::{Item, Token, Tree};
-use status::daemon::ConfigurationFile;
 
 use super::{Change, routers, wording};
 
@@ -186,7 +186,7 @@ fn passwords(files: &[ConfigurationFile]) -> impl Iterator<Item = &str> {
     lines.filter_map(|line| Some(line[Keepalived::password(line)?].trim_end()))
 }
 
-/// For [`status::daemon::Configuration::password_digests`], from texts that are not masked.
+/// For [`control::daemon::Configuration::password_digests`], from texts that are not masked.
 pub(crate) fn password_digests(files: &[ConfigurationFile]) -> Vec<u32> {
     passwords(files).map(short_digest).collect()
 }
@@ -217,8 +217,8 @@ pub(super) fn unmask(
 
 #[cfg(test)]
 mod tests {
+    use control::daemon::{Configuration, Status};
     use findings::render::whole;
-    use status::daemon::{Configuration, Status};
 
     use super::*;
 

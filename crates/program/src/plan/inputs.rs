@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
-use haproxy_cfg::Config;
-use sample::pattern::{Method, Reference};
-use status::inputs::{
+use control::inputs::{
     CertificateSummary, Certificates, InputFile, InputKind, ListContent, LoadedConfiguration,
 };
+use haproxy_cfg::Config;
+use sample::pattern::{Method, Reference};
 
 use super::Change;
 use super::wording::some;

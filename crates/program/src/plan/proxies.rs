@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, SocketAddrV4};
 use std::ops::RangeInclusive;
 
+use control::proxy::{Backend, ProxyStatus, RuntimeChange, Server};
 use diagnose::lines::{Difference, Line};
 use diagnose::sections::{GroupDifference, first_word};
 use haproxy_cfg::model::Proxy;
 use haproxy_cfg::model::server::Host;
 use haproxy_cfg::{Config, Outline};
 use proxy_admin::listen::BindError;
-use status::proxy::{Backend, ProxyStatus, RuntimeChange, Server};
 
 use super::{Change, Kind, wording};
 

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use control::Snapshot;
+use control::snapshot::{Instance as Live, Reach, State};
 use keepalived_conf::model::{Address, Instance, Model};
-use status::Snapshot;
-use status::snapshot::{Instance as Live, Reach, State};
 
 use super::blocks::PLACEHOLDER;
 use super::{Change, UNTIL_ALL};

@@ -1,9 +1,9 @@
 //! The effects of a new configuration on virtual servers and their IPVS connections.
 
+use control::Balancing;
+use control::balancing::{RealServer as Live, VirtualServer as LiveService};
 use keepalived_conf::model::balancer::{RealServer, Service, VirtualServer};
 use keepalived_conf::model::{Family, Model};
-use status::Balancing;
-use status::balancing::{RealServer as Live, VirtualServer as LiveService};
 
 use super::Change;
 use super::blocks::PLACEHOLDER;
@@ -185,8 +185,8 @@ fn differences(
 
 #[cfg(test)]
 mod tests {
-    use status::balancing::{Connections, Health, Settings, Weight};
-    use status::daemon::ConfigurationFile;
+    use control::balancing::{Connections, Health, Settings, Weight};
+    use control::daemon::ConfigurationFile;
 
     use super::*;
 

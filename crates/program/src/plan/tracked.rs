@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use control::daemon::Status;
+use control::proxy::{Part, ProxyStatus};
 use haproxy_cfg::model::Config;
 use keepalived_conf::model::Model;
-use status::daemon::Status;
-use status::proxy::{Part, ProxyStatus};
 
 use super::Change;
 
@@ -69,9 +69,9 @@ fn has(config: &Config, part: &Part) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use status::daemon::ConfigurationFile;
-    use status::proxy::Backend;
-    use status::snapshot::{Snapshot, Tracker};
+    use control::daemon::ConfigurationFile;
+    use control::proxy::Backend;
+    use control::snapshot::{Snapshot, Tracker};
 
     use super::*;
 

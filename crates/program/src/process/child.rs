@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::RawFd;
 use std::time::Duration;
 
-use status::control::fd;
+use control::supervisor::fd;
 use sys::channel::{Channel, Incoming};
 use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};

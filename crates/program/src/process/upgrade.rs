@@ -16,9 +16,9 @@ use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use control::format::{Format, Supported, TooNew};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use status::format::{Format, Supported, TooNew};
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, SpawnError, Stdio};
 use sys::signals::Signal;

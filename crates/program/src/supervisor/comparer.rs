@@ -3,7 +3,7 @@
 use std::io;
 use std::os::unix::net::UnixStream;
 
-use status::control::fd;
+use control::supervisor::fd;
 use sys::process::Command;
 
 use super::Supervisor;

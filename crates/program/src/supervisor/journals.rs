@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use status::control::fd;
-use status::journal;
+use control::journal;
+use control::supervisor::fd;
 use sys::process::Command;
 
 use super::Supervisor;

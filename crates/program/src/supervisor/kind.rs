@@ -5,12 +5,12 @@ use std::io::{self, Write};
 use std::ops::Deref;
 use std::path::PathBuf;
 
+use control::supervisor::{Address, SupervisorRequest};
 use keepalived_conf::model::announcement::{ANNOUNCED, SERVICE};
 use keepalived_conf::model::global::ProcessNames;
 use keepalived_conf::model::{Model, Outside};
 use keepalived_conf::passing::{self, Share};
 use role::Inherited;
-use status::control::{Address, SupervisorRequest};
 use sys::event_loop::Token;
 
 use super::settings::Paths;

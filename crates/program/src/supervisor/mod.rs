@@ -45,16 +45,8 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use status::Timestamp;
-use status::control::{Dump, LogOptions, Reason, ToRole};
-use sys::clock::Clock;
-use sys::daemon::Starting;
-use sys::event_loop::{EventLoop, Interest, Token};
-use sys::pidfile::{PidFile, PidFileError};
-use sys::signals::{Signal, Signals};
-
-use crate::cli::keepalived::Options;
-use crate::reading::{self, Read};
+use control::Timestamp;
+use control::supervisor::{Dump, LogOptions, Reason, ToRole};
 use core_pattern::CorePattern;
 use kind::Kind;
 use orders::Orders;
@@ -64,7 +56,15 @@ use role::{PID_FILE_AGAIN, Role};
 use schedule::{RELOAD_TIME, Schedule};
 use settings::{Paths, PidFiles, Settings};
 use startup::PendingSignal;
+use sys::clock::Clock;
+use sys::daemon::Starting;
+use sys::event_loop::{EventLoop, Interest, Token};
+use sys::pidfile::{PidFile, PidFileError};
+use sys::signals::{Signal, Signals};
 use upgrade::{Predecessor, Upgrading};
+
+use crate::cli::keepalived::Options;
+use crate::reading::{self, Read};
 
 const SIGNALS: Token = Token(1);
 

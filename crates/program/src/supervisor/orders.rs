@@ -10,14 +10,14 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
+use control::daemon::{Configuration, ConfigurationFile, Daemon, Role, RoleState, Verdict};
+use control::journal::PROXY;
+use control::proxy::{DIRECTORY, is_socket_name};
+use control::supervisor::{SupervisorRequest, ToRole};
 use findings::render::whole;
 use findings::source::SourceMap;
 use keepalived_conf::diagnostic::Keepalived;
 use serde::Serialize;
-use status::control::{SupervisorRequest, ToRole};
-use status::daemon::{Configuration, ConfigurationFile, Daemon, Role, RoleState, Verdict};
-use status::journal::PROXY;
-use status::proxy::{DIRECTORY, is_socket_name};
 
 use super::Supervisor;
 use super::kind::Kind;

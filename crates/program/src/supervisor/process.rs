@@ -6,7 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use status::control::{FromRole, ToRole, fd};
+use control::supervisor::{FromRole, ToRole, fd};
 use sys::channel::Channel;
 use sys::event_loop::EventLoop;
 use sys::process::{Command, Stdio};

@@ -10,10 +10,10 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use control::daemon::{ChangedSettings, Verdict};
+use control::supervisor::fd;
 use keepalived_conf::model::{Model, Outside};
 use notify::outside::{Queries, QueryResults, Unusable, keep_default_user};
-use status::control::fd;
-use status::daemon::{ChangedSettings, Verdict};
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::memfd::{self, Mapped};
 use sys::process::{Child, Command};

@@ -10,13 +10,13 @@ use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
+use control::proxy::Part;
+use control::supervisor::{Reason, ToRole};
 use findings::Public;
 use keepalived_conf::checks::{Environment as _, Interface};
 use keepalived_conf::diagnostic::Diagnostic;
 use keepalived_conf::model::Model;
 use notify::webhook::Published;
-use status::control::{Reason, ToRole};
-use status::proxy::Part;
 
 use super::kind::Kind;
 use super::role::{self, Role};

@@ -6,8 +6,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use control::supervisor::{Address, Death, ToRole};
 use keepalived_conf::model::Model;
-use status::control::{Address, Death, ToRole};
 use sys::event_loop::{EventLoop, Interest};
 use sys::pidfile::{PidFile, PidFileError};
 

@@ -4,16 +4,15 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use control::supervisor::{Death, FromRole, IPVS, Launch, Options as LaunchOptions};
 use notify::channels::hold_fifo;
-use status::control::{Death, FromRole, IPVS, Launch, Options as LaunchOptions};
 use sys::caps::{self, Capability};
 
-use super::journals;
 use super::kind::{Keep, Kind, Sign};
 use super::process::{Process, ProcessParameters};
 use super::role::Role;
 use super::sockets::Sockets;
-use super::{Supervisor, exit, log_options};
+use super::{Supervisor, exit, journals, log_options};
 use crate::cli::keepalived::Only;
 use crate::process::restart::Decision;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use status::control::ToRole;
+use control::supervisor::ToRole;
 use sys::channel::Channel;
 
 /// Interval of attempts while the channel is full.

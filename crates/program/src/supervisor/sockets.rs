@@ -2,16 +2,15 @@
 //! exits, and the role needs no privileges for them.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::net::TcpListener;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
-use status::control::{Address, ToRole};
+use control::supervisor::{Address, ToRole};
 use sys::channel::{Channel, MAX_DESCRIPTORS};
 
 /// The sockets of one role.
@@ -189,8 +188,8 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
     use std::os::unix::net::UnixStream;
 
+    use control::supervisor::Launch;
     use role::{Frame, RoleCommand};
-    use status::control::Launch;
 
     use super::*;
 

@@ -16,11 +16,11 @@ use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use control::daemon::Upgrade;
+use control::format::Format;
+use control::supervisor::ToRole;
 use keepalived_conf::model::Model;
 use serde::{Deserialize, Serialize};
-use status::control::ToRole;
-use status::daemon::Upgrade;
-use status::format::Format;
 use sys::event_loop::{EventLoop, Token};
 use sys::process::Child;
 use sys::script::CHECK_ENDS_WITHIN;

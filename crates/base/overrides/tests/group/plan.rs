@@ -1,10 +1,10 @@
 //! Which commands are refused, and the records of the others.
 
+use control::overrides::{Effect, ServerState, Target};
+use control::server_commands::{NodeServers, Verb, server_target};
 use standfast_overrides::Set;
 use standfast_overrides::plan::{Intent, Plan, Refusal};
 use standfast_overrides::set::describe;
-use status::overrides::{Effect, ServerState, Target};
-use status::server_commands::{NodeServers, Verb, server_target};
 
 use crate::support::{DRAIN, at, record};
 

@@ -1,8 +1,8 @@
 //! The order of records, local records, and the limits.
 
+use control::overrides::{Action, Override};
 use standfast_overrides::Set;
 use standfast_overrides::set::{Full, INERT, LIMIT, describe};
-use status::overrides::{Action, Override};
 
 use crate::support::{DRAIN, at, record};
 

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use control::Timestamp;
+use control::overrides::{Action, Effect, Override};
 use fastrand::Rng;
 use standfast_overrides::Set;
 use standfast_overrides::set::{INERT, Shared, Stamp, describe};
-use status::Timestamp;
-use status::overrides::{Action, Effect, Override};
 
 use crate::support::{DRAIN, at, record};
 

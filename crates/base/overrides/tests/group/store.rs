@@ -3,9 +3,9 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use control::overrides::Action;
 use standfast_overrides::Store;
 use standfast_overrides::set::describe;
-use status::overrides::Action;
 
 use crate::support::{DRAIN, record};
 
@@ -52,9 +52,9 @@ fn a_damaged_or_later_file_is_reported_and_kept() {
 fn a_step_of_the_clock_keeps_the_remaining_time() {
     let directory = tempfile::tempdir().unwrap();
     let store = store(directory.path());
-    let until = status::Timestamp::from_micros(standfast_overrides::now().micros + 600_000_000);
+    let until = control::Timestamp::from_micros(standfast_overrides::now().micros + 600_000_000);
     store
-        .add(&[status::overrides::Override { until: Some(until), ..record(DRAIN, "app/1") }])
+        .add(&[control::overrides::Override { until: Some(until), ..record(DRAIN, "app/1") }])
         .unwrap();
     // As if the clock had been an hour behind when the file was written.
     let mut file: serde_json::Value =

@@ -1,8 +1,8 @@
 //! Records for tests.
 
-use status::Timestamp;
-use status::overrides::{Action, Override};
-use status::server_commands::server_target;
+use control::Timestamp;
+use control::overrides::{Action, Override};
+use control::server_commands::server_target;
 
 pub(crate) const DRAIN: Action = Action::Drain { deadline: None };
 

@@ -11,13 +11,13 @@ use acme::{
     Action, Challenge, ChallengeKind, Failure, Key, KeyKind, Order, Plan, RenewalInfo, Request,
     renewal,
 };
+use control::Severity;
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::acme::Ca;
 use proxy_core::state::events::event;
 use proxy_core::state::log::level;
 use proxy_io::lock::lock;
 use proxy_transport::tls;
-use status::Severity;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 

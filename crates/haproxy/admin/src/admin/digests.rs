@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
+use control::drift::{Digest, DigestOptions, Item, ItemKind, ProxyDigests};
 use findings::source::SourceMap;
 use haproxy_cfg::inputs::Kind;
 use haproxy_cfg::model::Config;
@@ -15,7 +16,6 @@ use sample::pattern::Reference;
 use sample::pattern::file::{self, Layout};
 use sha2::{Digest as _, Sha256};
 use sorting::Arrange as _;
-use status::drift::{Digest, DigestOptions, Item, ItemKind, ProxyDigests};
 use tokio::sync::Mutex;
 use tokio::task::coop::consume_budget;
 

@@ -10,6 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::{Duration, Instant};
 
+use control::proxy::ServedCertificate;
+use control::{Record, Severity, Timestamp};
 use haproxy_cfg::model::proxy::Mode;
 use proxy_core::state::events::{QUEUE, backend_event, event, now};
 use proxy_core::state::failures::Totals;
@@ -18,8 +20,6 @@ use proxy_core::state::{Generation, ProxyState, ServerState};
 use proxy_io::lock::lock;
 use proxy_select::health::Outcome;
 use proxy_select::select::Usable;
-use status::proxy::ServedCertificate;
-use status::{Record, Severity, Timestamp};
 
 use crate::running::Running;
 

@@ -9,11 +9,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use control::overrides::{Override, ServerState, Target};
+use control::proxy::{ProxyReply, ProxyRequest};
 use proxy_core::state::Process;
 use proxy_core::state::events::now;
 use proxy_io::lock::lock;
-use status::overrides::{Override, ServerState, Target};
-use status::proxy::{ProxyReply, ProxyRequest};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::sync::Notify;

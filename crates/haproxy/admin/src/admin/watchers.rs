@@ -1,6 +1,6 @@
 //! Serves watchers: processes that depend on this proxy, such as the VRRP role, which gives up its address when the
 //! proxy cannot serve. Watchers are notified of which parts can serve, and the proxy waits for them before it stops. On
-//! the same socket, other clients query its status or tail its requests. The messages are in `status::proxy`.
+//! the same socket, other clients query its status or tail its requests. The messages are in `control::proxy`.
 
 use std::convert::Infallible;
 use std::io;
@@ -11,6 +11,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use control::daemon::ConfigurationFile;
+use control::inputs::ProxyInputs;
+use control::proxy::{
+    AddressAction, Backend, Frontend, Part, ProxyConfiguration, ProxyReply, ProxyRequest,
+    ProxyStatus, Server, Traffic,
+};
+use control::requests::Batch;
 use findings::render::whole;
 use findings::source::SourceFile;
 use haproxy_cfg::diagnostics::HaProxy;
@@ -25,24 +32,16 @@ use proxy_io::thread::current_number;
 use proxy_io::{background, clock, memory, reserve};
 use proxy_select::select::Usable;
 use proxy_transport::listen::retry_until_listening;
-use status::daemon::ConfigurationFile;
-use status::inputs::ProxyInputs;
-use status::proxy::{
-    AddressAction, Backend, Frontend, Part, ProxyConfiguration, ProxyReply, ProxyRequest,
-    ProxyStatus, Server, Traffic,
-};
-use status::requests::Batch;
 use sys::readiness::is_readable;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
 
 use super::api::revocation_lists;
-use super::digests;
 use super::journal::served_certificates;
-use super::overrides;
 use super::stats::object::{Kind, Object, Selection, objects};
 use super::stats::view::HealthView;
+use super::{digests, overrides};
 use crate::running::{Notices, Running};
 use crate::{inputs, leaving};
 
@@ -183,7 +182,7 @@ async fn accept_on_latest(
 }
 
 async fn accept(socket: StdListener, proxy: Arc<dyn Running>) -> Infallible {
-    let place = Endpoint::Unix(status::proxy::DIRECTORY.into());
+    let place = Endpoint::Unix(control::proxy::DIRECTORY.into());
     let listener =
         retry_until_listening(&place, move || UnixListener::from_std(socket.try_clone()?)).await;
     loop {

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use control::Severity;
+use control::proxy::SlotShortage;
 use proxy_core::state::events::event;
 use proxy_core::state::health::log_event;
 use proxy_core::state::log::level;
 use proxy_core::state::{Generation, Process, ProxyState};
 use proxy_io::lock::lock;
-use status::Severity;
-use status::proxy::SlotShortage;
 
 /// The current shortages, by backend and DNS name. An extension of the process.
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl ShortageReport {
         if let Some(it) = &shortage {
             let text = format!("Backend {backend}: {}: {}; {}.", it.what(), it.why(), it.remedy());
             log_event(generation, proxy, level::WARNING, &text);
-            self.process.events.report(|| status::Record {
+            self.process.events.report(|| control::Record {
                 hint: Some(it.remedy()),
                 ..event(Severity::Warning, Some(backend), "slots-short", &it.what(), Some(it.why()))
             });

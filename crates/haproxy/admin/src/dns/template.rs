@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::Severity;
 use haproxy_cfg::States;
 use haproxy_cfg::model::section::Resolvers;
 use haproxy_cfg::model::server::Server;
@@ -17,7 +18,6 @@ use proxy_core::state::log::level;
 use proxy_core::state::{Generation, Process};
 use proxy_io::clock::{self, Millis};
 use sorting::Arrange as _;
-use status::Severity;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use ::peers::{Position, Shared, Status};
+use control::proxy::PeerLink;
 use proxy_core::pool::spec::ConnectAddress;
 use proxy_core::state::Process;
 use proxy_io::lock::lock;
-use status::proxy::PeerLink;
 
 /// The state of a section, shared with other threads.
 #[derive(Debug)]

@@ -9,6 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use control::proxy::RuntimeChange;
 use haproxy_cfg::model::Config;
 use proxy_core::body::compress::CompressionLimits;
 use proxy_core::build::reload::kept_tables;
@@ -16,7 +17,6 @@ use proxy_core::build::{configured_port, initial_address, instances};
 use proxy_core::state::{Generation, ProxyState, Resolution, ServerState, time};
 use proxy_io::lock::lock;
 use sample::pattern::Reference;
-use status::proxy::RuntimeChange;
 
 use crate::certificates::{KINDS, used};
 

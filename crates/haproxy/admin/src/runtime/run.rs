@@ -10,18 +10,21 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, TryLockError};
 use std::time::Duration;
 
+use control::overrides::Override;
 use haproxy_cfg::model::Config;
+pub use proxy_core::build::Cause;
 use proxy_core::build::{instances, restore};
 use proxy_core::filters::script;
+pub use proxy_core::state::descriptors::{descriptors, udp_sessions};
 use proxy_core::state::{Generation, Process};
 use proxy_io::background::GenerationThread;
 use proxy_io::lock::lock;
+pub use proxy_io::memory::reserve as reserve_memory;
 use proxy_io::runtime::runtime;
 use proxy_io::{clock, memory, thread};
 use proxy_transport::accept::BindState;
 use proxy_transport::listen::{Listener, Listeners, address};
 use proxy_transport::tls;
-use status::overrides::Override;
 use sys::memory_limits::Limits;
 use tokio::sync::watch;
 
@@ -40,10 +43,6 @@ use crate::reload::retired::{self, Retired};
 use crate::running::{self, Notices, Running, Started};
 use crate::tracing::Exporter;
 use crate::{checks, dns, leaving, pause, peers};
-
-pub use proxy_core::build::Cause;
-pub use proxy_core::state::descriptors::{descriptors, udp_sessions};
-pub use proxy_io::memory::reserve as reserve_memory;
 
 /// Settings from the command line and the system.
 #[derive(Clone, Debug, Default)]

@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener, TcpStream, UdpSocket};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::{Duration, Instant};
 
+use control::proxy::{AddressAction, Flow, ProxyReply, ProxyRequest};
 use haproxy_cfg::{Memory, Options};
 use standfast_proxy_admin::listen::{self, Listeners};
 use standfast_proxy_admin::run::{self, Cause, Proxy};
-use status::proxy::{AddressAction, Flow, ProxyReply, ProxyRequest};
 use sys::clock::Clock;
 
 /// The bound of every wait.

@@ -7,17 +7,18 @@ use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket
 use std::ops::Range;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use control::proxy::{ProxyReply, ProxyRequest, ProxyStatus, SlotShortage};
 use haproxy_cfg::model::Config;
 use haproxy_cfg::{Memory, Options};
 use socket2::{Domain, Socket, Type};
 use standfast_proxy_admin::listen::{self, Listeners};
 use standfast_proxy_admin::run::{self, Cause, Proxy};
-use status::proxy::{ProxyReply, ProxyRequest, ProxyStatus, SlotShortage};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const SERVICE: &str = "_http._tcp.app.example";

@@ -16,10 +16,10 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use control::journal::{BACKEND_DOWN, BACKEND_UP};
+use control::{Record, Severity, Timestamp};
 use proxy_io::lock::lock;
 use proxy_select::health::{Cause, Change};
-use status::journal::{BACKEND_DOWN, BACKEND_UP};
-use status::{Record, Severity, Timestamp};
 
 use super::{ProxyState, ServerState};
 

@@ -4,11 +4,12 @@ use std::io::ErrorKind;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 
+use control::proxy;
+use control::proxy::Nature;
 use proxy_io::clock::{self, Millis};
 use proxy_io::lock::lock;
 use sample::record::Record;
 use sorting::Arrange as _;
-use status::proxy::{self, Nature};
 
 use super::outage::Outage;
 use super::{Counters, Generation};

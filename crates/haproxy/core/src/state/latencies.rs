@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use status::latency::{CLASSES, class};
+use control::latency::{CLASSES, class};
 
 /// The upper bounds of the buckets of response times, in milliseconds.
 const RESPONSE_BOUNDS: [u64; 10] = [5, 10, 25, 50, 100, 250, 500, 1000, 2500, 10_000];
@@ -49,7 +49,7 @@ impl Latencies {
         self.waits.count(queue);
     }
 
-    /// The response times in the classes of [`status::latency`], without trailing empty classes.
+    /// The response times in the classes of [`control::latency`], without trailing empty classes.
     pub fn read(&self) -> Vec<u64> {
         let mut classes = Vec::new();
         for (index, count) in self.direct.counts().chain(self.queued.counts()) {

@@ -2,9 +2,9 @@
 //!
 //! Only failed requests come here. Successful ones are known from the counters, so they cost nothing.
 
+use control::proxy;
 use proxy_io::clock::Millis;
 use sample::record::Record;
-use status::proxy;
 
 /// The minimum duration of a window.
 const SUSTAINED: Millis = 5000;

@@ -12,11 +12,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, Weak};
 
+use control::Timestamp;
+use control::overrides::{Action, Effect, Override, ServerState as Listed, Target};
 use proxy_io::lock::lock;
 use proxy_select::health::{Event, Hold};
 use proxy_select::select::Usable;
-use status::Timestamp;
-use status::overrides::{Action, Effect, Override, ServerState as Listed, Target};
 
 use super::log::level;
 use super::{Generation, ProxyState, ServerState, health};

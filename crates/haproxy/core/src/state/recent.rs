@@ -11,17 +11,17 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use control::Timestamp;
+use control::recent::{
+    Cause, Group, Kind, MAX_EXAMPLES, MAX_PATHS, PathCount, Query, RETENTION, Recorded, SLOW_MS,
+    Summary, Tally,
+};
+use control::requests::{Passed, Spent};
 use proxy_io::clock;
 use proxy_io::lock::lock;
 use proxy_io::thread::current_number;
 use sample::record::Record;
 use sorting::Arrange as _;
-use status::Timestamp;
-use status::recent::{
-    Cause, Group, Kind, MAX_EXAMPLES, MAX_PATHS, PathCount, Query, RETENTION, Recorded, SLOW_MS,
-    Summary, Tally,
-};
-use status::requests::{Passed, Spent};
 
 use super::Generation;
 use super::outage::has_failed;

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
+use control::requests::Spent;
 use http::Version;
 use proxy_io::lock::lock;
 use sample::trace_context::TraceContext;
-use status::requests::Spent;
 use tokio::sync::Notify;
 
 /// The most spans that wait. Further ones are dropped.

@@ -8,12 +8,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use control::Timestamp;
+use control::requests::{Batch, Choice, Passed, Spent};
 use sample::inputs::Inputs;
 use sample::pattern::Net;
 use sample::record::Record;
 use sample::{Compiler, Condition, Holds, Needs, NoFiles};
-use status::Timestamp;
-use status::requests::{Batch, Choice, Passed, Spent};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 

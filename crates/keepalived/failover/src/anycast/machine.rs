@@ -14,8 +14,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use control::snapshot::Reach;
 use serde::{Deserialize, Serialize};
-use status::snapshot::Reach;
 use vrrp::{FaultReason, Now, Time, Track, TrackerState};
 
 /// An `announce_instance`, as far as it decides.
@@ -257,10 +257,10 @@ impl Instance {
 mod tests {
     use std::cell::Cell;
 
+    use Reach::{Announced, Draining, Withdrawn};
     use vrrp::{TrackKind, TrackerId};
 
     use super::*;
-    use Reach::{Announced, Draining, Withdrawn};
 
     fn at(millis: u64) -> Now {
         Now::new(Time::from_millis(millis), Duration::from_millis(millis))

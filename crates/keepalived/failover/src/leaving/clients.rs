@@ -3,7 +3,7 @@
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
-use status::api::Reply;
+use control::api::Reply;
 use vrrp::{Engine, Event, EventKind, RouterId, RouterSnapshot, Snapshot, State, TrackKind};
 
 /// Clients that wait for the outcome of a handover.

@@ -7,16 +7,17 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fmt::Write as _;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
+use control::drain::OpenConnections;
+use control::proxy::{AddressAction, ProxyReply, ProxyRequest};
 use handover::{Found, Scope, Survey};
 use netlink::conntrack::Conntrack;
 use netlink::nftables::{Flow, TCP, UDP};
 use netlink::tcp::{self, Connection, Selection};
 use netlink::{Family, Kernel as _, KernelError, Netlink, Network, Rule, RuleAction};
-use status::drain::OpenConnections;
-use status::proxy::{AddressAction, ProxyReply, ProxyRequest};
 use sys::clock::Clock;
 use sys::link_probe::Sample;
 

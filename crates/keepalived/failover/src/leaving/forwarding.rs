@@ -6,10 +6,10 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::{IpAddr, SocketAddr};
 
+use control::drain::exchange::{Acceptance, Message, Offer};
 use netlink::KernelError;
 use netlink::nftables::{Forwarder, ForwardingRules, Hop};
 use netlink::tcp::Selection;
-use status::drain::exchange::{Acceptance, Message, Offer};
 use sys::arp::{Frame, FrameSocket};
 use sys::link_probe::{self, Sample};
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use control::drain::exchange::Offer;
 use handover::{Endpoint, Host, Scope};
 use keepalived_conf::model::{Address, Model};
 use netlink::nftables::Hop;
 use netlink::{Link, LinkFlags, LinkKind, Network, RouteKind};
 use role::Frame;
-use status::drain::exchange::Offer;
 use vrrp::{Engine, RouterId};
 
 use super::connections::{Site, Target};

@@ -7,11 +7,11 @@ use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use control::supervisor::{FromRole, Launch, Options, ToRole};
 use netlink::Kernel as _;
 use netlink::nftables::Watch;
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, socket};
-use status::control::{FromRole, Launch, Options, ToRole};
 use sys::channel::Incoming;
 
 use crate::{Ear, Node, WAIT_LIMIT, instance, ip, passed, wait};

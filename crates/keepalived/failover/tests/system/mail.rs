@@ -2,7 +2,7 @@
 
 use std::os::fd::AsFd;
 
-use status::control::{FromRole, ToRole};
+use control::supervisor::{FromRole, ToRole};
 
 use crate::{Node, instance, passed};
 

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
+use control::supervisor::{FromRole, Launch, Options, ToRole};
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::passing::{Share, encode};
 use libtest_mimic::{Arguments, Trial};
@@ -22,7 +23,6 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sched::{CloneFlags, unshare};
 use role::Inherited;
 use standfast_failover::Role;
-use status::control::{FromRole, Launch, Options, ToRole};
 use sys::channel::{Channel, Incoming};
 use sys::vrrp_socket::{Receiver, ReceiverConfig, RecvBatch};
 

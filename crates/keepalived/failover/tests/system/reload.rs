@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::process::Command;
 use std::time::Instant;
 
-use status::control::ToRole;
+use control::supervisor::ToRole;
 
 use super::{Node, WAIT_LIMIT, instance, ip, passed, wait};
 

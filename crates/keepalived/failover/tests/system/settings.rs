@@ -5,11 +5,11 @@ use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use control::supervisor::{FromRole, ToRole};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
-use status::control::{FromRole, ToRole};
 
 use crate::reload::{Fifo, reload};
 use crate::{Node, WAIT_LIMIT, instance, ip};

@@ -5,9 +5,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::num::NonZeroU8;
 use std::time::Duration;
 
+use control::drain::exchange::{Acceptance, Message};
 use fastrand::Rng;
 use handover::{Found, Input, Proof, Scope, Survey};
-use status::drain::exchange::{Acceptance, Message};
 use vrrp::{
     Config, Datagram, Family, GroupConfig, Interface, InterfaceId, Now, RouterConfig, RouterId,
     Time, Version,

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use control::drain::HandoverPreview;
+use control::drain::exchange::{Acceptance, Message};
 use handover::{Endpoint, Event, Handover, Host, Input, Kept, Output, SavedDrains, Scope};
-use status::drain::HandoverPreview;
-use status::drain::exchange::{Acceptance, Message};
 use vrrp::{Config, Engine, EventKind, Now, RouterId, Time, Transmit};
 
 /// A client that waits for a reply.

@@ -3,9 +3,9 @@
 use std::num::NonZeroU8;
 use std::panic::catch_unwind;
 
+use control::drain::DrainEnd;
 use fastrand::Rng;
 use handover::{Event, Input};
-use status::drain::DrainEnd;
 use vrrp::{State, Time};
 
 use crate::cluster::{Cluster, ms, setups, virtual_ip};

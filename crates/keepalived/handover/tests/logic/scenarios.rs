@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use control::drain::{DrainEnd, DrainOutcome};
 use handover::Input;
-use status::drain::{DrainEnd, DrainOutcome};
 use vrrp::RouterId;
 
 use crate::cluster::{Cluster, ms, node_address, setups, virtual_ip};

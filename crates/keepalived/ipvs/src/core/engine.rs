@@ -5,12 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::overrides::Override;
 use ipvs_checks::CheckId;
 use netlink::ipvs::{ServiceKey, Table};
 use notify::event::Subject;
 use notify::mail::text::ServerCause;
 use notify::mail::{self, Mail};
-use status::overrides::Override;
 
 use super::event::{DownCause, Event, EventKind, Notice, Server, UpCause, WeightCause};
 use super::io::{CheckRequest, CheckResult, Input, Lookup, Now, Output};

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use status::Timestamp;
-use status::balancing::{self as out, ALL, ServerPattern};
-use status::overrides::{Effect, Override, Target};
+use control::balancing::{ALL, ServerPattern};
+use control::overrides::{Effect, Override, Target};
+use control::{Timestamp, balancing as out};
 
 use super::io::Now;
 use super::key::VsKey;

@@ -7,9 +7,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::balancing::Connections;
+use control::overrides;
+use control::overrides::{Action, Effect, ServerState, Target};
 use netlink::ipvs::{Protocol, ServiceKey};
-use status::balancing::Connections;
-use status::overrides::{self, Action, Effect, ServerState, Target};
 
 use super::engine::Core;
 use super::event::{EventKind, WeightCause};

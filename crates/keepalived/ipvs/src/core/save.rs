@@ -6,10 +6,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::overrides;
+use control::overrides::{Action, Target};
 use keepalived_conf::model::Host;
 use probe::Weight;
 use serde::{Deserialize, Serialize};
-use status::overrides::{self, Action, Target};
 
 use super::engine::Core;
 use super::io::{Answer, Lookup, Now};

@@ -1,18 +1,18 @@
 //! Creates the state for `status` and the dump files. The caller adds the kernel's counters and the
 //! schedules of checks.
 
-use netlink::ipvs::{Forwarding, SchedulerFlags, ServiceKey};
-use status::Timestamp;
-use status::balancing as out;
 use std::net::SocketAddr;
+
+use control::{Timestamp, balancing as out};
+use ipvs_checks::CheckId;
+use keepalived_conf::model::Command;
+use keepalived_conf::model::balancer::Service;
+use netlink::ipvs::{Forwarding, SchedulerFlags, ServiceKey};
 
 use super::engine::Core;
 use super::io::Now;
 use super::plan::{CheckPlan, VsPlan};
 use super::server::{Check, Doubt, OverrideKind, RealServer, VirtualServer};
-use ipvs_checks::CheckId;
-use keepalived_conf::model::Command;
-use keepalived_conf::model::balancer::Service;
 
 /// Data that the caller fills in. By default nothing is filled in.
 pub trait Details {
@@ -29,7 +29,7 @@ pub trait Details {
     fn check(&mut self, _id: CheckId, _plan: &CheckPlan, _check: &mut out::Check) {}
 
     /// The last events about a virtual server.
-    fn history(&mut self, _plan: &VsPlan, _history: &mut Vec<status::Record>) {}
+    fn history(&mut self, _plan: &VsPlan, _history: &mut Vec<control::Record>) {}
 }
 
 /// Without additional data.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use status::{Record, Severity};
+use control::{Record, Severity};
 
 use super::event::{DownCause, Event, EventKind, Quorum, UpCause, WeightCause};
 use super::snapshot::stamp;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use control::overrides::{Action, Override, Target};
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::model::Model;
 use keepalived_conf::{Options, load_text};
@@ -13,7 +14,6 @@ use standfast_ipvs::core::{
     Answer, CheckId, CheckRequest, CheckResult, Core, Event, Input, Lookup, Now, Output, Plan,
     SavedService, ScriptId, VsKey, Weight,
 };
-use status::overrides::{Action, Override, Target};
 
 /// What a configuration means.
 pub(crate) fn model(text: &str) -> Model {

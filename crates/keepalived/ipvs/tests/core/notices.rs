@@ -1,8 +1,8 @@
 //! Scripts, FIFO lines, mail, events and the snapshot. The sequences named "as 2.2.7" were seen with
 //! Keepalived 2.2.7 on a kernel with IPVS.
 
+use control::balancing::Health;
 use standfast_ipvs::core::Input;
-use status::balancing::Health;
 
 use crate::harness::{Harness, OperatorCommand, rs, rs_with, secs, vs};
 use crate::{A, B, VS, two};
@@ -151,7 +151,7 @@ fn the_snapshot_says_what_is_and_why() {
     let all = harness.core.snapshot(&mut (), harness.now);
     assert_eq!(
         all[0].real_servers[0].order,
-        Some(status::balancing::Override::Drain { deadline_in: Some(20.0), finished: false })
+        Some(control::balancing::Override::Drain { deadline_in: Some(20.0), finished: false })
     );
 }
 

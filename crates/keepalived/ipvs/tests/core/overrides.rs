@@ -1,8 +1,7 @@
 //! Operator overrides: drain, disable, enable and weights.
 
+use control::overrides::Target;
 use standfast_ipvs::core::{Input, Weight};
-
-use status::overrides::Target;
 
 use crate::harness::{Harness, OperatorCommand, address, rs, secs, vs};
 use crate::{A, B, VS, two};

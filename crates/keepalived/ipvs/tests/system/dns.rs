@@ -162,7 +162,7 @@ fn the_status_says_whether_an_override_is_for_a_name_or_for_an_address() {
     stage.await_table(VIP, &[(at("203.0.113.1:80"), 1)]);
     for (server, reach) in [("203.0.113.1", "this"), ("web.example.com", "every")] {
         stage.server(ServerCommand::Disable, "all", server);
-        let shown = status::text::balancing::status(&stage.status());
+        let shown = diagnose::text::balancing::status(&stage.status());
         assert!(
             shown.contains(&format!("by an operator (for {reach} address of web.example.com:80")),
             "{shown}"
@@ -326,9 +326,9 @@ fn the_order_of_a_name_without_an_address_is_shown_and_can_be_ended() {
         let real = &stage.status().virtual_servers[0].real_servers[1];
         (real.address, real.order)
     };
-    assert_eq!(shown(), (None, Some(status::balancing::Override::Disable)));
+    assert_eq!(shown(), (None, Some(control::balancing::Override::Disable)));
     let reply = stage.server(ServerCommand::Enable, "all", "b.example.com");
-    assert!(matches!(reply, status::api::Reply::Done(_)), "{reply:?}");
+    assert!(matches!(reply, control::api::Reply::Done(_)), "{reply:?}");
     assert_eq!(shown(), (None, None));
     zone.addresses("b.example.com.", &["203.0.113.3"]);
     stage.await_table(VIP, &[second, third]);
@@ -391,9 +391,9 @@ fn what_is_no_address_of_a_server_takes_no_server_away() {
     );
 }
 
-fn history(stage: &Stage) -> Vec<status::Record> {
-    match stage.ask(&status::api::Request::History { subject: None }) {
-        status::api::Reply::Records(records) => records,
+fn history(stage: &Stage) -> Vec<control::Record> {
+    match stage.ask(&control::api::Request::History { subject: None }) {
+        control::api::Reply::Records(records) => records,
         other => panic!("{other:?}"),
     }
 }

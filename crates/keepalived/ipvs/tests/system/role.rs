@@ -3,10 +3,10 @@
 use std::net::{SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use control::api::{Reply, Request as Ask, ServerRequest};
+use control::balancing::Health;
+use control::supervisor::{Dump, FromRole, ToRole};
 use netlink::ipvs::{Destination, Forwarding, IpvsKernel as _, Request, Service, ServiceKey};
-use status::api::{Reply, Request as Ask, ServerRequest};
-use status::balancing::Health;
-use status::control::{Dump, FromRole, ToRole};
 
 use crate::support;
 use crate::support::{Scene, ServerCommand, eventually};
@@ -133,7 +133,7 @@ fn without_ipvs_a_drain_ends_at_once() {
     assert!(matches!(stage.server(order, "198.51.100.1:80", "203.0.113.2"), Reply::Done(_)));
     eventually("the drain has ended", || {
         let order = stage.status().virtual_servers[0].real_servers[0].order;
-        matches!(order, Some(status::balancing::Override::Drain { finished: true, .. }))
+        matches!(order, Some(control::balancing::Override::Drain { finished: true, .. }))
             .then_some(())
     });
     stage.ipvs.store(true, Ordering::SeqCst);
@@ -437,7 +437,7 @@ fn a_server_is_drained_until_its_connections_have_ended() {
     let status = stage.status();
     let real = &status.virtual_servers[0].real_servers[0];
     assert!(
-        matches!(real.order, Some(status::balancing::Override::Drain { finished: false, .. })),
+        matches!(real.order, Some(control::balancing::Override::Drain { finished: false, .. })),
         "{real:?}"
     );
     assert_eq!((real.connections.active, real.connections.inactive), (2, 1));
@@ -445,7 +445,7 @@ fn a_server_is_drained_until_its_connections_have_ended() {
     stage.await_table(VIP, &[(b, 1)]);
     let status = stage.status();
     let real = &status.virtual_servers[0].real_servers[0];
-    assert!(matches!(real.order, Some(status::balancing::Override::Drain { finished: true, .. })));
+    assert!(matches!(real.order, Some(control::balancing::Override::Drain { finished: true, .. })));
     assert!(matches!(stage.server(ServerCommand::Enable, "all", "203.0.113.2"), Reply::Done(_)));
     stage.await_table(VIP, &[(a, 3), (b, 1)]);
 }

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
+use control::api::{Reply, Request as Ask, ServerRequest};
+use control::balancing::Health;
 use netlink::ipvs::{IpvsKernel as _, Request, Service, SyncRole, Timeouts};
-use status::api::{Reply, Request as Ask, ServerRequest};
-use status::balancing::Health;
 
 use crate::support::{Scene, ServerCommand, eventually};
 

@@ -9,8 +9,8 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use control::proxy::{Part, ProxyReply, ProxyRequest, is_socket_name};
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
-use status::proxy::{Part, ProxyReply, ProxyRequest, is_socket_name};
 
 use super::known_of;
 use super::proxy::{Action, Peer, ProxyTrackers};
@@ -291,8 +291,8 @@ mod tests {
     use std::os::unix::net::UnixListener;
     use std::sync::mpsc::channel;
 
+    use control::proxy::socket_name;
     use nix::sys::socket::{Backlog, listen};
-    use status::proxy::socket_name;
 
     use super::*;
 

@@ -19,7 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use status::proxy::Part;
+use control::proxy::Part;
 
 use crate::event::{
     ProxyFinding, TrackKind, TrackerDetail, TrackerId, TrackerReport, TrackerState,

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use control::format;
+use control::format::Format;
 use keepalived_conf::model::webhook::Url;
-use status::format::{self, Format};
 
 /// The number of the last event that each URL has taken.
 #[derive(Debug)]

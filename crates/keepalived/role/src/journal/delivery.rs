@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use control::journal::{Entry, PROXY, check_version};
 use notify::webhook::{Post, WebhookConfig, Webhooks, remove_progress};
-use status::journal::{Entry, PROXY, check_version};
 
 use super::file;
 

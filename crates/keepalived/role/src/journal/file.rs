@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use status::journal::{Entry, FILE_SIZE, Journal, check_version, older};
+use control::journal::{Entry, FILE_SIZE, Journal, check_version, older};
 
 /// Pause before a file that cannot be written is tried again.
 const RETRY: Duration = Duration::from_secs(10);

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use status::{Record, Timestamp};
+use control::{Record, Timestamp};
 
 /// Events that only explain others are written once in this time if they repeat themselves (microseconds).
 const REPEATED: u64 = 600_000_000;

@@ -6,8 +6,8 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
 
-use status::Record;
-use status::journal::{BACKEND_DOWN, BACKEND_UP, Entry, FILE_SIZE, older};
+use control::Record;
+use control::journal::{BACKEND_DOWN, BACKEND_UP, Entry, FILE_SIZE, older};
 
 /// Their names, and how far the journal is known.
 #[derive(Debug, Default)]

@@ -5,8 +5,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use control::journal::Tail;
 use notify::webhook::{WebhookConfig, configuration_id};
-use status::journal::Tail;
 
 use super::delivery::Delivery;
 use super::file::{self, Turn};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use status::journal::{FILE_SIZE, Journal as Read, older};
+use control::journal::{FILE_SIZE, Journal as Read, older};
 
 use super::*;
 

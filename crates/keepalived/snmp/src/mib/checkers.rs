@@ -6,13 +6,13 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use agentx::Oid;
+use control::balancing::{Counters, Health};
+use control::{Record, balancing};
 use keepalived_conf::model::balancer::{GroupEntry, Service};
 use keepalived_conf::model::global::LvsSyncDaemon;
 use keepalived_conf::model::{Family, VirtualServer};
 use netlink::ipvs::{Protocol, SchedulerFlags};
 use sorting::Arrange as _;
-use status::Record;
-use status::balancing::{self, Counters, Health};
 
 use super::servers::{self, Servers};
 use super::show::{

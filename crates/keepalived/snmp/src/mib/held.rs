@@ -25,7 +25,7 @@ fn scope(kernel: u8) -> Shown {
 }
 
 /// A TruthValue: whether we have added it to the kernel.
-fn is_set(items: Option<&Vec<status::snapshot::Item>>, at: usize) -> Shown {
+fn is_set(items: Option<&Vec<control::snapshot::Item>>, at: usize) -> Shown {
     truth(items.and_then(|items| items.get(at)).is_some_and(|item| item.set))
 }
 

@@ -1,9 +1,10 @@
 //! Virtual routers and sync groups: `vrrpSyncGroupTable`, `vrrpSyncGroupMemberTable`,
 //! `vrrpInstanceTable`.
 
+use control::snapshot;
+use control::snapshot::State;
 use keepalived_conf::model::vrrp::{Auth, OwnDevice, Transport, Version};
 use keepalived_conf::model::{Instance, SyncGroup};
-use status::snapshot::{self, State};
 
 use super::show::{address, address_type, command, gauge, int, seconds, text, truth};
 use super::table::{Column, Key, Objects, RowPosition, Shown, Table, column, objects};

@@ -22,14 +22,12 @@ mod traps;
 use std::rc::Rc;
 
 use agentx::{Oid, Range, Value, VarBind};
+use control::{Balancing, Snapshot, Timestamp};
 use keepalived_conf::model::Model;
 use keepalived_conf::model::global::Snmp;
 use sorting::Arrange as _;
-use status::{Balancing, Snapshot, Timestamp};
-
-pub(crate) use traps::{Transitions, Trap, needs_facts};
-
 use table::Objects;
+pub(crate) use traps::{Transitions, Trap, needs_facts};
 
 /// `keepalived` of KEEPALIVED-MIB, and what is below it.
 macro_rules! keepalived {

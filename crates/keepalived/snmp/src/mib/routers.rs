@@ -3,10 +3,10 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use agentx::Value;
+use control::Timestamp;
+use control::snapshot::{LastError, State, Statistics};
 use keepalived_conf::model::Family;
 use keepalived_conf::model::vrrp::OwnDevice;
-use status::Timestamp;
-use status::snapshot::{LastError, State, Statistics};
 
 use super::MibData;
 use super::instances::Router;

@@ -1,8 +1,8 @@
 //! VRRPv3-MIB (RFC 6527): virtual routers of either version, as in Keepalived.
 
 use agentx::Value;
+use control::snapshot::MasterReason;
 use keepalived_conf::model::Family;
-use status::snapshot::MasterReason;
 
 use super::instances::Router;
 use super::routers::protocol_error;

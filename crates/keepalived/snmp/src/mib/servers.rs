@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 
 use agentx::Oid;
+use control::balancing;
+use control::balancing::{Connections, Counters, Health, Override};
 use keepalived_conf::model::balancer::{Host, RealServer, SorryServer};
 use keepalived_conf::model::checker::Timing;
-use status::balancing::{self, Connections, Counters, Health, Override};
 
 use super::checkers::Virtual;
 use super::show::{

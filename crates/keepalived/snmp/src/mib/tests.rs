@@ -3,12 +3,12 @@
 use std::rc::Rc;
 
 use agentx::{Oid, Range, Value, VarBind};
+use control::balancing::{Health, RealServer, Settings, VirtualServer};
+use control::snapshot::{Instance, Interface, Item, Snapshot, State};
+use control::{Balancing, Record, Severity, Timestamp};
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::model::Model;
 use keepalived_conf::passing::{Share, decode, encode};
-use status::balancing::{Health, RealServer, Settings, VirtualServer};
-use status::snapshot::{Instance, Interface, Item, Snapshot, State};
-use status::{Balancing, Record, Severity, Timestamp};
 
 use super::{Mib, MibData, Transitions, keepalived, rfc2787, rfc6527, subtrees};
 

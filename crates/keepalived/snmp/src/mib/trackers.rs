@@ -1,9 +1,9 @@
 //! Tracked objects: `vrrpScriptTable`, `vrrpFileTable`, `vrrpBfdTable`, `vrrpProcessTable`. As in Keepalived, they
 //! list only objects that a virtual router or sync group tracks.
 
+use control::snapshot::Tracker;
 use keepalived_conf::model::track::ParamMatch;
 use keepalived_conf::model::{BfdInstance, TrackFile, TrackProcess, TrackScript, Tracked, Tracks};
-use status::snapshot::Tracker;
 
 use super::show::{command, gauge, int, micros, text, truth};
 use super::table::{Column, Key, Objects, RowPosition, Table, column, objects};

@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 
 use agentx::{Oid, Value, VarBind};
+use control::Record;
+use control::snapshot::State;
 use keepalived_conf::model::{Model, Name};
-use status::Record;
-use status::snapshot::State;
 
 use super::instances::{Router, initial_state, number};
 use super::routers::{auth_error, protocol_error};

@@ -1,4 +1,4 @@
-use status::drift::Digest;
+use control::drift::Digest;
 
 use super::*;
 

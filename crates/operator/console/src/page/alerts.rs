@@ -1,6 +1,6 @@
 //! The list of problems, worst first, with causes and remedies.
 
-use status::overview::Weight;
+use control::overview::Weight;
 
 use super::View;
 use super::cards::Card;

@@ -1,6 +1,6 @@
 //! Anycast addresses, and whether this node announces them.
 
-use status::snapshot::{Announcement, Item, Reach};
+use control::snapshot::{Announcement, Item, Reach};
 
 use super::View;
 use super::html::{Encoded, Span, put};

@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
+use control::daemon::list_of;
+use control::overview::{Kind, Node, Nodes, Problem};
+use control::snapshot::State;
 use sorting::Arrange as _;
-use status::daemon::list_of;
-use status::overview::{Kind, Node, Nodes, Problem};
-use status::snapshot::State;
 
 use crate::drift;
 

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use status::Timestamp;
-use status::overview::{Node, Rates, Traffic};
+use control::Timestamp;
+use control::overview::{Node, Rates, Traffic};
 
 use super::html::{Rate, Short, Span, plain, put};
 use super::{PageParams, View};

@@ -26,11 +26,11 @@ mod timeline;
 
 use std::collections::BTreeMap;
 
-use status::daemon::Status;
-use status::journal::Entry;
-use status::overrides::{Effect, Target};
-use status::overview::{Nodes, Weight};
-use status::{Record, Timestamp};
+use control::daemon::Status;
+use control::journal::Entry;
+use control::overrides::{Effect, Target};
+use control::overview::{Nodes, Weight};
+use control::{Record, Timestamp};
 
 pub(crate) use self::graphs::Sample;
 use self::html::{Encoded, put};
@@ -45,7 +45,7 @@ pub(crate) struct View<'a> {
     /// What this node's journals say.
     pub(crate) past: &'a [Entry],
     /// Failed and slow requests of all nodes.
-    pub(crate) recent: &'a status::recent::Report,
+    pub(crate) recent: &'a control::recent::Report,
     /// The overrides of real servers. Those of proxy servers are part of the status.
     pub(crate) ipvs_overrides: &'a BTreeMap<Target, Effect>,
     /// Traffic in the last minutes.

@@ -1,6 +1,6 @@
 //! Recent failed and slow requests of all nodes, by cause, server and path.
 
-use status::recent::{Group, Kind, Report};
+use control::recent::{Group, Kind, Report};
 
 use super::html::{Encoded, put};
 use super::{PageParams, View};
@@ -60,7 +60,7 @@ fn group(out: &mut String, view: &View<'_>, group: &Group) {
         tally.count,
         view.clock(tally.first),
         view.clock(tally.last),
-        status::span(tally.longest_wait_ms as f64 / 1000.0)
+        control::span(tally.longest_wait_ms as f64 / 1000.0)
     );
     if view.recent.nodes.len() > 1 {
         put!(out, "; {}", group.by_node());

@@ -1,8 +1,8 @@
 //! Virtual routers, with the nodes side by side. Expanding one explains its state.
 
-use status::overview::{Node, Router};
-use status::snapshot::{Instance, Item, State, Term};
-use status::text::drain;
+use control::overview::{Node, Router};
+use control::snapshot::{Instance, Item, State, Term};
+use diagnose::text::drain;
 
 use super::html::{Encoded, Id, Span, put};
 use super::{PageParams, View};
@@ -136,7 +136,7 @@ fn explain(out: &mut String, view: &View<'_>, instance: &Instance, row: &Row<'_>
     let master = match (&instance.master, instance.state) {
         (_, State::Master) => "this node".to_owned(),
         (Some(master), _) => master.address.to_string(),
-        (None, State::Init | State::Fault) => status::text::NOT_LISTENING.to_owned(),
+        (None, State::Init | State::Fault) => diagnose::text::NOT_LISTENING.to_owned(),
         (None, _) => "no adverts received".to_owned(),
     };
     put!(out, "<dt>Master now</dt><dd>{}</dd>", master);

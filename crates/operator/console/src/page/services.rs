@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
+use control::balancing::{Health, Override, RealServer, VirtualServer};
+use control::overrides::{Effect, Target};
+use control::proxy::ProxyStatus;
+use control::{Timestamp, proxy};
 use sorting::Arrange as _;
-use status::Timestamp;
-use status::balancing::{Health, Override, RealServer, VirtualServer};
-use status::overrides::{Effect, Target};
-use status::proxy::{self, ProxyStatus};
 
 use super::html::{Id, Short, Span, plain, put};
 use super::{PageParams, View};

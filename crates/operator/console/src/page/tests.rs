@@ -1,11 +1,11 @@
 //! Tests of the page's content without a script, and of its size.
 
-use status::balancing::{Balancing, Health, RealServer, VirtualServer};
-use status::journal::What;
-use status::overrides::{Action, Override};
-use status::overview::Problem;
-use status::proxy::{Backend, ProxyStatus, Server};
-use status::snapshot::{Instance, Snapshot, State};
+use control::balancing::{Balancing, Health, RealServer, VirtualServer};
+use control::journal::What;
+use control::overrides::{Action, Override};
+use control::overview::Problem;
+use control::proxy::{Backend, ProxyStatus, Server};
+use control::snapshot::{Instance, Snapshot, State};
 
 use super::*;
 use crate::nodes;
@@ -101,7 +101,7 @@ fn virtual_servers_of_tcp_and_udp_are_told_apart() {
     let mut status = farm(1);
     let dns = &mut status.balancing.as_mut().unwrap().virtual_servers[0];
     (dns.name, dns.protocol) = ("[10.1.0.0]:udp:53".into(), "udp".into());
-    dns.real_servers[0].order = Some(status::balancing::Override::Disable);
+    dns.real_servers[0].order = Some(control::balancing::Override::Disable);
     let page = page(&status, PageParams::default(), true);
     assert!(page.contains("virtual server, UDP") && page.contains("enable &#39;[10.1.0.0]:udp:53"));
 }
@@ -134,7 +134,7 @@ fn the_state_is_text_and_nothing_runs_within_the_page() {
 fn a_route_that_a_master_lacks_is_a_problem() {
     for state in [State::Master, State::Backup] {
         let mut status = instances(["WEB".to_owned()], state);
-        let route = status::snapshot::Item { text: "203.0.113.0/24".into(), ..Default::default() };
+        let route = control::snapshot::Item { text: "203.0.113.0/24".into(), ..Default::default() };
         status.failover.as_mut().unwrap().instances[0].routes.push(route);
         let page = page(&status, PageParams::default(), true);
         assert_eq!(page.contains("203.0.113.0/24 could not be set"), state == State::Master);
@@ -143,7 +143,7 @@ fn a_route_that_a_master_lacks_is_a_problem() {
 
 #[test]
 fn what_several_nodes_tell_weighs_as_on_the_worst() {
-    let node = |weight| status::overview::Node {
+    let node = |weight| control::overview::Node {
         problems: vec![Problem { weight, ..Problem::default() }],
         ..Default::default()
     };
@@ -157,7 +157,7 @@ fn what_several_nodes_tell_weighs_as_on_the_worst() {
 /// With a management network, the node that has lost its cable still responds.
 #[test]
 fn a_node_in_fault_has_one_card() {
-    use status::overview::{Kind, Node};
+    use control::overview::{Kind, Node};
     let address = Some([198, 51, 100, 1].into());
     let mut status = instances(["WEB", "DB"].map(str::to_owned), State::Fault);
     for instance in &mut status.failover.as_mut().unwrap().instances {
@@ -197,7 +197,7 @@ fn changes_are_offered_to_those_who_may_make_them() {
 fn overrides_are_never_folded_and_say_who_made_them() {
     let mut status = farm(100);
     let real = &mut status.balancing.as_mut().unwrap().virtual_servers[0].real_servers[3];
-    real.order = Some(status::balancing::Override::Drain { deadline_in: None, finished: false });
+    real.order = Some(control::balancing::Override::Drain { deadline_in: None, finished: false });
     let target = Target::Server { backend: "app".into(), server: "\"web".into() };
     let overrides = drained(target, "<dave>");
     let servers = vec![Server { name: "\"web".into(), overrides, ..Server::default() }];
@@ -267,7 +267,7 @@ fn the_past_before_a_restart_is_shown() {
         what: What::Event(Record {
             seq: 7,
             time: Timestamp::from_micros(NOW.micros - 60_000_000),
-            severity: status::Severity::Info,
+            severity: control::Severity::Info,
             subject: Some("WEB".into()),
             kind: "transition".into(),
             from: to.map(|_| "MASTER".into()),

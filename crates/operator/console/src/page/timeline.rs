@@ -1,8 +1,8 @@
 //! A chart of which node was MASTER when, and the list of events.
 
-use status::overview::Node;
-use status::snapshot::State;
-use status::{Record, Severity, Timestamp};
+use control::overview::Node;
+use control::snapshot::State;
+use control::{Record, Severity, Timestamp};
 
 use super::html::{Id, Span, plain, put};
 use super::{PageParams, View};

@@ -21,9 +21,9 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
+use control::overrides::Target;
+use control::{Severity, journal};
 use role::journal::{Journal, Origin, event};
-use status::overrides::Target;
-use status::{Severity, journal};
 
 use self::change::{Change, Files, Side};
 use self::probes::{Endpoints, Probes};
@@ -385,7 +385,7 @@ impl Node {
             earlier: Vec::new(),
         });
         let paths: Vec<_> = change.0.keys().filter_map(|it| it.to_str()).collect();
-        let files = status::daemon::list_of(&paths);
+        let files = control::daemon::list_of(&paths);
         let text = format!("command: {command} of version {number} ({files})");
         let mut record =
             event(role::timestamp(sys::clock::unix_now()), Severity::Info, "order", text);
@@ -397,8 +397,8 @@ impl Node {
 
 /// Takes the node's lock, which ends with this process, and writes the operator into it.
 fn lock(by: &str) -> Result<File, String> {
-    let directory = Path::new(status::proxy::DIRECTORY);
-    let path = directory.join(status::drift::APPLY_LOCK);
+    let directory = Path::new(control::proxy::DIRECTORY);
+    let path = directory.join(control::drift::APPLY_LOCK);
     let failed = |error: io::Error| format!("cannot lock {}: {error}", path.display());
     sys::fsafe::make_public_directory(directory).map_err(failed)?;
     let mut file = sys::fsafe::append(&path, 0o600).map_err(failed)?;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use status::balancing::{self, Balancing};
-use status::daemon::{RoleState, Status};
-use status::proxy::{Backend, ProxyStatus};
-use status::snapshot::{Snapshot, State};
+use control::balancing;
+use control::balancing::Balancing;
+use control::daemon::{RoleState, Status};
+use control::proxy::{Backend, ProxyStatus};
+use control::snapshot::{Snapshot, State};
 
 use super::probes::server_name;
 use crate::apply::health::{Count, Health, Subject};
@@ -136,7 +137,7 @@ impl Observation {
 
 #[cfg(test)]
 mod tests {
-    use status::proxy::Server;
+    use control::proxy::Server;
 
     use super::*;
 

@@ -2,14 +2,13 @@
 //!
 //! The state of a version is part of its directory's name, so it changes atomically, and on a full disk too.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use control::format::Format;
 use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
-use status::format::Format;
 
 use super::change::{Change, Entry, Side};
 use crate::apply::health::Health;

@@ -5,8 +5,8 @@ use std::io::Write;
 use std::thread;
 use std::time::Duration;
 
-use status::Balancing;
-use status::balancing::{self, ALL};
+use control::balancing::ALL;
+use control::{Balancing, balancing};
 
 use crate::client::http::encoded;
 use crate::client::{Api, Error};
@@ -143,7 +143,7 @@ impl Left {
 
 #[cfg(test)]
 mod tests {
-    use status::balancing::{Connections, RealServer, VirtualServer};
+    use control::balancing::{Connections, RealServer, VirtualServer};
 
     use super::*;
 

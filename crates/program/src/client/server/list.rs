@@ -3,11 +3,11 @@
 use std::collections::{HashMap, HashSet};
 use std::fmt::Write as _;
 
+use control::balancing::ALL;
+use control::overrides::{Action, Override, ServerState, Target};
+use control::server_commands::{NodeServers, Reason, server_target};
+use control::{Balancing, Timestamp};
 use serde_json::json;
-use status::balancing::ALL;
-use status::overrides::{Action, Override, ServerState, Target};
-use status::server_commands::{NodeServers, Reason, server_target};
-use status::{Balancing, Timestamp};
 
 use super::nodes::Nodes;
 use super::{Finished, ipvs, suggestion};
@@ -79,7 +79,7 @@ fn text(balancing: Option<&Balancing>, nodes: &[NodeServers], now: Timestamp) ->
         nodes.iter().filter(|it| it.missed.as_ref().is_some_and(|it| it.reason == Reason::NoGroup));
     let outside: String =
         outside.filter_map(missed_line).map(|line| format!("! {line}\n")).collect();
-    let ipvs = balancing.map(status::text::balancing::servers).unwrap_or_default();
+    let ipvs = balancing.map(diagnose::text::balancing::servers).unwrap_or_default();
     let parts = [ipvs, table(&rows, nodes, now), outside];
     parts.into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>().join("\n")
 }
@@ -201,7 +201,7 @@ impl<'a> Row<'a> {
 
 #[cfg(test)]
 mod tests {
-    use status::server_commands::Missed;
+    use control::server_commands::Missed;
 
     use super::super::tests::{drained, node, server};
     use super::*;

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use control::overrides::Target;
+use control::server_commands::{Command, GroupServers, NodeServers, Outcome, Verb};
 use overrides::standalone;
-use status::overrides::Target;
-use status::server_commands::{Command, GroupServers, NodeServers, Outcome, Verb};
 
 use crate::cli::server::Scope;
 use crate::client::http::encoded;

@@ -4,8 +4,8 @@ use std::io::Write;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use status::overrides::{ServerState, Target};
-use status::server_commands::{NodeServers, Outcome};
+use control::overrides::{ServerState, Target};
+use control::server_commands::{NodeServers, Outcome};
 
 use super::ipvs;
 use super::nodes::Nodes;
@@ -103,7 +103,7 @@ fn progress(nodes: &[NodeServers]) -> Progress {
 
 #[cfg(test)]
 mod tests {
-    use status::server_commands::{Missed, Reason};
+    use control::server_commands::{Missed, Reason};
 
     use super::super::tests::{drained, node, server};
     use super::*;

@@ -2,15 +2,15 @@
 
 use std::time::Instant;
 
+use control::Timestamp;
+use control::balancing::{Balancing, Health, VirtualServer};
+use control::daemon::Status;
+use control::latency::within;
+use control::overview::{Nodes, Problem, Router};
+use control::proxy::{Backend, ProxyStatus};
+use control::snapshot::State;
 use serde::Serialize;
 use sorting::Arrange as _;
-use status::Timestamp;
-use status::balancing::{Balancing, Health, VirtualServer};
-use status::daemon::Status;
-use status::latency::within;
-use status::overview::{Nodes, Problem, Router};
-use status::proxy::{Backend, ProxyStatus};
-use status::snapshot::State;
 
 /// The state of a real server with an operator override, as the JSON output names it.
 pub(super) const OVERRIDDEN: &str = "by order";
@@ -188,7 +188,7 @@ fn latency(before: &[u64], now: &[u64]) -> Latency {
 }
 
 fn backend(now: &Backend, before: Option<&Backend>, rate: &Rate) -> Service {
-    let server = |server: &status::proxy::Server| {
+    let server = |server: &control::proxy::Server| {
         let old = before.and_then(|old| old.servers.iter().find(|it| it.name == server.name));
         Service {
             name: server.name.clone(),
@@ -272,8 +272,8 @@ fn virtual_ips(nodes: &Nodes) -> Vec<VirtualIp> {
 pub(super) mod tests {
     use std::time::Duration;
 
-    use status::overview::{Node, Router};
-    use status::proxy::{Server, Traffic};
+    use control::overview::{Node, Router};
+    use control::proxy::{Server, Traffic};
 
     use super::*;
 

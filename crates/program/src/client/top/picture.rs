@@ -1,7 +1,7 @@
 //! Renders `standfast top` as lines for a given terminal size, problems first. No I/O.
 
+use control::overview::Weight;
 use sorting::Arrange as _;
-use status::overview::Weight;
 use sys::logging::Local;
 
 use super::super::tail::time;
@@ -279,7 +279,7 @@ fn bytes(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use status::overview::Problem;
+    use control::overview::Problem;
 
     use super::super::figures::tests::figures;
     use super::*;

@@ -14,10 +14,10 @@
 use std::os::fd::{OwnedFd, RawFd};
 use std::path::{Path, PathBuf};
 
+use control::format::{Format, TooNew};
 use haproxy_cfg::model::bind::Network;
 use proxy_admin::listen::Listeners;
 use serde::{Deserialize, Serialize};
-use status::format::{Format, TooNew};
 use sys::signals::Signal;
 
 use super::{Master, prepare, prepare_within_limit};

@@ -1,7 +1,7 @@
 //! Tests of the plan for a new haproxy.cfg.
 
+use control::proxy::Frontend;
 use haproxy_cfg::Memory;
-use status::proxy::Frontend;
 
 use super::*;
 

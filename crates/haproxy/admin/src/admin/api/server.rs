@@ -3,11 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, PoisonError};
 
+use control::overrides::{Effect, Override};
 use haproxy_cfg::model::server::{Host, Port, Server};
 use proxy_core::state::{Generation, ProxyState, ServerState, Servers, events, health};
 use proxy_io::lock::lock;
 use proxy_select::health::{Event, Hold, Order as HealthCommand, parse_weight};
-use status::overrides::{Effect, Override};
 
 use super::command::{Call, CommandResult};
 use super::limit::backend_index;

@@ -261,7 +261,7 @@ impl Object<'_> {
     }
 
     /// The overrides of a server.
-    pub(crate) fn overrides(&self) -> status::overrides::Effect {
+    pub(crate) fn overrides(&self) -> control::overrides::Effect {
         let effect =
             |server| self.generation.process.overrides.records().effect(self.proxy, server);
         self.server.map(effect).unwrap_or_default()

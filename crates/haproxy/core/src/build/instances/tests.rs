@@ -1,9 +1,9 @@
 //! Tests of the servers that DNS records give, without DNS.
 
+use control::Timestamp;
+use control::overrides::{Action, Override, Target};
 use haproxy_cfg::{Memory, Options};
 use proxy_select::select::{Assignment, SelectionCriteria};
-use status::Timestamp;
-use status::overrides::{Action, Override, Target};
 
 use super::*;
 use crate::build::Cause;

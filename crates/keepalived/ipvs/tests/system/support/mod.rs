@@ -10,16 +10,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use control::Balancing;
+use control::api::{Reply, Request as Ask, ServerRequest};
+use control::server_commands::{Command, NodeServers, Verb};
+use control::supervisor::{FromRole, Launch, Options, ToRole};
 use netlink::KernelError;
 use netlink::ipvs::{
     DestinationState, FakeIpvs, IpvsKernel, Request, ServiceKey, ServiceState, SyncDaemon, Timeouts,
 };
 use role::Inherited;
 use standfast_ipvs::{BoxedIpvs, Opener, Replacements, Source, Unavailable, run_with};
-use status::Balancing;
-use status::api::{Reply, Request as Ask, ServerRequest};
-use status::control::{FromRole, Launch, Options, ToRole};
-use status::server_commands::{Command, NodeServers, Verb};
 use sys::channel::{Channel, Incoming};
 
 /// A test that takes longer has failed.
@@ -229,7 +229,7 @@ impl Stage {
         self.await_word(&FromRole::Reloaded { generation });
     }
 
-    pub(crate) fn ask(&self, request: &impl status::api::ApiRequest) -> Reply {
+    pub(crate) fn ask(&self, request: &impl control::api::ApiRequest) -> Reply {
         use std::os::fd::AsFd as _;
         let (mut stream, theirs) = UnixStream::pair().unwrap();
         let client = serde_json::to_vec(&ToRole::Client).unwrap();

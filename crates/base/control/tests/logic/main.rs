@@ -1,0 +1,4 @@
+//! Stored formats and journals.
+
+mod format_1;
+mod subjects;

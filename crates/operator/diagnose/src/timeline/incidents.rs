@@ -1,0 +1,150 @@
+//! Finds the events that belong together, and what caused them.
+
+use std::collections::{BTreeSet, HashMap};
+
+use control::journal::PROXY;
+use control::{Severity, Timestamp};
+
+use super::{Incident, Moment};
+
+/// A longer silence ends an incident, in microseconds: a router waits for up to four seconds before it
+/// takes over.
+const SILENCE: u64 = 5_000_000;
+/// The longest incident, in microseconds: something that goes on and on is told again.
+const LONGEST: u64 = 60_000_000;
+/// After this silence a new cause begins an incident of its own, in microseconds.
+const SETTLED: u64 = 1_500_000;
+
+/// Of events of one kind that come from one role, so many are in an incident.
+const MAX_SHOWN: usize = 8;
+
+/// How likely an event is to have caused others.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// Somebody or something from outside did it.
+    Cause,
+    /// The network or other nodes show it.
+    Sign,
+    /// It follows from others.
+    Consequence,
+}
+
+fn rank(moment: &Moment) -> Rank {
+    match moment.event.kind.as_str() {
+        // The balancer tells of the check as well; a proxy says both in one event.
+        "server-up" | "server-down" if moment.role == PROXY => Rank::Cause,
+        "order" | "reloaded" | "reload-refused" | "died" | "cut-off" | "orphaned" | "stopping"
+        | "upgraded" | "clock-set" | "stood-still" | "tracker-down" | "tracker-up"
+        | "check-down" | "check-up" | "removed-by-others" | "firewall-drops" | "second-master"
+        | "duplicate-address" | "rejected" | "same-priority" | "unfit" | "fit" | "ipvs-lost"
+        | "ipvs-found" | "name-changed" | "server-maintained" | "server-released"
+        | "server-drained" | "server-undrained" | "server-stopping" | "drain-began"
+        | "disabled" | "enabled" | "ordered-weight" | "frontend-paused" | "frontend-resumed"
+        | "frontend-shut-down" | "override-expired" => Rank::Cause,
+        "transition" | "priority-changed" | "group-transition" | "advert-timeout" | "yielding"
+        | "yielded" | "handed-over" | "reclaimed" | "handover-failed" | "resumed" | "restarted"
+        | "stopped" | "server-up" | "server-down" | "quorum-gained" | "quorum-lost"
+        | "sorry-server-in" | "sorry-server-out" | "pool-added" | "pool-removed" | "backend-up"
+        | "backend-down" | "script-failed" | "weight-changed" | "removed" | "added" | "changed"
+        | "handover-ended" | "master-watched" => Rank::Consequence,
+        _ => Rank::Sign,
+    }
+}
+
+/// Groups events, which are in the order of time.
+pub(super) fn of(moments: impl Iterator<Item = Moment>) -> Vec<Incident> {
+    let mut incidents: Vec<Incident> = Vec::new();
+    for moment in moments {
+        match incidents.last_mut() {
+            Some(incident) if belongs(&incident.events, &moment) => incident.events.push(moment),
+            _ => incidents.push(Incident { events: vec![moment], again: 0, last: None, alike: 0 }),
+        }
+    }
+    for incident in &mut incidents {
+        let causes = incident.events.iter().enumerate();
+        let first = causes.min_by_key(|(place, moment)| (rank(moment), *place));
+        let first = first.map_or(0, |(place, _)| place);
+        incident.events[..=first].rotate_right(1);
+    }
+    fold(incidents)
+}
+
+/// The same incident again within this time is told once, in microseconds.
+const AGAIN: u64 = 600_000_000;
+/// What comes and goes are two incidents in turn, or three.
+const IN_TURN: usize = 3;
+
+/// Joins incidents that are the same.
+fn fold(all: Vec<Incident>) -> Vec<Incident> {
+    let mut folded: Vec<(BTreeSet<String>, Incident)> = Vec::new();
+    for incident in all {
+        let says: BTreeSet<String> = incident.events.iter().map(Moment::gist).collect();
+        let near = folded.len().saturating_sub(IN_TURN);
+        let same = folded[near..].iter_mut().find(|(known, before)| {
+            *known == says && incident.begin().micros.saturating_sub(before.end().micros) <= AGAIN
+        });
+        match same {
+            Some((_, before)) => {
+                before.again += 1;
+                before.last = Some(incident.end());
+            }
+            None => folded.push((says, incident)),
+        }
+    }
+    folded.into_iter().map(|(_, incident)| incident).collect()
+}
+
+fn belongs(events: &[Moment], next: &Moment) -> bool {
+    let (Some(first), Some(last)) = (events.first(), events.last()) else { return false };
+    let silence = next.at.micros.saturating_sub(last.at.micros);
+    let lasting = next.at.micros.saturating_sub(first.at.micros);
+    let is_new_cause = rank(next) == Rank::Cause
+        && silence > SETTLED
+        && events.iter().any(|moment| rank(moment) == Rank::Consequence);
+    silence <= SILENCE && lasting <= LONGEST && !is_new_cause
+}
+
+impl Moment {
+    /// What it says, without what differs each time: all numbers, unless somebody ordered them.
+    pub(super) fn gist(&self) -> String {
+        let event = &self.event;
+        let mut text = format!("{} {}", event.kind, self.words());
+        if !matches!(event.kind.as_str(), "order" | "reloaded" | "reload-refused") {
+            text.retain(|c| !c.is_ascii_digit());
+        }
+        // Nodes, instances and servers are often told apart by a number only.
+        format!("{} {text} {}", self.node, event.subject.as_deref().unwrap_or_default())
+    }
+}
+
+impl Incident {
+    fn begin(&self) -> Timestamp {
+        self.events.iter().map(|moment| moment.at).min().unwrap_or_default()
+    }
+
+    /// When the last event of it happened, the last time.
+    fn end(&self) -> Timestamp {
+        let last = self.events.iter().map(|moment| moment.at).max();
+        self.last.or(last).unwrap_or_default()
+    }
+
+    /// Leaves out what only repeats others: of many events of one kind the first ones stay, and those about
+    /// `name`. Transitions of virtual routers always do.
+    pub(super) fn shorten(&mut self, name: Option<&str>) {
+        let mut told: HashMap<(String, String, String), usize> = HashMap::new();
+        let before = self.events.len();
+        self.events.retain(|Moment { node, role, event, .. }| {
+            let count = told.entry((node.clone(), role.clone(), event.kind.clone())).or_default();
+            *count += 1;
+            *count <= MAX_SHOWN
+                || event.kind == "transition"
+                || name.is_some_and(|name| event.is_about(name))
+        });
+        self.alike = before - self.events.len();
+    }
+
+    /// The worst of its events.
+    pub fn severity(&self) -> Severity {
+        self.events.iter().map(|moment| moment.event.severity).max().unwrap_or(Severity::Info)
+    }
+}

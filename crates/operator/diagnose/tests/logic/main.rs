@@ -1,0 +1,4 @@
+//! Checks of files, and timelines of fuzzed journals.
+
+mod corpus;
+mod files;
