@@ -715,7 +715,7 @@ fn planned_same(stage: &mut Stage) {
 
 /// With a master, in a `chroot`, and again after a reload.
 fn planned_files(stage: &mut Stage) {
-    const EXPIRED: &str = include_str!("../../../dev/lab/src/scenario/incident/expired.pem");
+    const EXPIRED: &str = include_str!("../../../operator/lab/src/scenario/incident/expired.pem");
     let valid = [
         include_str!("../../../dev/e2e/tests/balancing/tls/cert.pem"),
         include_str!("../../../dev/e2e/tests/balancing/tls/key.pem"),

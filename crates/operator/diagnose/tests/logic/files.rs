@@ -281,7 +281,7 @@ fn a_differing_rule_is_shown_on_both_nodes() {
 
 #[test]
 fn client_certificates_and_lists_are_compared_by_content() {
-    const PEM: &str = include_str!("../../../../dev/lab/src/scenario/incident/expired.pem");
+    const PEM: &str = include_str!("../../../../operator/lab/src/scenario/incident/expired.pem");
     let node = |verify: &str, list: &str| {
         let text = format!(
             "listen a\n bind :443 ssl crt c ca-file c verify {verify}\n acl b src -f list\n"
