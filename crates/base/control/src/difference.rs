@@ -3,34 +3,32 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use control::daemon::ConfigurationFile;
 use findings::Language;
 use findings::render::shown;
 use similar::algorithms::{Capture, Compact, Replace, myers};
 use similar::udiff::UnifiedHunkHeader;
 use similar::{Change, ChangeTag, DiffOp, group_diff_ops};
 
+use crate::daemon::ConfigurationFile;
+
 /// Maximum number of lines in a difference.
-const MOST_LINES: usize = 500;
+pub const MOST_LINES: usize = 500;
 /// Maximum time for comparing two texts; after that the difference is approximate.
 const COMPARING: Duration = Duration::from_millis(300);
 /// Maximum number of changed lines that are named.
-const MOST_CHANGES: usize = 6;
+pub const MOST_CHANGES: usize = 6;
 
 /// What differs.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Difference {
+pub struct Difference {
     /// As `diff -u` shows it. Only for root: it has configuration values.
-    pub(crate) text: String,
+    pub text: String,
     /// The first changed lines as file, line and keyword: `+haproxy.cfg:12 timeout`.
-    pub(crate) changes: Vec<String>,
+    pub changes: Vec<String>,
 }
 
 impl Difference {
-    pub(crate) fn new<L: Language>(
-        before: &[ConfigurationFile],
-        after: &[ConfigurationFile],
-    ) -> Self {
+    pub fn new<L: Language>(before: &[ConfigurationFile], after: &[ConfigurationFile]) -> Self {
         let (old, new) = (lines(before), lines(after));
         let operations = compare(&old, &new, Some(Instant::now() + COMPARING));
         let mut lines =
@@ -66,7 +64,7 @@ impl Difference {
 ///
 /// All comparisons go through this function. `TextDiff` would compile every algorithm for several types, which takes
 /// 0.7 MB.
-pub(crate) fn compare(old: &[&str], new: &[&str], deadline: Option<Instant>) -> Vec<DiffOp> {
+pub fn compare(old: &[&str], new: &[&str], deadline: Option<Instant>) -> Vec<DiffOp> {
     let mut hook = Compact::new(Replace::new(Capture::new()), old, new);
 
     let Ok(()) = myers::diff_deadline(&mut hook, old, 0..old.len(), new, 0..new.len(), deadline);
@@ -74,7 +72,7 @@ pub(crate) fn compare(old: &[&str], new: &[&str], deadline: Option<Instant>) -> 
 }
 
 /// The lines of `diff -u`, with `context` unchanged lines around each change. `show` renders a line without its end.
-pub(crate) fn unified<'a>(
+pub fn unified<'a>(
     old: &'a [&'a str],
     new: &'a [&'a str],
     operations: Vec<DiffOp>,
@@ -106,50 +104,4 @@ fn place(files: &[ConfigurationFile], mut index: usize) -> String {
         }
     }
     String::new()
-}
-
-#[cfg(test)]
-mod tests {
-    use keepalived_conf::diagnostic::Keepalived;
-
-    use super::*;
-
-    fn between(before: &[&str], after: &[&str]) -> Difference {
-        let files = |texts: &[&str]| -> Vec<_> {
-            let file = |(n, text): (usize, &&str)| ConfigurationFile {
-                path: format!("/etc/{n}.conf"),
-                text: (*text).to_owned(),
-            };
-            texts.iter().enumerate().map(file).collect()
-        };
-        Difference::new::<Keepalived>(&files(before), &files(after))
-    }
-
-    #[test]
-    fn root_gets_the_lines_and_others_get_file_line_and_keyword() {
-        let before = ["a\nb", "c\n auth_pass geheim\n$A=x\n"];
-        let found = between(&before, &["a\nb\n", "c\n auth_pass secret\ntoken\n", "priority 1"]);
-        for line in ["- auth_pass ******", "+ auth_pass ******", "-$A=x", "+token"] {
-            assert!(found.text.lines().any(|it| it == line), "{line} in {}", found.text);
-        }
-        assert_eq!(
-            found.changes.join("; "),
-            "-1.conf:2 auth_pass; -1.conf:3; +1.conf:2 auth_pass; +1.conf:3; +2.conf; +2.conf:1 priority"
-        );
-        let same = between(&before, &before);
-        assert!(same.text.is_empty() && same.changes.is_empty());
-    }
-
-    #[test]
-    fn a_long_difference_is_cut() {
-        for added in [MOST_LINES - 2, MOST_LINES - 1, 2 * MOST_LINES] {
-            let found = between(&[""], &[&"a\n".repeat(added)]);
-            assert_eq!(found.text.matches("+a\n").count(), MOST_LINES - 2);
-            assert_eq!(found.text.ends_with("… and more\n"), added >= MOST_LINES - 1);
-            assert_eq!(
-                found.changes[MOST_CHANGES],
-                format!("and {} more lines", added - MOST_CHANGES)
-            );
-        }
-    }
 }

@@ -14,6 +14,7 @@
 pub mod api;
 pub mod balancing;
 pub mod daemon;
+pub mod difference;
 pub mod drain;
 pub mod drift;
 pub mod format;
@@ -23,6 +24,7 @@ pub mod latency;
 pub mod link;
 pub mod overrides;
 pub mod overview;
+pub mod proxies;
 pub mod proxy;
 pub mod recent;
 pub mod record;

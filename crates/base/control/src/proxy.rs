@@ -738,6 +738,17 @@ impl Server {
     }
 }
 
+impl ProxyStatus {
+    /// Whether the proxy has this part, in whatever state.
+    pub fn has(&self, part: &Part) -> bool {
+        match part {
+            Part::Proxy => true,
+            Part::Frontend(name) => self.frontends.iter().any(|it| it.name == *name),
+            Part::Backend(name) => self.backends.iter().any(|it| it.name == *name),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,12 +15,12 @@ use super::SIGKILL;
 use super::upgrade::{self, Handover};
 
 /// A child that crosses a live upgrade: its pid, its pidfd and the descriptor of its channel.
-pub(crate) type InheritedChild = (u32, RawFd, RawFd);
+pub type InheritedChild = (u32, RawFd, RawFd);
 
 /// A child process and the parent's end of its channel.
-pub(crate) struct ChildHandle {
-    pub(crate) process: Child,
-    pub(crate) channel: Channel,
+pub struct ChildHandle {
+    pub process: Child,
+    pub channel: Channel,
     /// Nanoseconds on the monotonic clock; 0 for an inherited child.
     started_at: u64,
 }
@@ -31,7 +31,7 @@ impl ChildHandle {
     ///
     /// # Errors
     /// Out of processes, descriptors or memory.
-    pub(crate) fn spawn(command: Command, (ours, theirs): (Channel, Channel)) -> io::Result<Self> {
+    pub fn spawn(command: Command, (ours, theirs): (Channel, Channel)) -> io::Result<Self> {
         let started_at = Clock::Monotonic.now();
         let command = command.descriptor(theirs.into(), fd::CHANNEL);
         let process = command.spawn().map_err(io::Error::other)?;
@@ -42,45 +42,40 @@ impl ChildHandle {
     ///
     /// # Errors
     /// A descriptor was not inherited, or was already taken.
-    pub(crate) fn inherit((pid, pidfd, channel): InheritedChild) -> io::Result<Self> {
+    pub fn inherit((pid, pidfd, channel): InheritedChild) -> io::Result<Self> {
         let channel = inherit_channel(channel)?;
         let process = upgrade::inherit_process(pid, pidfd)?;
         Ok(Self { process, channel, started_at: 0 })
     }
 
     /// Passes the child on to the next binary.
-    pub(crate) fn hand_over<'a>(&'a self, handover: &mut Handover<'a>) -> InheritedChild {
+    pub fn hand_over<'a>(&'a self, handover: &mut Handover<'a>) -> InheritedChild {
         (self.pid(), handover.keep(&self.process), handover.keep(&self.channel))
     }
 
-    pub(crate) fn pid(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.process.id()
     }
 
     /// How long the child has run at `now`, in nanoseconds on the monotonic clock.
-    pub(crate) fn uptime(&self, now: u64) -> Duration {
+    pub fn uptime(&self, now: u64) -> Duration {
         Duration::from_nanos(now.saturating_sub(self.started_at))
     }
 
     /// Makes `events` report the child's messages and its exit with these tokens.
-    pub(crate) fn register(
-        &self,
-        events: &EventLoop,
-        message: Token,
-        exit: Token,
-    ) -> io::Result<()> {
+    pub fn register(&self, events: &EventLoop, message: Token, exit: Token) -> io::Result<()> {
         events.register(&self.channel, message, Interest::Readable)?;
         events.register(&self.process, exit, Interest::Readable)
     }
 
     /// Undoes [`Self::register`], or whatever part of it is still in effect.
-    pub(crate) fn deregister(&self, events: &EventLoop) {
+    pub fn deregister(&self, events: &EventLoop) {
         let _ = events.deregister(&self.channel);
         let _ = events.deregister(&self.process);
     }
 
     /// The child's next message, if one is queued.
-    pub(crate) fn receive(&self, events: &EventLoop) -> io::Result<Option<Vec<u8>>> {
+    pub fn receive(&self, events: &EventLoop) -> io::Result<Option<Vec<u8>>> {
         match self.channel.receive()? {
             Incoming::Message { bytes, .. } => Ok(Some(bytes)),
             Incoming::Empty => Ok(None),
@@ -93,23 +88,23 @@ impl ChildHandle {
     }
 
     /// Sends SIGKILL.
-    pub(crate) fn kill(&self) -> io::Result<()> {
+    pub fn kill(&self) -> io::Result<()> {
         self.process.signal(SIGKILL)
     }
 
     /// Kills the child and, if that was permitted, blocks until it has exited.
-    pub(crate) fn kill_and_wait(&mut self) {
+    pub fn kill_and_wait(&mut self) {
         let _ = self.kill().and_then(|()| self.process.wait());
     }
 }
 
 /// In a child: takes its end of the channel to the parent.
-pub(crate) fn parent_channel() -> io::Result<Channel> {
+pub fn parent_channel() -> io::Result<Channel> {
     inherit_channel(fd::CHANNEL)
 }
 
 /// Takes a channel that was inherited under this descriptor number.
-pub(crate) fn inherit_channel(descriptor: RawFd) -> io::Result<Channel> {
+pub fn inherit_channel(descriptor: RawFd) -> io::Result<Channel> {
     sys::inherited::take(descriptor).and_then(Channel::from_fd)
 }
 

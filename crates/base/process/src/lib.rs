@@ -1,16 +1,23 @@
-//! Process management that the supervisor and the proxy's master share. Each has its own event loop.
+//! What the supervisor and the proxy's master share as processes. Each has its own event loop.
 //!
-//! | task | module |
+//! | module | purpose |
 //! |---|---|
-//! | a child process and the channel to it | [`child`] |
-//! | when to restart a child, and when to give up | [`restart`] |
-//! | executing the installed binary in a live upgrade | [`upgrade`] |
+//! | `name` | the name under which the program was started |
+//! | `output` | standard output without control characters |
+//! | `systemd` | notifications for the service manager |
+//! | `child` | a child process and the channel to it |
+//! | `restart` | when to restart a child, and when to give up |
+//! | `upgrade` | executing the installed binary in a live upgrade |
+#![forbid(unsafe_code)]
 
-pub(crate) mod child;
-pub(crate) mod restart;
-pub(crate) mod upgrade;
+pub mod child;
+pub mod name;
+pub mod output;
+pub mod restart;
+pub mod systemd;
+pub mod upgrade;
 
 /// The hidden argument that starts this program as one of its own child processes.
-pub(crate) const ROLE_WORD: &str = "role";
-/// The number of SIGKILL.
-pub(crate) const SIGKILL: i32 = 9;
+pub const ROLE_WORD: &str = "role";
+
+pub const SIGKILL: i32 = 9;

@@ -10,32 +10,32 @@ use std::sync::LazyLock;
 const STARTING: &str = "standfast-start";
 
 /// `argv[0]` as it was at the start.
-pub(crate) fn path() -> &'static OsStr {
+pub fn path() -> &'static OsStr {
     static PATH: LazyLock<OsString> =
         LazyLock::new(|| std::env::args_os().next().unwrap_or_default());
     &PATH
 }
 
 /// That name, without folders.
-pub(crate) fn name() -> String {
+pub fn name() -> String {
     Path::new(path()).file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// Hides the process from `killall`, `pgrep` and `pidof`: checks take the name for proof that clients are served.
-pub(crate) fn hide() {
+pub fn hide() {
     sys::process::set_first_argument(&path().as_bytes().to_ascii_uppercase());
     sys::process::set_name(STARTING);
 }
 
 /// Gives the process its name.
-pub(crate) fn show() {
+pub fn show() {
     // First: process trackers look again when the name changes.
     sys::process::set_first_argument(path().as_bytes());
     sys::process::set_name(&name());
 }
 
 /// The program that a name stands for: the first one that it mentions.
-pub(crate) fn original(name: &str) -> Option<&'static str> {
+pub fn original(name: &str) -> Option<&'static str> {
     let places = ["haproxy", "keepalived"].map(|it| Some((name.find(it)?, it)));
     places.into_iter().flatten().min().map(|(_, original)| original)
 }

@@ -32,7 +32,7 @@ const WORKER_MAX_STARTS: u32 = 10;
 /// A role's first restart is immediate: adverts must continue before another node misses them, and checks must detect
 /// failed servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Policy {
+pub enum Policy {
     /// A role without which the daemon exits, so that another node takes over.
     EssentialRole,
     /// Any other role.
@@ -43,11 +43,11 @@ pub(crate) enum Policy {
 
 /// The reaction to a crash or a failed spawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Decision {
+pub struct Decision {
     /// The time until the next start.
-    pub(crate) delay: Duration,
+    pub delay: Duration,
     /// The policy's limit is reached. Only a master with `no-exit-on-failure` continues regardless.
-    pub(crate) give_up: bool,
+    pub give_up: bool,
 }
 
 impl Decision {
@@ -58,7 +58,7 @@ impl Decision {
 
 /// The restart history of one child. Times are on any monotonic clock.
 #[derive(Debug)]
-pub(crate) struct Restarts {
+pub struct Restarts {
     policy: Policy,
     /// The times of an essential role's crashes within [`WINDOW`].
     recent_crashes: VecDeque<Duration>,
@@ -70,19 +70,19 @@ pub(crate) struct Restarts {
 }
 
 impl Restarts {
-    pub(crate) fn new(policy: Policy) -> Self {
+    pub fn new(policy: Policy) -> Self {
         let recent_crashes = VecDeque::new();
         Self { policy, recent_crashes, consecutive_crashes: 0, total_crashes: 0, failed_starts: 0 }
     }
 
     /// Records a successful start: a role was spawned, or a worker serves.
-    pub(crate) fn started(&mut self) {
+    pub fn started(&mut self) {
         self.failed_starts = 0;
     }
 
     /// Records that no process could be created. Memory, processes or descriptors are used up, often by whatever ended
     /// the last child, and usually become available again.
-    pub(crate) fn spawn_failed(&mut self, now: Duration) -> Decision {
+    pub fn spawn_failed(&mut self, now: Duration) -> Decision {
         match self.policy {
             Policy::EssentialRole => {
                 self.failed_starts += 1;
@@ -96,12 +96,12 @@ impl Restarts {
     }
 
     /// Records that a worker exited while loading a configuration that had worked before. [`Self::crashed`] follows.
-    pub(crate) fn load_failed(&mut self) {
+    pub fn load_failed(&mut self) {
         self.failed_starts = self.failed_starts.saturating_add(1);
     }
 
     /// Records that a child crashed at `now`, after running for `uptime`.
-    pub(crate) fn crashed(&mut self, uptime: Duration, now: Duration) -> Decision {
+    pub fn crashed(&mut self, uptime: Duration, now: Duration) -> Decision {
         self.total_crashes = self.total_crashes.saturating_add(1);
         if uptime >= WINDOW {
             self.consecutive_crashes = 0;
@@ -129,26 +129,26 @@ impl Restarts {
     }
 
     /// Records a crash whose cause is probably permanent.
-    pub(crate) fn crashed_permanently(&mut self, uptime: Duration, now: Duration) -> Decision {
+    pub fn crashed_permanently(&mut self, uptime: Duration, now: Duration) -> Decision {
         Decision { delay: MAX_DELAY, ..self.crashed(uptime, now) }
     }
 
     /// Resets the backoff, because the configuration has changed.
-    pub(crate) fn reset_backoff(&mut self) {
+    pub fn reset_backoff(&mut self) {
         self.consecutive_crashes = 0;
     }
 
     /// Whether an essential role could not be started for so long that another node has taken over.
-    pub(crate) fn has_failed_over(&self) -> bool {
+    pub fn has_failed_over(&self) -> bool {
         self.failed_starts >= ESSENTIAL_FAILOVER_STARTS
     }
 
     /// Whether the limit is reached if the next worker fails to load too.
-    pub(crate) fn is_last_attempt(&self) -> bool {
+    pub fn is_last_attempt(&self) -> bool {
         self.failed_starts == WORKER_MAX_STARTS - 1
     }
 
-    pub(crate) fn total_crashes(&self) -> u32 {
+    pub fn total_crashes(&self) -> u32 {
         self.total_crashes
     }
 }

@@ -16,17 +16,17 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// The daemon works.
-pub(crate) fn ready() {
+pub fn ready() {
     tell(&[NotifyState::Ready], SEND_TIMEOUT);
 }
 
 /// [`ready`] and [`status`] in one message, because some supervisors read only the first.
-pub(crate) fn ready_with_status(text: &str) {
+pub fn ready_with_status(text: &str) {
     tell(&[NotifyState::Ready, NotifyState::Status(text)], SEND_TIMEOUT);
 }
 
 /// A reload starts; [`ready`] ends it.
-pub(crate) fn reloading() {
+pub fn reloading() {
     match NotifyState::monotonic_usec_now() {
         Ok(stamp) => tell(&[NotifyState::Reloading, stamp], SEND_TIMEOUT),
         Err(_) => tell(&[NotifyState::Reloading], SEND_TIMEOUT),
@@ -34,12 +34,12 @@ pub(crate) fn reloading() {
 }
 
 /// The daemon ends.
-pub(crate) fn stopping() {
+pub fn stopping() {
     tell(&[NotifyState::Stopping], SEND_TIMEOUT);
 }
 
 /// One line for `systemctl status`.
-pub(crate) fn status(text: &str) {
+pub fn status(text: &str) {
     tell(&[NotifyState::Status(text)], STATUS_TIMEOUT);
 }
 

@@ -27,7 +27,7 @@ use super::{ROLE_WORD, SIGKILL};
 
 /// The hidden argument of an upgrade check, `role trial DIRECTORY OPTION…`. It asks whether the binary can run with these
 /// options when started in this directory.
-pub(crate) const CHECK_WORD: &str = "trial";
+pub const CHECK_WORD: &str = "trial";
 /// The environment variable of a check that lists what the running binary already lacks on this machine, one item per line.
 const MISSING_VARIABLE: &str = "STANDFAST_MISSING";
 /// The last line of a positive response. Exit status 0 is not enough: a program that does not know the check may return it.
@@ -39,7 +39,7 @@ const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
 /// A run of the installed binary that checks whether it can take over our command line. The caller never blocks on it,
 /// because that binary may be broken in any way.
-pub(crate) struct UpgradeCheck {
+pub struct UpgradeCheck {
     program: PathBuf,
     child: Child,
     output: File,
@@ -52,7 +52,7 @@ impl UpgradeCheck {
     ///
     /// # Errors
     /// The binary cannot be found or started.
-    pub(crate) fn start(
+    pub fn start(
         name: &str,
         directory: &Path,
         missing: &[String],
@@ -87,12 +87,12 @@ impl UpgradeCheck {
     }
 
     /// When [`Self::poll_result`] is due without an event.
-    pub(crate) fn poll_timeout(&self) -> Option<u64> {
+    pub fn poll_timeout(&self) -> Option<u64> {
         (!self.has_timed_out).then_some(self.deadline)
     }
 
     /// The path of the installed binary, or why it cannot run; `None` until the check has exited.
-    pub(crate) fn poll_result(&mut self, events: &EventLoop) -> Option<Result<PathBuf, String>> {
+    pub fn poll_result(&mut self, events: &EventLoop) -> Option<Result<PathBuf, String>> {
         if !self.child.has_ended() {
             if self.deadline <= events.now() && !std::mem::replace(&mut self.has_timed_out, true) {
                 // The timeout is reported once the killed process has exited.
@@ -133,7 +133,7 @@ fn refusal(program: &Path, reason: &dyn Display) -> String {
 }
 
 /// The installed binary's side of an [`UpgradeCheck`]: prints the result of `can_run` and returns the exit status.
-pub(crate) fn respond_to_check(
+pub fn respond_to_check(
     directory: &str,
     args: &[String],
     can_run: fn(&[String]) -> Result<(), String>,
@@ -151,12 +151,12 @@ pub(crate) fn respond_to_check(
 }
 
 /// During a check: what the running binary lacks on this machine too.
-pub(crate) fn already_missing() -> Vec<String> {
+pub fn already_missing() -> Vec<String> {
     std::env::var(MISSING_VARIABLE).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
 /// The message that a process leaves for the binary that it executes. Fields are added, never renamed.
-pub(crate) trait HandoverMessage: Serialize + DeserializeOwned {
+pub trait HandoverMessage: Serialize + DeserializeOwned {
     /// The name of the memfd that holds the message. Later versions search for it.
     const MEMFD: &str;
     /// The maximum size of the encoded message.
@@ -174,24 +174,23 @@ pub(crate) trait HandoverMessage: Serialize + DeserializeOwned {
 /// The descriptors that stay open across the `exec`. A message gets its descriptor numbers from [`Self::keep`], so it
 /// cannot name one that is closed.
 #[derive(Default)]
-pub(crate) struct Handover<'a> {
+pub struct Handover<'a> {
     kept: Vec<BorrowedFd<'a>>,
 }
 
 impl<'a> Handover<'a> {
     /// Keeps a descriptor open, and returns its number for the message.
-    pub(crate) fn keep(&mut self, descriptor: &'a impl AsFd) -> RawFd {
+    pub fn keep(&mut self, descriptor: &'a impl AsFd) -> RawFd {
         self.kept.push(descriptor.as_fd());
         descriptor.as_fd().as_raw_fd()
     }
 
     /// Executes `program` with our command line and environment, and returns only on failure. `message` comes from
     /// [`HandoverMessage::seal`].
-    pub(crate) fn exec(self, program: &Path, message: &File) -> SpawnError {
+    pub fn exec(self, program: &Path, message: &File) -> SpawnError {
         log::logger().flush();
         let args = std::env::args_os().skip(1);
-        let command =
-            Command::new(program).name(crate::called::path()).args(args).keeps_variables();
+        let command = Command::new(program).name(crate::name::path()).args(args).keeps_variables();
         sys::process::replace(&command, message.as_fd(), &self.kept)
     }
 }
@@ -201,7 +200,7 @@ impl<'a> Handover<'a> {
 /// # Errors
 /// The message has a later format version, because the binary was replaced again after its [`UpgradeCheck`]. The previous
 /// binary's children are then unknown, so the caller must not start others beside them.
-pub(crate) fn take_handover<M: HandoverMessage>() -> Result<Option<M>, TooNew> {
+pub fn take_handover<M: HandoverMessage>() -> Result<Option<M>, TooNew> {
     let file = sys::process::predecessor(M::MEMFD).map(File::from);
     let json = file.and_then(|file| sys::memfd::read_all(&file, M::MAX_BYTES).ok());
     let Some(json) = json else { return Ok(None) };
@@ -217,12 +216,12 @@ fn enter_start_directory(directory: &Path) {
 }
 
 /// Takes over a child of the previous binary, given its pid and the number of its pidfd.
-pub(crate) fn inherit_process(pid: u32, pidfd: RawFd) -> io::Result<Child> {
+pub fn inherit_process(pid: u32, pidfd: RawFd) -> io::Result<Child> {
     Ok(Child::inherited(pid, sys::inherited::take(pidfd)?))
 }
 
 /// Writes data for the next binary into a sealed memfd, as JSON with its format version.
-pub(crate) fn seal(name: &str, format: Format, data: &impl Serialize) -> io::Result<File> {
+pub fn seal(name: &str, format: Format, data: &impl Serialize) -> io::Result<File> {
     sys::memfd::sealed_by(name, |to| Ok(serde_json::to_writer(to, &format.versioned(data))?))
 }
 
@@ -230,14 +229,14 @@ pub(crate) fn seal(name: &str, format: Format, data: &impl Serialize) -> io::Res
 ///
 /// # Errors
 /// The data has a later format version, or is invalid.
-pub(crate) fn unseal<T: DeserializeOwned>(file: &File, format: Format) -> io::Result<T> {
+pub fn unseal<T: DeserializeOwned>(file: &File, format: Format) -> io::Result<T> {
     let json = sys::memfd::Mapped::of(file)?;
     format.check_json(&json)?;
     Ok(serde_json::from_slice(&json)?)
 }
 
 /// Whether a shared library of this process was replaced on disk, for example by a security update of the C library.
-pub(crate) fn has_outdated_libraries() -> bool {
+pub fn has_outdated_libraries() -> bool {
     fs::read_to_string("/proc/self/maps").is_ok_and(|maps| lists_deleted_library(&maps))
 }
 

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::bind::Endpoint;
+use process::ROLE_WORD;
+use process::child::{ChildHandle, parent_channel};
 use proxy_admin::listen::dedicated::{self, Request};
 use serde::{Deserialize, Serialize};
 use sys::channel::{Channel, Incoming};
@@ -29,12 +31,10 @@ use sys::signals::{Signal, Signals};
 use super::journal::ProxyJournal;
 use super::messages::send;
 use super::start;
-use crate::cli::haproxy::Options;
-use crate::process::ROLE_WORD;
-use crate::process::child::{ChildHandle, parent_channel};
+use crate::options::Options;
 
 /// The hidden argument after `role` that starts a certificate writer.
-pub(crate) const CERTIFICATE_WRITER_WORD: &str = "files";
+pub const CERTIFICATE_WRITER_WORD: &str = "files";
 /// The child's process name. With `haproxy` in its name or arguments, `-sf $(pgrep -n haproxy)` would find it instead
 /// of the proxy.
 const NAME: &str = "standfast-files";
@@ -304,7 +304,7 @@ impl proxy_admin::acme::CertificateWriter for WriterClient {
 }
 
 /// Runs the certificate writer, which may also write the journal, until the proxy has exited; returns the exit status.
-pub(crate) fn run() -> u8 {
+pub fn run() -> u8 {
     sys::process::set_name(NAME);
     let serve = || -> io::Result<()> {
         // `killall /usr/sbin/haproxy` and signals to the group reach this process too. It exits only when the proxy

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use haproxy_cfg::{System, Version};
 
-use crate::cli::haproxy::VersionFormat;
+use crate::options::VersionFormat;
 
 /// The options, printed for an invalid command line.
 pub(super) const USAGE: &str = "\

@@ -22,7 +22,7 @@ use sorting::Arrange as _;
 use super::messages::MAX_BYTES;
 use super::record::Record;
 use super::{start, worker_handle};
-use crate::cli::haproxy::{Action, Options, parse};
+use crate::options::{Action, Options, parse};
 
 const PREFIX: &str = "master-";
 /// How long the master waits for the request of a client that has connected.
@@ -146,18 +146,18 @@ fn is_stale(socket: &Path) -> bool {
 
 /// How a proxy reads its configuration.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Invocation {
+pub struct Invocation {
     options: Options,
     /// The base of relative paths.
     pub(crate) directory: PathBuf,
     /// Its environment; `None`: it is not running, so that of its service applies.
-    variables: Option<BTreeMap<String, String>>,
+    pub variables: Option<BTreeMap<String, String>>,
 }
 
 impl Invocation {
-    /// That of the proxy's service, for a proxy that is not running.
-    pub(crate) fn of_service() -> Self {
-        let options = Options { files: crate::services::proxy(), ..Options::default() };
+    /// For a proxy that is not running, and whose service would read these files.
+    pub fn of_service(files: Vec<PathBuf>) -> Self {
+        let options = Options { files, ..Options::default() };
         Self { options, directory: "/".into(), variables: None }
     }
 
@@ -169,13 +169,6 @@ impl Invocation {
     /// A path of the configuration as an absolute one, without `.` and repeated slashes.
     pub(crate) fn absolute(&self, path: &Path) -> PathBuf {
         self.directory.join(path).components().collect()
-    }
-
-    pub(crate) fn variable(&self, name: &str) -> Option<String> {
-        match &self.variables {
-            Some(variables) => variables.get(name).cloned(),
-            None => crate::services::proxy_variable(name),
-        }
     }
 
     /// Loads the configuration as a reload would. This changes the working directory. `shows_values`: in the error.
@@ -211,7 +204,7 @@ impl Invocation {
 
 /// A running master, as a client sees it.
 #[derive(Debug)]
-pub(crate) struct RunningMaster {
+pub struct RunningMaster {
     socket: PathBuf,
     pub(crate) invocation: Invocation,
     /// Every file that it has read for the active configuration; `None`: it looked for the file in vain.

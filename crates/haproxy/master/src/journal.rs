@@ -9,6 +9,7 @@
 use std::path::{Path, PathBuf};
 
 use control::daemon::ConfigurationFile;
+use control::difference::Difference;
 use control::journal::{DIED, PROXY, STOPPED, STOPPING, directory, path};
 use control::{Record as Event, Severity, Timestamp};
 use haproxy_cfg::HaProxy;
@@ -18,8 +19,7 @@ use sys::signals::Signal;
 
 use super::record::Record;
 use super::virtual_ips::{keepalived_conf, webhooks};
-use crate::cli::haproxy::Options;
-use crate::difference::Difference;
+use crate::options::Options;
 
 /// The journal of a proxy. It discards events if this process may not write one.
 #[derive(Debug)]
@@ -216,7 +216,7 @@ pub(super) fn encode_event(event: &Event, lost: u64) -> String {
 }
 
 /// Whether a file that was read is a configuration file, and not a key, map or error page.
-pub(crate) fn is_configuration(file: &Path, config_paths: &[PathBuf]) -> bool {
+pub fn is_configuration(file: &Path, config_paths: &[PathBuf]) -> bool {
     let is_part = haproxy_cfg::is_read_from_folder(file);
     config_paths.iter().any(|it| file == it || (is_part && file.parent() == Some(it)))
 }

@@ -27,6 +27,7 @@
 //! | messages from master to worker | `messages`, `record` |
 //! | writing issued certificates, and other privileged requests | `certificate_writer` |
 //! | the journal | `journal` |
+#![forbid(unsafe_code)]
 
 mod certificate_writer;
 mod confinement;
@@ -38,6 +39,7 @@ mod master;
 mod master_cli;
 mod memory_trial;
 mod messages;
+pub mod options;
 mod overrides;
 mod programs;
 mod record;
@@ -53,25 +55,24 @@ mod worker_handle;
 
 use std::mem::ManuallyDrop;
 
+pub use certificate_writer::{CERTIFICATE_WRITER_WORD, run as certificate_writer};
 use haproxy_cfg::{System, Verdict};
+pub use inspection::{Invocation, RunningMaster};
+pub use journal::is_configuration;
+pub use memory_trial::{MEMORY_TRIAL_WORD, run as memory_trial};
+pub use virtual_ips::{KeepalivedFile, VirtualIps};
+pub use worker::{WORKER_WORD, run as worker};
 
-use crate::cli::haproxy::{Action, Options, VersionFormat, parse};
-
-pub(crate) use certificate_writer::{CERTIFICATE_WRITER_WORD, run as certificate_writer};
-pub(crate) use inspection::{Invocation, RunningMaster};
-pub(crate) use journal::is_configuration;
-pub(crate) use memory_trial::{MEMORY_TRIAL_WORD, run as memory_trial};
-pub(crate) use virtual_ips::VirtualIps;
-pub(crate) use worker::{WORKER_WORD, run as worker};
+use crate::options::{Action, Options, VersionFormat, parse};
 
 /// Runs the program; returns its exit status.
-pub(crate) fn run(args: &[String]) -> u8 {
+pub fn run(args: &[String]) -> u8 {
     match parse(args) {
         Ok(Action::Run(options)) => start::run(*options),
         Ok(Action::Check(options)) => check(&options),
         Ok(Action::Condition(text)) => condition(&text),
-        Ok(Action::Version(format)) => crate::print(&help::version(format)),
-        Ok(Action::Keywords) => crate::print(&help::keywords()),
+        Ok(Action::Version(format)) => process::output::print(&help::version(format)),
+        Ok(Action::Keywords) => process::output::print(&help::keywords()),
         Ok(Action::Dump { options, with_numbers }) => dump(&options, with_numbers),
         Ok(Action::Unsupported(reason)) => {
             stderr::init(false, false);
@@ -79,7 +80,7 @@ pub(crate) fn run(args: &[String]) -> u8 {
             1
         }
         Err(_) => {
-            let _ = crate::print(&help::version(VersionFormat::Banner));
+            let _ = process::output::print(&help::version(VersionFormat::Banner));
             eprint!("{}", help::USAGE);
             1
         }
@@ -87,7 +88,7 @@ pub(crate) fn run(args: &[String]) -> u8 {
 }
 
 /// For an upgrade check: whether this binary can run with these options, or why not.
-pub(crate) fn can_run(args: &[String]) -> Result<(), String> {
+pub fn can_run(args: &[String]) -> Result<(), String> {
     let Ok(Action::Run(options)) = parse(args) else {
         return Err("invalid command line".to_owned());
     };
@@ -110,7 +111,7 @@ pub(crate) fn can_run(args: &[String]) -> Result<(), String> {
 /// # Errors
 /// The first error in the configuration.
 fn read_and_report(options: &Options) -> Result<ManuallyDrop<start::LoadedConfig>, String> {
-    crate::called::hide();
+    process::name::hide();
     stderr::init(options.quiet && !options.verbose, false);
     stderr::wait_for_reader();
     if !start::enter_directory(options) {
@@ -134,7 +135,7 @@ fn check(options: &Options) -> u8 {
         _ => "Configuration file is valid\n",
     };
     if !start::is_quiet(options, &loaded.config) {
-        let _ = crate::print(&format!("{warnings}{result}"));
+        let _ = process::output::print(&format!("{warnings}{result}"));
     }
     loaded.verdict.exit_code()
 }
@@ -148,7 +149,7 @@ fn dump(options: &Options, with_numbers: bool) -> u8 {
     }
     let load_options = start::load_options(options);
     match haproxy_cfg::preprocess(&options.files, &load_options, &System, with_numbers) {
-        Ok(text) => crate::print(&text),
+        Ok(text) => process::output::print(&text),
         Err(loaded) => {
             stderr::write_formatted(&loaded.lines(std::process::id()));
             1

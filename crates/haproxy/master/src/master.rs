@@ -16,6 +16,9 @@ use control::proxy::{RELEASE_WITHIN, STOP_DRAIN_LIMIT};
 use haproxy_cfg::Environment;
 use haproxy_cfg::model::section::Program;
 use haproxy_cfg::model::{Config, Variables};
+use process::SIGKILL;
+use process::restart::{Policy, Restarts};
+use process::upgrade::{UpgradeCheck, has_outdated_libraries};
 use proxy_admin::listen::{self, Listeners};
 use sys::channel::Incoming;
 use sys::clock::Clock;
@@ -39,10 +42,7 @@ use super::start::{self, PausedProcesses};
 use super::tracking_socket::TrackingSocket;
 use super::virtual_ips::VirtualIps;
 use super::worker_handle::{EXIT, HangTimer, REQUEST, Worker};
-use crate::cli::haproxy::Options;
-use crate::process::SIGKILL;
-use crate::process::restart::{Policy, Restarts};
-use crate::process::upgrade::{UpgradeCheck, has_outdated_libraries};
+use crate::options::Options;
 
 const SIGNALS: Token = Token(1);
 const PROGRAM: Token = Token(4);
@@ -374,7 +374,7 @@ impl Master {
                 } else if worker.is_loading && self.has_served && self.replacement.is_none() {
                     // The configuration has worked before, and no other worker is serving.
                     self.restarts.load_failed();
-                    crate::called::hide();
+                    process::name::hide();
                 }
                 self.roll_back();
                 worker.deregister(&self.events);
@@ -554,7 +554,7 @@ impl Master {
         master_cli::finish_reload(&self.cli_state, Err(UPGRADE_FAILED));
         master_cli::lock(&self.cli_state).reloads.1 += 1;
         self.record_refusal(format!("{UPGRADE_FAILED}; see the log for the cause"));
-        crate::systemd::ready_with_status(UPGRADE_FAILED);
+        process::systemd::ready_with_status(UPGRADE_FAILED);
     }
 
     /// Reaps former workers that have finished their last requests.
@@ -713,7 +713,7 @@ impl Master {
         let was_unpublished =
             is_new && (self.replacement.is_some() || !self.old_workers.is_empty());
         self.restarts.started();
-        crate::called::show();
+        process::name::show();
         let is_reloaded = self.previous.take().is_some();
         let rollback_reason = self.rollback_reason.take().filter(|_| !is_reloaded);
         if is_reloaded && !self.generation.is_refresh {
@@ -766,7 +766,7 @@ impl Master {
         }
         log::info!("Loading success.");
         // Clear the status that a refused reload has left.
-        crate::systemd::ready_with_status("");
+        process::systemd::ready_with_status("");
         if let Some(starting) = self.starting.take() {
             starting.ready().map_err(|error| error.to_string())?;
         }
@@ -791,7 +791,7 @@ impl Master {
         match signal {
             Signal::Terminate | Signal::Interrupt => {
                 log::warn!("Exiting Master process...");
-                crate::systemd::stopping();
+                process::systemd::stopping();
                 self.stopping = Some((signal, Some(self.events.now() + KILL_TIMEOUT)));
                 // The current worker may wait for the clients of a leaving address, also for those of former workers.
                 let is_serving = self.worker.as_ref().is_some_and(|it| !it.is_loading);
@@ -800,7 +800,7 @@ impl Master {
             }
             Signal::DumpData => {
                 log::warn!("Exiting Master process...");
-                crate::systemd::stopping();
+                process::systemd::stopping();
                 self.stopping.get_or_insert((signal, None));
                 // While any process has the listening sockets open, clients would queue on them.
                 self.listeners = Listeners::default();
@@ -850,7 +850,7 @@ impl Master {
             return;
         }
         log::info!("Reloading HAProxy");
-        crate::systemd::reloading();
+        process::systemd::reloading();
         if let Some(worker) = self.worker.as_ref().filter(|it| it.is_loading) {
             let pid = worker.child.pid();
             log::info!("the reload is waiting for worker {pid} to load the previous configuration");
@@ -869,7 +869,7 @@ impl Master {
         // The previous binary's worker may not understand this master's messages, and has other sockets.
         if self.has_outdated_worker || sys::process::is_outdated() || has_outdated_libraries() {
             match UpgradeCheck::start(
-                &crate::called::name(),
+                &process::name::name(),
                 &self.directory,
                 &[],
                 &self.events,
@@ -1369,7 +1369,7 @@ fn prepare(
 
 /// Notifies the service manager that a reload was refused.
 fn notify_reload_failed() {
-    crate::systemd::ready_with_status(
+    process::systemd::ready_with_status(
         "the last reload failed: the previous configuration is still in use",
     );
 }

@@ -15,6 +15,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::time::Duration;
 
 use haproxy_cfg::Environment;
+use process::{ROLE_WORD, SIGKILL};
 use serde::Serialize;
 use sys::memfd::{self, Mapped};
 use sys::process::{Command, Stdio};
@@ -23,11 +24,10 @@ use sys::{heap, memory_limits};
 
 use super::record::{Record, Recorder, Refreshed};
 use super::{programs, start};
-use crate::cli::haproxy::Options;
-use crate::process::{ROLE_WORD, SIGKILL};
+use crate::options::Options;
 
 /// The hidden argument of a trial, `role memory-trial BYTES`.
-pub(crate) const MEMORY_TRIAL_WORD: &str = "memory-trial";
+pub const MEMORY_TRIAL_WORD: &str = "memory-trial";
 /// The descriptor of a sealed file with the options and, for a refresh, its record.
 const INPUT_FD: i32 = 3;
 /// The descriptor of the file for the peak in bytes and the record.
@@ -50,7 +50,7 @@ impl Trial {
     ///
     /// # Errors
     /// The reason for refusing the reload.
-    pub(super) fn run(
+    pub(crate) fn run(
         options: &Options,
         refreshed: Option<&Record>,
     ) -> Result<Option<Self>, String> {
@@ -118,7 +118,7 @@ fn run_child(
 }
 
 /// The child's side: returns its exit status. It prints nothing, because the master finds the same errors.
-pub(crate) fn run(room: &str) -> u8 {
+pub fn run(room: &str) -> u8 {
     let result = room.parse().map_err(io::Error::other).and_then(measure);
     if heap::is_exhausted() { OUT_OF_MEMORY } else { u8::from(result.is_err()) }
 }

@@ -29,7 +29,7 @@ use sys::event_loop::{EventLoop, Interest, Token};
 use super::confinement::Confinement;
 use super::master_cli::CLIENT;
 use super::record::Record;
-use crate::cli::haproxy::Options;
+use crate::options::Options;
 
 /// Maximum size of a configuration with all its files.
 pub(super) const MAX_BYTES: u64 = 1 << 30;

@@ -7,10 +7,9 @@ use std::process::ExitStatus;
 use std::time::Instant;
 
 use haproxy_cfg::model::section::Program;
+use process::upgrade::{Handover, inherit_process};
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Child, Command, Credentials, Group, Stdio, in_path};
-
-use crate::process::upgrade::{Handover, inherit_process};
 
 /// A program that crosses a live upgrade: its name, pid and pidfd.
 pub(super) type InheritedProgram = (String, u32, RawFd);

@@ -21,7 +21,7 @@ use super::lost_addresses::AddressWatch;
 use super::messages::{Generation, Inbox, MasterMessage, send};
 use super::tracking_socket::TrackingSocket;
 use super::{certificate_writer, journal, overrides, signal_logs, start, stderr};
-use crate::cli::haproxy::Options;
+use crate::options::Options;
 
 const SIGNALS: Token = Token(1);
 const MASTER: Token = Token(2);

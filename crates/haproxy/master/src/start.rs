@@ -27,7 +27,7 @@ use super::serve::{PreviousState, ServingProcess};
 use super::tracking_socket::TrackingSocket;
 use super::virtual_ips::VirtualIps;
 use super::{journal, master, overrides, socket_transfer, stderr, worker_handle};
-use crate::cli::haproxy::Options;
+use crate::options::Options;
 
 /// Number and interval of attempts to bind an address that an old process still holds.
 const BIND_ATTEMPTS: u32 = 100;
@@ -207,7 +207,7 @@ pub(super) fn list_libraries(options: &Options) {
     if options.lists_libraries {
         let title = if options.quiet { "" } else { "List of loaded object files:\n" };
         let objects = proxy_admin::api::loaded_objects(options.verbose && !options.quiet);
-        let _ = crate::print(&format!("{title}{objects}"));
+        let _ = process::output::print(&format!("{title}{objects}"));
     }
 }
 
@@ -237,13 +237,13 @@ pub(super) fn run(mut options: Options) -> u8 {
     };
     if predecessor.is_some() {
         // The previous binary's worker is serving, so show the process name at once.
-        crate::called::show();
+        process::name::show();
         // The pids of `-sf` and `-st` may have been reused by now.
         (options.finish, options.terminate) = (Vec::new(), Vec::new());
         // The inherited workers need a master, even if the file no longer has `master-worker`.
         options.master = true;
     } else {
-        crate::called::hide();
+        process::name::hide();
     }
     let directory = std::env::current_dir().unwrap_or_else(|_| "/".into());
     if predecessor.is_none() && !enter_directory(&options) {
@@ -422,9 +422,9 @@ fn start_single_process(
     if let Some(listener) = tracking_socket.and_then(|it| it.listener.try_clone().ok()) {
         serving.accept_trackers(listener);
     }
-    crate::called::show();
+    process::name::show();
     stop_old_processes(options, privileged.as_ref());
-    crate::systemd::ready();
+    process::systemd::ready();
     if let Some(starting) = starting {
         starting.ready().map_err(|error| error.to_string())?;
     }

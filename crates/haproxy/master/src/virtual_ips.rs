@@ -6,18 +6,37 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
-use findings::files::ReadError;
-use keepalived_conf::model::Model;
 use notify::webhook::WebhookConfig;
 use proxy_admin::listen::BindError;
 
-use crate::cli::haproxy::Options;
-use crate::reading::{self, Opened};
-use crate::services;
+use crate::options::Options;
+
+/// Reads keepalived.conf, whose parser belongs to the other half of the program.
+#[derive(Clone, Copy)]
+pub struct KeepalivedFile {
+    /// The file that this machine's failover service reads.
+    pub default_path: fn() -> PathBuf,
+    pub virtual_ips: fn(&Path) -> BTreeSet<IpAddr>,
+    pub webhooks: fn(&Path) -> Option<WebhookConfig>,
+}
+
+static READER: OnceLock<KeepalivedFile> = OnceLock::new();
+
+impl KeepalivedFile {
+    /// Makes this the reader of the process. `main` calls it first.
+    pub fn install(self) {
+        READER.get_or_init(|| self);
+    }
+
+    fn installed() -> &'static Self {
+        READER.get().expect("`main` installs the reader")
+    }
+}
 
 /// This machine's virtual IPs. The file is read when an address is missing, which is rare.
-pub(crate) struct VirtualIps {
+pub struct VirtualIps {
     path: PathBuf,
     all: OnceCell<BTreeSet<IpAddr>>,
     /// Addresses that were already logged.
@@ -25,20 +44,18 @@ pub(crate) struct VirtualIps {
 }
 
 impl VirtualIps {
-    /// The virtual IPs of `--keepalived-conf`, or else those of this machine's failover service.
-    pub(super) fn new(options: &Options) -> Self {
-        let service = Self::from_service();
-        Self { path: options.keepalived_conf.clone().unwrap_or(service.path), ..service }
+    pub(crate) fn new(options: &Options) -> Self {
+        Self::of_file(keepalived_conf(options))
     }
 
-    /// The virtual IPs in the file that this machine's failover service reads.
-    pub(crate) fn from_service() -> Self {
-        Self { path: services::failover(), all: OnceCell::new(), logged: RefCell::default() }
+    pub fn of_file(path: PathBuf) -> Self {
+        Self { path, all: OnceCell::new(), logged: RefCell::default() }
     }
 
     /// Whether this missing address is a virtual IP. Logs this once.
     pub(crate) fn is_virtual_ip(&self, address: IpAddr) -> bool {
-        let all = || sys::panics::contained(|| read(&self.path)).unwrap_or_default();
+        let read = || (KeepalivedFile::installed().virtual_ips)(&self.path);
+        let all = || sys::panics::contained(read).unwrap_or_default();
         let is_virtual = self.all.get_or_init(all).contains(&address);
         if is_virtual && self.logged.borrow_mut().insert(address) {
             log::info!(
@@ -62,32 +79,13 @@ impl VirtualIps {
     }
 }
 
-fn read(path: &Path) -> BTreeSet<IpAddr> {
-    let model = match model(path) {
-        Ok(model) => model,
-        Err(ReadError::Missing) => return BTreeSet::new(),
-        Err(error) => {
-            log::warn!("cannot read the virtual IPs: {}: {error}", path.display());
-            return BTreeSet::new();
-        }
-    };
-    model.virtual_addresses().map(|it| it.network.address).collect()
-}
-
-fn model(path: &Path) -> Result<Model, ReadError> {
-    let opened = Opened::new(path)?;
-    let tree =
-        opened.load(&reading::load_options(services::config_id(path).as_deref(), false)).tree;
-    Ok(keepalived_conf::lower::consume(tree, &crate::names::MachineNames::default()).model)
-}
-
 /// The webhooks in this machine's keepalived.conf.
-pub(super) fn webhooks(options: &Options) -> Option<WebhookConfig> {
-    let model = sys::panics::contained(|| model(&VirtualIps::new(options).path)).ok()?.ok()?;
-    WebhookConfig::of(&model.global.webhooks)
+pub(crate) fn webhooks(options: &Options) -> Option<WebhookConfig> {
+    let read = || (KeepalivedFile::installed().webhooks)(&keepalived_conf(options));
+    sys::panics::contained(read).ok()?
 }
 
-/// The keepalived.conf that names the webhooks.
-pub(super) fn keepalived_conf(options: &Options) -> PathBuf {
-    VirtualIps::new(options).path
+/// The file of `--keepalived-conf`, or else that of this machine's failover service.
+pub(crate) fn keepalived_conf(options: &Options) -> PathBuf {
+    options.keepalived_conf.clone().unwrap_or_else(KeepalivedFile::installed().default_path)
 }

@@ -1,6 +1,7 @@
 //! The worker: the master starts it as the same program and sends it a configuration and its
 //! sockets; it drops privileges and serves.
 
+use process::child::{inherit_channel, parent_channel};
 use proxy_admin::listen::Listeners;
 use sys::clock::Clock;
 use sys::daemon::DevNull;
@@ -11,10 +12,9 @@ use super::certificate_writer::{self, WriterClient};
 use super::messages::{Inbox, MasterMessage};
 use super::serve::{PreviousState, ServingProcess};
 use super::{overrides, start, stderr};
-use crate::process::child::{inherit_channel, parent_channel};
 
 /// The hidden argument after `role` that starts a worker. Both follow the master's arguments.
-pub(crate) const WORKER_WORD: &str = "haproxy";
+pub const WORKER_WORD: &str = "haproxy";
 /// The descriptor of the worker's request channel.
 pub(super) const REQUESTS_FD: i32 = 4;
 
@@ -27,8 +27,8 @@ pub(super) const STATES_FD: i32 = 6;
 const MAX_STATES_BYTES: u64 = 1 << 28;
 
 /// Runs the worker; returns the exit status.
-pub(crate) fn run() -> u8 {
-    crate::called::hide();
+pub fn run() -> u8 {
+    process::name::hide();
     start::raise_descriptor_limit();
     stderr::init(false, false);
     proxy_admin::run::install_panic_hook();
@@ -105,7 +105,7 @@ fn start_serving() -> Result<ServingProcess, String> {
         // A process that reads the proxy's standard error to its end must not wait for the worker.
         dev_null.replace_stdio().map_err(failed)?;
     }
-    crate::called::show();
+    process::name::show();
     serving.attach_master(channel, inbox, listeners).map_err(failed)?;
     Ok(serving)
 }

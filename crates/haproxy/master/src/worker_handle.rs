@@ -3,6 +3,9 @@
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd, RawFd};
 
+use process::ROLE_WORD;
+use process::child::{ChildHandle, inherit_channel};
+use process::upgrade::Handover;
 use sys::channel::Channel;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::process::{Command, Stdio};
@@ -10,9 +13,6 @@ use sys::signals::Signal;
 
 use super::tracking_socket::TrackingSocket;
 use super::worker::{self, WORKER_WORD};
-use crate::process::ROLE_WORD;
-use crate::process::child::{ChildHandle, inherit_channel};
-use crate::process::upgrade::Handover;
 
 /// The worker has sent a message.
 pub(super) const MESSAGE: Token = Token(2);
@@ -59,7 +59,7 @@ impl Worker {
         // Checks and monitoring find the worker by the master's command line, as with HAProxy. The worker ignores these
         // arguments.
         let mut command = Command::itself()
-            .name(crate::called::path())
+            .name(process::name::path())
             .args(std::env::args_os().skip(1))
             .args([ROLE_WORD, WORKER_WORD])
             // In daemon mode the worker closes these itself.

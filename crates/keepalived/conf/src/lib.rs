@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 pub mod adverts;
+pub mod api_settings;
 pub mod bytes;
 mod checker;
 pub mod checks;

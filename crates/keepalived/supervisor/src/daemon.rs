@@ -11,11 +11,11 @@
 //! |---|---|
 //! | startup, event loop, signals, shutdown | this one |
 //! | starting, restarting and stopping roles; their messages | `roles` |
-//! | one role's process, state store and pid file | `role`, `process` |
+//! | one role's process, state store and pid file | `role`, `role_child` |
 //! | the properties of each role | `kind` |
 //! | the roles' listening sockets | `sockets` |
 //! | scheduled reloads | `schedule` |
-//! | restart backoff | [`crate::process::restart`] |
+//! | restart backoff | [`process::restart`] |
 //! | reloads | `reload`, `settings` |
 //! | looking up users, scripts and keys | `queries` |
 //! | requests and commands from the API | `orders` |
@@ -27,10 +27,10 @@ mod core_pattern;
 mod journals;
 pub(crate) mod kind;
 pub(crate) mod orders;
-mod process;
 pub(crate) mod queries;
 mod reload;
 mod role;
+mod role_child;
 mod roles;
 mod schedule;
 mod sessions;
@@ -45,9 +45,12 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use comparer::COMPARER_WORD;
 use control::Timestamp;
+use control::daemon::{ChangedSettings, ConfigurationFile};
 use control::supervisor::{Dump, LogOptions, Reason, ToRole};
 use core_pattern::CorePattern;
+use keepalived_conf::model::Model;
 use kind::Kind;
 use orders::Orders;
 use queries::{ANSWERED, Known};
@@ -63,7 +66,7 @@ use sys::pidfile::{PidFile, PidFileError};
 use sys::signals::{Signal, Signals};
 use upgrade::{Predecessor, Upgrading};
 
-use crate::cli::keepalived::Options;
+use crate::options::Options;
 use crate::reading::{self, Read};
 
 const SIGNALS: Token = Token(1);
@@ -77,8 +80,8 @@ const ORIGINAL: &str = "keepalived";
 
 /// The default name of our processes: that of the original, or of a link that stands for it.
 fn process_name() -> String {
-    let name = crate::called::name();
-    if crate::called::original(&name) == Some(ORIGINAL) { name } else { ORIGINAL.to_owned() }
+    let name = process::name::name();
+    if process::name::original(&name) == Some(ORIGINAL) { name } else { ORIGINAL.to_owned() }
 }
 
 /// Exit statuses of the daemon, as in Keepalived.
@@ -95,8 +98,17 @@ pub(crate) mod exit {
     pub(crate) const NO_CONFIG: u8 = 6;
 }
 
+/// The parts of `standfast plan` that run in the supervisor, because they need the secrets of the active configuration.
+#[derive(Clone, Copy)]
+pub struct Planner {
+    /// The settings that differ between the old and the new model.
+    pub changed_settings: fn(&Model, &Model) -> Vec<ChangedSettings>,
+    pub password_digests: fn(&[ConfigurationFile]) -> Vec<u32>,
+}
+
 /// A running daemon.
 pub(crate) struct Supervisor {
+    planner: Planner,
     options: Options,
     settings: Settings,
     paths: Paths,
@@ -147,10 +159,10 @@ pub(crate) struct Supervisor {
 }
 
 /// Runs the daemon; returns its exit status.
-pub(crate) fn run(mut options: Options) -> u8 {
+pub(crate) fn run(mut options: Options, planner: Planner) -> u8 {
     sys::signals::put_off(&[Signal::Reload, Signal::DumpData, Signal::DumpStats, Signal::DumpJson]);
     sys::limits::remember();
-    let predecessor = match crate::process::upgrade::take_handover::<Predecessor>() {
+    let predecessor = match process::upgrade::take_handover::<Predecessor>() {
         Ok(predecessor) => predecessor,
         Err(error) => {
             start_logging(&options, "Keepalived");
@@ -201,7 +213,7 @@ pub(crate) fn run(mut options: Options) -> u8 {
     if let Some(predecessor) = &predecessor {
         log::info!("Upgrading from version {}; the roles keep their state", predecessor.version);
     }
-    let code = match Supervisor::new(options, &mut read, directory, predecessor.as_ref()) {
+    let code = match Supervisor::new(options, planner, &mut read, directory, predecessor.as_ref()) {
         Ok(mut supervisor) => {
             supervisor.starting = starting;
             supervisor.run(read)
@@ -277,6 +289,7 @@ impl Supervisor {
     /// errors are logged.
     fn new(
         options: Options,
+        planner: Planner,
         read: &mut Read,
         directory: PathBuf,
         predecessor: Option<&Predecessor>,
@@ -390,6 +403,7 @@ impl Supervisor {
         let mut accepted_errors = reload::first_errors(read);
         accepted_errors.extend(predecessor.iter().flat_map(|it| it.accepted_errors.clone()));
         let mut supervisor = Self {
+            planner,
             options,
             settings,
             paths,
@@ -536,7 +550,7 @@ impl Supervisor {
             return true;
         }
         self.ready = true;
-        crate::systemd::ready();
+        process::systemd::ready();
         if let Some(starting) = self.starting.take()
             && let Err(error) = starting.ready()
         {
@@ -547,7 +561,7 @@ impl Supervisor {
     }
 
     fn finish(mut self) -> u8 {
-        crate::systemd::stopping();
+        process::systemd::stopping();
         for role in &mut self.roles {
             role.forget_pid();
         }
@@ -613,7 +627,7 @@ impl Supervisor {
         for role in &self.roles {
             role.tell(&ToRole::Because(reason.clone()));
         }
-        crate::systemd::stopping();
+        process::systemd::stopping();
         self.stop_roles();
     }
 

@@ -1,8 +1,10 @@
 //! Keepalived's command line: all options of 2.2 to 2.4.
 
+mod getopt;
+
 use std::path::PathBuf;
 
-use super::getopt::{self, Found, Spec, Takes, UsageError};
+use self::getopt::{Found, Spec, Takes, UsageError};
 
 /// The default configuration file.
 pub(crate) const DEFAULT_CONFIG: &str = "/etc/keepalived/keepalived.conf";

@@ -19,8 +19,8 @@ use keepalived_conf::{Loaded, Options as LoadOptions};
 use serde::{Deserialize, Serialize};
 use sys::memory::LargeSteps;
 
-use crate::cli::keepalived::Options;
 use crate::names::MachineNames;
+use crate::options::Options;
 
 /// The name of the memfd of [`PackedText::publish`]. Its number changes with the encoding.
 const PUBLISHED: &str = "standfast-text-1";

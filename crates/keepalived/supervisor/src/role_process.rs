@@ -3,11 +3,12 @@
 use control::supervisor::FromRole;
 use role::Inherited;
 
-use crate::supervisor::exit;
-use crate::supervisor::kind::Kind;
+use crate::daemon::exit;
+use crate::daemon::kind::Kind;
 
 /// Runs a role with the descriptors that the supervisor left open.
-pub(crate) fn run(kind: Kind) -> u8 {
+pub fn run<E: ToString>(name: &str, role: fn(Inherited) -> Result<(), E>) -> u8 {
+    let kind = Kind::called(name).expect("the program names only roles of the table");
     let inherited = match Inherited::take() {
         Ok(all) => all,
         Err(error) => {
@@ -26,7 +27,7 @@ pub(crate) fn run(kind: Kind) -> u8 {
     crate::logs::start(&options.log, kind.ident, options.detail);
     sys::panics::end_the_process();
     let farewell = inherited.channel.try_clone();
-    let code = match (kind.run)(inherited) {
+    let code = match role(inherited).map_err(|error| error.to_string()) {
         Ok(()) => exit::OK,
         Err(reason) => {
             log::error!("{reason}");

@@ -6,9 +6,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
+use process::ROLE_WORD;
+
 use super::node::NODE_WORD;
 use super::protocol::{Greeting, HEARTBEAT, Lines, Reply, Request, VERSION};
-use crate::process::ROLE_WORD;
 
 /// No prompts, no terminal, and no long wait for a dead host. Everything else is the user's ssh configuration.
 const SSH_OPTIONS: [&str; 5] = [

@@ -12,11 +12,13 @@
 //! | reaching and locking the nodes | `nodes`, `connection` | processes |
 //! | the output | `report` | terminal |
 //! | the part that runs on each node | `node` | yes |
+#![forbid(unsafe_code)]
 
 mod connection;
 mod health;
 mod node;
 mod nodes;
+mod options;
 mod placement;
 mod protocol;
 mod report;
@@ -26,15 +28,15 @@ mod sources;
 use std::io::IsTerminal as _;
 use std::time::Instant;
 
-pub(crate) use self::node::{NODE_WORD, run as node};
+pub use self::node::{NODE_WORD, run as node};
 use self::nodes::{Nodes, unexpected};
 use self::placement::{Placement, Source};
 use self::protocol::{Header, Request, Response, State};
 use self::report::{Report, Verdict};
 use self::rollout::{Outcome, Policy, Rollout, Step};
 use self::sources::ThisMachine;
-use crate::cli::apply::{ApplyOptions, RolloutOptions};
 use crate::client;
+pub use crate::options::{ApplyOptions, RolloutOptions};
 
 /// How often files are staged at most. A haproxy.cfg names a `crt-list`, that a certificate, and that has a key.
 const MAX_ROUNDS: usize = 10;
@@ -43,14 +45,14 @@ const MAX_ROUNDS: usize = 10;
 type Ending = (Verdict, String);
 
 /// `standfast apply`; returns the exit status.
-pub(crate) fn apply(options: &ApplyOptions) -> u8 {
+pub fn apply(options: &ApplyOptions) -> u8 {
     let mut report = Report::new(options.rollout.json);
     let result = try_apply(options, &mut report);
     finish(report, result)
 }
 
 /// `standfast rollback`; returns the exit status.
-pub(crate) fn rollback(options: &RolloutOptions, force: bool) -> u8 {
+pub fn rollback(options: &RolloutOptions, force: bool) -> u8 {
     let mut report = Report::new(options.json);
     let result = try_rollback(options, force, &mut report);
     finish(report, result)
@@ -252,5 +254,5 @@ fn dry_run() -> Ending {
 /// Who runs the command, and where.
 fn operator() -> String {
     let user = sys::users::who(std::process::id(), sys::users::own_ids().0);
-    format!("{user} on {}", crate::reading::host_id())
+    format!("{user} on {}", supervisor::reading::host_id())
 }

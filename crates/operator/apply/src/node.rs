@@ -23,6 +23,11 @@ use std::time::{Duration, Instant};
 
 use control::overrides::Target;
 use control::{Severity, journal};
+use inspect::api::Api;
+use inspect::configuration::Texts;
+use inspect::plan;
+use inspect::plan::Failure;
+use inspect::terminal::Presentation;
 use role::journal::{Journal, Origin, event};
 
 use self::change::{Change, Files, Side};
@@ -35,10 +40,7 @@ use super::protocol::{
     Greeting, HEARTBEAT, Header, Identity, Kind, Lines, NewFile, Reply, Request, Response, Review,
     Switched, VERSION,
 };
-use crate::check::Texts;
-use crate::client::{self, Api};
-use crate::plan::{self, Failure};
-use crate::terminal::Presentation;
+use crate::client;
 
 /// The hidden argument, in place of a role's name, that starts this process.
 pub(crate) const NODE_WORD: &str = "apply";
@@ -187,13 +189,13 @@ impl Node {
     fn identify(&mut self) -> Result<Identity, String> {
         let mut identity = Identity {
             machine: machine_id(),
-            names: vec![crate::reading::host_id()],
+            names: vec![supervisor::reading::host_id()],
             group: Vec::new(),
         };
         let services = service::discover(&self.api)?;
         if let Some((config_id, model)) = services.iter().find_map(|it| it.model(&it.loaded.files))
         {
-            let own = crate::machine::addresses();
+            let own = supervisor::machine::addresses();
             let others = model.global.api.nodes.iter().filter(|it| !own.contains(it));
             identity.group = others.map(ToString::to_string).collect();
             identity.names.extend(model.global.router_id.iter().cloned().chain([config_id]));

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use inspect::terminal::Presentation;
 use sorting::Arrange as _;
+use supervisor::reading::host_id;
 
 use super::connection::{Connection, Route};
 use super::node::machine_id;
 use super::protocol::{Identity, Reply, Request, Response, State, Version};
 use super::rollout::newest;
-use crate::cli::apply::RolloutOptions;
-use crate::reading::host_id;
-use crate::terminal::Presentation;
+use crate::options::RolloutOptions;
 
 /// The most nodes that one run can change.
 const MAX_NODES: usize = 64;
@@ -193,7 +193,7 @@ fn route(name: &str) -> Result<Route, String> {
         ));
     }
     let is_own = match name.parse::<IpAddr>() {
-        Ok(address) => crate::machine::addresses().contains(&address),
+        Ok(address) => supervisor::machine::addresses().contains(&address),
         Err(_) => {
             [host_id(), sys::users::host_name(), LOCALHOST.into()].iter().any(|it| it == name)
         }

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-
-use super::standfast::{Color, Daemon};
-use crate::client::duration;
+use inspect::api::{Daemon, duration};
+use inspect::terminal::Color;
 
 /// The options of `standfast apply`.
 #[derive(Debug, Args)]

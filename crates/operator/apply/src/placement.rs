@@ -314,7 +314,7 @@ fn language(source: &Source) -> Option<Kind> {
     if source.is_optional && extension != "cfg" && extension != "conf" {
         return None;
     }
-    match crate::check::is_haproxy(source.file.content.bytes())? {
+    match inspect::configuration::is_haproxy(source.file.content.bytes())? {
         // A map of domain suffixes starts with a dot too.
         true => text(source).lines().any(starts_section).then_some(Kind::Proxy),
         false => text(source).lines().any(starts_block).then_some(Kind::Daemon),

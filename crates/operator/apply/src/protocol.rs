@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use inspect::terminal::Presentation;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
 use super::health::Health;
-use crate::terminal::Presentation;
 
 /// The version of this protocol. Both sides must have the same one.
 pub(super) const VERSION: u32 = 2;

@@ -3,10 +3,10 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
+use inspect::terminal;
 use serde::Serialize;
 
 use super::protocol::{Effect, Review};
-use crate::terminal;
 
 /// How a run has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -119,7 +119,9 @@ impl Report {
         }
         if self.is_json {
             let document = Document { result, message, report: &self };
-            crate::print(&(serde_json::to_string_pretty(&document).unwrap_or_default() + "\n"));
+            process::output::print(
+                &(serde_json::to_string_pretty(&document).unwrap_or_default() + "\n"),
+            );
         } else if result.exit_status() == 0 {
             self.progress(message);
         } else {

@@ -84,8 +84,8 @@ pub(super) struct ThisMachine {
 impl ThisMachine {
     /// `keepalived_conf`: the file of the daemon that runs here, if there is one.
     pub(super) fn new(keepalived_conf: Option<PathBuf>) -> Self {
-        let path = keepalived_conf.unwrap_or_else(crate::services::failover);
-        Self { name: crate::reading::host_id(), keepalived_conf: real_path(&path) }
+        let path = keepalived_conf.unwrap_or_else(inspect::services::failover);
+        Self { name: supervisor::reading::host_id(), keepalived_conf: real_path(&path) }
     }
 }
 

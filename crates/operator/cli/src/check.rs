@@ -2,40 +2,28 @@
 //!
 //! | task | module |
 //! |---|---|
-//! | assigning files to nodes | `nodes` |
-//! | reading from files, pipes and standard input; pending fixes | `texts` |
-//! | loading and checking keepalived.conf and haproxy.cfg | `files` |
-//! | reading haproxy.cfg as a running proxy would | `process` |
 //! | `--fix` | `fix` |
 //! | `--explain` | `codes` |
 //! | Keepalived's `-t` | `config_test` |
 
 mod codes;
 mod config_test;
-mod files;
 mod fix;
-mod nodes;
-mod process;
-mod texts;
 
 use std::path::PathBuf;
 
+pub(crate) use codes::explained;
+pub(crate) use config_test::config_test;
 use findings::render::{self, Style};
 use findings::repeated::repeated;
 use findings::source::SourceMap;
 use findings::{Finding, Language, Severity};
+use inspect::configuration::{Checked, Found, Scope, Texts, check, sort};
+use inspect::terminal;
 use keepalived_conf::pair;
-
-pub(crate) use codes::explained;
-pub(crate) use config_test::config_test;
-pub(crate) use files::{Checked, Scope, check_for, judge};
-pub(crate) use nodes::{Found, is_haproxy, sort};
-pub(crate) use process::Process;
-pub(crate) use texts::{CheckEnvironment, Texts};
 
 use crate::cli::offline::CheckOptions;
 use crate::cli::standfast::Format;
-use crate::terminal;
 
 /// Exit status of a check that found errors.
 pub(crate) const FOUND: u8 = 2;
@@ -50,7 +38,7 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
         return codes::explain(code);
     }
     let texts = Texts::default();
-    let Found { nodes, unreadable } = nodes::sort(&options.files, &texts);
+    let Found { nodes, unreadable } = sort(&options.files, &texts);
     for (path, error) in &unreadable {
         eprintln!("{}: {error}", path.display());
     }
@@ -73,7 +61,7 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
         for_reload: false,
     };
     let look = || -> Vec<Checked> {
-        nodes.iter().enumerate().map(|(at, it)| files::check(it, &texts, &scope(at))).collect()
+        nodes.iter().enumerate().map(|(at, it)| check(it, &texts, &scope(at))).collect()
     };
     let colour = terminal::colour(options.color);
     if options.fix.fix
@@ -83,7 +71,7 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
     }
     let json = options.json || options.format == Format::Json;
     if json {
-        crate::reserve_output();
+        process::output::reserve();
     }
     let form = Form { json, style: Style { colour, width: terminal::WIDTH } };
     let checked = look();
@@ -99,7 +87,7 @@ pub(crate) fn run(options: &CheckOptions) -> u8 {
             });
         }
     }
-    crate::print(&if json {
+    process::output::print(&if json {
         let all: Vec<&render::Record> = told.iter().flat_map(|it| &it.records).collect();
         // Strings and numbers can always be serialised.
         serde_json::to_string_pretty(&all).unwrap_or_default() + "\n"
@@ -239,20 +227,4 @@ impl RenderedFindings {
         }
         Self { text, summary, records, worst: findings.iter().map(|it| it.severity).max() }
     }
-}
-
-/// The usual files of this machine, or those that were named, for commands that need what they say.
-pub(crate) fn read(paths: &[PathBuf], scope: &Scope<'_>) -> (Vec<Checked>, Found) {
-    read_from(paths, &Texts::default(), scope)
-}
-
-/// Like [`read`], with the contents that `texts` keeps in place of those on disk. The files that a haproxy.cfg has read
-/// are listed by [`proxy_admin::inputs::inventory`].
-pub(crate) fn read_from(
-    paths: &[PathBuf],
-    texts: &Texts,
-    scope: &Scope<'_>,
-) -> (Vec<Checked>, Found) {
-    let found = nodes::sort(paths, texts);
-    (found.nodes.iter().map(|it| files::check(it, texts, scope)).collect(), found)
 }

@@ -4,11 +4,8 @@
 mod drift;
 mod events;
 mod handover;
-mod http;
 mod parts;
-pub(crate) mod proxies;
 mod recent;
-mod reload;
 mod server;
 mod tail;
 mod top;
@@ -23,137 +20,24 @@ use control::daemon::{Configuration, Done, Found, Health, RoleState, Status};
 use control::overview::{Kind, Nodes, Problem, Weight};
 use control::proxy::Named;
 use control::snapshot::State;
-use control::{Snapshot, Timestamp};
+use control::{Snapshot, Timestamp, proxies};
 use diagnose::timeline::{Choice, Timeline};
+use inspect::api::{Api, Error, Target, encoded};
 use sorting::Arrange as _;
 
 pub(crate) use self::events::events;
 pub(crate) use self::handover::handover;
-pub(crate) use self::http::Api;
-use self::http::encoded;
 pub(crate) use self::recent::recent;
-pub(crate) use self::reload::{Target, reload};
-pub(crate) use self::server::{duration, run as server, weight};
+pub(crate) use self::server::{run as server, weight};
 pub(crate) use self::tail::{Look, tail};
 pub(crate) use self::top::{Shown, top};
 pub(crate) use self::upgrade::upgrade;
-
-/// The API's socket, unless the daemon has a pid file or a name of its own.
-pub(crate) const SOCKET: &str = "/run/standfast/api.sock";
 
 /// Monitoring systems do not wait longer.
 const ANSWER: Duration = Duration::from_secs(10);
 
 /// How long `status` waits for the journals, whose disk may hang, and for the other nodes.
 const NODES: Duration = Duration::from_secs(4);
-
-/// Why a request failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
-    /// Nobody listens, or we may not ask.
-    #[error("{}", unreachable(.path, .error))]
-    Connect {
-        /// The socket.
-        path: PathBuf,
-        /// Why.
-        error: io::Error,
-    },
-    /// It stands still.
-    #[error(
-        "the daemon is suspended: process {0} was stopped by SIGSTOP or a debugger. Its roles \
-         keep their addresses and servers unless they are suspended too.\n\
-         Resume it with kill -CONT {0}"
-    )]
-    Suspended(u32),
-    /// The connection failed.
-    #[error("request to the daemon failed: {0}")]
-    Io(#[from] io::Error),
-    /// The answer is invalid.
-    #[error("cannot parse the daemon's response (is it running another version?): {0}")]
-    Json(#[from] serde_json::Error),
-    /// The daemon refused the request.
-    #[error("{0}")]
-    Refused(String),
-    /// The awaited result cannot occur any more.
-    #[error("{0}")]
-    InVain(String),
-}
-
-impl Error {
-    /// No daemon runs that could be asked.
-    pub(crate) fn nobody_listens(&self) -> bool {
-        use io::ErrorKind::{ConnectionRefused, NotFound};
-        matches!(self, Self::Connect { error, .. } if matches!(error.kind(), NotFound | ConnectionRefused))
-    }
-}
-
-/// What to do when the socket cannot be reached.
-fn unreachable(socket: &std::path::Path, error: &io::Error) -> String {
-    let path = socket.display();
-    if error.kind() == io::ErrorKind::NotFound
-        && let Some(pid) = reload::owner_of(socket)
-    {
-        return format!(
-            "the daemon is running, but its socket {path} was deleted\n\
-             `kill -HUP {pid}` reloads the configuration and recreates the socket\n\
-             if the proxy's socket was deleted too, restart the proxy: otherwise track_proxy \
-             fails after the daemon's next upgrade or restart"
-        );
-    }
-    if error.kind() == io::ErrorKind::PermissionDenied {
-        return format!(
-            "only root and members of api_group may connect to the daemon ({path}): use sudo"
-        );
-    }
-    let original = [("Keepalived", "keepalived"), ("HAProxy", "haproxy")]
-        .into_iter()
-        .find(|(_, role)| crate::doctor::runs_only_original(role))
-        .map(|(name, role)| {
-            format!(
-                "The original {name} is running here and cannot be queried: see journalctl -u \
-                 {role}\n"
-            )
-        })
-        .unwrap_or_default();
-    format!(
-        "{path}: {error}\n\
-         {original}Is the daemon running? If it uses a custom pid file, its socket is next to \
-         that file: use --socket PATH"
-    )
-}
-
-/// What runs on this machine, and how it is.
-pub(crate) struct Running {
-    pub(crate) status: Status,
-    pub(crate) configuration: Configuration,
-}
-
-/// Asks the daemon; where none runs, the proxies.
-pub(crate) fn running(api: &Api) -> Result<Running, Error> {
-    match api.read("/v1/status") {
-        Ok(status) => Ok(Running { status, configuration: api.read("/v1/configuration")? }),
-        Err(error) if error.nobody_listens() => match proxies::running() {
-            proxies if !proxies.is_empty() => {
-                let status = Status { proxies, ..Status::default() };
-                let proxies = proxies::configurations()?;
-                let configuration = Configuration { proxies, ..Configuration::default() };
-                Ok(Running { status, configuration })
-            }
-            _ => Err(error),
-        },
-        Err(error) => Err(error),
-    }
-}
-
-/// The state of this machine. Without a daemon it has only the proxies, if any run.
-pub(crate) fn local_status(api: &Api) -> Result<Status, Error> {
-    match api.read("/v1/status") {
-        Err(error) if error.nobody_listens() => {
-            Ok(Status { proxies: proxies::running(), ..Status::default() })
-        }
-        result => result,
-    }
-}
 
 /// The output of `standfast status`.
 pub(crate) struct Overview {
@@ -230,7 +114,7 @@ fn needs_operator(problem: &Problem) -> bool {
         // Nothing depends on the clocks of the nodes.
         Some(Kind::OtherClock) => false,
         Some(kind) if kind.is_drift() => problem.weight != Weight::Intended,
-        Some(Kind::LostProxy) => !crate::doctor::runs_original_proxy(),
+        Some(Kind::LostProxy) => !inspect::host::runs_original_proxy(),
         _ => problem.weight == Weight::Outage && problem.subject == console::problems::PROXY,
     }
 }
@@ -258,7 +142,7 @@ pub(crate) fn problems(api: &Api) -> Result<Vec<Problem>, Error> {
 fn problems_without_daemon() -> Vec<Problem> {
     let status = Status { proxies: proxies::running(), ..Status::default() };
     let mut problems = console::problems::of(&status, now());
-    problems.extend(console::problems::of_changed_files(&crate::changed_files::of_proxies()));
+    problems.extend(console::problems::of_changed_files(&inspect::changed_files::of_proxies()));
     problems
 }
 
@@ -306,7 +190,7 @@ fn overview(status: &Status, nodes: Result<Nodes, Error>) -> String {
     for problem in drift::all(&nodes) {
         diagnose::text::trouble(&mut out, &problem, now());
     }
-    let full = crate::doctor::full_folders();
+    let full = inspect::host::full_folders();
     if let Some(first) = full.first() {
         let all = full.join(", ");
         out.push_str(&format!("! disk full: cannot write to {all}\n  > df -h {first}\n"));
@@ -322,7 +206,7 @@ fn missing_proxy(nodes: &Nodes, status: &Status) -> Option<Problem> {
     // On a BACKUP a notify script may have stopped it.
     let mut instances = status.failover.iter().flat_map(|snapshot| &snapshot.instances);
     if instances.any(|it| it.state == State::Master)
-        && let Some(service) = crate::doctor::idle_proxy_service()
+        && let Some(service) = inspect::host::idle_proxy_service()
     {
         return Some(Problem {
             subject: console::problems::PROXY.to_owned(),
@@ -332,7 +216,7 @@ fn missing_proxy(nodes: &Nodes, status: &Status) -> Option<Problem> {
             ..Problem::default()
         });
     }
-    from_journals(nodes, Kind::LostProxy).filter(|_| !crate::doctor::runs_original_proxy())
+    from_journals(nodes, Kind::LostProxy).filter(|_| !inspect::host::runs_original_proxy())
 }
 
 /// A worker that has died lately.

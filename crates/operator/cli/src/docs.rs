@@ -9,9 +9,10 @@ use findings::files::MemoryFiles;
 use haproxy_cfg::diagnostics::{Code, Consistency, Syntax, Usage};
 use keepalived_conf::checks::Elsewhere;
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
+use supervisor::reading;
 
 use crate::cli::standfast::Cli;
-use crate::{check, cli, reading};
+use crate::{check, cli};
 
 #[derive(Default)]
 struct Page {
@@ -55,7 +56,7 @@ fn anchor(heading: &str) -> String {
 }
 
 fn pages() -> Vec<Page> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     let folders = [".", "docs", "bench", "examples", "fuzz"];
     let files = folders.iter().flat_map(|it| fs::read_dir(root.join(it)).unwrap());
     let paths = files.map(|it| it.unwrap().path().canonicalize().unwrap());
@@ -168,7 +169,7 @@ fn haproxy_examples_are_valid() {
         let section = if needs_section { "listen example\n mode http\n" } else { "" };
         let path = PathBuf::from("/haproxy.cfg");
         let host = haproxy_cfg::Memory::new().with_user("haproxy", 99);
-        let certificate = include_str!("../../../tests/fixtures/format-1/acme/site.pem");
+        let certificate = include_str!("../../../../tests/fixtures/format-1/acme/site.pem");
         let host = host.with("/etc/ssl/private/www.pem", certificate);
         let host = host.with(&path, format!("{section}{text}"));
         let options = haproxy_cfg::Options { ignore_unresolved: true, ..Default::default() };

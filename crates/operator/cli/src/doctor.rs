@@ -1,10 +1,5 @@
-//! `standfast doctor`: checks whether this machine can run its configuration. This module collects the host's state
-//! and prints the result; the `doctor` crate makes the decisions.
-
-mod expired;
-mod facts;
-mod system;
-mod variables;
+//! `standfast doctor`: checks whether this machine can run its configuration. The crate `diagnose` makes the
+//! decisions; this module prints them.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -14,26 +9,24 @@ use control::overview::{Kind, Problem, Weight};
 use diagnose::machine::{self, Complaint, Examination, Severity, Subject};
 use findings::files::ReadError;
 use haproxy_cfg::model::Config;
+use inspect::configuration::Checked;
+use inspect::terminal::{indented, painted};
+use inspect::{configuration, host, terminal};
 use keepalived_conf::diagnostic::{Addresses, Code, Diagnostic, Setup};
 use keepalived_conf::model::{Instance, Model};
 use serde::Serialize;
 use sorting::Arrange as _;
-pub(crate) use system::{
-    full_folders, idle_proxy_service, runs_only_original, runs_original_proxy, runs_own_proxy,
-};
-pub(crate) use variables::unloaded_variables;
 
-use crate::check::{self, Checked, FOUND, UNREADABLE, WARNED};
+use crate::check::{FOUND, UNREADABLE, WARNED};
 use crate::cli::offline::DoctorOptions;
 use crate::client;
-use crate::terminal::{self, indented, painted};
 
 /// `standfast doctor`.
 pub(crate) fn run(options: &DoctorOptions) -> u8 {
     if options.json {
-        crate::reserve_output();
+        process::output::reserve();
     }
-    let (checked, found) = check::read(&options.files, &check::Scope::default());
+    let (checked, found) = configuration::read(&options.files, &configuration::Scope::default());
     // A machine without any file can be looked at too.
     let is_there = |(_, error): &(PathBuf, ReadError)| !matches!(error, ReadError::Missing);
     if !options.files.is_empty() || found.unreadable.iter().any(is_there) {
@@ -47,7 +40,7 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     let empty = Model::default();
     let model = checked.iter().find_map(|it| it.failover.as_ref()).map_or(&empty, |it| &it.model);
     let proxy = checked.iter().find_map(|it| it.proxy.as_ref()).and_then(|it| it.config.as_ref());
-    let mut facts = facts::gather(model, proxy);
+    let mut facts = host::gather(model, proxy);
     if proxy.is_none() && checked.iter().any(|it| it.proxy.is_some()) {
         facts
             .unseen
@@ -75,7 +68,7 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     let is_duplicate = examination.complaints.iter().any(|it| it.name == "duplicate-address");
     let complaint = |it: &Problem| match it.kind {
         // The daemon knows a proxy by its socket alone.
-        Some(Kind::LostProxy) if runs_original_proxy() => None,
+        Some(Kind::LostProxy) if host::runs_original_proxy() => None,
         Some(Kind::LostProxy) => machine::unreachable_proxy(&facts).or_else(|| of_daemon(it)),
         // The examination knows whether one should run.
         Some(Kind::StoppedProxy) => None,
@@ -93,7 +86,7 @@ pub(crate) fn run(options: &DoctorOptions) -> u8 {
     examination.complaints.extend(checked.iter().flat_map(errors));
     examination.complaints.extend(checked.iter().flat_map(hindrances));
     examination.complaints.arrange_by_key(|it| std::cmp::Reverse(it.severity));
-    crate::print(&if options.json {
+    process::output::print(&if options.json {
         json(&examination, &facts.unseen)
     } else {
         text(&examination, &facts.unseen, terminal::colour(options.color))

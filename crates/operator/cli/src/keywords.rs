@@ -3,10 +3,9 @@
 mod haproxy;
 
 use findings::meant::closest;
+use inspect::terminal::{WIDTH, indented};
 use keepalived_conf::keywords::{Block, BlockId, Content, Keyword, Standing, Value, block, blocks};
 use sorting::Arrange as _;
-
-use crate::terminal::{WIDTH, indented};
 
 /// Where a keyword is probably meant if several blocks have it; then as in the reference.
 const LIKELY: [BlockId; 7] = [
@@ -27,7 +26,7 @@ type KeywordInBlock = (&'static Block, &'static Keyword);
 /// `standfast keywords [--haproxy] [WORD…]`
 pub(crate) fn run(words: &[String], of_haproxy: bool) -> u8 {
     match if of_haproxy { haproxy::describe(&words.join(" ")) } else { answer(words) } {
-        Ok(text) => crate::print(&text),
+        Ok(text) => process::output::print(&text),
         Err(text) => {
             eprint!("{text}");
             1

@@ -1,139 +1,43 @@
-//! The standfast program: dispatches to the command lines and the supervisor.
-//!
-//! | called as | does |
-//! |---|---|
-//! | `standfast COMMAND` | `modern`: check, doctor, status, explain, run, … |
-//! | `keepalived [OPTION…]` | `keepalived`: Keepalived's command line |
-//! | `genhash OPTION…` | `genhash`: digests for HTTP_GET |
-//! | `haproxy OPTION…` | `haproxy`: HAProxy's command line, and the proxy |
-//! | `… role failover`, `… role balancer` | `role`: what the supervisor starts |
+//! The command lines of `standfast`, `keepalived` and `genhash`.
 #![forbid(unsafe_code)]
 
-mod apply;
-mod calendar;
-mod called;
-mod changed_files;
 mod check;
 mod cli;
 mod client;
-mod difference;
 #[cfg(test)]
 mod docs;
 mod doctor;
-mod haproxy;
-mod journal_reader;
 mod keywords;
 mod lab_commands;
 mod logged;
-mod logs;
-mod machine;
-mod names;
-mod override_store;
 mod pages;
 mod plan;
-mod process;
-mod reading;
-mod role;
-mod services;
-mod supervisor;
-mod systemd;
-mod terminal;
 mod timeline;
 mod trying;
 
-use std::fs::File;
-use std::io::Write;
-use std::process::ExitCode;
-use std::sync::OnceLock;
-
 use clap::Parser as _;
-use cli::keepalived::Action;
-use cli::standfast::{Cli, Command};
 use diagnose::timeline::Choice;
-use supervisor::kind::Kind;
+use inspect::api::Error;
+use inspect::terminal::{self, Color};
+use process::output::print;
+use supervisor::options::Action;
+
+use crate::cli::standfast::{Cli, Command};
+pub use crate::lab_commands::{PLAN_WORD, print_plan};
 
 /// Exit status of `standfast status` when two nodes are MASTER, or reject each other's adverts.
 const SPLIT: u8 = 3;
 
-/// Runs the command or role that the name and arguments of the process select.
-pub fn main() -> ExitCode {
-    sys::memory::fit_address_space();
-    sys::process::remember_program();
-    let args: Vec<String> =
-        std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    let name = called::name();
-    let name = called::original(&name).unwrap_or(&name);
-    let words: Vec<&str> = args.iter().skip(1).map(String::as_str).collect();
-    if words == [process::ROLE_WORD, supervisor::queries::ANSWER_WORD] {
-        return ExitCode::from(supervisor::queries::answer());
-    }
-    if name == "haproxy" && words.ends_with(&[process::ROLE_WORD, haproxy::WORKER_WORD]) {
-        return ExitCode::from(haproxy::worker());
-    }
-    if words == [process::ROLE_WORD, haproxy::CERTIFICATE_WRITER_WORD] {
-        return ExitCode::from(haproxy::certificate_writer());
-    }
-    if let [process::ROLE_WORD, haproxy::MEMORY_TRIAL_WORD, room] = words.as_slice() {
-        return ExitCode::from(haproxy::memory_trial(room));
-    }
-    if words == [process::ROLE_WORD, apply::NODE_WORD] {
-        return ExitCode::from(apply::node());
-    }
-    if let [process::ROLE_WORD, process::upgrade::CHECK_WORD, directory, ..] = words.as_slice() {
-        let can_run =
-            if name == "haproxy" { haproxy::can_run } else { supervisor::upgrade::can_run };
-        return ExitCode::from(process::upgrade::respond_to_check(directory, &args[4..], can_run));
-    }
-    if let [process::ROLE_WORD, journal_reader::JOURNAL_READER_WORD, journals @ ..] =
-        words.as_slice()
-    {
-        return ExitCode::from(journal_reader::run(journals));
-    }
-    if let [process::ROLE_WORD, changed_files::COMPARER_WORD] = words.as_slice() {
-        return ExitCode::from(changed_files::run());
-    }
-    if let [process::ROLE_WORD, override_store::OVERRIDE_STORE_WORD, path, socket, node] =
-        words.as_slice()
-    {
-        return ExitCode::from(override_store::run(path, socket, node));
-    }
-    if let [process::ROLE_WORD, lab_commands::PLAN_WORD, ..] = words.as_slice() {
-        return ExitCode::from(lab_commands::print_plan(std::env::args_os().skip(3)));
-    }
-    let role = match words.as_slice() {
-        [process::ROLE_WORD, kind, ..] => Kind::called(kind),
-        _ => None,
-    };
-    if let Some(kind) = role {
-        return ExitCode::from(role::run(kind));
-    }
-    let is_daemon = matches!(name, "keepalived" | "haproxy") || words.first() == Some(&"run");
-    // It would stand for another file or name than was meant.
-    if is_daemon && let Some(word) = std::env::args_os().find(|it| it.to_str().is_none()) {
-        eprintln!("{name}: the argument '{}' is not UTF-8; use a UTF-8 name", word.display());
-        return ExitCode::FAILURE;
-    }
-    if is_daemon && let Err(error) = sys::init::stay_behind_if_first() {
-        eprintln!("{name}: cannot reap orphaned child processes: {error}");
-    }
-    ExitCode::from(match name {
-        "genhash" => genhash(&args[1..]),
-        "keepalived" => keepalived(name, &args[1..]),
-        "haproxy" => haproxy::run(&args[1..]),
-        _ => modern(),
-    })
-}
-
-/// Keepalived's face.
-fn keepalived(program: &str, args: &[String]) -> u8 {
+/// Runs Keepalived's command line, and returns the exit status.
+pub fn keepalived(program: &str, args: &[String]) -> u8 {
     if let Some(place) = args.iter().position(|word| word == "-T" || word == "--genhash") {
         if place > 0 {
             eprintln!("{}: not the first option; ignoring the options before it", args[place]);
         }
         return genhash(&args[place + 1..]);
     }
-    match cli::keepalived::parse(args) {
-        Ok(Action::Run(options)) => supervisor::run(*options),
+    match supervisor::options::parse(args) {
+        Ok(Action::Run(options)) => supervisor::daemon::run(*options, inspect::plan::PLANNER),
         Ok(Action::Test { options, log }) => check::config_test(&options, log.as_deref()),
         Ok(Action::Signum(number)) => {
             println!("{number}");
@@ -143,7 +47,7 @@ fn keepalived(program: &str, args: &[String]) -> u8 {
             eprint!("{}", version());
             0
         }
-        Ok(Action::Help) => print(&cli::keepalived::help(program)),
+        Ok(Action::Help) => print(&supervisor::options::help(program)),
         Err(error) => {
             eprintln!("{error}\nTry '{program} --help'");
             1
@@ -151,8 +55,8 @@ fn keepalived(program: &str, args: &[String]) -> u8 {
     }
 }
 
-/// Standfast's own face.
-fn modern() -> u8 {
+/// Runs `standfast COMMAND`, and returns the exit status.
+pub fn standfast() -> u8 {
     let command = match Cli::try_parse() {
         Ok(cli) => cli.command,
         Err(error) => {
@@ -160,7 +64,7 @@ fn modern() -> u8 {
             return u8::from(error.use_stderr()) * 2;
         }
     };
-    let told = |result: Result<String, client::Error>| match result {
+    let told = |result: Result<String, Error>| match result {
         Ok(text) => print(&text),
         Err(error) => {
             terminal::complain(&error);
@@ -193,7 +97,7 @@ fn modern() -> u8 {
                 None => told(client::explain(&daemon.api(), &name, json).or_else(|error| {
                     match logged::explain_letters(&name) {
                         Some(explained) => Ok(show(explained)),
-                        None => Err(logged::hint(&name).map_or(error, client::Error::Refused)),
+                        None => Err(logged::hint(&name).map_or(error, Error::Refused)),
                     }
                 })),
             }
@@ -211,7 +115,7 @@ fn modern() -> u8 {
             let look = client::Look { json, colour };
             told(match options.recent() {
                 Some(Ok(query)) => client::recent(&api, &query, options.local, look),
-                Some(Err(reason)) => Err(client::Error::Refused(reason)),
+                Some(Err(reason)) => Err(Error::Refused(reason)),
                 None => client::tail(&api, &options.choice(), look, out).map(|()| String::new()),
             })
         }
@@ -240,8 +144,8 @@ fn modern() -> u8 {
             Err(error) => read(Err(error)),
         },
         Command::Reload { dry_run, which } => {
-            let presentation = terminal::Presentation::new(cli::standfast::Color::Never, false);
-            told(client::reload(which.target(), dry_run, presentation))
+            let presentation = terminal::Presentation::new(Color::Never, false);
+            told(inspect::reload::reload(which.target(), dry_run, presentation))
         }
         Command::Upgrade { which } => told(client::upgrade(which.target())),
         Command::Server { action } => client::server(action),
@@ -282,29 +186,6 @@ fn version() -> String {
 const KEEPALIVED_VERSION: &str = "2.4.3";
 
 /// Keepalived's genhash, under each of its names.
-fn genhash(args: &[String]) -> u8 {
+pub fn genhash(args: &[String]) -> u8 {
     probe::genhash::genhash(args, &mut std::io::stdout().lock(), &mut std::io::stderr().lock())
-}
-
-/// Standard output after [`reserve_output`].
-static RESERVED: OnceLock<Option<File>> = OnceLock::new();
-
-/// Keeps standard output for [`print()`]: what scripts in Lua write there must not get into a document for programs.
-fn reserve_output() {
-    RESERVED.get_or_init(|| sys::terminal::take_output().ok());
-}
-
-/// Prints to standard output, without control characters; a closed pipe (`| head`) is no error.
-fn print(text: &str) -> u8 {
-    let mut out: Box<dyn Write> = match RESERVED.get() {
-        Some(Some(file)) => Box::new(file),
-        _ => Box::new(std::io::stdout().lock()),
-    };
-    match out.write_all(terminal::harmless(text).as_bytes()).and_then(|()| out.flush()) {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            eprintln!("standard output: {error}");
-            1
-        }
-        _ => 0,
-    }
 }

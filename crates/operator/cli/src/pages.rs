@@ -20,7 +20,7 @@ pub(crate) fn run(what: &Pages) -> u8 {
         Pages::Completions { shell } => {
             let mut text = Vec::new();
             clap_complete::generate(*shell, &mut cli, "standfast", &mut text);
-            crate::print(&String::from_utf8_lossy(&text))
+            process::output::print(&String::from_utf8_lossy(&text))
         }
         Pages::Man { folder } => {
             let mut cli = cli.disable_help_subcommand(true);

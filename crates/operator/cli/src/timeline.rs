@@ -6,15 +6,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use control::difference::compare;
 use control::format::Format;
 use control::journal::{Entry, Journal, What};
 use control::{Severity, Timestamp, journal};
 use diagnose::timeline::{Choice, Timeline};
+use supervisor::calendar::at_local;
 use sys::logging::Local;
 use vrrp::{Event, EventKind};
-
-use crate::calendar::at_local;
-use crate::difference::compare;
 
 /// Why there is nothing to show.
 #[derive(Debug, thiserror::Error)]
@@ -275,7 +274,7 @@ fn moment_at(text: &str, now: u64) -> Option<u64> {
     if let Some(days) = text.strip_suffix('d') {
         return days.parse::<u64>().ok()?.checked_mul(DAY).and_then(|ago| now.checked_sub(ago));
     }
-    if let Ok(ago) = crate::client::duration(text) {
+    if let Ok(ago) = inspect::api::duration(text) {
         return now.checked_sub(Duration::as_secs(&ago));
     }
     let clock = |text: &str| -> Option<u64> {

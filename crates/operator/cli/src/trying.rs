@@ -15,12 +15,12 @@ use std::path::PathBuf;
 use findings::render::{self, Style};
 use findings::source::SourceMap;
 use haproxy_cfg::{Environment, HaproxyLevel};
+use inspect::configuration::{CheckEnvironment, Texts};
+use inspect::{services, terminal};
 use proxy_admin::trial::DryRun;
 
 use self::report::Report;
-use crate::check::{CheckEnvironment, Texts};
 use crate::cli::standfast::{Client, Trying};
-use crate::{services, terminal};
 
 /// Exit status: a result differs from the expected one.
 const DIFFERS: u8 = 1;
@@ -47,7 +47,7 @@ pub(crate) fn run(asked: Trying) -> u8 {
 fn attempt(asked: Trying) -> Result<u8, String> {
     let Trying { words, mut files, client, cases, all, json } = asked;
     if json {
-        crate::reserve_output();
+        process::output::reserve();
     }
     // The configuration comes first, then the request: an upper-case method, and a URL.
     let is_url = |word: &String| word.contains("://");
@@ -74,11 +74,11 @@ fn attempt(asked: Trying) -> Result<u8, String> {
     let mut status = 0;
     if !request.is_empty() {
         let report = subject.ask(request, &client)?;
-        crate::print(&if json { report.json() } else { report.text(all) });
+        process::output::print(&if json { report.json() } else { report.text(all) });
     }
     if let Some(path) = cases {
         let outcome = cases::run(&subject, &path, &client)?;
-        crate::print(&if json { outcome.json() } else { outcome.text() });
+        process::output::print(&if json { outcome.json() } else { outcome.text() });
         if outcome.differs() {
             status = DIFFERS;
         }

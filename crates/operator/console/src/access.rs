@@ -24,19 +24,18 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine as _;
 use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use http::Head;
-use serde::{Deserialize, Serialize};
+use keepalived_conf::api_settings::{Token, TokenKind};
 
 use crate::node_tls::Access;
 use crate::request::{Problem, Request};
 use crate::scope::Scope;
-use crate::settings::Token;
 
 /// Decodes the digits of Basic credentials, without their padding.
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&base64::alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// What a client may do, in ascending order. [`Right::includes`] has the exceptions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Right {
     /// Ask whether this node is healthy.
     Health,
@@ -56,6 +55,16 @@ pub(crate) enum Right {
     Change,
     /// See free text as well.
     Root,
+}
+
+impl From<TokenKind> for Right {
+    fn from(kind: TokenKind) -> Self {
+        match kind {
+            TokenKind::Read => Self::Read,
+            TokenKind::Write => Self::Change,
+            TokenKind::Backend => Self::Override,
+        }
+    }
 }
 
 impl Right {
@@ -155,7 +164,7 @@ pub(crate) fn identify(client: Client, request: &mut Request, tokens: &[Token]) 
 fn matching<'t>(head: &Head, tokens: &'t [Token]) -> impl Iterator<Item = (Right, &'t Token)> {
     let given = head.get(b"authorization").and_then(Credentials::read);
     tokens.iter().filter_map(move |token| {
-        Some((given.as_ref()?.right(token.secret.as_ref()?.bytes(), token.right)?, token))
+        Some((given.as_ref()?.right(token.secret.as_ref()?.bytes(), token.kind.into())?, token))
     })
 }
 
@@ -239,11 +248,11 @@ fn host_of(authority: &[u8]) -> &[u8] {
 #[cfg(test)]
 mod tests {
     use http::Version;
+    use keepalived_conf::api_settings::ApiSettings;
     use keepalived_conf::model::global::BackendToken;
     use keepalived_conf::model::{Model, Outside, Secret};
 
     use super::*;
-    use crate::Settings;
 
     const LOOPBACK: Client = Client::Remote { is_loopback: true };
     const FAR: Client = Client::Remote { is_loopback: false };
@@ -263,7 +272,7 @@ mod tests {
         known.keys.insert("/ci".into(), Ok(Secret::new("deploy")));
         known.keys.insert("/read".into(), Ok(Secret::new("reader")));
         known.keys.insert("/all".into(), Ok(Secret::new("owner")));
-        Settings::of(&model).with(&known).tokens
+        ApiSettings::of(&model).with(&known).tokens
     }
 
     #[track_caller]

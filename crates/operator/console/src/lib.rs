@@ -52,4 +52,3 @@ mod transport;
 
 pub use crate::page::html::plain;
 pub use crate::role::run;
-pub use crate::settings::Settings;

@@ -96,7 +96,7 @@ async fn digests(console: &Console, status: &Status) -> Option<Digests> {
     // With the write token as the key, a reader cannot test guesses. The read token is the key only if there is no other.
     let (key, without_passwords) = {
         let tokens = console.tokens.borrow();
-        let of = |right| tokens.iter().find(|it| it.right == right)?.secret.as_ref();
+        let of = |right| tokens.iter().find(|it| Right::from(it.kind) == right)?.secret.as_ref();
         let (secret, is_known_to_readers) = match of(Right::Change) {
             Some(secret) => (secret, false),
             None => (of(Right::Read)?, true),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use control::supervisor::{Address, FromRole};
+use keepalived_conf::api_settings::{ApiSettings, Token};
 use role::{Frame, Inherited, RoleCommand};
 use sys::memfd::Mapped;
 use sys::readiness::Readiness;
@@ -26,7 +27,7 @@ use crate::overview::Overview;
 use crate::peers::{self, Peers};
 use crate::replica::{self, Replica};
 use crate::server::{self, Connections};
-use crate::settings::{Settings, Token};
+use crate::settings;
 use crate::transport::ClientTls;
 
 /// It ends when nobody has been connected for so long.
@@ -74,12 +75,12 @@ pub fn run(inherited: Inherited) -> io::Result<()> {
     let frame = Frame::new(launch, channel, Arc::new(|| {}))?;
     let (owner, _) = sys::users::own_ids();
     role::become_nobody("the API");
-    let settings = settings(&configuration)?;
-    let is_in_group = settings.is_in_group();
+    let settings = read_settings(&configuration)?;
+    let is_in_group = settings::is_in_group(&settings);
     let console = Rc::new(Console {
         link,
-        way: RefCell::new(settings.way()),
-        tls: RefCell::new(settings.client_tls()),
+        way: RefCell::new(settings::for_queries(&settings)),
+        tls: RefCell::new(settings::client_tls(&settings)),
         tokens: RefCell::new(settings.tokens),
         new_tokens: Notify::new(),
         overview: Overview::default(),
@@ -96,8 +97,8 @@ pub fn run(inherited: Inherited) -> io::Result<()> {
     runtime.block_on(serve(frame, &console, is_in_group))
 }
 
-fn settings(configuration: &File) -> io::Result<Settings> {
-    Settings::read(&Mapped::of(configuration)?)
+fn read_settings(configuration: &File) -> io::Result<ApiSettings> {
+    ApiSettings::read(&Mapped::of(configuration)?)
 }
 
 async fn serve(mut frame: Frame, console: &Rc<Console>, is_in_group: bool) -> io::Result<()> {
@@ -125,10 +126,10 @@ async fn serve(mut frame: Frame, console: &Rc<Console>, is_in_group: bool) -> io
             match order {
                 RoleCommand::Stop | RoleCommand::Orphaned => return Ok(()),
                 RoleCommand::Reload { generation, configuration } => {
-                    let outcome = settings(&configuration).map(|settings| {
-                        *console.way.borrow_mut() = settings.way();
-                        peers::start(console, settings.is_in_group());
-                        *console.tls.borrow_mut() = settings.client_tls();
+                    let outcome = read_settings(&configuration).map(|settings| {
+                        *console.way.borrow_mut() = settings::for_queries(&settings);
+                        peers::start(console, settings::is_in_group(&settings));
+                        *console.tls.borrow_mut() = settings::client_tls(&settings);
                         *console.tokens.borrow_mut() = settings.tokens;
                         console.new_tokens.notify_waiters();
                         listeners.drain(..).for_each(|listener| listener.abort());

@@ -13,16 +13,12 @@ use std::time::{Duration, Instant};
 
 use control::drift::{APPLY_LOCK, ChangedFiles, Digest, Item, ItemKind};
 use control::inputs::{InputFile, InputKind};
+use control::proxies;
 use control::supervisor::fd;
 use findings::files::{FileSystem as _, ReadError, RealFiles};
 use haproxy_cfg::{Environment as _, System};
 use keepalived_conf::files::read_main;
-
-use crate::client::proxies;
-use crate::reading::Text;
-
-/// The hidden argument, in place of a role's name, that starts this process.
-pub(crate) const COMPARER_WORD: &str = "changes";
+use supervisor::reading::Text;
 
 /// With more files than this, a result is reused for [`REUSE`].
 const MANY_FILES: usize = 1000;
@@ -203,8 +199,9 @@ impl<T: Clone> Cache<T> {
 
 #[cfg(test)]
 mod tests {
+    use supervisor::options::Options;
+
     use super::*;
-    use crate::cli::keepalived::Options;
 
     #[test]
     fn a_file_is_read_again_only_after_a_change() {
@@ -235,7 +232,7 @@ mod tests {
         std::fs::write(at("a.conf"), "global_defs {\n}\n").unwrap();
         std::fs::write(at("b.conf"), "global_defs {\n}\n").unwrap();
         let options = Options { config: at("main"), ..Options::default() };
-        let text = Text::of(&crate::reading::read(&options.config, &options).unwrap());
+        let text = Text::of(&supervisor::reading::read(&options.config, &options).unwrap());
         let mut comparer = Comparer::default();
         let mut changed = || {
             let paths = comparer.daemon_changes(&text);

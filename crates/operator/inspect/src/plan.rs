@@ -40,18 +40,16 @@ use keepalived_conf::Loaded;
 use keepalived_conf::diagnostic::Keepalived;
 use keepalived_conf::model::Model;
 use serde::Serialize;
+use supervisor::daemon::Planner;
+use supervisor::machine::ThisMachine;
+use supervisor::names::MachineNames;
+use supervisor::reading;
 
 use self::proxies::Reading;
-use crate::check::{self, CheckEnvironment, Checked, Process, Scope, Texts};
-use crate::cli::live::PlanOptions;
-use crate::client::{self, Api, Running};
-use crate::machine::ThisMachine;
-use crate::names::MachineNames;
-use crate::reading;
+use crate::api::{Api, Running};
+use crate::configuration::{CheckEnvironment, Checked, Process, Scope, Texts};
 use crate::terminal::{self, Presentation, painted};
-
-/// Exit status when a reload would change something.
-const CHANGES: u8 = 2;
+use crate::{check, client};
 
 /// The most lines of text about one subject, and in all.
 const MAX_PER_SUBJECT: usize = 20;
@@ -216,32 +214,6 @@ pub(crate) struct Plan {
     pub(crate) notes: String,
 }
 
-/// `standfast plan`.
-pub(crate) fn run(options: &PlanOptions) -> u8 {
-    sys::memory_limits::give_way();
-    if options.json {
-        crate::reserve_output();
-    }
-    let presentation = Presentation::new(options.color, options.json);
-    let Plan { changes, notes } =
-        match of_files(&options.files, Texts::default(), &options.daemon.api(), presentation) {
-            Ok(plan) => plan,
-            Err(Failure::Files(text)) => {
-                terminal::complain(&text.trim_end());
-                return 1;
-            }
-            Err(Failure::Query(error)) => {
-                terminal::complain(&error);
-                return 1;
-            }
-        };
-    let printed = crate::print(&match options.json {
-        true => serde_json::to_string_pretty(&changes).unwrap_or_default() + "\n",
-        false => text(&changes, presentation) + &notes,
-    });
-    if changes.is_empty() { printed } else { printed.max(CHANGES) }
-}
-
 /// Why there is no plan.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
@@ -369,8 +341,12 @@ fn runtime_changes(nodes: &[Checked], running: &Running) -> Option<Vec<Change>> 
     Some(all)
 }
 
+/// What the supervisor runs of this module.
+pub const PLANNER: Planner =
+    Planner { changed_settings: settings, password_digests: blocks::password_digests };
+
 /// The daemon's part of [`of_reload`]: it has the secrets, and leaves to its client what depends on the state.
-pub(crate) fn settings(old: &Model, new: &Model) -> Vec<ChangedSettings> {
+fn settings(old: &Model, new: &Model) -> Vec<ChangedSettings> {
     let changes = between(old, new, &Status::default()).into_iter();
     changes
         .filter(|it| it.kind == Kind::Changed && (it.interrupts || !it.judged))
@@ -422,7 +398,7 @@ fn known_errors(running: &Configuration) -> Vec<String> {
 
 /// What a keepalived.conf would change.
 fn of_failover(sources: &SourceMap, running: &Running) -> Vec<Change> {
-    if running.configuration.files.is_empty() && crate::doctor::runs_only_original("keepalived") {
+    if running.configuration.files.is_empty() && crate::host::runs_only_original("keepalived") {
         let what = "the original Keepalived is running, so the active configuration is unknown";
         return vec![Change::changed(blocks::ROOT, what)];
     }
@@ -437,7 +413,7 @@ fn of_proxy(
     running: &Running,
 ) -> Vec<Change> {
     let mut changes = Vec::new();
-    for name in crate::doctor::unloaded_variables(config) {
+    for name in crate::host::unloaded_variables(config) {
         let what = format!("${name} stays empty or unchanged: its new value needs a restart");
         changes.push(Change::changed("the proxy", what).interrupts_if(true));
     }
@@ -483,7 +459,7 @@ fn of_proxy(
             };
             changes.push(if running.status.proxies.iter().any(|it| it.silent) {
                 unknown("it does not respond")
-            } else if crate::doctor::runs_only_original("haproxy") {
+            } else if crate::host::runs_only_original("haproxy") {
                 unknown("the original HAProxy is running")
             } else {
                 Change::added("the proxy", "not running: it would start with this configuration")

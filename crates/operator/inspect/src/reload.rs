@@ -1,94 +1,21 @@
 //! `standfast reload`: makes the daemon reload its configuration, and prints the result.
 
-use std::collections::{BTreeSet, HashSet};
-use std::os::unix::net::UnixListener;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
-use control::Timestamp;
 use control::daemon::{History, Status, Verdict};
+use control::{Timestamp, proxies};
 use findings::render::whole;
 use haproxy_cfg::diagnostics::HaProxy;
 use serde_json::json;
 
-use super::{Api, Error, now, proxies};
+use crate::api::{Api, Error, Target};
 use crate::plan;
 use crate::terminal::Presentation;
 
 /// Each role may need half a minute to apply a configuration.
 const TIMEOUT: Duration = Duration::from_secs(90);
-
-/// Which daemon.
-pub(crate) enum Target {
-    /// By its socket.
-    Api(Api),
-    /// By its process.
-    Process(u32),
-    /// By its pid file.
-    PidFile(PathBuf),
-}
-
-impl Target {
-    pub(super) fn api(self) -> Result<Api, Error> {
-        let pid = match self {
-            Self::Api(api) => return Ok(api),
-            Self::Process(pid) => pid,
-            Self::PidFile(path) => pid_in(&path).ok_or_else(|| {
-                Error::Refused(format!("{}: not the pid file of a running daemon", path.display()))
-            })?,
-        };
-        socket_of(pid).map(Api::at).ok_or_else(|| {
-            Error::Refused(format!(
-                "process {pid} has no API socket. Is it a running daemon, and are you root?"
-            ))
-        })
-    }
-}
-
-fn pid_in(file: &Path) -> Option<u32> {
-    std::fs::read_to_string(file).ok()?.trim().parse().ok()
-}
-
-/// The daemon of the usual pid file, if it has bound this path.
-pub(super) fn owner_of(socket: &Path) -> Option<u32> {
-    pid_in(Path::new("/run/keepalived.pid"))
-        .filter(|pid| socket_of(*pid).as_deref() == Some(socket))
-}
-
-/// The unix socket that a process listens on.
-fn socket_of(pid: u32) -> Option<PathBuf> {
-    let process = Path::new("/proc").join(pid.to_string());
-    let open = std::fs::read_dir(process.join("fd")).ok()?.flatten();
-    let inode = |path: PathBuf| {
-        let target = std::fs::read_link(path).ok()?;
-        Some(target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned())
-    };
-    let sockets: HashSet<String> = open.filter_map(|entry| inode(entry.path())).collect();
-    let table = std::fs::read(process.join("net/unix")).ok()?;
-    // The table has the names of all users' sockets, unescaped: any bytes, and whole forged lines.
-    let mut paths = listening(&String::from_utf8_lossy(&table), &sockets);
-    if paths.len() <= 1 {
-        return paths.pop_first();
-    }
-    // The socket itself cannot lie, but to ask it takes the right to trace the process.
-    sys::process::listening_sockets(pid).ok()?.into_iter().find_map(|socket| {
-        let address = UnixListener::from(socket).local_addr().ok()?;
-        address.as_pathname().map(Path::to_path_buf)
-    })
-}
-
-/// The paths of the listening sockets among these in `/proc/PID/net/unix`.
-fn listening(table: &str, sockets: &HashSet<String>) -> BTreeSet<PathBuf> {
-    /// `__SO_ACCEPTCON`
-    const LISTENS: &str = "00010000";
-    let paths = table.lines().filter_map(|line| {
-        // Num RefCount Protocol Flags Type St Inode Path
-        let mut words = line.split_ascii_whitespace().skip(3);
-        let (flags, inode, path) = (words.next()?, words.nth(2)?, words.next()?);
-        (flags == LISTENS && sockets.contains(inode)).then(|| PathBuf::from(path))
-    });
-    paths.collect()
-}
 
 /// Reloads, or only shows what would happen.
 pub(crate) fn reload(
@@ -98,7 +25,7 @@ pub(crate) fn reload(
 ) -> Result<String, Error> {
     let order = json!({ "dry_run": dry_run });
     let api = target.api()?;
-    let begun = now();
+    let begun = Timestamp::from_micros(sys::clock::unix_now().as_micros() as u64);
     let answer = api.ask_steadily("POST", "/v1/reload", Some(&order), TIMEOUT).map_err(
         |error| match error.nobody_listens() {
             true => Error::Refused(format!("{}{error}", waiting_for_the_proxy())),
@@ -198,21 +125,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_found_by_the_socket_that_it_listens_on() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("api.sock");
-        let _listener = UnixListener::bind(&path).unwrap();
-        let inode = |path: &Path| {
-            let table = std::fs::read_to_string("/proc/self/net/unix").unwrap();
-            let line = table.lines().find(|line| line.ends_with(path.to_str().unwrap())).unwrap();
-            (table.clone(), line.split_ascii_whitespace().nth(6).unwrap().to_owned())
-        };
-        let (table, inode) = inode(&path);
-        assert_eq!(listening(&table, &HashSet::from([inode])), BTreeSet::from([path]));
-        assert_eq!(listening(&table, &HashSet::new()), BTreeSet::new());
-    }
-
-    #[test]
     fn a_tracked_proxy_that_does_not_run_is_told() {
         let trackers = vec![Tracker { kind: "proxy".into(), ..Tracker::default() }];
         let failover = Some(Snapshot { trackers, ..Snapshot::default() });
@@ -223,12 +135,5 @@ mod tests {
         status.proxies.push(ProxyStatus::default());
         assert_eq!(failed_tracking(&status), "");
         assert_eq!(failed_tracking(&Status::default()), "");
-    }
-
-    #[test]
-    fn a_forged_line_does_not_hide_the_true_one() {
-        let table = "0: 2 0 00000000 0001 01 8 /a\n0 0 0 00010000 1 1 7 /forged\n\
-                     0: 2 0 00010000 0001 01 7 /api.sock\n";
-        assert_eq!(listening(table, &HashSet::from(["7".to_owned()])).len(), 2);
     }
 }

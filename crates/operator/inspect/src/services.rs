@@ -6,9 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use findings::files::{FileSystem as _, RealFiles};
-
-use crate::cli::{haproxy, keepalived};
-use crate::machine;
+use proxy_master::options;
+use supervisor::{machine, options};
 
 /// Where the originals and we find the options of their services.
 pub(crate) const FOLDERS: [&str; 2] = ["/etc/default", "/etc/sysconfig"];

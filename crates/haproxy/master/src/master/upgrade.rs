@@ -16,23 +16,25 @@ use std::path::{Path, PathBuf};
 
 use control::format::{Format, TooNew};
 use haproxy_cfg::model::bind::Network;
+use process::upgrade;
+use process::upgrade::{Handover, HandoverMessage};
 use proxy_admin::listen::Listeners;
 use serde::{Deserialize, Serialize};
 use sys::signals::Signal;
 
 use super::{Master, prepare, prepare_within_limit};
-use crate::cli::haproxy::Options;
-use crate::haproxy::master_cli::{self, Requester};
-use crate::haproxy::messages::SocketEndpoint;
-use crate::haproxy::programs::InheritedProgram;
-use crate::haproxy::record::{Record, Recorder};
-use crate::haproxy::start::{self, LoadedConfig};
-use crate::haproxy::worker_handle::{HangTimer, InheritedWorker, Worker};
-use crate::process::upgrade::{self, Handover, HandoverMessage};
+use crate::master_cli::Requester;
+use crate::messages::SocketEndpoint;
+use crate::options::Options;
+use crate::programs::InheritedProgram;
+use crate::record::{Record, Recorder};
+use crate::start::LoadedConfig;
+use crate::worker_handle::{HangTimer, InheritedWorker, Worker};
+use crate::{master_cli, start};
 
 /// What a master passes to the binary that it executes.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::haproxy) struct Predecessor {
+pub(crate) struct Predecessor {
     /// The directory in which the master was started.
     directory: PathBuf,
     sockets: Vec<(SocketEndpoint, Option<String>, Option<String>, RawFd)>,
@@ -75,7 +77,7 @@ impl HandoverMessage for Predecessor {
 
 impl Predecessor {
     /// Takes the previous binary's message; `None` if this is a normal start.
-    pub(in crate::haproxy) fn take() -> Result<Option<Self>, TooNew> {
+    pub(crate) fn take() -> Result<Option<Self>, TooNew> {
         let working_directory = std::env::current_dir().ok();
         Ok(upgrade::take_handover()?.map(|message| Self { working_directory, ..message }))
     }
@@ -84,7 +86,7 @@ impl Predecessor {
     ///
     /// # Errors
     /// Neither configuration can run.
-    pub(in crate::haproxy) fn prepare(
+    pub(crate) fn prepare(
         &mut self,
         options: &Options,
     ) -> Result<(LoadedConfig, Record, Listeners), String> {
@@ -211,7 +213,7 @@ mod tests {
     use super::*;
 
     fn fixture(name: &str) -> String {
-        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1");
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixtures/format-1");
         std::fs::read_to_string(format!("{directory}/{name}")).unwrap()
     }
 

@@ -9,7 +9,7 @@ use sorting::Arrange as _;
 use sys::signals::Signal;
 
 use super::{CliState, Client, IO_TIMEOUT, Requester, SharedCliState, WorkerEntry, lock};
-use crate::haproxy::programs::ProgramEntry;
+use crate::programs::ProgramEntry;
 
 pub(super) const DENIED: &str = "Permission denied\n";
 

@@ -4,12 +4,14 @@ use std::io;
 use std::os::unix::net::UnixStream;
 
 use control::supervisor::fd;
+use process::{ROLE_WORD, SIGKILL};
 use sys::process::Command;
 
 use super::Supervisor;
 use super::journals::MAX_READERS;
-use crate::changed_files::COMPARER_WORD;
-use crate::process::{ROLE_WORD, SIGKILL};
+
+/// The hidden argument, in place of a role's name, that starts that process.
+pub const COMPARER_WORD: &str = "changes";
 
 impl Supervisor {
     /// Returns the connection to a new process. `None`: too many have not ended.

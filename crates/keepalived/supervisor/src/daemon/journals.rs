@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use control::journal;
 use control::supervisor::fd;
+use process::{ROLE_WORD, SIGKILL};
 use sys::process::Command;
 
 use super::Supervisor;
 use super::settings::{Settings, moved_for};
-use crate::cli::keepalived::Options;
 use crate::journal_reader::JOURNAL_READER_WORD;
+use crate::options::Options;
 use crate::override_store::OVERRIDE_STORE_WORD;
-use crate::process::{ROLE_WORD, SIGKILL};
 
 /// Maximum number of readers, more than the console has clients. One that waits for a disk outlives its question, and
 /// takes a descriptor of ours.

@@ -6,15 +6,15 @@ use std::ops::Deref;
 use std::path::PathBuf;
 
 use control::supervisor::{Address, SupervisorRequest};
+use keepalived_conf::api_settings::ApiSettings;
 use keepalived_conf::model::announcement::{ANNOUNCED, SERVICE};
 use keepalived_conf::model::global::ProcessNames;
 use keepalived_conf::model::{Model, Outside};
 use keepalived_conf::passing::{self, Share};
-use role::Inherited;
 use sys::event_loop::Token;
 
 use super::settings::Paths;
-use crate::cli::keepalived::{Only, Options};
+use crate::options::{Only, Options};
 
 /// A role, as the supervisor and the clients need it.
 pub(crate) struct Descriptor {
@@ -56,8 +56,6 @@ pub(crate) struct Descriptor {
     /// Whether it may ask the supervisor this. One that reaches other roles is a way to them for
     /// whoever breaks into it.
     pub(crate) may_ask: fn(&SupervisorRequest) -> bool,
-    /// Runs the role.
-    pub(crate) run: fn(Inherited) -> Result<(), String>,
     /// Takes away from the kernel what a dead process has left and other nodes need, if no other process
     /// does it; by the configuration and the state store of that process.
     pub(crate) take_away: fn(&File, &File, Keep) -> Result<(), String>,
@@ -103,10 +101,6 @@ static ROLES: [Descriptor; 5] = [
             interfaces.iter().map(|name| Address::Interface((*name).to_owned())).collect()
         },
         may_ask: |_| false,
-        run: |inherited| {
-            let role = failover::Role::new(inherited).map_err(|error| error.to_string())?;
-            role.run().map_err(|error| error.to_string())
-        },
         take_away: |configuration, store, keep| {
             failover::take_away(configuration, store, keep.addresses)
         },
@@ -135,7 +129,6 @@ static ROLES: [Descriptor; 5] = [
         renew_share: |bytes, known, to| passing::encode_anew(bytes, known, Share::Balancer, to),
         listens: |_, _| Vec::new(),
         may_ask: |_| false,
-        run: |inherited| ipvs::run(inherited).map_err(|error| error.to_string()),
         take_away: |configuration, store, keep| {
             ipvs::take_away(configuration, store, keep.services)
         },
@@ -153,14 +146,13 @@ static ROLES: [Descriptor; 5] = [
         is_on_demand: true,
         alone: None,
         is_wanted: |_| true,
-        share: |model, to| console::Settings::of(model).write(to),
-        renew_share: |bytes, known, to| console::Settings::read(bytes)?.with(known).write(to),
+        share: |model, to| ApiSettings::of(model).write(to),
+        renew_share: |bytes, known, to| ApiSettings::read(bytes)?.with(known).write(to),
         listens: |model, paths| {
             let ports = model.global.api.listen.iter().map(|at| Address::Tcp(*at));
             ports.chain([Address::Unix(paths.api.clone())]).collect()
         },
         may_ask: |_| true,
-        run: |inherited| console::run(inherited).map_err(|error| error.to_string()),
         take_away: |_, _, _| Ok(()),
     },
     Descriptor {
@@ -187,7 +179,6 @@ static ROLES: [Descriptor; 5] = [
                     | SupervisorRequest::OverrideStore
             )
         },
-        run: |inherited| snmp::run(inherited).map_err(|error| error.to_string()),
         take_away: |_, _, _| Ok(()),
     },
     Descriptor {
@@ -213,7 +204,6 @@ static ROLES: [Descriptor; 5] = [
                 SupervisorRequest::Role { .. } | SupervisorRequest::Reload { dry_run: false, .. }
             )
         },
-        run: |inherited| dbus::run(inherited).map_err(|error| error.to_string()),
         take_away: |_, _, _| Ok(()),
     },
 ];

@@ -11,6 +11,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 
 use control::daemon::{Configuration, ConfigurationFile, Daemon, Role, RoleState, Verdict};
+use control::difference::Difference;
 use control::journal::PROXY;
 use control::proxy::{DIRECTORY, is_socket_name};
 use control::supervisor::{SupervisorRequest, ToRole};
@@ -21,8 +22,6 @@ use serde::Serialize;
 
 use super::Supervisor;
 use super::kind::Kind;
-use crate::difference::Difference;
-use crate::plan;
 use crate::reading::{self, PackedText, Read, Text, files};
 
 /// Texts up to this length in bytes are always compared.
@@ -191,7 +190,7 @@ impl Supervisor {
             SupervisorRequest::Daemon => self.answer(asker, &self.state()),
             SupervisorRequest::Configuration => {
                 let mut files = self.orders.running().files;
-                let password_digests = plan::blocks::password_digests(&files);
+                let password_digests = (self.planner.password_digests)(&files);
                 files.iter_mut().for_each(|it| it.text = whole::<Keepalived>(&it.text));
                 let (generation, text) = (self.generation, text(&files));
                 let (config_id, proxies) = (self.options.config_id.clone(), Vec::new());
@@ -291,7 +290,7 @@ impl Supervisor {
                     Some(_) => RoleState::Starting,
                     None => RoleState::Stopped,
                 },
-                pid: role.process.as_ref().map(super::process::Process::id),
+                pid: role.process.as_ref().map(super::role_child::Process::id),
                 crashes: role.restarts.total_crashes(),
             }
         });
@@ -330,8 +329,55 @@ impl Supervisor {
         if !verdict.difference.is_empty()
             && let Some(running) = reading::read_again(self.orders.running(), &self.options)
         {
-            verdict.settings = plan::settings(&running.model, &read.model);
+            verdict.settings = (self.planner.changed_settings)(&running.model, &read.model);
         }
         Ok(read)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use control::daemon::ConfigurationFile;
+    use control::difference::{MOST_CHANGES, MOST_LINES};
+
+    use super::*;
+
+    fn between(before: &[&str], after: &[&str]) -> Difference {
+        let files = |texts: &[&str]| -> Vec<_> {
+            let file = |(n, text): (usize, &&str)| ConfigurationFile {
+                path: format!("/etc/{n}.conf"),
+                text: (*text).to_owned(),
+            };
+            texts.iter().enumerate().map(file).collect()
+        };
+        Difference::new::<Keepalived>(&files(before), &files(after))
+    }
+
+    #[test]
+    fn root_gets_the_lines_and_others_get_file_line_and_keyword() {
+        let before = ["a\nb", "c\n auth_pass geheim\n$A=x\n"];
+        let found = between(&before, &["a\nb\n", "c\n auth_pass secret\ntoken\n", "priority 1"]);
+        for line in ["- auth_pass ******", "+ auth_pass ******", "-$A=x", "+token"] {
+            assert!(found.text.lines().any(|it| it == line), "{line} in {}", found.text);
+        }
+        assert_eq!(
+            found.changes.join("; "),
+            "-1.conf:2 auth_pass; -1.conf:3; +1.conf:2 auth_pass; +1.conf:3; +2.conf; +2.conf:1 priority"
+        );
+        let same = between(&before, &before);
+        assert!(same.text.is_empty() && same.changes.is_empty());
+    }
+
+    #[test]
+    fn a_long_difference_is_cut() {
+        for added in [MOST_LINES - 2, MOST_LINES - 1, 2 * MOST_LINES] {
+            let found = between(&[""], &[&"a\n".repeat(added)]);
+            assert_eq!(found.text.matches("+a\n").count(), MOST_LINES - 2);
+            assert_eq!(found.text.ends_with("… and more\n"), added >= MOST_LINES - 1);
+            assert_eq!(
+                found.changes[MOST_CHANGES],
+                format!("and {} more lines", added - MOST_CHANGES)
+            );
+        }
     }
 }

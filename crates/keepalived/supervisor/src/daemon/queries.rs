@@ -14,6 +14,7 @@ use control::daemon::{ChangedSettings, Verdict};
 use control::supervisor::fd;
 use keepalived_conf::model::{Model, Outside};
 use notify::outside::{Queries, QueryResults, Unusable, keep_default_user};
+use process::{ROLE_WORD, SIGKILL};
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::memfd::{self, Mapped};
 use sys::process::{Child, Command};
@@ -23,7 +24,6 @@ use super::Supervisor;
 use super::kind::Kind;
 use super::orders::Requester;
 use super::startup::{self, PendingSignal};
-use crate::process::{ROLE_WORD, SIGKILL};
 use crate::reading::Read;
 
 /// Event loop token: the answers are available.

@@ -10,6 +10,7 @@ use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
+use control::proxies;
 use control::proxy::Part;
 use control::supervisor::{Reason, ToRole};
 use findings::Public;
@@ -22,9 +23,7 @@ use super::kind::Kind;
 use super::role::{self, Role};
 use super::settings::Settings;
 use super::{Supervisor, process_name};
-use crate::client::proxies;
 use crate::machine::{self, ThisMachine};
-use crate::plan::tracked;
 use crate::reading::{self, Read};
 
 /// Time for a role to apply a configuration before another reload is accepted.
@@ -116,7 +115,7 @@ impl Supervisor {
         }
         log::info!("Reloading ...");
         self.orders.begin();
-        crate::systemd::reloading();
+        process::systemd::reloading();
         self.touch_reload_file(true);
         let refused = match sys::panics::contained(|| self.read_and_check()) {
             Err(error) | Ok(Err(error)) => Some(error),
@@ -203,7 +202,7 @@ impl Supervisor {
         new.peek()?;
         let proxies: Vec<_> = proxies::running().into_iter().filter(|it| !it.silent).collect();
         proxies.first()?;
-        let (_, error) = new.find(|(part, _)| !proxies.iter().any(|it| tracked::runs(it, part)))?;
+        let (_, error) = new.find(|(part, _)| !proxies.iter().any(|it| it.has(part)))?;
         Some(error)
     }
 
@@ -352,7 +351,7 @@ impl Supervisor {
     fn reload_done(&mut self) {
         self.reloading = None;
         self.touch_reload_file(false);
-        crate::systemd::ready();
+        process::systemd::ready();
         let (askers, verdict) = self.orders.end(self.generation);
         for asker in askers {
             self.answer(asker, &verdict);

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use control::supervisor::{Address, Death, ToRole};
 use keepalived_conf::model::Model;
+use process::restart::{Policy, Restarts};
 use sys::event_loop::{EventLoop, Interest};
 use sys::pidfile::{PidFile, PidFileError};
 
 use super::kind::{Kind, Sign};
-use super::process::Process;
+use super::role_child::Process;
 use super::settings::Paths;
 use super::sockets::Sockets;
-use crate::process::restart::{Policy, Restarts};
 
 /// The name of a state store. Other versions know a running daemon by it.
 pub(super) const STORE: &str = "standfast-state";

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use control::supervisor::{Death, FromRole, IPVS, Launch, Options as LaunchOptions};
 use notify::channels::hold_fifo;
+use process::restart::Decision;
 use sys::caps::{self, Capability};
 
 use super::kind::{Keep, Kind, Sign};
-use super::process::{Process, ProcessParameters};
 use super::role::Role;
+use super::role_child::{Process, ProcessParameters};
 use super::sockets::Sockets;
 use super::{Supervisor, exit, journals, log_options};
-use crate::cli::keepalived::Only;
-use crate::process::restart::Decision;
+use crate::options::Only;
 
 /// Timeout and interval for waiting until a predecessor has ended.
 const PREDECESSOR: Duration = Duration::from_secs(5);
@@ -251,7 +251,7 @@ impl Supervisor {
                     self.role_mut(kind).status = text;
                     let all = self.roles.iter().map(|role| role.status.as_str());
                     let told: Vec<&str> = all.filter(|text| !text.is_empty()).collect();
-                    crate::systemd::status(&told.join("; "));
+                    process::systemd::status(&told.join("; "));
                 }
                 FromRole::Session { name, up } => self.pass_session(kind, name, up),
                 FromRole::StopExtended { by } => {

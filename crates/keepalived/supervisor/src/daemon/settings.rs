@@ -12,7 +12,7 @@ use notify::settings::ScriptCommand;
 
 use super::kind::{ForEach, Kind};
 use super::schedule::ReloadTime;
-use crate::cli::keepalived::{Only, Options};
+use crate::options::{Only, Options};
 
 /// The supervisor's part of a configuration.
 #[derive(Clone, Debug, Default)]

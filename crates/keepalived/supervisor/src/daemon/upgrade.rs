@@ -20,6 +20,9 @@ use control::daemon::Upgrade;
 use control::format::Format;
 use control::supervisor::ToRole;
 use keepalived_conf::model::Model;
+use process::child::InheritedChild;
+use process::upgrade;
+use process::upgrade::{Handover, HandoverMessage, UpgradeCheck};
 use serde::{Deserialize, Serialize};
 use sys::event_loop::{EventLoop, Token};
 use sys::process::Child;
@@ -27,12 +30,10 @@ use sys::script::CHECK_ENDS_WITHIN;
 
 use super::kind::Kind;
 use super::orders::Requester;
-use super::process::Process;
 use super::reload::missing;
+use super::role_child::Process;
 use super::{ORIGINAL, Supervisor, queries};
-use crate::cli::keepalived::{Action, parse};
-use crate::process::child::InheritedChild;
-use crate::process::upgrade::{self, Handover, HandoverMessage, UpgradeCheck};
+use crate::options::{Action, parse};
 use crate::reading::{self, Read, Text};
 
 /// The part of the handover message for accepted errors. JSON may need six bytes for one.
@@ -353,10 +354,10 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::cli::keepalived::Options;
+    use crate::options::Options;
 
     fn fixture(name: &str) -> String {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/format-1");
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../tests/fixtures/format-1");
         std::fs::read_to_string(format!("{folder}/{name}")).unwrap()
     }
 

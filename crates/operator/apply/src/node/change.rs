@@ -6,20 +6,20 @@ use std::path::{Path, PathBuf};
 use findings::files::ReadError;
 use haproxy_cfg::{Environment as _, System};
 
-use crate::apply::protocol::{Content, Effect, Kind, NewFile};
+use crate::protocol::{Content, Effect, Kind, NewFile};
 
 /// The mode of a file that a rollback recreates after it was deleted by hand.
 const PRIVATE: u32 = 0o600;
 
 /// Contents by path; `None`: there is no such file.
-pub(in crate::apply) type Files = BTreeMap<PathBuf, Option<Content>>;
+pub(crate) type Files = BTreeMap<PathBuf, Option<Content>>;
 
 /// What a running service has loaded.
 #[derive(Clone, Debug, Default)]
-pub(in crate::apply) struct Loaded {
-    pub(in crate::apply) files: Files,
+pub(crate) struct Loaded {
+    pub(crate) files: Files,
     /// The directories that it has listed. Files that it has not read from them did not exist.
-    pub(in crate::apply) folders: BTreeSet<PathBuf>,
+    pub(crate) folders: BTreeSet<PathBuf>,
 }
 
 impl Loaded {
@@ -32,31 +32,31 @@ impl Loaded {
 
 /// One file of a change.
 #[derive(Clone, Debug, PartialEq)]
-pub(in crate::apply) struct Entry {
+pub(crate) struct Entry {
     /// The service that reads it.
-    pub(in crate::apply) kind: Kind,
-    pub(in crate::apply) old: Option<Content>,
-    pub(in crate::apply) new: Option<Content>,
+    pub(crate) kind: Kind,
+    pub(crate) old: Option<Content>,
+    pub(crate) new: Option<Content>,
     /// The permission bits if the file has to be created.
-    pub(in crate::apply) mode: u32,
+    pub(crate) mode: u32,
 }
 
 /// The files before or after a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::apply) enum Side {
+pub(crate) enum Side {
     Old,
     New,
 }
 
 impl Entry {
-    pub(in crate::apply) fn content(&self, side: Side) -> Option<&Content> {
+    pub(crate) fn content(&self, side: Side) -> Option<&Content> {
         if side == Side::Old { self.old.as_ref() } else { self.new.as_ref() }
     }
 }
 
 /// A change of one node's files.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(in crate::apply) struct Change(pub(in crate::apply) BTreeMap<PathBuf, Entry>);
+pub(crate) struct Change(pub(crate) BTreeMap<PathBuf, Entry>);
 
 impl Change {
     /// Adds those of a service's files that a reload with `staged` would change.
@@ -66,7 +66,7 @@ impl Change {
     ///
     /// # Errors
     /// A file cannot be read.
-    pub(in crate::apply) fn add(
+    pub(crate) fn add(
         &mut self,
         (kind, loaded): (Kind, &Loaded),
         paths: BTreeSet<PathBuf>,
@@ -91,16 +91,12 @@ impl Change {
     }
 
     /// One side of it.
-    pub(in crate::apply) fn files(&self, side: Side) -> Files {
+    pub(crate) fn files(&self, side: Side) -> Files {
         self.0.iter().map(|(path, it)| (path.clone(), it.content(side).cloned())).collect()
     }
 
     /// The first file of this side that a service does not run.
-    pub(in crate::apply) fn missing_in(
-        &self,
-        (kind, loaded): (Kind, &Loaded),
-        side: Side,
-    ) -> Option<&Path> {
+    pub(crate) fn missing_in(&self, (kind, loaded): (Kind, &Loaded), side: Side) -> Option<&Path> {
         let mut entries = self.0.iter().filter(|(_, it)| it.kind == kind);
         let found =
             entries.find(|(path, it)| loaded.get(path).is_some_and(|now| now != it.content(side)));
@@ -145,7 +141,7 @@ impl Change {
     ///
     /// # Errors
     /// A file cannot be written, or `rescue` fails. Each file is then either unchanged or complete.
-    pub(in crate::apply) fn install(
+    pub(crate) fn install(
         &self,
         side: Side,
         rescue: impl Fn(&Path, &Content) -> Result<(), String>,
@@ -177,7 +173,7 @@ impl Change {
 }
 
 /// The file on disk; `None` if it does not exist.
-pub(in crate::apply) fn read(path: &Path) -> Result<Option<Content>, String> {
+pub(crate) fn read(path: &Path) -> Result<Option<Content>, String> {
     match System.read(path) {
         Ok(bytes) => Ok(Some(bytes.into())),
         Err(ReadError::Missing) => Ok(None),

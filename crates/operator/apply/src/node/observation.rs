@@ -9,7 +9,7 @@ use control::proxy::{Backend, ProxyStatus};
 use control::snapshot::{Snapshot, State};
 
 use super::probes::server_name;
-use crate::apply::health::{Count, Health, Subject};
+use crate::health::{Count, Health, Subject};
 
 /// The name of the proxy's subject and counter.
 const PROXY: &str = "the proxy";

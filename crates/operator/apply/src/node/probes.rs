@@ -13,7 +13,7 @@ use keepalived_conf::model::{self, Model};
 use netlink::ipvs::{Forwarding, Protocol};
 use sorting::Arrange as _;
 
-use crate::apply::health::Health;
+use crate::health::Health;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// No further connection is started after this time. The next round continues.
@@ -99,7 +99,7 @@ impl Probes {
         health: &mut Health,
         is_exempt: impl Fn(&str) -> bool,
     ) {
-        let own = crate::machine::addresses();
+        let own = supervisor::machine::addresses();
         let is_own = |ip: IpAddr| ip.is_unspecified() || ip.is_loopback() || own.contains(&ip);
         let listeners = self.targets.values().filter(|it| it.is_listener);
         let new_ports: BTreeSet<_> = listeners.map(|it| it.address.port()).collect();

@@ -8,19 +8,21 @@ use std::path::{Path, PathBuf};
 use findings::files::{FileSystem, MemoryFiles, ReadError};
 use haproxy_cfg::inputs::{self, Input};
 use haproxy_cfg::{Environment, PassphraseCommand, System};
+use inspect::api::{Api, Target};
+use inspect::configuration::Texts;
+use inspect::terminal::Presentation;
 use keepalived_conf::files::PlainFiles;
 use keepalived_conf::model::Model;
+use proxy_master::{Invocation, RunningMaster};
 use sorting::Arrange as _;
+use supervisor::names::MachineNames;
+use supervisor::reading;
+use supervisor::reading::Text;
 
 use super::change::{self, Files, Loaded};
 use super::probes::{self, Endpoints};
-use crate::apply::protocol::{Content, Inventory, Kind, Listed};
-use crate::check::Texts;
-use crate::client::{self, Api, Target};
-use crate::haproxy::{Invocation, RunningMaster};
-use crate::names::MachineNames;
-use crate::reading::{self, Text};
-use crate::terminal::Presentation;
+use crate::client;
+use crate::protocol::{Content, Inventory, Kind, Listed};
 
 const WILDCARDS: [char; 3] = ['*', '?', '['];
 
@@ -85,15 +87,15 @@ pub(super) fn discover(api: &Api) -> Result<Vec<Service>, String> {
     let mut all: Vec<_> = masters.into_iter().map(Service::of_master).collect();
     if all.is_empty() {
         all.extend(Service::stopped(Program::Proxy {
-            invocation: Invocation::of_service().into(),
+            invocation: Invocation::of_service(inspect::services::proxy()).into(),
             master: None,
         }));
     }
     match running.filter(|it| it.status.daemon.pid != 0) {
         Some(running) => all.push(Service::of_daemon(running)?),
         None => {
-            let main = crate::services::failover();
-            let config_id = crate::services::config_id(&main);
+            let main = inspect::services::failover();
+            let config_id = inspect::services::config_id(&main);
             all.extend(Service::stopped(Program::Daemon { main, config_id }));
         }
     }
@@ -109,7 +111,7 @@ fn obstacle(kind: Kind) -> Option<String> {
             "the proxy has no master process that could reload it: start it with -W".into(),
         );
     }
-    crate::doctor::runs_only_original(original)
+    inspect::host::runs_only_original(original)
         .then(|| format!("the original {name} is running, which this command cannot reload"))
 }
 
@@ -198,7 +200,7 @@ impl Service {
                 };
                 let is_part = |path: &Path| {
                     paths.iter().any(|it| it == path)
-                        || crate::haproxy::is_configuration(path, &paths)
+                        || proxy_master::is_configuration(path, &paths)
                 };
                 let mut reading = self.reading(overlay, endpoints, is_part, is_protected);
                 let parts = reading.inventory.files.iter().filter(|(_, it)| it.is_configuration);
@@ -214,7 +216,7 @@ impl Service {
                 let mut reading =
                     self.reading(overlay, probes::of_daemon(&model), |_| true, |_| false);
                 reading.inventory.main = Some(main.clone());
-                Reading { unmet: crate::supervisor::missing(&model), ..reading }
+                Reading { unmet: supervisor::daemon::missing(&model), ..reading }
             }
         }
     }
@@ -298,7 +300,7 @@ fn normalized(path: &Path) -> PathBuf {
 }
 
 /// A path without symbolic links. The file and its directories need not exist.
-pub(in crate::apply) fn real_path(path: &Path) -> PathBuf {
+pub(crate) fn real_path(path: &Path) -> PathBuf {
     let resolved = |known: &Path| {
         Some(normalized(&known.canonicalize().ok()?.join(path.strip_prefix(known).ok()?)))
     };
@@ -378,7 +380,10 @@ impl Environment for Overlay<'_> {
     }
 
     fn variable(&self, name: &str) -> Option<String> {
-        self.invocation.variable(name)
+        match &self.invocation.variables {
+            Some(variables) => variables.get(name).cloned(),
+            None => inspect::services::proxy_variable(name),
+        }
     }
 
     fn user(&self, name: &str) -> Option<u32> {

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
 
 use super::change::{Change, Entry, Side};
-use crate::apply::health::Health;
-use crate::apply::protocol::{Content, Header, Kind, State, Version};
+use crate::health::Health;
+use crate::protocol::{Content, Header, Kind, State, Version};
 
 /// The number of finished versions that are kept.
 const KEPT: usize = 10;
@@ -43,17 +43,17 @@ struct StoredFile {
 
 /// The store. The caller holds the node's lock.
 #[derive(Debug)]
-pub(in crate::apply) struct Store {
+pub(crate) struct Store {
     root: PathBuf,
 }
 
 impl Store {
-    pub(in crate::apply) fn at(root: PathBuf) -> Self {
+    pub(crate) fn at(root: PathBuf) -> Self {
         Self { root }
     }
 
     /// All versions, oldest first.
-    pub(in crate::apply) fn history(&self) -> Result<Vec<Version>, String> {
+    pub(crate) fn history(&self) -> Result<Vec<Version>, String> {
         let version = |(number, state)| {
             Ok(Version { header: describe(&self.folder(number, state))?.header, state })
         };
@@ -61,7 +61,7 @@ impl Store {
     }
 
     /// The files of a version.
-    pub(in crate::apply) fn change(&self, number: u64) -> Result<Change, String> {
+    pub(crate) fn change(&self, number: u64) -> Result<Change, String> {
         let folder = self.find(number)?;
         let copy = |name: Option<String>| {
             let read = |path: PathBuf| fs::read(&path).map_err(|error| failed(&path, &error));
@@ -74,12 +74,12 @@ impl Store {
     }
 
     /// The changes that were interrupted since the last finished one, oldest first.
-    pub(in crate::apply) fn unfinished(&self) -> Result<Vec<Change>, String> {
+    pub(crate) fn unfinished(&self) -> Result<Vec<Change>, String> {
         self.unfinished_numbers()?.into_iter().map(|number| self.change(number)).collect()
     }
 
     /// The node's health before the first of those.
-    pub(in crate::apply) fn unfinished_baseline(&self) -> Result<Option<Health>, String> {
+    pub(crate) fn unfinished_baseline(&self) -> Result<Option<Health>, String> {
         let Some(number) = self.unfinished_numbers()?.pop() else { return Ok(None) };
         let path = self.folder(number, State::Unfinished).join(BASELINE);
         match fs::read(&path) {
@@ -95,7 +95,7 @@ impl Store {
     ///
     /// # Errors
     /// The disk is full, for example. The store is unchanged then.
-    pub(in crate::apply) fn create(
+    pub(crate) fn create(
         &self,
         header: &Header,
         change: &Change,
@@ -133,19 +133,14 @@ impl Store {
     }
 
     /// Keeps a copy of a file that was edited by hand and is about to be overwritten.
-    pub(in crate::apply) fn rescue(
-        &self,
-        number: u64,
-        path: &Path,
-        content: &Content,
-    ) -> Result<(), String> {
+    pub(crate) fn rescue(&self, number: u64, path: &Path, content: &Content) -> Result<(), String> {
         let digest = content.digest().replace(|it: char| !it.is_ascii_alphanumeric(), "");
         let copy = self.find(number)?.join(copy_name(&format!("edited-{digest:.8}"), path));
         save(&copy, content.bytes()).map_err(|error| failed(&copy, &error))
     }
 
     /// Sets the state of a version. Finishing one deletes those that it has superseded, and the oldest.
-    pub(in crate::apply) fn mark(&self, number: u64, state: State) -> Result<(), String> {
+    pub(crate) fn mark(&self, number: u64, state: State) -> Result<(), String> {
         let from = self.find(number)?;
         if state != State::Unfinished {
             // First, because a rollback would undo them next.
@@ -163,7 +158,7 @@ impl Store {
     }
 
     /// Deletes a version if it exists.
-    pub(in crate::apply) fn discard(&self, number: u64) -> Result<(), String> {
+    pub(crate) fn discard(&self, number: u64) -> Result<(), String> {
         let (Ok(folder), partial) = (self.find(number), self.root.join(PARTIAL)) else {
             return Ok(());
         };
@@ -277,7 +272,7 @@ mod tests {
     fn versions_of_release_0_2_0_are_read() {
         // The store refuses a directory that others can write, as they may in a checkout.
         let root = tempfile::tempdir().unwrap();
-        let fixture = "/../../tests/fixtures/release-0.2.0/state/apply/.";
+        let fixture = "/../../../tests/fixtures/release-0.2.0/state/apply/.";
         let mut copy = std::process::Command::new("cp");
         copy.arg("-r").arg(env!("CARGO_MANIFEST_DIR").to_owned() + fixture).arg(root.path());
         assert!(copy.status().unwrap().success());

@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 use super::*;
-use crate::apply::health::{Health, Subject};
-use crate::apply::node::change::{self, Change, Loaded, Side};
-use crate::apply::node::store::Store;
-use crate::apply::protocol::{Content, Kind, NewFile};
+use crate::health::{Health, Subject};
+use crate::node::change;
+use crate::node::change::{Change, Loaded, Side};
+use crate::node::store::Store;
+use crate::protocol::{Content, Kind, NewFile};
 
 /// A configuration whose server does not accept connections.
 const BAD: &str = "bad";

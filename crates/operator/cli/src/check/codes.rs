@@ -1,9 +1,9 @@
 //! `--explain CODE`: prints the explanation of a finding code.
 
 use findings::CodeInfo;
+use inspect::terminal;
 
 use super::FOUND;
-use crate::terminal;
 
 /// Every code of every language.
 fn all() -> impl Iterator<Item = CodeInfo> {
@@ -23,7 +23,7 @@ pub(crate) fn explained(word: &str) -> Option<String> {
 
 pub(super) fn explain(word: &str) -> u8 {
     if let Some(text) = explained(word) {
-        return crate::print(&text);
+        return process::output::print(&text);
     }
     let names: Vec<&str> = all().flat_map(|it| [it.id, it.name]).collect();
     match findings::meant::closest(word, names) {

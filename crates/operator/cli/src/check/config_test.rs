@@ -4,14 +4,14 @@ use std::io::Write;
 use std::path::Path;
 
 use findings::{Public, render};
+use inspect::configuration::judge;
 use keepalived_conf::diagnostic::{Class, Diagnostic, Language};
 use keepalived_conf::verdict;
+use supervisor::machine::ThisMachine;
+use supervisor::options::Options;
+use supervisor::reading;
+use supervisor::reading::Opened;
 use sys::logging::is_journal;
-
-use super::files::judge;
-use crate::cli::keepalived::Options;
-use crate::machine::ThisMachine;
-use crate::reading::{self, Opened};
 
 /// Checks the file that the options name.
 pub(crate) fn config_test(options: &Options, log: Option<&Path>) -> u8 {
@@ -22,7 +22,7 @@ pub(crate) fn config_test(options: &Options, log: Option<&Path>) -> u8 {
             Ok(file) => Box::new(file),
             Err(error) => {
                 eprintln!("{}: {error}", path.display());
-                return crate::supervisor::exit::FATAL;
+                return supervisor::daemon::exit::FATAL;
             }
         },
     };

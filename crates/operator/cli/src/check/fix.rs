@@ -8,16 +8,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use control::daemon::Status;
+use control::difference::{compare, unified};
 use findings::render::shown;
 use findings::source::{SourceMap, TrailId};
 use findings::{Finding, Language};
+use inspect::configuration::{Checked, Texts};
+use inspect::{plan, terminal};
 use sorting::Arrange as _;
 
-use super::files::Checked;
-use super::texts::Texts;
 use crate::cli::offline::FixOptions;
-use crate::difference::{compare, unified};
-use crate::{plan, terminal};
 
 /// Exit status when there is something to write, and it was not.
 const NOT_WRITTEN: u8 = 1;
@@ -36,7 +35,7 @@ pub(super) fn run(
     let unfixed = look();
     let originals = apply_fixes(&look, texts);
     if originals.is_empty() {
-        crate::print("nothing to fix: no finding has a fix that is safe to apply\n\n");
+        process::output::print("nothing to fix: no finding has a fix that is safe to apply\n\n");
         return Ok(());
     }
     let mut shown = String::new();
@@ -49,7 +48,7 @@ pub(super) fn run(
         }
     }
     shown += &effects(&unfixed, &look(), colour);
-    crate::print(&shown);
+    process::output::print(&shown);
     if options.dry_run {
         return Err(NOT_WRITTEN);
     }
@@ -242,8 +241,8 @@ fn write(path: &Path, before: &[u8], after: &[u8]) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::files::{Scope, check};
-    use super::super::nodes::Node;
+    use inspect::configuration::{Node, Scope, check};
+
     use super::*;
 
     /// What `--fix` makes of a keepalived.conf.

@@ -7,9 +7,8 @@ use clap::Args;
 use control::Timestamp;
 use control::recent::Query;
 use control::requests::Choice;
-
-use super::standfast::{Color, Daemon};
-use crate::client::duration;
+use inspect::api::{Daemon, duration};
+use inspect::terminal::Color;
 
 /// The options of `standfast tail`.
 #[derive(Debug, Args)]

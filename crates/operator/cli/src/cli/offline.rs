@@ -4,8 +4,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap_complete::Shell;
+use inspect::api::Daemon;
+use inspect::terminal::Color;
 
-use super::standfast::{Color, Daemon, Format};
+use super::standfast::Format;
 
 /// The options of `standfast check`.
 #[derive(Debug, Args)]

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use inspect::api::{Daemon, duration};
 
-use super::standfast::Daemon;
-use crate::client::{duration, weight};
+use crate::client::weight;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServerAction {

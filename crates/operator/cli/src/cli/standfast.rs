@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use apply::{ApplyOptions, RolloutOptions};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use control::Timestamp;
+use inspect::api::{Api, Daemon, SOCKET, Target, duration};
+use inspect::terminal::Color;
 
-use super::apply::{ApplyOptions, RolloutOptions};
 use super::live::{PlanOptions, TailOptions, TopOptions};
 use super::offline::{CheckOptions, DoctorOptions, Pages};
 use super::server::ServerAction;
-use crate::client::{Api, SOCKET, Target, duration};
 use crate::timeline::{Journals, moment};
 
 /// Keeps services available with virtual IP failover (VRRP), load balancing with health checks
@@ -390,25 +391,6 @@ pub(crate) struct Handover {
     pub(crate) daemon: Daemon,
 }
 
-/// The daemon to ask.
-#[derive(Debug, clap::Args)]
-pub(crate) struct Daemon {
-    /// The daemon's API socket. A daemon with a custom pid file has its socket next to that file
-    #[arg(long, env = "STANDFAST_SOCKET", value_name = "PATH", default_value = SOCKET,
-          alias = "balancer-socket", hide_env_values = true)]
-    socket: PathBuf,
-}
-
-impl Daemon {
-    pub(crate) fn api(&self) -> Api {
-        Api::at(&self.socket)
-    }
-
-    pub(crate) fn socket(&self) -> &std::path::Path {
-        &self.socket
-    }
-}
-
 /// The daemon to reload or upgrade.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Reloaded {
@@ -439,15 +421,4 @@ pub(crate) enum Format {
     Text,
     /// For editors and CI
     Json,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Color {
-    /// If standard output is a terminal, unless NO_COLOR is set or TERM is dumb
-    #[default]
-    Auto,
-    /// Always
-    Always,
-    /// Never
-    Never,
 }

@@ -3,10 +3,10 @@
 use std::io;
 
 use control::daemon::{Event, History};
+use inspect::api::encoded;
+use process::output::harmless;
 
-use super::http::encoded;
 use super::{Api, Error, local_time};
-use crate::terminal::harmless;
 
 /// Prints the stored events, and with `follow` new ones until interrupted. With a name, only the
 /// events of that instance, sync group, virtual server or real server.

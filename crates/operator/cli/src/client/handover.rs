@@ -8,11 +8,11 @@ use control::Timestamp;
 use control::daemon::{HandoverOptions, Status};
 use control::snapshot::State;
 use diagnose::text::drain as text;
+use inspect::api::encoded;
+use process::output::harmless;
 
-use super::http::encoded;
 use super::{Api, Error, done, now};
 use crate::cli::standfast::Handover;
-use crate::terminal::harmless;
 
 /// A handover waits for the successor for up to one interval, which is 40.95 s at most in VRRPv3.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -4,12 +4,12 @@ use control::Timestamp;
 use control::proxy::Named;
 use control::recent::{Group, Query, Report};
 use diagnose::text::wrap;
+use inspect::api::encoded;
+use inspect::terminal::painted;
 use sys::logging::Local;
 
-use super::http::encoded;
 use super::tail::{Look, request_line, time};
 use super::{Api, Error, now, pretty, proxies};
-use crate::terminal::painted;
 
 /// The number of groups that `explain` shows, and of paths in each.
 const EXPLAINED: usize = 5;

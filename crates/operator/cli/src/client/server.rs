@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use control::overrides::Target;
 use control::server_commands::{Command, Outcome, Verb};
+use inspect::terminal::complain;
+use process::output::harmless;
 use serde_json::json;
 
 use self::nodes::{Nodes, Refusal, TIMEOUT};
 use super::{Error, done, pretty};
 use crate::cli::server::{Scope, ServerAction, Terms, Which};
-use crate::terminal::{complain, harmless};
 
 /// The exit status for an invalid command line.
 const USAGE: u8 = 2;
@@ -79,7 +80,7 @@ pub(crate) fn run(action: ServerAction) -> u8 {
     };
     let result = change(verb, &command, &target, &scope, waits);
     if let Some(error) = result.as_ref().err().filter(|_| scope.json) {
-        crate::print(&pretty(&json!({ "error": error.to_string() })).unwrap_or_default());
+        process::output::print(&pretty(&json!({ "error": error.to_string() })).unwrap_or_default());
     }
     finish(result)
 }
@@ -87,7 +88,7 @@ pub(crate) fn run(action: ServerAction) -> u8 {
 fn finish(result: Result<Finished, Error>) -> u8 {
     match result {
         Ok(Finished { text, missed }) => {
-            let status = crate::print(&text);
+            let status = process::output::print(&text);
             missed.inspect(|missed| complain(missed)).map_or(status, |_| MISSED)
         }
         Err(error) => {
@@ -163,31 +164,6 @@ fn suggest(name: &str, known: &BTreeSet<String>) -> String {
         (false, false) => format!("\ndid you mean {}?", list(likely)),
     }
 }
-
-/// Parses `30s`, `500ms`, `5m`, `1h`; a number alone is in seconds.
-///
-/// # Errors
-/// A sentence.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let scale = match unit.trim() {
-        "ms" => 1,
-        "" | "s" => 1000,
-        "m" | "min" => 60_000,
-        "h" => 3_600_000,
-        _ => return Err("expected a duration such as 30s, 500ms, 5m or 1h".to_owned()),
-    };
-    let milliseconds = number.parse::<u64>().ok().and_then(|n| n.checked_mul(scale));
-    match milliseconds.map(Duration::from_millis) {
-        Some(time) if time <= LONGEST => Ok(time),
-        Some(_) => Err("the maximum is 365 days".to_owned()),
-        None => Err("expected a duration such as 30s, 500ms, 5m or 1h".to_owned()),
-    }
-}
-
-/// Maximum deadline.
-const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Parses a weight; `default` is the configured one.
 ///

@@ -4,11 +4,11 @@ use std::io::{self, Write};
 
 use control::requests::{Batch, Choice, Passed, Spent, route};
 use control::termination;
+use inspect::api::encoded;
+use inspect::terminal::painted;
 use sys::logging::Local;
 
-use super::http::encoded;
 use super::{Api, Error, proxies};
-use crate::terminal::painted;
 
 /// How requests are printed.
 #[derive(Clone, Copy, Debug)]
@@ -41,13 +41,13 @@ pub(crate) fn tail(
                 "… {missed} more not shown: requests arrived faster than they could be printed\n"
             )),
         }
-        out.write_all(crate::terminal::harmless(&text).as_bytes())?;
+        out.write_all(process::output::harmless(&text).as_bytes())?;
         Ok(out.flush()?)
     };
     let target = format!("/v1/requests?{}", parameters(choice));
     let followed = api.follow(&target, |data| print(serde_json::from_slice(data.as_bytes())?));
     let followed = match followed {
-        Err(error) if error.nobody_listens() => proxies::follow(choice, print),
+        Err(error) if error.nobody_listens() => proxies::follow(choice, print, Error::Refused),
         Ok(()) => Err(Error::InVain("the daemon has stopped, or was upgraded".to_owned())),
         other => other,
     };

@@ -2,9 +2,9 @@
 
 use findings::meant::closest;
 use haproxy_cfg::reference::{Entry, Group, groups, status};
+use inspect::terminal::indented;
 
 use super::MOST;
-use crate::terminal::indented;
 
 /// Describes a keyword, or lists a group or context. `Err`: nothing matches.
 pub(super) fn describe(query: &str) -> Result<String, String> {
@@ -85,8 +85,9 @@ fn short(entry: &Entry) -> String {
 
 #[cfg(test)]
 mod tests {
+    use inspect::terminal::WIDTH;
+
     use super::*;
-    use crate::terminal::WIDTH;
 
     #[test]
     fn a_keyword_is_shown_with_its_arguments_contexts_and_status() {

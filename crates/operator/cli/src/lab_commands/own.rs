@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 
 use haproxy_cfg::model::Config;
 use haproxy_cfg::model::server::{Host, Port};
+use inspect::configuration::Checked;
 use keepalived_conf::model::vrrp::Transport;
 use keepalived_conf::model::{Instance, Model};
 use keepalived_conf::tree::{Item, Words};
 use lab::own::{File, Guard, Own};
 
-use crate::check::{self, Checked};
+use crate::check;
 
 /// Networks that the lab has.
 const LINKS: usize = 2;

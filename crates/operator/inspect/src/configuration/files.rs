@@ -12,15 +12,16 @@ use keepalived_conf::Loaded;
 use keepalived_conf::checks::{Elsewhere, Environment};
 use keepalived_conf::diagnostic::{Diagnostic, is_limit};
 use keepalived_conf::model::{Address, Instance, Model};
+use proxy_master::VirtualIps;
+use supervisor::machine::ThisMachine;
+use supervisor::names::MachineNames;
+use supervisor::{machine, reading};
 use sys::memory::LargeSteps;
 
 use super::nodes::Node;
 use super::process::{InProcess, Process};
 use super::texts::{CheckEnvironment, Texts};
-use crate::haproxy::VirtualIps;
-use crate::machine::{self, ThisMachine};
-use crate::names::MachineNames;
-use crate::{reading, services};
+use crate::services;
 
 /// For which machine files are checked.
 #[derive(Default)]
@@ -106,7 +107,7 @@ pub(crate) fn check_for(
                 || refuses && machine::can_listen(SocketAddr::new(ip, 0))
         };
         let refuses_absent =
-            refuses && machine::has_original("haproxy") && !crate::doctor::runs_own_proxy();
+            refuses && machine::has_original("haproxy") && !crate::host::runs_own_proxy();
         Some(diagnose::check(&files, diagnose::Surroundings { has: Some(&has), refuses_absent }))
     });
     Checked { failover, proxy, together }
@@ -174,7 +175,7 @@ fn judge_proxy(
         // With a keepalived.conf, both together tell more.
         if !scope.elsewhere && failover.is_none() {
             let beside = virtual_ips_beside(path, texts);
-            let of_service = VirtualIps::from_service();
+            let of_service = VirtualIps::of_file(crate::services::failover());
             let expected = |ip| beside.contains(&ip) || of_service.is_virtual_ip(ip);
             findings.extend(outages::absent_addresses(config, |it| {
                 machine::can_listen(it) || expected(it.ip())

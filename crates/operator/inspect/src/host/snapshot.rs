@@ -20,11 +20,11 @@ use keepalived_conf::model::announcement::ANNOUNCED;
 use keepalived_conf::model::{Address, Family, Instance, Model, Network};
 use netlink::nftables::{ArpGuard, Detour, Forwarder, Hop, RuleLocation, Ruleset};
 use netlink::{ADDRESS_PROTO, Kernel as _, KernelError, Link, LinkFlags, LinkKind, Netlink};
+use supervisor::machine;
+use supervisor::machine::ThisMachine;
 
 use super::{expired, system, unloaded_variables};
-use crate::client;
-use crate::machine::{self, ThisMachine};
-use crate::services;
+use crate::{client, services};
 
 /// How long other machines may take to say that they have an address.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(700);

@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use diagnose::machine::snapshot::{Bond, Modules, Program, Routing};
+use proxy_master::options;
+use supervisor::machine::is_ours;
+use supervisor::options;
 
-use crate::cli::{haproxy, keepalived};
-use crate::machine::is_ours;
 use crate::services::{self, enabled};
 
 /// Azure writes this on every chassis.
@@ -302,7 +303,7 @@ pub(super) fn are_hidden() -> bool {
 fn daemons() -> impl Iterator<Item = (u32, &'static str)> {
     sys::process::ids().into_iter().flatten().filter_map(|pid| {
         let name = read(format!("/proc/{pid}/comm"))?;
-        let role = crate::called::original(&name)?;
+        let role = process::name::original(&name)?;
         let is_link = || fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|it| is_ours(&it));
         (name == role || is_link()).then_some((pid, role))
     })

@@ -38,23 +38,14 @@ pub(super) fn compare(
         let Ok(part) = name.parse() else { return false };
         let will_run = |it: &ProxyStatus| match config {
             Some(config) if it.pid == proxy.pid => has(config, &part),
-            _ => runs(it, &part),
+            _ => it.has(&part),
         };
-        (runs(proxy, &part) || !old.contains(name)) && !now.proxies.iter().any(will_run)
+        (proxy.has(&part) || !old.contains(name)) && !now.proxies.iter().any(will_run)
     };
     all.into_iter()
         .filter(is_lost)
         .map(|name| change(name, "the proxy would have no such section"))
         .collect()
-}
-
-/// Whether the proxy has this part, in whatever state.
-pub(crate) fn runs(proxy: &ProxyStatus, part: &Part) -> bool {
-    match part {
-        Part::Proxy => true,
-        Part::Frontend(name) => proxy.frontends.iter().any(|it| it.name == *name),
-        Part::Backend(name) => proxy.backends.iter().any(|it| it.name == *name),
-    }
 }
 
 /// Whether a proxy with this configuration would have it.

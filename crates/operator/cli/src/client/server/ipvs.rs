@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use control::balancing::ALL;
 use control::{Balancing, balancing};
-
-use crate::client::http::encoded;
-use crate::client::{Api, Error};
+use inspect::api::{Api, Error, encoded};
 
 /// Interval for counting open connections while waiting for a drain.
 const LOOK: Duration = Duration::from_millis(500);

@@ -7,11 +7,12 @@ use control::balancing::ALL;
 use control::overrides::{Action, Override, ServerState, Target};
 use control::server_commands::{NodeServers, Reason, server_target};
 use control::{Balancing, Timestamp};
+use inspect::api::Error;
 use serde_json::json;
 
 use super::nodes::Nodes;
 use super::{Finished, ipvs, suggestion};
-use crate::client::{Error, now, pretty};
+use crate::client::{now, pretty};
 
 const TITLES: [&str; 6] = ["SERVER", "NODE", "ADDRESS", "STATE", "WEIGHT", "CONNECTIONS"];
 

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use control::overrides::Target;
 use control::server_commands::{Command, GroupServers, NodeServers, Outcome, Verb};
+use inspect::api::{Api, Error, SOCKET, encoded};
 use overrides::standalone;
 
 use crate::cli::server::Scope;
-use crate::client::http::encoded;
-use crate::client::{Api, Error, SOCKET};
 
 /// Time for a command. The daemon waits less for roles and other nodes.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -92,7 +91,7 @@ impl Nodes {
             outcome.error = Some(format!(
                 "the other nodes were missed: {} has api_node, but the daemon is not running here; \
                  they get the override when it starts",
-                crate::services::failover().display()
+                inspect::services::failover().display()
             ));
         }
         Ok(outcome)
@@ -115,7 +114,7 @@ fn explain(failure: standalone::Error, no_daemon: Error) -> Error {
 
 /// Whether this machine's keepalived.conf names other nodes.
 fn is_group_configured() -> bool {
-    let options = crate::cli::keepalived::Options::default();
-    let read = crate::reading::read(&crate::services::failover(), &options);
+    let options = supervisor::options::Options::default();
+    let read = supervisor::reading::read(&inspect::services::failover(), &options);
     read.is_ok_and(|it| !it.model.global.api.nodes.is_empty())
 }

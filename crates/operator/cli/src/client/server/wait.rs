@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use control::overrides::{ServerState, Target};
 use control::server_commands::{NodeServers, Outcome};
+use inspect::api::Error;
+use process::output::harmless;
 
 use super::ipvs;
 use super::nodes::Nodes;
-use crate::client::Error;
-use crate::terminal::harmless;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum time between two lines of progress.

@@ -1,13 +1,13 @@
 //! Renders `standfast top` as lines for a given terminal size, problems first. No I/O.
 
 use control::overview::Weight;
+use inspect::terminal::painted;
 use sorting::Arrange as _;
 use sys::logging::Local;
 
 use super::super::tail::time;
 use super::figures::{Figures, Latency, OVERRIDDEN, Service, VirtualIp};
 use super::screen::Key;
-use crate::terminal::painted;
 
 /// What a picture has for columns where no terminal says it.
 const WIDTH: usize = 100;

@@ -4,12 +4,12 @@
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::time::Duration;
 
+use process::output::harmless;
 use sys::clock::Clock;
 use sys::event_loop::{EventLoop, Interest, Token};
 use sys::signals::{Signal, Signals};
 
 use super::picture::Line;
-use crate::terminal::harmless;
 
 const KEYS: Token = Token(1);
 const SIGNALS: Token = Token(2);

@@ -7,6 +7,8 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use control::supervisor::{FromRole, ToRole, fd};
+use process::ROLE_WORD;
+use process::child::{ChildHandle, InheritedChild};
 use sys::channel::Channel;
 use sys::event_loop::EventLoop;
 use sys::process::{Command, Stdio};
@@ -17,8 +19,6 @@ use super::process_name;
 use super::queries::Known;
 use super::sessions::PendingStates;
 use super::sockets::Sockets;
-use crate::process::ROLE_WORD;
-use crate::process::child::{ChildHandle, InheritedChild};
 
 /// Time for a dying process to end. It cannot while one of its threads waits for a disk, but it does nothing any more.
 const DYING: Duration = Duration::from_secs(1);

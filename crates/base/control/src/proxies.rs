@@ -9,19 +9,17 @@ use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use control::drift::Item;
-use control::inputs::{ListContent, LoadedConfiguration, ProxyInputs};
-use control::proxy::{
+use crate::drift::Item;
+use crate::inputs::{ListContent, LoadedConfiguration, ProxyInputs};
+use crate::proxy::{
     DIRECTORY, LoadedList, ProxyConfiguration, ProxyReply, ProxyRequest, ProxyStatus,
     RuntimeChange, ServedCertificate, is_socket_name,
 };
-use control::recent::Query;
-use control::requests::{Batch, Choice};
-
-use super::Error;
+use crate::recent::Query;
+use crate::requests::{Batch, Choice};
 
 /// Why nothing can be told of a proxy that hangs.
-pub(super) const SILENT: &str = "the proxy is running but does not respond: run standfast doctor";
+pub const SILENT: &str = "the proxy is running but does not respond: run standfast doctor";
 
 /// Time for a proxy to answer.
 const ANSWER: Duration = Duration::from_millis(500);
@@ -107,7 +105,7 @@ fn ask_each(request: &ProxyRequest) -> io::Result<Vec<Option<(Connection, ProxyR
 }
 
 /// The state of all proxies; one that hangs is [`ProxyStatus::silent`].
-pub(crate) fn running() -> Vec<ProxyStatus> {
+pub fn running() -> Vec<ProxyStatus> {
     let answers = ask_each(&ProxyRequest::Status).unwrap_or_default().into_iter();
     answers
         .filter_map(|answer| match answer {
@@ -119,7 +117,7 @@ pub(crate) fn running() -> Vec<ProxyStatus> {
 }
 
 /// What all proxies run.
-pub(super) fn configurations() -> io::Result<Vec<ProxyConfiguration>> {
+pub fn configurations() -> io::Result<Vec<ProxyConfiguration>> {
     let configuration = |(_, reply)| match reply {
         ProxyReply::Configuration(configuration) => Some(configuration),
         _ => None,
@@ -128,7 +126,7 @@ pub(super) fn configurations() -> io::Result<Vec<ProxyConfiguration>> {
 }
 
 /// Where a proxy differs from the files that it has loaded. `None`: it cannot be asked.
-pub(crate) fn runtime_changes(of: u32) -> Option<Vec<RuntimeChange>> {
+pub fn runtime_changes(of: u32) -> Option<Vec<RuntimeChange>> {
     ask(&ProxyRequest::RuntimeChanges).ok()?.into_iter().find_map(|(_, reply)| match reply {
         ProxyReply::RuntimeChanges { pid, changes } if pid == of => Some(changes),
         _ => None,
@@ -136,7 +134,7 @@ pub(crate) fn runtime_changes(of: u32) -> Option<Vec<RuntimeChange>> {
 }
 
 /// The servers that `standfast server` has drained or disabled.
-pub(crate) fn overridden_servers() -> Vec<control::overrides::Target> {
+pub fn overridden_servers() -> Vec<crate::overrides::Target> {
     let answers = ask(&ProxyRequest::Servers { target: None }).unwrap_or_default().into_iter();
     let servers = answers.filter_map(|(_, reply)| match reply {
         ProxyReply::Servers(servers) => Some(servers),
@@ -148,12 +146,12 @@ pub(crate) fn overridden_servers() -> Vec<control::overrides::Target> {
 /// Asks the proxy whose serving process is `pid`. With `-W`, its socket is named after its master.
 fn ask_one(pid: u32, request: &ProxyRequest) -> Option<ProxyReply> {
     let owners = [Some(pid), sys::process::parent_of(pid)].into_iter().flatten();
-    let mut sockets = owners.map(|it| Path::new(DIRECTORY).join(control::proxy::socket_name(it)));
+    let mut sockets = owners.map(|it| Path::new(DIRECTORY).join(crate::proxy::socket_name(it)));
     sockets.find_map(|it| Connection::ask(&it, request).ok()).map(|(_, reply)| reply)
 }
 
 /// Like [`running`], with the time that a busy proxy with thousands of backends may need. Leaves out those that hang.
-pub(crate) fn running_slowly() -> Vec<ProxyStatus> {
+pub fn running_slowly() -> Vec<ProxyStatus> {
     let entries = fs::read_dir(DIRECTORY).into_iter().flatten().flatten();
     let sockets = entries.filter(|entry| entry.file_name().to_str().is_some_and(is_socket_name));
     let status = |entry: fs::DirEntry| match Connection::ask_within(
@@ -168,7 +166,7 @@ pub(crate) fn running_slowly() -> Vec<ProxyStatus> {
 }
 
 /// What a proxy runs. `None`: it cannot be asked.
-pub(crate) fn loaded(pid: u32) -> Option<LoadedConfiguration> {
+pub fn loaded(pid: u32) -> Option<LoadedConfiguration> {
     match ask_one(pid, &ProxyRequest::Loaded)? {
         ProxyReply::Loaded(loaded) if loaded.pid == pid => Some(*loaded),
         _ => None,
@@ -176,7 +174,7 @@ pub(crate) fn loaded(pid: u32) -> Option<LoadedConfiguration> {
 }
 
 /// The present entries of a proxy's maps and ACL files. `None`: it cannot be asked.
-pub(crate) fn lists(pid: u32, names: Vec<String>) -> Option<Vec<Option<ListContent>>> {
+pub fn lists(pid: u32, names: Vec<String>) -> Option<Vec<Option<ListContent>>> {
     match ask_one(pid, &ProxyRequest::Lists { names })? {
         ProxyReply::Lists(lists) => Some(lists),
         _ => None,
@@ -184,7 +182,7 @@ pub(crate) fn lists(pid: u32, names: Vec<String>) -> Option<Vec<Option<ListConte
 }
 
 /// The certificates that all proxies show to clients; none where nobody may ask.
-pub(crate) fn certificates() -> Vec<ServedCertificate> {
+pub fn certificates() -> Vec<ServedCertificate> {
     let answers = ask(&ProxyRequest::Certificates).unwrap_or_default().into_iter();
     let certificates = answers.filter_map(|(_, reply)| match reply {
         ProxyReply::Certificates(certificates) => Some(certificates),
@@ -194,7 +192,7 @@ pub(crate) fn certificates() -> Vec<ServedCertificate> {
 }
 
 /// The files that all proxies have loaded.
-pub(crate) fn inputs() -> Vec<ProxyInputs> {
+pub fn inputs() -> Vec<ProxyInputs> {
     let answers = ask(&ProxyRequest::Inputs).unwrap_or_default().into_iter();
     let inputs = answers.filter_map(|(_, reply)| match reply {
         ProxyReply::Inputs(inputs) => Some(inputs),
@@ -204,7 +202,7 @@ pub(crate) fn inputs() -> Vec<ProxyInputs> {
 }
 
 /// What the proxies that are not stopping use now, by their pid.
-pub(crate) fn contents() -> HashMap<u32, Vec<Item>> {
+pub fn contents() -> HashMap<u32, Vec<Item>> {
     let answers = ask(&ProxyRequest::Contents).unwrap_or_default().into_iter();
     let contents = answers.filter_map(|(_, reply)| match reply {
         ProxyReply::Contents { pid, items } => Some((pid, items?)),
@@ -214,7 +212,7 @@ pub(crate) fn contents() -> HashMap<u32, Vec<Item>> {
 }
 
 /// The revocation lists that all proxies have in memory; none where nobody may ask.
-pub(crate) fn revocation_lists() -> Vec<LoadedList> {
+pub fn revocation_lists() -> Vec<LoadedList> {
     let answers = ask(&ProxyRequest::Revocations).unwrap_or_default().into_iter();
     let lists = answers.filter_map(|(_, reply)| match reply {
         ProxyReply::Revocations(lists) => Some(lists),
@@ -224,16 +222,17 @@ pub(crate) fn revocation_lists() -> Vec<LoadedList> {
 }
 
 /// The reply of each proxy to a query for recent requests; `None` if it hangs.
-pub(super) fn recent(query: &Query) -> io::Result<Vec<Option<ProxyReply>>> {
+pub fn recent(query: &Query) -> io::Result<Vec<Option<ProxyReply>>> {
     let answers = ask_each(&ProxyRequest::Recent { query: query.clone() })?.into_iter();
     Ok(answers.map(|answer| answer.map(|(_, reply)| reply)).collect())
 }
 
 /// Calls `take` with the requests of all proxies, until it fails or no proxy is left.
-pub(super) fn follow(
+pub fn follow<E: From<io::Error>>(
     choice: &Choice,
-    mut take: impl FnMut(Batch) -> Result<(), Error>,
-) -> Result<(), Error> {
+    mut take: impl FnMut(Batch) -> Result<(), E>,
+    refusal: fn(String) -> E,
+) -> Result<(), E> {
     let (sender, told) = sync_channel(QUEUE);
     let mut known = BTreeSet::new();
     let request = ProxyRequest::Requests { choice: choice.clone() };
@@ -255,7 +254,7 @@ pub(super) fn follow(
         }
         if known.is_empty() {
             let none = "no Standfast daemon or proxy is running on this machine";
-            return Err(Error::Refused(refused.unwrap_or_else(|| none.to_owned())));
+            return Err(refusal(refused.unwrap_or_else(|| none.to_owned())));
         }
         let until = Instant::now() + LOOK;
         loop {
