@@ -3,18 +3,18 @@
 
 use std::collections::BTreeSet;
 
-use control::journal::Journal;
 use diagnose::timeline::{Choice, Timeline};
+use journal::Contents;
 
 pub fn run(data: &[u8]) {
     // The only possible error is a later format version.
-    let Ok(journal) = Journal::read(data) else { return };
+    let Ok(journal) = Contents::read(data) else { return };
     let mut again = Vec::new();
     for entry in &journal.entries {
         again.extend(serde_json::to_vec(entry).expect("an entry is JSON"));
         again.push(b'\n');
     }
-    let read = Journal::read(&again[..]).expect("it has the current version");
+    let read = Contents::read(&again[..]).expect("it has the current version");
     assert_eq!((read.entries.len(), read.unreadable), (journal.entries.len(), 0));
 
     let names: BTreeSet<&str> = journal.entries.iter().map(|entry| &*entry.node).collect();

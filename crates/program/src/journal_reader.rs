@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use control::Record;
 use control::api::{JournalRequest, MAX_REQUEST, Reply, Request};
-use control::journal::{APPLY, Entry, Excerpt, Tail, Wanted, directory, of_proxies, path};
+use control::journal::{APPLY, Entry, Wanted};
 use control::supervisor::fd;
+use journal::{Tail, directory, of_proxies, path};
 use sorting::Arrange as _;
 
 /// The hidden argument, in place of a role's name, that starts this process. The journal of the overrides and
@@ -85,7 +86,7 @@ fn serve(mut stream: UnixStream, journals: &Journals) -> io::Result<()> {
                 let applied = Some(path(&directory(), APPLY, "")).filter(|it| it.exists());
                 let all = [journals.roles.clone(), journals.of_proxies(), Vec::from_iter(applied)]
                     .concat();
-                Reply::Excerpt(Box::new(Excerpt::read(&all, &wanted)))
+                Reply::Excerpt(Box::new(journal::read_excerpt(&all, &wanted)))
             }
             (_, Ok(Request::History { .. })) => Reply::Records(stored(journals)),
             (_, Ok(Request::Events { after })) => return follow(&mut stream, journals, after),
@@ -97,7 +98,7 @@ fn serve(mut stream: UnixStream, journals: &Journals) -> io::Result<()> {
 
 fn stored(journals: &Journals) -> Vec<Record> {
     let wanted = Wanted { most: Some(STORED), ..Wanted::default() };
-    let mut records = records(Excerpt::read(&journals.streamed(), &wanted).entries);
+    let mut records = records(journal::read_excerpt(&journals.streamed(), &wanted).entries);
     records.arrange_by_key(|record| record.seq);
     records
 }
@@ -144,7 +145,8 @@ fn write(stream: &mut UnixStream, reply: &Reply) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use control::Severity;
-    use control::journal::{PROXY, What, path};
+    use control::journal::{PROXY, What};
+    use journal::path;
 
     use super::*;
 
@@ -155,7 +157,7 @@ mod tests {
         let journals = Journals { roles, places: vec![directory.path().to_owned()] };
         let line = |seq: u64| {
             let time = control::Timestamp::from_micros(seq);
-            let record = role::journal::event(time, Severity::Info, "server-up", "x".to_owned());
+            let record = journal::event(time, Severity::Info, "server-up", "x".to_owned());
             let entry = Entry {
                 number: seq,
                 node: "h".into(),

@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use control::format::Format;
-use control::journal::{Entry, Journal, What};
-use control::{Severity, Timestamp, journal};
+use control::journal::{Entry, What, name_apart, name_proxies};
+use control::{Severity, Timestamp};
 use diagnose::timeline::{Choice, Timeline};
+use journal::Contents;
 use sys::logging::Local;
 use vrrp::{Event, EventKind};
 
@@ -56,7 +57,7 @@ impl Journals {
         !self.files.is_empty()
     }
 
-    fn read(&self, and: &[PathBuf]) -> Result<Journal, Error> {
+    fn read(&self, and: &[PathBuf]) -> Result<Contents, Error> {
         let mut paths = self.files.clone();
         if paths.is_empty() {
             let directory = journal::directory();
@@ -71,22 +72,22 @@ impl Journals {
         }
         let read = |path: &PathBuf| {
             let read = match path == Path::new("-") {
-                true => Journal::read(io::stdin().lock()),
-                false => Journal::open(path),
+                true => Contents::read(io::stdin().lock()),
+                false => Contents::open(path),
             };
             read.map_err(|error| Error::File { path: path.clone(), error })
         };
-        let mut all = Journal::default();
+        let mut all = Contents::default();
         for path in &paths {
             all.add(read(path)?);
         }
         if self.files.is_empty() {
-            journal::name_proxies(&mut all.entries);
+            name_proxies(&mut all.entries);
         }
         let own = all.entries.len();
         for (number, path) in (2..).zip(and) {
             let mut other = read(path)?;
-            journal::name_apart(&all.entries[..own], &mut other.entries, &number.to_string());
+            name_apart(&all.entries[..own], &mut other.entries, &number.to_string());
             all.add(other);
         }
         Ok(all)
@@ -177,7 +178,7 @@ pub(crate) fn replay(journals: &Journals, all: bool) -> Result<Replayed, Error> 
     for node in order {
         let inputs = inputs.remove(&node).unwrap_or_default();
         let begin = inputs.iter().find(|it| matches!(it.step, vrrp::Step::Begin { .. }));
-        let begin = begin.map_or(Timestamp::default(), |it| role::timestamp(it.time.unix));
+        let begin = begin.map_or(Timestamp::default(), |it| Timestamp::from_duration(it.time.unix));
         // What was decided before the first input cannot be repeated.
         let then = then.remove(&node).unwrap_or_default().into_iter();
         let then: Vec<Decision> =
@@ -201,7 +202,7 @@ impl Replayed {
         let now: Vec<Decision> = events.iter().filter_map(decision).collect();
         self.text.push_str(&format!("{node}\n"));
         for event in events.iter().filter(|event| all || is_decision(event)) {
-            let time = role::timestamp(event.time.unix);
+            let time = Timestamp::from_duration(event.time.unix);
             let cause =
                 event.cause().map_or_else(String::new, |cause| format!("\n    because {cause}"));
             let what = match (&event.kind, event.severity()) {

@@ -6,7 +6,7 @@
 //!   supervisor ◄──► control messages ◄──► role
 //! ```
 //!
-//! The crate does no I/O except for reading journals, and does not depend on any role's implementation, so clients
+//! The crate does not depend on any role's implementation, so clients
 //! and roles of different versions stay compatible. Fields are added, never renamed or reused; clients ignore
 //! unknown fields.
 #![forbid(unsafe_code)]

@@ -1,5 +1,7 @@
 //! Timestamps in snapshots and records.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A wall-clock time in microseconds since the Unix epoch.
@@ -12,6 +14,16 @@ pub struct Timestamp {
 }
 
 impl Timestamp {
+    /// The current time of the system clock.
+    pub fn now() -> Self {
+        Self::from_duration(sys::clock::unix_now())
+    }
+
+    /// The instant that long after the epoch.
+    pub fn from_duration(since_epoch: Duration) -> Self {
+        Self { micros: u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX) }
+    }
+
     /// The instant that many microseconds after the epoch.
     pub const fn from_micros(micros: u64) -> Self {
         Self { micros }

@@ -23,5 +23,5 @@ pub use crate::store::Store;
 
 /// The time by this node's clock.
 pub fn now() -> control::Timestamp {
-    role::timestamp(sys::clock::unix_now())
+    control::Timestamp::now()
 }

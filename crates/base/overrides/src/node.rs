@@ -5,7 +5,7 @@ use control::overrides::{Action, Override, Target};
 use control::proxy::{ProxyReply, ProxyRequest};
 use control::server_commands::{Missed, Reason};
 use control::{Record, Severity, Timestamp, span};
-use role::journal::{Journal, Origin, event};
+use journal::{Journal, Origin, event};
 use serde::{Deserialize, Serialize};
 use sorting::Arrange as _;
 

@@ -9,10 +9,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use control::Timestamp;
 use control::format::Format;
 use control::journal::OVERRIDES;
 use control::overrides::Override;
-use control::{Timestamp, journal};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -163,8 +163,9 @@ impl Store {
     pub(crate) fn contents(&self) -> Result<Contents, Error> {
         let mut contents: Contents = read(&self.path)?.unwrap_or_default();
         let boot = sys::clock::boot_id();
-        let booted =
-            role::timestamp(sys::clock::unix_now().saturating_sub(sys::clock::since_boot()));
+        let booted = Timestamp::from_duration(
+            sys::clock::unix_now().saturating_sub(sys::clock::since_boot()),
+        );
         let namespace = std::fs::read_link("/proc/self/ns/net").unwrap_or_default();
         let namespace = namespace.display().to_string();
         if contents.boot == boot && contents.booted.micros.abs_diff(booted.micros) > CLOCK_STEP {

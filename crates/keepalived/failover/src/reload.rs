@@ -3,8 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
 
+use journal::webhook::WebhookConfig;
 use notify::resolve::Resolver;
-use notify::webhook::WebhookConfig;
 use vrrp::{Input, RouterId};
 
 use crate::announce::InterfaceAddress;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use control::Severity;
-use notify::webhook::WebhookConfig;
+use journal::webhook::WebhookConfig;
 use role::{StartError, timestamp};
 use vrrp::{Input, Output, TrackKind, TrackerState};
 

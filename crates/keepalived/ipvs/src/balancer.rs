@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use control::Timestamp;
+use journal::webhook::WebhookConfig;
 use keepalived_conf::model::global::ProcessTuning;
 use keepalived_conf::model::{Global, TrackFile};
 use notify::event::KnownTrackers;
 use notify::mail::MailConfig;
 use notify::settings::WorkerConfig;
-use notify::webhook::WebhookConfig;
-use role::{Frame, Inherited, StartError, failed, timestamp};
+use role::{Frame, Inherited, StartError, failed};
 use sys::caps::Capability;
 use sys::readiness::Readiness;
 use tokio::runtime::LocalOptions;
@@ -419,5 +419,5 @@ pub(crate) fn now() -> Now {
 
 /// The wall clock.
 pub(crate) fn stamp() -> Timestamp {
-    timestamp(sys::clock::unix_now())
+    Timestamp::now()
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use control::Severity;
 use control::api::Reply;
 use control::balancing::ServerPattern;
+use journal::webhook::WebhookConfig;
 use keepalived_conf::model::global::FlushOnStop;
 use notify::mail::MailConfig;
-use notify::webhook::WebhookConfig;
 
 use crate::balancer::{Balancer, now};
 use crate::core::Input;

@@ -11,7 +11,7 @@
 //!   mail::Mailer, in the same way                    a queue of its own, on a thread of its own
 //! ```
 //!
-//! [`mail`] sends alerts, and [`webhook`] events as JSON. [`security`] determines the program of a script line and whether it is
+//! [`mail`] sends alerts. [`security`] determines the program of a script line and whether it is
 //! safe to run, and [`resolve`] applies this to a configuration, using the information about the
 //! machine from [`outside`]. [`oneshot`] runs the supervisor's startup and shutdown scripts.
 #![forbid(unsafe_code)]
@@ -25,14 +25,11 @@ pub mod mail;
 pub mod oneshot;
 pub mod outside;
 mod overtaking;
-mod pace;
 pub mod resolve;
 pub mod security;
 pub mod settings;
 mod trackers;
-pub mod webhook;
 mod worker;
 
-pub use pace::Pace;
 pub use trackers::FileWatch;
 pub use worker::Worker;

@@ -5,12 +5,12 @@ mod support;
 use std::fs;
 use std::process::Command;
 
+use journal::pace::Pace;
+use journal::webhook::{WebhookConfig, Webhooks};
 use keepalived_conf::model::webhook::Webhooks as Settings;
 use keepalived_conf::model::{TrackFile, TrackProcess};
-use standfast_notify::Pace;
 use standfast_notify::event::{NotifyKind, Report, TrackKind, TrackerState};
 use standfast_notify::settings::{ScriptCommand, WorkerConfig};
-use standfast_notify::webhook::{WebhookConfig, Webhooks};
 use support::{Harness, entered, instance, script};
 
 #[test]

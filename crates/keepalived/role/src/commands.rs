@@ -7,11 +7,12 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use control::Severity;
+use control::Timestamp;
 use control::supervisor::{Address, Dump, FromRole, ToRole};
 use sys::channel::{Channel, Incoming};
 use sys::signals::{Signal, Signals};
 
-use crate::{Frame, timestamp};
+use crate::Frame;
 
 /// Minimum time for the last scripts, FIFO lines and mails.
 const MIN_FLUSH_TIME: Duration = Duration::from_millis(200);
@@ -197,7 +198,7 @@ impl Frame {
     pub fn runs(&mut self, generation: u64) {
         if generation != self.launch.generation {
             self.launch.generation = generation;
-            self.config_time = timestamp(sys::clock::unix_now());
+            self.config_time = Timestamp::now();
             self.reload_refused = None;
         }
     }

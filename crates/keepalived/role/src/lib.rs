@@ -17,7 +17,7 @@ mod clients;
 mod commands;
 pub mod dump;
 mod inherited;
-pub mod journal;
+mod journaling;
 mod process;
 mod reporting;
 pub mod store;
@@ -37,6 +37,7 @@ pub use commands::RoleCommand;
 use control::supervisor::{Address, FromRole, Launch, Reason};
 use control::{Record, Records, Timestamp};
 pub use inherited::Inherited;
+use journal::Journal;
 pub use journal::Routers;
 use notify::Worker;
 use notify::event::{Notification, Report};
@@ -50,7 +51,6 @@ use sys::channel::Channel;
 use sys::signals::Signals;
 
 use crate::clients::Clients;
-use crate::journal::Journal;
 
 /// Wakes the role's event loop from another thread.
 pub type Bell = Arc<dyn Fn() + Send + Sync>;
@@ -115,7 +115,7 @@ impl Frame {
     /// # Errors
     /// Out of file descriptors, or the channel is not a supervisor's.
     pub fn new(launch: Launch, channel: Channel, bell: Bell) -> io::Result<Self> {
-        let now = timestamp(sys::clock::unix_now());
+        let now = Timestamp::now();
         let mut frame = Self {
             launch,
             records: Records::starting(now),

@@ -12,7 +12,7 @@ use crate::{Call, Frame, Routers};
 
 /// Converts a time since 1970.
 pub fn timestamp(unix: Duration) -> Timestamp {
-    Timestamp::from_micros(u64::try_from(unix.as_micros()).unwrap_or(u64::MAX))
+    Timestamp::from_duration(unix)
 }
 
 /// Logs a record.
@@ -86,7 +86,7 @@ impl Frame {
     ) {
         let record = Record {
             seq: 0,
-            time: timestamp(sys::clock::unix_now()),
+            time: Timestamp::now(),
             severity,
             subject: subject.map(str::to_owned),
             kind: kind.to_owned(),

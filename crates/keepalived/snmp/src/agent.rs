@@ -253,7 +253,7 @@ impl Agent {
         let before = self.known.take().map(|(_, mib)| mib.world);
         let (old_failover, old_balancing) =
             before.map_or((None, None), |world| (world.failover, world.balancing));
-        let now = role::timestamp(sys::clock::unix_now());
+        let now = control::Timestamp::now();
         let world = MibData {
             model: Rc::clone(&self.model),
             failover: match failover {

@@ -117,7 +117,7 @@ async fn inform(tell: Sender<AgentInput>, what: AgentInput) {
 
 /// Passes on what happens in a role, and what had happened there no longer than `age` ago.
 async fn follow(link: Rc<Link>, role: &'static str, age: Duration, tell: Sender<AgentInput>) {
-    let started = role::timestamp(sys::clock::unix_now());
+    let started = control::Timestamp::now();
     let (mut news, mut events) = Events::of(&link, role, 0).await;
     if news.is_empty() {
         // A role that is not there yet, as in an upgrade, brings its history with it.

@@ -659,7 +659,7 @@ mod tests {
             peer: None,
             repeated: 0,
             public: true,
-            what: journal::What::Event(role::journal::event(
+            what: journal::What::Event(::journal::event(
                 now,
                 control::Severity::Info,
                 kind,

@@ -116,7 +116,7 @@ fn try_apply(options: &ApplyOptions, report: &mut Report) -> Result<Ending, Stri
         }
         Outcome::Refused(error) => Err(error),
         Outcome::RolledBack(reason) => {
-            let kept = format!("{}/apply/{number}-undone", control::journal::DIRECTORY);
+            let kept = format!("{}/apply/{number}-undone", journal::DIRECTORY);
             let result = "rolled back: all nodes run the previous files";
             let message = format!("{reason}\n{result}; the rejected ones are in {kept}");
             Ok((Verdict::RolledBack, message))

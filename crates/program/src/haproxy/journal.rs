@@ -1,5 +1,5 @@
 //! The proxy's journal. The master writes it, because it keeps its privileges and root directory and outlives the
-//! worker. With `-D` and no master, the certificate writer process does. A separate thread (`role::journal`) waits for
+//! worker. With `-D` and no master, the certificate writer process does. A separate thread ([`Journal`]) waits for
 //! the disk, so neither the master nor traffic blocks on it.
 //!
 //! ```text
@@ -9,11 +9,11 @@
 use std::path::{Path, PathBuf};
 
 use control::daemon::ConfigurationFile;
-use control::journal::{DIED, PROXY, STOPPED, STOPPING, directory, path};
+use control::journal::{DIED, PROXY, STOPPED, STOPPING};
 use control::{Record as Event, Severity, Timestamp};
 use haproxy_cfg::HaProxy;
-use notify::webhook::Published;
-use role::journal::{Journal, Origin, event};
+use journal::webhook::Published;
+use journal::{Journal, Origin, directory, event, path};
 use sys::signals::Signal;
 
 use super::record::Record;
@@ -101,7 +101,7 @@ impl ProxyJournal {
 
     fn record(&mut self, severity: Severity, kind: &str, text: String, cause: Option<String>) {
         if let Some(writer) = &mut self.writer {
-            let now: Timestamp = role::timestamp(sys::clock::unix_now());
+            let now = Timestamp::now();
             writer.tell(Event { cause, ..event(now, severity, kind, text) }, 0);
         }
     }
@@ -204,7 +204,7 @@ impl Drop for ProxyJournal {
 /// The journal event for a signal, if that signal stops the proxy.
 pub(super) fn stop_event(signal: Signal) -> Option<Event> {
     let stops = matches!(signal, Signal::Terminate | Signal::Interrupt | Signal::DumpData);
-    let now: Timestamp = role::timestamp(sys::clock::unix_now());
+    let now = Timestamp::now();
     let text = "the proxy is stopping".to_owned();
     let cause = Some(format!("signal {}", signal.number()));
     stops.then(|| Event { cause, ..event(now, Severity::Info, STOPPING, text) })

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use findings::files::ReadError;
+use journal::webhook::WebhookConfig;
 use keepalived_conf::model::Model;
-use notify::webhook::WebhookConfig;
 use proxy_admin::listen::BindError;
 
 use crate::cli::haproxy::Options;

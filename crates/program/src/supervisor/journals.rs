@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use control::journal;
+use control::journal::OVERRIDES;
 use control::supervisor::fd;
 use sys::process::Command;
 
@@ -48,7 +48,7 @@ fn folders(pid: &Path) -> String {
 impl Supervisor {
     /// Starts a process that reads the journals, and connects somebody with it. `None`: too many have not ended.
     pub(super) fn read_journals(&mut self) -> io::Result<Option<UnixStream>> {
-        let journals = [journal::OVERRIDES, "failover", "balancer"];
+        let journals = [OVERRIDES, "failover", "balancer"];
         let journals = journals.map(|it| path(&self.options, &self.settings, it).into());
         self.start_helper(JOURNAL_READER_WORD, &journals)
     }
@@ -62,7 +62,7 @@ impl Supervisor {
 
     /// The store of overrides, which is named like a journal, and the API socket of this daemon.
     pub(super) fn override_store(&self) -> (PathBuf, PathBuf) {
-        let journal = path(&self.options, &self.settings, journal::OVERRIDES);
+        let journal = path(&self.options, &self.settings, OVERRIDES);
         let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
         (absolute(journal.with_extension("json")), absolute(self.paths.api.clone()))
     }

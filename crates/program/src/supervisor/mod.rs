@@ -401,7 +401,7 @@ impl Supervisor {
             directory,
             upgrading: None,
             failed_upgrades: 0,
-            started: ::role::timestamp(sys::clock::unix_now()),
+            started: Timestamp::now(),
             events,
             signals,
             signals_wait,

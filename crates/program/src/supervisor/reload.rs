@@ -13,10 +13,10 @@ use std::time::{Duration, SystemTime};
 use control::proxy::Part;
 use control::supervisor::{Reason, ToRole};
 use findings::Public;
+use journal::webhook::Published;
 use keepalived_conf::checks::{Environment as _, Interface};
 use keepalived_conf::diagnostic::Diagnostic;
 use keepalived_conf::model::Model;
-use notify::webhook::Published;
 
 use super::kind::Kind;
 use super::role::{self, Role};

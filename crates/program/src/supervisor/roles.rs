@@ -389,7 +389,7 @@ impl Supervisor {
         let how =
             ended.map_or_else(|| "exit status unknown".to_owned(), |status| status.to_string());
         log::error!("the {} role died: {how}", kind.word);
-        role.death = Some(Death { at: role::timestamp(sys::clock::unix_now()), how });
+        role.death = Some(Death { at: control::Timestamp::now(), how });
         self.presume_no_ipvs(kind);
         if self.options.no_respawn && !kind.is_on_demand {
             log::error!("not restarting it (--dont-respawn)");

@@ -1,4 +1,3 @@
-//! Stored formats and journals.
+//! Tests without I/O.
 
-mod format_1;
 mod subjects;

@@ -22,7 +22,6 @@ pub mod setting;
 pub mod sync_group;
 pub mod track;
 pub mod vrrp;
-pub mod webhook;
 
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +38,7 @@ pub use command::{Command, ScriptUser, program_name};
 pub use global::Global;
 pub use held::{Address, AddressVmac, Line, Route, Rule};
 pub use interfaces::{GarpGroup, InterfaceDelay, Linkbeat};
+pub use journal::webhook::settings as webhook;
 pub use netlink::Network;
 pub use outside::Outside;
 pub use setting::{Name, NotCompared, Origin, Origins};

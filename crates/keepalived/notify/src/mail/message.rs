@@ -119,10 +119,10 @@ fn message_id(config: &MailConfig, now: SystemTime) -> String {
 mod tests {
     use std::time::Duration;
 
+    use journal::pace::Pace;
     use keepalived_conf::model::global::MailSecurity;
 
     use super::*;
-    use crate::Pace;
     use crate::mail::{Mail, Unqualified};
 
     fn config() -> MailConfig {

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Alerts within a short time share a message. If the server does not respond, delivery is retried
-//! with backoff for a day ([`Pace`](crate::Pace)); the configured security (`smtp_security`) is never reduced.
+//! with backoff for a day ([`Pace`](journal::pace::Pace)); the configured security (`smtp_security`) is never reduced.
 //! [`text`] has the text of every alert.
 
 mod host;
@@ -95,14 +95,14 @@ pub enum MailReport {
         /// When it is tried again.
         again_in: Duration,
     },
-    /// Alerts were dropped after waiting too long ([`Pace::give_up`](crate::Pace::give_up)).
+    /// Alerts were dropped after waiting too long ([`Pace::give_up`](journal::pace::Pace::give_up)).
     GivenUp {
         /// How many.
         alerts: usize,
         /// The last error.
         why: String,
     },
-    /// Too many alerts are queued ([`Pace::queue`](crate::Pace::queue)): the oldest are dropped from now on. The next
+    /// Too many alerts are queued ([`Pace::queue`](journal::pace::Pace::queue)): the oldest are dropped from now on. The next
     /// message contains their number.
     Overflow {
         /// Alerts that wait.

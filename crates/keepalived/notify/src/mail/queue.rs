@@ -10,10 +10,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use journal::pace::Pace;
 use sorting::Arrange as _;
 
 use super::{Mail, MailReport};
-use crate::Pace;
 
 /// Retry interval during a stop.
 const HURRIED_RETRY: Duration = Duration::from_millis(250);

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use journal::pace::Pace;
 use keepalived_conf::model::Secret;
 use keepalived_conf::model::global::{Global, MailSecurity};
 
 use super::host::Unqualified;
-use crate::Pace;
 
 /// The mail server, the recipients and other settings.
 #[derive(Clone, Debug, PartialEq)]

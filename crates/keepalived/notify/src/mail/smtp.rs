@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use journal::pace::LOOK_UP;
 use keepalived_conf::model::global::MailSecurity;
 use probe::tls;
 use tokio::net::TcpStream;
@@ -12,7 +13,6 @@ use tokio::net::TcpStream;
 use super::queue::Attempt;
 use super::session::{Fault, Session, Stream, one_line};
 use super::settings::MailConfig;
-use crate::pace::LOOK_UP;
 
 /// Minimum timeout for the answer to the message itself. A server that is slow here mostly delivers it all the same,
 /// and so it would at each further attempt (RFC 5321, 4.5.3.2.6).

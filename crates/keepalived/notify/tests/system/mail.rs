@@ -6,9 +6,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use journal::pace::Pace;
 use keepalived_conf::model::Secret;
 use keepalived_conf::model::global::MailSecurity;
-use standfast_notify::Pace;
 use standfast_notify::event::NotifyKind;
 use standfast_notify::mail::{Mail, MailConfig, MailReport, Mailer, Unqualified, text};
 

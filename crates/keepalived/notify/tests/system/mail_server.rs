@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use journal::pace::Pace;
 use keepalived_conf::model::Secret;
 use keepalived_conf::model::global::MailSecurity;
-use standfast_notify::Pace;
 use standfast_notify::event::NotifyKind;
 use standfast_notify::mail::{MailConfig, MailReport, Mailer, Unqualified, text};
 

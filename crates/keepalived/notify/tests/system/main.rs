@@ -11,4 +11,3 @@ mod oneshot;
 mod scripts;
 mod shared_fifo;
 mod trackers;
-mod webhook;

@@ -5,12 +5,12 @@ use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
+use journal::webhook::{Post, WebhookConfig, Webhooks};
 use keepalived_conf::model::global::Global;
 use keepalived_conf::model::webhook::{Url, Webhooks as Settings};
 use nix::mount::{MsFlags, mount};
 use nix::sched::CloneFlags;
 use standfast_notify::mail::{Mail, MailConfig, Mailer};
-use standfast_notify::webhook::{Post, WebhookConfig, Webhooks};
 
 const WAIT_LIMIT: Duration = Duration::from_secs(30);
 

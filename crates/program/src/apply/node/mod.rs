@@ -21,9 +21,10 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
+use control::journal::APPLY;
 use control::overrides::Target;
-use control::{Severity, journal};
-use role::journal::{Journal, Origin, event};
+use control::{Severity, Timestamp};
+use journal::{Journal, Origin, event};
 
 use self::change::{Change, Files, Side};
 use self::probes::{Endpoints, Probes};
@@ -377,9 +378,9 @@ impl Node {
     /// Adds a command to the journal, for `standfast timeline`.
     fn record(&self, command: &str, number: u64, change: &Change) {
         let mut journal = Journal::start(Origin {
-            path: journal::path(&journal::directory(), journal::APPLY, ""),
+            path: journal::path(&journal::directory(), APPLY, ""),
             node: self.name.clone(),
-            role: journal::APPLY.to_owned(),
+            role: APPLY.to_owned(),
             boot: sys::clock::boot_id(),
             is_first: false,
             earlier: Vec::new(),
@@ -387,8 +388,7 @@ impl Node {
         let paths: Vec<_> = change.0.keys().filter_map(|it| it.to_str()).collect();
         let files = control::daemon::list_of(&paths);
         let text = format!("command: {command} of version {number} ({files})");
-        let mut record =
-            event(role::timestamp(sys::clock::unix_now()), Severity::Info, "order", text);
+        let mut record = event(Timestamp::now(), Severity::Info, "order", text);
         record.cause = self.lock.as_ref().map(|(_, by)| format!("requested by {by}"));
         journal.tell(record, 0);
         journal.end();

@@ -6,7 +6,10 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use control::journal::{Entry, FILE_SIZE, Journal, check_version, older};
+use control::journal::Entry;
+
+use crate::paths::older;
+use crate::reader::{Contents, FILE_SIZE, check_version};
 
 /// Pause before a file that cannot be written is tried again.
 const RETRY: Duration = Duration::from_secs(10);
@@ -14,16 +17,16 @@ const RETRY: Duration = Duration::from_secs(10);
 const WAITING: usize = 1 << 20;
 
 /// The right to add to a file that several processes write. The lock is on a file beside it, which is never renamed.
-pub(super) struct Turn(Option<File>);
+pub(crate) struct Turn(Option<File>);
 
 impl Turn {
     /// Waits for it. Where there can be no lock, events are written without one.
-    pub(super) fn take(journal: &Path) -> Self {
+    pub(crate) fn take(journal: &Path) -> Self {
         Self(Self::open(journal).filter(|file| file.lock().is_ok()))
     }
 
     /// `None` if another process has it, or if there can be no lock.
-    pub(super) fn try_take(file: &Path) -> Option<Self> {
+    pub(crate) fn try_take(file: &Path) -> Option<Self> {
         Self::open(file).filter(|file| file.try_lock().is_ok()).map(|file| Self(Some(file)))
     }
 
@@ -41,7 +44,7 @@ impl Drop for Turn {
 }
 
 /// Writes the file.
-pub(super) struct FileWriter {
+pub(crate) struct FileWriter {
     path: PathBuf,
     file: Option<File>,
     size: u64,
@@ -53,17 +56,17 @@ pub(super) struct FileWriter {
 }
 
 impl FileWriter {
-    pub(super) fn new(path: PathBuf) -> Self {
+    pub(crate) fn new(path: PathBuf) -> Self {
         Self { path, file: None, size: 0, was_open: false, failed: false, retry_at: None }
     }
 
     /// When [`Self::write`] is to be called again, although there is nothing new.
-    pub(super) fn retry_in(&self, now: Instant) -> Option<Duration> {
+    pub(crate) fn retry_in(&self, now: Instant) -> Option<Duration> {
         self.retry_at.map(|at| at.saturating_duration_since(now))
     }
 
     /// Whether somebody else may have written since we did. The file is then opened anew.
-    pub(super) fn notice_others(&mut self) -> bool {
+    pub(crate) fn notice_others(&mut self) -> bool {
         let is_as_left = |file: &File| {
             is_at(file, &self.path) && file.metadata().is_ok_and(|it| it.len() == self.size)
         };
@@ -72,7 +75,7 @@ impl FileWriter {
     }
 
     /// Writes whole lines; what cannot be written stays in `text`. Returns whether a new file has begun.
-    pub(super) fn write(&mut self, text: &mut Vec<u8>, now: Instant) -> bool {
+    pub(crate) fn write(&mut self, text: &mut Vec<u8>, now: Instant) -> bool {
         if text.is_empty() || self.retry_at.is_some_and(|at| at > now) {
             shorten(text);
             return false;
@@ -146,7 +149,7 @@ impl FileWriter {
 }
 
 /// Creates the directory of a file, if needed.
-pub(super) fn make_directory(path: &Path) -> io::Result<()> {
+pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
     sys::fsafe::make_parents(path, 0o750)
 }
 
@@ -172,7 +175,7 @@ fn shorten(text: &mut Vec<u8>) {
 }
 
 /// The last event in a journal, unless lines of a later format version follow it.
-pub(super) fn last_event(path: &Path) -> Option<Entry> {
+pub(crate) fn last_event(path: &Path) -> Option<Entry> {
     let last = [path.to_owned(), older(path)].iter().find_map(|path| {
         let mut text = Vec::new();
         File::open(path).ok()?.take(2 * FILE_SIZE).read_to_end(&mut text).ok()?;
@@ -185,8 +188,8 @@ pub(super) fn last_event(path: &Path) -> Option<Entry> {
 }
 
 /// The events in a journal with greater numbers than this.
-pub(super) fn events_after(path: &Path, number: u64) -> Vec<Entry> {
-    let mut entries = Journal::open(path).map(|journal| journal.entries).unwrap_or_default();
+pub(crate) fn events_after(path: &Path, number: u64) -> Vec<Entry> {
+    let mut entries = Contents::open(path).map(|journal| journal.entries).unwrap_or_default();
     entries.retain(|entry| entry.event().is_some() && entry.number > number);
     entries.iter_mut().for_each(Entry::withhold);
     entries

@@ -1,4 +1,4 @@
-//! Writes the journal ([`control::journal`]) on a separate thread, because the role's loop must never wait for a disk.
+//! Writes the journal on a separate thread, because the role's loop must never wait for a disk.
 //!
 //! ```text
 //!  role's thread                       journal thread
@@ -14,12 +14,6 @@
 //! Only proxies, as after `-sf`, and the writers of the override store may share a file. They write one at a time, and
 //! each continues the other's numbering.
 
-mod delivery;
-mod file;
-mod limits;
-mod outages;
-mod relay;
-
 use std::cell::Cell;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -30,18 +24,17 @@ use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
 use control::format::Format;
-use control::journal::{APPLY, DIED, Entry, OVERRIDES, PROXY, STOPPED, STOPPING, What};
-use control::supervisor::Reason;
-use control::{Record, Severity, Timestamp, journal};
-use notify::webhook::{Published, WebhookConfig};
+use control::journal::{APPLY, Entry, OVERRIDES, PROXY, STOPPED, What};
+use control::{Record, Severity, Timestamp};
 use vrrp::{Recorded, Step};
 
-use self::delivery::Delivery;
-use self::file::{FileWriter, Turn};
-use self::limits::{Admission, Limits};
-use self::outages::Outages;
-use self::relay::Relay;
-use crate::{Frame, timestamp};
+use crate::delivery::Delivery;
+use crate::file::{self, FileWriter, Turn};
+use crate::limits::{Admission, Limits};
+use crate::outages::Outages;
+use crate::paths;
+use crate::relay::Relay;
+use crate::webhook::{Published, WebhookConfig};
 
 /// Maximum number of queued entries. Further ones are lost, and counted.
 const QUEUE: usize = 4096;
@@ -148,8 +141,23 @@ impl Journal {
         self.last = record.time.micros.max(self.last + 1);
         record.seq = self.last;
         self.lost.fetch_add(lost, Ordering::Relaxed);
+        self.add_event(record, Routers::default());
+    }
+
+    /// Adds an event that already has its sequence number.
+    pub fn add_event(&self, record: Record, routers: Routers) {
         let up = up_at(record.time);
-        self.put(Item::Event(Box::new((record, up, Routers::default()))));
+        self.put(Item::Event(Box::new((record, up, routers))));
+    }
+
+    /// Adds an input of the virtual routers.
+    pub fn add_input(&self, input: Recorded) {
+        self.put(Item::Input(Box::new(input)));
+    }
+
+    /// Whether a new file was started since the last call.
+    pub fn has_new_file(&self) -> bool {
+        self.is_new_file.load(Ordering::Relaxed) && self.is_new_file.swap(false, Ordering::Relaxed)
     }
 
     /// Webhooks get the events too, from now on. The thread calls `config`, which may wait.
@@ -168,7 +176,7 @@ impl Journal {
     /// The webhooks also get the events of `standfast apply`, and of `standfast server` with this store of overrides.
     /// `configuration` is the keepalived.conf that names them. Call it after [`Journal::call_webhooks`].
     pub fn relay_commands(&self, store: Option<&Path>, configuration: &Path) {
-        let applied = journal::path(&journal::directory(), APPLY, "");
+        let applied = paths::path(&paths::directory(), APPLY, "");
         for path in store.map(|it| it.with_extension("journal")).into_iter().chain([applied]) {
             self.put(Item::Relay(Box::new(Relay::new(path, configuration))));
         }
@@ -195,133 +203,9 @@ impl Journal {
     }
 }
 
-impl Frame {
-    /// Starts the journal, and tells it how this process came to be. `node`: the node's name.
-    pub fn start_journal(&mut self, node: Option<&str>, webhooks: Option<WebhookConfig>) {
-        let Some(path) = self.launch.options.journal.clone() else { return };
-        let origin = Origin {
-            path,
-            node: node.map_or_else(sys::users::host_name, str::to_owned),
-            role: self.launch.role.clone(),
-            boot: sys::clock::boot_id(),
-            is_first: self.launch.restarts == 0 && !self.launch.release && !self.launch.continues,
-            earlier: self.records.all(),
-        };
-        let journal = self.journal.insert(Journal::start(origin));
-        journal.call_webhooks(move || Ok(webhooks));
-        let store = self.launch.options.override_store.as_ref().map(|it| it.0.as_path());
-        journal.relay_commands(store, &self.launch.config_file);
-        self.tell_start();
-    }
-
-    /// Applies the settings of the webhooks.
-    pub fn set_up_webhooks(&self, config: Option<WebhookConfig>) {
-        if let Some(journal) = &self.journal {
-            journal.call_webhooks(move || Ok(config));
-        }
-    }
-
-    fn tell_start(&mut self) {
-        let role = self.launch.role.clone();
-        let now = timestamp(sys::clock::unix_now());
-        let file = self.launch.config_file.display().to_string();
-        if let Some(death) = self.launch.death.clone() {
-            let text = format!("the {role} role died: {}", death.how);
-            self.add_record(event(death.at, Severity::Error, DIED, text));
-        }
-        let (kind, text) = if self.launch.release {
-            ("cleaned-up", format!("removed the kernel state left by the {role} role"))
-        } else if self.launch.continues {
-            let version = env!("CARGO_PKG_VERSION");
-            ("upgraded", format!("the {role} role was upgraded to Standfast {version}"))
-        } else if self.launch.restarts > 0 {
-            ("restarted", format!("the {role} role was restarted and resumed its state"))
-        } else {
-            let version = env!("CARGO_PKG_VERSION");
-            ("started", format!("the {role} role of Standfast {version} started with {file}"))
-        };
-        self.add_record(event(now, Severity::Info, kind, text));
-    }
-
-    /// A reload is in force.
-    pub(crate) fn tell_reload(&mut self, generation: u64) {
-        let Reason { by, changes } = std::mem::take(&mut self.reason);
-        let mut text = format!("reloaded (generation {generation})");
-        if !changes.is_empty() {
-            text.push_str(": ");
-            text.push_str(&changes.join("; "));
-        }
-        self.tell("reloaded", text, by);
-    }
-
-    /// A planned stop begins.
-    pub(crate) fn tell_stop(&mut self) {
-        let by = std::mem::take(&mut self.reason).by;
-        self.tell(STOPPING, format!("the {} role is stopping", self.launch.role), by);
-    }
-
-    /// Logs and records an order of an operator. `subject`: the instance concerned, if it is one.
-    pub fn tell_order(&mut self, subject: Option<&str>, order: &str, by: Option<String>) {
-        let mut record = event(
-            timestamp(sys::clock::unix_now()),
-            Severity::Info,
-            "order",
-            format!("command: {order}"),
-        );
-        record.subject = subject.map(str::to_owned);
-        record.cause = by.map(|by| format!("requested by {by}"));
-        crate::log_record(&record);
-        self.add_record(record);
-    }
-
-    /// Adds an event that somebody asked for. The log has its own lines for them.
-    fn tell(&mut self, kind: &str, text: String, by: Option<String>) {
-        let now = timestamp(sys::clock::unix_now());
-        let mut record = event(now, Severity::Info, kind, text);
-        record.cause = by.map(|by| format!("requested by {by}"));
-        self.add_record(record);
-    }
-
-    /// Adds an event to the journal.
-    pub(crate) fn write_event(&self, record: &Record, routers: Routers) {
-        let Some(journal) = &self.journal else { return };
-        journal.put(Item::Event(Box::new((record.clone(), up_at(record.time), routers))));
-    }
-
-    /// Adds an input of the virtual routers to the journal.
-    pub fn write_input(&self, input: Recorded) {
-        if let Some(journal) = &self.journal {
-            journal.put(Item::Input(Box::new(input)));
-        }
-    }
-
-    /// Whether there is a journal.
-    pub fn has_journal(&self) -> bool {
-        self.journal.is_some()
-    }
-
-    /// Whether a new file has begun since the last call: inputs are of use only after the whole state.
-    pub fn has_new_journal_file(&self) -> bool {
-        let flag = self.journal.as_ref().map(|journal| &journal.is_new_file);
-        flag.is_some_and(|flag| flag.load(Ordering::Relaxed) && flag.swap(false, Ordering::Relaxed))
-    }
-
-    /// Writes the last event, and everything before it.
-    pub(crate) fn end_journal(&mut self) {
-        if self.journal.is_some() {
-            let text = format!("the {} role has stopped", self.launch.role);
-            let now = timestamp(sys::clock::unix_now());
-            self.add_record(event(now, Severity::Info, STOPPED, text));
-        }
-        if let Some(journal) = self.journal.take() {
-            journal.end();
-        }
-    }
-}
-
 /// The time since boot at which an event happened, perhaps a while ago.
 fn up_at(time: Timestamp) -> Timestamp {
-    let (up, now) = (timestamp(sys::clock::since_boot()), timestamp(sys::clock::unix_now()));
+    let (up, now) = (Timestamp::from_duration(sys::clock::since_boot()), Timestamp::now());
     Timestamp::from_micros(up.micros.saturating_sub(now.micros.saturating_sub(time.micros)))
 }
 
@@ -408,10 +292,15 @@ impl Writer {
             "the daemon was killed before it could stop"
         };
         let when = sys::logging::local_time(event.time.secs());
-        let now = timestamp(sys::clock::unix_now());
+        let now = Timestamp::now();
         let mut record = self::event(now, Severity::Warning, "cut-off", text.to_owned());
         record.cause = Some(format!("nothing was written after {when}"));
-        self.write(record, timestamp(sys::clock::since_boot()), Routers::default(), 0);
+        self.write(
+            record,
+            Timestamp::from_duration(sys::clock::since_boot()),
+            Routers::default(),
+            0,
+        );
     }
 
     fn run(mut self, items: &Receiver<Item>) {
@@ -494,7 +383,7 @@ impl Writer {
             }
             Item::Input(input) => {
                 self.has_state |= matches!(input.step, Step::Begin { .. });
-                let up = timestamp(Duration::from_nanos(input.time.mono.nanos()));
+                let up = Timestamp::from_duration(Duration::from_nanos(input.time.mono.nanos()));
                 self.put(&self.entry(0, up, Routers::default(), 0, What::Input(input)));
             }
             Item::Follow(published) => self.published = Some(*published),

@@ -1,76 +1,44 @@
 //! The latest events of a machine, from the journals of all its roles and proxies. The limit applies per role, so ten
 //! thousand flapping servers cannot push a failover out of a response.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::io::{BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
+use control::format::{Format, TooNew};
+use control::journal::{Entry, Excerpt, SHARE, Wanted, name_proxies};
 
-use super::{Entry, LONGEST_LINE, OVERRIDES, PROXY, older, read_line};
-use crate::Timestamp;
-use crate::format::{Format, TooNew};
+use crate::paths::older;
+use crate::reader::{LONGEST_LINE, read_line};
 
-/// Maximum number of events of each role in an answer.
-pub const SHARE: usize = 2000;
-
-/// Which events are wanted.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wanted {
-    /// Only events from then on.
-    #[serde(default)]
-    pub since: Option<Timestamp>,
-    /// Only events until then.
-    #[serde(default)]
-    pub until: Option<Timestamp>,
-    /// Maximum number of events of each role, up to [`SHARE`]; the latest are kept.
-    #[serde(default)]
-    pub most: Option<usize>,
-}
-
-/// A part of the journals.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Excerpt {
-    /// The events, role by role, without free text.
-    pub entries: Vec<Entry>,
-    /// Number of older events that were wanted as well.
-    #[serde(default)]
-    pub left_out: u64,
-    /// One message for each file that was read only up to a line of a later format version.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub errors: Vec<String>,
-}
-
-impl Excerpt {
-    /// Reads journals. One that cannot be read is passed over: the others are still of use.
-    pub fn read(paths: &[PathBuf], wanted: &Wanted) -> Self {
-        let most = wanted.most.unwrap_or(SHARE).clamp(1, SHARE);
-        let mut shares: BTreeMap<String, VecDeque<Entry>> = BTreeMap::new();
-        let (mut left_out, mut errors) = (0, Vec::new());
-        for path in paths {
-            for part in [older(path), path.clone()] {
-                let read = events(&part, |entry| {
-                    let time = entry.event().map(|event| event.time).unwrap_or_default();
-                    if wanted.since.is_some_and(|since| time < since)
-                        || wanted.until.is_some_and(|until| time > until)
-                    {
-                        return;
-                    }
-                    let share = shares.entry(entry.role.clone()).or_default();
-                    if share.len() == most {
-                        share.pop_front();
-                        left_out += 1;
-                    }
-                    share.push_back(entry);
-                });
-                errors.extend(read.err().map(|error| format!("{}: {error}", part.display())));
-            }
+/// Reads journals. One that cannot be read is passed over: the others are still of use.
+pub fn read_excerpt(paths: &[PathBuf], wanted: &Wanted) -> Excerpt {
+    let most = wanted.most.unwrap_or(SHARE).clamp(1, SHARE);
+    let mut shares: BTreeMap<String, VecDeque<Entry>> = BTreeMap::new();
+    let (mut left_out, mut errors) = (0, Vec::new());
+    for path in paths {
+        for part in [older(path), path.clone()] {
+            let read = events(&part, |entry| {
+                let time = entry.event().map(|event| event.time).unwrap_or_default();
+                if wanted.since.is_some_and(|since| time < since)
+                    || wanted.until.is_some_and(|until| time > until)
+                {
+                    return;
+                }
+                let share = shares.entry(entry.role.clone()).or_default();
+                if share.len() == most {
+                    share.pop_front();
+                    left_out += 1;
+                }
+                share.push_back(entry);
+            });
+            errors.extend(read.err().map(|error| format!("{}: {error}", part.display())));
         }
-        let mut entries: Vec<_> = shares.into_values().flatten().collect();
-        name_proxies(&mut entries);
-        Self { entries, left_out, errors }
     }
+    let mut entries: Vec<_> = shares.into_values().flatten().collect();
+    name_proxies(&mut entries);
+    Excerpt { entries, left_out, errors }
 }
 
 /// Calls `take` with each event of a file. Inputs of virtual routers, which are most of it, are not parsed.
@@ -90,27 +58,6 @@ fn events(path: &Path, mut take: impl FnMut(Entry)) -> Result<(), TooNew> {
         }
     }
     Ok(())
-}
-
-/// Gives the events of proxies and overrides the name that the roles of this machine know: `router_id` is in a file
-/// that neither a proxy nor the command line reads.
-pub fn name_proxies(entries: &mut [Entry]) {
-    let is_role = |entry: &Entry| entry.role != PROXY && entry.role != OVERRIDES;
-    let named = entries.iter().rev().find(|it| is_role(it));
-    let named = named.or_else(|| entries.iter().rev().find(|it| it.role == OVERRIDES));
-    let Some(name) = named.map(|it| it.node.clone()) else { return };
-    for entry in entries.iter_mut().filter(|entry| !is_role(entry)) {
-        entry.node.clone_from(&name);
-    }
-}
-
-/// Adds `mark` to the name in the entries of another machine, where a `known` one has this name too: many nodes have
-/// the `router_id` of the file that they were all copied from.
-pub fn name_apart(known: &[Entry], other: &mut [Entry], mark: &str) {
-    let names: BTreeSet<&str> = known.iter().map(|entry| entry.node.as_str()).collect();
-    for entry in other.iter_mut().filter(|entry| names.contains(entry.node.as_str())) {
-        entry.node = format!("{} ({mark})", entry.node);
-    }
 }
 
 /// The end of a journal that grows: new events as they are written.
@@ -175,9 +122,10 @@ impl Tail {
 
 #[cfg(test)]
 mod tests {
+    use control::journal::{PROXY, What};
+    use control::{Record, Severity, Timestamp};
+
     use super::*;
-    use crate::journal::What;
-    use crate::{Record, Severity};
 
     fn line(role: &str, node: &str, secs: u64, kind: &str) -> String {
         let record = Record {
@@ -219,13 +167,13 @@ mod tests {
         std::fs::write(older(&proxy), flaps(2, 6000)).unwrap();
         std::fs::write(&proxy, flaps(6000, 10_002) + "{\"number\":1,\"no").unwrap();
         let paths = [proxy, vrrp, path("none.journal")];
-        let all = Excerpt::read(&paths, &Wanted::default());
+        let all = read_excerpt(&paths, &Wanted::default());
         assert_eq!((all.entries.len(), all.left_out), (SHARE + 1, 8000));
         assert!(all.entries.iter().any(|it| it.role == "failover"));
         assert!(all.entries.iter().all(|it| it.node == "lb1"), "one machine has one name");
         let time = |secs: u64| Some(Timestamp::from_micros(secs * 1_000_000));
         let wanted = Wanted { since: time(10), until: time(12), most: Some(2) };
-        let some = Excerpt::read(&paths, &wanted);
+        let some = read_excerpt(&paths, &wanted);
         let numbers: Vec<_> = some.entries.iter().map(|it| it.number).collect();
         assert_eq!((numbers, some.left_out), (vec![11, 12], 1));
     }

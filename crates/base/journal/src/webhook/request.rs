@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use http::Head;
 use http::h1::tolerant;
-use keepalived_conf::model::webhook::{Url, Webhooks};
 use probe::{Target, tls};
 use sorting::Arrange as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -14,6 +13,7 @@ use tokio::time::timeout;
 
 use super::{Common, Post, Queue, WebhookConfig, sign};
 use crate::pace::LOOK_UP;
+use crate::webhook::settings::{Url, Webhooks};
 
 /// Maximum length of an answer's head in bytes.
 const HEAD: usize = 16 << 10;

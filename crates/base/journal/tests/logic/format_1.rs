@@ -3,8 +3,9 @@
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
+use control::journal::Wanted;
 use serde_json::{Map, Value, json};
-use standfast_control::journal::{Excerpt, Journal, Wanted};
+use standfast_journal::{Contents, read_excerpt};
 
 fn fixture(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../tests/fixtures").join(name)
@@ -22,7 +23,7 @@ fn every_entry_is_read_with_all_its_fields() {
         ("release-0.2.0/state/apply", 2, 0),
     ] {
         let path = fixture(&format!("{role}.journal"));
-        let journal = Journal::open(&path).unwrap();
+        let journal = Contents::open(&path).unwrap();
         let numbers = journal.entries.iter().filter(|it| it.event().is_some()).map(|it| it.number);
         assert!(numbers.eq(1..=events), "{role}");
         assert_eq!((journal.entries.len() as u64, journal.unreadable), (events + inputs, 0));
@@ -39,8 +40,8 @@ fn the_output_of_the_check_script_is_read_but_not_published() {
     let script = read_to_string(fixture("format-1/configuration/check.sh")).unwrap();
     let output = script.split('"').nth(1).unwrap();
     let path = fixture("format-1/state/failover.journal");
-    assert!(json!(Journal::open(&path).unwrap().entries).to_string().contains(output));
-    let published = Excerpt::read(&[path], &Wanted::default()).entries;
+    assert!(json!(Contents::open(&path).unwrap().entries).to_string().contains(output));
+    let published = read_excerpt(&[path], &Wanted::default()).entries;
     assert_eq!(published.len(), 15);
     assert!(!json!(published).to_string().contains(output));
 }

@@ -11,7 +11,7 @@ use control::proxy::DIRECTORY;
 use super::{Settings, WebhookConfig, digest};
 
 /// Identifies a keepalived.conf in the names of files that belong to its webhooks.
-pub fn configuration_id(path: &Path) -> String {
+pub(crate) fn configuration_id(path: &Path) -> String {
     let whole = std::path::absolute(path).unwrap_or_else(|_| path.into());
     digest(whole.as_os_str().as_encoded_bytes())
 }

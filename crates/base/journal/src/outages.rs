@@ -7,11 +7,14 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::Path;
 
 use control::Record;
-use control::journal::{BACKEND_DOWN, BACKEND_UP, Entry, FILE_SIZE, older};
+use control::journal::{BACKEND_DOWN, BACKEND_UP, Entry};
+
+use crate::paths::older;
+use crate::reader::FILE_SIZE;
 
 /// Their names, and how far the journal is known.
 #[derive(Debug, Default)]
-pub(super) struct Outages {
+pub(crate) struct Outages {
     down: HashSet<String>,
     /// The number of the last event that another process may have written.
     written: u64,
@@ -21,12 +24,12 @@ pub(super) struct Outages {
 
 impl Outages {
     /// Other processes have written events up to this number. They are read when a backend has news.
-    pub(super) fn written_up_to(&mut self, number: u64) {
+    pub(crate) fn written_up_to(&mut self, number: u64) {
         self.written = number;
     }
 
     /// Follows an event of this process. Returns whether it is worth telling.
-    pub(super) fn admit(&mut self, record: &Record, journal: &Path) -> bool {
+    pub(crate) fn admit(&mut self, record: &Record, journal: &Path) -> bool {
         if self.known != self.written && matches!(record.kind.as_str(), BACKEND_DOWN | BACKEND_UP) {
             self.known = self.written;
             self.read(journal);

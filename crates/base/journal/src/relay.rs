@@ -5,14 +5,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use control::journal::Tail;
-use notify::webhook::{WebhookConfig, configuration_id};
-
-use super::delivery::Delivery;
-use super::file::{self, Turn};
+use crate::delivery::Delivery;
+use crate::excerpt::Tail;
+use crate::file::{self, Turn};
+use crate::webhook::{WebhookConfig, configuration_id};
 
 /// Follows a journal of other processes.
-pub(super) struct Relay {
+pub(crate) struct Relay {
     journal: PathBuf,
     progress: PathBuf,
     /// Present while this process is the one that delivers.
@@ -21,13 +20,13 @@ pub(super) struct Relay {
 
 impl Relay {
     /// `configuration` is the keepalived.conf that names the webhooks.
-    pub(super) fn new(journal: PathBuf, configuration: &Path) -> Self {
+    pub(crate) fn new(journal: PathBuf, configuration: &Path) -> Self {
         let extension = format!("{}.webhooks", configuration_id(configuration));
         Self { progress: journal.with_extension(extension), journal, active: None }
     }
 
     /// Applies the current settings, and queues the events that were written since the last call.
-    pub(super) fn poll(&mut self, config: Option<&WebhookConfig>) {
+    pub(crate) fn poll(&mut self, config: Option<&WebhookConfig>) {
         if self.active.is_none() && (config.is_some() || self.progress.exists()) {
             self.active = Turn::try_take(&self.progress).map(|turn| {
                 let delivery = Delivery::new(self.journal.clone(), self.progress.clone());
@@ -56,7 +55,7 @@ impl Relay {
     }
 
     /// Delivers what is queued until `deadline`, and leaves the journal to the next process.
-    pub(super) fn end(self, deadline: Instant) {
+    pub(crate) fn end(self, deadline: Instant) {
         if let Some((delivery, _, _turn)) = self.active {
             delivery.end(deadline);
         }

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use control::journal::{Entry, PROXY, check_version};
-use notify::webhook::{Post, WebhookConfig, Webhooks, remove_progress};
+use control::journal::{Entry, PROXY};
 
-use super::file;
+use crate::file;
+use crate::reader::check_version;
+use crate::webhook::{Post, WebhookConfig, Webhooks, remove_progress};
 
 /// The webhooks of a journal.
-pub(super) struct Delivery {
+pub(crate) struct Delivery {
     journal: PathBuf,
     /// The file that records how far each webhook is.
     progress: PathBuf,
@@ -22,16 +23,16 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
-    pub(super) fn new(journal: PathBuf, progress: PathBuf) -> Self {
+    pub(crate) fn new(journal: PathBuf, progress: PathBuf) -> Self {
         Self { journal, progress, config: None, webhooks: None, posted: 0, has_failed: false }
     }
 
-    pub(super) fn config(&self) -> Option<&WebhookConfig> {
+    pub(crate) fn config(&self) -> Option<&WebhookConfig> {
         self.config.as_ref()
     }
 
     /// Applies new settings. The first ones take effect with [`Self::start`].
-    pub(super) fn configure(&mut self, config: Option<WebhookConfig>) {
+    pub(crate) fn configure(&mut self, config: Option<WebhookConfig>) {
         match (&config, &self.webhooks) {
             (Some(config), Some(webhooks)) => webhooks.reload(config.clone()),
             (Some(_), None) => {}
@@ -47,13 +48,13 @@ impl Delivery {
     }
 
     /// Whether webhooks are configured, but not started.
-    pub(super) fn needs_start(&self) -> bool {
+    pub(crate) fn needs_start(&self) -> bool {
         self.config.is_some() && self.webhooks.is_none()
     }
 
     /// Starts the webhooks with the events that an earlier process could not deliver. A new URL gets the events after
     /// number `last`.
-    pub(super) fn start(&mut self, last: u64) {
+    pub(crate) fn start(&mut self, last: u64) {
         let Some(config) = self.config.clone() else { return };
         self.webhooks = None;
         // Where this fails, so does the writing of the journal, which logs why.
@@ -72,7 +73,7 @@ impl Delivery {
     }
 
     /// Queues an event, unless it is queued already.
-    pub(super) fn post(&mut self, entry: &Entry) {
+    pub(crate) fn post(&mut self, entry: &Entry) {
         if let Some(webhooks) = &self.webhooks
             && entry.number > self.posted
             && let Some(post) = self.request(entry)
@@ -83,14 +84,14 @@ impl Delivery {
     }
 
     /// Delivers what is queued until `deadline`. The next process delivers the rest.
-    pub(super) fn end(self, deadline: Instant) {
+    pub(crate) fn end(self, deadline: Instant) {
         if let Some(webhooks) = self.webhooks {
             webhooks.end(deadline.saturating_duration_since(Instant::now()));
         }
     }
 
     /// What webhooks get: every event but those that only explain others.
-    pub(super) fn request(&self, entry: &Entry) -> Option<Post> {
+    pub(crate) fn request(&self, entry: &Entry) -> Option<Post> {
         let event = entry.event().filter(|event| !event.is_detail())?;
         // Several proxies on a machine have the same role.
         let file = self.journal.file_stem().and_then(|name| name.to_str());

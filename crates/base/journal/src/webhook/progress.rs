@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use control::format;
 use control::format::Format;
-use keepalived_conf::model::webhook::Url;
+
+use crate::webhook::settings::Url;
 
 /// The number of the last event that each URL has taken.
 #[derive(Debug)]
@@ -77,7 +78,7 @@ impl Progress {
 }
 
 /// Removes a file with the progress of webhooks, unless it has a later format version.
-pub fn remove_progress(path: &Path) {
+pub(crate) fn remove_progress(path: &Path) {
     match read(path) {
         // Mostly there is no such file.
         Ok(_) => drop(std::fs::remove_file(path)),

@@ -21,7 +21,7 @@ const REMEMBERED: usize = 1024;
 
 /// What to do with an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(crate) enum Admission {
     /// Leave it out.
     Refused,
     /// Write it.
@@ -35,7 +35,7 @@ pub(super) enum Admission {
 
 /// What was written lately.
 #[derive(Debug, Default)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     /// When an event was written, and how often it was left out since.
     details: HashMap<(String, Option<String>, String), (Timestamp, u64)>,
     /// When the period began, and the number of events in it.
@@ -47,7 +47,7 @@ pub(super) struct Limits {
 
 impl Limits {
     /// Decides about an event. `lost`: events that the queue had no place for.
-    pub(super) fn admit(&mut self, record: &Record, up: Timestamp, lost: u64) -> Admission {
+    pub(crate) fn admit(&mut self, record: &Record, up: Timestamp, lost: u64) -> Admission {
         self.left_out += lost;
         let mut repeated = 0;
         if record.is_detail() {

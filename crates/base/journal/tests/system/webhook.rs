@@ -6,11 +6,11 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use keepalived_conf::model::webhook::{Url, Webhooks as Settings};
-use standfast_notify::Pace;
-use standfast_notify::webhook::{Post, WebhookConfig, Webhooks};
+use standfast_journal::pace::Pace;
+use standfast_journal::webhook::settings::{Url, Webhooks as Settings};
+use standfast_journal::webhook::{Post, WebhookConfig, Webhooks};
 
-use crate::support::WAIT_LIMIT;
+const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
 /// A request: its head, field by field in lower case, and its body.
 #[derive(Debug)]

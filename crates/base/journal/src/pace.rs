@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Maximum time for a server's name. The system's resolver waits 5 s for a dead name server before it asks the next,
 /// and does so for each domain of its search list.
-pub(crate) const LOOK_UP: Duration = Duration::from_secs(60);
+pub const LOOK_UP: Duration = Duration::from_secs(60);
 
 /// Limits and intervals of a queue whose server may be away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,12 +35,12 @@ impl Default for Pace {
 
 impl Pace {
     /// The pause before the next retry. `last`: the one before, if this is not the first.
-    pub(crate) fn next_pause(&self, last: Option<Duration>) -> Duration {
+    pub fn next_pause(&self, last: Option<Duration>) -> Duration {
         self.limit(last.map_or(self.first_retry, |last| last * 2))
     }
 
     /// The pause that a server asks for, within our limits.
-    pub(crate) fn limit(&self, wanted: Duration) -> Duration {
+    pub fn limit(&self, wanted: Duration) -> Duration {
         wanted.clamp(self.first_retry, self.longest_retry)
     }
 }

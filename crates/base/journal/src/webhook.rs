@@ -15,6 +15,7 @@
 mod progress;
 mod published;
 mod request;
+pub mod settings;
 mod sign;
 
 use std::cell::{Cell, RefCell};
@@ -26,7 +27,6 @@ use std::rc::Rc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
-use keepalived_conf::model::webhook::{Url, Webhooks as Settings};
 use probe::tls;
 use sha2::{Digest, Sha256};
 use tokio::runtime::LocalOptions;
@@ -36,10 +36,12 @@ use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::sleep;
 
 use self::progress::Progress;
-pub use self::progress::remove_progress;
-pub use self::published::{Published, configuration_id};
+pub(crate) use self::progress::remove_progress;
+pub use self::published::Published;
+pub(crate) use self::published::configuration_id;
 use self::request::Failure;
-use crate::Pace;
+use crate::pace::Pace;
+use crate::webhook::settings::{Url, Webhooks as Settings};
 
 /// Sufficient for TLS; a daemon that locks its memory pays for every page.
 const STACK: usize = 512 << 10;

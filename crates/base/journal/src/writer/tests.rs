@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use control::journal::{FILE_SIZE, Journal as Read, older};
-
 use super::*;
+use crate::paths::older;
+use crate::reader::{Contents, FILE_SIZE};
 
 fn origin(path: &Path, boot: &str, is_first: bool) -> Origin {
     Origin {
@@ -19,7 +19,7 @@ fn origin(path: &Path, boot: &str, is_first: bool) -> Origin {
 }
 
 fn record(kind: &str, message: &str) -> Record {
-    event(timestamp(sys::clock::unix_now()), Severity::Info, kind, message.to_owned())
+    event(Timestamp::now(), Severity::Info, kind, message.to_owned())
 }
 
 /// A process writes these and ends; planned, if the last one says so.
@@ -34,7 +34,7 @@ fn life(path: &Path, boot: &str, kinds: &[&str]) {
 }
 
 fn events(path: &Path) -> Vec<(u64, String)> {
-    let entries = Read::open(path).unwrap().entries.into_iter();
+    let entries = Contents::open(path).unwrap().entries.into_iter();
     entries
         .map(|it| (it.number, it.event().map_or_else(String::new, |it| it.kind.clone())))
         .collect()
@@ -56,7 +56,7 @@ fn numbers_go_on_and_an_end_without_a_stop_is_told() {
     };
     assert_eq!(events(&path), of(&wanted), "nothing was cut off before the torn line");
     life(&path, "third", &[]);
-    let last = Read::open(&path).unwrap().entries.pop().unwrap();
+    let last = Contents::open(&path).unwrap().entries.pop().unwrap();
     let event = last.event().unwrap();
     assert_eq!((last.number, event.kind.as_str()), (4, "cut-off"));
     assert!(event.message.contains("the machine went down"), "{event:?}");

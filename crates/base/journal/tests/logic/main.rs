@@ -1,0 +1,3 @@
+//! Journals that earlier versions wrote.
+
+mod format_1;

@@ -1,0 +1,3 @@
+//! Webhooks, with real sockets and threads.
+
+mod webhook;
