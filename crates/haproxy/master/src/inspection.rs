@@ -162,12 +162,12 @@ impl Invocation {
     }
 
     /// The files and directories of `-f`, as absolute paths.
-    pub(crate) fn paths(&self) -> Vec<PathBuf> {
+    pub fn paths(&self) -> Vec<PathBuf> {
         self.options.files.iter().map(|it| self.absolute(it)).collect()
     }
 
     /// A path of the configuration as an absolute one, without `.` and repeated slashes.
-    pub(crate) fn absolute(&self, path: &Path) -> PathBuf {
+    pub fn absolute(&self, path: &Path) -> PathBuf {
         self.directory.join(path).components().collect()
     }
 
@@ -175,7 +175,7 @@ impl Invocation {
     ///
     /// # Errors
     /// The messages with which a reload would be refused.
-    pub(crate) fn load(
+    pub fn load(
         &self,
         environment: &dyn Environment,
         shows_values: bool,
@@ -206,11 +206,11 @@ impl Invocation {
 #[derive(Debug)]
 pub struct RunningMaster {
     socket: PathBuf,
-    pub(crate) invocation: Invocation,
+    pub invocation: Invocation,
     /// Every file that it has read for the active configuration; `None`: it looked for the file in vain.
-    pub(crate) files: BTreeMap<PathBuf, Option<Vec<u8>>>,
+    pub files: BTreeMap<PathBuf, Option<Vec<u8>>>,
     /// The directories that it has listed.
-    pub(crate) folders: BTreeSet<PathBuf>,
+    pub folders: BTreeSet<PathBuf>,
 }
 
 impl RunningMaster {
@@ -218,7 +218,7 @@ impl RunningMaster {
     ///
     /// # Errors
     /// One does not respond, or does not run as this user.
-    pub(crate) fn all() -> io::Result<Vec<Self>> {
+    pub fn all() -> io::Result<Vec<Self>> {
         let mut all = Vec::new();
         for socket in sockets()?.into_iter().filter(|it| !is_stale(it)) {
             // Root must not write to paths that a less privileged process names.
@@ -231,7 +231,7 @@ impl RunningMaster {
     }
 
     /// Whether the process that serves has a master, and if so, whether that has a socket.
-    pub(crate) fn is_reachable(worker: u32) -> Option<bool> {
+    pub fn is_reachable(worker: u32) -> Option<bool> {
         let master = worker_handle::master_of(worker)?;
         let socket = Path::new(DIRECTORY).join(format!("{PREFIX}{master}"));
         Some(socket.exists() && !is_stale(&socket))
@@ -260,7 +260,7 @@ impl RunningMaster {
     ///
     /// # Errors
     /// The reload is refused, or does not end in time.
-    pub(crate) fn reload(&self) -> io::Result<Self> {
+    pub fn reload(&self) -> io::Result<Self> {
         request(&self.socket, Request::Reload)?;
         match await_loaded(&self.socket)?.refusal {
             Some(reason) => Err(io::Error::other(reason)),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The requested action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Action {
+pub enum Action {
     /// Run as a daemon or in the foreground.
     Run(Box<Options>),
     /// `-c`: check the configuration.
@@ -29,7 +29,7 @@ pub(crate) enum Action {
 
 /// How the version is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum VersionFormat {
+pub enum VersionFormat {
     /// `-v`
     Banner,
     /// `-vv`: the banner and the build options.
@@ -44,19 +44,19 @@ pub(crate) enum VersionFormat {
 
 /// The command line is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Usage;
+pub struct Usage;
 
 /// The options for running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Options {
+pub struct Options {
     /// `-f` and the words after `--`: files and folders in this order.
-    pub(crate) files: Vec<PathBuf>,
+    pub files: Vec<PathBuf>,
     /// `-C`: change to this directory first.
     pub(crate) directory: Option<PathBuf>,
     /// `-D`
     pub(crate) background: bool,
     /// `-db`, `-d`, `-Ws`: stay in the foreground whatever the file configures.
-    pub(crate) foreground: bool,
+    pub foreground: bool,
     /// `-d`
     pub(crate) debug: bool,
     /// `-W`, `-Ws`
@@ -66,7 +66,7 @@ pub(crate) struct Options {
     /// `-V`
     pub(crate) verbose: bool,
     /// `-p`
-    pub(crate) pid_file: Option<PathBuf>,
+    pub pid_file: Option<PathBuf>,
     /// `-n`
     pub(crate) maxconn: Option<u32>,
     /// `-m`: memory limit for connections in megabytes.
@@ -121,7 +121,7 @@ impl Options {
 ///
 /// # Errors
 /// An unknown option, or one without its argument.
-pub(crate) fn parse(args: &[String]) -> Result<Action, Usage> {
+pub fn parse(args: &[String]) -> Result<Action, Usage> {
     let mut options = Options::default();
     let (mut condition, mut dump) = (None, None);
     let mut args = args.iter().map(String::as_str).peekable();

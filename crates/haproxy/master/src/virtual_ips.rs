@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use notify::webhook::WebhookConfig;
+use journal::webhook::WebhookConfig;
 use proxy_admin::listen::BindError;
 
 use crate::options::Options;
@@ -53,7 +53,7 @@ impl VirtualIps {
     }
 
     /// Whether this missing address is a virtual IP. Logs this once.
-    pub(crate) fn is_virtual_ip(&self, address: IpAddr) -> bool {
+    pub fn is_virtual_ip(&self, address: IpAddr) -> bool {
         let read = || (KeepalivedFile::installed().virtual_ips)(&self.path);
         let all = || sys::panics::contained(read).unwrap_or_default();
         let is_virtual = self.all.get_or_init(all).contains(&address);

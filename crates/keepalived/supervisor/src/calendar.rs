@@ -12,7 +12,7 @@ pub(crate) fn at_utc(year: i64, month: u64, day: u64, time: u64) -> i64 {
 }
 
 /// The same of a local time.
-pub(crate) fn at_local(year: i64, month: u64, day: u64, time: u64) -> Option<u64> {
+pub fn at_local(year: i64, month: u64, day: u64, time: u64) -> Option<u64> {
     let utc = at_utc(year, month, day, time);
     // The offset from UTC is that of the result: one look is wrong only beside a change.
     let offset = |at: i64| i64::from(Local::of(u64::try_from(at).unwrap_or(0)).offset) * 60;

@@ -27,7 +27,7 @@ mod core_pattern;
 mod journals;
 pub(crate) mod kind;
 pub(crate) mod orders;
-pub(crate) mod queries;
+pub mod queries;
 mod reload;
 mod role;
 mod role_child;
@@ -37,7 +37,7 @@ mod sessions;
 pub(crate) mod settings;
 mod sockets;
 mod startup;
-pub(crate) mod upgrade;
+pub mod upgrade;
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
@@ -54,7 +54,7 @@ use keepalived_conf::model::Model;
 use kind::Kind;
 use orders::Orders;
 use queries::{ANSWERED, Known};
-pub(crate) use reload::missing;
+pub use reload::missing;
 use role::{PID_FILE_AGAIN, Role};
 use schedule::{RELOAD_TIME, Schedule};
 use settings::{Paths, PidFiles, Settings};
@@ -85,11 +85,11 @@ fn process_name() -> String {
 }
 
 /// Exit statuses of the daemon, as in Keepalived.
-pub(crate) mod exit {
+pub mod exit {
     /// A planned stop.
     pub(crate) const OK: u8 = 0;
     /// Something essential failed.
-    pub(crate) const FATAL: u8 = 1;
+    pub const FATAL: u8 = 1;
     /// The configuration cannot be run.
     pub(crate) const CONFIG: u8 = 2;
     /// A permission is missing.
@@ -159,7 +159,7 @@ pub(crate) struct Supervisor {
 }
 
 /// Runs the daemon; returns its exit status.
-pub(crate) fn run(mut options: Options, planner: Planner) -> u8 {
+pub fn run(mut options: Options, planner: Planner) -> u8 {
     sys::signals::put_off(&[Signal::Reload, Signal::DumpData, Signal::DumpStats, Signal::DumpJson]);
     sys::limits::remember();
     let predecessor = match process::upgrade::take_handover::<Predecessor>() {
@@ -415,7 +415,7 @@ impl Supervisor {
             directory,
             upgrading: None,
             failed_upgrades: 0,
-            started: ::role::timestamp(sys::clock::unix_now()),
+            started: Timestamp::now(),
             events,
             signals,
             signals_wait,

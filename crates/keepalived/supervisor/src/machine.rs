@@ -17,7 +17,7 @@ use probe::tls;
 
 /// The running machine. Interfaces are read on first use.
 #[derive(Default)]
-pub(crate) struct ThisMachine {
+pub struct ThisMachine {
     interfaces: OnceCell<Option<HashMap<String, Vec<Network>>>>,
 }
 
@@ -124,26 +124,26 @@ fn missing_interpreter(script: &Path) -> Option<ScriptFinding> {
 }
 
 /// Every address of this machine; empty if the kernel does not tell.
-pub(crate) fn addresses() -> Vec<IpAddr> {
+pub fn addresses() -> Vec<IpAddr> {
     let all = Netlink::open().and_then(|mut kernel| kernel.addresses());
     all.unwrap_or_default().into_iter().map(|it| it.ip).collect()
 }
 
 /// Whether the address can be listened on: the kernel considers interfaces, routes and sysctls.
 /// It refuses one that is tentative, on which the proxy listens all the same.
-pub(crate) fn can_listen(mut address: SocketAddr) -> bool {
+pub fn can_listen(mut address: SocketAddr) -> bool {
     address.set_port(0);
     !UdpSocket::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
         || addresses().contains(&address.ip())
 }
 
 /// Whether programs may listen on addresses only that this machine has now.
-pub(crate) fn refuses_absent() -> bool {
+pub fn refuses_absent() -> bool {
     sys::sysctl::read("net/ipv4/ip_nonlocal_bind").is_ok_and(|value| value == "0")
 }
 
 /// Whether the program of this name, as services find it, is the original one and not this one.
-pub(crate) fn has_original(name: &str) -> bool {
+pub fn has_original(name: &str) -> bool {
     const FOLDERS: [&str; 5] =
         ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin"];
     let mut all = FOLDERS.iter().map(|folder| Path::new(folder).join(name));
@@ -152,7 +152,7 @@ pub(crate) fn has_original(name: &str) -> bool {
 }
 
 /// Whether a file is Standfast, whatever its name.
-pub(crate) fn is_ours(program: &Path) -> bool {
+pub fn is_ours(program: &Path) -> bool {
     // The kernel marks a running program whose file was replaced.
     let name = program.file_name().unwrap_or_default().to_string_lossy();
     if name.trim_end_matches(" (deleted)") == "standfast" {

@@ -30,7 +30,7 @@ const MAX_FILES: usize = 256;
 
 /// The names of this machine. They are read on first use, because few configurations need them.
 #[derive(Default)]
-pub(crate) struct MachineNames(RefCell<Tables>);
+pub struct MachineNames(RefCell<Tables>);
 
 #[derive(Default)]
 struct Tables {

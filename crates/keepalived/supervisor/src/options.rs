@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use self::getopt::{Found, Spec, Takes, UsageError};
 
 /// The default configuration file.
-pub(crate) const DEFAULT_CONFIG: &str = "/etc/keepalived/keepalived.conf";
+pub const DEFAULT_CONFIG: &str = "/etc/keepalived/keepalived.conf";
 
 const fn flag(short: Option<char>, long: &'static str, help: &'static str) -> Spec {
     Spec { short, long, takes: Takes::Nothing, help, value: "" }
@@ -98,7 +98,7 @@ static SPECS: &[Spec] = &[
 
 /// The requested action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Action {
+pub enum Action {
     /// Run as a daemon or in the foreground.
     Run(Box<Options>),
     /// `-t`.
@@ -118,53 +118,53 @@ pub(crate) enum Action {
 
 /// The options for running.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Options {
+pub struct Options {
     /// The configuration file.
-    pub(crate) config: PathBuf,
+    pub config: PathBuf,
     /// `-P`, `-C`, `--all`: the roles to run. `None`: all that are configured.
-    pub(crate) only: Option<Only>,
-    pub(crate) foreground: bool,
-    pub(crate) console: bool,
+    pub only: Option<Only>,
+    pub foreground: bool,
+    pub console: bool,
     /// How often `-D` was given.
-    pub(crate) detail: u8,
+    pub detail: u8,
     /// Syslog facility number, 3 is daemon.
-    pub(crate) facility: u8,
-    pub(crate) no_syslog: bool,
-    pub(crate) log_file: Option<PathBuf>,
-    pub(crate) flush_log: bool,
-    pub(crate) umask: Option<u32>,
-    pub(crate) keep_addresses: bool,
+    pub facility: u8,
+    pub no_syslog: bool,
+    pub log_file: Option<PathBuf>,
+    pub flush_log: bool,
+    pub umask: Option<u32>,
+    pub keep_addresses: bool,
     /// `-I`.
-    pub(crate) keep_services: bool,
-    pub(crate) no_respawn: bool,
+    pub keep_services: bool,
+    pub no_respawn: bool,
     /// `-B`
-    pub(crate) no_bfd: bool,
-    pub(crate) dump_config: bool,
-    pub(crate) pid_file: Option<PathBuf>,
-    pub(crate) vrrp_pid_file: Option<PathBuf>,
-    pub(crate) checkers_pid_file: Option<PathBuf>,
-    pub(crate) bfd_pid_file: Option<PathBuf>,
-    pub(crate) address_monitoring: bool,
-    pub(crate) namespace: Option<String>,
-    pub(crate) core_dump: bool,
+    pub no_bfd: bool,
+    pub dump_config: bool,
+    pub pid_file: Option<PathBuf>,
+    pub vrrp_pid_file: Option<PathBuf>,
+    pub checkers_pid_file: Option<PathBuf>,
+    pub bfd_pid_file: Option<PathBuf>,
+    pub address_monitoring: bool,
+    pub namespace: Option<String>,
+    pub core_dump: bool,
     /// `-M`
-    pub(crate) core_pattern: Option<String>,
-    pub(crate) all_includes: bool,
-    pub(crate) config_id: Option<String>,
-    pub(crate) ignore_sigint: bool,
+    pub core_pattern: Option<String>,
+    pub all_includes: bool,
+    pub config_id: Option<String>,
+    pub ignore_sigint: bool,
     /// `-x`: all MIBs, whatever the configuration says.
-    pub(crate) snmp: bool,
+    pub snmp: bool,
     /// `-A`: instead of `snmp_socket`.
-    pub(crate) snmp_socket: Option<String>,
+    pub snmp_socket: Option<String>,
     /// Accepted options without effect here, each with the reason.
-    pub(crate) not_honoured: Vec<String>,
+    pub not_honoured: Vec<String>,
     /// Words that are not options; Keepalived reports them and continues.
-    pub(crate) unexpected: Vec<String>,
+    pub unexpected: Vec<String>,
 }
 
 /// `-P` and `-C`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Only {
+pub enum Only {
     /// Only VRRP.
     Vrrp,
     /// Only virtual servers.
@@ -175,7 +175,7 @@ pub(crate) enum Only {
 
 /// An invalid command line: exit status 1.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     #[error(transparent)]
     Usage(#[from] UsageError),
     #[error("Unknown sigfunc {0}: expected STOP, RELOAD, DATA, STATS, STATS_CLEAR or JSON")]
@@ -187,7 +187,7 @@ pub(crate) enum Error {
 }
 
 /// Parses the arguments after the program's name.
-pub(crate) fn parse(args: &[String]) -> Result<Action, Error> {
+pub fn parse(args: &[String]) -> Result<Action, Error> {
     let (found, rest) = getopt::parse(SPECS, args)?;
     let mut options = Options {
         config: DEFAULT_CONFIG.into(),
@@ -299,7 +299,7 @@ const HELP_COLUMN: usize = 32;
 const WIDTH: usize = 80;
 
 /// The text of `-h`.
-pub(crate) fn help(program: &str) -> String {
+pub fn help(program: &str) -> String {
     use std::fmt::Write as _;
     let mut out = format!("Usage: {program} [OPTION...]\n");
     for spec in SPECS.iter().filter(|s| !s.help.is_empty()) {

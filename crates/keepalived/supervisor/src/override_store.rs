@@ -8,10 +8,10 @@ use overrides::node::Node;
 
 /// The hidden argument, in place of a role's name, that starts this process. The store, the API socket and the node's
 /// name follow.
-pub(crate) const OVERRIDE_STORE_WORD: &str = "overrides";
+pub const OVERRIDE_STORE_WORD: &str = "overrides";
 
 /// Serves until the role closes the connection; returns the exit status.
-pub(crate) fn run(path: &str, socket: &str, name: &str) -> u8 {
+pub fn run(path: &str, socket: &str, name: &str) -> u8 {
     match sys::inherited::take(fd::CHANNEL) {
         Ok(channel) => {
             let node = Node::new(Store::new(path.into(), socket.into()), name.to_owned());

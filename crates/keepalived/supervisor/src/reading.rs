@@ -27,9 +27,9 @@ const PUBLISHED: &str = "standfast-text-1";
 
 /// The text of a configuration: enough to read it again when its files have changed or are gone.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Text {
+pub struct Text {
     /// The main file is the first.
-    pub(crate) files: Vec<ConfigurationFile>,
+    pub files: Vec<ConfigurationFile>,
     /// The files that each pattern of an `include` matched.
     matches: BTreeMap<String, Vec<String>>,
     /// What `${_RANDOM}` was made from; `None`: nothing was read yet.
@@ -38,7 +38,7 @@ pub(crate) struct Text {
 
 impl Text {
     /// The files that its `include` patterns match now, and did not match when it was read.
-    pub(crate) fn new_includes(&self) -> impl Iterator<Item = String> {
+    pub fn new_includes(&self) -> impl Iterator<Item = String> {
         self.matches.iter().flat_map(|(pattern, before)| {
             let before: HashSet<&String> = before.iter().collect();
             let now = PlainFiles.glob(pattern).into_iter().map(|it| it.display().to_string());
@@ -46,13 +46,13 @@ impl Text {
         })
     }
 
-    pub(crate) fn of(read: &Read) -> Self {
+    pub fn of(read: &Read) -> Self {
         Self { files: files(&read.sources), matches: read.matches.clone(), seed: Some(read.seed) }
     }
 
     /// The text that the daemon with this pid runs, with its passwords; this needs root. `None`: its version publishes
     /// none.
-    pub(crate) fn of_daemon(pid: u32) -> io::Result<Option<Self>> {
+    pub fn of_daemon(pid: u32) -> io::Result<Option<Self>> {
         let name = PathBuf::from(format!("/memfd:{PUBLISHED} (deleted)"));
         let mut open = std::fs::read_dir(format!("/proc/{pid}/fd"))?.flatten().map(|it| it.path());
         let Some(path) = open.find(|it| it.read_link().is_ok_and(|target| target == name)) else {
@@ -64,7 +64,7 @@ impl Text {
     }
 
     /// The patterns of its `include` lines.
-    pub(crate) fn patterns(&self) -> impl Iterator<Item = &str> {
+    pub fn patterns(&self) -> impl Iterator<Item = &str> {
         self.matches.keys().map(String::as_str)
     }
 }
@@ -120,8 +120,8 @@ pub(crate) fn files(sources: &SourceMap) -> Vec<ConfigurationFile> {
 }
 
 /// A configuration after reading.
-pub(crate) struct Read {
-    pub(crate) model: Model,
+pub struct Read {
+    pub model: Model,
     pub(crate) sources: SourceMap,
     matches: BTreeMap<String, Vec<String>>,
     seed: u64,
@@ -165,13 +165,13 @@ impl Read {
 }
 
 /// The id for `@ID` lines without `-i`.
-pub(crate) fn host_id() -> String {
+pub fn host_id() -> String {
     let name = sys::users::host_name();
     name.split('.').next().unwrap_or_default().to_owned()
 }
 
 /// The options of the command line for reading files.
-pub(crate) fn load_options(config_id: Option<&str>, all_checks: bool) -> LoadOptions {
+pub fn load_options(config_id: Option<&str>, all_checks: bool) -> LoadOptions {
     LoadOptions {
         config_id: config_id.map_or_else(host_id, str::to_owned),
         all_checks,
@@ -181,7 +181,7 @@ pub(crate) fn load_options(config_id: Option<&str>, all_checks: bool) -> LoadOpt
 
 /// The running system's files. The main file is read first, because it decides whether the
 /// configuration is readable at all.
-pub(crate) struct Opened {
+pub struct Opened {
     path: PathBuf,
     main: Cell<Option<Vec<u8>>>,
     /// What is read instead of the files that it has.
@@ -193,7 +193,7 @@ pub(crate) struct Opened {
 
 impl Opened {
     /// Reads the main file.
-    pub(crate) fn new(path: &Path) -> Result<Self, ReadError> {
+    pub fn new(path: &Path) -> Result<Self, ReadError> {
         let text = read_main(&PlainFiles, path)?;
         let steps = LargeSteps::to_read(text.len());
         Ok(Self {
@@ -213,12 +213,12 @@ impl Opened {
         Some(Self { path, main, earlier: text, matches, _steps: steps })
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Loads the configuration.
-    pub(crate) fn load(&self, options: &LoadOptions) -> Loaded {
+    pub fn load(&self, options: &LoadOptions) -> Loaded {
         keepalived_conf::load(self, &self.path, options)
     }
 }
@@ -259,7 +259,7 @@ impl FileSystem for Opened {
 ///
 /// # Errors
 /// The main file cannot be read: a sentence.
-pub(crate) fn read(path: &Path, options: &Options) -> Result<Read, String> {
+pub fn read(path: &Path, options: &Options) -> Result<Read, String> {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let opened = Opened::new(&absolute).map_err(|error| {
         format!("Unable to read configuration file {}: {error}", path.display())

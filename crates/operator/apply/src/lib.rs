@@ -35,8 +35,8 @@ use self::protocol::{Header, Request, Response, State};
 use self::report::{Report, Verdict};
 use self::rollout::{Outcome, Policy, Rollout, Step};
 use self::sources::ThisMachine;
-use crate::client;
 pub use crate::options::{ApplyOptions, RolloutOptions};
+use inspect::api;
 
 /// How often files are staged at most. A haproxy.cfg names a `crt-list`, that a certificate, and that has a key.
 const MAX_ROUNDS: usize = 10;
@@ -118,7 +118,7 @@ fn try_apply(options: &ApplyOptions, report: &mut Report) -> Result<Ending, Stri
         }
         Outcome::Refused(error) => Err(error),
         Outcome::RolledBack(reason) => {
-            let kept = format!("{}/apply/{number}-undone", control::journal::DIRECTORY);
+            let kept = format!("{}/apply/{number}-undone", journal::DIRECTORY);
             let result = "rolled back: all nodes run the previous files";
             let message = format!("{reason}\n{result}; the rejected ones are in {kept}");
             Ok((Verdict::RolledBack, message))
@@ -182,7 +182,7 @@ fn stage(
     options: &RolloutOptions,
     report: &Report,
 ) -> Result<Vec<Placement>, String> {
-    let daemon = client::local_status(&options.daemon.api()).ok().map(|it| it.daemon.config_file);
+    let daemon = api::local_status(&options.daemon.api()).ok().map(|it| it.daemon.config_file);
     let machine = ThisMachine::new(daemon.filter(|it| !it.is_empty()).map(Into::into));
     let view = |(index, member): (usize, &nodes::Member)| placement::Node {
         label: member.label.clone(),

@@ -21,14 +21,15 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
+use control::journal::APPLY;
 use control::overrides::Target;
-use control::{Severity, journal};
+use control::{Severity, Timestamp};
 use inspect::api::Api;
 use inspect::configuration::Texts;
 use inspect::plan;
 use inspect::plan::Failure;
 use inspect::terminal::Presentation;
-use role::journal::{Journal, Origin, event};
+use journal::{Journal, Origin, event};
 
 use self::change::{Change, Files, Side};
 use self::probes::{Endpoints, Probes};
@@ -40,17 +41,17 @@ use super::protocol::{
     Greeting, HEARTBEAT, Header, Identity, Kind, Lines, NewFile, Reply, Request, Response, Review,
     Switched, VERSION,
 };
-use crate::client;
+use inspect::api;
 
 /// The hidden argument, in place of a role's name, that starts this process.
-pub(crate) const NODE_WORD: &str = "apply";
+pub const NODE_WORD: &str = "apply";
 /// The node gives up when the coordinator has been silent for this long.
 const SILENCE: Duration = HEARTBEAT.saturating_mul(6);
 /// How long a lock is awaited. The process of an interrupted run finishes its last request first.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Serves requests until standard input ends; returns the exit status.
-pub(crate) fn run() -> u8 {
+pub fn run() -> u8 {
     match serve() {
         Ok(()) => 0,
         Err(error) => {
@@ -114,7 +115,7 @@ struct Node {
 
 impl Node {
     fn new() -> Self {
-        let socket = std::env::var_os("STANDFAST_SOCKET").unwrap_or_else(|| client::SOCKET.into());
+        let socket = std::env::var_os("STANDFAST_SOCKET").unwrap_or_else(|| api::SOCKET.into());
         Self {
             api: Api::at(socket),
             presentation: Presentation::default(),
@@ -342,8 +343,8 @@ impl Node {
 
     /// The node's health without probes, and the servers that are out of service on purpose.
     fn status(&self) -> Result<(Health, BTreeSet<String>), String> {
-        let status = client::local_status(&self.api).map_err(|error| error.to_string())?;
-        let servers = client::proxies::overridden_servers().into_iter();
+        let status = api::local_status(&self.api).map_err(|error| error.to_string())?;
+        let servers = control::proxies::overridden_servers().into_iter();
         let overridden = servers.filter_map(|name| match name {
             Target::Server { backend, server } => Some(probes::server_name(&backend, &server)),
             _ => None,
@@ -379,9 +380,9 @@ impl Node {
     /// Adds a command to the journal, for `standfast timeline`.
     fn record(&self, command: &str, number: u64, change: &Change) {
         let mut journal = Journal::start(Origin {
-            path: journal::path(&journal::directory(), journal::APPLY, ""),
+            path: journal::path(&journal::directory(), APPLY, ""),
             node: self.name.clone(),
-            role: journal::APPLY.to_owned(),
+            role: APPLY.to_owned(),
             boot: sys::clock::boot_id(),
             is_first: false,
             earlier: Vec::new(),
@@ -389,8 +390,7 @@ impl Node {
         let paths: Vec<_> = change.0.keys().filter_map(|it| it.to_str()).collect();
         let files = control::daemon::list_of(&paths);
         let text = format!("command: {command} of version {number} ({files})");
-        let mut record =
-            event(role::timestamp(sys::clock::unix_now()), Severity::Info, "order", text);
+        let mut record = event(Timestamp::now(), Severity::Info, "order", text);
         record.cause = self.lock.as_ref().map(|(_, by)| format!("requested by {by}"));
         journal.tell(record, 0);
         journal.end();

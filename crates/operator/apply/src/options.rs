@@ -8,7 +8,7 @@ use inspect::terminal::Color;
 
 /// The options of `standfast apply`.
 #[derive(Debug, Args)]
-pub(crate) struct ApplyOptions {
+pub struct ApplyOptions {
     /// haproxy.cfg, keepalived.conf, a map, a certificate, or a directory of them; NODE=FILE is for
     /// one node only
     #[arg(value_name = "FILE", required = true)]
@@ -25,7 +25,7 @@ pub(crate) struct ApplyOptions {
 
 /// The options of `standfast rollback`, which `standfast apply` has too.
 #[derive(Debug, Args)]
-pub(crate) struct RolloutOptions {
+pub struct RolloutOptions {
     /// The nodes, as ssh accepts them: lb1,admin@lb2 (default: this node and those of api_node)
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     pub(crate) nodes: Vec<String>,

@@ -10,8 +10,6 @@ mod codes;
 mod config_test;
 mod fix;
 
-use std::path::PathBuf;
-
 pub(crate) use codes::explained;
 pub(crate) use config_test::config_test;
 use findings::render::{self, Style};

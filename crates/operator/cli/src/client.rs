@@ -13,16 +13,15 @@ mod upgrade;
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use control::daemon::{Configuration, Done, Found, Health, RoleState, Status};
+use control::daemon::{Done, Found, Health, RoleState, Status};
 use control::overview::{Kind, Nodes, Problem, Weight};
 use control::proxy::Named;
 use control::snapshot::State;
 use control::{Snapshot, Timestamp, proxies};
 use diagnose::timeline::{Choice, Timeline};
-use inspect::api::{Api, Error, Target, encoded};
+pub(crate) use inspect::api::{Api, Error, Target, encoded};
 use sorting::Arrange as _;
 
 pub(crate) use self::events::events;

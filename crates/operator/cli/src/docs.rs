@@ -11,8 +11,7 @@ use keepalived_conf::checks::Elsewhere;
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 use supervisor::reading;
 
-use crate::cli::standfast::Cli;
-use crate::{check, cli};
+use crate::cli;
 
 #[derive(Default)]
 struct Page {
@@ -132,7 +131,7 @@ fn command_error(command: &[String]) -> Option<String> {
         "standfast" => {
             Cli::try_parse_from(words).err().filter(clap::Error::use_stderr)?.to_string()
         }
-        "keepalived" => cli::keepalived::parse(&words[1..]).err()?.to_string(),
+        "keepalived" => supervisor::options::parse(&words[1..]).err()?.to_string(),
         _ => return None,
     };
     Some(format!("{}: {error}", command.join(" ")))
@@ -144,7 +143,7 @@ fn keepalived_examples_are_valid() {
         let path = Path::new("/keepalived.conf");
         let files = MemoryFiles::new().with(path, text);
         let loaded = keepalived_conf::load(&files, path, &reading::load_options(None, false));
-        let findings = check::judge(path, loaded, &Elsewhere).findings;
+        let findings = inspect::configuration::judge(path, loaded, &Elsewhere).findings;
         let counts = |it: &&keepalived_conf::diagnostic::Diagnostic| {
             let name = it.code.info().name;
             let is_wording = ["unknown-keyword", "unknown-word", "unknown-option"].contains(&name);

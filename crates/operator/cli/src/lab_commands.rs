@@ -13,7 +13,7 @@ use std::process::Command;
 use crate::cli::standfast::LabAction;
 
 /// The word after `role` that selects [`print_plan`].
-pub(crate) const PLAN_WORD: &str = "lab-plan";
+pub const PLAN_WORD: &str = "lab-plan";
 
 /// The file name of the lab's program.
 const PROGRAM: &str = "standfast-lab";
@@ -53,7 +53,7 @@ fn exec(mode: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> u8 {
 }
 
 /// `standfast role lab-plan FILE…`: prints the test network for these files and its description, as a JSON pair.
-pub(crate) fn print_plan(files: impl Iterator<Item = OsString>) -> u8 {
+pub fn print_plan(files: impl Iterator<Item = OsString>) -> u8 {
     let files: Vec<PathBuf> = files.map(PathBuf::from).collect();
     // Lua scripts in the files may print too.
     let printed = sys::terminal::take_output().and_then(|mut output| {

@@ -15,11 +15,11 @@ pub use self::target::Target;
 use crate::host;
 
 /// The API's socket, unless the daemon has a pid file or a name of its own.
-pub(crate) const SOCKET: &str = "/run/standfast/api.sock";
+pub const SOCKET: &str = "/run/standfast/api.sock";
 
 /// The daemon to ask.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Daemon {
+pub struct Daemon {
     /// The daemon's API socket. A daemon with a custom pid file has its socket next to that file
     #[arg(long, env = "STANDFAST_SOCKET", value_name = "PATH", default_value = SOCKET,
           alias = "balancer-socket", hide_env_values = true)]
@@ -27,18 +27,18 @@ pub(crate) struct Daemon {
 }
 
 impl Daemon {
-    pub(crate) fn api(&self) -> Api {
+    pub fn api(&self) -> Api {
         Api::at(&self.socket)
     }
 
-    pub(crate) fn socket(&self) -> &std::path::Path {
+    pub fn socket(&self) -> &std::path::Path {
         &self.socket
     }
 }
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     /// Nobody listens, or we may not ask.
     #[error("{}", unreachable(.path, .error))]
     Connect {
@@ -70,7 +70,7 @@ pub(crate) enum Error {
 
 impl Error {
     /// No daemon runs that could be asked.
-    pub(crate) fn nobody_listens(&self) -> bool {
+    pub fn nobody_listens(&self) -> bool {
         use io::ErrorKind::{ConnectionRefused, NotFound};
         matches!(self, Self::Connect { error, .. } if matches!(error.kind(), NotFound | ConnectionRefused))
     }
@@ -112,13 +112,13 @@ fn unreachable(socket: &std::path::Path, error: &io::Error) -> String {
 }
 
 /// What runs on this machine, and how it is.
-pub(crate) struct Running {
-    pub(crate) status: Status,
-    pub(crate) configuration: Configuration,
+pub struct Running {
+    pub status: Status,
+    pub configuration: Configuration,
 }
 
 /// Asks the daemon; where none runs, the proxies.
-pub(crate) fn running(api: &Api) -> Result<Running, Error> {
+pub fn running(api: &Api) -> Result<Running, Error> {
     match api.read("/v1/status") {
         Ok(status) => Ok(Running { status, configuration: api.read("/v1/configuration")? }),
         Err(error) if error.nobody_listens() => match proxies::running() {
@@ -135,7 +135,7 @@ pub(crate) fn running(api: &Api) -> Result<Running, Error> {
 }
 
 /// The state of this machine. Without a daemon it has only the proxies, if any run.
-pub(crate) fn local_status(api: &Api) -> Result<Status, Error> {
+pub fn local_status(api: &Api) -> Result<Status, Error> {
     match api.read("/v1/status") {
         Err(error) if error.nobody_listens() => {
             Ok(Status { proxies: proxies::running(), ..Status::default() })
@@ -148,7 +148,7 @@ pub(crate) fn local_status(api: &Api) -> Result<Status, Error> {
 ///
 /// # Errors
 /// A sentence.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+pub fn duration(text: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let scale = match unit.trim() {
@@ -168,3 +168,20 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 
 /// Maximum deadline.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 3600);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_parsed() {
+        assert_eq!(duration("30s"), Ok(Duration::from_secs(30)));
+        assert_eq!(duration("30"), Ok(Duration::from_secs(30)));
+        assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
+        assert_eq!(duration("5m"), Ok(Duration::from_secs(300)));
+        assert_eq!(duration("1h"), Ok(Duration::from_secs(3600)));
+        for wrong in ["", "s", "1d", "-1s", "1.5s", "99999999999999999999s", "9999999h"] {
+            assert!(duration(wrong).is_err(), "{wrong}");
+        }
+    }
+}

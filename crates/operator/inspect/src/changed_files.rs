@@ -27,7 +27,7 @@ const REUSE: Duration = Duration::from_secs(5);
 const MAX_TEXT: u64 = 1 << 30;
 
 /// Responds until the console closes the connection; returns the exit status.
-pub(crate) fn run() -> u8 {
+pub fn run() -> u8 {
     match serve() {
         Ok(()) => 0,
         Err(error) => {
@@ -63,7 +63,7 @@ fn serve() -> io::Result<()> {
 }
 
 /// The changed files of the proxies, for a machine without a daemon.
-pub(crate) fn of_proxies() -> ChangedFiles {
+pub fn of_proxies() -> ChangedFiles {
     let proxy = Comparer::default().proxy_changes();
     ChangedFiles { daemon: Vec::new(), proxy, applying: is_applying() }
 }

@@ -20,7 +20,7 @@ pub use self::process::Process;
 pub use self::texts::{CheckEnvironment, Texts};
 
 /// The usual files of this machine, or those that were named, for commands that need what they say.
-pub(crate) fn read(paths: &[PathBuf], scope: &Scope<'_>) -> (Vec<Checked>, Found) {
+pub fn read(paths: &[PathBuf], scope: &Scope<'_>) -> (Vec<Checked>, Found) {
     read_from(paths, &Texts::default(), scope)
 }
 

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use findings::files::ReadError;
+use journal::webhook::WebhookConfig;
 use keepalived_conf::model::Model;
-use notify::webhook::WebhookConfig;
 use proxy_master::KeepalivedFile;
 use supervisor::names::MachineNames;
 use supervisor::reading::{self, Opened};

@@ -14,7 +14,7 @@
 //! | differences between lines, in words | `wording` |
 //! | `track_proxy`, which links the two files | `tracked` |
 
-pub(crate) mod blocks;
+pub mod blocks;
 mod inputs;
 mod proxies;
 mod routers;
@@ -49,7 +49,7 @@ use self::proxies::Reading;
 use crate::api::{Api, Running};
 use crate::configuration::{CheckEnvironment, Checked, Process, Scope, Texts};
 use crate::terminal::{self, Presentation, painted};
-use crate::{check, client};
+use crate::{api, configuration};
 
 /// The most lines of text about one subject, and in all.
 const MAX_PER_SUBJECT: usize = 20;
@@ -69,7 +69,7 @@ const UNTIL_ALL: &str =
 
 /// One thing that a reload would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Change {
+pub struct Change {
     /// What kind of change it is.
     kind: Kind,
     /// What it is about: `vrrp_instance VI_1`, `backend api`.
@@ -148,7 +148,7 @@ impl Change {
     }
 
     /// One line with values, for a terminal.
-    pub(crate) fn line(&self, colour: bool) -> String {
+    pub fn line(&self, colour: bool) -> String {
         self.line_with(self.with_values.as_ref().unwrap_or(&self.what), colour)
     }
 
@@ -174,7 +174,7 @@ fn locate(changes: &mut [Change], sources: &SourceMap) {
 }
 
 /// Changes in words, those that clients may notice first; and at last whether there are any of these.
-pub(crate) fn text(changes: &[Change], presentation: Presentation) -> String {
+pub fn text(changes: &[Change], presentation: Presentation) -> String {
     let Presentation { colour, values_in_output, .. } = presentation;
     let mut out = String::new();
     let sorted = |interrupts| changes.iter().filter(move |it| it.interrupts == interrupts);
@@ -207,49 +207,49 @@ pub(crate) fn text(changes: &[Change], presentation: Presentation) -> String {
 
 /// What a reload would do.
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub struct Plan {
     /// Empty if nothing would change.
-    pub(crate) changes: Vec<Change>,
+    pub changes: Vec<Change>,
     /// What could not be compared, in whole lines.
-    pub(crate) notes: String,
+    pub notes: String,
 }
 
 /// Why there is no plan.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub enum Failure {
     /// A file is unreadable, or a reload would be refused: the findings, in whole lines.
     #[error("{0}")]
     Files(String),
     /// Nothing is running, or it does not respond.
     #[error(transparent)]
-    Query(client::Error),
+    Query(api::Error),
 }
 
 /// Compares the configuration at `paths` with what runs on this machine. To plan files that are not installed yet,
 /// give their contents to [`Texts::keep`] under their final paths.
-pub(crate) fn of_files(
+pub fn of_files(
     paths: &[PathBuf],
     texts: Texts,
     api: &Api,
     presentation: Presentation,
 ) -> Result<Plan, Failure> {
-    let mut running = client::running(api);
+    let mut running = api::running(api);
     if let Ok(Running { status, .. }) = &mut running
         && status.proxies.iter().any(|it| it.silent)
-        && let all = client::proxies::running_slowly()
+        && let all = control::proxies::running_slowly()
         && all.len() == status.proxies.len()
     {
         status.proxies = all;
     }
     let id = running.as_ref().ok().and_then(|it| it.configuration.config_id.as_deref());
     let scope = Scope { elsewhere: false, config_id: id, for_reload: true };
-    let found = check::sort(paths, &texts);
+    let found = configuration::sort(paths, &texts);
     let read = |path: Option<&Path>| {
-        client::proxies::loaded(proxy_of(Some(path?), running.as_ref().ok()?)?.pid)
+        control::proxies::loaded(proxy_of(Some(path?), running.as_ref().ok()?)?.pid)
     };
     let loaded: Vec<_> = found.nodes.iter().map(|node| read(node.proxy.as_deref())).collect();
     let nodes = found.nodes.iter().zip(&loaded).map(|(node, loaded)| {
-        check::check_for(node, &texts, &scope, loaded.as_ref().map(Process::of).as_ref())
+        configuration::check_for(node, &texts, &scope, loaded.as_ref().map(Process::of).as_ref())
     });
     let nodes: Vec<_> = nodes.collect();
     if !found.unreadable.is_empty() {
@@ -295,10 +295,11 @@ pub(crate) fn of_files(
 /// What a reload of these files would do to the daemon that answers there. Nothing, if they cannot be compared.
 /// `settings`: what the daemon has found changed. Masked, two secrets may look the same.
 pub(crate) fn of_reload(api: &Api, settings: Vec<ChangedSettings>) -> Option<Vec<Change>> {
-    let running = client::running(api).ok()?;
+    let running = api::running(api).ok()?;
     let id = running.configuration.config_id.as_deref();
     let scope = Scope { config_id: id, ..Scope::default() };
-    let (nodes, _) = check::read(&[running.status.daemon.config_file.clone().into()], &scope);
+    let (nodes, _) =
+        configuration::read(&[running.status.daemon.config_file.clone().into()], &scope);
     let file = nodes.first()?.failover.as_ref()?;
     let (old, new) = (&running.configuration.files, masked::<Keepalived>(&file.loaded.sources));
     let mut all = between_files(old, &new, id, &running.status, settings);
@@ -314,11 +315,11 @@ pub(crate) fn of_reload(api: &Api, settings: Vec<ChangedSettings>) -> Option<Vec
 /// For `standfast reload --dry-run`: the runtime changes that a reload of each proxy would drop, with the files that
 /// are in place.
 pub(crate) fn of_proxy_reloads(api: &Api) -> String {
-    let Ok(running) = client::running(api) else { return String::new() };
+    let Ok(running) = api::running(api) else { return String::new() };
     let mut lines = String::new();
     for proxy in &running.configuration.proxies {
         let paths: Vec<_> = proxy.files.iter().map(|it| it.path.clone().into()).collect();
-        let (nodes, _) = check::read(&paths, &Scope::default());
+        let (nodes, _) = configuration::read(&paths, &Scope::default());
         let dropped = runtime_changes(&nodes, &running).unwrap_or_default();
         lines.extend(dropped.iter().map(|it| it.line(false)));
     }
@@ -333,7 +334,7 @@ fn runtime_changes(nodes: &[Checked], running: &Running) -> Option<Vec<Change>> 
     let mut all = Vec::new();
     for file in nodes.iter().filter_map(|node| node.proxy.as_ref()) {
         if let Some((config, now)) = file.config.as_ref().zip(proxy_of(Some(&file.path), running)) {
-            let changes = client::proxies::runtime_changes(now.pid)?;
+            let changes = control::proxies::runtime_changes(now.pid)?;
             let dropped = proxy_admin::reload::changes::dropped_by(Config::clone(config), changes);
             all.extend(proxies::dropped(&dropped, now));
         }
@@ -392,7 +393,7 @@ fn known_errors(running: &Configuration) -> Vec<String> {
     let Some((main, loaded)) = load(&running.files, running.config_id.as_deref()) else {
         return Vec::new();
     };
-    let findings = check::judge(main, loaded, &ThisMachine::default()).findings.into_iter();
+    let findings = configuration::judge(main, loaded, &ThisMachine::default()).findings.into_iter();
     findings.filter(|it| it.severity == Severity::Error).map(|it| it.message).collect()
 }
 
@@ -430,7 +431,7 @@ fn of_proxy(
                 changes.push(Change::changed("the proxy", what));
             }
             changes.extend(inputs::compare(loaded, config, |names| {
-                client::proxies::lists(loaded.pid, names)
+                control::proxies::lists(loaded.pid, names)
             }));
             let old = proxies::outline(&loaded.sections);
             // A reload keeps the variables, even if they could not be read here.
@@ -556,7 +557,7 @@ fn between_files(
 }
 
 /// What changes from one keepalived.conf to another.
-pub(crate) fn between(old: &Model, new: &Model, status: &Status) -> Vec<Change> {
+pub fn between(old: &Model, new: &Model, status: &Status) -> Vec<Change> {
     let new = &failover::with_kept_names(old, new);
     let mut changes = routers::compare(old, new, status.failover.as_ref());
     changes.extend(routers::no_longer_announced(old, new, status.failover.as_ref()));

@@ -18,14 +18,10 @@ use crate::terminal::Presentation;
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Reloads, or only shows what would happen.
-pub(crate) fn reload(
-    target: Target,
-    dry_run: bool,
-    presentation: Presentation,
-) -> Result<String, Error> {
+pub fn reload(target: Target, dry_run: bool, presentation: Presentation) -> Result<String, Error> {
     let order = json!({ "dry_run": dry_run });
     let api = target.api()?;
-    let begun = Timestamp::from_micros(sys::clock::unix_now().as_micros() as u64);
+    let begun = Timestamp::now();
     let answer = api.ask_steadily("POST", "/v1/reload", Some(&order), TIMEOUT).map_err(
         |error| match error.nobody_listens() {
             true => Error::Refused(format!("{}{error}", waiting_for_the_proxy())),

@@ -6,8 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use findings::files::{FileSystem as _, RealFiles};
-use proxy_master::options;
-use supervisor::{machine, options};
+use proxy_master::options as haproxy;
+use supervisor::{machine, options as keepalived};
 
 /// Where the originals and we find the options of their services.
 pub(crate) const FOLDERS: [&str; 2] = ["/etc/default", "/etc/sysconfig"];
@@ -18,22 +18,22 @@ const FAILOVER_OPTIONS: &str = "$KEEPALIVED_OPTIONS $DAEMON_ARGS";
 const HAPROXY_CFG: &str = "/etc/haproxy/haproxy.cfg";
 
 /// keepalived.conf
-pub(crate) fn failover() -> PathBuf {
+pub fn failover() -> PathBuf {
     of_failover(&settings("standfast", "keepalived"))
 }
 
 /// The `-i` with which the service reads this keepalived.conf.
-pub(crate) fn config_id(file: &Path) -> Option<String> {
+pub fn config_id(file: &Path) -> Option<String> {
     id_of_failover(&settings("standfast", "keepalived"), file)
 }
 
 /// haproxy.cfg, and what is read with it.
-pub(crate) fn proxy() -> Vec<PathBuf> {
+pub fn proxy() -> Vec<PathBuf> {
     of_proxy(&settings("standfast-proxy", "haproxy"))
 }
 
 /// A variable as the proxy's service has it, for `${NAME}` in haproxy.cfg.
-pub(crate) fn proxy_variable(name: &str) -> Option<String> {
+pub fn proxy_variable(name: &str) -> Option<String> {
     value(&settings("standfast-proxy", "haproxy"), name).map(str::to_owned)
 }
 

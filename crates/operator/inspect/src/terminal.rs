@@ -2,14 +2,14 @@
 
 use std::io::IsTerminal;
 
-use process::output::{allow_colours, harmless};
+pub use process::output::{allow_colours, harmless};
 use serde::{Deserialize, Serialize};
 
 /// What people are shown has at most so many columns, and so has what goes to a file or a pipe.
-pub(crate) const WIDTH: usize = 80;
+pub const WIDTH: usize = 80;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Color {
+pub enum Color {
     /// If standard output is a terminal, unless NO_COLOR is set or TERM is dumb
     #[default]
     Auto,
@@ -22,15 +22,15 @@ pub(crate) enum Color {
 /// How a command shows configurations. Values go only to a terminal: any of them may be a secret, and all other output
 /// may be stored. The default is for such output, which has file, line and keyword instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Presentation {
-    pub(crate) colour: bool,
-    pub(crate) values_in_output: bool,
-    pub(crate) values_in_errors: bool,
+pub struct Presentation {
+    pub colour: bool,
+    pub values_in_output: bool,
+    pub values_in_errors: bool,
 }
 
 impl Presentation {
     /// For the standard streams of this process.
-    pub(crate) fn new(choice: Color, is_json: bool) -> Self {
+    pub fn new(choice: Color, is_json: bool) -> Self {
         match is_json {
             true => Self::default(),
             false => Self {
@@ -44,7 +44,7 @@ impl Presentation {
 
 /// Whether standard output gets colours. `NO_COLOR` (<https://no-color.org>) and `TERM=dumb` switch them
 /// off, an option on the command line goes before both.
-pub(crate) fn colour(choice: Color) -> bool {
+pub fn colour(choice: Color) -> bool {
     match choice {
         Color::Always => allow_colours(true),
         Color::Never => false,
@@ -53,25 +53,25 @@ pub(crate) fn colour(choice: Color) -> bool {
 }
 
 /// Whether a stream gets colours if nobody says anything about it.
-pub(crate) fn colours(stream: &impl IsTerminal) -> bool {
+pub fn colours(stream: &impl IsTerminal) -> bool {
     let says = |name: &str| std::env::var_os(name).unwrap_or_default();
     allow_colours(stream.is_terminal() && says("NO_COLOR").is_empty() && says("TERM") != "dumb")
 }
 
 /// Text in lines of at most [`WIDTH`] columns, each behind so many spaces.
-pub(crate) fn indented(text: &str, indent: usize) -> String {
+pub fn indented(text: &str, indent: usize) -> String {
     let margin = " ".repeat(indent);
     let wrapped = findings::render::wrap(text, WIDTH.saturating_sub(indent));
     wrapped.lines().map(|line| format!("{margin}{line}\n")).collect()
 }
 
 /// A word in a colour, by its number in the terminal's own list: 1 red, 2 green, 3 yellow, 6 cyan.
-pub(crate) fn painted(text: &str, colour: u8, on: bool) -> String {
+pub fn painted(text: &str, colour: u8, on: bool) -> String {
     if on { format!("\x1b[1;3{colour}m{text}\x1b[0m") } else { text.to_owned() }
 }
 
 /// Writes an error to standard error. It may quote a daemon or a file.
-pub(crate) fn complain(error: &dyn std::fmt::Display) {
+pub fn complain(error: &dyn std::fmt::Display) {
     eprintln!("{}", harmless(&error.to_string()));
 }
 

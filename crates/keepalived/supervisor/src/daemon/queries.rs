@@ -30,7 +30,7 @@ use crate::reading::Read;
 pub(super) const ANSWERED: Token = Token(5);
 
 /// The hidden argument, in place of a role's name, that starts this process.
-pub(crate) const ANSWER_WORD: &str = "answers";
+pub const ANSWER_WORD: &str = "answers";
 
 /// Timeout during a start or reload.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -107,7 +107,7 @@ fn latest(bytes: &[u8]) -> Outside {
 }
 
 /// Runs the query process: questions in, answers out.
-pub(crate) fn answer() -> u8 {
+pub fn answer() -> u8 {
     match try_to_answer() {
         Ok(()) => super::exit::OK,
         Err(error) => {

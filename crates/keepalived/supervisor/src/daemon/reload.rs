@@ -14,10 +14,10 @@ use control::proxies;
 use control::proxy::Part;
 use control::supervisor::{Reason, ToRole};
 use findings::Public;
+use journal::webhook::Published;
 use keepalived_conf::checks::{Environment as _, Interface};
 use keepalived_conf::diagnostic::Diagnostic;
 use keepalived_conf::model::Model;
-use notify::webhook::Published;
 
 use super::kind::Kind;
 use super::role::{self, Role};
@@ -81,7 +81,7 @@ fn needs(model: &Model) -> impl Iterator<Item = Need<'_>> {
 
 /// What is needed may appear later; but if it is missing in a new text, that is probably misspelt, or the file of
 /// another node.
-pub(crate) fn missing(model: &Model) -> Vec<String> {
+pub fn missing(model: &Model) -> Vec<String> {
     if model.global.dynamic_interfaces.is_some() {
         return Vec::new();
     }

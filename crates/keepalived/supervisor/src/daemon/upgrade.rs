@@ -324,7 +324,7 @@ impl Supervisor {
 }
 
 /// For an upgrade check: whether this binary can run with these options, or why not.
-pub(crate) fn can_run(args: &[String]) -> Result<(), String> {
+pub fn can_run(args: &[String]) -> Result<(), String> {
     // `standfast run OPTION…`
     let args = args.strip_prefix(&["run".to_owned()]).unwrap_or(args);
     let refusal = match parse(args) {

@@ -39,7 +39,7 @@ pub(crate) struct Found {
 
 /// An error in a command line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum UsageError {
+pub enum UsageError {
     /// No such option.
     #[error("Unknown option {0}")]
     Unknown(String),

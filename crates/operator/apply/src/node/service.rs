@@ -21,8 +21,8 @@ use supervisor::reading::Text;
 
 use super::change::{self, Files, Loaded};
 use super::probes::{self, Endpoints};
-use crate::client;
 use crate::protocol::{Content, Inventory, Kind, Listed};
+use inspect::api;
 
 const WILDCARDS: [char; 3] = ['*', '?', '['];
 
@@ -73,7 +73,7 @@ impl Reading {
 /// One does not respond, or its version is too old.
 pub(super) fn discover(api: &Api) -> Result<Vec<Service>, String> {
     let masters = RunningMaster::all().map_err(|it| format!("cannot query the proxy: {it}"))?;
-    let running = match client::running(api) {
+    let running = match api::running(api) {
         Ok(running) => Some(running),
         Err(error) if error.nobody_listens() => None,
         Err(error) => return Err(error.to_string()),
@@ -106,7 +106,7 @@ pub(super) fn discover(api: &Api) -> Result<Vec<Service>, String> {
 fn obstacle(kind: Kind) -> Option<String> {
     let (original, name) =
         if kind == Kind::Proxy { ("haproxy", "HAProxy") } else { ("keepalived", "Keepalived") };
-    if kind == Kind::Proxy && client::proxies::running().iter().any(|it| !it.stopping) {
+    if kind == Kind::Proxy && control::proxies::running().iter().any(|it| !it.stopping) {
         return Some(
             "the proxy has no master process that could reload it: start it with -W".into(),
         );
@@ -127,7 +127,7 @@ impl Service {
         Self { program, loaded, is_running: true, obstacle: None }
     }
 
-    fn of_daemon(running: client::Running) -> Result<Self, String> {
+    fn of_daemon(running: api::Running) -> Result<Self, String> {
         let text = Text::of_daemon(running.status.daemon.pid)
             .map_err(|error| format!("cannot read the daemon's configuration: {error}"))?
             .ok_or("the running daemon is too old for this command: run standfast upgrade there")?;
@@ -265,7 +265,7 @@ impl Service {
             ),
             Program::Proxy { master: None, .. } => return Ok(()),
             Program::Daemon { .. } => {
-                let running = reload_daemon(api, false).and_then(|_| client::running(api));
+                let running = reload_daemon(api, false).and_then(|_| api::running(api));
                 Self::of_daemon(running.map_err(|it| format!("the daemon did not reload: {it}"))?)?
             }
         };
@@ -273,8 +273,8 @@ impl Service {
     }
 }
 
-fn reload_daemon(api: &Api, dry_run: bool) -> Result<String, client::Error> {
-    client::reload(Target::Api(api.clone()), dry_run, Presentation::default())
+fn reload_daemon(api: &Api, dry_run: bool) -> Result<String, api::Error> {
+    inspect::reload::reload(Target::Api(api.clone()), dry_run, Presentation::default())
 }
 
 fn load_daemon(main: &Path, config_id: Option<&str>, overlay: &Overlay<'_>) -> (String, Model) {

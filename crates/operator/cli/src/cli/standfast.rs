@@ -6,8 +6,7 @@ use std::time::Duration;
 use apply::{ApplyOptions, RolloutOptions};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use control::Timestamp;
-use inspect::api::{Api, Daemon, SOCKET, Target, duration};
-use inspect::terminal::Color;
+use inspect::api::{Daemon, Target, duration};
 
 use super::live::{PlanOptions, TailOptions, TopOptions};
 use super::offline::{CheckOptions, DoctorOptions, Pages};

@@ -231,15 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn times_and_weights_are_read() {
-        assert_eq!(duration("30s"), Ok(Duration::from_secs(30)));
-        assert_eq!(duration("30"), Ok(Duration::from_secs(30)));
-        assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
-        assert_eq!(duration("5m"), Ok(Duration::from_secs(300)));
-        assert_eq!(duration("1h"), Ok(Duration::from_secs(3600)));
-        for wrong in ["", "s", "1d", "-1s", "1.5s", "99999999999999999999s", "9999999h"] {
-            assert!(duration(wrong).is_err(), "{wrong}");
-        }
+    fn weights_are_parsed() {
         assert_eq!(weight("0"), Ok(Some(0)));
         assert_eq!(weight("default"), Ok(None));
         for wrong in ["-1", "x", "", "2147483648"] {

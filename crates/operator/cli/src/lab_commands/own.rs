@@ -13,8 +13,6 @@ use keepalived_conf::model::{Instance, Model};
 use keepalived_conf::tree::{Item, Words};
 use lab::own::{File, Guard, Own};
 
-use crate::check;
-
 /// Networks that the lab has.
 const LINKS: usize = 2;
 /// The machine that stands for servers with a name.
@@ -25,8 +23,11 @@ const MOST_BYTES: u64 = 1 << 20;
 
 /// Reads the files. Returns the set-up, and in which ways it is not as at home.
 pub(super) fn plan(paths: &[PathBuf]) -> Result<(Own, String), String> {
-    let scope = check::Scope { elsewhere: true, ..check::Scope::default() };
-    let (checked, found) = check::read(paths, &scope);
+    let scope = inspect::configuration::Scope {
+        elsewhere: true,
+        ..inspect::configuration::Scope::default()
+    };
+    let (checked, found) = inspect::configuration::read(paths, &scope);
     if let Some((path, error)) = found.unreadable.first() {
         return Err(format!("{}: {error}", path.display()));
     }

@@ -23,13 +23,13 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// The API of a daemon.
 #[derive(Clone, Debug)]
-pub(crate) struct Api {
+pub struct Api {
     socket: PathBuf,
 }
 
 /// An answer: its status and its body.
-pub(super) struct Answer {
-    pub(super) status: u16,
+pub struct Answer {
+    pub status: u16,
     body: Vec<u8>,
 }
 
@@ -43,7 +43,7 @@ struct Problem {
 
 impl Answer {
     /// The value of an answer with this status; others say why there is none.
-    pub(super) fn value<T: DeserializeOwned>(&self, statuses: &[u16]) -> Result<T, Error> {
+    pub fn value<T: DeserializeOwned>(&self, statuses: &[u16]) -> Result<T, Error> {
         if statuses.contains(&self.status) {
             return Ok(serde_json::from_slice(&self.body)?);
         }
@@ -54,18 +54,18 @@ impl Answer {
 }
 
 impl Api {
-    pub(crate) fn at(socket: impl Into<PathBuf>) -> Self {
+    pub fn at(socket: impl Into<PathBuf>) -> Self {
         Self { socket: socket.into() }
     }
 
     /// Asks for a value.
-    pub(super) fn read<T: DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
+    pub fn read<T: DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
         self.ask_steadily("GET", target, None::<&()>, TIMEOUT)?.value(&[200])
     }
 
     /// As [`Self::ask`], for a request that does no harm if it is made twice: if the daemon becomes
     /// another version before it answers, that one is asked.
-    pub(super) fn ask_steadily(
+    pub fn ask_steadily(
         &self,
         method: &str,
         target: &str,
@@ -88,7 +88,7 @@ impl Api {
     }
 
     /// Sends a request and waits for the whole answer.
-    pub(super) fn ask(
+    pub fn ask(
         &self,
         method: &str,
         target: &str,
@@ -104,7 +104,7 @@ impl Api {
     }
 
     /// Calls `take` with the data of each event until the daemon ends the stream.
-    pub(super) fn follow(
+    pub fn follow(
         &self,
         target: &str,
         mut take: impl FnMut(&str) -> Result<(), Error>,
@@ -220,7 +220,7 @@ fn is_end(error: &io::Error) -> bool {
 }
 
 /// A text as a part of a target.
-pub(super) fn encoded(text: &str) -> String {
+pub fn encoded(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         match byte {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::{Api, Error};
 
 /// Which daemon.
-pub(crate) enum Target {
+pub enum Target {
     /// By its socket.
     Api(Api),
     /// By its process.

@@ -25,49 +25,49 @@ use crate::services;
 
 /// For which machine files are checked.
 #[derive(Default)]
-pub(crate) struct Scope<'a> {
+pub struct Scope<'a> {
     /// Another one: its interfaces, users and scripts are not known.
-    pub(crate) elsewhere: bool,
+    pub elsewhere: bool,
     /// What selects lines with `@ID`; `None`: the service's `-i` for its file, else the host name.
-    pub(crate) config_id: Option<&'a str>,
+    pub config_id: Option<&'a str>,
     /// Lua's `core.register_init` runs too: an error there makes a reload fail.
-    pub(crate) for_reload: bool,
+    pub for_reload: bool,
 }
 
 /// The files of a node.
-pub(crate) struct Checked {
-    pub(crate) failover: Option<FailoverFile>,
-    pub(crate) proxy: Option<ProxyFile>,
+pub struct Checked {
+    pub failover: Option<FailoverFile>,
+    pub proxy: Option<ProxyFile>,
     /// What shows when both are there.
-    pub(crate) together: Option<diagnose::Report>,
+    pub together: Option<diagnose::Report>,
 }
 
 /// A keepalived.conf that was checked.
-pub(crate) struct FailoverFile {
-    pub(crate) path: PathBuf,
-    pub(crate) loaded: Loaded,
-    pub(crate) model: Model,
-    pub(crate) findings: Vec<Diagnostic>,
+pub struct FailoverFile {
+    pub path: PathBuf,
+    pub loaded: Loaded,
+    pub model: Model,
+    pub findings: Vec<Diagnostic>,
 }
 
 /// A haproxy.cfg that was checked.
-pub(crate) struct ProxyFile {
-    pub(crate) path: PathBuf,
+pub struct ProxyFile {
+    pub path: PathBuf,
     /// What the service reads behind it.
-    pub(crate) more: Vec<PathBuf>,
-    pub(crate) sources: SourceMap,
+    pub more: Vec<PathBuf>,
+    pub sources: SourceMap,
     /// `None`: it has errors.
-    pub(crate) config: Option<Config>,
-    pub(crate) findings: Vec<Finding>,
+    pub config: Option<Config>,
+    pub findings: Vec<Finding>,
 }
 
 /// Reads and checks the files of a node.
-pub(crate) fn check(node: &Node, texts: &Texts, scope: &Scope<'_>) -> Checked {
+pub fn check(node: &Node, texts: &Texts, scope: &Scope<'_>) -> Checked {
     check_for(node, texts, scope, None)
 }
 
 /// Like [`check`], but reads haproxy.cfg as a reload of `process` would.
-pub(crate) fn check_for(
+pub fn check_for(
     node: &Node,
     texts: &Texts,
     scope: &Scope<'_>,
@@ -114,7 +114,7 @@ pub(crate) fn check_for(
 }
 
 /// Everything that is to be said about a keepalived.conf.
-pub(crate) fn judge(path: &Path, loaded: Loaded, environment: &dyn Environment) -> FailoverFile {
+pub fn judge(path: &Path, loaded: Loaded, environment: &dyn Environment) -> FailoverFile {
     let lowered = keepalived_conf::lower::lower(&loaded.tree, &MachineNames::default());
     let mut findings = loaded.diagnostics.clone();
     findings.extend(lowered.diagnostics);

@@ -11,26 +11,26 @@ use crate::services;
 
 /// The files of a node: one of them at least.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Node {
+pub struct Node {
     /// keepalived.conf
-    pub(crate) failover: Option<PathBuf>,
+    pub failover: Option<PathBuf>,
     /// haproxy.cfg, or a folder of its parts
-    pub(crate) proxy: Option<PathBuf>,
+    pub proxy: Option<PathBuf>,
     /// What the service reads behind it.
-    pub(crate) more: Vec<PathBuf>,
+    pub more: Vec<PathBuf>,
 }
 
 /// What was found on the command line.
 #[derive(Debug, Default)]
-pub(crate) struct Found {
-    pub(crate) nodes: Vec<Node>,
-    pub(crate) unreadable: Vec<(PathBuf, ReadError)>,
+pub struct Found {
+    pub nodes: Vec<Node>,
+    pub unreadable: Vec<(PathBuf, ReadError)>,
 }
 
 /// Sorts files and folders. A folder is a node if both kinds are in it, or are where `/etc` has them. Of
 /// files the first of one kind belongs to the first of the other, and so on, if there are as many of each;
 /// otherwise each stands alone. Without any it is this machine with the files of its services.
-pub(crate) fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
+pub fn sort(paths: &[PathBuf], texts: &Texts) -> Found {
     let mut found = Found::default();
     if paths.is_empty() {
         let failover = services::failover();
@@ -115,7 +115,7 @@ fn continues(node: &Node, path: &Path) -> bool {
 }
 
 /// Whether this is a haproxy.cfg: its first word starts a section. `None`: it has no word, or is not text.
-pub(crate) fn is_haproxy(bytes: &[u8]) -> Option<bool> {
+pub fn is_haproxy(bytes: &[u8]) -> Option<bool> {
     let text = textfile::decode(bytes).ok()?;
     let text = String::from_utf8_lossy(&text);
     let mut lines = text.lines().map(str::trim_start);

@@ -10,7 +10,7 @@ use haproxy_cfg::{Environment, Options, PassphraseCommand};
 
 /// What a reload takes from the running process, and not from the files.
 #[derive(Debug)]
-pub(crate) struct Process {
+pub struct Process {
     directory: PathBuf,
     pub(super) options: Options,
     /// `None`: they cannot be read, so those of this process and of the service are used.

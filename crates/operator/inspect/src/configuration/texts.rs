@@ -22,7 +22,7 @@ const NOBODY: u32 = 65534;
 
 /// The files, and texts that are not in any.
 #[derive(Default)]
-pub(crate) struct Texts {
+pub struct Texts {
     kept: RefCell<BTreeMap<PathBuf, Vec<u8>>>,
     /// A file that was looked into, and is about to be read.
     next: RefCell<Option<(PathBuf, Vec<u8>)>>,
@@ -43,7 +43,7 @@ impl Texts {
     }
 
     /// From now on the file reads like this, and is listed in its directory, whether or not it is on disk.
-    pub(crate) fn keep(&self, path: &Path, text: Vec<u8>) {
+    pub fn keep(&self, path: &Path, text: Vec<u8>) {
         self.kept.borrow_mut().insert(path.to_owned(), text);
     }
 
@@ -53,7 +53,7 @@ impl Texts {
     }
 
     /// The decoded text of a file, with the changes that are not written yet.
-    pub(super) fn text(&self, path: &Path) -> Option<Vec<u8>> {
+    pub fn text(&self, path: &Path) -> Option<Vec<u8>> {
         textfile::decode(&self.read(path).ok()?).ok()
     }
 
@@ -108,10 +108,10 @@ impl FileSystem for Texts {
 }
 
 /// As haproxy.cfg is read, on this machine or for another one.
-pub(crate) struct CheckEnvironment<'a> {
-    pub(crate) texts: &'a Texts,
+pub struct CheckEnvironment<'a> {
+    pub texts: &'a Texts,
     /// The files are here, and the users are not.
-    pub(crate) elsewhere: bool,
+    pub elsewhere: bool,
 }
 
 impl Environment for CheckEnvironment<'_> {

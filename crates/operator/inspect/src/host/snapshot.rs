@@ -24,7 +24,8 @@ use supervisor::machine;
 use supervisor::machine::ThisMachine;
 
 use super::{expired, system, unloaded_variables};
-use crate::{client, services};
+use crate::services;
+use control::proxies;
 
 /// How long other machines may take to say that they have an address.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
@@ -32,7 +33,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(700);
 const MULTICAST: LinkFlags = LinkFlags::from_bits_retain(0x1000);
 
 /// Looks at everything that the files need.
-pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
+pub fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
     let mut facts = HostSnapshot {
         kernel: system::kernel(),
         cloud: system::cloud(),
@@ -87,8 +88,7 @@ pub(super) fn gather(model: &Model, proxy: Option<&Config>) -> HostSnapshot {
         facts.ending_authorities = expired::authorities(config, binds(config), facts.now);
         facts.expired_lists = expired::lists(config, binds(config), facts.now);
         facts.missing_lists = expired::missing_lists(config, binds(config), facts.now);
-        facts.unloaded_lists =
-            expired::unloaded_lists(config, &client::proxies::revocation_lists());
+        facts.unloaded_lists = expired::unloaded_lists(config, &proxies::revocation_lists());
         facts.missing_folders = folders(config);
         facts.unloaded_variables = unloaded_variables(config);
     }
@@ -394,7 +394,7 @@ fn certificates<'a>(config: &'a Config) -> Vec<Certificate> {
         other_binds.flat_map(of_bind).chain(servers.filter_map(|it| it.certificate.as_ref()));
     let all =
         binds(config).flat_map(of_bind).map(|it| (it, true)).chain(others.map(|it| (it, false)));
-    let served = client::proxies::certificates();
+    let served = proxies::certificates();
     for (certificate, is_of_frontend) in all {
         let Some(time) = certificate.overdue(config) else { continue };
         let (overdue, until) = (time.start, time.end);

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use diagnose::machine::snapshot::{Bond, Modules, Program, Routing};
-use proxy_master::options;
+use proxy_master::options as haproxy;
 use supervisor::machine::is_ours;
-use supervisor::options;
+use supervisor::options as keepalived;
 
 use crate::services::{self, enabled};
 
@@ -65,7 +65,7 @@ pub(super) fn lacks_timekeeper() -> bool {
 }
 
 /// Folders of ours, or of files that people edit, to which nothing can be written any more.
-pub(crate) fn full_folders() -> Vec<&'static str> {
+pub fn full_folders() -> Vec<&'static str> {
     let folders = ["/etc", "/run", "/tmp", "/var/lib/standfast", "/var/log"];
     folders.into_iter().filter(|it| sys::disk::is_full(Path::new(it))).collect()
 }
@@ -262,24 +262,24 @@ pub(super) fn tied() -> Vec<(String, &'static str)> {
 
 /// Whether Standfast's proxy serves here, or will after the next start of the machine: HAProxy may be
 /// installed all the same.
-pub(crate) fn runs_own_proxy() -> bool {
+pub fn runs_own_proxy() -> bool {
     enabled().contains("standfast-proxy")
         || programs().iter().any(|program| program.role == "haproxy" && program.is_ours)
 }
 
 /// Whether HAProxy itself serves here in the place of ours: how ours once ended does not matter then.
-pub(crate) fn runs_original_proxy() -> bool {
+pub fn runs_original_proxy() -> bool {
     runs_only_original("haproxy") && !enabled().contains("standfast-proxy")
 }
 
 /// Whether the original of this name runs at this moment and ours does not, whichever starts with the machine.
-pub(crate) fn runs_only_original(role: &str) -> bool {
+pub fn runs_only_original(role: &str) -> bool {
     let all: Vec<_> = programs().into_iter().filter(|it| it.role == role).collect();
     !all.is_empty() && all.iter().all(|it| !it.is_ours)
 }
 
 /// The service of a proxy that starts with the machine, if no proxy runs.
-pub(crate) fn idle_proxy_service() -> Option<&'static str> {
+pub fn idle_proxy_service() -> Option<&'static str> {
     let enabled = enabled();
     let service = ["standfast-proxy", "haproxy"].into_iter().find(|it| enabled.contains(*it))?;
     daemons().all(|(_, role)| role != "haproxy").then_some(service)

@@ -11,7 +11,7 @@ use super::system;
 use crate::services;
 
 /// The names of those that this configuration uses.
-pub(crate) fn unloaded_variables(config: &Config) -> Vec<String> {
+pub fn unloaded_variables(config: &Config) -> Vec<String> {
     let enabled = services::enabled();
     let is_service = |it: &Program| {
         it.role == "haproxy" && it.service.as_ref().is_some_and(|name| enabled.contains(name))

@@ -30,7 +30,7 @@ type Scope = (String, String);
 type Scopes = BTreeMap<Scope, Vec<(String, Line)>>;
 
 /// Replaces the placeholders among `changes`. One stays if no line explains it, as after a key file has changed.
-pub(crate) fn explain(changes: &mut Vec<Change>, old: (&Tree, &Model), new: (&Tree, &Model)) {
+pub fn explain(changes: &mut Vec<Change>, old: (&Tree, &Model), new: (&Tree, &Model)) {
     let placeholder = |change: &Change| {
         let within = change.what.strip_suffix(PLACEHOLDER)?.strip_suffix(": ").unwrap_or_default();
         Some((change.subject.clone(), within.to_owned()))
