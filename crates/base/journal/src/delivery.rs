@@ -12,11 +12,11 @@ use crate::webhook::{Post, WebhookConfig, Webhooks, remove_progress};
 /// The webhooks of a journal.
 pub(crate) struct Delivery {
     journal: PathBuf,
-    /// The file that records how far each webhook is.
+    /// The file that records the last event delivered to each webhook.
     progress: PathBuf,
     config: Option<WebhookConfig>,
     webhooks: Option<Webhooks>,
-    /// The number of the last event that `webhooks` has got.
+    /// The number of the last event that was passed to `webhooks`.
     posted: u64,
     /// The last start failed, which was logged.
     has_failed: bool,
@@ -31,14 +31,14 @@ impl Delivery {
         self.config.as_ref()
     }
 
-    /// Applies new settings. The first ones take effect with [`Self::start`].
+    /// Applies new settings. The initial settings take effect with [`Self::start`].
     pub(crate) fn configure(&mut self, config: Option<WebhookConfig>) {
         match (&config, &self.webhooks) {
             (Some(config), Some(webhooks)) => webhooks.reload(config.clone()),
             (Some(_), None) => {}
             (None, _) => {
                 (self.webhooks, self.has_failed) = (None, false);
-                // A URL that comes back is a new one.
+                // A URL that is configured again later counts as new.
                 if let Some(path) = self.usable_progress() {
                     remove_progress(&path);
                 }
@@ -57,7 +57,7 @@ impl Delivery {
     pub(crate) fn start(&mut self, last: u64) {
         let Some(config) = self.config.clone() else { return };
         self.webhooks = None;
-        // Where this fails, so does the writing of the journal, which logs why.
+        // If this fails, writing the journal fails too, and that logs the error.
         let _ = file::make_directory(&self.journal);
         match Webhooks::start(config, self.usable_progress(), last) {
             Ok((webhooks, delivered)) => {
@@ -90,13 +90,13 @@ impl Delivery {
         }
     }
 
-    /// What webhooks get: every event but those that only explain others.
+    /// The webhook request for an entry; `None` for inputs and detail events.
     pub(crate) fn request(&self, entry: &Entry) -> Option<Post> {
         let event = entry.event().filter(|event| !event.is_detail())?;
         // Several proxies on a machine have the same role.
         let file = self.journal.file_stem().and_then(|name| name.to_str());
         let source = file.filter(|_| entry.role == PROXY).unwrap_or(&entry.role);
-        // Nodes may have one name, and a number comes again where the file was lost.
+        // Nodes may share a name, and numbers repeat after the file is lost.
         let (node, number, time) = (&entry.node, entry.number, event.time.micros);
         Some(Post {
             number,
@@ -106,7 +106,7 @@ impl Delivery {
         })
     }
 
-    /// The progress has the numbers of the journal, so it is left alone while that has a later format version.
+    /// The progress file holds journal numbers, so it is not touched while the journal has a later format version.
     fn usable_progress(&self) -> Option<PathBuf> {
         check_version(&self.journal).is_ok().then(|| self.progress.clone())
     }

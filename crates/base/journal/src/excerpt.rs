@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 use control::format::{Format, TooNew};
 use control::journal::{Entry, Excerpt, SHARE, Wanted, name_proxies};
 
-use crate::paths::older;
-use crate::reader::{LONGEST_LINE, read_line};
+use crate::paths::rotated_path;
+use crate::reader::{MAX_LINE_LENGTH, read_line};
 
-/// Reads journals. One that cannot be read is passed over: the others are still of use.
+/// Reads the wanted events from several journals. Unreadable files are skipped.
 pub fn read_excerpt(paths: &[PathBuf], wanted: &Wanted) -> Excerpt {
     let most = wanted.most.unwrap_or(SHARE).clamp(1, SHARE);
     let mut shares: BTreeMap<String, VecDeque<Entry>> = BTreeMap::new();
     let (mut left_out, mut errors) = (0, Vec::new());
     for path in paths {
-        for part in [older(path), path.clone()] {
+        for part in [rotated_path(path), path.clone()] {
             let read = events(&part, |entry| {
                 let time = entry.event().map(|event| event.time).unwrap_or_default();
                 if wanted.since.is_some_and(|since| time < since)
@@ -41,7 +41,7 @@ pub fn read_excerpt(paths: &[PathBuf], wanted: &Wanted) -> Excerpt {
     Excerpt { entries, left_out, errors }
 }
 
-/// Calls `take` with each event of a file. Inputs of virtual routers, which are most of it, are not parsed.
+/// Calls `take` with each event of a file. Inputs of virtual routers, which make up most of it, are not parsed.
 fn events(path: &Path, mut take: impl FnMut(Entry)) -> Result<(), TooNew> {
     let Ok(file) = File::open(path) else { return Ok(()) };
     let mut reader = BufReader::with_capacity(64 << 10, file);
@@ -60,60 +60,63 @@ fn events(path: &Path, mut take: impl FnMut(Entry)) -> Result<(), TooNew> {
     Ok(())
 }
 
-/// The end of a journal that grows: new events as they are written.
+/// Follows a growing journal, like `tail -F`.
 #[derive(Debug)]
 pub struct Tail {
     path: PathBuf,
     file: Option<File>,
-    /// The beginning of a line whose rest is not written yet.
-    rest: Vec<u8>,
+    /// An incomplete last line.
+    partial_line: Vec<u8>,
 }
 
 impl Tail {
-    /// Begins at the end of the file as it is now.
+    /// Starts at the current end of the file.
     pub fn of(path: &Path) -> Self {
         use std::io::Seek as _;
         let mut file = File::open(path).ok();
         if let Some(file) = &mut file {
             let _ = file.seek(std::io::SeekFrom::End(0));
         }
-        Self { path: path.to_owned(), file, rest: Vec::new() }
+        Self { path: path.to_owned(), file, partial_line: Vec::new() }
     }
 
-    /// Begins at the beginning: the file is new.
+    /// Starts at the beginning of a new file.
     pub fn whole(path: &Path) -> Self {
-        Self { path: path.to_owned(), file: None, rest: Vec::new() }
+        Self { path: path.to_owned(), file: None, partial_line: Vec::new() }
     }
 
     /// The events since the last call.
     pub fn news(&mut self) -> Vec<Entry> {
         let mut all = self.read();
-        if self.has_successor() {
-            // What was written between reading and renaming.
+        if self.was_rotated() {
+            // Lines may have been added between the first read and the rotation.
             all.extend(self.read());
             self.file = File::open(&self.path).ok();
-            self.rest.clear();
+            self.partial_line.clear();
             all.extend(self.read());
         }
         all
     }
 
-    /// Whether another file stands at the path.
-    fn has_successor(&self) -> bool {
+    /// Whether the path now names another file.
+    fn was_rotated(&self) -> bool {
         use std::os::unix::fs::MetadataExt as _;
-        let place = |it: std::io::Result<std::fs::Metadata>| it.ok().map(|it| (it.dev(), it.ino()));
-        let there = place(std::fs::metadata(&self.path));
-        there.is_some() && there != self.file.as_ref().and_then(|file| place(file.metadata()))
+        let identity =
+            |it: std::io::Result<std::fs::Metadata>| it.ok().map(|it| (it.dev(), it.ino()));
+        let current = identity(std::fs::metadata(&self.path));
+        current.is_some()
+            && current != self.file.as_ref().and_then(|file| identity(file.metadata()))
     }
 
     fn read(&mut self) -> Vec<Entry> {
         let Some(file) = &mut self.file else { return Vec::new() };
-        let _ = file.take(LONGEST_LINE).read_to_end(&mut self.rest);
-        let Some(end) = self.rest.iter().rposition(|byte| *byte == b'\n') else {
+        let _ = file.take(MAX_LINE_LENGTH).read_to_end(&mut self.partial_line);
+        let Some(end) = self.partial_line.iter().rposition(|byte| *byte == b'\n') else {
             return Vec::new();
         };
-        let whole: Vec<u8> = self.rest.drain(..=end).collect();
-        let entries = whole.split(|byte| *byte == b'\n').filter_map(|line| Entry::parse(line).ok());
+        let complete: Vec<u8> = self.partial_line.drain(..=end).collect();
+        let entries =
+            complete.split(|byte| *byte == b'\n').filter_map(|line| Entry::parse(line).ok());
         let mut events: Vec<_> = entries.flatten().filter(|it| it.event().is_some()).collect();
         events.iter_mut().for_each(Entry::withhold);
         events
@@ -156,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_that_flap_push_no_failover_out() {
+    fn flapping_servers_do_not_displace_failovers() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         let (vrrp, proxy) = (path("failover.journal"), path("proxy.journal"));
@@ -164,7 +167,7 @@ mod tests {
         let flaps = |from: u64, to: u64| -> String {
             (from..to).map(|secs| line(PROXY, "host", secs, "server-down")).collect()
         };
-        std::fs::write(older(&proxy), flaps(2, 6000)).unwrap();
+        std::fs::write(rotated_path(&proxy), flaps(2, 6000)).unwrap();
         std::fs::write(&proxy, flaps(6000, 10_002) + "{\"number\":1,\"no").unwrap();
         let paths = [proxy, vrrp, path("none.journal")];
         let all = read_excerpt(&paths, &Wanted::default());
@@ -179,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_journal_is_followed_into_the_next_file() {
+    fn tail_follows_rotation() {
         use std::io::Write as _;
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("proxy.journal");
@@ -195,7 +198,7 @@ mod tests {
         file.write_all(&whole.as_bytes()[..9]).unwrap();
         assert_eq!(numbers(&mut tail), [0; 0]);
         file.write_all(&whole.as_bytes()[9..]).unwrap();
-        std::fs::rename(&path, older(&path)).unwrap();
+        std::fs::rename(&path, rotated_path(&path)).unwrap();
         std::fs::write(&path, line(PROXY, "h", 3, "a")).unwrap();
         assert_eq!(numbers(&mut tail), [2, 3]);
         assert_eq!(numbers(&mut Tail::of(&path)), [0; 0]);

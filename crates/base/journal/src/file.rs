@@ -8,49 +8,49 @@ use std::time::{Duration, Instant};
 
 use control::journal::Entry;
 
-use crate::paths::older;
-use crate::reader::{Contents, FILE_SIZE, check_version};
+use crate::paths::rotated_path;
+use crate::reader::{Contents, MAX_FILE_SIZE, check_version};
 
-/// Pause before a file that cannot be written is tried again.
+/// Delay before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(10);
-/// Text that waits for the disk, in bytes. Beyond it the oldest lines go.
-const WAITING: usize = 1 << 20;
+/// Maximum size of unwritten text, in bytes. Beyond it the oldest lines are dropped.
+const MAX_UNWRITTEN: usize = 1 << 20;
 
-/// The right to add to a file that several processes write. The lock is on a file beside it, which is never renamed.
-pub(crate) struct Turn(Option<File>);
+/// An exclusive lock for a file that several processes write. It is held on a separate file, which is never renamed.
+pub(crate) struct WriterLock(Option<File>);
 
-impl Turn {
-    /// Waits for it. Where there can be no lock, events are written without one.
-    pub(crate) fn take(journal: &Path) -> Self {
+impl WriterLock {
+    /// Waits for the lock. If locking is impossible, events are written without it.
+    pub(crate) fn acquire(journal: &Path) -> Self {
         Self(Self::open(journal).filter(|file| file.lock().is_ok()))
     }
 
-    /// `None` if another process has it, or if there can be no lock.
-    pub(crate) fn try_take(file: &Path) -> Option<Self> {
+    /// `None` if another process holds the lock, or locking is impossible.
+    pub(crate) fn try_acquire(file: &Path) -> Option<Self> {
         Self::open(file).filter(|file| file.try_lock().is_ok()).map(|file| Self(Some(file)))
     }
 
-    fn open(beside: &Path) -> Option<File> {
-        let path = beside.with_extension("lock");
+    fn open(file: &Path) -> Option<File> {
+        let path = file.with_extension("lock");
         make_directory(&path).and_then(|()| sys::fsafe::append(&path, 0o600)).ok()
     }
 }
 
-impl Drop for Turn {
+impl Drop for WriterLock {
     fn drop(&mut self) {
-        // A child that is being started may have the descriptor too.
+        // Unlock explicitly: a child that is being spawned may share the descriptor.
         let _ = self.0.as_ref().map(File::unlock);
     }
 }
 
-/// Writes the file.
+/// Appends to a journal file.
 pub(crate) struct FileWriter {
     path: PathBuf,
     file: Option<File>,
     size: u64,
-    /// Whether it was open before.
+    /// Whether the file has been opened before.
     was_open: bool,
-    /// Whether the last attempt failed, which was said.
+    /// The last write failed, which was logged.
     failed: bool,
     retry_at: Option<Instant>,
 }
@@ -60,24 +60,24 @@ impl FileWriter {
         Self { path, file: None, size: 0, was_open: false, failed: false, retry_at: None }
     }
 
-    /// When [`Self::write`] is to be called again, although there is nothing new.
+    /// When [`Self::write`] must be called again, even without new lines.
     pub(crate) fn retry_in(&self, now: Instant) -> Option<Duration> {
         self.retry_at.map(|at| at.saturating_duration_since(now))
     }
 
-    /// Whether somebody else may have written since we did. The file is then opened anew.
-    pub(crate) fn notice_others(&mut self) -> bool {
-        let is_as_left = |file: &File| {
+    /// Whether another process may have written since our last write. If so, the next write reopens the file.
+    pub(crate) fn check_for_other_writers(&mut self) -> bool {
+        let is_unchanged = |file: &File| {
             is_at(file, &self.path) && file.metadata().is_ok_and(|it| it.len() == self.size)
         };
-        self.file = self.file.take().filter(is_as_left);
+        self.file = self.file.take().filter(is_unchanged);
         self.file.is_none() && !self.failed
     }
 
-    /// Writes whole lines; what cannot be written stays in `text`. Returns whether a new file has begun.
+    /// Writes whole lines; unwritten ones stay in `text`. Returns whether a new file was started.
     pub(crate) fn write(&mut self, text: &mut Vec<u8>, now: Instant) -> bool {
         if text.is_empty() || self.retry_at.is_some_and(|at| at > now) {
-            shorten(text);
+            drop_oldest_lines(text);
             return false;
         }
         match self.try_write(text) {
@@ -98,7 +98,7 @@ impl FileWriter {
                 }
                 self.file = None;
                 self.retry_at = Some(now + RETRY);
-                shorten(text);
+                drop_oldest_lines(text);
                 false
             }
         }
@@ -106,23 +106,23 @@ impl FileWriter {
 
     fn try_write(&mut self, text: &[u8]) -> io::Result<bool> {
         if self.file.as_ref().is_some_and(|file| !is_at(file, &self.path)) {
-            // Somebody has removed it.
+            // The file was removed or replaced.
             self.file = None;
         }
         let mut is_new = false;
         if self.file.is_none() {
             self.open()?;
-            // Lines before these may be missing.
+            // Earlier lines may be missing.
             is_new = std::mem::replace(&mut self.was_open, true) || self.failed;
         }
-        if self.size > 0 && self.size + text.len() as u64 > FILE_SIZE {
-            std::fs::rename(&self.path, older(&self.path))?;
+        if self.size > 0 && self.size + text.len() as u64 > MAX_FILE_SIZE {
+            std::fs::rename(&self.path, rotated_path(&self.path))?;
             self.open()?;
             is_new = true;
         }
         let Some(file) = &mut self.file else { return Ok(false) };
         if let Err(error) = file.write_all(text) {
-            // Half a line would spoil the next one.
+            // A partial line would corrupt the next one.
             let _ = file.set_len(self.size);
             return Err(error);
         }
@@ -130,12 +130,12 @@ impl FileWriter {
         Ok(is_new)
     }
 
-    /// Opens the file for appending, with the directory if needed. A line that was torn is ended. A journal of a later
-    /// format version is refused.
+    /// Opens the file for appending, creating its directory if needed, and terminates a truncated last line. A journal
+    /// of a later format version is refused.
     fn open(&mut self) -> io::Result<()> {
         let path = &self.path;
         make_directory(path)?;
-        // What happened before a power failure is what people look for after it.
+        // Write through to the disk, so that the last events survive a power failure.
         let mut file = sys::fsafe::append_through(path, 0o600)?;
         check_version(path)?;
         self.size = file.metadata()?.len();
@@ -155,8 +155,8 @@ pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
 
 /// Whether a file is still at its path.
 fn is_at(file: &File, path: &Path) -> bool {
-    let place = |it: io::Result<Metadata>| it.ok().map(|it| (it.dev(), it.ino()));
-    place(file.metadata()) == place(std::fs::metadata(path))
+    let identity = |it: io::Result<Metadata>| it.ok().map(|it| (it.dev(), it.ino()));
+    identity(file.metadata()) == identity(std::fs::metadata(path))
 }
 
 fn last_byte(path: &Path, size: u64) -> io::Result<u8> {
@@ -165,10 +165,10 @@ fn last_byte(path: &Path, size: u64) -> io::Result<u8> {
     Ok(byte[0])
 }
 
-/// Drops the oldest lines of a text that is too long.
-fn shorten(text: &mut Vec<u8>) {
-    if text.len() > WAITING {
-        let from = text.len() - WAITING / 2;
+/// Drops the oldest lines if the text exceeds [`MAX_UNWRITTEN`].
+fn drop_oldest_lines(text: &mut Vec<u8>) {
+    if text.len() > MAX_UNWRITTEN {
+        let from = text.len() - MAX_UNWRITTEN / 2;
         let line = text[from..].iter().position(|byte| *byte == b'\n');
         text.drain(..line.map_or(text.len(), |line| from + line + 1));
     }
@@ -176,9 +176,9 @@ fn shorten(text: &mut Vec<u8>) {
 
 /// The last event in a journal, unless lines of a later format version follow it.
 pub(crate) fn last_event(path: &Path) -> Option<Entry> {
-    let last = [path.to_owned(), older(path)].iter().find_map(|path| {
+    let last = [path.to_owned(), rotated_path(path)].iter().find_map(|path| {
         let mut text = Vec::new();
-        File::open(path).ok()?.take(2 * FILE_SIZE).read_to_end(&mut text).ok()?;
+        File::open(path).ok()?.take(2 * MAX_FILE_SIZE).read_to_end(&mut text).ok()?;
         let mut lines = text.rsplit(|byte| *byte == b'\n');
         lines.find_map(|line| {
             Entry::parse(line).map(|entry| entry.filter(|it| it.event().is_some())).transpose()
@@ -187,7 +187,7 @@ pub(crate) fn last_event(path: &Path) -> Option<Entry> {
     last?.ok()
 }
 
-/// The events in a journal with greater numbers than this.
+/// The events in a journal whose number is greater than `number`.
 pub(crate) fn events_after(path: &Path, number: u64) -> Vec<Entry> {
     let mut entries = Contents::open(path).map(|journal| journal.entries).unwrap_or_default();
     entries.retain(|entry| entry.event().is_some() && entry.number > number);

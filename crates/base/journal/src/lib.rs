@@ -1,7 +1,8 @@
 //! The journal: a node's events, in files that outlive the daemon, and their delivery to webhooks.
 //!
 //! Each role has its own journal, so events of thousands of servers cannot push out the failovers. The format is JSON
-//! with one [`control::journal::Entry`] per line, readable with `jq` and `grep`. A full file is rotated to `….journal.1`.
+//! with one [`control::journal::Entry`] per line, readable with `jq` and `grep`. A full file is rotated to
+//! `….journal.1`.
 //!
 //! A module imports only the modules above it in this table.
 //!
@@ -13,7 +14,7 @@
 //! | `file` | appends to a file: locking, rotation, write errors |
 //! | `limits` | rate limits for events |
 //! | `outages` | which backends the journal shows as down |
-//! | `pace` | retry timing, which e-mail uses too |
+//! | `retry` | retry timing, which e-mail uses too |
 //! | `webhook` | webhook settings, and the thread that sends the requests |
 //! | `delivery` | passes the events of one journal to the webhooks |
 //! | `relay` | delivers journals that commands write |
@@ -25,10 +26,10 @@ mod excerpt;
 mod file;
 mod limits;
 mod outages;
-pub mod pace;
 mod paths;
 mod reader;
 mod relay;
+pub mod retry;
 pub mod webhook;
 mod writer;
 

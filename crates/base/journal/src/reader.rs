@@ -8,28 +8,28 @@ use std::path::Path;
 use control::format::Format;
 use control::journal::Entry;
 
-use crate::paths::older;
+use crate::paths::rotated_path;
 
-/// A file becomes the older part at this size, in bytes.
-pub(crate) const FILE_SIZE: u64 = 4 << 20;
-/// Maximum length of a line in bytes; longer ones are not ours. The recording of thousands of routers
-/// begins with all of their settings.
-pub(crate) const LONGEST_LINE: u64 = 64 << 20;
+/// A file is rotated at this size, in bytes.
+pub(crate) const MAX_FILE_SIZE: u64 = 4 << 20;
+/// Maximum length of a line in bytes. A recording of thousands of routers starts with one line that has all their
+/// settings.
+pub(crate) const MAX_LINE_LENGTH: u64 = 64 << 20;
 
-/// What was read.
+/// The contents of one or more journals.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Contents {
-    /// The entries, as they were written.
+    /// The entries, in file order.
     pub entries: Vec<Entry>,
-    /// Number of lines that are no entries.
+    /// Number of invalid lines.
     pub unreadable: usize,
 }
 
 impl Contents {
-    /// Reads entries, one a line.
+    /// Reads one entry per line.
     ///
     /// # Errors
-    /// The reader's, or a line has a later format version.
+    /// Reading fails, or a line has a later format version.
     pub fn read(from: impl io::Read) -> io::Result<Self> {
         let mut journal = Self::default();
         let mut reader = BufReader::with_capacity(64 << 10, from);
@@ -46,35 +46,36 @@ impl Contents {
         }
     }
 
-    /// Reads a file, after its older part if there is one.
+    /// Reads a journal, preceded by its rotated file if there is one.
     ///
     /// # Errors
     /// The file does not exist, may not be read, or has a later format version.
     pub fn open(path: &Path) -> io::Result<Self> {
         let newer = Self::read(File::open(path)?)?;
-        let mut journal = match File::open(older(path)) {
-            Ok(file) => Self::read(file).map_err(|error| of_older(path, &error))?,
+        let mut journal = match File::open(rotated_path(path)) {
+            Ok(file) => Self::read(file).map_err(|error| rotated_file_error(path, &error))?,
             Err(_) => Self::default(),
         };
         journal.add(newer);
         Ok(journal)
     }
 
-    /// Appends another one.
+    /// Appends the contents of another journal.
     pub fn add(&mut self, other: Self) {
         self.entries.extend(other.entries);
         self.unreadable += other.unreadable;
     }
 }
 
-/// Checks that this build may append to a journal and rotate it. A part that cannot be read is no obstacle.
+/// Checks that this build may append to a journal and rotate it. Unreadable files are ignored.
 ///
 /// # Errors
-/// The file or its older part has a line of a later format version.
+/// The journal or its rotated file has a line of a later format version.
 pub(crate) fn check_version(path: &Path) -> io::Result<()> {
     let check = |part: &Path| -> io::Result<()> {
         let Ok(file) = File::open(part) else { return Ok(()) };
-        let mut reader = BufReader::with_capacity(64 << 10, file.take(FILE_SIZE + LONGEST_LINE));
+        let mut reader =
+            BufReader::with_capacity(64 << 10, file.take(MAX_FILE_SIZE + MAX_LINE_LENGTH));
         let mut line = Vec::new();
         while read_line(&mut reader, &mut line).is_ok_and(|length| length > 0) {
             Format::Journal.check_json(&line)?;
@@ -82,18 +83,18 @@ pub(crate) fn check_version(path: &Path) -> io::Result<()> {
         Ok(())
     };
     check(path)?;
-    check(&older(path)).map_err(|error| of_older(path, &error))
+    check(&rotated_path(path)).map_err(|error| rotated_file_error(path, &error))
 }
 
-/// Adds the name of the older part to its error: callers only know `path`.
-fn of_older(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("rotated file {}: {error}", older(path).display()))
+/// Adds the name of the rotated file to its error, because callers only know `path`.
+fn rotated_file_error(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("rotated file {}: {error}", rotated_path(path).display()))
 }
 
-/// Reads the next line; 0: there is none.
+/// Reads the next line and returns its length; 0 at the end of the input.
 pub(crate) fn read_line(from: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<usize> {
     line.clear();
-    from.by_ref().take(LONGEST_LINE).read_until(b'\n', line)
+    from.by_ref().take(MAX_LINE_LENGTH).read_until(b'\n', line)
 }
 
 #[cfg(test)]
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_and_the_rest_passed_over() {
+    fn entries_are_read_and_invalid_lines_skipped() {
         let entries = [event(1), input(), event(2)];
         let mut text = lines(&entries[..2]);
         text.push_str("{\"number\":7,\"node\":\"lb1\",\"role\":\"fail\n\n{\"new\":true}\n");
@@ -211,21 +212,21 @@ mod tests {
         assert_eq!(excerpt.errors, [format!("{}: {message}", path.display())]);
         assert_eq!(Tail::whole(&path).news(), excerpt.entries);
 
-        std::fs::rename(&path, older(&path)).unwrap();
+        std::fs::rename(&path, rotated_path(&path)).unwrap();
         std::fs::write(&path, current).unwrap();
-        let message = format!("rotated file {}: {message}", older(&path).display());
+        let message = format!("rotated file {}: {message}", rotated_path(&path).display());
         assert_eq!(Contents::open(&path).unwrap_err().to_string(), message);
         assert_eq!(check_version(&path).unwrap_err().to_string(), message);
     }
 
     #[test]
-    fn the_older_part_comes_first() {
+    fn rotated_file_is_read_first() {
         let directory = tempfile::tempdir().unwrap();
         let path = path(directory.path(), "failover", "_blue");
         assert!(path.ends_with("failover_blue.journal"));
         std::fs::write(&path, lines(&[event(3)])).unwrap();
         assert_eq!(Contents::open(&path).unwrap().entries, [event(3)]);
-        std::fs::write(older(&path), lines(&[event(1), event(2)])).unwrap();
+        std::fs::write(rotated_path(&path), lines(&[event(1), event(2)])).unwrap();
         assert_eq!(Contents::open(&path).unwrap().entries, [event(1), event(2), event(3)]);
         assert_eq!(all(directory.path()).unwrap(), [path]);
         assert!(all(&directory.path().join("nowhere")).is_err());

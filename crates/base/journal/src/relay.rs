@@ -1,21 +1,22 @@
 //! Delivers a journal that commands write. A command exits too soon to retry a webhook, so a role or a proxy does it.
 //!
-//! All processes with the webhooks of one keepalived.conf share a progress file, and the one that holds its lock delivers.
+//! All processes with the webhooks of one keepalived.conf share a progress file, and the one that holds its lock
+//! delivers.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use crate::delivery::Delivery;
 use crate::excerpt::Tail;
-use crate::file::{self, Turn};
+use crate::file::{self, WriterLock};
 use crate::webhook::{WebhookConfig, configuration_id};
 
 /// Follows a journal of other processes.
 pub(crate) struct Relay {
     journal: PathBuf,
     progress: PathBuf,
-    /// Present while this process is the one that delivers.
-    active: Option<(Delivery, Tail, Turn)>,
+    /// Present while this process holds the lock and delivers.
+    active: Option<(Delivery, Tail, WriterLock)>,
 }
 
 impl Relay {
@@ -28,9 +29,9 @@ impl Relay {
     /// Applies the current settings, and queues the events that were written since the last call.
     pub(crate) fn poll(&mut self, config: Option<&WebhookConfig>) {
         if self.active.is_none() && (config.is_some() || self.progress.exists()) {
-            self.active = Turn::try_take(&self.progress).map(|turn| {
+            self.active = WriterLock::try_acquire(&self.progress).map(|lock| {
                 let delivery = Delivery::new(self.journal.clone(), self.progress.clone());
-                (delivery, Tail::of(&self.journal), turn)
+                (delivery, Tail::of(&self.journal), lock)
             });
         }
         let Some((delivery, tail, _)) = &mut self.active else { return };
@@ -54,9 +55,9 @@ impl Relay {
         }
     }
 
-    /// Delivers what is queued until `deadline`, and leaves the journal to the next process.
+    /// Delivers queued events until `deadline`, then releases the lock for the next process.
     pub(crate) fn end(self, deadline: Instant) {
-        if let Some((delivery, _, _turn)) = self.active {
+        if let Some((delivery, _, _lock)) = self.active {
             delivery.end(deadline);
         }
     }

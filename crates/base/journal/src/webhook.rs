@@ -40,7 +40,7 @@ pub(crate) use self::progress::remove_progress;
 pub use self::published::Published;
 pub(crate) use self::published::configuration_id;
 use self::request::Failure;
-use crate::pace::Pace;
+use crate::retry::RetryPolicy;
 use crate::webhook::settings::{Url, Webhooks as Settings};
 
 /// Sufficient for TLS; a daemon that locks its memory pays for every page.
@@ -49,17 +49,17 @@ const STACK: usize = 512 << 10;
 /// The settings of all webhooks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WebhookConfig {
-    /// Where events go, and how they are signed. There is at least one URL.
+    /// The URLs, at least one, and the signing settings.
     pub settings: Settings,
     /// Limits and intervals that are not configurable.
-    pub pace: Pace,
+    pub retry: RetryPolicy,
 }
 
 impl WebhookConfig {
     /// The settings of `global_defs`; `None` without a `webhook`.
     pub fn of(settings: &Settings) -> Option<Self> {
         let settings = settings.clone();
-        (!settings.urls.is_empty()).then(|| Self { settings, pace: Pace::default() })
+        (!settings.urls.is_empty()).then(|| Self { settings, retry: RetryPolicy::default() })
     }
 }
 
@@ -70,7 +70,7 @@ pub struct Post {
     pub number: u64,
     /// Unique among all events of all nodes.
     pub id: String,
-    /// When it happened, since the Unix epoch.
+    /// The time of the event, since the Unix epoch.
     pub at: Duration,
     /// JSON.
     pub body: Vec<u8>,
@@ -79,21 +79,19 @@ pub struct Post {
 enum Message {
     Post(Post),
     Configure(Box<WebhookConfig>),
-    /// Deliver what is queued, and end.
+    /// Deliver the queued events, then exit.
     Finish,
 }
 
-/// The handle to the thread. Its methods do not wait, except at its start and end. Dropping it ends the
-/// thread at once.
+/// The handle to the webhook thread. Only `start` and `end` block. Dropping the handle ends the thread at once.
 pub struct Webhooks {
     messages: UnboundedSender<Message>,
     ended: Receiver<()>,
 }
 
 impl Webhooks {
-    /// Starts the thread. `state`: the file with the progress, if any. `last`: the number of the last event so far,
-    /// after which a new URL begins. Returns the number after which events are to be posted again, because
-    /// an earlier process did not deliver them.
+    /// Starts the thread. `state` is the progress file, if any. A new URL gets the events after number `last`. Also
+    /// returns the last number that all URLs have received: the caller must post the later events again.
     ///
     /// # Errors
     /// Out of threads or descriptors.
@@ -104,25 +102,25 @@ impl Webhooks {
     ) -> io::Result<(Self, u64)> {
         let (messages, inbox) = unbounded_channel();
         let (end, ended) = sync_channel(0);
-        let (begin, begun) = sync_channel::<io::Result<()>>(1);
+        let (ready, started) = sync_channel::<io::Result<()>>(1);
         let mut progress = Progress::open(state.into());
-        progress.begin(&config.settings.urls, last);
-        let delivered = progress.least().unwrap_or(last);
+        progress.configure(&config.settings.urls, last);
+        let delivered = progress.lowest().unwrap_or(last);
         std::thread::Builder::new().name("webhooks".into()).stack_size(STACK).spawn(move || {
             let mut builder = tokio::runtime::Builder::new_current_thread();
             builder.enable_all().max_blocking_threads(2).thread_name("webhook-names");
             match builder.build_local(LocalOptions::default()) {
                 Ok(runtime) => {
-                    drop(begin.send(Ok(())));
+                    drop(ready.send(Ok(())));
                     runtime.block_on(dispatch(config, progress, last, inbox));
                     // Do not wait for a hanging DNS lookup.
                     runtime.shutdown_background();
                 }
-                Err(error) => drop(begin.send(Err(error))),
+                Err(error) => drop(ready.send(Err(error))),
             }
             drop(end);
         })?;
-        begun.recv().map_err(io::Error::other)??;
+        started.recv().map_err(io::Error::other)??;
         Ok((Self { messages, ended }, delivered))
     }
 
@@ -136,7 +134,7 @@ impl Webhooks {
         self.send(Message::Configure(Box::new(config)));
     }
 
-    /// Ends the thread. What is queued gets this much time; the next process delivers the rest.
+    /// Ends the thread after it has delivered the queued events, or after `within`. The next process delivers the rest.
     pub fn end(self, within: Duration) {
         self.send(Message::Finish);
         if self.ended.recv_timeout(within) == Err(RecvTimeoutError::Timeout) {
@@ -150,34 +148,34 @@ impl Webhooks {
     }
 }
 
-/// A short name for a text, which does not give it away.
+/// A short hash that identifies a text without revealing it.
 fn digest(text: &[u8]) -> String {
     Sha256::digest(text).iter().take(8).map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// What all URLs share.
+/// The state that all URLs share.
 struct Common {
     config: RefCell<WebhookConfig>,
     progress: RefCell<Progress>,
     clients: tls::Clients,
 }
 
-/// The events that wait for a URL.
+/// The undelivered events of one URL.
 struct Queue {
     url: Url,
-    /// The address that took the last event. It is tried first, so that dead ones do not delay each event.
-    proven: Cell<Option<SocketAddr>>,
-    /// Addresses that were tried, the latest last. They take turns: one may accept connections and no event.
+    /// The address that accepted the last event. It is tried first, so that dead ones do not delay each event.
+    last_good: Cell<Option<SocketAddr>>,
+    /// The addresses in the order of their last attempt. They rotate, because one may accept connections but no events.
     tried: RefCell<Vec<SocketAddr>>,
     waiting: RefCell<VecDeque<Rc<Post>>>,
-    /// Whether events were dropped since the last delivery, which was said.
+    /// Events were dropped since the last delivery, which was logged.
     overflows: Cell<bool>,
-    /// An event has come.
+    /// Signalled when an event is queued.
     filled: Notify,
-    /// None is left.
+    /// Signalled when the queue becomes empty.
     emptied: Notify,
-    /// A retry should not wait any longer.
-    hurried: Notify,
+    /// Signalled to cut a retry delay short.
+    retry_now: Notify,
 }
 
 /// A queue and the task that empties it.
@@ -211,13 +209,13 @@ async fn dispatch(
                 targets.iter().for_each(|target| target.0.push(&post, &common));
             }
             Message::Configure(config) => {
-                common.progress.borrow_mut().begin(&config.settings.urls, last);
+                common.progress.borrow_mut().configure(&config.settings.urls, last);
                 *common.config.borrow_mut() = *config;
                 update(&common, &mut targets);
             }
             Message::Finish => {
                 for Target(queue, _) in &targets {
-                    queue.hurried.notify_one();
+                    queue.retry_now.notify_one();
                     while !queue.waiting.borrow().is_empty() {
                         queue.emptied.notified().await;
                     }
@@ -228,22 +226,22 @@ async fn dispatch(
     }
 }
 
-/// Starts tasks for new URLs, ends those of others, and lets the rest try at once.
+/// Starts tasks for new URLs, ends those of removed ones, and makes the others retry at once.
 fn update(common: &Rc<Common>, targets: &mut Vec<Target>) {
     let urls = common.config.borrow().settings.urls.clone();
     targets.retain(|target| urls.contains(&target.0.url));
-    targets.iter().for_each(|target| target.0.hurried.notify_one());
+    targets.iter().for_each(|target| target.0.retry_now.notify_one());
     for url in urls {
         if targets.iter().all(|target| target.0.url != url) {
             let queue = Rc::new(Queue {
                 url,
-                proven: Cell::new(None),
+                last_good: Cell::new(None),
                 tried: RefCell::default(),
                 waiting: RefCell::default(),
                 overflows: Cell::new(false),
                 filled: Notify::new(),
                 emptied: Notify::new(),
-                hurried: Notify::new(),
+                retry_now: Notify::new(),
             });
             let task = spawn_local(deliver(Rc::clone(common), Rc::clone(&queue)));
             targets.push(Target(queue, task.abort_handle()));
@@ -258,7 +256,7 @@ impl Queue {
         }
         let mut waiting = self.waiting.borrow_mut();
         waiting.push_back(Rc::clone(post));
-        if waiting.len() > common.config.borrow().pace.queue.max(1) {
+        if waiting.len() > common.config.borrow().retry.queue.max(1) {
             waiting.pop_front();
             if !self.overflows.replace(true) {
                 log::error!(
@@ -271,7 +269,7 @@ impl Queue {
         self.filled.notify_one();
     }
 
-    /// The server has this event, or will never get it.
+    /// Removes an event that was delivered or dropped.
     fn finish(&self, post: &Post, common: &Common) {
         let mut waiting = self.waiting.borrow_mut();
         if waiting.front().is_some_and(|first| first.number == post.number) {
@@ -294,9 +292,9 @@ async fn deliver(common: Rc<Common>, queue: Rc<Queue>) {
             queue.filled.notified().await;
             continue;
         };
-        let pace = common.config.borrow().pace;
+        let retry = common.config.borrow().retry;
         let outcome = request::send(&common, &queue, &post).await;
-        let late = sys::clock::unix_now().saturating_sub(post.at) > pace.give_up;
+        let is_expired = sys::clock::unix_now().saturating_sub(post.at) > retry.max_age;
         match outcome {
             Ok(()) => {
                 if pause.take().is_some() {
@@ -309,7 +307,7 @@ async fn deliver(common: Rc<Common>, queue: Rc<Queue>) {
                 log::error!("webhook {url}: event {} was rejected: {why}", post.id);
                 queue.finish(&post, &common);
             }
-            Err(Failure::Later(why, _)) if late => {
+            Err(Failure::Later(why, _)) if is_expired => {
                 log::error!("webhook {url}: event {} was dropped after retries: {why}", post.id);
                 queue.finish(&post, &common);
             }
@@ -318,11 +316,11 @@ async fn deliver(common: Rc<Common>, queue: Rc<Queue>) {
                     log::warn!("webhook {url}: {why}; events are queued and will be retried");
                 }
                 let next =
-                    wanted.map_or_else(|| pace.next_pause(pause), |wanted| pace.limit(wanted));
+                    wanted.map_or_else(|| retry.next_delay(pause), |wanted| retry.limit(wanted));
                 pause = Some(next);
                 tokio::select! {
                     () = sleep(next) => {}
-                    () = queue.hurried.notified() => {}
+                    () = queue.retry_now.notified() => {}
                 }
             }
         }

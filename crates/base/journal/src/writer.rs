@@ -3,8 +3,8 @@
 //! ```text
 //!  role's thread                       journal thread
 //!  ─────────────                       ────────────────────────────────────────────────────────
-//!   Journal::event ─┐ bounded queue ─► limits ─► number ─► file (memory while it cannot be written)
-//!   Journal::input ─┘                                └───► webhooks
+//!   add_event ──────┐ bounded queue ─► limits ─► number ─► file (memory while it cannot be written)
+//!   add_input ──────┘                                └───► webhooks
 //! ```
 //!
 //! Each role and each proxy master writes its own file. They need no coordination, and events of thousands of servers
@@ -29,7 +29,7 @@ use control::{Record, Severity, Timestamp};
 use vrrp::{Recorded, Step};
 
 use crate::delivery::Delivery;
-use crate::file::{self, FileWriter, Turn};
+use crate::file::{self, FileWriter, WriterLock};
 use crate::limits::{Admission, Limits};
 use crate::outages::Outages;
 use crate::paths;
@@ -40,31 +40,31 @@ use crate::webhook::{Published, WebhookConfig};
 const QUEUE: usize = 4096;
 /// Entries are written together up to this size, in bytes.
 const BATCH: usize = 256 << 10;
-/// Sufficient for JSON; a daemon that locks its memory pays for every page.
+/// Stack size, sufficient for JSON; a daemon that locks its memory pays for every page.
 const STACK: usize = 256 << 10;
-/// Maximum time for the last lines at the end.
-const LAST_LINES: Duration = Duration::from_secs(1);
-/// With webhooks: how often the journals of commands and the daemon's settings are checked, and a failed start is retried.
-const FOLLOW: Duration = Duration::from_secs(1);
+/// Timeout for writing the remaining entries at exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// With webhooks: the interval for polling relayed journals and the daemon's settings, and for retrying a failed start.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The routers that an event is about.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Routers {
     /// The address from which the instance sends its adverts.
     pub own: Option<IpAddr>,
-    /// The router whose advert caused the event at once.
+    /// The router whose advert directly caused the event.
     pub peer: Option<IpAddr>,
 }
 
-/// The handle to the thread. Its methods do not wait, but for [`Journal::end`].
+/// The handle to the journal thread. Only [`Journal::end`] blocks.
 pub struct Journal {
     queue: SyncSender<Item>,
     lost: Arc<AtomicU64>,
-    /// The number of the last record of somebody who does not number them.
+    /// The last sequence number that [`Journal::tell`] assigned.
     last: u64,
     is_new_file: Arc<AtomicBool>,
     ended: Receiver<()>,
-    /// Kept until there is a thread for it.
+    /// The thread's work, kept here until the thread could be started.
     work: Cell<Option<Work>>,
 }
 
@@ -74,38 +74,35 @@ impl fmt::Debug for Journal {
     }
 }
 
-/// All that the thread does.
+/// The body of the journal thread.
 type Work = Box<dyn FnOnce() + Send>;
 
-/// Small, because the queue has its whole memory from the start.
+/// Variants are boxed, because the queue allocates all its slots up front.
 enum Item {
     Event(Box<(Record, Timestamp, Routers)>),
     Input(Box<Recorded>),
-    /// Finding them out may wait for the disk.
+    /// Loads the settings, which may block on the disk.
     Webhooks(Box<dyn FnOnce() -> io::Result<Option<WebhookConfig>> + Send>),
     Follow(Box<Published>),
     Relay(Box<Relay>),
 }
 
-/// What all entries of a process have in common.
+/// The fields that all entries of a process share.
 #[derive(Clone, Debug)]
 pub struct Origin {
-    /// The file.
     pub path: PathBuf,
-    /// The node's name.
     pub node: String,
-    /// The role's name.
     pub role: String,
     /// The kernel's id of this boot.
     pub boot: String,
     /// The process is the first of its role since the daemon started.
     pub is_first: bool,
-    /// What earlier processes of the daemon told. The last of it may not have reached the disk.
+    /// The records of the role's earlier processes. The latest may not have reached the disk.
     pub earlier: Vec<Record>,
 }
 
 impl Journal {
-    /// Starts the thread. While threads are short, entries wait in the queue, and each one tries again.
+    /// Starts the thread. If that fails, entries are queued, and each new one retries the start.
     pub fn start(origin: Origin) -> Self {
         let (queue, items) = sync_channel(QUEUE);
         let (lost, is_new_file) = (Arc::default(), Arc::default());
@@ -125,18 +122,18 @@ impl Journal {
 
     fn ensure_thread(&self) -> io::Result<()> {
         let Some(work) = self.work.take() else { return Ok(()) };
-        // `spawn` drops its closure when it fails, so the work follows later.
-        let (give, given) = sync_channel::<Work>(1);
+        // `spawn` drops its closure when it fails, so the work is sent afterwards.
+        let (sender, receiver) = sync_channel::<Work>(1);
         let builder = thread::Builder::new().name("journal".into()).stack_size(STACK);
-        if let Err(error) = builder.spawn(move || given.recv().map(|work| work())) {
+        if let Err(error) = builder.spawn(move || receiver.recv().map(|work| work())) {
             self.work.set(Some(work));
             return Err(error);
         }
-        let _ = give.send(work);
+        let _ = sender.send(work);
         Ok(())
     }
 
-    /// Adds an event of somebody who does not number them. `lost`: others before it were lost.
+    /// Adds an event and assigns its sequence number. `lost`: the number of events that were lost before it.
     pub fn tell(&mut self, mut record: Record, lost: u64) {
         self.last = record.time.micros.max(self.last + 1);
         record.seq = self.last;
@@ -160,7 +157,7 @@ impl Journal {
         self.is_new_file.load(Ordering::Relaxed) && self.is_new_file.swap(false, Ordering::Relaxed)
     }
 
-    /// Webhooks get the events too, from now on. The thread calls `config`, which may wait.
+    /// Sets the webhooks that receive events. `config` runs on the journal thread, so it may block.
     pub fn call_webhooks(
         &self,
         config: impl FnOnce() -> io::Result<Option<WebhookConfig>> + Send + 'static,
@@ -168,13 +165,13 @@ impl Journal {
         self.put(Item::Webhooks(Box::new(config)));
     }
 
-    /// The webhooks change with those of a daemon, from now on.
+    /// From now on, applies the webhook settings that a daemon publishes.
     pub fn follow_webhooks(&self, published: Published) {
         self.put(Item::Follow(Box::new(published)));
     }
 
-    /// The webhooks also get the events of `standfast apply`, and of `standfast server` with this store of overrides.
-    /// `configuration` is the keepalived.conf that names them. Call it after [`Journal::call_webhooks`].
+    /// Also delivers the events of `standfast apply`, and of `standfast server` with this override store.
+    /// `configuration` is the keepalived.conf that names the webhooks. Call it after [`Journal::call_webhooks`].
     pub fn relay_commands(&self, store: Option<&Path>, configuration: &Path) {
         let applied = paths::path(&paths::directory(), APPLY, "");
         for path in store.map(|it| it.with_extension("journal")).into_iter().chain([applied]) {
@@ -183,27 +180,27 @@ impl Journal {
     }
 
     fn put(&self, item: Item) {
-        // The first failure is in the log.
+        // The first failure was logged.
         let _ = self.ensure_thread();
         if self.queue.try_send(item).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Writes what is queued and ends, if the disk lets it.
+    /// Writes the queued entries and ends the thread, waiting at most one second.
     pub fn end(self) {
         if let Err(error) = self.ensure_thread() {
             return log::warn!("the last events are not in the journal: {error}");
         }
         let Self { queue, ended, .. } = self;
         drop(queue);
-        if ended.recv_timeout(LAST_LINES) == Err(RecvTimeoutError::Timeout) {
+        if ended.recv_timeout(EXIT_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             log::warn!("the last events are not in the journal: the disk write timed out");
         }
     }
 }
 
-/// The time since boot at which an event happened, perhaps a while ago.
+/// Converts the wall-clock time of an event to the time since boot.
 fn up_at(time: Timestamp) -> Timestamp {
     let (up, now) = (Timestamp::from_duration(sys::clock::since_boot()), Timestamp::now());
     Timestamp::from_micros(up.micros.saturating_sub(now.micros.saturating_sub(time.micros)))
@@ -228,15 +225,15 @@ pub fn event(time: Timestamp, severity: Severity, kind: &str, message: String) -
 /// The state of the thread.
 struct Writer {
     origin: Origin,
-    keeper: FileWriter,
+    file: FileWriter,
     /// Held from the numbering of an event until it is written.
-    turn: Option<Turn>,
+    lock: Option<WriterLock>,
     limits: Limits,
     outages: Outages,
     /// The number of the last event.
     number: u64,
     text: Vec<u8>,
-    /// The text has the whole state of the virtual routers.
+    /// `text` contains a full snapshot of the virtual routers.
     has_state: bool,
     delivery: Delivery,
     relays: Vec<Relay>,
@@ -249,8 +246,8 @@ impl Writer {
     fn new(origin: Origin, lost: Arc<AtomicU64>, is_new_file: Arc<AtomicBool>) -> Self {
         let last = file::last_event(&origin.path);
         let mut writer = Self {
-            keeper: FileWriter::new(origin.path.clone()),
-            turn: None,
+            file: FileWriter::new(origin.path.clone()),
+            lock: None,
             limits: Limits::default(),
             outages: Outages::default(),
             number: last.as_ref().map_or(0, |last| last.number),
@@ -265,15 +262,15 @@ impl Writer {
         };
         let earlier = std::mem::take(&mut writer.origin.earlier);
         match last {
-            Some(last) if writer.origin.is_first => writer.tell_cut_off(&last),
-            Some(last) => writer.complete(&last, earlier),
+            Some(last) if writer.origin.is_first => writer.record_unclean_exit(&last),
+            Some(last) => writer.write_missing(&last, earlier),
             None => {}
         }
         writer
     }
 
-    /// Writes what a process that died had told, but not written.
-    fn complete(&mut self, last: &Entry, earlier: Vec<Record>) {
+    /// Writes the records that a crashed process did not get to the disk.
+    fn write_missing(&mut self, last: &Entry, earlier: Vec<Record>) {
         let Some(written) = last.event().map(|event| event.seq) else { return };
         for record in earlier.into_iter().filter(|record| record.seq > written) {
             let up = up_at(record.time);
@@ -281,8 +278,8 @@ impl Writer {
         }
     }
 
-    /// The daemon's last life ended without a stop.
-    fn tell_cut_off(&mut self, last: &Entry) {
+    /// Records that the previous run ended without a planned stop, if it did.
+    fn record_unclean_exit(&mut self, last: &Entry) {
         let Some(event) = last.event().filter(|event| event.kind != STOPPED) else { return };
         let text = if last.boot != self.origin.boot {
             "the machine went down without a clean shutdown: power loss, crash or reset"
@@ -305,8 +302,8 @@ impl Writer {
 
     fn run(mut self, items: &Receiver<Item>) {
         loop {
-            let follow = self.delivery.config().map(|_| FOLLOW);
-            let first = match self.keeper.retry_in(Instant::now()).into_iter().chain(follow).min() {
+            let follow = self.delivery.config().map(|_| POLL_INTERVAL);
+            let first = match self.file.retry_in(Instant::now()).into_iter().chain(follow).min() {
                 None => items.recv().map_err(|_| RecvTimeoutError::Disconnected),
                 Some(pause) => items.recv_timeout(pause),
             };
@@ -318,31 +315,31 @@ impl Writer {
             }
             self.start_webhooks();
             match first {
-                Ok(item) => self.take(item),
+                Ok(item) => self.handle(item),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
             while self.text.len() < BATCH
                 && let Ok(item) = items.try_recv()
             {
-                self.take(item);
+                self.handle(item);
             }
             self.flush();
             self.relays.iter_mut().for_each(|relay| relay.poll(self.delivery.config()));
         }
         self.flush();
-        let deadline = Instant::now() + LAST_LINES / 2;
+        let deadline = Instant::now() + EXIT_TIMEOUT / 2;
         self.relays.into_iter().for_each(|relay| relay.end(deadline));
         self.delivery.end(deadline);
     }
 
-    /// Waits for other writers of this file, and learns how far they have counted.
-    fn take_turn(&mut self) {
-        if ![PROXY, OVERRIDES].contains(&self.origin.role.as_str()) || self.turn.is_some() {
+    /// Locks a shared file, and continues the numbering of its other writers.
+    fn lock_file(&mut self) {
+        if ![PROXY, OVERRIDES].contains(&self.origin.role.as_str()) || self.lock.is_some() {
             return;
         }
-        self.turn = Some(Turn::take(&self.origin.path));
-        if self.keeper.notice_others()
+        self.lock = Some(WriterLock::acquire(&self.origin.path));
+        if self.file.check_for_other_writers()
             && let Some(last) = file::last_event(&self.origin.path)
         {
             self.number = self.number.max(last.number);
@@ -351,28 +348,28 @@ impl Writer {
     }
 
     fn flush(&mut self) {
-        let is_new = self.keeper.write(&mut self.text, Instant::now());
-        self.turn = None;
+        let is_new = self.file.write(&mut self.text, Instant::now());
+        self.lock = None;
         if is_new && !self.has_state {
             self.is_new_file.store(true, Ordering::Relaxed);
         }
         self.has_state &= !self.text.is_empty();
     }
 
-    fn take(&mut self, item: Item) {
+    fn handle(&mut self, item: Item) {
         match item {
             Item::Event(it) => {
                 let (record, up, routers) = *it;
-                self.take_turn();
+                self.lock_file();
                 if !self.outages.admit(&record, &self.origin.path) {
                     return;
                 }
                 let lost = self.lost.swap(0, Ordering::Relaxed);
                 match self.limits.admit(&record, up, lost) {
                     Admission::Refused => {}
-                    Admission::Admitted { left_out, repeated } => {
-                        if left_out > 0 {
-                            let text = format!("{left_out} events were dropped from the journal");
+                    Admission::Admitted { dropped, repeated } => {
+                        if dropped > 0 {
+                            let text = format!("{dropped} events were dropped from the journal");
                             let mut note = event(record.time, Severity::Warning, "left-out", text);
                             note.cause = Some("too many events at once".to_owned());
                             self.write(note, up, Routers::default(), 0);
@@ -392,8 +389,8 @@ impl Writer {
                 self.relays.push(*relay);
             }
             Item::Webhooks(config) => {
-                // Finding them out may take long, and nobody shall wait for a turn meanwhile.
-                if self.turn.is_some() {
+                // Loading may be slow, so release the lock first.
+                if self.lock.is_some() {
                     self.flush();
                 }
                 self.set_webhooks(config());
@@ -411,29 +408,36 @@ impl Writer {
 
     fn start_webhooks(&mut self) {
         if self.delivery.needs_start() {
-            self.take_turn();
+            self.lock_file();
             self.flush();
             self.delivery.start(self.number);
         }
     }
 
     fn write(&mut self, record: Record, up: Timestamp, routers: Routers, repeated: u64) {
-        self.take_turn();
+        self.lock_file();
         self.number += 1;
         let entry = self.entry(self.number, up, routers, repeated, What::Event(record));
         self.put(&entry);
         self.delivery.post(&entry);
     }
 
-    fn entry(&self, number: u64, up: Timestamp, of: Routers, repeated: u64, what: What) -> Entry {
+    fn entry(
+        &self,
+        number: u64,
+        up: Timestamp,
+        routers: Routers,
+        repeated: u64,
+        what: What,
+    ) -> Entry {
         Entry {
             number,
             node: self.origin.node.clone(),
             role: self.origin.role.clone(),
             boot: self.origin.boot.clone(),
             up,
-            address: of.own,
-            peer: of.peer,
+            address: routers.own,
+            peer: routers.peer,
             repeated,
             public: true,
             what,

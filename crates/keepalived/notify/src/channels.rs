@@ -60,7 +60,7 @@ impl Channels {
     }
 
     /// Sends an event to all channels.
-    pub(crate) fn tell(
+    pub(crate) fn send(
         &mut self,
         event: &Notification,
         jobs: &mut Jobs<Purpose>,

@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use crate::event::Subject;
 
-/// A script that runs longer than this does not keep others waiting any more.
+/// A script that runs longer than this no longer blocks others.
 const MAX_BLOCKING_TIME: Duration = Duration::from_secs(5);
 /// Maximum number of running scripts of a class, slow ones included.
-const MOST_RUNNING: usize = 512;
+const MAX_RUNNING: usize = 512;
 
 /// Queues by subject. Only one item of a subject is running; the next one follows after
 /// [`Delivery::finished`].
@@ -32,7 +32,7 @@ pub(crate) struct Delivery<T> {
 #[derive(Debug)]
 struct Lane<T> {
     items: VecDeque<T>,
-    /// Since when its item is running.
+    /// The start time of its running item.
     running: Option<Instant>,
 }
 
@@ -43,13 +43,13 @@ struct Class {
     ready: VecDeque<Subject>,
     /// When the running items were started.
     running: Vec<Instant>,
-    /// Removed subjects that still have items, and until when the others wait for them.
+    /// Removed subjects that still have items, and the time until which the others wait for them.
     removed: Option<(BTreeSet<Subject>, Instant)>,
 }
 
 impl Class {
-    /// The place in `ready` of the next subject, or until when all of them wait for removed ones.
-    fn turn(&self, now: Instant) -> Result<usize, Instant> {
+    /// The index in `ready` of the next subject, or the time until which all of them wait for removed ones.
+    fn next_index(&self, now: Instant) -> Result<usize, Instant> {
         match &self.removed {
             Some((removed, until)) if *until > now && !removed.is_empty() => {
                 self.ready.iter().position(|subject| removed.contains(subject)).ok_or(*until)
@@ -59,22 +59,22 @@ impl Class {
     }
 
     /// When the next item may run, if one is ready.
-    fn opens(&self, parallel: usize, now: Instant) -> Option<Instant> {
-        if self.ready.is_empty() || self.running.len() >= MOST_RUNNING.max(parallel) {
+    fn next_start(&self, parallel: usize, now: Instant) -> Option<Instant> {
+        if self.ready.is_empty() || self.running.len() >= MAX_RUNNING.max(parallel) {
             return None;
         }
-        if let Err(until) = self.turn(now) {
+        if let Err(until) = self.next_index(now) {
             return Some(until);
         }
-        let patient = |began: &Instant| {
-            (*began + MAX_BLOCKING_TIME > now).then_some(*began + MAX_BLOCKING_TIME)
+        let blocks_until = |started: &Instant| {
+            (*started + MAX_BLOCKING_TIME > now).then_some(*started + MAX_BLOCKING_TIME)
         };
-        let mut quick: Vec<Instant> = self.running.iter().filter_map(patient).collect();
-        if quick.len() < parallel.max(1) {
+        let mut blocking: Vec<Instant> = self.running.iter().filter_map(blocks_until).collect();
+        if blocking.len() < parallel.max(1) {
             return Some(now);
         }
-        quick.sort_unstable();
-        quick.get(quick.len() - parallel.max(1)).copied()
+        blocking.sort_unstable();
+        blocking.get(blocking.len() - parallel.max(1)).copied()
     }
 }
 
@@ -93,10 +93,15 @@ impl<T> Delivery<T> {
         }
     }
 
-    /// Appends an item. If more than `most` are queued that a later one follows, the oldest of the
-    /// longest queue is returned: it belongs to the subject whose scripts hang. The last item of a
-    /// subject is never dropped, because it tells the current state.
-    pub(crate) fn push(&mut self, subject: &Subject, item: T, most: usize) -> Option<(Subject, T)> {
+    /// Appends an item. If more than `limit` are queued, not counting the last of each subject, the oldest of the
+    /// longest queue is dropped and returned: it belongs to the subject whose scripts hang. The last item of a subject
+    /// is never dropped, because it has the current state.
+    pub(crate) fn push(
+        &mut self,
+        subject: &Subject,
+        item: T,
+        limit: usize,
+    ) -> Option<(Subject, T)> {
         let empty = || Lane { items: VecDeque::new(), running: None };
         let lane = self.lanes.entry(subject.clone()).or_insert_with(empty);
         lane.items.push_back(item);
@@ -104,12 +109,12 @@ impl<T> Delivery<T> {
             self.class(subject).ready.push_back(subject.clone());
         }
         self.waiting += 1;
-        // Fewer than this are followed by others: most queues need not be counted.
-        if self.waiting <= most {
+        // The total is an upper bound, so the queues rarely need to be counted.
+        if self.waiting <= limit {
             return None;
         }
-        let followed = |lane: &Lane<T>| lane.items.len().saturating_sub(1);
-        if self.lanes.values().map(followed).sum::<usize>() <= most {
+        let superseded = |lane: &Lane<T>| lane.items.len().saturating_sub(1);
+        if self.lanes.values().map(superseded).sum::<usize>() <= limit {
             return None;
         }
         let (longest, lane) = self.lanes.iter_mut().max_by_key(|(_, lane)| lane.items.len())?;
@@ -118,7 +123,8 @@ impl<T> Delivery<T> {
         Some((longest.clone(), item))
     }
 
-    /// A subject was removed: the others of its class wait until its items have ended, or have run for long.
+    /// A subject was removed: the others of its class wait until its items have ended, for at most
+    /// [`MAX_BLOCKING_TIME`].
     pub(crate) fn let_finish(&mut self, subject: &Subject, now: Instant) {
         if !self.lanes.contains_key(subject) {
             return;
@@ -130,12 +136,11 @@ impl<T> Delivery<T> {
         class.removed = Some((removed, now + MAX_BLOCKING_TIME));
     }
 
-    /// The next item to run, if fewer than `parallel` are running in its class; those that have been
-    /// running for long do not count.
+    /// The next item to run, if fewer than `parallel` are running in its class. Long-running items do not count.
     pub(crate) fn next(&mut self, parallel: usize, now: Instant) -> Option<(Subject, T)> {
-        let open = |class: &&mut Class| class.opens(parallel, now).is_some_and(|at| at <= now);
+        let open = |class: &&mut Class| class.next_start(parallel, now).is_some_and(|at| at <= now);
         let class = [&mut self.services, &mut self.servers].into_iter().find(open)?;
-        let subject = class.ready.remove(class.turn(now).ok()?)?;
+        let subject = class.ready.remove(class.next_index(now).ok()?)?;
         let lane = self.lanes.get_mut(&subject)?;
         let item = lane.items.pop_front()?;
         lane.running = Some(now);
@@ -146,16 +151,19 @@ impl<T> Delivery<T> {
 
     /// When [`Delivery::next`] returns an item even if none finishes until then.
     pub(crate) fn deadline(&self, parallel: usize, now: Instant) -> Option<Instant> {
-        [&self.services, &self.servers].into_iter().filter_map(|it| it.opens(parallel, now)).min()
+        [&self.services, &self.servers]
+            .into_iter()
+            .filter_map(|it| it.next_start(parallel, now))
+            .min()
     }
 
     /// A subject's running item has ended.
     pub(crate) fn finished(&mut self, subject: &Subject) {
         let Some(lane) = self.lanes.get_mut(subject) else { return };
-        let (began, is_empty) = (lane.running.take(), lane.items.is_empty());
+        let (started, is_empty) = (lane.running.take(), lane.items.is_empty());
         let class = self.class(subject);
-        if let Some(place) = class.running.iter().position(|it| Some(*it) == began) {
-            class.running.swap_remove(place);
+        if let Some(index) = class.running.iter().position(|it| Some(*it) == started) {
+            class.running.swap_remove(index);
             if !is_empty {
                 class.ready.push_back(subject.clone());
             }
@@ -168,7 +176,7 @@ impl<T> Delivery<T> {
         }
     }
 
-    /// A subject's item could not be run now: it is the next one again.
+    /// Returns an item that could not be started to the front of its subject's queue.
     pub(crate) fn put_back(&mut self, subject: &Subject, item: T) {
         if let Some(lane) = self.lanes.get_mut(subject) {
             lane.items.push_front(item);
@@ -218,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_back_is_the_next_one() {
+    fn item_that_is_put_back_runs_next() {
         let (mut delivery, now) = (Delivery::new(), Instant::now());
         let a = subject("a");
         delivery.push(&a, 1, 10);
@@ -249,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn subjects_run_side_by_side_up_to_the_bound_and_take_turns() {
+    fn subjects_run_in_parallel_up_to_the_limit_and_take_turns() {
         let (mut delivery, now) = (Delivery::new(), Instant::now());
         let (a, b, c) = (subject("a"), subject("b"), subject("c"));
         for n in 0..2 {
@@ -267,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_bound_the_longest_lane_loses_its_oldest_and_nobody_the_last() {
+    fn overflow_drops_the_oldest_item_of_the_longest_queue_but_never_a_last_item() {
         let mut delivery = Delivery::new();
         let (a, b) = (subject("a"), subject("b"));
         for n in 0..4 {
@@ -294,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_subject_goes_first_but_not_for_ever() {
+    fn removed_subject_has_priority_for_a_limited_time() {
         let (mut delivery, now) = (Delivery::new(), Instant::now());
         for (subject, item) in [(0, 0), (0, 1), (1, 2)] {
             delivery.push(&server(subject), item, 10);
@@ -309,20 +317,20 @@ mod tests {
     }
 
     #[test]
-    fn who_hangs_gives_way() {
-        let (mut delivery, began) = (Delivery::new(), Instant::now());
+    fn long_running_scripts_stop_counting_against_the_limit() {
+        let (mut delivery, started) = (Delivery::new(), Instant::now());
         (0..20).for_each(|n| assert_eq!(delivery.push(&server(n), n, 1_000), None));
-        assert_eq!(delivery.deadline(8, began), Some(began));
-        assert_eq!(all_of(&mut delivery, 8, began), (0..8).collect::<Vec<_>>());
-        assert_eq!(delivery.deadline(8, began), Some(began + MAX_BLOCKING_TIME));
-        assert_eq!(all_of(&mut delivery, 8, began + MAX_BLOCKING_TIME / 2), [0_usize; 0]);
+        assert_eq!(delivery.deadline(8, started), Some(started));
+        assert_eq!(all_of(&mut delivery, 8, started), (0..8).collect::<Vec<_>>());
+        assert_eq!(delivery.deadline(8, started), Some(started + MAX_BLOCKING_TIME));
+        assert_eq!(all_of(&mut delivery, 8, started + MAX_BLOCKING_TIME / 2), [0_usize; 0]);
         assert_eq!(
-            all_of(&mut delivery, 8, began + MAX_BLOCKING_TIME),
+            all_of(&mut delivery, 8, started + MAX_BLOCKING_TIME),
             (8..16).collect::<Vec<_>>()
         );
         (0..8).for_each(|n| delivery.finished(&server(n)));
-        assert_eq!(all_of(&mut delivery, 8, began + MAX_BLOCKING_TIME), [0_usize; 0]);
+        assert_eq!(all_of(&mut delivery, 8, started + MAX_BLOCKING_TIME), [0_usize; 0]);
         delivery.finished(&server(8));
-        assert_eq!(all_of(&mut delivery, 8, began + MAX_BLOCKING_TIME), [16]);
+        assert_eq!(all_of(&mut delivery, 8, started + MAX_BLOCKING_TIME), [16]);
     }
 }

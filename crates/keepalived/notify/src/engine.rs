@@ -21,23 +21,23 @@ use crate::event::{
 };
 use crate::jobs::{Ended, JobId, Jobs, Limits};
 use crate::overtaking::{Overtaking, RunId, ScriptRun};
-use crate::settings::{Occasion, WorkerConfig};
+use crate::settings::{ConfigReason, WorkerConfig};
 use crate::trackers::{Trackers, script::ScriptTrackers};
 
-/// Time between SIGTERM and SIGKILL for what remains at a stop.
-const LAST_GRACE: Duration = Duration::from_millis(500);
-/// SIGKILL comes so long after the deadline of a stop at the latest: a role has little more time than that.
-const OVERTIME: Duration = Duration::from_millis(100);
+/// Time between SIGTERM and SIGKILL for the processes that remain at a stop.
+const STOP_KILL_AFTER: Duration = Duration::from_millis(500);
+/// The latest SIGKILL after the deadline of a stop. The role itself is killed soon afterwards.
+const MAX_STOP_OVERRUN: Duration = Duration::from_millis(100);
 /// Time between SIGTERM and SIGKILL for a notification script.
 const KILL_AFTER: Duration = Duration::from_secs(2);
-/// Who wakes up so late was not running: the machine was suspended, moved or overloaded.
-const STANDSTILL: Duration = Duration::from_millis(100);
-/// Pause before a notification is tried again for which the machine lacked a process or memory.
-const SHORTAGE: Duration = Duration::from_secs(1);
-/// So long after a notification script has ended, or a FIFO was told, what they have set going may end a process.
-const AFTERMATH: Duration = Duration::from_secs(2);
-/// A notification script that runs for longer is a service in the foreground.
-const LONGEST_SCRIPT: Duration = Duration::from_secs(120);
+/// A wake-up this late means that the thread was stalled: the machine was suspended, migrated or overloaded.
+const STALL_THRESHOLD: Duration = Duration::from_millis(100);
+/// Delay before a script is retried that could not be started for lack of processes or memory.
+const SHORTAGE_RETRY: Duration = Duration::from_secs(1);
+/// A process that exits within this time after a notify script or a FIFO line may have been ended by the notification.
+const NOTIFY_EFFECT_WINDOW: Duration = Duration::from_secs(2);
+/// A notification script that runs longer is assumed to be a foreground service.
+const MAX_SCRIPT_TIME: Duration = Duration::from_secs(120);
 
 /// Commands from the handle.
 #[derive(Debug)]
@@ -46,11 +46,11 @@ pub(crate) enum Command {
     Reload(Box<WorkerConfig>),
     Redefine(Vec<(Subject, Notification)>),
     Stop(Duration),
-    /// For a proxy that waits.
+    /// The handover for a stopping proxy has finished.
     HandedOver {
-        in_vain: bool,
+        still_master: bool,
     },
-    /// Another process is about to take our place.
+    /// This process is about to be replaced.
     InterruptChecks,
     /// All STOP notifications have been sent.
     ConfirmStop,
@@ -59,7 +59,7 @@ pub(crate) enum Command {
 /// Why a process was started.
 #[derive(Clone, Debug)]
 pub(crate) enum Purpose {
-    /// A notification script. `awaited`: the next one of the subject follows when it has ended.
+    /// A notification script. `awaited`: the subject's next script starts when this one has ended.
     Notify { id: RunId, subject: Subject, program: PathBuf, awaited: bool },
     /// A run of the script tracker with this serial number.
     Tracker(u64),
@@ -71,27 +71,27 @@ pub(crate) enum Purpose {
 pub(crate) struct Outbox {
     sender: Sender<Report>,
     wake: Arc<Mutex<Box<dyn Fn() + Send>>>,
-    news: bool,
+    has_reports: bool,
 }
 
 impl Outbox {
     pub(crate) fn new(sender: Sender<Report>, wake: Box<dyn Fn() + Send>) -> Self {
-        Self { sender, wake: Arc::new(Mutex::new(wake)), news: false }
+        Self { sender, wake: Arc::new(Mutex::new(wake)), has_reports: false }
     }
 
-    /// The outbox of another thread, to the same receiver.
-    pub(crate) fn another(&self) -> Self {
-        Self { sender: self.sender.clone(), wake: Arc::clone(&self.wake), news: false }
+    /// An outbox for another thread, with the same receiver.
+    pub(crate) fn duplicate(&self) -> Self {
+        Self { sender: self.sender.clone(), wake: Arc::clone(&self.wake), has_reports: false }
     }
 
     pub(crate) fn put(&mut self, report: Report) {
         // Fails only if the handle was dropped.
         let _ = self.sender.send(report);
-        self.news = true;
+        self.has_reports = true;
     }
 
-    pub(crate) fn announce(&mut self) {
-        if std::mem::take(&mut self.news) {
+    pub(crate) fn wake_receiver(&mut self) {
+        if std::mem::take(&mut self.has_reports) {
             self.wake.lock().unwrap_or_else(PoisonError::into_inner)();
         }
     }
@@ -100,7 +100,7 @@ impl Outbox {
 /// What a polled descriptor belongs to.
 #[derive(Clone, Copy, Debug)]
 enum Source {
-    Bell,
+    Wakeup,
     Job(JobId),
     Outputs,
     Pipes,
@@ -110,28 +110,29 @@ enum Source {
 /// A stop in progress.
 #[derive(Clone, Copy, Debug)]
 struct Stop {
-    begun: Instant,
+    started_at: Instant,
     deadline: Instant,
-    /// Set when all notifications are delivered or the deadline has passed: when what was left got SIGTERM,
-    /// and the number of notification scripts among it.
+    /// Set when all notifications are delivered or the deadline has passed: when the remaining processes got SIGTERM,
+    /// and the number of notification scripts among them.
     ended: Option<(Instant, usize)>,
     /// Whether everything got SIGKILL.
     killed: bool,
 }
 
 impl Stop {
-    /// When what has got SIGTERM gets SIGKILL. Checks have as much time as at a reload: a lock that one leaves
-    /// lets it fail after the next start.
-    fn kill_at(&self, terminated: Instant, checks_run: bool) -> Instant {
-        let least = if checks_run { self.begun + KILL_CHECK_AFTER } else { self.begun };
-        (terminated + LAST_GRACE).max(least).min(self.deadline + OVERTIME)
+    /// When the terminated processes get SIGKILL. Checks get as much time as at a reload, because a stale lock would
+    /// make them fail after the next start.
+    fn kill_at(&self, terminated: Instant, checks_running: bool) -> Instant {
+        let earliest =
+            if checks_running { self.started_at + KILL_CHECK_AFTER } else { self.started_at };
+        (terminated + STOP_KILL_AFTER).max(earliest).min(self.deadline + MAX_STOP_OVERRUN)
     }
 }
 
 pub(crate) struct Engine {
     config: WorkerConfig,
     commands: Receiver<Command>,
-    bell: Arc<EventFd>,
+    wakeup: Arc<EventFd>,
     outbox: Outbox,
     jobs: Jobs<Purpose>,
     delivery: Delivery<ScriptRun>,
@@ -139,17 +140,17 @@ pub(crate) struct Engine {
     channels: Channels,
     scripts: ScriptTrackers,
     trackers: Trackers,
-    /// The machine lacked processes or memory: when notifications are tried again.
-    short_until: Option<Instant>,
-    /// When a notification script ended last, or a FIFO was told.
+    /// When notifications are retried after a shortage of processes or memory.
+    retry_at: Option<Instant>,
+    /// When the last notification script ended, or the last FIFO line was written.
     notified: Option<Instant>,
-    /// The last process that a check has lost ended shortly after a notification.
-    loss_followed: bool,
+    /// The previous exit of a checked process came shortly after a notification.
+    last_exit_followed_notify: bool,
     /// Checks were interrupted, and their end is not reported yet.
     ends_checks: bool,
-    /// When the first STOP came. A proxy that leaves after it is not being restarted by a script.
+    /// The time of the first STOP notification. A proxy that stops after it is not being restarted by a script.
     first_stop: Option<Instant>,
-    /// [`Report::StopDelivered`] is owed.
+    /// [`Report::StopDelivered`] was requested and not sent yet.
     confirms_stop: bool,
     stop: Option<Stop>,
 }
@@ -159,13 +160,13 @@ impl Engine {
         config: WorkerConfig,
         known: &KnownTrackers,
         commands: Receiver<Command>,
-        bell: Arc<EventFd>,
+        wakeup: Arc<EventFd>,
         outbox: Outbox,
     ) -> Self {
         let mut engine = Self {
             config: WorkerConfig::default(),
             commands,
-            bell,
+            wakeup,
             outbox,
             jobs: Jobs::new(),
             delivery: Delivery::new(),
@@ -173,9 +174,9 @@ impl Engine {
             channels: Channels::default(),
             scripts: ScriptTrackers::default(),
             trackers: Trackers::default(),
-            short_until: None,
+            retry_at: None,
             notified: None,
-            loss_followed: false,
+            last_exit_followed_notify: false,
             ends_checks: false,
             first_stop: None,
             confirms_stop: false,
@@ -185,14 +186,14 @@ impl Engine {
         engine
     }
 
-    /// Runs until a stop is complete. `only_checks` is called if that waits for nothing but the end of checks.
+    /// Runs until a stop is complete. `only_checks` is called once the stop is waiting only for checks to end.
     pub(crate) fn run(mut self, only_checks: impl FnOnce()) {
         let mut only_checks = Some(only_checks);
         loop {
             self.take_commands();
             let now = Instant::now();
             self.handle_timeout(now);
-            if self.ends_checks && !self.checks_run() {
+            if self.ends_checks && !self.checks_running() {
                 self.ends_checks = false;
                 self.outbox.put(Report::ChecksEnded);
             }
@@ -203,16 +204,16 @@ impl Engine {
             if self.is_done() {
                 break;
             }
-            if let Some(tell) = only_checks.take_if(|_| self.awaits_only_checks()) {
-                tell();
+            if let Some(callback) = only_checks.take_if(|_| self.awaits_only_checks()) {
+                callback();
             }
-            self.outbox.announce();
+            self.outbox.wake_receiver();
             let due = self.deadline(now);
             let ready = self.wait(due.map(|at| at.saturating_duration_since(now)));
             let woken = Instant::now();
             let late = due.map_or(Duration::ZERO, |due| woken.saturating_duration_since(due));
-            if late >= STANDSTILL {
-                self.jobs.postpone(lost_time(woken - now, late));
+            if late >= STALL_THRESHOLD {
+                self.jobs.postpone(stall_duration(woken - now, late));
             }
             for source in ready {
                 self.serve(source);
@@ -221,7 +222,7 @@ impl Engine {
         let unfinished_scripts = self.stop.and_then(|stop| stop.ended).map_or(0, |(_, left)| left);
         let unread_lines = self.channels.pipes.left_behind();
         self.outbox.put(Report::Stopped { unfinished_scripts, unread_lines });
-        self.outbox.announce();
+        self.outbox.wake_receiver();
     }
 
     fn take_commands(&mut self) {
@@ -229,14 +230,14 @@ impl Engine {
             match self.commands.try_recv() {
                 Ok(Command::Notify(notification)) => self.deliver(&notification),
                 Ok(Command::Reload(config)) if self.stop.is_none() => {
-                    let config = WorkerConfig { occasion: Occasion::Reload, ..*config };
+                    let config = WorkerConfig { reason: ConfigReason::Reload, ..*config };
                     self.configure(config, &KnownTrackers::new(), Instant::now());
                 }
                 Ok(Command::Reload(_)) => {}
                 Ok(Command::Redefine(subjects)) => self.overtaking.redefine(subjects),
                 Ok(Command::Stop(within)) => self.begin_stop(within),
-                Ok(Command::HandedOver { in_vain }) => {
-                    self.trackers.handed_over(in_vain, &mut self.outbox, Instant::now());
+                Ok(Command::HandedOver { still_master }) => {
+                    self.trackers.handed_over(still_master, &mut self.outbox, Instant::now());
                 }
                 Ok(Command::InterruptChecks) => {
                     self.scripts.interrupt(&mut self.jobs, Instant::now());
@@ -245,7 +246,7 @@ impl Engine {
                 Ok(Command::ConfirmStop) => self.confirms_stop = true,
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => {
-                    // The handle was dropped without a stop: nobody waits for us.
+                    // The handle was dropped without a stop, so end at once.
                     if self.stop.is_none() {
                         self.begin_stop(Duration::ZERO);
                     }
@@ -268,7 +269,7 @@ impl Engine {
             self.first_stop.get_or_insert(now);
         }
         if notification.fifo && !self.config.channels.fifos.is_empty() {
-            self.channels.tell(notification, &mut self.jobs, &mut self.outbox, now);
+            self.channels.send(notification, &mut self.jobs, &mut self.outbox, now);
             self.notified = Some(now);
         }
         for run in self.overtaking.notified(notification) {
@@ -291,7 +292,7 @@ impl Engine {
         self.outbox.put(Report::ScriptDropped { subject, program: run.command.program, reason });
     }
 
-    /// The role counts the scripts that it has sent, and a repeat is none of them.
+    /// The role counts only the scripts that it has sent, which excludes repeats.
     fn report_dequeued(&mut self, subject: &Subject, run: &ScriptRun) {
         if !run.is_repeat {
             self.outbox.put(Report::ScriptDequeued(subject.clone()));
@@ -319,46 +320,47 @@ impl Engine {
         self.channels.pipes.handle_timeout(&mut self.jobs, &mut self.outbox, now);
         self.start_notifications(now);
         let latest = self.latest_notification().filter(|_| self.first_stop.is_none());
-        self.trackers.script_runs(latest.map(|started| started + self.patience()));
+        self.trackers.script_runs(latest.map(|started| started + self.max_blocking()));
         self.advance_stop(now);
     }
 
-    fn checks_run(&self) -> bool {
+    fn checks_running(&self) -> bool {
         self.jobs.purposes().any(|(_, it)| matches!(it, Purpose::Tracker(_)))
     }
 
-    /// When the youngest of the notification scripts that run was started.
+    /// The start time of the most recent running notification script.
     fn latest_notification(&self) -> Option<Instant> {
         let scripts = self.jobs.purposes().filter(|(_, it)| matches!(it, Purpose::Notify { .. }));
         scripts.filter_map(|(id, _)| self.jobs.started(id)).max()
     }
 
-    /// Whether the scripts of STOP have ended. Those of earlier states may run on.
+    /// Whether the STOP scripts have ended. Scripts of earlier states may still be running.
     fn has_delivered_stop(&self) -> bool {
         self.delivery.is_idle()
             && self.first_stop.is_none_or(|at| self.latest_notification() < Some(at))
     }
 
-    /// How long a notification script may hold up others. At a stop there is little time for those that follow.
-    fn patience(&self) -> Duration {
-        let patience = self.config.limits.patience;
-        self.stop.map_or(patience, |stop| patience.min((stop.deadline - stop.begun) / 4))
+    /// How long a notification script may block the next one. During a stop the limit is shorter.
+    fn max_blocking(&self) -> Duration {
+        let max_blocking = self.config.limits.max_blocking;
+        self.stop
+            .map_or(max_blocking, |stop| max_blocking.min((stop.deadline - stop.started_at) / 4))
     }
 
     fn start_notifications(&mut self, now: Instant) {
-        let (patience, stops) = (self.patience(), self.stop.is_some());
+        let (max_blocking, stops) = (self.max_blocking(), self.stop.is_some());
         for (started, purpose) in self.jobs.starts() {
             if let Purpose::Notify { subject, awaited, .. } = purpose
                 && *awaited
                 && (stops || self.delivery.has_waiting(subject))
-                && started + patience <= now
+                && started + max_blocking <= now
             {
                 *awaited = false;
                 self.delivery.finished(subject);
             }
         }
-        self.short_until = self.short_until.filter(|at| *at > now);
-        while self.short_until.is_none()
+        self.retry_at = self.retry_at.filter(|at| *at > now);
+        while self.retry_at.is_none()
             && let Some((subject, run)) = self.delivery.next(self.config.limits.parallel, now)
         {
             self.start_notification(subject, run, now);
@@ -367,17 +369,17 @@ impl Engine {
 
     fn start_notification(&mut self, subject: Subject, run: ScriptRun, now: Instant) {
         let (id, program) = (run.id, run.command.program.clone());
-        // As in Keepalived, no script of VRRP waits for another one: a takeover must not be delayed.
+        // As in Keepalived, VRRP scripts do not wait for each other, so that a takeover is not delayed.
         let awaited = !matches!(subject, Subject::Instance(_) | Subject::Group(_));
         let purpose = Purpose::Notify { id, subject: subject.clone(), program, awaited };
-        let terms = Limits {
+        let limits = Limits {
             limit: None,
             kill_after: KILL_AFTER,
             on_parent_exit: OnParentExit::Continue,
-            heard: false,
+            captures_output: false,
             may_detach: false,
         };
-        match self.jobs.start(&run.command, terms, purpose, now) {
+        match self.jobs.start(&run.command, limits, purpose, now) {
             Ok(_) => {
                 if !awaited {
                     self.delivery.finished(&subject);
@@ -387,7 +389,7 @@ impl Engine {
             Err(error) if error.obstacle == Obstacle::Shortage => {
                 log::error!("{}; retrying", error.reason);
                 self.delivery.put_back(&subject, run);
-                self.short_until = Some(now + SHORTAGE);
+                self.retry_at = Some(now + SHORTAGE_RETRY);
             }
             Err(error) => {
                 self.delivery.finished(&subject);
@@ -406,7 +408,7 @@ impl Engine {
     fn begin_stop(&mut self, within: Duration) {
         let now = Instant::now();
         let deadline = now + within;
-        let stop = Stop { begun: now, deadline, ended: None, killed: false };
+        let stop = Stop { started_at: now, deadline, ended: None, killed: false };
         if self.stop.is_none() {
             self.scripts.stop(&mut self.jobs, now);
             self.trackers = Trackers::default();
@@ -421,7 +423,7 @@ impl Engine {
             stop.ended = Some((now, self.end_jobs(now)));
         }
         if !stop.killed
-            && stop.ended.is_some_and(|(at, _)| stop.kill_at(at, self.checks_run()) <= now)
+            && stop.ended.is_some_and(|(at, _)| stop.kill_at(at, self.checks_running()) <= now)
         {
             self.jobs.kill_all();
             stop.killed = true;
@@ -450,11 +452,11 @@ impl Engine {
         count
     }
 
-    /// Whether all notifications have been delivered. A script that was running on when the stop began may be a
-    /// service in the foreground: nobody waits for its end.
+    /// Whether all notifications have been delivered. A long-running script from before the stop may be a foreground
+    /// service, so it is not waited for.
     fn has_notified(&self) -> bool {
-        let begun = self.stop.map_or_else(Instant::now, |stop| stop.begun);
-        let is_fresh = |id| self.jobs.age(id, begun) < Some(self.config.limits.patience);
+        let started_at = self.stop.map_or_else(Instant::now, |stop| stop.started_at);
+        let is_fresh = |id| self.jobs.age(id, started_at) < Some(self.config.limits.max_blocking);
         let is_awaited = |(id, purpose)| matches!(purpose, &Purpose::Notify { .. }) && is_fresh(id);
         self.delivery.is_idle()
             && self.channels.pipes.is_idle()
@@ -470,18 +472,18 @@ impl Engine {
     fn is_done(&self) -> bool {
         let Some(stop) = self.stop else { return false };
         // Killed processes end at once, unless they hang in the kernel: do not wait for those.
-        let patience_ends = stop.deadline + 2 * LAST_GRACE;
+        let give_up_at = stop.deadline + 2 * STOP_KILL_AFTER;
         (self.has_notified() && self.jobs.is_empty())
-            || (stop.killed && Instant::now() >= patience_ends)
+            || (stop.killed && Instant::now() >= give_up_at)
     }
 
     fn deadline(&self, now: Instant) -> Option<Instant> {
         let stop = self.stop.map(|stop| match stop.ended {
             None => stop.deadline,
-            Some((at, _)) if !stop.killed => stop.kill_at(at, self.checks_run()),
-            Some(_) => stop.deadline + 2 * LAST_GRACE,
+            Some((at, _)) if !stop.killed => stop.kill_at(at, self.checks_running()),
+            Some(_) => stop.deadline + 2 * STOP_KILL_AFTER,
         });
-        let next = match self.short_until {
+        let next = match self.retry_at {
             None => self.delivery.deadline(self.config.limits.parallel, now),
             again => again,
         };
@@ -498,20 +500,20 @@ impl Engine {
             .min()
     }
 
-    /// When the notification scripts that hold up others, or a stop, cease to do so.
+    /// When each notification script that blocks another script or a stop reaches its time limit.
     fn awaited(&self) -> impl Iterator<Item = Instant> {
-        let patience = self.patience();
+        let max_blocking = self.max_blocking();
         self.jobs.purposes().filter_map(move |(id, purpose)| {
             let Purpose::Notify { subject, awaited: true, .. } = purpose else { return None };
-            let holds_up = self.stop.is_some() || self.delivery.has_waiting(subject);
-            self.jobs.started(id).filter(|_| holds_up).map(|started| started + patience)
+            let is_blocking = self.stop.is_some() || self.delivery.has_waiting(subject);
+            self.jobs.started(id).filter(|_| is_blocking).map(|started| started + max_blocking)
         })
     }
 
     /// Polls all descriptors for at most `wait`.
     fn wait(&self, wait: Option<Duration>) -> Vec<Source> {
-        let mut sources = vec![Source::Bell];
-        let mut fds = vec![PollFd::new(self.bell.as_fd(), PollFlags::POLLIN)];
+        let mut sources = vec![Source::Wakeup];
+        let mut fds = vec![PollFd::new(self.wakeup.as_fd(), PollFlags::POLLIN)];
         let mut add = |source, fd, flags| {
             sources.push(source);
             fds.push(PollFd::new(fd, flags));
@@ -539,9 +541,9 @@ impl Engine {
     fn serve(&mut self, source: Source) {
         let now = Instant::now();
         match source {
-            Source::Bell => {
+            Source::Wakeup => {
                 // The eventfd only ends the wait; the commands are in the queue.
-                let _ = self.bell.read();
+                let _ = self.wakeup.read();
             }
             Source::Job(id) => {
                 if let Some(ended) = self.jobs.reap(id, now) {
@@ -553,21 +555,21 @@ impl Engine {
             Source::Trackers => {
                 self.trackers.serve(&mut self.outbox, now);
                 let lost = self.trackers.lost_processes();
-                // A restart by `notify_master` must not be a failure each time: no node would stay MASTER.
-                if !lost.is_empty() && !self.blames_notification(now) {
-                    lost.iter().for_each(|script| self.scripts.look_soon(script, now));
+                // A restart by `notify_master` must not count as a failure each time, or no node would stay MASTER.
+                if !lost.is_empty() && !self.is_caused_by_notification(now) {
+                    lost.iter().for_each(|script| self.scripts.check_soon(script, now));
                 }
             }
         }
     }
 
-    /// Whether a process that has just ended is taken for the work of a notification: while its script runs, and
-    /// shortly afterwards if that was so the last time too.
-    fn blames_notification(&mut self, now: Instant) -> bool {
-        let follows = self.notified.is_some_and(|at| now < at + AFTERMATH);
-        let followed = std::mem::replace(&mut self.loss_followed, follows);
+    /// Whether a process that has just exited is attributed to a notification: while a script runs, and shortly
+    /// afterwards if the previous exit also followed one.
+    fn is_caused_by_notification(&mut self, now: Instant) -> bool {
+        let follows = self.notified.is_some_and(|at| now < at + NOTIFY_EFFECT_WINDOW);
+        let followed = std::mem::replace(&mut self.last_exit_followed_notify, follows);
         follows && followed
-            || self.latest_notification().is_some_and(|at| now < at + LONGEST_SCRIPT)
+            || self.latest_notification().is_some_and(|at| now < at + MAX_SCRIPT_TIME)
     }
 
     fn job_ended(&mut self, ended: Ended<Purpose>, now: Instant) {
@@ -600,9 +602,9 @@ impl Engine {
     }
 }
 
-/// How long the machine stood still, if a wait ended that late. It may have begun before the end was due, but
-/// who is late by a moment has not slept for a minute.
-fn lost_time(waited: Duration, late: Duration) -> Duration {
+/// Estimates how long the machine was stalled. The stall may have started before the deadline, but a small delay must
+/// not count a long wait as stalled.
+fn stall_duration(waited: Duration, late: Duration) -> Duration {
     waited.min(late * 2)
 }
 
@@ -622,9 +624,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_of_lateness_does_not_give_a_long_wait_back() {
+    fn small_delay_does_not_count_a_long_wait_as_stalled() {
         let lost = |waited, late| {
-            lost_time(Duration::from_millis(waited), Duration::from_millis(late)).as_millis()
+            stall_duration(Duration::from_millis(waited), Duration::from_millis(late)).as_millis()
         };
         assert_eq!(lost(60_100, 100), 200);
         assert_eq!(lost(5000, 4000), 5000);

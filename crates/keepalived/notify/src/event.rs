@@ -42,7 +42,7 @@ impl Subject {
         }
     }
 
-    /// The instance's, group's or virtual server's name; of a real server its own.
+    /// The name of the instance, group, virtual server or real server.
     pub fn name(&self) -> &str {
         match self {
             Self::Instance(name) | Self::Group(name) | Self::VirtualServer(name) => name,
@@ -72,8 +72,8 @@ pub enum StateChange {
     Up,
     /// A real server went down, or a virtual server lost its quorum.
     Down,
-    /// A reload removed a real or virtual server that was up. It is told as [`Self::Down`], and the scripts of
-    /// others of its kind wait for its own.
+    /// A reload removed a real or virtual server that was up. It is delivered as [`Self::Down`], and its scripts run
+    /// before those of other subjects of its kind.
     Removed,
 }
 
@@ -98,9 +98,7 @@ pub struct NotifyScript {
 /// An event for scripts and FIFOs. Those of one subject are delivered in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notification {
-    /// Whose.
     pub subject: Subject,
-    /// What.
     pub happening: StateChange,
     /// The effective priority; 0 for groups; meaningless for servers.
     pub priority: u8,
@@ -173,18 +171,18 @@ impl Notification {
     }
 }
 
-/// One look by a tracked script.
+/// One run of a tracked script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {
     /// How it ended.
     pub outcome: Outcome,
-    /// Its duration; `None`: the answer was known without starting it.
+    /// Its duration; `None` if the result was determined without starting it.
     pub took: Option<Duration>,
-    /// What Standfast itself knows about the cause; mostly empty. Never the script's output: this is logged.
+    /// The cause, if Standfast itself knows it; usually empty. Never the script's output, because this is logged.
     pub reason: String,
 }
 
-/// Identifies a tracked object: each type has its own names.
+/// Identifies a tracked object. Each kind has its own namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct TrackerId {
     /// Script, file or process.
@@ -200,13 +198,11 @@ pub type KnownTrackers = HashMap<TrackerId, TrackerState>;
 /// its state for a changed definition, and when a script or a proxy fails for another reason than before.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrackerReport {
-    /// Which.
     pub id: TrackerId,
-    /// What it says now.
     pub state: TrackerState,
-    /// Whether it is the first one since the start.
+    /// Whether this is the tracker's first report since the start.
     pub first: bool,
-    /// Why, for `explain`.
+    /// The cause, for `explain`.
     pub detail: TrackerDetail,
 }
 
@@ -219,21 +215,19 @@ pub enum TrackerDetail {
     Unrunnable(String),
     /// A script's last run.
     ScriptRun {
-        /// That run.
         run: Run,
         /// Consecutive results of this kind, including this one.
         in_a_row: u32,
     },
     /// A track file was read.
     File {
-        /// The file.
         path: PathBuf,
         /// The file's content.
         content: FileContent,
     },
     /// Processes were counted.
     Processes {
-        /// How many match.
+        /// The number of matching processes.
         count: u32,
         /// Whether the kernel reports changes (`true`) or processes are scanned periodically.
         events: bool,
@@ -242,38 +236,38 @@ pub enum TrackerDetail {
     Proxy(ProxyFinding),
 }
 
-/// What is known of a part of a proxy.
+/// The state of a tracked part of a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProxyFinding {
     /// A proxy on this machine can serve it.
-    Serves,
-    /// A proxy runs, and says that it cannot.
+    Serving,
+    /// A proxy is running, and reports that it cannot serve the part.
     CannotServe,
-    /// A proxy runs, and does not answer, or its threads stand still.
-    Hangs,
-    /// It was told to stop.
-    Stops,
-    /// It was told to stop, and has exited.
+    /// A proxy is running, but does not respond, or its threads are stalled.
+    Hung,
+    /// The proxy is stopping on request.
+    Stopping,
+    /// The proxy has exited on request.
     Stopped,
-    /// No proxy runs that can be tracked.
+    /// No trackable proxy is running.
     NotRunning,
 }
 
 impl ProxyFinding {
-    /// Whether the part is down because the proxy was told to stop.
+    /// Whether the part is down because of a requested stop.
     pub fn is_planned_stop(self) -> bool {
-        matches!(self, Self::Stops | Self::Stopped)
+        matches!(self, Self::Stopping | Self::Stopped)
     }
 }
 
 impl fmt::Display for ProxyFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Serves => "it is ready for clients",
+            Self::Serving => "it is ready for clients",
             Self::CannotServe => "the proxy is running, but this section has no usable server or no open port, or is \
              not in its configuration",
-            Self::Hangs => "the proxy hangs: it is running but does not respond",
-            Self::Stops => "the proxy is stopping",
+            Self::Hung => "the proxy hangs: it is running but does not respond",
+            Self::Stopping => "the proxy is stopping",
             Self::Stopped => "no proxy is running: it was stopped",
             Self::NotRunning => "no proxy is running",
         })
@@ -319,56 +313,34 @@ impl fmt::Display for FileContent {
 pub enum Report {
     /// A tracked object's state.
     Tracker(TrackerReport),
-    /// The output of a `vrrp_script` that fails has changed. It may contain secrets: do not log or store it.
+    /// The output of a failing `vrrp_script` has changed. It may contain secrets: do not log or store it.
     CheckOutput {
         /// The block's name.
         name: String,
         /// The last line; empty if there is none, or the script has succeeded.
         line: String,
     },
-    /// No check runs any more, after [`Worker::interrupt_checks`](crate::Worker::interrupt_checks).
+    /// All checks have ended after [`Worker::interrupt_checks`](crate::Worker::interrupt_checks).
     ChecksEnded,
-    /// The oldest of this subject's scripts that waited does not wait any more: it was started, cannot
-    /// be, or was dropped.
+    /// The subject's oldest queued script has left the queue: it was started, failed to start, or was dropped.
     ScriptDequeued(Subject),
     /// The response to [`Worker::confirm_stop`](crate::Worker::confirm_stop).
     StopDelivered,
     /// A notification script ended, could not be started, or was dropped.
-    ScriptFinished {
-        /// On whose behalf.
-        subject: Subject,
-        /// The program.
-        program: PathBuf,
-        /// How it ended.
-        outcome: Outcome,
-        /// Its run time.
-        took: Duration,
-    },
+    ScriptFinished { subject: Subject, program: PathBuf, outcome: Outcome, took: Duration },
     /// A script was dropped without being run.
-    ScriptDropped {
-        /// On whose behalf.
-        subject: Subject,
-        /// The program.
-        program: PathBuf,
-        /// Why.
-        reason: DropReason,
-    },
+    ScriptDropped { subject: Subject, program: PathBuf, reason: DropReason },
     /// A FIFO failed or recovered.
-    Fifo {
-        /// Which.
-        path: PathBuf,
-        /// What.
-        event: FifoEvent,
-    },
-    /// The last proxy that serves these parts was told to stop, and waits for
+    Fifo { path: PathBuf, event: FifoEvent },
+    /// The last proxy that serves these parts is stopping, and waits for
     /// [`Worker::handed_over`](crate::Worker::handed_over).
     ProxyLeaves {
         /// The names of their trackers.
         parts: Vec<String>,
     },
-    /// That proxy does not wait any longer. What it served was reported as down before.
+    /// That proxy is no longer waiting. Its parts were reported as down before.
     ProxyLeft,
-    /// A proxy was told to stop while a notify script was running.
+    /// A proxy was stopped while a notify script was running.
     ProxyStoppedByScript,
     /// The worker of a tracked proxy has started or stopped crashing repeatedly.
     ProxyCrashLoop {
@@ -409,7 +381,7 @@ pub enum FifoEvent {
     /// It could not be created or opened: the reason and a remedy. Lines are queued, and it is
     /// retried.
     CannotOpen(String),
-    /// It is open; `created` tells whether we made it.
+    /// It was opened.
     Opened {
         /// We created it (and remove it at the end).
         created: bool,
@@ -421,12 +393,7 @@ pub enum FifoEvent {
     /// The queue was full: number of lines dropped since the last such report.
     Dropped(u64),
     /// The reader script ended and is restarted after the delay.
-    ReaderEnded {
-        /// How.
-        outcome: Outcome,
-        /// The delay.
-        restart_in: Duration,
-    },
+    ReaderEnded { outcome: Outcome, restart_in: Duration },
 }
 
 #[cfg(test)]
@@ -434,12 +401,12 @@ mod tests {
     use super::*;
 
     fn entered(subject: Subject) -> Notification {
-        let happening = StateChange::Vrrp(NotifyKind::Master);
-        Notification { subject, happening, priority: 150, scripts: Vec::new(), fifo: true }
+        let master = StateChange::Vrrp(NotifyKind::Master);
+        Notification { subject, happening: master, priority: 150, scripts: Vec::new(), fifo: true }
     }
 
     #[test]
-    fn lines_are_as_keepalived_writes_them() {
+    fn fifo_lines_match_keepalived() {
         let (real, of) = ("[198.51.100.11]:tcp:80", "[198.51.100.1]:tcp:80");
         let server = Subject::RealServer { server: real.into(), of: of.into() };
         let lines = [
@@ -456,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_name_the_subject_and_what_became_of_it() {
+    fn arguments_name_the_subject_and_its_state() {
         let group = entered(Subject::Group("G".into()));
         assert_eq!(group.arguments(), ["GROUP", "G", "MASTER", "150"]);
         let server = Subject::RealServer { server: "[a]:tcp:1".into(), of: "FWM 5".into() };

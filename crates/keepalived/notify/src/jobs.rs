@@ -11,11 +11,11 @@ use sys::script::{self, GroupSignal, NotStarted, OnParentExit, Output};
 use crate::event::Outcome;
 use crate::settings::ScriptCommand;
 
-/// Time for a killed script to end. It cannot while it waits for a disk.
-const DYING: Duration = Duration::from_secs(2);
+/// Time for a killed script to exit. It cannot exit while it is blocked on a disk.
+const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A program that succeeds so soon, and leaves a process in its group, has gone into the background.
-const DETACHING: Duration = Duration::from_secs(1);
+/// A program that succeeds within this time and leaves a process in its group has daemonised.
+const DETACH_WINDOW: Duration = Duration::from_secs(1);
 
 /// Identifies a running job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +24,7 @@ pub(crate) struct JobId(u64);
 /// The limits of a process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// After this its group gets SIGTERM.
+    /// After this time its group gets SIGTERM.
     pub(crate) limit: Option<Duration>,
     /// Time between SIGTERM, for any reason, and SIGKILL for its group.
     pub(crate) kill_after: Duration,
@@ -32,8 +32,8 @@ pub(crate) struct Limits {
     pub(crate) on_parent_exit: OnParentExit,
     /// Whether its output is read with [`Jobs::read_output`]; otherwise it goes to /dev/null. Not
     /// for a script that may outlive us, because its writes would fail.
-    pub(crate) heard: bool,
-    /// If it goes into the background, the job lasts as long as its process group.
+    pub(crate) captures_output: bool,
+    /// If it daemonises, the job lasts as long as its process group.
     pub(crate) may_detach: bool,
 }
 
@@ -50,7 +50,7 @@ struct Job<P> {
     started: Instant,
     phase: Phase,
     kill_after: Duration,
-    /// How often its limit was postponed.
+    /// How often its timeout was extended.
     postponed: u8,
 }
 
@@ -60,7 +60,7 @@ enum Phase {
     Running(Option<Instant>),
     /// SIGTERM was sent, SIGKILL follows at this time. `limit`: because of a timeout.
     Terminating { kill_at: Instant, limit: bool },
-    /// SIGKILL was sent. The log tells if it is still there at this time.
+    /// SIGKILL was sent. A warning is logged if the process still exists at this time.
     Killed { overdue_at: Option<Instant>, limit: bool },
 }
 
@@ -82,30 +82,28 @@ pub(crate) struct Jobs<P> {
     /// Readers of the output of programs that have ended but left a process that may still write, for
     /// example a server that a check has restarted. The program's output is not captured again until that
     /// process has ended, so there is at most one reader per program.
-    left: Vec<(PathBuf, Child)>,
+    background_readers: Vec<(PathBuf, Child)>,
 }
 
 impl<P> Jobs<P> {
     pub(crate) fn new() -> Self {
-        Self { jobs: BTreeMap::new(), next: 0, left: Vec::new() }
+        Self { jobs: BTreeMap::new(), next: 0, background_readers: Vec::new() }
     }
 
     /// Starts a process.
-    ///
-    /// # Errors
-    /// The reason and a hint.
     pub(crate) fn start(
         &mut self,
         command: &ScriptCommand,
-        terms: Limits,
+        limits: Limits,
         purpose: P,
         now: Instant,
     ) -> Result<JobId, NotStarted> {
-        let Limits { limit, kill_after, on_parent_exit, heard, may_detach } = terms;
+        let Limits { limit, kill_after, on_parent_exit, captures_output, may_detach } = limits;
         let program = command.program.clone();
-        self.left.retain_mut(|(_, reader)| matches!(reader.try_wait(), Ok(None)));
-        let heard = heard && !self.left.iter().any(|(left, _)| *left == program);
-        let started = if heard {
+        self.background_readers.retain_mut(|(_, reader)| matches!(reader.try_wait(), Ok(None)));
+        let captures_output =
+            captures_output && !self.background_readers.iter().any(|(path, _)| *path == program);
+        let started = if captures_output {
             command.start_with_output(on_parent_exit)
         } else {
             command.start(on_parent_exit).map(|child| (child, None))
@@ -160,7 +158,7 @@ impl<P> Jobs<P> {
         deadlines.min()
     }
 
-    /// The machine stood still for so long: scripts get this time back, at most three times.
+    /// Extends the timeouts of running scripts by the time that the machine was stalled, at most three times each.
     pub(crate) fn postpone(&mut self, by: Duration) {
         for job in self.jobs.values_mut().filter(|job| job.postponed < 3) {
             if let Phase::Running(Some(limit)) = &mut job.phase {
@@ -172,16 +170,16 @@ impl<P> Jobs<P> {
 
     /// Sends due signals. Returns the jobs that have just timed out (they have not ended yet).
     pub(crate) fn handle_timeout(&mut self, now: Instant) -> Vec<JobId> {
-        let mut late = Vec::new();
+        let mut timed_out = Vec::new();
         for (id, job) in &mut self.jobs {
             match job.phase {
                 Phase::Running(Some(limit)) if limit <= now => {
                     job.terminate(now, true);
-                    late.push(*id);
+                    timed_out.push(*id);
                 }
                 Phase::Terminating { kill_at, limit } if kill_at <= now => {
                     script::signal_group(&job.child, GroupSignal::Kill);
-                    job.phase = Phase::Killed { overdue_at: Some(now + DYING), limit };
+                    job.phase = Phase::Killed { overdue_at: Some(now + KILL_TIMEOUT), limit };
                 }
                 Phase::Killed { overdue_at: Some(at), limit } if at <= now => {
                     if !job.child.has_ended() {
@@ -193,7 +191,7 @@ impl<P> Jobs<P> {
                 _ => {}
             }
         }
-        late
+        timed_out
     }
 
     /// Sends SIGTERM to the job's group now and SIGKILL later, unless this has been done.
@@ -236,7 +234,9 @@ impl<P> Jobs<P> {
             output.read();
             last_line = output.last_line();
             match output.leave() {
-                Ok(reader) => self.left.extend(reader.map(|reader| (job.program, reader))),
+                Ok(reader) => {
+                    self.background_readers.extend(reader.map(|reader| (job.program, reader)));
+                }
                 Err(error) => {
                     log::warn!(
                         "cannot read the output of the background processes of {}: {error}",
@@ -266,7 +266,7 @@ impl<P> Jobs<P> {
         self.jobs.iter().map(|(id, job)| (*id, &job.purpose))
     }
 
-    /// When each job was started, and for what.
+    /// The start time and purpose of each job.
     pub(crate) fn starts(&mut self) -> impl Iterator<Item = (Instant, &mut P)> {
         self.jobs.values_mut().map(|job| (job.started, &mut job.purpose))
     }
@@ -287,15 +287,15 @@ impl<P> Jobs<P> {
 }
 
 impl<P> Job<P> {
-    /// Whether it lasts beyond the end of its child, as long as others of the group live.
+    /// Whether the job continues after its child has exited, while other processes of the group are alive.
     fn awaits_group(&self, now: Instant) -> bool {
         match self.phase {
             Phase::Running(_) => {
                 self.may_detach
                     && self.child.has_succeeded()
-                    && (self.survivor.is_some() || now < self.started + DETACHING)
+                    && (self.survivor.is_some() || now < self.started + DETACH_WINDOW)
             }
-            // A wrapper ends at once by SIGTERM, while the script that it has called may still have a lock to remove.
+            // A wrapper exits at once on SIGTERM, while the script that it called may still have a lock to remove.
             // After a timeout the next run must not wait for that, as in Keepalived.
             Phase::Terminating { limit, .. } => !limit,
             Phase::Killed { .. } => false,
@@ -321,18 +321,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_in_which_the_machine_stood_still_is_given_back() {
+    fn stall_extends_the_timeout() {
         const SECOND: Duration = Duration::from_secs(1);
         let (mut jobs, now) = (Jobs::new(), Instant::now());
         let command = ScriptCommand::new("/bin/sleep").with_args(["60"]);
-        let terms = Limits {
+        let limits = Limits {
             limit: Some(SECOND),
             kill_after: SECOND,
             on_parent_exit: OnParentExit::Terminate,
-            heard: false,
+            captures_output: false,
             may_detach: false,
         };
-        let id = jobs.start(&command, terms, (), now).unwrap();
+        let id = jobs.start(&command, limits, (), now).unwrap();
         jobs.postpone(3 * SECOND);
         assert_eq!(jobs.handle_timeout(now + 3 * SECOND), []);
         assert_eq!(jobs.handle_timeout(now + 4 * SECOND), [id]);

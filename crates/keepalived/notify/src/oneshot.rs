@@ -18,14 +18,14 @@ pub fn run(command: &ScriptCommand, timeout: Duration) -> Outcome {
     let mut jobs = Jobs::new();
     // If the daemon is stopped during its startup script, the script is terminated too.
     let limit = Some(timeout);
-    let terms = Limits {
+    let limits = Limits {
         limit,
         kill_after: KILL_AFTER,
         on_parent_exit: OnParentExit::Terminate,
-        heard: false,
+        captures_output: false,
         may_detach: false,
     };
-    let id = match jobs.start(command, terms, (), Instant::now()) {
+    let id = match jobs.start(command, limits, (), Instant::now()) {
         Ok(id) => id,
         Err(error) => return Outcome::NotStarted(error.reason),
     };

@@ -1,9 +1,9 @@
 //! Queries the machine for the data that a configuration needs, once, and stores it ([`Outside`]).
 //!
 //! ```text
-//!  model ─► Queries ────► answers()  in a separate process, because a name service may hang
+//!  model ─► Queries ──────► lookups  in a separate process, because a name service may hang
 //!                             │
-//!              before ──► settle()   a failed lookup keeps its last good value, but a token is revoked
+//!              before ────► merge    a failed lookup keeps its last good value, but a token is revoked
 //!                             │
 //!                          Outside ─► sent to the roles with the model
 //! ```
@@ -33,11 +33,11 @@ pub struct Queries {
     policy: Policy,
     /// Script lines, without duplicates.
     commands: Vec<Line>,
-    /// Owners of FIFOs, and the group that may ask the API.
+    /// Owners of FIFOs, and the group that may use the API.
     owners: Vec<UserName>,
     /// Files with keys of `auth_hmac`, and with tokens of the API.
     keys: Vec<PathBuf>,
-    /// Those with tokens, each with its keyword: whoever reads one may use the API.
+    /// The token files, each with its keyword. Any user who can read one may use the API.
     tokens: Vec<(String, PathBuf)>,
     /// The certificate and the key of the API. The key is in `keys` too.
     #[serde(default)]
@@ -59,9 +59,8 @@ struct Line {
 /// A check that cannot be run, or a key that cannot be read.
 #[derive(Debug)]
 pub struct Unusable {
-    /// Which one: the same words in each configuration.
+    /// Describes the check or key, in the same words for every configuration.
     pub what: String,
-    /// The reason.
     pub why: String,
     /// Whether the configuration uses it. A script that nothing tracks may be missing.
     pub is_used: bool,
@@ -78,7 +77,7 @@ pub struct QueryResults {
     pub kept: Vec<String>,
     /// Checks that cannot be run and keys that cannot be read.
     pub unusable: Vec<Unusable>,
-    /// What is missing or outdated: one sentence each.
+    /// The missing or outdated items: one sentence each.
     pub lacks: BTreeSet<String>,
 }
 
@@ -154,55 +153,55 @@ impl Queries {
         self.commands.is_empty() && self.owners.is_empty() && self.keys.is_empty()
     }
 
-    /// Whether this configuration has a check of the `next` one already, with the same user and policy.
+    /// Whether this configuration already has a check of the `next` one, with the same user and policy.
     pub fn has_check(&self, check: &Unusable, next: &Self) -> bool {
         self.policy == next.policy
             && check.line.as_ref().is_some_and(|line| self.commands.contains(line))
     }
 
-    /// Queries this machine, which may take long. `tell` gets the results so far before each script
-    /// whose user must be looked up, and all results at the end.
-    pub fn answers(&self, mut tell: impl FnMut(&Outside)) {
+    /// Queries this machine, which may be slow. `report` gets the results so far before each script whose user must be
+    /// looked up, and all results at the end.
+    pub fn answers(&self, mut report: impl FnMut(&Outside)) {
         let system = RealSystem { memberships: self.policy.supplementary_groups };
         let recorder = Recorder::new(&system);
-        tell(&recorder.found.borrow());
+        report(&recorder.found.borrow());
         for path in &self.keys {
             let key = match (self.keyword_of_token(path), &self.tls) {
                 (Some(_), _) => token(path),
                 (None, Some([certificate, key])) if key == path => tls_identity(certificate, key),
-                (None, _) => key_in(path),
+                (None, _) => read_key(path),
             };
             let key = key.map_err(|error| error.to_string());
             recorder.found.borrow_mut().keys.insert(path.clone(), key);
         }
-        tell(&recorder.found.borrow());
+        report(&recorder.found.borrow());
         let mut names = 0;
         for command in &self.commands {
-            self.look(command, &recorder);
+            self.resolve_line(command, &recorder);
             let found = recorder.found.borrow();
             if names != found.users.len() + found.groups.len() {
                 names = found.users.len() + found.groups.len();
-                tell(&found);
+                report(&found);
             }
         }
-        self.look_for_owners(&recorder);
-        tell(&recorder.found.borrow());
+        self.look_up_owners(&recorder);
+        report(&recorder.found.borrow());
     }
 
     /// Combines the current results with earlier ones (`before`) for what is missing.
     pub fn settle(&self, now: &Outside, before: &Outside) -> QueryResults {
-        let lasting = WithEarlierResults::new(now, before);
-        let recorder = Recorder::new(&lasting);
-        let (mut lacks, mut unusable) = (BTreeSet::new(), Vec::new());
+        let with_fallback = WithEarlierResults::new(now, before);
+        let recorder = Recorder::new(&with_fallback);
+        let (mut problems, mut unusable) = (BTreeSet::new(), Vec::new());
         for command in &self.commands {
             // Earlier results for files are used only if the program cannot be found now: it may
             // have moved to another directory of the search path.
-            lasting.files.set(false);
-            lasting.files.set(self.look(command, &lasting).command.is_none());
+            with_fallback.files.set(false);
+            with_fallback.files.set(self.resolve_line(command, &with_fallback).command.is_none());
             if let Some(finding) =
-                self.look(command, &recorder).refusal().map(|it| it.public(&self.policy))
+                self.resolve_line(command, &recorder).refusal().map(|it| it.public(&self.policy))
             {
-                lacks.extend(finding.may_pass().then(|| finding.to_string()));
+                problems.extend(finding.is_transient().then(|| finding.to_string()));
                 if command.guards {
                     let name = program_name(command.words.first().map_or("", String::as_str));
                     let what = format!("the check {name} cannot be run");
@@ -215,11 +214,11 @@ impl Queries {
                 }
             }
         }
-        self.look_for_owners(&recorder);
+        self.look_up_owners(&recorder);
         let mut outside = recorder.found.into_inner();
-        let mut kept = lasting.kept.into_inner();
+        let mut kept = with_fallback.kept.into_inner();
         for path in &self.keys {
-            // The token itself may have been written in the place of its file.
+            // Do not show the path: the token itself may have been configured in place of its file.
             let name = match self.keyword_of_token(path) {
                 Some(keyword) => format!("of {keyword}").into(),
                 None => path.to_string_lossy(),
@@ -239,7 +238,7 @@ impl Queries {
                 (found, _) => found.cloned().map_err(str::to_owned),
             };
             if let Err(reason) = &key {
-                lacks.insert(format!("key {name}: {reason}"));
+                problems.insert(format!("key {name}: {reason}"));
                 unusable.push(Unusable {
                     what: format!("key {name}"),
                     why: reason.clone(),
@@ -249,37 +248,38 @@ impl Queries {
             }
             outside.keys.insert(path.clone(), key);
         }
-        lacks.extend(kept.iter().cloned());
-        QueryResults { outside, kept, unusable, lacks }
+        problems.extend(kept.iter().cloned());
+        QueryResults { outside, kept, unusable, lacks: problems }
     }
 
     fn keyword_of_token(&self, path: &Path) -> Option<&str> {
         self.tokens.iter().find(|(_, it)| it == path).map(|(keyword, _)| &**keyword)
     }
 
-    fn look(&self, line: &Line, at: &dyn FileSystem) -> Resolved {
-        resolve(&line.words, line.user.as_ref(), &self.policy, at)
+    fn resolve_line(&self, line: &Line, system: &dyn FileSystem) -> Resolved {
+        resolve(&line.words, line.user.as_ref(), &self.policy, system)
     }
 
-    fn look_for_owners(&self, system: &dyn FileSystem) {
+    fn look_up_owners(&self, system: &dyn FileSystem) {
         for owner in &self.owners {
-            // Errors are reported where the answers are used.
+            // Errors are reported where the results are used.
             let _ = owner.user.as_deref().map(|name| system.user(name));
             let _ = owner.group.as_deref().map(|name| system.group(name));
         }
     }
 }
 
-/// For a repeated query: where root runs scripts because there was no default user, a new one is left out of `now`.
-/// Checks that need root would fail on all nodes, without a reload. `lacks`: [`QueryResults::lacks`] of `before`.
-pub fn keep_default_user(now: &mut Outside, before: &Outside, lacks: &BTreeSet<String>) {
-    let is_awaited = lacks.contains(&Finding::UnknownUser(DEFAULT_USER.to_owned()).to_string());
+/// For a repeated query: if root runs scripts because there was no default user, a newly created one is left out of
+/// `now`. Otherwise checks that need root would fail on all nodes without a reload. `problems` is [`QueryResults::lacks`]
+/// of `before`.
+pub fn keep_default_user(now: &mut Outside, before: &Outside, problems: &BTreeSet<String>) {
+    let is_awaited = problems.contains(&Finding::UnknownUser(DEFAULT_USER.to_owned()).to_string());
     if !is_awaited && before.users.get(DEFAULT_USER) == Some(&None) {
         now.users.insert(DEFAULT_USER.to_owned(), None);
     }
 }
 
-/// Queries another system, each item once, and records the answers.
+/// Queries another system, each item once, and records the results.
 struct Recorder<'a> {
     system: &'a dyn FileSystem,
     found: RefCell<Outside>,
@@ -303,18 +303,18 @@ impl FileSystem for Recorder<'_> {
     fn lstat(&self, path: &Path) -> io::Result<Metadata> {
         let mut found = self.found.borrow_mut();
         if !found.files.contains_key(path) {
-            let answer = match self.system.lstat(path) {
+            let result = match self.system.lstat(path) {
                 // A path that is not UTF-8 cannot be serialised.
                 Ok(Metadata { kind: Kind::Link(to), .. }) if to.to_str().is_none() => {
                     Err(Absence::Unreadable("its target is not valid UTF-8".to_owned()))
                 }
-                Ok(answer) => Ok(answer),
+                Ok(result) => Ok(result),
                 Err(error) => Err(match error.kind() {
                     io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => Absence::Missing,
                     _ => Absence::Unreadable(error.to_string()),
                 }),
             };
-            found.files.insert(path.to_owned(), answer);
+            found.files.insert(path.to_owned(), result);
         }
         found.lstat(path)
     }
@@ -323,18 +323,18 @@ impl FileSystem for Recorder<'_> {
         if let Some(known) = self.found.borrow().users.get(name) {
             return Ok(known.clone());
         }
-        let answer = self.system.user(name)?;
-        self.found.borrow_mut().users.insert(name.to_owned(), answer.clone());
-        Ok(answer)
+        let result = self.system.user(name)?;
+        self.found.borrow_mut().users.insert(name.to_owned(), result.clone());
+        Ok(result)
     }
 
     fn group(&self, name: &str) -> io::Result<Option<u32>> {
         if let Some(known) = self.found.borrow().groups.get(name) {
             return Ok(*known);
         }
-        let answer = self.system.group(name)?;
-        self.found.borrow_mut().groups.insert(name.to_owned(), answer);
-        Ok(answer)
+        let result = self.system.group(name)?;
+        self.found.borrow_mut().groups.insert(name.to_owned(), result);
+        Ok(result)
     }
 
     fn own_ids(&self) -> (u32, u32) {
@@ -354,7 +354,7 @@ impl FileSystem for Recorder<'_> {
     }
 }
 
-/// Uses recorded answers. Missing ones are errors.
+/// Uses recorded results. Missing ones are errors.
 impl FileSystem for Outside {
     fn lstat(&self, path: &Path) -> io::Result<Metadata> {
         match self.files.get(path) {
@@ -363,16 +363,16 @@ impl FileSystem for Outside {
                 Err(io::Error::new(io::ErrorKind::NotFound, "it does not exist"))
             }
             Some(Err(Absence::Unreadable(reason))) => Err(io::Error::other(reason.clone())),
-            None => Err(no_answer()),
+            None => Err(lookup_timeout()),
         }
     }
 
     fn user(&self, name: &str) -> io::Result<Option<UserEntry>> {
-        self.users.get(name).cloned().ok_or_else(no_answer)
+        self.users.get(name).cloned().ok_or_else(lookup_timeout)
     }
 
     fn group(&self, name: &str) -> io::Result<Option<u32>> {
-        self.groups.get(name).copied().ok_or_else(no_answer)
+        self.groups.get(name).copied().ok_or_else(lookup_timeout)
     }
 
     fn own_ids(&self) -> (u32, u32) {
@@ -392,7 +392,7 @@ impl FileSystem for Outside {
     }
 }
 
-fn no_answer() -> io::Error {
+fn lookup_timeout() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "the lookup timed out")
 }
 
@@ -481,7 +481,7 @@ impl FileSystem for WithEarlierResults<'_> {
 
 /// The key of `auth_hmac` that a file holds. One final newline is not part of it. The key may be binary, and
 /// must be the one that Keepalived reads, so it is not decoded.
-fn key_in(path: &Path) -> io::Result<Secret> {
+fn read_key(path: &Path) -> io::Result<Secret> {
     let mut bytes = Vec::new();
     let limit = *HmacKey::LENGTHS.end() as u64 + 2;
     sys::fsafe::open(path)?.take(limit).read_to_end(&mut bytes)?;
@@ -501,16 +501,16 @@ fn secret(bytes: Vec<u8>) -> io::Result<Secret> {
 /// The token of the API that a file holds, without surrounding white space.
 ///
 /// # Errors
-/// It is missing, holds no token, or everybody may read it.
+/// The file is missing, holds no token, or is accessible to other users.
 pub fn token(path: &Path) -> io::Result<Secret> {
-    hidden(path)?;
+    check_private(path)?;
     secret(sys::fsafe::read_text(path)?.trim_ascii().to_vec())
 }
 
 /// The key and the certificates of the API in PEM format. They are one value, so that a renewal that has replaced only
 /// one file leaves the previous pair in use.
 fn tls_identity(certificate: &Path, key: &Path) -> io::Result<Secret> {
-    hidden(key)?;
+    check_private(key)?;
     let read = |path: &Path| {
         let text = x509::pem::read(&sys::fsafe::read(path)?);
         text.map_err(|cause| io::Error::other(cause.describe(path)))
@@ -530,8 +530,8 @@ fn tls_identity(certificate: &Path, key: &Path) -> io::Result<Secret> {
     Ok(Secret::new(text))
 }
 
-/// Refuses a file that everybody may read.
-fn hidden(path: &Path) -> io::Result<()> {
+/// Refuses a file that other users can access.
+fn check_private(path: &Path) -> io::Result<()> {
     let mode = std::fs::metadata(path)?.permissions().mode();
     match mode & 0o007 {
         0 => Ok(()),
@@ -560,7 +560,7 @@ mod tests {
         }
         let key = b"\xff\xfe\0\r".repeat(8);
         std::fs::write(file.path(), &key).unwrap();
-        assert_eq!(key_in(file.path()).unwrap().bytes(), key);
+        assert_eq!(read_key(file.path()).unwrap().bytes(), key);
     }
 
     #[test]
@@ -571,7 +571,7 @@ mod tests {
         let (present, missing) = (Some(Ok(Secret::new("a"))), Some(Err("it is gone".to_owned())));
         let timed_out = None;
         let mut before = Outside::default();
-        for (step, (answer, is_revoked)) in [
+        for (step, (result, is_revoked)) in [
             (&present, false),
             (&timed_out, false),
             (&missing, true),
@@ -583,7 +583,7 @@ mod tests {
         .enumerate()
         {
             let mut now = Outside::default();
-            now.keys.extend(answer.clone().map(|it| (path.clone(), it)));
+            now.keys.extend(result.clone().map(|it| (path.clone(), it)));
             let settled = Queries::of(&model).settle(&now, &before);
             assert_eq!(settled.outside.revoked.contains(&path), is_revoked, "step {step}");
             assert!(settled.unusable.is_empty(), "step {step} would refuse the reload");
@@ -592,11 +592,11 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_everybody_may_read_is_none() {
+    fn world_readable_token_file_is_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for (mode, is_hidden) in [(0o600, true), (0o640, true), (0o644, false)] {
+        for (mode, is_private) in [(0o600, true), (0o640, true), (0o644, false)] {
             set_permissions(file.path(), Permissions::from_mode(mode)).unwrap();
-            assert_eq!(hidden(file.path()).is_ok(), is_hidden, "{mode:o}");
+            assert_eq!(check_private(file.path()).is_ok(), is_private, "{mode:o}");
         }
     }
 }

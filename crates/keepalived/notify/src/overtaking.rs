@@ -61,9 +61,9 @@ impl Overtaking {
         runs
     }
 
-    /// Follows a reload. Each pair has a subject's previous name, and the notification that its state would get now.
+    /// Applies a reload. Each pair has a subject's previous name, and the notification that its state would get now.
     pub(crate) fn redefine(&mut self, subjects: Vec<(Subject, Notification)>) {
-        // All are taken out first, because names may be swapped.
+        // Remove all first, because names may be swapped.
         let known = |(before, now)| Some((self.subjects.remove(&before)?, now));
         let known: Vec<(Progress, Notification)> = subjects.into_iter().filter_map(known).collect();
         for (mut progress, now) in known {

@@ -13,8 +13,7 @@ pub struct Resolver<'a> {
 }
 
 impl<'a> Resolver<'a> {
-    /// Uses the policy of `global_defs`. Roles pass the recorded answers in their model as
-    /// `system`.
+    /// Uses the policy of `global_defs`. Roles pass the recorded lookup results in their model as `system`.
     pub fn new(model: &Model, system: &'a dyn FileSystem) -> Self {
         Self { policy: policy(&model.global), system }
     }
@@ -29,7 +28,8 @@ impl<'a> Resolver<'a> {
         let user = command.user.as_ref().map(user_name);
         let resolved = security::resolve(&command.words, user.as_ref(), &self.policy, self.system);
         for finding in resolved.findings.iter().map(|it| it.public(&self.policy)) {
-            // A notice is shown as a problem for as long as the daemon runs. These are advice, which `check` gives.
+            // A notice is shown as a problem for as long as the daemon runs. These findings are only advice, which
+            // `check` gives.
             if matches!(finding, Finding::RunsAsRoot | Finding::FoundInPath { .. }) {
                 continue;
             }

@@ -22,16 +22,16 @@ use crate::settings::{Credentials, ScriptCommand};
 /// The user that runs scripts when the configuration names none.
 pub(crate) const DEFAULT_USER: &str = "keepalived_script";
 
-/// The remedy where [`DEFAULT_USER`] is missing. It is not to create that user: all scripts would lose root's
+/// The remedy if [`DEFAULT_USER`] is missing. It does not suggest creating that user: all scripts would lose root's
 /// privileges at the next reload, although no file has changed.
-const NAME_A_USER: &str = "in global_defs: `script_user root` if a script needs root, as `killall -0` and \
+const DEFAULT_USER_REMEDY: &str = "in global_defs: `script_user root` if a script needs root, as `killall -0` and \
                            `systemctl restart` do; otherwise `script_user` with another user that exists";
 
 /// The kernel's limit for following links.
-const MOST_LINKS: usize = 40;
+const MAX_LINKS: usize = 40;
 
-/// The system to check: the real one ([`RealSystem`]), recorded answers
-/// ([`Outside`](keepalived_conf::model::Outside)) or a test's.
+/// The system to check: the real one ([`RealSystem`]), recorded results ([`Outside`](keepalived_conf::model::Outside))
+/// or a fake.
 pub trait FileSystem {
     /// `lstat`.
     ///
@@ -41,12 +41,12 @@ pub trait FileSystem {
     /// Looks up a user by name; `None` if there is none. A number is a user id.
     ///
     /// # Errors
-    /// There was no answer.
+    /// The lookup failed.
     fn user(&self, name: &str) -> io::Result<Option<UserEntry>>;
     /// Looks up a group by name or number.
     ///
     /// # Errors
-    /// There was no answer.
+    /// The lookup failed.
     fn group(&self, name: &str) -> io::Result<Option<u32>>;
     /// Our user and group id.
     fn own_ids(&self) -> (u32, u32);
@@ -114,15 +114,14 @@ pub enum Finding {
     /// The daemon may not become this user. Fatal.
     OtherUser(String),
     /// The user or group could not be looked up. Fatal: the script is not run as root instead.
-    NoAnswer {
+    LookupFailed {
         /// The user or group.
         name: String,
-        /// What came instead.
+        /// The error of the lookup.
         reason: String,
     },
     /// The program is not in any directory of the search path. Fatal.
     NotInPath {
-        /// The word.
         name: String,
         /// The searched directories.
         searched: Vec<PathBuf>,
@@ -136,7 +135,6 @@ pub enum Finding {
     },
     /// The path cannot be examined. Fatal.
     Unreadable {
-        /// The component.
         at: PathBuf,
         /// The operating system's reason.
         reason: String,
@@ -159,16 +157,14 @@ pub enum Finding {
     Relative(PathBuf),
     /// Found in `$PATH`: works, but a full path is safer.
     FoundInPath {
-        /// The word.
         name: String,
-        /// What was found.
+        /// The path that was found.
         program: PathBuf,
     },
     /// A user other than root can replace what root runs. Fatal with [`Policy::script_security`].
     Unsafe {
         /// The path component.
         at: PathBuf,
-        /// The reason.
         why: Weakness,
         /// Whether the script is refused for this reason ([`Policy::script_security`]).
         refused: bool,
@@ -177,29 +173,28 @@ pub enum Finding {
     },
     /// A word such as `|`, `&&` or `>` for a shell, but the line is not run by a shell: the program
     /// gets it as an argument.
-    ShellSyntax {
-        /// The word.
-        word: String,
-    },
+    ShellSyntax { word: String },
     /// Runs as root because neither `script_user` nor a user `keepalived_script` exists, and script
     /// security is off.
     RunsAsRoot,
 }
 
 impl Finding {
-    /// The same without words that may be arguments. Where the quotes of a command are missing, its arguments are read
-    /// as user and group. Those of `script_user` are names.
+    /// The finding without words that may be arguments. If a command lacks its quotes, its arguments are parsed as user
+    /// and group. The names in `script_user` are kept.
     #[must_use]
     pub fn public(&self, policy: &Policy) -> Self {
         let names = policy.script_user.iter().flat_map(|it| it.user.iter().chain(&it.group));
         let cut = |path: &mut PathBuf| *path = program_name(&path.to_string_lossy()).into();
         let mut public = self.clone();
         match &mut public {
-            Self::UnknownUser(name) | Self::UnknownGroup(name) | Self::NoAnswer { name, .. }
+            Self::UnknownUser(name)
+            | Self::UnknownGroup(name)
+            | Self::LookupFailed { name, .. }
                 if name == DEFAULT_USER || names.clone().any(|it| it == name) => {}
             Self::UnknownUser(word)
             | Self::UnknownGroup(word)
-            | Self::NoAnswer { name: word, .. }
+            | Self::LookupFailed { name: word, .. }
             | Self::ShellSyntax { word } => "…".clone_into(word),
             Self::NotInPath { name, .. } => *name = program_name(name).to_owned(),
             Self::Missing { program, at } => [program, at].into_iter().for_each(cut),
@@ -223,14 +218,14 @@ impl Finding {
 
     /// Whether this prevents a script from running but may be temporary: during a package upgrade or a
     /// deployment, or while a directory service does not respond.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         self.is_fatal() && !matches!(self, Self::Empty | Self::OtherUser(_))
     }
 
     /// The kind of a fatal finding, without any word of the configuration.
     pub fn summary(&self) -> &'static str {
         match self {
-            Self::UnknownUser(_) | Self::UnknownGroup(_) | Self::NoAnswer { .. } => {
+            Self::UnknownUser(_) | Self::UnknownGroup(_) | Self::LookupFailed { .. } => {
                 "its user or group is unknown"
             }
             Self::OtherUser(_) => "the daemon may not switch to its user",
@@ -244,13 +239,13 @@ impl Finding {
     pub fn remedy(&self) -> String {
         match self {
             Self::Empty => "add the program's path after the keyword".to_owned(),
-            Self::UnknownUser(name) if name == DEFAULT_USER => NAME_A_USER.to_owned(),
+            Self::UnknownUser(name) if name == DEFAULT_USER => DEFAULT_USER_REMEDY.to_owned(),
             Self::UnknownUser(name) => {
                 format!("create it: useradd --system --no-create-home {name}")
             }
             Self::UnknownGroup(name) => format!("create it: groupadd --system {name}"),
             Self::OtherUser(_) => "give the daemon CAP_SETUID and CAP_SETGID".to_owned(),
-            Self::NoAnswer { name, .. } => {
+            Self::LookupFailed { name, .. } => {
                 format!("check the lookup: getent passwd {name}; getent group {name}")
             }
             Self::NotInPath { .. } => "use its full path".to_owned(),
@@ -260,7 +255,7 @@ impl Finding {
             }
             Self::LinkLoop(at) => format!("see where it points: ls -l {}", at.display()),
             Self::NotAFile(_) => "use the path of the program itself".to_owned(),
-            // It is closed for a reason: /root has secrets, and PostgreSQL does not start with an open one.
+            // Do not suggest opening the directory: /root has secrets, and PostgreSQL does not start with an open one.
             Self::NotExecutable { uid, is_directory: true, .. } => {
                 format!(
                     "move the script to a directory that user {uid} may enter, such as /usr/local/bin"
@@ -270,7 +265,7 @@ impl Finding {
             Self::NotExecutable { at, .. } => format!("chmod a+x {}", at.display()),
             Self::Relative(_) => "use its full path".to_owned(),
             Self::FoundInPath { program, .. } => format!("use {}", program.display()),
-            // Who loses a home directory cannot log in by SSH any more.
+            // A user who no longer owns the home directory cannot log in by SSH.
             Self::Unsafe { at, why: Weakness::OwnedBy(uid), is_directory: true, .. } => format!(
                 "move the script to a directory owned by root; chown {} to root only if user \
                  {uid} does not need it",
@@ -288,7 +283,7 @@ impl Finding {
             Self::ShellSyntax { .. } => {
                 "put the line in a script file, or use: /bin/sh -c '…'".to_owned()
             }
-            Self::RunsAsRoot => NAME_A_USER.to_owned(),
+            Self::RunsAsRoot => DEFAULT_USER_REMEDY.to_owned(),
         }
     }
 }
@@ -300,7 +295,9 @@ impl fmt::Display for Finding {
             Self::UnknownUser(name) => write!(f, "there is no user {name}"),
             Self::UnknownGroup(name) => write!(f, "there is no group {name}"),
             Self::OtherUser(name) => write!(f, "the daemon may not switch to user {name}"),
-            Self::NoAnswer { name, reason } => write!(f, "{name} cannot be looked up: {reason}"),
+            Self::LookupFailed { name, reason } => {
+                write!(f, "{name} cannot be looked up: {reason}")
+            }
             Self::NotInPath { name, searched } => {
                 write!(f, "{name} is not in any of")?;
                 searched.iter().try_for_each(|dir| write!(f, " {}", dir.display()))
@@ -400,20 +397,20 @@ pub fn resolve(
     let refused = findings.iter().any(Finding::is_fatal);
     let command = match (program, walk, words) {
         (Some(written), Some(walk), [name, args @ ..]) if !refused => {
-            // Where links lead later has not been examined.
+            // Later targets of the links have not been checked.
             let may_follow = !runner.is_privileged() || !policy.script_security;
             let followed = Policy { use_symlink_paths: true, ..policy.clone() };
             let is_safe = || walk.weaknesses(&followed).next().is_none();
-            // A program that is started through a link with another name expects that name. A script gets it only
-            // from its path, so a link beside it is kept, as in Keepalived.
-            let beside = walk.target.with_file_name(written.file_name().unwrap_or_default());
+            // A program that is started through a link with another name expects that name. A script gets it only from
+            // its path, so a link in the same directory is kept, as in Keepalived.
+            let sibling = walk.target.with_file_name(written.file_name().unwrap_or_default());
             let program = if policy.use_symlink_paths {
                 written.clone()
-            } else if walk.links.contains(&beside)
+            } else if walk.links.contains(&sibling)
                 && (may_follow || is_safe())
-                && walk.of_users.is_empty()
+                && walk.user_owned_links.is_empty()
             {
-                beside
+                sibling
             } else {
                 walk.target.clone()
             };
@@ -471,7 +468,8 @@ fn runner(
             None
         }
         Err(error) => {
-            findings.push(Finding::NoAnswer { name: name.to_owned(), reason: error.to_string() });
+            findings
+                .push(Finding::LookupFailed { name: name.to_owned(), reason: error.to_string() });
             None
         }
     };
@@ -487,7 +485,7 @@ fn runner(
             Ok(Some(id)) => gid = id,
             Ok(None) => findings.push(Finding::UnknownGroup(name.to_owned())),
             Err(error) => findings
-                .push(Finding::NoAnswer { name: name.to_owned(), reason: error.to_string() }),
+                .push(Finding::LookupFailed { name: name.to_owned(), reason: error.to_string() }),
         }
     }
     let supplementary = if policy.supplementary_groups { groups } else { Vec::new() };
@@ -500,7 +498,7 @@ fn runner(
 
 /// The user and group of scripts that name none, if root would switch to them.
 pub(crate) fn default_ids(policy: &Policy, system: &dyn FileSystem) -> Option<(u32, u32)> {
-    // What is wrong with that user is told with the scripts.
+    // Problems with that user are reported with the scripts.
     let run_as = runner(None, policy, system, &mut Vec::new()).run_as?;
     (system.own_ids().0 == 0).then_some((run_as.uid, run_as.gid))
 }
@@ -516,7 +514,7 @@ fn locate(
     if path.is_absolute() {
         return Some(path.to_owned());
     }
-    // `NAME=a/b` is no path.
+    // `NAME=a/b` is not a path.
     if program_name(program).contains('/') {
         findings.push(Finding::Relative(path.to_owned()));
         return Some(system.current_dir().join(path));
@@ -530,7 +528,7 @@ fn locate(
             found = Some(candidate);
             break;
         }
-        // If there is no better one, the finding says what is wrong with this one.
+        // If there is no executable candidate, the finding describes this one.
         found.get_or_insert(candidate);
     }
     findings.push(match &found {
@@ -548,8 +546,8 @@ struct Walk {
     visited: Vec<(PathBuf, Metadata)>,
     /// The links that were followed.
     links: Vec<PathBuf>,
-    /// Those of them that a user owns in a directory with the sticky bit, and so can replace.
-    of_users: Vec<(PathBuf, u32)>,
+    /// The links that a user owns in a directory with the sticky bit, and so can replace.
+    user_owned_links: Vec<(PathBuf, u32)>,
 }
 
 impl Walk {
@@ -565,7 +563,7 @@ impl Walk {
         let mut todo: VecDeque<OsString> = names(program);
         let mut at = PathBuf::from("/");
         let mut visited = vec![(at.clone(), stat(&at)?)];
-        let (mut links, mut of_users) = (Vec::new(), Vec::new());
+        let (mut links, mut user_owned_links) = (Vec::new(), Vec::new());
         while let Some(name) = todo.pop_front() {
             if name == ".." {
                 at.pop();
@@ -577,9 +575,9 @@ impl Walk {
                 Kind::Link(to) => {
                     links.push(next.clone());
                     if metadata.uid != 0 && stat(&at)?.mode & 0o1000 != 0 {
-                        of_users.push((next.clone(), metadata.uid));
+                        user_owned_links.push((next.clone(), metadata.uid));
                     }
-                    if links.len() > MOST_LINKS {
+                    if links.len() > MAX_LINKS {
                         return Err(Finding::LinkLoop(next));
                     }
                     if to.is_absolute() {
@@ -606,7 +604,7 @@ impl Walk {
         }
         match visited.iter().find(|(path, _)| *path == at) {
             Some((_, metadata)) if metadata.kind == Kind::File => {
-                Ok(Self { target: at, visited, links, of_users })
+                Ok(Self { target: at, visited, links, user_owned_links })
             }
             _ => Err(Finding::NotAFile(at)),
         }
@@ -614,7 +612,7 @@ impl Walk {
 
     /// Components that the user may not enter or execute.
     fn unexecutable(&self, runner: &Runner) -> Option<Finding> {
-        let barred = self.visited.iter().find(|(_, metadata)| {
+        let denied = self.visited.iter().find(|(_, metadata)| {
             let Listed { users, groups } = &metadata.listed;
             let bits = match (runner.uid, &metadata.kind) {
                 (0, Kind::Directory) => return false,
@@ -627,7 +625,7 @@ impl Walk {
             };
             metadata.mode & bits == 0
         });
-        barred.map(|(at, metadata)| Finding::NotExecutable {
+        denied.map(|(at, metadata)| Finding::NotExecutable {
             at: at.clone(),
             uid: runner.uid,
             is_directory: metadata.kind == Kind::Directory,
@@ -637,15 +635,14 @@ impl Walk {
     /// Components that a user other than root can replace.
     fn weaknesses(&self, policy: &Policy) -> impl Iterator<Item = Finding> {
         let refused = policy.script_security;
-        let links =
-            self.of_users.iter().filter(|_| policy.use_symlink_paths).map(move |(at, uid)| {
-                Finding::Unsafe {
-                    at: at.clone(),
-                    why: Weakness::OwnedBy(*uid),
-                    refused,
-                    is_directory: false,
-                }
-            });
+        let links = self.user_owned_links.iter().filter(|_| policy.use_symlink_paths).map(
+            move |(at, uid)| Finding::Unsafe {
+                at: at.clone(),
+                why: Weakness::OwnedBy(*uid),
+                refused,
+                is_directory: false,
+            },
+        );
         self.visited
             .iter()
             // Links are resolved once, unless the program is started through them.

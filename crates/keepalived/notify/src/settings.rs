@@ -21,7 +21,7 @@ pub struct WorkerConfig {
     pub channels: ChannelConfig,
     /// `vrrp_script` blocks.
     pub scripts: Vec<ScriptTrackerConfig>,
-    /// At a reload: the changed scripts that do not keep their state. Their first result counts.
+    /// At a reload: the changed scripts whose state is reset. Their first result counts.
     pub forgotten: HashSet<String>,
     /// `track_file` blocks, without weights.
     pub files: Vec<TrackFile>,
@@ -38,19 +38,19 @@ pub struct WorkerConfig {
     /// Limits for notification scripts.
     pub limits: ScriptLimits,
     /// Why these settings are applied. [`Worker::reload`](crate::Worker::reload) sets it itself.
-    pub occasion: Occasion,
+    pub reason: ConfigReason,
 }
 
-/// When settings are applied. Initial values must not replace what a running daemon has found.
+/// The reason for applying settings. Initial values must not replace the state of a running daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum Occasion {
+pub enum ConfigReason {
     /// The daemon starts.
     #[default]
     Start,
-    /// The daemon has read another configuration.
+    /// The daemon has reloaded its configuration.
     Reload,
-    /// This process continues the work of another one, after a crash or an upgrade.
-    Succession,
+    /// This process resumes from another one, after a crash or an upgrade.
+    Resume,
 }
 
 impl WorkerConfig {
@@ -77,21 +77,20 @@ impl WorkerConfig {
 /// Limits for the notification scripts of virtual and real servers, so that a hanging one does not affect the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScriptLimits {
-    /// Maximum number of running notification scripts; default 32. Each subject
-    /// has at most one, which preserves the order. Real servers have as many again, and scripts that
-    /// run for more than 5 s do not count.
+    /// Maximum number of running notification scripts; default 32. Each subject has at most one, which preserves the
+    /// order. Real servers have a separate budget of this size, and scripts that run for more than 5 s do not count.
     pub parallel: usize,
-    /// Maximum number of queued scripts that later ones of the same subject follow; default 1,000.
-    /// Beyond it the oldest script of the longest queue is dropped and reported.
+    /// Maximum number of queued scripts, not counting the last of each subject; default 1,000. Beyond it the oldest
+    /// script of the longest queue is dropped and reported.
     pub queue: usize,
-    /// A script that runs longer does not hold up the next one of its subject; default 5 s. It may be a
-    /// service in the foreground, which the next script is to end.
-    pub patience: Duration,
+    /// A script that runs longer no longer blocks the next one of its subject; default 5 s. It may be a foreground
+    /// service that the next script stops.
+    pub max_blocking: Duration,
 }
 
 impl Default for ScriptLimits {
     fn default() -> Self {
-        Self { parallel: 32, queue: 1_000, patience: Duration::from_secs(5) }
+        Self { parallel: 32, queue: 1_000, max_blocking: Duration::from_secs(5) }
     }
 }
 
@@ -134,7 +133,7 @@ pub struct ScriptTrackerConfig {
     pub name: String,
     /// The command; exit status 0 is success.
     pub command: ScriptCommand,
-    /// What it asks, if it only asks whether a process runs: it is answered without being started.
+    /// Set if the command only tests whether a process is running. It is then evaluated without being started.
     pub liveness: Option<LivenessCheck>,
     /// Time from start to start; more than 0; default 1 s.
     pub interval: Duration,
@@ -164,13 +163,13 @@ impl ScriptTrackerConfig {
     }
 }
 
-/// What is tracked of the proxies on this machine.
+/// The `track_proxy` settings.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ProxyTrackerConfig {
-    /// The parts, each once.
+    /// The tracked parts, without duplicates.
     pub parts: Vec<Part>,
-    /// `track_proxy_grace`: how long a proxy that starts anew may say nothing.
+    /// `track_proxy_grace`: how long a restarting proxy may take to send its first report.
     pub grace: Duration,
-    /// Where the sockets of proxies are.
+    /// The directory of the proxies' sockets.
     pub directory: PathBuf,
 }

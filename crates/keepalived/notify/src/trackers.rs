@@ -45,7 +45,7 @@ impl Trackers {
         outbox: &mut Outbox,
         now: Instant,
     ) {
-        self.files.configure(&config.files, config.occasion, earlier, outbox, now);
+        self.files.configure(&config.files, config.reason, earlier, outbox, now);
         self.processes.configure(config, earlier, outbox, now);
         self.proxies.configure(&config.proxies, earlier, outbox, now);
         for part in &config.doubted {
@@ -65,27 +65,27 @@ impl Trackers {
         self.proxies.serve(outbox, now);
     }
 
-    /// The VRRP role has handed over, for a proxy that waits.
-    pub(crate) fn handed_over(&mut self, in_vain: bool, outbox: &mut Outbox, now: Instant) {
-        self.proxies.handed_over(in_vain, outbox, now);
+    /// The VRRP role has finished the handover for a stopping proxy.
+    pub(crate) fn handed_over(&mut self, still_master: bool, outbox: &mut Outbox, now: Instant) {
+        self.proxies.handed_over(still_master, outbox, now);
     }
 
-    /// A notify script runs, which may restart a proxy until then; `None`: there is none.
+    /// A running notify script may restart a proxy until this time; `None` if no script is running.
     pub(crate) fn script_runs(&mut self, until: Option<Instant>) {
         self.proxies.script_runs(until);
     }
 
-    /// The result of a script that only asks whether a process runs; `None`: it has to be run.
-    pub(crate) fn answer(
+    /// The result of a liveness check from the process table; `None` if the script must be run.
+    pub(crate) fn evaluate_liveness(
         &mut self,
         script: &str,
         outbox: &mut Outbox,
         now: Instant,
     ) -> Option<Run> {
-        self.processes.answer(script, outbox, now)
+        self.processes.evaluate_liveness(script, outbox, now)
     }
 
-    /// The scripts of that kind for which a process has ended since the last call.
+    /// The liveness checks that have lost a process since the last call.
     pub(crate) fn lost_processes(&mut self) -> Vec<String> {
         self.processes.lost()
     }

@@ -25,7 +25,7 @@ pub struct Worker {
     reports: queue::Receiver<Report>,
     only_checks: Receiver<()>,
     // Dropped after the queue, so that the worker sees the closed queue when it wakes.
-    bell: WakeUp,
+    wakeup: WakeUp,
     thread: JoinHandle<()>,
 }
 
@@ -47,12 +47,8 @@ impl Worker {
         Self::resume(config, KnownTrackers::new(), wake)
     }
 
-    /// Starts it after a crash of an earlier process. `known` are the trackers' last states, which
-    /// stay in force without being reported again until there are new ones: `init_fail` and
-    /// `init_file` apply only to a first start.
-    ///
-    /// # Errors
-    /// As [`Worker::start`].
+    /// Starts the worker after a crash of an earlier process. `known` are the trackers' last states, which stay active
+    /// and are not reported again until they change: `init_fail` and `init_file` apply only to a first start.
     pub fn resume(
         config: WorkerConfig,
         known: KnownTrackers,
@@ -60,21 +56,22 @@ impl Worker {
     ) -> io::Result<Self> {
         let (commands, inbox) = channel();
         let (outbox, reports) = queue::channel();
-        let (tell, only_checks) = channel();
+        let (only_checks_sender, only_checks) = channel();
         let flags = EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK;
-        let bell = Arc::new(EventFd::from_value_and_flags(0, flags)?);
-        let heard = Arc::clone(&bell);
+        let wakeup = Arc::new(EventFd::from_value_and_flags(0, flags)?);
+        let worker_wakeup = Arc::clone(&wakeup);
         let thread = std::thread::Builder::new()
             .name("notify".to_owned())
             .stack_size(STACK)
             .spawn(move || {
-                let engine = Engine::new(config, &known, inbox, heard, Outbox::new(outbox, wake));
+                let engine =
+                    Engine::new(config, &known, inbox, worker_wakeup, Outbox::new(outbox, wake));
                 engine.run(move || {
                     // Fails only if the handle was dropped.
-                    let _ = tell.send(());
+                    let _ = only_checks_sender.send(());
                 });
             })?;
-        Ok(Self { commands, reports, only_checks, bell: WakeUp(bell), thread })
+        Ok(Self { commands, reports, only_checks, wakeup: WakeUp(wakeup), thread })
     }
 
     /// Sends a notification to scripts and FIFOs.
@@ -82,14 +79,14 @@ impl Worker {
         self.send(Command::Notify(notification));
     }
 
-    /// Sends several, and wakes the thread once.
+    /// Sends several notifications, and wakes the thread once.
     pub fn notify_all(&self, notifications: impl Iterator<Item = Notification>) {
         let mut has_sent = false;
         for notification in notifications {
             has_sent |= self.commands.send(Command::Notify(notification)).is_ok();
         }
         if has_sent {
-            let _ = self.bell.0.write(1);
+            let _ = self.wakeup.0.write(1);
         }
     }
 
@@ -112,20 +109,20 @@ impl Worker {
         self.send(Command::Stop(deadline));
     }
 
-    /// Everything was handed over that depends on the proxy which is going to stop
-    /// ([`Report::ProxyLeaves`]): it may. `in_vain`: an instance is MASTER all the same.
-    pub fn handed_over(&self, in_vain: bool) {
-        self.send(Command::HandedOver { in_vain });
+    /// Releases the stopping proxy ([`Report::ProxyLeaves`]) after the handover. `still_master`: an instance is still
+    /// MASTER.
+    pub fn handed_over(&self, still_master: bool) {
+        self.send(Command::HandedOver { still_master });
     }
 
-    /// Asks for [`Report::StopDelivered`] once the STOP notifications that were sent are in the FIFOs, and their
+    /// Requests [`Report::StopDelivered`] once the STOP notifications that were sent are in the FIFOs, and their
     /// scripts have ended.
     pub fn confirm_stop(&self) {
         self.send(Command::ConfirmStop);
     }
 
-    /// Ends the runs of checks with all their processes, because this process is about to be replaced. If it is
-    /// not, they go on after a moment.
+    /// Ends the running checks with all their processes, because this process is about to be replaced. If it is not,
+    /// checks resume shortly.
     pub fn interrupt_checks(&self) {
         self.send(Command::InterruptChecks);
     }
@@ -149,9 +146,9 @@ impl Worker {
 
     /// Waits until the thread has ended. Call [`Worker::stop`] first; otherwise it stops at once.
     pub fn join(self) {
-        let Self { commands, reports, bell, thread, .. } = self;
+        let Self { commands, reports, wakeup, thread, .. } = self;
         drop(commands);
-        drop(bell);
+        drop(wakeup);
         if thread.join().is_err() {
             log::error!("the notify thread panicked");
         }
@@ -161,7 +158,7 @@ impl Worker {
     fn send(&self, command: Command) {
         // Both fail only if the worker has ended.
         let _ = self.commands.send(command);
-        let _ = self.bell.0.write(1);
+        let _ = self.wakeup.0.write(1);
     }
 }
 

@@ -1,11 +1,11 @@
-//! Trackers without descriptors. The limit holds for the whole process, so this test has its own.
+//! Trackers when descriptors run out. The limit applies to the whole process, so this test has its own binary.
 
 mod support;
 
 use std::fs;
 use std::process::Command;
 
-use journal::pace::Pace;
+use journal::retry::RetryPolicy;
 use journal::webhook::{WebhookConfig, Webhooks};
 use keepalived_conf::model::webhook::Webhooks as Settings;
 use keepalived_conf::model::{TrackFile, TrackProcess};
@@ -14,7 +14,7 @@ use standfast_notify::settings::{ScriptCommand, WorkerConfig};
 use support::{Harness, entered, instance, script};
 
 #[test]
-fn trackers_outlast_a_want_of_descriptors() {
+fn trackers_survive_descriptor_exhaustion() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "1").unwrap();
     let process = fs::read_to_string("/proc/self/comm").unwrap().trim().to_owned();
@@ -23,7 +23,7 @@ fn trackers_outlast_a_want_of_descriptors() {
     let harness = Harness::start(config.clone());
     assert_eq!(harness.tracker().state, TrackerState::Up);
 
-    take_descriptors_away();
+    lower_descriptor_limit();
     config.files.push(TrackFile { path: file.path().into(), ..TrackFile::new("f".into()) });
     config.limits.queue = 1;
     harness.worker.reload(config.clone());
@@ -32,27 +32,27 @@ fn trackers_outlast_a_want_of_descriptors() {
     harness.worker.notify(entered(&instance("a"), NotifyKind::Master, scripts));
     let report = harness.report();
     assert!(matches!(report, Report::ScriptDropped { .. }), "{report:?}");
-    // Who starts webhooks must learn of it, to try again.
-    let webhooks = WebhookConfig { settings: Settings::default(), pace: Pace::default() };
+    // The failure must reach the caller, so that it can retry.
+    let webhooks = WebhookConfig { settings: Settings::default(), retry: RetryPolicy::default() };
     assert!(Webhooks::start(webhooks, file.path().join("progress"), 0).is_err());
 
     sys::limits::raise_descriptors(u64::MAX).unwrap();
     assert_eq!(harness.tracker().id.kind, TrackKind::File);
 
-    // A file that cannot be opened is not taken for 0, which would end a maintenance. A changed definition has it
-    // read; one with an impossible path needs no descriptor, and shows that this is over.
-    take_descriptors_away();
+    // A file that cannot be opened must not count as 0, which would end a maintenance. Changing its definition forces a
+    // read. A tracker with an invalid path needs no descriptor, and shows that the reload is complete.
+    lower_descriptor_limit();
     config.files[0].weight.value += 1;
     config.files.push(TrackFile { path: "\0".into(), ..TrackFile::new("next".into()) });
     harness.worker.reload(config);
-    let told = harness.tracker();
+    let report = harness.tracker();
     sys::limits::raise_descriptors(u64::MAX).unwrap();
-    assert_eq!(told.id.name, "next");
+    assert_eq!(report.id.name, "next");
     fs::write(&file, "2").unwrap();
     harness.until_tracker("f", TrackerState::Value(2));
 }
 
-fn take_descriptors_away() {
+fn lower_descriptor_limit() {
     let own = format!("--pid={}", std::process::id());
     assert!(Command::new("prlimit").args([&own, "--nofile=3:"]).status().unwrap().success());
 }

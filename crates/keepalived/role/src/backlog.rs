@@ -17,19 +17,19 @@ const SECTION: Section = Section::MAX;
 /// The scripts that the worker has in its queues.
 #[derive(Debug, Default)]
 pub struct Backlog {
-    /// Their places in the store, in the order in which they are run.
+    /// The store indices of each subject's scripts, in the order in which they run.
     waiting: BTreeMap<Subject, VecDeque<u32>>,
-    /// The next place; 0 again whenever nothing waits.
+    /// The next index; reset to 0 whenever the backlog is empty.
     next: u32,
-    /// What has changed since the last save; `None`: the script does not wait any more.
+    /// The changes since the last save; `None`: the script was dequeued.
     unsaved: BTreeMap<u32, Option<Script>>,
-    /// The places in the store are not valid any more.
+    /// The stored entries are obsolete.
     is_outdated: bool,
-    /// What an earlier process has left, until the worker runs.
-    left: Vec<Script>,
+    /// The scripts of an earlier process, until the worker is started.
+    inherited: Vec<Script>,
 }
 
-/// A script as the store has it.
+/// The stored form of a script.
 #[derive(Debug, Serialize, Deserialize)]
 struct Script {
     subject: Subject,
@@ -44,13 +44,13 @@ struct Script {
 }
 
 impl Backlog {
-    /// Reads what an earlier process has left.
+    /// Reads the backlog of an earlier process.
     pub fn of(earlier: &Earlier) -> Self {
-        let left = earlier.section(SECTION).filter_map(|it| serde_json::from_slice(it).ok());
-        Self { left: left.collect(), ..Self::default() }
+        let inherited = earlier.section(SECTION).filter_map(|it| serde_json::from_slice(it).ok());
+        Self { inherited: inherited.collect(), ..Self::default() }
     }
 
-    /// Writes what has changed into the store.
+    /// Writes the changes to the store.
     ///
     /// # Errors
     /// Writing failed: out of memory.
@@ -61,20 +61,20 @@ impl Backlog {
         if std::mem::take(&mut self.is_outdated) {
             store.truncate(SECTION, 0);
         }
-        for (place, script) in std::mem::take(&mut self.unsaved) {
+        for (index, script) in std::mem::take(&mut self.unsaved) {
             let bytes = script.map(|it| serde_json::to_vec(&it)).transpose()?;
-            store.put(SECTION, place, &bytes.unwrap_or_default())?;
+            store.put(SECTION, index, &bytes.unwrap_or_default())?;
         }
         store.commit()
     }
 
-    /// What an earlier process has left, as notifications for scripts alone; only once.
-    pub(crate) fn take_left(&mut self) -> Vec<Notification> {
+    /// Takes the scripts of an earlier process, as notifications without FIFO lines.
+    pub(crate) fn take_inherited(&mut self) -> Vec<Notification> {
         self.is_outdated = true;
-        std::mem::take(&mut self.left).into_iter().map(Script::notification).collect()
+        std::mem::take(&mut self.inherited).into_iter().map(Script::notification).collect()
     }
 
-    /// The worker gets this notification.
+    /// Adds the scripts of a notification that is passed to the worker.
     pub(crate) fn push(&mut self, notification: &Notification) {
         for command in notification.commands() {
             let subject = notification.subject.clone();
@@ -84,11 +84,11 @@ impl Backlog {
         }
     }
 
-    /// The oldest script of this subject does not wait any more.
+    /// Removes the oldest script of a subject.
     pub(crate) fn pop(&mut self, subject: &Subject) {
-        let Some(places) = self.waiting.get_mut(subject) else { return };
-        self.unsaved.extend(places.pop_front().map(|place| (place, None)));
-        if places.is_empty() {
+        let Some(indices) = self.waiting.get_mut(subject) else { return };
+        self.unsaved.extend(indices.pop_front().map(|index| (index, None)));
+        if indices.is_empty() {
             self.waiting.remove(subject);
         }
         if self.waiting.is_empty() {
@@ -96,7 +96,6 @@ impl Backlog {
         }
     }
 
-    /// Nothing waits any more.
     pub(crate) fn clear(&mut self) {
         *self = Self { is_outdated: true, ..Self::default() };
     }
@@ -113,7 +112,7 @@ impl Script {
         let Self { subject, program, link, is_guarded, name, args, run_as, variables } = self;
         let run_as = run_as.map(|(uid, gid, groups)| Credentials { uid, gid, groups });
         let command = ScriptCommand { program, link, is_guarded, name, args, run_as, variables };
-        // The command has its arguments already, so it does not matter what has happened.
+        // The command already has its arguments, so the state is irrelevant.
         Notification::of_server(subject, true, [command], false)
     }
 }
@@ -123,24 +122,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_process_gets_what_waited_in_its_order() {
+    fn next_process_gets_queued_scripts_in_order() {
         let file = tempfile::tempfile().unwrap();
-        let left = || Backlog::of(&Store::open(file.try_clone().unwrap()).unwrap().1).take_left();
+        let inherited =
+            || Backlog::of(&Store::open(file.try_clone().unwrap()).unwrap().1).take_inherited();
         let (mut store, _) = Store::open(file.try_clone().unwrap()).unwrap();
-        let told = |subject: &str, program: &str| {
+        let queued = |subject: &str, program: &str| {
             let subject = Subject::Instance(subject.to_owned());
             Notification::of_server(subject, true, [ScriptCommand::new(program)], false)
         };
-        let all = [told("A", "/1"), told("B", "/2"), told("A", "/3"), told("A", "/4")];
+        let all = [queued("A", "/1"), queued("B", "/2"), queued("A", "/3"), queued("A", "/4")];
         let mut backlog = Backlog::default();
         all.iter().for_each(|it| backlog.push(it));
         for (started, notification) in all.iter().enumerate() {
             backlog.save(&mut store).unwrap();
-            assert_eq!(left(), all[started..]);
+            assert_eq!(inherited(), all[started..]);
             backlog.pop(&notification.subject);
         }
         backlog.push(&all[1]);
         backlog.save(&mut store).unwrap();
-        assert_eq!(left(), all[1..2]);
+        assert_eq!(inherited(), all[1..2]);
     }
 }

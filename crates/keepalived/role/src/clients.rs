@@ -18,85 +18,81 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use sys::queue;
 
-use crate::Bell;
+use crate::WakeFn;
 
-/// Maximum number of simultaneous clients that ask, and of those that follow events; others are rejected.
+/// Maximum number of simultaneous clients, counted separately for requests and for event streams.
 const MAX_CLIENTS: usize = 32;
 /// Maximum number of queued records for a client of the event stream; a client that is slower is
 /// disconnected.
 const STREAM_QUEUE: usize = 1024;
-/// Timeout for a client to read an answer or to complete a line.
+/// Timeout for a client to read a reply or to complete a line.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for the role to answer. Clients have their own, shorter timeout.
+/// Timeout for the role's reply. Clients have their own, shorter timeout.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval for checking whether a client of the event stream is still connected.
-const LISTENING: Duration = Duration::from_secs(1);
+const HANGUP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Client threads only parse and print JSON.
 const STACK: usize = 256 * 1024;
 
 /// A request to the role's thread.
 #[derive(Debug)]
 pub struct Call<Own> {
-    /// What is asked.
     pub asked: ClientRequest<Own>,
-    /// Who asks, if it is an order.
+    /// The author, if the request is a command.
     pub by: Option<String>,
-    /// Receives the answer.
+    /// Receives the reply.
     pub answer: SyncSender<Reply>,
 }
 
 /// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientRequest<Own> {
-    /// A request that every role answers.
+    /// A request that every role supports.
     Common(Request),
-    /// A request that only this role answers.
+    /// A role-specific request.
     Own(Own),
 }
 
-/// What a client's thread wants of the role's.
+/// A message from a client's thread to the role's thread.
 enum ClientMessage {
-    /// With the connection, which tells whether the client still waits.
+    /// A request, with the connection, which shows whether the client is still waiting.
     Call(Call<Value>, Arc<UnixStream>),
-    /// All stored records, and for a follower every further one. The client's thread unpacks them: for a few
-    /// clients at once that takes longer than BFD waits.
-    Records { answer: SyncSender<Records>, follower: Option<Follower> },
+    /// Requests all stored records, and subscribes a follower to new ones. The client's thread unpacks them, because
+    /// doing so for several clients at once would exceed BFD's detection time.
+    Records { sender: SyncSender<Records>, follower: Option<Follower> },
 }
 
 /// A client of the event stream.
 struct Follower {
     events: SyncSender<Reply>,
-    /// Ends with the client's thread. The queue tells that only to who sends, and events may be weeks apart.
-    presence: Weak<()>,
+    /// Expires with the client's thread. The queue reveals that only on a send, and events may be weeks apart.
+    alive: Weak<()>,
 }
 
 /// All clients.
 pub(crate) struct Clients {
-    /// To the thread that starts the clients' threads.
-    arrivals: Sender<UnixStream>,
+    /// Passes new connections to the thread that spawns the client threads.
+    new_connections: Sender<UnixStream>,
     calls: queue::Receiver<ClientMessage>,
     streams: Vec<Follower>,
 }
 
 impl Clients {
-    /// Starts the thread that starts the clients' threads: those of the role's thread would have its
-    /// real-time priority. `wake` notifies the role's thread of requests.
-    ///
-    /// # Errors
-    /// Out of threads.
-    pub(crate) fn new(wake: Bell) -> io::Result<Self> {
+    /// Starts the thread that spawns the client threads, which would inherit real-time priority from the role's thread.
+    /// `wake` notifies the role's thread of requests.
+    pub(crate) fn new(wake: WakeFn) -> io::Result<Self> {
         let (to_role, calls) = queue::channel();
-        let (arrivals, arriving) = channel();
+        let (new_connections, connections) = channel();
         thread::Builder::new().name("clients".into()).stack_size(STACK).spawn(move || {
-            receive(&arriving, &to_role, &wake);
+            spawn_client_threads(&connections, &to_role, &wake);
         })?;
-        Ok(Self { arrivals, calls, streams: Vec::new() })
+        Ok(Self { new_connections, calls, streams: Vec::new() })
     }
 
     /// Serves a client.
     pub(crate) fn add(&self, stream: UnixStream) {
-        // The thread ends with us.
-        let _ = self.arrivals.send(stream);
+        // Fails only if the thread has ended.
+        let _ = self.new_connections.send(stream);
     }
 
     /// The next request for the role, if any. Event streams, the whole history and unknown requests are handled here.
@@ -105,33 +101,33 @@ impl Clients {
         records: &Records,
     ) -> Option<Call<Own>> {
         loop {
-            let Call { asked, by, answer } = match self.calls.try_recv().ok()? {
-                // We stood still, and it has told of a failure: nobody expects the order to be carried out now.
+            let Call { asked: parsed, by, answer: sender } = match self.calls.try_recv().ok()? {
+                // The role was stalled and the client has reported a failure, so the command must not run now.
                 ClientMessage::Call(Call { by: Some(by), .. }, client) if has_hung_up(&client) => {
                     log::warn!("command not executed: {by} disconnected while waiting");
                     continue;
                 }
                 ClientMessage::Call(call, _) => call,
-                ClientMessage::Records { answer, follower } => {
-                    self.streams.retain(|it| it.presence.strong_count() > 0);
-                    if answer.try_send(records.clone()).is_ok() {
+                ClientMessage::Records { sender, follower } => {
+                    self.streams.retain(|it| it.alive.strong_count() > 0);
+                    if sender.try_send(records.clone()).is_ok() {
                         self.streams.extend(follower);
                     }
                     continue;
                 }
             };
-            let asked = match asked {
+            let parsed = match parsed {
                 ClientRequest::Common(request) => ClientRequest::Common(request),
                 ClientRequest::Own(value) => match serde_json::from_value(value) {
                     Ok(own) => ClientRequest::Own(own),
                     Err(error) => {
                         let reason = format!("unknown request for this role: {error}");
-                        let _ = answer.try_send(Reply::Error(reason));
+                        let _ = sender.try_send(Reply::Error(reason));
                         continue;
                     }
                 },
             };
-            return Some(Call { asked, by, answer });
+            return Some(Call { asked: parsed, by, answer: sender });
         }
     }
 
@@ -141,18 +137,18 @@ impl Clients {
     }
 }
 
-/// One of [`MAX_CLIENTS`], which it counts.
+/// Counts one client against [`MAX_CLIENTS`] until it is dropped.
 struct ClientSlot(Arc<AtomicUsize>);
 
 impl ClientSlot {
-    /// Takes one, or tells the client that there is none.
+    /// Takes a slot, or sends the client an error if none is free.
     fn take(count: &Arc<AtomicUsize>, client: &mut UnixStream) -> Option<Self> {
-        let place = Self(Arc::clone(count));
+        let slot = Self(Arc::clone(count));
         if count.fetch_add(1, Ordering::Relaxed) >= MAX_CLIENTS {
             let _ = write_reply(client, &Reply::Error("too many clients, try again".into()));
             return None;
         }
-        Some(place)
+        Some(slot)
     }
 }
 
@@ -162,31 +158,35 @@ impl Drop for ClientSlot {
     }
 }
 
-fn receive(arriving: &Receiver<UnixStream>, to_role: &queue::Sender<ClientMessage>, wake: &Bell) {
-    let (asking, following) = (Arc::default(), Arc::default());
-    for mut stream in arriving {
-        let Some(place) = ClientSlot::take(&asking, &mut stream) else { continue };
-        let (to_role, wake, following) = (to_role.clone(), wake.clone(), Arc::clone(&following));
-        // Without a thread the client finds its connection closed.
+fn spawn_client_threads(
+    connections: &Receiver<UnixStream>,
+    to_role: &queue::Sender<ClientMessage>,
+    wake: &WakeFn,
+) {
+    let (requesters, followers) = (Arc::default(), Arc::default());
+    for mut stream in connections {
+        let Some(slot) = ClientSlot::take(&requesters, &mut stream) else { continue };
+        let (to_role, wake, followers) = (to_role.clone(), wake.clone(), Arc::clone(&followers));
+        // If the thread cannot be spawned, the connection is closed.
         let _ = thread::Builder::new().name("client".into()).stack_size(STACK).spawn(move || {
-            // A client that disconnects early is no error.
-            let _ = serve(stream, place, &following, &to_role, &wake);
+            // An early disconnect is not an error.
+            let _ = serve(stream, slot, &followers, &to_role, &wake);
         });
     }
 }
 
 fn serve(
     mut stream: UnixStream,
-    mut place: ClientSlot,
-    following: &Arc<AtomicUsize>,
+    mut slot: ClientSlot,
+    followers: &Arc<AtomicUsize>,
     to_role: &queue::Sender<ClientMessage>,
-    wake: &Bell,
+    wake: &WakeFn,
 ) -> io::Result<()> {
     stream.set_write_timeout(Some(CLIENT_TIMEOUT))?;
     stream.set_read_timeout(Some(CLIENT_TIMEOUT))?;
     let client = Arc::new(stream.try_clone()?);
     let mut reader = BufReader::new(&*client);
-    let presence = Arc::new(());
+    let alive = Arc::new(());
     loop {
         let mut line = Vec::new();
         reader.by_ref().take(MAX_REQUEST as u64).read_until(b'\n', &mut line)?;
@@ -197,7 +197,7 @@ fn serve(
             return write_reply(&mut stream, &Reply::Error("the request is too long".into()));
         }
         let mut by = None;
-        let asked = match serde_json::from_slice::<Value>(&line) {
+        let parsed = match serde_json::from_slice::<Value>(&line) {
             Ok(value) => match Request::deserialize(&value) {
                 Ok(request) => ClientRequest::Common(request),
                 Err(_) => {
@@ -211,56 +211,61 @@ fn serve(
             }
         };
         let stored = |after, follower| {
-            let records = ask(to_role, wake, |answer| ClientMessage::Records { answer, follower })?;
+            let records =
+                call_role(to_role, wake, |sender| ClientMessage::Records { sender, follower })?;
             Ok(records.map(|it| Reply::Records(it.after(after))))
         };
-        let (reply, events) = match asked {
+        let (reply, events) = match parsed {
             ClientRequest::Common(Request::Events { after }) => {
-                // A follower that has gone is noticed late: it must not keep out who asks for the state.
-                let Some(other) = ClientSlot::take(following, &mut stream) else { return Ok(()) };
-                drop(std::mem::replace(&mut place, other));
+                // A disconnected follower is detected late, so it must not hold a slot for requests.
+                let Some(other) = ClientSlot::take(followers, &mut stream) else { return Ok(()) };
+                drop(std::mem::replace(&mut slot, other));
                 let (sender, events) = sync_channel(STREAM_QUEUE);
-                let follower = Follower { events: sender, presence: Arc::downgrade(&presence) };
+                let follower = Follower { events: sender, alive: Arc::downgrade(&alive) };
                 (stored(after, Some(follower)), Some(events))
             }
             ClientRequest::Common(Request::History { subject: None }) => (stored(0, None), None),
-            asked => {
-                let wish =
-                    |answer| ClientMessage::Call(Call { asked, by, answer }, Arc::clone(&client));
-                (ask(to_role, wake, wish), None)
+            parsed => {
+                let message = |sender| {
+                    ClientMessage::Call(
+                        Call { asked: parsed, by, answer: sender },
+                        Arc::clone(&client),
+                    )
+                };
+                (call_role(to_role, wake, message), None)
             }
         };
         match reply? {
             Some(reply) => write_reply(&mut stream, &reply)?,
-            // A follower comes again by itself.
+            // A follower reconnects by itself.
             None if events.is_some() => return Ok(()),
             None => {
                 return write_reply(&mut stream, &Reply::Error("the role did not respond".into()));
             }
         }
         if let Some(events) = events {
-            return pass_on(&mut stream, &events);
+            return stream_events(&mut stream, &events);
         }
     }
 }
 
-/// What the role's thread answers, if it does. Fails if it takes no requests any more.
-fn ask<T>(
+/// Sends a message to the role's thread and waits for the reply; `None` on timeout. Fails if the role has stopped.
+fn call_role<T>(
     to_role: &queue::Sender<ClientMessage>,
-    wake: &Bell,
-    wish: impl FnOnce(SyncSender<T>) -> ClientMessage,
+    wake: &WakeFn,
+    message: impl FnOnce(SyncSender<T>) -> ClientMessage,
 ) -> io::Result<Option<T>> {
-    let (answer, answers) = sync_channel(1);
-    to_role.send(wish(answer)).or(Err(io::ErrorKind::BrokenPipe))?;
+    let (sender, replies) = sync_channel(1);
+    to_role.send(message(sender)).or(Err(io::ErrorKind::BrokenPipe))?;
     wake();
-    Ok(answers.recv_timeout(RESPONSE_TIMEOUT).ok())
+    Ok(replies.recv_timeout(RESPONSE_TIMEOUT).ok())
 }
 
 /// Writes events until the client disconnects or the role ends. Events may be days apart, so
 /// disconnected clients are detected in between.
-fn pass_on(stream: &mut UnixStream, events: &Receiver<Reply>) -> io::Result<()> {
+fn stream_events(stream: &mut UnixStream, events: &Receiver<Reply>) -> io::Result<()> {
     loop {
-        match events.recv_timeout(LISTENING) {
+        match events.recv_timeout(HANGUP_CHECK_INTERVAL) {
             Ok(event) => write_reply(stream, &event)?,
             Err(RecvTimeoutError::Timeout) if has_hung_up(stream) => return Ok(()),
             Err(RecvTimeoutError::Timeout) => {}
@@ -324,9 +329,9 @@ mod tests {
         }
     }
 
-    fn within<T>(time: Duration, mut found: impl FnMut() -> Option<T>) -> Option<T> {
-        let begun = std::time::Instant::now();
-        while begun.elapsed() < time {
+    fn poll_until<T>(time: Duration, mut found: impl FnMut() -> Option<T>) -> Option<T> {
+        let started = std::time::Instant::now();
+        while started.elapsed() < time {
             if let Some(it) = found() {
                 return Some(it);
             }
@@ -335,35 +340,35 @@ mod tests {
         None
     }
 
-    /// Does the role's part for the next follower.
+    /// Acts as the role until the next follower is subscribed.
     fn admit(clients: &mut Clients, records: &Records) {
         let before = clients.streams.len();
-        let has_come = || {
+        let is_subscribed = || {
             assert!(clients.next_call::<Value>(records).is_none());
             (clients.streams.len() > before).then_some(())
         };
-        within(CLIENT_TIMEOUT, has_come).unwrap();
+        poll_until(CLIENT_TIMEOUT, is_subscribed).unwrap();
     }
 
     #[test]
-    fn real_time_the_role_unpacks_no_stored_records() {
+    fn real_time_stored_records_are_unpacked_by_the_client_thread() {
         for request in ["events", "history"] {
             let clients = clients();
             let mut client = connect(&clients);
             writeln!(client, r#"{{"request":"{request}"}}"#).unwrap();
-            let wish = within(CLIENT_TIMEOUT, || clients.calls.try_recv().ok());
-            let Some(ClientMessage::Records { answer, .. }) = wish else { panic!("{request}") };
+            let message = poll_until(CLIENT_TIMEOUT, || clients.calls.try_recv().ok());
+            let Some(ClientMessage::Records { sender, .. }) = message else { panic!("{request}") };
             let mut records = Records::default();
             records.add(record());
             let shared = records.clone();
             records.add(record());
-            answer.send(shared).unwrap();
+            sender.send(shared).unwrap();
             assert_eq!(read(&mut lines(&client)), Reply::Records(vec![record()]));
         }
     }
 
     #[test]
-    fn real_time_a_request_reaches_the_role_and_its_answer_the_client() {
+    fn real_time_request_reaches_the_role_and_reply_reaches_the_client() {
         let mut clients = clients();
         let mut client = connect(&clients);
         let mut reader = lines(&client);
@@ -371,21 +376,21 @@ mod tests {
         assert!(
             matches!(read(&mut reader), Reply::Error(text) if text.contains("invalid request"))
         );
-        let call = within(CLIENT_TIMEOUT, || clients.next_call::<Value>(&Records::default()));
-        let Call { asked, answer, .. } = call.unwrap();
-        let ClientRequest::Own(value) = asked else { panic!("{asked:?}") };
+        let call = poll_until(CLIENT_TIMEOUT, || clients.next_call::<Value>(&Records::default()));
+        let Call { asked: parsed, answer: sender, .. } = call.unwrap();
+        let ClientRequest::Own(value) = parsed else { panic!("{parsed:?}") };
         let handover = RouterRequest::Handover { instance: "A".into(), deadline: None };
         assert_eq!(serde_json::from_value::<RouterRequest>(value).unwrap(), handover);
-        answer.send(Reply::Done("handed over".into())).unwrap();
+        sender.send(Reply::Done("handed over".into())).unwrap();
         assert_eq!(read(&mut reader), Reply::Done("handed over".into()));
     }
 
     #[test]
-    fn real_time_the_event_stream_goes_on_and_a_slow_client_is_cut_off() {
+    fn real_time_event_stream_continues_and_slow_client_is_dropped() {
         let mut clients = clients();
         let (full, _kept) = sync_channel(0);
-        let presence = Arc::new(());
-        clients.streams.push(Follower { events: full, presence: Arc::downgrade(&presence) });
+        let alive = Arc::new(());
+        clients.streams.push(Follower { events: full, alive: Arc::downgrade(&alive) });
         let mut client = connect(&clients);
         client.write_all(b"{\"request\":\"events\"}\n").unwrap();
         let mut records = Records::default();
@@ -399,25 +404,26 @@ mod tests {
     }
 
     #[test]
-    fn real_time_followers_that_have_gone_are_forgotten_without_an_event() {
+    fn real_time_disconnected_followers_are_removed_without_an_event() {
         let mut clients = clients();
         for _ in 0..3 {
             let mut client = connect(&clients);
             client.write_all(b"{\"request\":\"events\"}\n").unwrap();
-            let is_there = |it: &Follower| it.presence.strong_count() > 0;
-            let has_come = || {
+            let is_connected = |it: &Follower| it.alive.strong_count() > 0;
+            let is_subscribed = || {
                 assert!(clients.next_call::<Value>(&Records::default()).is_none());
-                clients.streams.iter().any(is_there).then_some(())
+                clients.streams.iter().any(is_connected).then_some(())
             };
-            within(CLIENT_TIMEOUT, has_come).unwrap();
+            poll_until(CLIENT_TIMEOUT, is_subscribed).unwrap();
             assert_eq!(clients.streams.len(), 1);
             drop(client);
-            within(CLIENT_TIMEOUT, || (!is_there(&clients.streams[0])).then_some(())).unwrap();
+            poll_until(CLIENT_TIMEOUT, || (!is_connected(&clients.streams[0])).then_some(()))
+                .unwrap();
         }
     }
 
     #[test]
-    fn real_time_clients_of_the_stream_that_have_gone_leave_their_places() {
+    fn real_time_disconnected_followers_free_their_slots() {
         let mut clients = clients();
         let mut subscribe = || {
             let mut client = connect(&clients);
@@ -426,26 +432,26 @@ mod tests {
             client
         };
         let listener = subscribe();
-        // It has nothing more to ask, and goes on listening.
+        // The client half-closes its connection, and keeps receiving events.
         listener.shutdown(std::net::Shutdown::Write).unwrap();
         let others: Vec<_> = (1..MAX_CLIENTS).map(|_| subscribe()).collect();
-        // Who only asks has a place all the time.
+        // Followers do not use the slots for requests.
         let mut client = connect(&clients);
         let _ = client.write_all(b"nonsense\n");
-        let told = read(&mut lines(&client));
+        let reply = read(&mut lines(&client));
         assert!(
-            matches!(&told, Reply::Error(text) if text.contains("invalid request")),
-            "{told:?}"
+            matches!(&reply, Reply::Error(text) if text.contains("invalid request")),
+            "{reply:?}"
         );
         drop(others);
-        let begun = std::time::Instant::now();
+        let started = std::time::Instant::now();
         loop {
             let mut client = connect(&clients);
             let _ = client.write_all(b"{\"request\":\"events\"}\n");
-            if within(Duration::from_millis(100), || clients.calls.try_recv().ok()).is_some() {
+            if poll_until(Duration::from_millis(100), || clients.calls.try_recv().ok()).is_some() {
                 break;
             }
-            assert!(begun.elapsed() < Duration::from_secs(30), "the places stay taken");
+            assert!(started.elapsed() < Duration::from_secs(30), "the slots were not freed");
         }
         clients.publish(&record());
         let mut lines = lines(&listener);

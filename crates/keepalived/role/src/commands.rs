@@ -19,35 +19,32 @@ const MIN_FLUSH_TIME: Duration = Duration::from_millis(200);
 /// Part of the supervisor's timeout that is reserved for the exit of the process.
 const MARGIN: Duration = Duration::from_millis(300);
 
-/// An order to the role.
+/// A command to the role.
 #[derive(Debug)]
 pub enum RoleCommand {
-    /// Apply this configuration, with its [sockets](Frame::sockets); answer with
-    /// [`Frame::reloaded`].
+    /// Apply this configuration, with its [sockets](Frame::sockets), and report the result with [`Frame::reloaded`].
     Reload {
-        /// Its number.
         generation: u64,
-        /// The role's part of it.
+        /// The role's part of the configuration.
         configuration: File,
     },
     /// A reload was refused, which is already logged; the current configuration stays.
     ReloadRefused,
-    /// End as planned.
+    /// Stop gracefully.
     Stop,
     /// An upgrade waits until check scripts have ended, and for [`Frame::part_is_ready_for_upgrade`].
     EndChecks,
-    /// This process is killed in a moment, and another one goes on: whoever would miss it meanwhile is to know.
+    /// This process is about to be killed and replaced. Notify the peers that would otherwise detect the gap.
     Replaced,
-    /// The supervisor is gone, and nobody would restart the role or clean up after it. Treat this
-    /// as a stop, and do not poll the channel any more.
+    /// The supervisor has exited, so the role would be neither restarted nor cleaned up. Treat this as a stop, and do
+    /// not poll the channel any more.
     Orphaned,
     /// Write a dump file.
     Dump(Dump),
-    /// A BFD session of the failover role is up, or is not.
+    /// A BFD session of the failover role has changed state.
     Session {
         /// Name of its `bfd_instance`.
         name: String,
-        /// Whether it is up.
         up: bool,
     },
 }
@@ -63,12 +60,12 @@ impl Frame {
         &self.signals
     }
 
-    /// The next order, if there is one.
+    /// The next command from the supervisor or a signal, if any.
     pub fn next_command(&mut self) -> Option<RoleCommand> {
-        self.next_supervisor_command().or_else(|| self.order_by_signal())
+        self.next_supervisor_command().or_else(|| self.next_signal_command())
     }
 
-    /// The same for a role that heeds no signals.
+    /// The next command from the supervisor, for a role that ignores signals.
     pub fn next_supervisor_command(&mut self) -> Option<RoleCommand> {
         while !self.orphaned {
             let (bytes, descriptors) = match self.channel.receive() {
@@ -121,7 +118,7 @@ impl Frame {
                 Ok(ToRole::Dump { what }) => return Some(RoleCommand::Dump(what)),
                 Ok(ToRole::Session { name, up }) => return Some(RoleCommand::Session { name, up }),
                 Ok(ToRole::Client) => {
-                    if self.lacks_clients {
+                    if self.client_thread_failed {
                         self.listen();
                     }
                     let stream = descriptors.into_iter().next().map(UnixStream::from);
@@ -143,7 +140,7 @@ impl Frame {
         None
     }
 
-    /// The first sockets were sent before the process started.
+    /// Receives the initial sockets, which were sent before the process started.
     pub(crate) fn take_first_sockets(&mut self) -> io::Result<()> {
         while self.next_sockets.len() < self.launch.sockets {
             let Incoming::Message { bytes, descriptors } = self.channel.receive()? else {
@@ -162,7 +159,7 @@ impl Frame {
     }
 
     /// Signals are meant for the supervisor; this handles those that a role can act on.
-    fn order_by_signal(&mut self) -> Option<RoleCommand> {
+    fn next_signal_command(&mut self) -> Option<RoleCommand> {
         while let Ok(Some(received)) = self.signals.read() {
             return Some(match received.signal {
                 Signal::Terminate | Signal::Interrupt => RoleCommand::Stop,
@@ -174,7 +171,7 @@ impl Frame {
                     log::warn!("a real-time limit was reached (SIGXCPU)");
                     continue;
                 }
-                // The supervisor handles reloads, the worker ends of scripts.
+                // The supervisor handles reloads, and the worker reaps scripts.
                 Signal::Reload
                 | Signal::Child
                 | Signal::Pause
@@ -193,8 +190,7 @@ impl Frame {
         self.send(&FromRole::Ready);
     }
 
-    /// Registers the current configuration. The same one may be applied again when more is known of
-    /// the machine.
+    /// Records the generation of the active configuration. The same one may be applied again with newer lookup results.
     pub fn runs(&mut self, generation: u64) {
         if generation != self.launch.generation {
             self.launch.generation = generation;
@@ -208,7 +204,7 @@ impl Frame {
         match outcome {
             Ok(()) => {
                 log::info!("Reload complete");
-                self.tell_reload(generation);
+                self.record_reload(generation);
                 self.send(&FromRole::Reloaded { generation });
             }
             // The supervisor has checked the configuration: this is an internal or system error.
@@ -219,20 +215,21 @@ impl Frame {
         }
     }
 
-    /// Sends a message to the supervisor. While that does not read, messages wait: of a BFD session only the last one.
-    pub fn send(&mut self, what: &FromRole) {
-        if let FromRole::Session { name: changed, .. } = what {
+    /// Sends a message to the supervisor. While the channel is full, messages are queued; for a BFD session only the
+    /// latest.
+    pub fn send(&mut self, message: &FromRole) {
+        if let FromRole::Session { name: changed, .. } = message {
             self.unsent
                 .retain(|it| !matches!(it, FromRole::Session { name, .. } if name == changed));
         }
-        self.unsent.push_back(what.clone());
+        self.unsent.push_back(message.clone());
         self.send_waiting();
     }
 
-    /// Sends the messages that wait; `false` if some are left. A role that can fill its channel has to repeat this.
+    /// Sends the queued messages; `false` if some remain. A role that can fill its channel must call this repeatedly.
     pub fn send_waiting(&mut self) -> bool {
-        while let Some(what) = self.unsent.front() {
-            let bytes = serde_json::to_vec(what).map_err(io::Error::from);
+        while let Some(message) = self.unsent.front() {
+            let bytes = serde_json::to_vec(message).map_err(io::Error::from);
             match bytes.and_then(|bytes| self.channel.send(&bytes, &[])) {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
@@ -248,7 +245,7 @@ impl Frame {
     pub fn begin_stop(&mut self, timeout: Duration) -> bool {
         let first = self.killed_at.is_none();
         if first {
-            self.tell_stop();
+            self.record_stop();
         }
         self.killed_at.get_or_insert_with(|| sys::clock::since_boot() + timeout);
         first
@@ -259,7 +256,7 @@ impl Frame {
         self.orphaned
     }
 
-    /// Whether a planned stop has begun.
+    /// Whether a planned stop has started.
     pub fn is_stopping(&self) -> bool {
         self.killed_at.is_some()
     }

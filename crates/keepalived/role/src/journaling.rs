@@ -10,7 +10,7 @@ use vrrp::Recorded;
 use crate::Frame;
 
 impl Frame {
-    /// Starts the journal, and tells it how this process came to be. `node`: the node's name.
+    /// Starts the journal, and records why this process was started. `node`: the node's name.
     pub fn start_journal(&mut self, node: Option<&str>, webhooks: Option<WebhookConfig>) {
         let Some(path) = self.launch.options.journal.clone() else { return };
         let origin = Origin {
@@ -25,7 +25,7 @@ impl Frame {
         journal.call_webhooks(move || Ok(webhooks));
         let store = self.launch.options.override_store.as_ref().map(|it| it.0.as_path());
         journal.relay_commands(store, &self.launch.config_file);
-        self.tell_start();
+        self.record_start();
     }
 
     /// Applies the settings of the webhooks.
@@ -35,7 +35,7 @@ impl Frame {
         }
     }
 
-    fn tell_start(&mut self) {
+    fn record_start(&mut self) {
         let role = self.launch.role.clone();
         let now = Timestamp::now();
         let file = self.launch.config_file.display().to_string();
@@ -57,35 +57,35 @@ impl Frame {
         self.add_record(event(now, Severity::Info, kind, text));
     }
 
-    /// A reload is in force.
-    pub(crate) fn tell_reload(&mut self, generation: u64) {
+    /// Records a completed reload.
+    pub(crate) fn record_reload(&mut self, generation: u64) {
         let Reason { by, changes } = std::mem::take(&mut self.reason);
         let mut text = format!("reloaded (generation {generation})");
         if !changes.is_empty() {
             text.push_str(": ");
             text.push_str(&changes.join("; "));
         }
-        self.tell("reloaded", text, by);
+        self.record_requested("reloaded", text, by);
     }
 
-    /// A planned stop begins.
-    pub(crate) fn tell_stop(&mut self) {
+    /// Records the start of a planned stop.
+    pub(crate) fn record_stop(&mut self) {
         let by = std::mem::take(&mut self.reason).by;
-        self.tell(STOPPING, format!("the {} role is stopping", self.launch.role), by);
+        self.record_requested(STOPPING, format!("the {} role is stopping", self.launch.role), by);
     }
 
-    /// Logs and records an order of an operator. `subject`: the instance concerned, if it is one.
-    pub fn tell_order(&mut self, subject: Option<&str>, order: &str, by: Option<String>) {
+    /// Logs and records an operator's command. `subject`: the instance concerned, if any.
+    pub fn tell_order(&mut self, subject: Option<&str>, command: &str, by: Option<String>) {
         let mut record =
-            event(Timestamp::now(), Severity::Info, "order", format!("command: {order}"));
+            event(Timestamp::now(), Severity::Info, "order", format!("command: {command}"));
         record.subject = subject.map(str::to_owned);
         record.cause = by.map(|by| format!("requested by {by}"));
         crate::log_record(&record);
         self.add_record(record);
     }
 
-    /// Adds an event that somebody asked for. The log has its own lines for them.
-    fn tell(&mut self, kind: &str, text: String, by: Option<String>) {
+    /// Records an event with the user who requested it. The caller logs it.
+    fn record_requested(&mut self, kind: &str, text: String, by: Option<String>) {
         let now = Timestamp::now();
         let mut record = event(now, Severity::Info, kind, text);
         record.cause = by.map(|by| format!("requested by {by}"));
@@ -105,17 +105,16 @@ impl Frame {
         }
     }
 
-    /// Whether there is a journal.
     pub fn has_journal(&self) -> bool {
         self.journal.is_some()
     }
 
-    /// Whether a new file has begun since the last call: inputs are of use only after the whole state.
+    /// Whether a new file was started since the last call. Replaying its inputs requires a full snapshot first.
     pub fn has_new_journal_file(&self) -> bool {
         self.journal.as_ref().is_some_and(Journal::has_new_file)
     }
 
-    /// Writes the last event, and everything before it.
+    /// Records the stop, and writes all queued entries.
     pub(crate) fn end_journal(&mut self) {
         if self.journal.is_some() {
             let text = format!("the {} role has stopped", self.launch.role);

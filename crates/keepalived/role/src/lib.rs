@@ -9,7 +9,7 @@
 //!
 //! A [`Frame`] has no event loop. A role polls [`Frame::channel`] and [`Frame::signals`] in its own
 //! way (epoll, tokio) and then calls [`Frame::next_command`]. The frame's threads call the role's
-//! [`Bell`], after which it calls [`Frame::tracker_reports`] and [`Frame::next_call`].
+//! [`WakeFn`], after which it calls [`Frame::tracker_reports`] and [`Frame::next_call`].
 #![forbid(unsafe_code)]
 
 mod backlog;
@@ -53,56 +53,55 @@ use sys::signals::Signals;
 use crate::clients::Clients;
 
 /// Wakes the role's event loop from another thread.
-pub type Bell = Arc<dyn Fn() + Send + Sync>;
+pub type WakeFn = Arc<dyn Fn() + Send + Sync>;
 
 /// The common part of a running role.
 pub struct Frame {
     /// The supervisor's launch parameters; the generation is that of the current configuration.
     pub launch: Launch,
-    /// What has happened.
+    /// The role's recent events.
     pub records: Records,
     /// Records that are not in the state store yet, if the role saves them.
     pub unsaved_records: Option<Vec<Record>>,
-    /// Scripts that wait. A role that notifies sets it before it starts the worker, and saves it.
+    /// Queued notification scripts. A role that notifies sets it before it starts the worker, and saves it.
     pub backlog: Backlog,
     /// See [`Self::defer`].
     deferred: Vec<Notification>,
-    /// The role waits for the scripts of STOP.
+    /// The role is waiting for its STOP scripts.
     awaits_stop: bool,
     /// Why the last reload was refused, if it was.
     pub reload_refused: Option<String>,
-    /// FIFOs that this process or an earlier one created: the next process must know that they are
-    /// ours.
+    /// FIFOs that this process or an earlier one created. The next process needs them to know which to remove.
     pub created_fifos: Vec<String>,
     /// Sockets that the supervisor bound for the latest configuration. Non-blocking; those that
     /// could not be bound are missing.
     pub sockets: Vec<(Address, OwnedFd)>,
-    /// Answers to the role's questions ([`control::supervisor::FromRole::Ask`]) by their numbers: a
-    /// connection, or a memfd with JSON.
+    /// Responses to the role's queries ([`control::supervisor::FromRole::Ask`]) by query id: a connection, or a memfd
+    /// with JSON.
     pub answers: Vec<(u64, Option<OwnedFd>)>,
     /// The sockets for the next reload.
     next_sockets: Vec<(Address, OwnedFd)>,
     channel: Channel,
-    /// Messages for which the channel has had no room.
+    /// Messages that are queued because the channel was full.
     unsent: VecDeque<FromRole>,
     /// The supervisor has closed the channel.
     orphaned: bool,
     signals: Signals,
-    bell: Bell,
+    wake: WakeFn,
     worker: Option<Worker>,
     /// Reports of the worker for [`Self::failover_reports`].
     failover_reports: Vec<Report>,
     mailer: Option<Mailer>,
     /// The settings of a mailer that could not be started: the next alert tries again.
     unstarted_mail: Option<MailConfig>,
-    /// For how many an upgrade waits, of check scripts and mail.
-    upgrade_awaits: u8,
+    /// The number of steps that an upgrade still waits for: ending check scripts, and flushing mail.
+    pending_upgrade_steps: u8,
     journal: Option<Journal>,
-    /// Why the next stop or reload comes.
+    /// The reason for the next stop or reload.
     reason: Reason,
     clients: Option<Clients>,
     /// The thread for clients could not be started: the next client tries again.
-    lacks_clients: bool,
+    client_thread_failed: bool,
     started_at: Timestamp,
     config_time: Timestamp,
     /// When the supervisor will kill this process during a stop, since boot.
@@ -114,7 +113,7 @@ impl Frame {
     ///
     /// # Errors
     /// Out of file descriptors, or the channel is not a supervisor's.
-    pub fn new(launch: Launch, channel: Channel, bell: Bell) -> io::Result<Self> {
+    pub fn new(launch: Launch, channel: Channel, wake: WakeFn) -> io::Result<Self> {
         let now = Timestamp::now();
         let mut frame = Self {
             launch,
@@ -133,16 +132,16 @@ impl Frame {
             orphaned: false,
             // Exporters and scripts send signals to this process too.
             signals: Signals::block_as_keepalived()?,
-            bell,
+            wake,
             worker: None,
             failover_reports: Vec::new(),
             mailer: None,
             unstarted_mail: None,
-            upgrade_awaits: 0,
+            pending_upgrade_steps: 0,
             journal: None,
             reason: Reason::default(),
             clients: None,
-            lacks_clients: false,
+            client_thread_failed: false,
             started_at: now,
             config_time: now,
             killed_at: None,

@@ -16,14 +16,13 @@ pub enum StartError {
     /// A required system call failed.
     #[error("{what}: {error}")]
     System {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// The system's error.
         error: io::Error,
     },
 }
 
-/// For `map_err`: what was tried when a system call failed.
+/// For `map_err`: names the operation whose system call failed.
 pub fn failed<E: Into<Box<dyn std::error::Error + Send + Sync>>>(
     what: &'static str,
 ) -> impl FnOnce(E) -> StartError {
@@ -62,18 +61,18 @@ pub fn drop_capabilities(more: &[Capability], required: &[(Capability, &str)]) {
 
 /// The user and group `nobody` on every distribution.
 const NOBODY: u32 = 65534;
-/// A user id that Debian and systemd give to no account. With it as the real one, other processes of `nobody` cannot
-/// stop ours.
+/// A user id that Debian and systemd assign to no account. With it as our real uid, other processes of `nobody` cannot
+/// signal ours.
 const UNUSED: u32 = 65533;
 
-/// Becomes nobody, without capabilities. `who` is for messages.
-pub fn become_nobody(who: &str) {
-    // A container may know root only: the capabilities are what counts then.
+/// Switches to the user `nobody`, without capabilities. `name` identifies the role in log messages.
+pub fn become_nobody(name: &str) {
+    // A container may map only root. Dropping the capabilities is then the only protection.
     if let Err(error) = sys::users::become_ids_apart(NOBODY, NOBODY, UNUSED) {
-        log::debug!("{who} cannot run as user nobody: {error}");
+        log::debug!("{name} cannot run as user nobody: {error}");
     }
     if let Err(error) = caps::keep_only(&[]) {
-        log::warn!("{who} cannot drop its capabilities: {error}");
+        log::warn!("{name} cannot drop its capabilities: {error}");
     }
 }
 
@@ -82,8 +81,8 @@ pub fn receive_buffer(buffer: &Buffer) -> ReceiveBuffer {
     ReceiveBuffer { bytes: buffer.size.map(|size| size as usize), force: buffer.force }
 }
 
-/// Applies the settings of a process to the calling thread, as far as they differ from those `before`. The names of
-/// their keywords begin with `prefix`: `vrrp`, `checker`.
+/// Applies the scheduling settings that differ from `before` to the calling thread. `prefix` is that of their keywords:
+/// `vrrp` or `checker`.
 pub fn apply_scheduling(before: &ProcessTuning, wanted: &ProcessTuning, prefix: &str) {
     for (what, error) in scheduling(wanted).apply(&scheduling(before)) {
         log::warn!("{prefix}_{what}: {error}");

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::clients::Clients;
 use crate::{Call, Frame, Routers};
 
-/// Converts a time since 1970.
+/// Converts a duration since the Unix epoch.
 pub fn timestamp(unix: Duration) -> Timestamp {
     Timestamp::from_duration(unix)
 }
@@ -23,7 +23,7 @@ pub fn log_record(record: &Record) {
         Severity::Error => log::Level::Error,
     };
     log::log!(level, "{}", record.message);
-    // Who enters FAULT has to be told why at once.
+    // Log the cause of an error, such as a transition to FAULT, right away.
     if let Some(cause) = record.cause.as_ref().filter(|_| record.severity == Severity::Error) {
         log::log!(level, "  cause: {cause}");
     }
@@ -38,13 +38,13 @@ impl Frame {
     /// Restores the records of earlier processes and appends those since the start. From now on
     /// [`Frame::unsaved_records`] collects the records to be saved.
     pub fn resume_records(&mut self, mut earlier: Vec<Record>) {
-        // An earlier version may have stored them.
+        // An earlier version may have stored free text in them.
         earlier.iter_mut().for_each(Record::withhold);
-        let noted = std::mem::take(&mut self.records).all();
+        let current = std::mem::take(&mut self.records).all();
         self.records = Records::starting(self.started_at);
         self.records.resume(earlier);
         self.unsaved_records = Some(Vec::new());
-        noted.into_iter().for_each(|record| self.add_record(record));
+        current.into_iter().for_each(|record| self.add_record(record));
     }
 
     /// Stores a record and sends it to clients, without logging it.
@@ -53,13 +53,13 @@ impl Frame {
         self.add_record_under(&subject, record);
     }
 
-    /// The same, for an event about routers.
+    /// Like [`Self::add_record`], for an event about routers.
     pub fn add_record_of(&mut self, record: Record, routers: Routers) {
         let subject = record.subject.clone().unwrap_or_default();
         self.add(&subject, record, routers);
     }
 
-    /// The same, stored with the records of another subject.
+    /// Like [`Self::add_record`], but stores it under another subject.
     pub fn add_record_under(&mut self, subject: &str, record: Record) {
         self.add(subject, record, Routers::default());
     }
@@ -102,13 +102,13 @@ impl Frame {
 
     // ---- clients ----------------------------------------------------------------------------
 
-    /// Starts the thread for the clients that the supervisor sends.
+    /// Starts the thread for the client connections that the supervisor passes.
     pub fn listen(&mut self) {
-        match Clients::new(self.bell.clone()) {
+        match Clients::new(self.wake.clone()) {
             Ok(clients) => self.clients = Some(clients),
             Err(error) => log::warn!("status and commands are unavailable: {error}"),
         }
-        self.lacks_clients = self.clients.is_none();
+        self.client_thread_failed = self.clients.is_none();
     }
 
     /// The next request of a client: a common one, or one of the role's own.

@@ -2,8 +2,8 @@
 //! from which a role resumes after a crash, in sections of numbered entries.
 //!
 //! ```text
-//!   head (32 bytes): magic, begin, end, version   log: entry, entry, …, entry
-//!                                                      a later entry for the same place counts
+//!   header (32 bytes): magic, begin, end, version   log: entry, entry, …, entry
+//!                                                      a later entry replaces one with the same key
 //! ```
 //!
 //! The store is a log: a commit appends entries and then moves the end pointer, so that it is
@@ -22,21 +22,21 @@ use control::format::{FIRST, Format};
 
 const MAGIC: [u8; 8] = *b"sf-state";
 /// Size of the header in bytes.
-const HEAD: u64 = 32;
+const HEADER_SIZE: u64 = 32;
 /// Offset of the format version in the header (u64, little endian). Zero stands for version 1.
 const VERSION_AT: usize = 24;
 /// Size of an entry's header in bytes: length (u32), section (u8), number (u32), little endian.
-const ENTRY: usize = 9;
-/// Instead of a length: entries with this and higher numbers are deleted.
-const VOID: u32 = u32::MAX;
+const ENTRY_HEADER_SIZE: usize = 9;
+/// A length that marks a truncation: entries with this and higher numbers are deleted.
+const TRUNCATE: u32 = u32::MAX;
 /// Minimum number of dead bytes before the log is compacted.
-const WASTE: u64 = 1 << 20;
+const MIN_GARBAGE: u64 = 1 << 20;
 /// Block size for writing.
 const CHUNK: usize = 256 * 1024;
 /// Maximum size of the buffer between commits: the first one has all entries, later ones have few.
-const SPARE: usize = 16 * 1024;
+const MAX_IDLE_BUFFER: usize = 16 * 1024;
 /// Maximum size of a valid log: limits what is read from the file.
-const MOST: u64 = 1 << 30;
+const MAX_LOG_SIZE: u64 = 1 << 30;
 
 /// The type of an entry, defined by the role.
 pub type Section = u8;
@@ -52,7 +52,7 @@ pub struct Store {
     /// Live entries and their location in the file.
     live: BTreeMap<EntryKey, Extent>,
     /// Total size of live entries.
-    counting: u64,
+    live_size: u64,
     /// Data to be appended by the next commit.
     pending: Vec<u8>,
 }
@@ -73,7 +73,7 @@ struct Extent {
 
 impl Extent {
     fn size(self) -> u64 {
-        u64::from(self.length) + ENTRY as u64
+        u64::from(self.length) + ENTRY_HEADER_SIZE as u64
     }
 }
 
@@ -84,27 +84,28 @@ impl Store {
     /// The store has a later format version, or writing failed: out of memory.
     pub fn open(file: File) -> io::Result<(Self, Earlier)> {
         Format::RoleState.check(version(&file).unwrap_or(FIRST))?;
-        let (begin, end, pending) = (HEAD, HEAD, Vec::new());
-        let mut store = Self { file, begin, end, live: BTreeMap::new(), counting: 0, pending };
+        let (begin, end, pending) = (HEADER_SIZE, HEADER_SIZE, Vec::new());
+        let mut store = Self { file, begin, end, live: BTreeMap::new(), live_size: 0, pending };
         let earlier = store.read();
         if earlier.is_none() {
-            (store.begin, store.end) = (HEAD, HEAD);
-            store.point()?;
+            (store.begin, store.end) = (HEADER_SIZE, HEADER_SIZE);
+            store.write_header()?;
         }
         let earlier = earlier.unwrap_or_default();
-        for (place, bytes) in &earlier.entries {
+        for (key, bytes) in &earlier.entries {
             let (offset, length) = (store.begin + bytes.start as u64, bytes.len() as u32);
-            store.note(*place, Extent { offset, length });
+            store.insert_extent(*key, Extent { offset, length });
         }
         Ok((store, earlier))
     }
 
     fn read(&mut self) -> Option<Earlier> {
-        let mut head = [0; HEAD as usize];
-        self.file.read_exact_at(&mut head, 0).ok()?;
-        let number = |at: usize| head[at..at + 8].try_into().ok().map(u64::from_le_bytes);
+        let mut header = [0; HEADER_SIZE as usize];
+        self.file.read_exact_at(&mut header, 0).ok()?;
+        let number = |at: usize| header[at..at + 8].try_into().ok().map(u64::from_le_bytes);
         let (begin, end) = (number(8)?, number(16)?);
-        if head[..8] != MAGIC || begin < HEAD || end < begin || end - begin > MOST {
+        if header[..8] != MAGIC || begin < HEADER_SIZE || end < begin || end - begin > MAX_LOG_SIZE
+        {
             return None;
         }
         let mut log = vec![0_u8; usize::try_from(end - begin).ok()?];
@@ -113,26 +114,27 @@ impl Store {
         let mut entries: BTreeMap<EntryKey, Range<usize>> = BTreeMap::new();
         let mut at = 0;
         while at < log.len() {
-            let [a, b, c, d, section, e, f, g, h] = *log[at..].first_chunk::<ENTRY>()?;
-            let place = (section, u32::from_le_bytes([e, f, g, h]));
-            at += ENTRY;
+            let [a, b, c, d, section, e, f, g, h] =
+                *log[at..].first_chunk::<ENTRY_HEADER_SIZE>()?;
+            let key = (section, u32::from_le_bytes([e, f, g, h]));
+            at += ENTRY_HEADER_SIZE;
             match u32::from_le_bytes([a, b, c, d]) {
-                VOID => entries.retain(|known, _| known.0 != section || *known < place),
+                TRUNCATE => entries.retain(|known, _| known.0 != section || *known < key),
                 length => {
                     let bytes = at..at.checked_add(usize::try_from(length).ok()?)?;
                     at = bytes.end;
                     log.get(bytes.clone())?;
-                    entries.insert(place, bytes);
+                    entries.insert(key, bytes);
                 }
             }
         }
         Some(Earlier { log, entries })
     }
 
-    fn note(&mut self, place: EntryKey, extent: Extent) {
-        self.counting += extent.size();
-        if let Some(before) = self.live.insert(place, extent) {
-            self.counting -= before.size();
+    fn insert_extent(&mut self, key: EntryKey, extent: Extent) {
+        self.live_size += extent.size();
+        if let Some(before) = self.live.insert(key, extent) {
+            self.live_size -= before.size();
         }
     }
 
@@ -140,24 +142,24 @@ impl Store {
     ///
     /// # Errors
     /// Writing failed: out of memory.
-    pub fn put(&mut self, section: Section, place: u32, bytes: &[u8]) -> io::Result<()> {
+    pub fn put(&mut self, section: Section, index: u32, bytes: &[u8]) -> io::Result<()> {
         let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-        frame(&mut self.pending, length, (section, place));
+        push_entry_header(&mut self.pending, length, (section, index));
         let offset = self.end + self.pending.len() as u64;
         self.pending.extend_from_slice(bytes);
-        self.note((section, place), Extent { offset, length });
+        self.insert_extent((section, index), Extent { offset, length });
         if self.pending.len() > CHUNK { self.write() } else { Ok(()) }
     }
 
     /// Deletes the entries from `count` on, effective after a commit.
     pub fn truncate(&mut self, section: Section, count: u32) {
-        let void = (section, count)..=(section, u32::MAX);
-        let void: Vec<EntryKey> = self.live.range(void).map(|(place, _)| *place).collect();
-        for place in &void {
-            self.counting -= self.live.remove(place).map_or(0, Extent::size);
+        let removed = (section, count)..=(section, u32::MAX);
+        let removed: Vec<EntryKey> = self.live.range(removed).map(|(key, _)| *key).collect();
+        for key in &removed {
+            self.live_size -= self.live.remove(key).map_or(0, Extent::size);
         }
-        if !void.is_empty() {
-            frame(&mut self.pending, VOID, (section, count));
+        if !removed.is_empty() {
+            push_entry_header(&mut self.pending, TRUNCATE, (section, count));
         }
     }
 
@@ -167,11 +169,11 @@ impl Store {
     /// Writing failed: out of memory.
     pub fn commit(&mut self) -> io::Result<()> {
         self.write()?;
-        self.pending.shrink_to(SPARE);
-        if self.end - self.begin > 2 * self.counting + WASTE {
+        self.pending.shrink_to(MAX_IDLE_BUFFER);
+        if self.end - self.begin > 2 * self.live_size + MIN_GARBAGE {
             self.compact()
         } else {
-            self.point()
+            self.write_header()
         }
     }
 
@@ -184,11 +186,11 @@ impl Store {
 
     /// Copies the live entries to a free area and points the header there.
     fn compact(&mut self) -> io::Result<()> {
-        let before = HEAD + self.counting <= self.begin;
-        let place = if before { HEAD } else { self.end };
-        let (mut log, mut end) = (Vec::new(), place);
-        for (place, extent) in &mut self.live {
-            frame(&mut log, extent.length, *place);
+        let before = HEADER_SIZE + self.live_size <= self.begin;
+        let begin = if before { HEADER_SIZE } else { self.end };
+        let (mut log, mut end) = (Vec::new(), begin);
+        for (key, extent) in &mut self.live {
+            push_entry_header(&mut log, extent.length, *key);
             let start = log.len();
             log.resize(start + extent.length as usize, 0);
             self.file.read_exact_at(&mut log[start..], extent.offset)?;
@@ -200,8 +202,8 @@ impl Store {
             }
         }
         self.file.write_all_at(&log, end)?;
-        (self.begin, self.end) = (place, end + log.len() as u64);
-        self.point()?;
+        (self.begin, self.end) = (begin, end + log.len() as u64);
+        self.write_header()?;
         if before {
             self.file.set_len(self.end)?;
         }
@@ -209,35 +211,35 @@ impl Store {
     }
 
     /// A single `pwrite`: the header is either the old or the new one.
-    fn point(&self) -> io::Result<()> {
-        let mut head = [0; HEAD as usize];
-        head[..8].copy_from_slice(&MAGIC);
-        head[8..16].copy_from_slice(&self.begin.to_le_bytes());
-        head[16..24].copy_from_slice(&self.end.to_le_bytes());
-        head[VERSION_AT..].copy_from_slice(&Format::RoleState.version().to_le_bytes());
-        self.file.write_all_at(&head, 0)
+    fn write_header(&self) -> io::Result<()> {
+        let mut header = [0; HEADER_SIZE as usize];
+        header[..8].copy_from_slice(&MAGIC);
+        header[8..16].copy_from_slice(&self.begin.to_le_bytes());
+        header[16..24].copy_from_slice(&self.end.to_le_bytes());
+        header[VERSION_AT..].copy_from_slice(&Format::RoleState.version().to_le_bytes());
+        self.file.write_all_at(&header, 0)
     }
 }
 
 impl Earlier {
     /// The entries of a section, in order.
     pub fn section(&self, section: Section) -> impl Iterator<Item = &[u8]> {
-        let places = (section, 0)..=(section, u32::MAX);
-        self.entries.range(places).map(|(_, bytes)| &self.log[bytes.clone()])
+        let keys = (section, 0)..=(section, u32::MAX);
+        self.entries.range(keys).map(|(_, bytes)| &self.log[bytes.clone()])
     }
 }
 
-/// The format version in the header; `None`: the file is no store.
+/// The format version in the header; `None` if the file is not a store.
 fn version(file: &File) -> Option<u64> {
-    let mut head = [0; HEAD as usize];
-    file.read_exact_at(&mut head, 0).ok()?;
-    head.starts_with(&MAGIC).then_some(u64::from_le_bytes(*head[VERSION_AT..].first_chunk()?))
+    let mut header = [0; HEADER_SIZE as usize];
+    file.read_exact_at(&mut header, 0).ok()?;
+    header.starts_with(&MAGIC).then_some(u64::from_le_bytes(*header[VERSION_AT..].first_chunk()?))
 }
 
-fn frame(log: &mut Vec<u8>, length: u32, (section, place): EntryKey) {
+fn push_entry_header(log: &mut Vec<u8>, length: u32, (section, index): EntryKey) {
     log.extend_from_slice(&length.to_le_bytes());
     log.push(section);
-    log.extend_from_slice(&place.to_le_bytes());
+    log.extend_from_slice(&index.to_le_bytes());
 }
 
 #[cfg(test)]
@@ -248,25 +250,25 @@ mod tests {
         Store::open(file.try_clone().unwrap()).unwrap()
     }
 
-    fn kept(file: &File, section: Section) -> Vec<Vec<u8>> {
+    fn stored(file: &File, section: Section) -> Vec<Vec<u8>> {
         opened(file).1.section(section).map(<[u8]>::to_vec).collect()
     }
 
     #[test]
-    fn the_next_life_reads_what_the_last_one_kept() {
+    fn next_process_reads_committed_entries() {
         let file = tempfile::tempfile().unwrap();
         let (mut store, earlier) = opened(&file);
         assert_eq!(earlier.section(0).count(), 0);
-        for (section, place, text) in
+        for (section, index, text) in
             [(0, 0, "a"), (1, 7, "b"), (1, 2, "c"), (2, 0, ""), (1, 7, "d")]
         {
-            store.put(section, place, text.as_bytes()).unwrap();
+            store.put(section, index, text.as_bytes()).unwrap();
         }
-        assert!(kept(&file, 1).is_empty(), "nothing was committed");
+        assert!(stored(&file, 1).is_empty(), "nothing was committed");
         store.commit().unwrap();
-        assert_eq!(kept(&file, 0), [b"a"]);
-        assert_eq!(kept(&file, 1), [b"c", b"d"]);
-        assert_eq!(kept(&file, 2), [b""]);
+        assert_eq!(stored(&file, 0), [b"a"]);
+        assert_eq!(stored(&file, 1), [b"c", b"d"]);
+        assert_eq!(stored(&file, 2), [b""]);
     }
 
     #[test]
@@ -274,55 +276,55 @@ mod tests {
         let (mut store, _) = opened(&tempfile::tempfile().unwrap());
         store.put(0, 0, &vec![7; CHUNK]).unwrap();
         store.commit().unwrap();
-        assert!(store.pending.capacity() <= SPARE);
+        assert!(store.pending.capacity() <= MAX_IDLE_BUFFER);
     }
 
     #[test]
-    fn what_is_forgotten_leaves_the_other_sections_alone() {
+    fn truncation_leaves_other_sections_unchanged() {
         let file = tempfile::tempfile().unwrap();
         let (mut store, _) = opened(&file);
-        for place in 0..5 {
-            (0..3).for_each(|section| store.put(section, place, &[place as u8]).unwrap());
+        for index in 0..5 {
+            (0..3).for_each(|section| store.put(section, index, &[index as u8]).unwrap());
         }
         store.truncate(1, 2);
         store.put(1, 3, b"new").unwrap();
         store.commit().unwrap();
-        assert_eq!([0, 1, 2].map(|section| kept(&file, section).len()), [5, 3, 5]);
-        assert_eq!(kept(&file, 1)[2], b"new");
+        assert_eq!([0, 1, 2].map(|section| stored(&file, section).len()), [5, 3, 5]);
+        assert_eq!(stored(&file, 1)[2], b"new");
     }
 
     #[test]
-    fn many_changes_do_not_grow_the_file_without_end() {
+    fn compaction_bounds_the_file_size() {
         let file = tempfile::tempfile().unwrap();
         let (mut store, _) = opened(&file);
-        let state = |place: u32, round: u32| vec![round as u8; 500 + place as usize];
+        let state = |index: u32, round: u32| vec![round as u8; 500 + index as usize];
         for round in 0..300 {
-            let places = if round == 0 { 0..500 } else { 0..40 };
-            for place in places {
-                store.put(1, place, &state(place, round)).unwrap();
+            let indices = if round == 0 { 0..500 } else { 0..40 };
+            for index in indices {
+                store.put(1, index, &state(index, round)).unwrap();
             }
             store.commit().unwrap();
         }
         let size = file.metadata().unwrap().len();
-        assert!(size < 5 * WASTE, "{size}");
-        let last = |place| state(place, if place < 40 { 299 } else { 0 });
-        assert_eq!(kept(&file, 1), (0..500).map(last).collect::<Vec<_>>());
-        // The successor can go on with it.
+        assert!(size < 5 * MIN_GARBAGE, "{size}");
+        let last = |index| state(index, if index < 40 { 299 } else { 0 });
+        assert_eq!(stored(&file, 1), (0..500).map(last).collect::<Vec<_>>());
+        // The next process can continue to write.
         let (mut again, _) = opened(&file);
         again.put(1, 7, b"x").unwrap();
         again.commit().unwrap();
-        assert_eq!((kept(&file, 1).len(), kept(&file, 1)[7].as_slice()), (500, &b"x"[..]));
+        assert_eq!((stored(&file, 1).len(), stored(&file, 1)[7].as_slice()), (500, &b"x"[..]));
     }
 
     #[test]
-    fn a_role_killed_between_entry_and_head_has_changed_nothing() {
+    fn entries_written_without_the_header_are_ignored() {
         let file = tempfile::tempfile().unwrap();
         let (mut store, _) = opened(&file);
         store.put(0, 0, b"before").unwrap();
         store.commit().unwrap();
         store.put(0, 0, b"after").unwrap();
         store.write().unwrap();
-        assert_eq!(kept(&file, 0), [b"before"]);
+        assert_eq!(stored(&file, 0), [b"before"]);
     }
 
     #[test]
@@ -334,7 +336,7 @@ mod tests {
         store.commit().unwrap();
         assert_eq!(version(file), Some(1));
         file.write_all_at(&[0], VERSION_AT as u64).unwrap();
-        assert_eq!(kept(file, 0), [b"x"], "it has no version");
+        assert_eq!(stored(file, 0), [b"x"], "a header without a version is accepted");
 
         // In version 1 such a header would be reset.
         file.write_all_at(&[0xff; 16], 8).unwrap();
@@ -349,21 +351,21 @@ mod tests {
     }
 
     #[test]
-    fn rubbish_is_a_first_start() {
+    fn corrupt_store_is_treated_as_empty() {
         let file = tempfile::tempfile().unwrap();
         file.write_all_at(&[0xff; 5000], 0).unwrap();
         let (mut store, earlier) = opened(&file);
         assert!(earlier.entries.is_empty());
         store.put(3, 0, b"x").unwrap();
         store.commit().unwrap();
-        assert_eq!(kept(&file, 3), [b"x"]);
-        // A head that points beyond the file, and an entry that does.
-        for (end, length) in [(1_000_000_u64, 1_u32), (HEAD + 20, 5_000)] {
+        assert_eq!(stored(&file, 3), [b"x"]);
+        // A header and an entry that point beyond the file.
+        for (end, length) in [(1_000_000_u64, 1_u32), (HEADER_SIZE + 20, 5_000)] {
             let mut bytes = MAGIC.to_vec();
-            bytes.extend(HEAD.to_le_bytes());
+            bytes.extend(HEADER_SIZE.to_le_bytes());
             bytes.extend(end.to_le_bytes());
-            bytes.resize(HEAD as usize, 0);
-            frame(&mut bytes, length, (0, 0));
+            bytes.resize(HEADER_SIZE as usize, 0);
+            push_entry_header(&mut bytes, length, (0, 0));
             bytes.resize(100, 0);
             file.write_all_at(&bytes, 0).unwrap();
             assert!(opened(&file).1.entries.is_empty());

@@ -19,12 +19,12 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 struct Supervisor(Channel);
 
 impl Supervisor {
-    fn orders(&self, what: &ToRole, files: &[&std::fs::File]) {
+    fn send(&self, command: &ToRole, files: &[&std::fs::File]) {
         let descriptors: Vec<_> = files.iter().map(|file| file.as_fd()).collect();
-        self.0.send(&serde_json::to_vec(what).unwrap(), &descriptors).unwrap();
+        self.0.send(&serde_json::to_vec(command).unwrap(), &descriptors).unwrap();
     }
 
-    fn hears(&self) -> FromRole {
+    fn receive(&self) -> FromRole {
         match self.0.receive().unwrap() {
             Incoming::Message { bytes, .. } => serde_json::from_slice(&bytes).unwrap(),
             other => panic!("{other:?}"),
@@ -36,42 +36,42 @@ fn frame(options: Options) -> (Frame, Supervisor, Receiver<()>) {
     let (ours, theirs) = Channel::pair().unwrap();
     let config_file = "keepalived.conf".into();
     let launch = Launch { generation: 1, config_file, options, ..Launch::default() };
-    let (ring, bell) = channel();
-    let frame = Frame::new(launch, theirs, Arc::new(move || ring.send(()).unwrap())).unwrap();
-    (frame, Supervisor(ours), bell)
+    let (waker, woken) = channel();
+    let frame = Frame::new(launch, theirs, Arc::new(move || waker.send(()).unwrap())).unwrap();
+    (frame, Supervisor(ours), woken)
 }
 
 #[test]
-fn orders_come_typed_and_in_turn_and_are_answered() {
+fn supervisor_commands_arrive_in_order_and_are_acknowledged() {
     let (mut frame, supervisor, _) = frame(Options::default());
     assert!(frame.next_command().is_none());
     let file = sys::memfd::sealed("test", b"share").unwrap();
-    supervisor.orders(&ToRole::Reload { generation: 2 }, &[&file]);
-    supervisor.orders(&ToRole::Reload { generation: 3 }, &[]);
-    supervisor.orders(&ToRole::ReloadRefused { reason: "a slip".into() }, &[]);
-    supervisor.orders(&ToRole::Dump { what: Dump::Json }, &[]);
+    supervisor.send(&ToRole::Reload { generation: 2 }, &[&file]);
+    supervisor.send(&ToRole::Reload { generation: 3 }, &[]);
+    supervisor.send(&ToRole::ReloadRefused { reason: "syntax error".into() }, &[]);
+    supervisor.send(&ToRole::Dump { what: Dump::Json }, &[]);
     let Some(RoleCommand::Reload { generation: 2, configuration }) = frame.next_command() else {
         panic!()
     };
     assert_eq!(sys::memfd::read_all(&configuration, 100).unwrap(), b"share");
     frame.runs(2);
     frame.reloaded(2, Ok(()));
-    assert_eq!(supervisor.hears(), FromRole::Reloaded { generation: 2 });
-    // One without a configuration is no order for the role.
+    assert_eq!(supervisor.receive(), FromRole::Reloaded { generation: 2 });
+    // A reload without a configuration does not reach the role.
     assert!(matches!(frame.next_command(), Some(RoleCommand::ReloadRefused)));
-    assert!(matches!(supervisor.hears(), FromRole::ReloadFailed { generation: 3, .. }));
-    assert_eq!(supervisor.hears(), FromRole::RefusalNoted);
+    assert!(matches!(supervisor.receive(), FromRole::ReloadFailed { generation: 3, .. }));
+    assert_eq!(supervisor.receive(), FromRole::RefusalNoted);
     let node = frame.node(Some("lb1"));
-    assert_eq!((node.config_generation, node.reload_refused.as_deref()), (2, Some("a slip")));
+    assert_eq!((node.config_generation, node.reload_refused.as_deref()), (2, Some("syntax error")));
     assert!(matches!(frame.next_command(), Some(RoleCommand::Dump(Dump::Json))));
     assert!(frame.next_command().is_none());
     drop(supervisor);
     assert!(matches!(frame.next_command(), Some(RoleCommand::Orphaned)));
-    assert!(frame.next_command().is_none(), "that is said once");
+    assert!(frame.next_command().is_none(), "it is reported only once");
 }
 
 #[test]
-fn a_supervisor_that_stood_still_hears_the_last_state_and_what_followed() {
+fn stalled_supervisor_receives_latest_session_state_and_later_messages() {
     let (mut frame, supervisor, _) = frame(Options::default());
     let session = |up| FromRole::Session { name: "path".into(), up };
     for _ in 0..10_000 {
@@ -82,40 +82,40 @@ fn a_supervisor_that_stood_still_hears_the_last_state_and_what_followed() {
     assert!(!frame.send_waiting());
     while matches!(supervisor.0.receive().unwrap(), Incoming::Message { .. }) {}
     assert!(frame.send_waiting());
-    assert_eq!([supervisor.hears(), supervisor.hears()], [session(true), FromRole::Ready]);
+    assert_eq!([supervisor.receive(), supervisor.receive()], [session(true), FromRole::Ready]);
 }
 
-/// What only this role answers.
+/// A role-specific request.
 #[derive(Debug, PartialEq, serde::Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "request")]
-enum Own {
+enum RoleRequest {
     Paint { color: String },
 }
 
 #[test]
-fn real_time_clients_are_answered_and_see_what_goes_wrong_beside_the_role() {
-    let (mut frame, supervisor, bell) = frame(Options::default());
+fn real_time_clients_get_replies_and_events_of_worker_threads() {
+    let (mut frame, supervisor, woken) = frame(Options::default());
     frame.listen();
     let (mut client, theirs) = UnixStream::pair().unwrap();
-    let client_comes = serde_json::to_vec(&ToRole::Client).unwrap();
-    supervisor.0.send(&client_comes, &[theirs.as_fd()]).unwrap();
+    let new_client = serde_json::to_vec(&ToRole::Client).unwrap();
+    supervisor.0.send(&new_client, &[theirs.as_fd()]).unwrap();
     drop(theirs);
     assert!(frame.next_command().is_none());
     client.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let mut ask = |frame: &mut Frame, request: &str| {
+    let mut send_request = |frame: &mut Frame, request: &str| {
         writeln!(client, "{request}").unwrap();
-        bell.recv_timeout(TIMEOUT).unwrap();
-        frame.next_call::<Own>()
+        woken.recv_timeout(TIMEOUT).unwrap();
+        frame.next_call::<RoleRequest>()
     };
-    let call = ask(&mut frame, r#"{"request":"status"}"#).unwrap();
+    let call = send_request(&mut frame, r#"{"request":"status"}"#).unwrap();
     assert_eq!(call.asked, ClientRequest::Common(Request::Status));
     call.answer.send(Reply::State("fine".into())).unwrap();
-    let call = ask(&mut frame, r#"{"request":"paint","color":"red"}"#).unwrap();
-    assert_eq!(call.asked, ClientRequest::Own(Own::Paint { color: "red".into() }));
+    let call = send_request(&mut frame, r#"{"request":"paint","color":"red"}"#).unwrap();
+    assert_eq!(call.asked, ClientRequest::Own(RoleRequest::Paint { color: "red".into() }));
     call.answer.send(Reply::Done("red".into())).unwrap();
-    // What nobody knows, and the stream, are the frame's.
-    assert!(ask(&mut frame, r#"{"request":"handover","instance":"A"}"#).is_none());
-    assert!(ask(&mut frame, r#"{"request":"events"}"#).is_none());
+    // The frame itself handles unknown requests and the event stream.
+    assert!(send_request(&mut frame, r#"{"request":"handover","instance":"A"}"#).is_none());
+    assert!(send_request(&mut frame, r#"{"request":"events"}"#).is_none());
     frame.mail_report(&MailReport::GivenUp { alerts: 2, why: "no server".into() });
     let mut lines = BufReader::new(client).lines();
     let mut reply = || serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
@@ -130,7 +130,7 @@ fn real_time_clients_are_answered_and_see_what_goes_wrong_beside_the_role() {
 }
 
 #[test]
-fn records_of_earlier_lives_come_before_those_since_the_start() {
+fn restored_records_precede_those_of_this_process() {
     let (mut before, ..) = frame(Options::default());
     before.note(control::Severity::Info, Some("A"), "test", "first".into(), None);
     let (mut frame, ..) = frame(Options::default());
@@ -139,11 +139,11 @@ fn records_of_earlier_lives_come_before_those_since_the_start() {
     frame.resume_records(before.records.all());
     let all: Vec<_> = frame.records.all().into_iter().map(|it| (it.seq, it.message)).collect();
     assert_eq!(all, [(first, "first".to_owned()), (first + 1, "second".to_owned())]);
-    assert_eq!(frame.unsaved_records.unwrap().len(), 1, "the first one is kept");
+    assert_eq!(frame.unsaved_records.unwrap().len(), 1, "the first record is already saved");
 }
 
 #[test]
-fn a_stop_begins_once_and_leaves_time_for_last_words() {
+fn stop_starts_once_and_leaves_time_to_flush() {
     let (mut frame, ..) = frame(Options::default());
     assert!(!frame.is_stopping());
     assert!(frame.begin_stop(Duration::from_secs(9)) && !frame.begin_stop(Duration::from_secs(99)));

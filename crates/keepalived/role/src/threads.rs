@@ -7,38 +7,38 @@ use control::supervisor::FromRole;
 use notify::Worker;
 use notify::event::{FifoEvent, KnownTrackers, Notification, Report, Subject, TrackerReport};
 use notify::mail::{Mail, MailConfig, MailReport, Mailer};
-use notify::settings::{Occasion, WorkerConfig};
+use notify::settings::{ConfigReason, WorkerConfig};
 
-use crate::{Bell, Frame, StartError, failed};
+use crate::{Frame, StartError, WakeFn, failed};
 
-/// Maximum time for the last mails; the supervisor's timeout is not for them alone.
-const LAST_MAILS: Duration = Duration::from_secs(2);
+/// Maximum time for the last mails, which must not use up the supervisor's timeout.
+const MAIL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Frame {
-    /// Starts the worker. `known`: the trackers' last states in an earlier process; `made`: the
-    /// FIFOs that earlier processes created.
+    /// Starts the worker. `known`: the trackers' last states in an earlier process; `created`: the FIFOs that earlier
+    /// processes created.
     ///
     /// # Errors
-    /// Out of threads or descriptors. The role must not go on: it would notice no failure that is tracked.
+    /// Out of threads or descriptors. The role must not continue, because its trackers would detect no failure.
     pub fn start_worker(
         &mut self,
         mut config: WorkerConfig,
         known: KnownTrackers,
-        made: &[String],
+        created: &[String],
     ) -> Result<(), StartError> {
         if self.launch.goes_on() {
-            config.occasion = Occasion::Succession;
+            config.reason = ConfigReason::Resume;
         } else if self.launch.generation > 1 {
-            // A reload has brought the role's first work.
-            config.occasion = Occasion::Reload;
+            // The role was first started by a reload.
+            config.reason = ConfigReason::Reload;
         }
-        self.created_fifos = made.to_vec();
+        self.created_fifos = created.to_vec();
         for fifo in &mut config.channels.fifos {
-            fifo.ours = made.iter().any(|path| fifo.path.to_str() == Some(path));
+            fifo.ours = created.iter().any(|path| fifo.path.to_str() == Some(path));
         }
-        let worker = Worker::resume(config, known, ring(&self.bell));
+        let worker = Worker::resume(config, known, boxed_wake(&self.wake));
         self.worker = Some(worker.map_err(failed("thread for scripts, FIFOs and trackers"))?);
-        for notification in self.backlog.take_left() {
+        for notification in self.backlog.take_inherited() {
             self.notify(notification);
         }
         Ok(())
@@ -66,7 +66,8 @@ impl Frame {
         }
     }
 
-    /// Keeps a notification for [`Self::send_deferred`]: scripts must find in the kernel what they are told of.
+    /// Queues a notification for [`Self::send_deferred`], so that its scripts run only after the kernel state has
+    /// changed.
     pub fn defer(&mut self, notification: Notification) {
         if self.worker.is_some() {
             self.backlog.push(&notification);
@@ -74,7 +75,7 @@ impl Frame {
         }
     }
 
-    /// Sends all deferred notifications, of which STOP are the last; see [`Self::has_delivered_stop`].
+    /// Sends all deferred notifications, which end with STOP; see [`Self::has_delivered_stop`].
     pub fn deliver_stop(&mut self) {
         self.send_deferred(|_| true);
         if let Some(worker) = &self.worker {
@@ -83,12 +84,12 @@ impl Frame {
         }
     }
 
-    /// Whether the FIFOs have got STOP, and its scripts have ended.
+    /// Whether STOP was written to the FIFOs, and its scripts have ended.
     pub fn has_delivered_stop(&self) -> bool {
         !self.awaits_stop
     }
 
-    /// Sends what was kept of these subjects, in its order.
+    /// Sends the deferred notifications of the selected subjects, in order.
     pub fn send_deferred(&mut self, is_due: impl Fn(&Subject) -> bool) {
         if let Some(worker) = &self.worker {
             worker.notify_all(self.deferred.extract_if(.., |it| is_due(&it.subject)));
@@ -101,14 +102,15 @@ impl Frame {
         self.unstarted_mail = None;
         match (config, &self.mailer) {
             (Some(config), Some(mailer)) => mailer.reload(config),
-            (Some(config), None) if wanted => match Mailer::start(config.clone(), ring(&self.bell))
-            {
-                Ok(mailer) => self.mailer = Some(mailer),
-                Err(error) => {
-                    log::error!("cannot send e-mail alerts: {error}");
-                    self.unstarted_mail = Some(config);
+            (Some(config), None) if wanted => {
+                match Mailer::start(config.clone(), boxed_wake(&self.wake)) {
+                    Ok(mailer) => self.mailer = Some(mailer),
+                    Err(error) => {
+                        log::error!("cannot send e-mail alerts: {error}");
+                        self.unstarted_mail = Some(config);
+                    }
                 }
-            },
+            }
             (Some(_), None) => {}
             (None, _) => self.mailer = None,
         }
@@ -124,19 +126,20 @@ impl Frame {
         }
     }
 
-    /// An upgrade waits for check scripts, and for alerts: they are only in the memory of this process.
+    /// Makes an upgrade wait for check scripts, and for queued alerts, which exist only in this process's memory.
     pub(crate) fn prepare_for_upgrade(&mut self) {
-        self.upgrade_awaits = 1;
+        self.pending_upgrade_steps = 1;
         if let Some(mailer) = &self.mailer {
-            mailer.flush(LAST_MAILS);
-            self.upgrade_awaits += 1;
+            mailer.flush(MAIL_FLUSH_TIMEOUT);
+            self.pending_upgrade_steps += 1;
         }
     }
 
-    /// Check scripts have ended, or alerts were tried. The supervisor is told after both.
+    /// Call this when the check scripts have ended, and when the alerts were flushed. The supervisor is notified after
+    /// both.
     pub fn part_is_ready_for_upgrade(&mut self) {
-        self.upgrade_awaits = self.upgrade_awaits.saturating_sub(1);
-        if self.upgrade_awaits == 0 {
+        self.pending_upgrade_steps = self.pending_upgrade_steps.saturating_sub(1);
+        if self.pending_upgrade_steps == 0 {
             self.send(&FromRole::ChecksEnded);
         }
     }
@@ -166,19 +169,19 @@ impl Frame {
         trackers
     }
 
-    /// What proxies want that stop, and the output of checks; to be asked after [`Self::tracker_reports`].
+    /// The reports about stopping proxies and the output of checks. Call it after [`Self::tracker_reports`].
     pub fn failover_reports(&mut self) -> Vec<Report> {
         std::mem::take(&mut self.failover_reports)
     }
 
-    /// Everything was handed over for a proxy that waits. `in_vain`: an instance is MASTER all the same.
-    pub fn handed_over(&self, in_vain: bool) {
+    /// Releases a proxy that waits for the handover. `still_master`: an instance is still MASTER.
+    pub fn handed_over(&self, still_master: bool) {
         if let Some(worker) = &self.worker {
-            worker.handed_over(in_vain);
+            worker.handed_over(still_master);
         }
     }
 
-    /// This process is about to be replaced: no run of a check may outlive it. The supervisor hears of their end.
+    /// Ends the running checks before this process is replaced. The supervisor is notified when they have ended.
     pub fn interrupt_checks(&self) {
         if let Some(worker) = &self.worker {
             worker.interrupt_checks();
@@ -201,13 +204,25 @@ impl Frame {
                     log::debug!("{subject}: {} done in {took:.1?}", program.display());
                 } else {
                     let text = format!("{subject}: {} {outcome}", program.display());
-                    self.note(Severity::Warning, about(&subject), "script-failed", text, None);
+                    self.note(
+                        Severity::Warning,
+                        record_subject(&subject),
+                        "script-failed",
+                        text,
+                        None,
+                    );
                 }
             }
             Report::ScriptDropped { subject, program, reason } => {
                 let text = format!("{subject}: {} was not run: {reason}", program.display());
                 let hint = "state changes occur faster than the scripts finish".to_owned();
-                self.note(Severity::Error, about(&subject), "script-dropped", text, Some(hint));
+                self.note(
+                    Severity::Error,
+                    record_subject(&subject),
+                    "script-dropped",
+                    text,
+                    Some(hint),
+                );
             }
             Report::Fifo { path, event } => self.fifo_report(path.display().to_string(), &event),
             Report::Stopped { unfinished_scripts, unread_lines } => {
@@ -264,12 +279,12 @@ impl Frame {
         self.send_deferred(|_| true);
         let left = self.time_for_last_words();
         if let Some(mailer) = &self.mailer {
-            mailer.stop(left.min(LAST_MAILS));
+            mailer.stop(left.min(MAIL_FLUSH_TIMEOUT));
         }
         if let Some(worker) = self.worker.take() {
             worker.stop(left);
             if worker.await_notifications() {
-                // The checks of the next role may need their time too.
+                // The next role's checks may also need time to end.
                 self.send(&FromRole::Withdrawn);
             }
             worker.join();
@@ -284,14 +299,14 @@ impl Frame {
     }
 }
 
-fn ring(bell: &Bell) -> Box<dyn Fn() + Send> {
-    let bell = bell.clone();
-    Box::new(move || bell())
+fn boxed_wake(wake: &WakeFn) -> Box<dyn Fn() + Send> {
+    let wake = wake.clone();
+    Box::new(move || wake())
 }
 
 /// The subject under which records are stored. Real servers have none here: the balancer stores
 /// their records, with other names for their virtual servers.
-fn about(subject: &Subject) -> Option<&str> {
+fn record_subject(subject: &Subject) -> Option<&str> {
     match subject {
         Subject::Instance(name) | Subject::Group(name) => Some(name),
         Subject::VirtualServer(_) | Subject::RealServer { .. } => None,

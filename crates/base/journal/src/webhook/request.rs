@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 use super::{Common, Post, Queue, WebhookConfig, sign};
-use crate::pace::LOOK_UP;
+use crate::retry::RESOLVE_TIMEOUT;
 use crate::webhook::settings::{Url, Webhooks};
 
 /// Maximum length of an answer's head in bytes.
@@ -36,19 +36,20 @@ fn later(why: impl ToString) -> Failure {
 /// Sends an event to the first address that can be reached. Each step has its own time: with one limit for all, each
 /// attempt would end at the same dead name server or addresses.
 pub(super) async fn send(common: &Common, queue: &Queue, post: &Post) -> Result<(), Failure> {
-    let WebhookConfig { settings, pace } = common.config.borrow().clone();
+    let WebhookConfig { settings, retry } = common.config.borrow().clone();
     let url = &queue.url;
     let request = request(&settings, url, post)?;
-    let mut addresses = match timeout(LOOK_UP, sys::blocking::look_up(&url.host, url.port)).await {
-        Ok(Ok(addresses)) => addresses,
-        Ok(Err(error)) => return Err(later(format!("cannot resolve its name: {error}"))),
-        Err(_) => return Err(later("resolving its name timed out")),
-    };
-    let proven = queue.proven.take();
+    let mut addresses =
+        match timeout(RESOLVE_TIMEOUT, sys::blocking::look_up(&url.host, url.port)).await {
+            Ok(Ok(addresses)) => addresses,
+            Ok(Err(error)) => return Err(later(format!("cannot resolve its name: {error}"))),
+            Err(_) => return Err(later("resolving its name timed out")),
+        };
+    let last_good = queue.last_good.take();
     queue.tried.borrow_mut().retain(|it| addresses.contains(it));
     addresses.arrange_by_key(|address| {
         let turn = queue.tried.borrow().iter().position(|it| it == address);
-        (Some(*address) != proven, turn)
+        (Some(*address) != last_good, turn)
     });
     let mut failure = later("its name resolves to no address");
     for address in addresses {
@@ -73,12 +74,12 @@ pub(super) async fn send(common: &Common, queue: &Queue, post: &Post) -> Result<
             let name = Some(url.host.as_str()).filter(|host| !host.contains(':'));
             let session = common.clients.handshake(&secure, name, address.ip(), stream, STEP);
             let stream = session.await.map_err(later)?;
-            timeout(pace.attempt, exchange(stream, &socket, &request)).await
+            timeout(retry.attempt, exchange(stream, &socket, &request)).await
         } else {
-            timeout(pace.attempt, exchange(stream, &socket, &request)).await
+            timeout(retry.attempt, exchange(stream, &socket, &request)).await
         };
         answered.map_err(|_| later("it did not respond in time"))??;
-        queue.proven.set(Some(address));
+        queue.last_good.set(Some(address));
         return Ok(());
     }
     Err(failure)

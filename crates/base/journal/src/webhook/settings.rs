@@ -12,28 +12,25 @@ pub struct Webhooks {
     pub urls: Vec<Url>,
     /// `webhook_secret`: the file with the secret that signs each request.
     pub secret: Option<PathBuf>,
-    /// `webhook_ca`: file of certificate authorities; `None`: the system's.
+    /// `webhook_ca`: the CA file; `None`: the system's CAs.
     pub ca: Option<PathBuf>,
 }
 
-/// Where a request goes. `Display` shows it without the path, which may contain a token.
+/// A webhook URL. `Display` omits the path, which may contain a token.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Url {
-    /// `https`.
+    /// The scheme is `https`.
     pub is_secure: bool,
     /// A name or an address.
     pub host: String,
-    /// 443 or 80 unless written.
+    /// Defaults to 443 or 80.
     pub port: u16,
-    /// With its query, from the first `/` on.
+    /// Starts with `/`, and includes the query.
     pub path: String,
 }
 
 impl Url {
-    /// Reads `http://HOST[:PORT][/PATH]` or `https://…`.
-    ///
-    /// # Errors
-    /// What is wrong, in a few words.
+    /// Parses `http://HOST[:PORT][/PATH]` or `https://…`.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
         let (is_secure, rest) = match text.split_once("://") {
             Some(("https", rest)) => (true, rest),
@@ -73,7 +70,7 @@ impl Url {
         Ok(Self { is_secure, host: host.to_owned(), port, path: format!("{slash}{path}") })
     }
 
-    /// The host, and the port unless it is the usual one, as in the field `Host`.
+    /// The host, and the port unless it is the default, as in the `Host` header.
     pub fn authority(&self) -> String {
         let host =
             if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
@@ -102,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_read_with_their_defaults() {
+    fn urls_are_parsed_with_defaults() {
         for (text, is_secure, host, port, path, shown) in [
             ("https://a.example", true, "a.example", 443, "/", "https://a.example"),
             (
@@ -124,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn invalid_urls_are_rejected() {
         for text in [
             "a.example/x",
             "ftp://a.example",

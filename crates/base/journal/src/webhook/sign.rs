@@ -7,14 +7,14 @@ use sha2::Sha256;
 
 use super::Post;
 
-/// Marks a secret that is written in Base64, as the libraries want it.
+/// The prefix of a Base64-encoded secret, as the reference libraries expect it.
 const PREFIX: &str = "whsec_";
 
-/// The content of the field `webhook-signature`. `secret`: the content of the secret's file; `at`: the
-/// content of the field `webhook-timestamp`.
+/// The value of the `webhook-signature` header. `secret` is the content of the secret's file, and `at` the value of the
+/// `webhook-timestamp` header.
 ///
 /// # Errors
-/// The secret is empty or no Base64, in a few words.
+/// The secret is empty or not valid Base64.
 pub(super) fn signature(secret: &str, post: &Post, at: u64) -> Result<String, &'static str> {
     let secret = secret.trim();
     let key = match secret.strip_prefix(PREFIX) {
@@ -40,7 +40,7 @@ mod tests {
 
     /// The example of the specification's reference libraries.
     #[test]
-    fn it_is_the_signature_of_the_specification() {
+    fn signature_matches_the_reference_example() {
         let post = Post {
             number: 1,
             id: "msg_p5jXN8AQM9LWM0D4loKWxJek".into(),

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use super::*;
-use crate::paths::older;
-use crate::reader::{Contents, FILE_SIZE};
+use crate::paths::rotated_path;
+use crate::reader::{Contents, MAX_FILE_SIZE};
 
 fn origin(path: &Path, boot: &str, is_first: bool) -> Origin {
     Origin {
@@ -22,8 +22,8 @@ fn record(kind: &str, message: &str) -> Record {
     event(Timestamp::now(), Severity::Info, kind, message.to_owned())
 }
 
-/// A process writes these and ends; planned, if the last one says so.
-fn life(path: &Path, boot: &str, kinds: &[&str]) {
+/// Simulates a process that writes these events and exits. The exit is planned if the last one is `STOPPED`.
+fn run_process(path: &Path, boot: &str, kinds: &[&str]) {
     let journal = Journal::start(origin(path, boot, true));
     for kind in kinds {
         let up = Timestamp::from_micros(7);
@@ -41,21 +41,21 @@ fn events(path: &Path) -> Vec<(u64, String)> {
 }
 
 #[test]
-fn numbers_go_on_and_an_end_without_a_stop_is_told() {
+fn numbering_continues_and_unclean_exit_is_recorded() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("new/failover.journal");
-    life(&path, "first", &["started", STOPPED]);
-    life(&path, "first", &["started"]);
+    run_process(&path, "first", &["started", STOPPED]);
+    run_process(&path, "first", &["started"]);
     // The power fails in the middle of a line.
     let whole = fs::read(&path).unwrap();
     fs::write(&path, &whole[..whole.len() - 9]).unwrap();
-    life(&path, "second", &["started"]);
+    run_process(&path, "second", &["started"]);
     let wanted = [(1, "started"), (2, STOPPED), (3, "started")];
     let of = |list: &[(u64, &str)]| {
         list.iter().map(|(n, it)| (*n, (*it).to_owned())).collect::<Vec<_>>()
     };
-    assert_eq!(events(&path), of(&wanted), "nothing was cut off before the torn line");
-    life(&path, "third", &[]);
+    assert_eq!(events(&path), of(&wanted), "the last complete event is a planned stop");
+    run_process(&path, "third", &[]);
     let last = Contents::open(&path).unwrap().entries.pop().unwrap();
     let event = last.event().unwrap();
     assert_eq!((last.number, event.kind.as_str()), (4, "cut-off"));
@@ -63,7 +63,7 @@ fn numbers_go_on_and_an_end_without_a_stop_is_told() {
 }
 
 #[test]
-fn what_a_killed_process_did_not_write_is_written_by_the_next_one() {
+fn next_process_writes_records_that_a_killed_one_lost() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("failover.journal");
     let numbered = |seq, kind: &str| Record { seq, ..record(kind, kind) };
@@ -77,52 +77,52 @@ fn what_a_killed_process_did_not_write_is_written_by_the_next_one() {
 }
 
 #[test]
-fn a_full_file_becomes_the_older_one() {
+fn full_file_is_rotated() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("failover.journal");
-    let mut keeper = FileWriter::new(path.clone());
+    let mut file = FileWriter::new(path.clone());
     let line = vec![b'x'; 1 << 20].into_iter().chain([b'\n']).collect::<Vec<u8>>();
-    let news: Vec<bool> =
-        (0..12).map(|_| keeper.write(&mut line.clone(), Instant::now())).collect();
-    assert_eq!(news.iter().filter(|it| **it).count(), 3, "{news:?}");
-    for path in [&path, &older(&path)] {
+    let rotations: Vec<bool> =
+        (0..12).map(|_| file.write(&mut line.clone(), Instant::now())).collect();
+    assert_eq!(rotations.iter().filter(|it| **it).count(), 3, "{rotations:?}");
+    for path in [&path, &rotated_path(&path)] {
         let size = fs::metadata(path).unwrap().len();
-        assert!((1..=FILE_SIZE).contains(&size), "{size}");
+        assert!((1..=MAX_FILE_SIZE).contains(&size), "{size}");
     }
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
 }
 
 #[test]
-fn what_cannot_be_written_waits_for_the_disk() {
+fn unwritten_lines_are_kept_and_retried() {
     let directory = tempfile::tempdir().unwrap();
-    let place = directory.path().join("state");
-    let path = place.join("failover.journal");
-    // A file is where the directory should be.
-    fs::write(&place, "").unwrap();
-    let (mut keeper, now) = (FileWriter::new(path.clone()), Instant::now());
+    let state_directory = directory.path().join("state");
+    let path = state_directory.join("failover.journal");
+    // A file blocks the path of the directory.
+    fs::write(&state_directory, "").unwrap();
+    let (mut file, now) = (FileWriter::new(path.clone()), Instant::now());
     let mut text = b"first\n".to_vec();
-    assert!(!keeper.write(&mut text, now));
-    let pause = keeper.retry_in(now).unwrap();
+    assert!(!file.write(&mut text, now));
+    let pause = file.retry_in(now).unwrap();
     text.extend(b"second\n");
-    keeper.write(&mut text, now);
+    file.write(&mut text, now);
     assert_eq!(text, b"first\nsecond\n");
-    fs::remove_file(&place).unwrap();
-    assert!(keeper.write(&mut text, now + pause), "lines may be missing");
-    assert_eq!((text.len(), keeper.retry_in(now)), (0, None));
+    fs::remove_file(&state_directory).unwrap();
+    assert!(file.write(&mut text, now + pause), "lines may be missing");
+    assert_eq!((text.len(), file.retry_in(now)), (0, None));
     assert_eq!(fs::read(&path).unwrap(), b"first\nsecond\n");
-    // Somebody removes the file.
+    // The file is removed.
     fs::remove_file(&path).unwrap();
-    assert!(keeper.write(&mut b"third\n".to_vec(), now + pause));
+    assert!(file.write(&mut b"third\n".to_vec(), now + pause));
     assert_eq!(fs::read(&path).unwrap(), b"third\n");
 }
 
 #[test]
-fn a_disk_that_stays_full_costs_old_lines_only() {
-    let (mut keeper, now) = (FileWriter::new("/proc/nowhere/x.journal".into()), Instant::now());
+fn persistent_write_failure_drops_only_the_oldest_lines() {
+    let (mut file, now) = (FileWriter::new("/proc/nowhere/x.journal".into()), Instant::now());
     let mut text = Vec::new();
     for n in 0..200_000 {
         text.extend(format!("line {n}\n").bytes());
-        keeper.write(&mut text, now);
+        file.write(&mut text, now);
     }
     let text = String::from_utf8(text).unwrap();
     assert!(text.len() <= 1 << 20 && text.ends_with("line 199999\n"));
@@ -130,11 +130,11 @@ fn a_disk_that_stays_full_costs_old_lines_only() {
 }
 
 #[test]
-fn floods_leave_room_for_what_matters() {
+fn floods_are_rate_limited_except_transitions() {
     let mut limits = Limits::default();
     let up = |secs: u64| Timestamp::from_micros(secs * 1_000_000);
     let detail = record("lower-priority", "forcing new election");
-    let admitted = |left_out, repeated| Admission::Admitted { left_out, repeated };
+    let admitted = |dropped, repeated| Admission::Admitted { dropped, repeated };
     assert_eq!(limits.admit(&detail, up(1), 0), admitted(0, 0));
     for second in 2..600 {
         assert_eq!(limits.admit(&detail, up(second), 0), Admission::Refused);
@@ -147,19 +147,19 @@ fn floods_leave_room_for_what_matters() {
     };
     assert_eq!(written(7000, 7800), 800);
     assert!((5..20).contains(&written(7800, 10_000)));
-    // A day of it takes half of a file.
+    // A day of flapping fills half a file.
     let day = written(10_000, 874_000) as u64;
-    assert!((4300..4340).contains(&day) && 2 * day * 300 < FILE_SIZE * 7 / 10, "{day}");
+    assert!((4300..4340).contains(&day) && 2 * day * 300 < MAX_FILE_SIZE * 7 / 10, "{day}");
     let other = record("reloaded", "x");
     let many = (0..5000).filter(|_| limits.admit(&other, up(90_000), 0) != Admission::Refused);
-    assert_eq!(many.count(), 1000, "also of others only so many in a minute");
+    assert_eq!(many.count(), 1000, "other events are limited per minute");
     let transition = limits.admit(&record("transition", "x"), up(90_000), 2);
-    assert!(matches!(transition, Admission::Admitted { left_out: 4002.., repeated: 0 }));
+    assert!(matches!(transition, Admission::Admitted { dropped: 4002.., repeated: 0 }));
     assert_eq!(limits.admit(&other, up(90_060), 0), admitted(0, 0));
 }
 
 #[test]
-fn events_of_nodes_with_one_name_have_their_own_ids() {
+fn nodes_with_the_same_name_get_distinct_event_ids() {
     let directory = tempfile::tempdir().unwrap();
     let origin = origin(&directory.path().join("failover.journal"), "b", true);
     let writer = Writer::new(origin, Arc::default(), Arc::default());
@@ -174,18 +174,18 @@ fn events_of_nodes_with_one_name_have_their_own_ids() {
 }
 
 #[test]
-fn without_webhooks_nothing_is_kept_for_them() {
+fn progress_file_is_removed_without_webhooks() {
     let directory = tempfile::tempdir().unwrap();
     let progress = directory.path().join("failover.webhooks");
     fs::write(&progress, "{\"0123456789abcdef\":7}").unwrap();
     let origin = origin(&directory.path().join("failover.journal"), "b", true);
     let mut writer = Writer::new(origin, Arc::default(), Arc::default());
-    writer.take(Item::Webhooks(Box::new(|| Ok(None))));
+    writer.handle(Item::Webhooks(Box::new(|| Ok(None))));
     assert!(!progress.exists());
 }
 
 #[test]
-fn a_backend_is_up_only_after_it_was_down_in_whichever_process() {
+fn backend_up_is_written_only_after_backend_down_of_any_process() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("proxy.journal");
     let (down, up) = ("backend-down", "backend-up");
@@ -194,7 +194,11 @@ fn a_backend_is_up_only_after_it_was_down_in_whichever_process() {
         let mut writer = Writer::new(origin, Arc::default(), Arc::default());
         for kind in kinds {
             let record = Record { subject: Some("app".into()), ..record(kind, kind) };
-            writer.take(Item::Event(Box::new((record, Timestamp::default(), Routers::default()))));
+            writer.handle(Item::Event(Box::new((
+                record,
+                Timestamp::default(),
+                Routers::default(),
+            ))));
         }
         writer.flush();
     }
@@ -202,7 +206,7 @@ fn a_backend_is_up_only_after_it_was_down_in_whichever_process() {
 }
 
 #[test]
-fn outages_are_read_only_for_a_backend_and_only_once() {
+fn outages_are_read_once_and_only_for_backend_events() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("proxy.journal");
     let of_app = |kind: &str| Record { subject: Some("app".into()), ..record(kind, kind) };
@@ -223,10 +227,10 @@ fn outages_are_read_only_for_a_backend_and_only_once() {
 fn lines_with_a_format_version_follow_those_without() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("failover.journal");
-    life(&path, "b", &[STOPPED]);
+    run_process(&path, "b", &[STOPPED]);
     let unversioned = fs::read_to_string(&path).unwrap().replace("\"format\":1,", "");
     fs::write(&path, &unversioned).unwrap();
-    life(&path, "b", &["started"]);
+    run_process(&path, "b", &["started"]);
     let text = fs::read_to_string(&path).unwrap();
     assert!(text.starts_with(&(unversioned + "{\"format\":1,\"number\":2,")), "{text}");
     assert_eq!(events(&path), [(1, STOPPED.to_owned()), (2, "started".to_owned())]);
@@ -234,18 +238,18 @@ fn lines_with_a_format_version_follow_those_without() {
 
 #[test]
 fn a_journal_of_a_later_format_version_is_neither_extended_nor_rotated() {
-    // Both parts are full, and the last line is torn.
-    let full = "x".repeat(FILE_SIZE as usize);
+    // Both files are full, and the last line is truncated.
+    let full = "x".repeat(MAX_FILE_SIZE as usize);
     let later = format!("{{\"format\":2}}\n{full}");
     for contents in [[&later, &full], [&full, &later]] {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("failover.journal");
-        let parts = [path.clone(), older(&path)];
+        let parts = [path.clone(), rotated_path(&path)];
         parts.iter().zip(contents).for_each(|(part, text)| fs::write(part, text).unwrap());
         let progress = path.with_extension("webhooks");
         fs::write(&progress, "{}").unwrap();
         let mut writer = Writer::new(origin(&path, "b", true), Arc::default(), Arc::default());
-        writer.take(Item::Webhooks(Box::new(|| Ok(None))));
+        writer.handle(Item::Webhooks(Box::new(|| Ok(None))));
         writer.write(record("started", "x"), Timestamp::default(), Routers::default(), 0);
         writer.flush();
         assert!(
@@ -253,11 +257,11 @@ fn a_journal_of_a_later_format_version_is_neither_extended_nor_rotated() {
         );
         assert!(progress.exists());
 
-        // The event has waited until the files are moved away.
+        // The event is written once the files are removed.
         parts.iter().for_each(|part| fs::remove_file(part).unwrap());
         let now = Instant::now();
-        let retry = now + writer.keeper.retry_in(now).unwrap();
-        writer.keeper.write(&mut writer.text, retry);
+        let retry = now + writer.file.retry_in(now).unwrap();
+        writer.file.write(&mut writer.text, retry);
         assert_eq!(events(&path), [(1, "started".to_owned())]);
     }
 }

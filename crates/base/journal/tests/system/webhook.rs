@@ -1,4 +1,4 @@
-//! Webhooks to servers that take, refuse, are slow, or are gone. Each server is a thread of this process.
+//! Webhooks to servers that accept, reject, are slow or are down. Each server is a thread of this process.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -6,13 +6,13 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use standfast_journal::pace::Pace;
+use standfast_journal::retry::RetryPolicy;
 use standfast_journal::webhook::settings::{Url, Webhooks as Settings};
 use standfast_journal::webhook::{Post, WebhookConfig, Webhooks};
 
 const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
-/// A request: its head, field by field in lower case, and its body.
+/// A received request: the lines of its head, and its body.
 #[derive(Debug)]
 struct Request {
     head: Vec<String>,
@@ -20,7 +20,7 @@ struct Request {
 }
 
 impl Request {
-    fn field(&self, name: &str) -> Option<&str> {
+    fn header(&self, name: &str) -> Option<&str> {
         self.head.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
 }
@@ -31,17 +31,17 @@ struct Server {
 }
 
 impl Server {
-    /// The nth request gets the nth answer, later ones the last.
-    fn start(answers: &'static [&'static str]) -> Self {
-        Self::on(TcpListener::bind("127.0.0.1:0").unwrap(), answers)
+    /// The nth request gets the nth response, and later requests the last one.
+    fn start(responses: &'static [&'static str]) -> Self {
+        Self::on(TcpListener::bind("127.0.0.1:0").unwrap(), responses)
     }
 
-    fn on(listener: TcpListener, answers: &'static [&'static str]) -> Self {
+    fn on(listener: TcpListener, responses: &'static [&'static str]) -> Self {
         let port = listener.local_addr().unwrap().port();
-        let (tell, requests) = channel();
+        let (sender, requests) = channel();
         std::thread::spawn(move || {
             for (n, stream) in listener.incoming().flatten().enumerate() {
-                serve(stream, answers[n.min(answers.len() - 1)], &tell);
+                serve(stream, responses[n.min(responses.len() - 1)], &sender);
             }
         });
         Self { port, requests }
@@ -56,7 +56,7 @@ impl Server {
     }
 }
 
-fn serve(stream: TcpStream, answer: &str, tell: &Sender<Request>) {
+fn serve(stream: TcpStream, response: &str, sender: &Sender<Request>) {
     let mut reader = BufReader::new(stream);
     let mut head = Vec::new();
     loop {
@@ -67,20 +67,20 @@ fn serve(stream: TcpStream, answer: &str, tell: &Sender<Request>) {
         head.push(line.trim_end().to_owned());
     }
     let mut request = Request { head, body: String::new() };
-    let length = request.field("content-length").map_or(0, |length| length.parse().unwrap());
+    let length = request.header("content-length").map_or(0, |length| length.parse().unwrap());
     let mut body = vec![0; length];
     reader.read_exact(&mut body).unwrap();
     request.body = String::from_utf8(body).unwrap();
-    let _ = reader.get_mut().write_all(answer.as_bytes());
-    let _ = tell.send(request);
+    let _ = reader.get_mut().write_all(response.as_bytes());
+    let _ = sender.send(request);
 }
 
 const OK: &str = "HTTP/1.1 204 No Content\r\n\r\n";
 
 fn config(urls: &[Url]) -> WebhookConfig {
     let settings = Settings { urls: urls.to_vec(), ..Settings::default() };
-    let pace = Pace { first_retry: Duration::from_millis(10), ..Pace::default() };
-    WebhookConfig { settings, pace }
+    let retry = RetryPolicy { initial_delay: Duration::from_millis(10), ..RetryPolicy::default() };
+    WebhookConfig { settings, retry }
 }
 
 fn post(number: u64) -> Post {
@@ -94,7 +94,7 @@ fn start(config: WebhookConfig, state: &Path, last: u64) -> (Webhooks, u64) {
 }
 
 #[test]
-fn events_come_in_order_and_signed() {
+fn events_arrive_in_order_and_signed() {
     let directory = tempfile::tempdir().unwrap();
     let secret = directory.path().join("secret");
     std::fs::write(&secret, "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").unwrap();
@@ -108,18 +108,18 @@ fn events_come_in_order_and_signed() {
         let request = server.next();
         assert_eq!(request.head[0], "POST /hook?x=1 HTTP/1.1");
         assert_eq!(request.body, format!("{{\"number\":{number}}}"));
-        assert_eq!(request.field("webhook-id"), Some(&*format!("lb1-failover-{number}")));
+        assert_eq!(request.header("webhook-id"), Some(&*format!("lb1-failover-{number}")));
         assert!(
-            request.field("webhook-timestamp").unwrap().parse::<u64>().unwrap() > 1_700_000_000
+            request.header("webhook-timestamp").unwrap().parse::<u64>().unwrap() > 1_700_000_000
         );
-        let signature = request.field("webhook-signature").unwrap();
+        let signature = request.header("webhook-signature").unwrap();
         assert!(signature.starts_with("v1,") && signature.len() == 47, "{signature}");
     }
     webhooks.end(WAIT_LIMIT);
 }
 
 #[test]
-fn a_server_that_cannot_now_gets_it_again_and_one_that_will_not_does_not() {
+fn temporary_failures_are_retried_and_rejections_are_not() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&[
         "HTTP/1.1 503 Later\r\n\r\n",
@@ -138,7 +138,7 @@ fn a_server_that_cannot_now_gets_it_again_and_one_that_will_not_does_not() {
 }
 
 #[test]
-fn an_interim_answer_is_no_verdict() {
+fn informational_response_is_not_final() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(&[
         "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 503 Later\r\n\r\n",
@@ -154,7 +154,7 @@ fn an_interim_answer_is_no_verdict() {
 }
 
 #[test]
-fn a_restart_delivers_what_was_left_to_each_server() {
+fn restart_delivers_remaining_events_to_each_server() {
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
     let good = Server::start(&[OK]);
@@ -170,7 +170,7 @@ fn a_restart_delivers_what_was_left_to_each_server() {
     let (webhooks, delivered) = start(both, &state, 2);
     assert_eq!(delivered, 0);
     (1..4).for_each(|number| webhooks.post(post(number)));
-    // What the first one had begun may arrive as well: here it did not end with its process.
+    // A request of the first thread may arrive as well, because that thread has not ended with a process here.
     let mut bodies: Vec<String> = Vec::new();
     while bodies.len() < 3 {
         let body = later.next().body;
@@ -179,12 +179,12 @@ fn a_restart_delivers_what_was_left_to_each_server() {
         }
     }
     assert_eq!(bodies, [1, 2, 3].map(|number| format!("{{\"number\":{number}}}")));
-    assert_eq!(good.next().body, "{\"number\":3}", "it has the others");
+    assert_eq!(good.next().body, "{\"number\":3}", "it already has the first two events");
     webhooks.end(WAIT_LIMIT);
 }
 
 #[test]
-fn without_its_secret_nothing_is_sent() {
+fn nothing_is_sent_until_the_secret_is_readable() {
     let directory = tempfile::tempdir().unwrap();
     let secret = directory.path().join("secret");
     let server = Server::start(&[OK]);
@@ -194,22 +194,22 @@ fn without_its_secret_nothing_is_sent() {
     webhooks.post(post(1));
     assert!(server.requests.recv_timeout(Duration::from_millis(300)).is_err());
     std::fs::write(&secret, "now it is there").unwrap();
-    assert!(server.next().field("webhook-signature").is_some());
+    assert!(server.next().header("webhook-signature").is_some());
     webhooks.end(WAIT_LIMIT);
 }
 
 #[test]
-fn a_request_that_is_given_up_is_not_sent_on() {
+fn timed_out_request_is_reset() {
     let directory = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = Url::parse(&format!("http://{}/", listener.local_addr().unwrap())).unwrap();
     let mut config = config(&[url]);
-    config.pace.attempt = Duration::from_secs(1);
+    config.retry.attempt = Duration::from_secs(1);
     let (webhooks, _) = start(config, &directory.path().join("state"), 0);
     webhooks.post(post(1));
     let (mut silent, _) = listener.accept().unwrap();
     silent.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
-    // Only with a reset the system forgets what has not arrived.
+    // Only a reset makes the kernel discard unsent data.
     let end = silent.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
     assert_eq!(end, Err(std::io::ErrorKind::ConnectionReset));
 }

@@ -41,7 +41,7 @@ pub(crate) struct Fifo {
     full: bool,
     retry_at: Option<Instant>,
     checked: Instant,
-    last_trouble: Option<String>,
+    last_error: Option<String>,
     /// We created it, now or in an earlier run, or another process that shares it did.
     created: bool,
 }
@@ -65,7 +65,7 @@ impl Fifo {
             full: false,
             retry_at: Some(now),
             checked: now,
-            last_trouble: None,
+            last_error: None,
             created,
         }
     }
@@ -79,9 +79,9 @@ impl Fifo {
     pub(crate) fn reconfigure(&mut self, config: FifoConfig) {
         let changed = (config.owner, config.mode) != (self.config.owner, self.config.mode);
         if let Some(pipe) = self.pipe.as_ref().filter(|_| changed && self.created) {
-            // Without an owner in the settings it becomes ours again.
-            let we = self.config.owner.map(|_| (geteuid().as_raw(), getegid().as_raw()));
-            set_access(&pipe.file, config.owner.or(we), &config);
+            // Without a configured owner, our user owns it again.
+            let own_ids = self.config.owner.map(|_| (geteuid().as_raw(), getegid().as_raw()));
+            set_access(&pipe.file, config.owner.or(own_ids), &config);
         }
         self.config = config;
     }
@@ -108,21 +108,21 @@ impl Fifo {
         self.checked = now;
         match open(&self.config) {
             Ok((pipe, created)) => {
-                self.created |= created || sharing::others_made(&pipe.file);
+                self.created |= created || sharing::is_marked_created(&pipe.file);
                 if self.created {
-                    sharing::mark_made(&pipe.file);
+                    sharing::mark_created(&pipe.file);
                 }
                 self.pipe = Some(pipe);
                 self.retry_at = None;
-                self.last_trouble = None;
+                self.last_error = None;
                 events.push(FifoEvent::Opened { created });
             }
-            Err(trouble) => {
+            Err(message) => {
                 self.retry_at = Some(now + RETRY);
                 // Repeated errors are reported once.
-                if self.last_trouble.as_ref() != Some(&trouble) {
-                    self.last_trouble = Some(trouble.clone());
-                    events.push(FifoEvent::CannotOpen(trouble));
+                if self.last_error.as_ref() != Some(&message) {
+                    self.last_error = Some(message.clone());
+                    events.push(FifoEvent::CannotOpen(message));
                 }
             }
         }
@@ -151,18 +151,18 @@ impl Fifo {
         now.saturating_duration_since(self.checked) >= RECHECK
     }
 
-    /// The FIFO may have been removed or replaced: a new reader would get no lines. Returns whether we now write to one
-    /// that we, or a process that shares it, have made again.
+    /// Reopens the FIFO if it was removed or replaced, because a new reader would get no lines. Returns whether the new
+    /// one was created by us or by a process that shares it.
     pub(crate) fn recheck(&mut self, now: Instant, events: &mut Vec<FifoEvent>) -> bool {
         self.checked = now;
-        let there = identity(&self.config.path).ok();
-        let Some(old) = self.pipe.take_if(|pipe| Some(pipe.identity) != there) else {
+        let current = identity(&self.config.path).ok();
+        let Some(old) = self.pipe.take_if(|pipe| Some(pipe.identity) != current) else {
             return false;
         };
         let created = std::mem::take(&mut self.created);
         self.open(now, events);
         if self.pipe.is_none() {
-            // Its folder may be gone too. Who has the old pipe open still gets the lines.
+            // Its directory may be gone too. A reader that has the old pipe open still gets the lines.
             (self.pipe, self.created, self.retry_at) = (Some(old), created, None);
             return false;
         }
@@ -248,8 +248,8 @@ impl Fifo {
     /// it was not replaced. Call this before [`Fifo::close`].
     pub(crate) fn remove(&mut self) {
         let ours = self.pipe.as_ref().map(|pipe| pipe.identity);
-        let there = ours.is_some() && identity(&self.config.path).ok() == ours;
-        if self.created && there && self.is_last() {
+        let is_in_place = ours.is_some() && identity(&self.config.path).ok() == ours;
+        if self.created && is_in_place && self.is_last() {
             if let Err(error) = std::fs::remove_file(&self.config.path) {
                 log::warn!("cannot remove FIFO {}: {error}", self.config.path.display());
             }
@@ -263,7 +263,7 @@ impl Fifo {
 }
 
 /// Opens the FIFO at the path, if there is one, only to keep its lines: the kernel drops them with the last descriptor.
-/// This is no writer and takes no lock, so readers still see the end of file when the roles close theirs.
+/// It opens read-only and takes no lock, so readers still see the end of file when the roles close theirs.
 #[must_use]
 pub fn hold_fifo(path: &Path) -> Option<File> {
     identity(path).ok()?;
@@ -299,29 +299,29 @@ fn set_access(file: &File, owner: Option<(u32, u32)>, config: &FifoConfig) {
 /// fails without a reader, and would give an error whenever a reader exits.
 fn open(config: &FifoConfig) -> Result<(Pipe, bool), String> {
     let path = &config.path;
-    let named = |what: &str, error: io::Error| format!("cannot {what} {}: {error}", path.display());
+    let describe =
+        |what: &str, error: io::Error| format!("cannot {what} {}: {error}", path.display());
     let created = match nix::unistd::mkfifo(path, Mode::from_bits_truncate(0o600)) {
         Ok(()) => true,
         Err(nix::Error::EEXIST) => false,
-        Err(error) => return Err(named("create FIFO", error.into())),
+        Err(error) => return Err(describe("create FIFO", error.into())),
     };
-    let no_fifo = || format!("{} is not a FIFO: remove it, or use another path", path.display());
+    let not_a_fifo = || format!("{} is not a FIFO: remove it, or use another path", path.display());
     if !created && identity(path).is_err_and(|error| error.kind() == io::ErrorKind::Other) {
-        return Err(no_fifo());
+        return Err(not_a_fifo());
     }
     let file = OpenOptions::new()
         .read(true)
         .write(true)
         .custom_flags((OFlag::O_NONBLOCK | OFlag::O_NOFOLLOW).bits())
         .open(path)
-        .map_err(|error| named("open FIFO", error))?;
-    let metadata = file.metadata().map_err(|error| named("examine", error))?;
+        .map_err(|error| describe("open FIFO", error))?;
+    let metadata = file.metadata().map_err(|error| describe("examine", error))?;
     if !metadata.file_type().is_fifo() {
-        return Err(no_fifo());
+        return Err(not_a_fifo());
     }
     if created {
-        // It may have been replaced since it was created: do not change the owner of another's
-        // file.
+        // It may have been replaced since it was created: do not change the owner of another user's file.
         if metadata.uid() != geteuid().as_raw() {
             return Err(format!("{} was replaced while it was being created", path.display()));
         }

@@ -12,7 +12,7 @@ use crate::jobs::{JobId, Jobs, Limits};
 use crate::settings::FifoConfig;
 
 /// Time for the reader to empty a FIFO that a reload removed.
-const RETIRE: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// When stopping, time for a reader that we did not start to read something. There may be none.
 const FOREIGN_READER_GRACE: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ const LEADER_CHECK: Duration = Duration::from_secs(1);
 
 /// Initial and maximum delay before a reader is restarted; doubled each time.
 const FIRST_DELAY: Duration = Duration::from_secs(1);
-const LONGEST_DELAY: Duration = Duration::from_secs(60);
+const MAX_DELAY: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 struct Slot {
@@ -94,7 +94,7 @@ impl Pipes {
         for slot in &mut self.slots {
             if slot.retire.is_none() && !configs.iter().any(|c| c.path == slot.fifo.config().path) {
                 slot.removed = true;
-                slot.begin_retire(now + RETIRE, now);
+                slot.begin_retire(now + DRAIN_TIMEOUT, now);
             }
         }
         for config in configs {
@@ -224,7 +224,7 @@ impl Pipes {
             return;
         }
         let delay = if took >= STABLE_AFTER { FIRST_DELAY } else { next_delay };
-        slot.reader = Reader::Due { at: now + delay, next_delay: (delay * 2).min(LONGEST_DELAY) };
+        slot.reader = Reader::Due { at: now + delay, next_delay: (delay * 2).min(MAX_DELAY) };
         slot.report(vec![FifoEvent::ReaderEnded { outcome, restart_in: delay }], outbox);
     }
 }
@@ -264,7 +264,7 @@ impl Slot {
         }
     }
 
-    /// Follows the path. A reader that does not end at the end of the file would stay with the old pipe for ever.
+    /// Reopens a FIFO that was replaced, and restarts its reader, which might otherwise stay with the old pipe forever.
     fn recheck(&mut self, jobs: &mut Jobs<Purpose>, outbox: &mut Outbox, now: Instant) {
         let mut events = Vec::new();
         if self.fifo.recheck(now, &mut events)
@@ -297,17 +297,17 @@ impl Slot {
         let purpose = Purpose::Reader(self.serial);
         // Two readers would split the lines of one pipe: the reader must not survive a crash of
         // ours.
-        let terms = Limits {
+        let limits = Limits {
             limit: None,
             kill_after: KILL_AFTER,
             on_parent_exit: OnParentExit::Terminate,
-            heard: false,
+            captures_output: false,
             may_detach: true,
         };
-        match jobs.start(&command, terms, purpose, now) {
+        match jobs.start(&command, limits, purpose, now) {
             Ok(job) => self.reader = Reader::Running { job, next_delay, replaced: false },
             Err(error) => {
-                let next = (next_delay * 2).min(LONGEST_DELAY);
+                let next = (next_delay * 2).min(MAX_DELAY);
                 self.reader = Reader::Due { at: now + next_delay, next_delay: next };
                 let outcome = Outcome::NotStarted(error.reason);
                 let restart_in = next_delay;
@@ -339,23 +339,23 @@ impl Slot {
     fn advance_retire(&mut self, jobs: &mut Jobs<Purpose>, now: Instant) {
         match self.retire {
             Some(Retire::Draining { mut until, deadline, waiting }) => {
-                // Our reader has failed once more. If anybody reads, it is a stranger.
+                // Our reader has failed again, so only a foreign reader can empty the pipe.
                 let soon = now + FOREIGN_READER_GRACE;
                 if matches!(self.reader, Reader::Due { at, .. } if at > soon) {
                     until = until.min(soon);
                     self.retire = Some(Retire::Draining { until, deadline, waiting });
                 }
                 let unread = self.fifo.has_unread();
-                let still = self.fifo.waiting();
+                let queued = self.fifo.waiting();
                 let reads = matches!(self.reader, Reader::Running { .. });
                 // Our reader also serves the other processes that share the FIFO, which may still
                 // write.
                 let drained = !unread
-                    && (still == 0 || !self.fifo.is_open())
+                    && (queued == 0 || !self.fifo.is_open())
                     && (!reads || self.fifo.is_last());
-                if still < waiting {
+                if queued < waiting {
                     let until = until.max(deadline.min(now + FOREIGN_READER_GRACE));
-                    self.retire = Some(Retire::Draining { until, deadline, waiting: still });
+                    self.retire = Some(Retire::Draining { until, deadline, waiting: queued });
                     if !drained {
                         return;
                     }

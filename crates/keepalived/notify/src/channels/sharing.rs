@@ -18,8 +18,8 @@ enum Byte {
     User,
     /// Exclusive: the process runs the reader.
     Leader,
-    /// Shared: the process knows that one of us created the FIFO.
-    Made,
+    /// Shared: the process knows that one of the sharing processes created the FIFO.
+    Created,
 }
 
 /// Registers as a writer. Call this before writing.
@@ -47,16 +47,16 @@ pub(crate) fn step_down(fifo: &File) {
     }
 }
 
-/// Tells the others that one of us created it.
-pub(crate) fn mark_made(fifo: &File) {
-    if let Err(error) = lock(fifo, Byte::Made, libc::F_RDLCK) {
+/// Marks the FIFO as created by one of the sharing processes.
+pub(crate) fn mark_created(fifo: &File) {
+    if let Err(error) = lock(fifo, Byte::Created, libc::F_RDLCK) {
         log::debug!("cannot mark a FIFO as created by Standfast: {error}");
     }
 }
 
-/// Whether another process knows that one of us created it.
-pub(crate) fn others_made(fifo: &File) -> bool {
-    let mut found = range(Byte::Made, libc::F_WRLCK);
+/// Whether another process has set that mark.
+pub(crate) fn is_marked_created(fifo: &File) -> bool {
+    let mut found = range(Byte::Created, libc::F_WRLCK);
     fcntl(fifo, FcntlArg::F_OFD_GETLK(&mut found)).is_ok()
         && i32::from(found.l_type) != libc::F_UNLCK
 }
@@ -76,7 +76,7 @@ fn range(byte: Byte, kind: i32) -> libc::flock {
         l_start: match byte {
             Byte::User => 0,
             Byte::Leader => 1,
-            Byte::Made => 2,
+            Byte::Created => 2,
         },
         l_len: 1,
         l_pid: 0,

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use super::settings::MailConfig;
 
-/// How long an alert waits for the name. A later answer serves the next one.
+/// How long an alert waits for the name. A later result is used for the next alert.
 pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same at a stop or an upgrade: the mail server needs the little time that is left.
-pub(super) const HURRIED: Duration = Duration::from_millis(100);
+/// That timeout during a stop or an upgrade, when the little time left is needed for the mail server.
+pub(super) const URGENT_LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Which settings are defaults, made of a host name without domain.
+/// Which settings are defaults derived from a host name without a domain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unqualified {
     pub(super) router_id: bool,
@@ -19,13 +19,13 @@ pub struct Unqualified {
     pub(super) helo: bool,
 }
 
-/// The name, once it was found: name servers may be out of reach when there is something to tell.
+/// The cached name, because name servers may be unreachable when an alert is due.
 #[derive(Clone, Default)]
-pub(super) struct WholeName(Arc<OnceLock<String>>);
+pub(super) struct QualifiedName(Arc<OnceLock<String>>);
 
-impl WholeName {
+impl QualifiedName {
     /// Puts the name into the settings that lack it.
-    pub(super) async fn complete(self, mut config: MailConfig, patience: Duration) -> MailConfig {
+    pub(super) async fn complete(self, mut config: MailConfig, timeout: Duration) -> MailConfig {
         let Unqualified { router_id, from, helo } = config.unqualified;
         if (router_id || from || helo) && self.0.get().is_none() {
             let known = Arc::clone(&self.0);
@@ -36,7 +36,7 @@ impl WholeName {
                 }
                 Ok(())
             });
-            let _ = tokio::time::timeout(patience, search).await;
+            let _ = tokio::time::timeout(timeout, search).await;
         }
         let Some(name) = self.0.get() else { return config };
         if router_id {

@@ -11,18 +11,18 @@ use super::queue::{Alert, MessageContent};
 use super::settings::MailConfig;
 
 /// RFC 5322 §2.1.1, in bytes.
-const LONGEST_LINE: usize = 998;
+const MAX_LINE_LENGTH: usize = 998;
 
-/// Formats a parcel as a message. A single alert looks exactly like Keepalived's (plus a
-/// `Message-ID`); for several the subject has their number and the body a line for each.
-pub(crate) fn compose(config: &MailConfig, parcel: &MessageContent, now: SystemTime) -> Vec<u8> {
-    let (subject, body) = match parcel.alerts.as_slice() {
+/// Formats alerts as a message. A single alert looks exactly like Keepalived's (plus a `Message-ID`); for several the
+/// subject has their number and the body a line for each.
+pub(crate) fn compose(config: &MailConfig, content: &MessageContent, now: SystemTime) -> Vec<u8> {
+    let (subject, body) = match content.alerts.as_slice() {
         [one] => (one.mail.subject.clone(), one.mail.body.clone()),
-        many => (several(many), list(many)),
+        many => (summary_subject(many), list(many)),
     };
     let mut body = body.trim_end().to_owned();
-    if parcel.lost > 0 {
-        let lost = parcel.lost;
+    if content.lost > 0 {
+        let lost = content.lost;
         let (alerts, were) = if lost == 1 { ("alert", "was") } else { ("alerts", "were") };
         body.push_str(&format!(
             "\n{lost} earlier {alerts} {were} lost: mail could not be delivered."
@@ -31,7 +31,7 @@ pub(crate) fn compose(config: &MailConfig, parcel: &MessageContent, now: SystemT
     body.push('\n');
     let body = encode(&body);
     // A single alert has the time of its event, even if it is delivered much later.
-    let date = if let [one] = parcel.alerts.as_slice() { one.at } else { now };
+    let date = if let [one] = content.alerts.as_slice() { one.at } else { now };
     let mut headers = Headers::new();
     headers.set(Date::new(date));
     let mut set = |name: HeaderName, value: &str| headers.insert_raw(header(name, value));
@@ -57,7 +57,7 @@ pub(crate) fn compose(config: &MailConfig, parcel: &MessageContent, now: SystemT
 /// Plain text without encoding if possible: `Body::new` encodes lines of 77 columns.
 fn encode(body: &str) -> Body {
     let plain = |line: &str| {
-        line.len() <= LONGEST_LINE && line.chars().all(|c| c == ' ' || c.is_ascii_graphic())
+        line.len() <= MAX_LINE_LENGTH && line.chars().all(|c| c == ' ' || c.is_ascii_graphic())
     };
     if body.lines().all(plain) {
         let lines: String = body.lines().map(|line| format!("{line}\r\n")).collect();
@@ -73,14 +73,14 @@ fn header(name: HeaderName, value: &str) -> HeaderValue {
     // Names come from the configuration: a line break would start another header.
     let value = one_line(value);
     let plain = value.chars().all(|c| c == ' ' || c.is_ascii_graphic());
-    if plain && name.len() + 2 + value.len() <= LONGEST_LINE {
+    if plain && name.len() + 2 + value.len() <= MAX_LINE_LENGTH {
         HeaderValue::dangerous_new_pre_encoded(name, value.clone(), value)
     } else {
         HeaderValue::new(name, value)
     }
 }
 
-fn several(alerts: &[Alert]) -> String {
+fn summary_subject(alerts: &[Alert]) -> String {
     let count = alerts.len();
     let last = alerts.last().map_or("", |alert| &alert.mail.subject);
     format!("{count} alerts, the last: {last}")
@@ -119,7 +119,7 @@ fn message_id(config: &MailConfig, now: SystemTime) -> String {
 mod tests {
     use std::time::Duration;
 
-    use journal::pace::Pace;
+    use journal::retry::RetryPolicy;
     use keepalived_conf::model::global::MailSecurity;
 
     use super::*;
@@ -138,7 +138,7 @@ mod tests {
             login: None,
             ca: None,
             window: std::time::Duration::ZERO,
-            pace: Pace::default(),
+            retry: RetryPolicy::default(),
         }
     }
 
@@ -151,12 +151,12 @@ mod tests {
     }
 
     fn text(config: &MailConfig, alerts: Vec<Alert>, lost: u64) -> String {
-        let parcel = MessageContent { alerts, to: config.recipients.as_slice().into(), lost };
-        String::from_utf8(compose(config, &parcel, at(90))).unwrap()
+        let content = MessageContent { alerts, to: config.recipients.as_slice().into(), lost };
+        String::from_utf8(compose(config, &content, at(90))).unwrap()
     }
 
     #[test]
-    fn a_single_alert_is_keepalived_s_message() {
+    fn single_alert_matches_keepalived() {
         let alerts = vec![alert(
             "VRRP Instance A - Entering MASTER state",
             "=> VRRP Instance is now owning VRRP VIPs <=",
@@ -186,21 +186,21 @@ mod tests {
         let whole = text(&config(), vec![alert(&subject, "x", 0)], 0);
         assert!(whole.contains(&format!("\r\nSubject: [LVS_ONE] {subject}\r\n")), "{whole}");
         let endless = text(&config(), vec![alert(&"word ".repeat(500), "x", 0)], 0);
-        assert!(endless.lines().all(|line| line.len() <= LONGEST_LINE), "{endless}");
+        assert!(endless.lines().all(|line| line.len() <= MAX_LINE_LENGTH), "{endless}");
     }
 
     #[test]
-    fn a_long_line_of_the_body_is_left_alone() {
+    fn long_body_line_is_not_encoded() {
         let line = format!("=> CHECK failed on service : {} <=", "a=b ".repeat(60));
         let whole = text(&config(), vec![alert("A - DOWN", &line, 0)], 0);
         assert!(whole.ends_with(&format!("\r\n\r\n{line}\r\n")), "{whole}");
         assert!(!whole.contains("Content-"), "{whole}");
         let endless = text(&config(), vec![alert("A - DOWN", &"a".repeat(5_000), 0)], 0);
-        assert!(endless.lines().all(|line| line.len() <= LONGEST_LINE), "{endless}");
+        assert!(endless.lines().all(|line| line.len() <= MAX_LINE_LENGTH), "{endless}");
     }
 
     #[test]
-    fn several_are_counted_and_listed_in_order() {
+    fn several_alerts_are_counted_and_listed_in_order() {
         let alerts = vec![alert("A - DOWN", "=> a <=\nmore", 0), alert("B - UP", "=> b <=", 1)];
         let text = text(&config(), alerts, 3);
         assert!(text.contains("\r\nSubject: [LVS_ONE] 2 alerts, the last: B - UP\r\n"), "{text}");
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn line_breaks_begin_no_header() {
+    fn line_breaks_cannot_inject_a_header() {
         let mut config = config();
         config.router_id = "x\r\nBcc: thief@example.com".into();
         config.from = "a@example.org\nBcc: thief@example.com".into();

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Alerts within a short time share a message. If the server does not respond, delivery is retried
-//! with backoff for a day ([`Pace`](journal::pace::Pace)); the configured security (`smtp_security`) is never reduced.
+//! with backoff for a day ([`journal::retry`]); the configured security (`smtp_security`) is never reduced.
 //! [`text`] has the text of every alert.
 
 mod host;
@@ -29,8 +29,8 @@ use std::time::{Duration, Instant, SystemTime};
 use sys::queue::{Receiver, Sender, channel};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use self::host::QualifiedName;
 pub use self::host::Unqualified;
-use self::host::WholeName;
 use self::queue::{Alert, Attempt, MessageContent, Queue};
 pub use self::settings::MailConfig;
 
@@ -44,7 +44,7 @@ const HELPER_STACK: usize = 256 * 1024;
 pub struct Mail {
     /// Without the `[router_id]` prefix.
     pub subject: String,
-    /// One line, or some.
+    /// One or more lines.
     pub body: String,
 }
 
@@ -72,16 +72,15 @@ pub enum MailReport {
         alerts: usize,
         /// The recipient; `None`: the whole message.
         recipient: Option<String>,
-        /// The server's words.
+        /// The server's reply.
         why: String,
     },
     /// The server temporarily refused one recipient.
     Deferred {
         /// Alerts in it.
         alerts: usize,
-        /// For whom.
         recipient: String,
-        /// The server's words.
+        /// The server's reply.
         why: String,
         /// When it is tried again.
         again_in: Duration,
@@ -95,20 +94,18 @@ pub enum MailReport {
         /// When it is tried again.
         again_in: Duration,
     },
-    /// Alerts were dropped after waiting too long ([`Pace::give_up`](journal::pace::Pace::give_up)).
+    /// Alerts were dropped after waiting longer than [`journal::retry::RetryPolicy::max_age`].
     GivenUp {
-        /// How many.
         alerts: usize,
         /// The last error.
         why: String,
     },
-    /// Too many alerts are queued ([`Pace::queue`](journal::pace::Pace::queue)): the oldest are dropped from now on. The next
-    /// message contains their number.
+    /// The queue is full: the oldest alerts are dropped from now on. The next message contains their number.
     Overflow {
-        /// Alerts that wait.
+        /// Number of queued alerts.
         waiting: usize,
     },
-    /// The attempts that [`Mailer::flush`] has asked for are over, or their time is.
+    /// The attempts that [`Mailer::flush`] requested have ended or timed out.
     Flushed {
         /// Number of undelivered alerts.
         unsent: usize,
@@ -192,7 +189,7 @@ enum MailCommand {
 /// The handle to the queue. Its methods only send a message to the thread and do not block, except
 /// [`Mailer::join`]. Dropping it ends the queue at once.
 pub struct Mailer {
-    orders: UnboundedSender<MailCommand>,
+    commands: UnboundedSender<MailCommand>,
     reports: Receiver<MailReport>,
     thread: JoinHandle<()>,
 }
@@ -206,7 +203,7 @@ impl Mailer {
     /// # Errors
     /// The thread, or its wake-up mechanism, cannot be created.
     pub fn start(config: MailConfig, wake: Box<dyn Fn() + Send>) -> io::Result<Self> {
-        let (orders, inbox) = unbounded_channel();
+        let (commands, inbox) = unbounded_channel();
         let (outbox, reports) = channel();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_io()
@@ -222,28 +219,28 @@ impl Mailer {
                 runtime.shutdown_background();
             },
         )?;
-        Ok(Self { orders, reports, thread })
+        Ok(Self { commands, reports, thread })
     }
 
     /// Queues an alert with the current time.
     pub fn send(&self, mail: Mail) {
-        self.order(MailCommand::Send(Alert { mail, at: SystemTime::now() }));
+        self.send_command(MailCommand::Send(Alert { mail, at: SystemTime::now() }));
     }
 
     /// Applies new settings, also to queued alerts and to those that are being sent.
     pub fn reload(&self, config: MailConfig) {
-        self.order(MailCommand::Configure(Box::new(config)));
+        self.send_command(MailCommand::Configure(Box::new(config)));
     }
 
     /// Tries to send queued alerts at once, and reports [`MailReport::Flushed`] within a limited time.
     pub fn flush(&self, within: Duration) {
-        self.order(MailCommand::Flush(within));
+        self.send_command(MailCommand::Flush(within));
     }
 
     /// Stops the queue: sends queued alerts at once, within a limited time and with few retries.
     /// [`MailReport::Stopped`] is the last report.
     pub fn stop(&self, within: Duration) {
-        self.order(MailCommand::Stop(within));
+        self.send_command(MailCommand::Stop(within));
     }
 
     /// The next report, if any.
@@ -259,17 +256,17 @@ impl Mailer {
     /// Waits until the queue has stopped, and returns the remaining reports. Call [`Mailer::stop`]
     /// first; otherwise it stops at once.
     pub fn join(self) -> Vec<MailReport> {
-        let Self { orders, reports, thread } = self;
-        drop(orders);
+        let Self { commands, reports, thread } = self;
+        drop(commands);
         if thread.join().is_err() {
             log::error!("the mail thread panicked");
         }
         reports.try_iter().collect()
     }
 
-    fn order(&self, order: MailCommand) {
+    fn send_command(&self, command: MailCommand) {
         // Fails only if the thread has ended.
-        let _ = self.orders.send(order);
+        let _ = self.commands.send(command);
     }
 }
 
@@ -282,11 +279,11 @@ impl fmt::Debug for Mailer {
 /// The state of the mail thread.
 struct MailThread {
     config: MailConfig,
-    host: WholeName,
+    host: QualifiedName,
     queue: Queue,
     outbox: Sender<MailReport>,
     wake: Box<dyn Fn() + Send>,
-    /// Until when [`MailReport::Flushed`] is awaited.
+    /// The deadline for [`MailReport::Flushed`].
     flush: Option<Instant>,
     stop: Option<Instant>,
     reports: Vec<MailReport>,
@@ -298,9 +295,9 @@ type Delivery = Pin<Box<dyn Future<Output = Attempt>>>;
 impl MailThread {
     fn new(config: MailConfig, outbox: Sender<MailReport>, wake: Box<dyn Fn() + Send>) -> Self {
         Self {
-            queue: Queue::new(config.window, config.pace, &config.recipients),
+            queue: Queue::new(config.window, config.retry, &config.recipients),
             config,
-            host: WholeName::default(),
+            host: QualifiedName::default(),
             outbox,
             wake,
             flush: None,
@@ -310,31 +307,31 @@ impl MailThread {
     }
 
     async fn run(mut self, mut inbox: UnboundedReceiver<MailCommand>) {
-        // So that the name is known by the first alert.
+        // Start the lookup now, so that the name is known by the first alert.
         tokio::spawn(self.host.clone().complete(self.config.clone(), host::LOOKUP_TIMEOUT));
         let mut delivery: Option<Delivery> = None;
-        let mut attended = true;
+        let mut has_handle = true;
         loop {
             let now = Instant::now();
             if delivery.is_none()
-                && let Some(parcel) = self.queue.take(now, &mut self.reports)
+                && let Some(content) = self.queue.take(now, &mut self.reports)
             {
-                delivery = Some(self.deliver(parcel));
+                delivery = Some(self.deliver(content));
             }
             if self.flush.take_if(|until| delivery.is_none() || *until <= now).is_some() {
                 self.reports.push(MailReport::Flushed { unsent: self.queue.unsent() });
             }
-            self.tell();
+            self.send_reports();
             if self.is_done(now) {
                 break;
             }
             let deadline = self.deadline();
             tokio::select! {
-                order = inbox.recv(), if attended => match order {
-                    Some(order) => self.handle(order, &mut delivery, Instant::now()),
+                command = inbox.recv(), if has_handle => match command {
+                    Some(command) => self.handle(command, &mut delivery, Instant::now()),
                     // The handle was dropped: stop, unless a stop with a deadline is in progress.
                     None if self.stop.is_none() => break,
-                    None => attended = false,
+                    None => has_handle = false,
                 },
                 attempt = ended(&mut delivery) => {
                     delivery = None;
@@ -344,18 +341,18 @@ impl MailThread {
             }
         }
         self.reports.push(MailReport::Stopped { unsent: self.queue.unsent() });
-        self.tell();
+        self.send_reports();
     }
 
-    fn handle(&mut self, order: MailCommand, delivery: &mut Option<Delivery>, now: Instant) {
-        match order {
+    fn handle(&mut self, command: MailCommand, delivery: &mut Option<Delivery>, now: Instant) {
+        match command {
             MailCommand::Send(alert) => self.queue.push(alert, now, &mut self.reports),
             MailCommand::Configure(config) => {
                 // An attempt with the old settings may hang for minutes, and its alerts are for the new recipients.
                 if delivery.take_if(|_| *config != self.config).is_some() {
-                    self.queue.call_off(&mut self.reports);
+                    self.queue.cancel(&mut self.reports);
                 }
-                self.queue.configure(config.window, config.pace, &config.recipients, now);
+                self.queue.configure(config.window, config.retry, &config.recipients, now);
                 self.config = *config;
             }
             MailCommand::Flush(within) => {
@@ -365,21 +362,22 @@ impl MailThread {
             MailCommand::Stop(within) => {
                 if self.stop.is_none() {
                     self.stop = Some(now + within);
-                    self.queue.hurry(now);
+                    self.queue.begin_stop(now);
                 }
             }
         }
     }
 
-    fn deliver(&self, parcel: MessageContent) -> Delivery {
-        let is_hurried = self.stop.is_some() || self.flush.is_some();
-        let patience = if is_hurried { host::HURRIED } else { host::LOOKUP_TIMEOUT };
-        let config = self.host.clone().complete(self.config.clone(), patience);
+    fn deliver(&self, content: MessageContent) -> Delivery {
+        let is_urgent = self.stop.is_some() || self.flush.is_some();
+        let lookup_timeout =
+            if is_urgent { host::URGENT_LOOKUP_TIMEOUT } else { host::LOOKUP_TIMEOUT };
+        let config = self.host.clone().complete(self.config.clone(), lookup_timeout);
         Box::pin(async move {
             let config = config.await;
-            let message = message::compose(&config, &parcel, SystemTime::now());
-            let delivery = smtp::deliver(&config, &parcel.to, &message);
-            let attempt = match tokio::time::timeout(config.pace.attempt, delivery).await {
+            let message = message::compose(&config, &content, SystemTime::now());
+            let delivery = smtp::deliver(&config, &content.to, &message);
+            let attempt = match tokio::time::timeout(config.retry.attempt, delivery).await {
                 Ok(attempt) => attempt,
                 Err(_) => Attempt::Failed("delivery timed out".to_owned()),
             };
@@ -396,11 +394,11 @@ impl MailThread {
     }
 
     fn is_done(&self, now: Instant) -> bool {
-        let nothing_to_do = self.queue.unsent() == 0 || self.queue.is_hopeless();
+        let nothing_to_do = self.queue.unsent() == 0 || self.queue.has_given_up();
         self.stop.is_some_and(|deadline| deadline <= now || nothing_to_do)
     }
 
-    fn tell(&mut self) {
+    fn send_reports(&mut self) {
         if self.reports.is_empty() {
             return;
         }

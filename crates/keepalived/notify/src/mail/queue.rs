@@ -1,24 +1,24 @@
 //! The mail queue: decides which alerts are sent when, and which share a message. No I/O, no clock.
 //!
 //! ```text
-//!  push ──► waiting ── window over, server not resting ──► take: one parcel at a time ──► attempt
-//!              ▲                                                                            │
-//!              └──────────── deferred recipients, an unresponsive mail server  ◄── finish ──┘
+//!  push ──► waiting ── window over, no retry delay ──► take: one message at a time ──► attempt
+//!              ▲                                                                          │
+//!              └────────── deferred recipients, an unresponsive mail server ◄── finish ───┘
 //! ```
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use journal::pace::Pace;
+use journal::retry::RetryPolicy;
 use sorting::Arrange as _;
 
 use super::{Mail, MailReport};
 
 /// Retry interval during a stop.
-const HURRIED_RETRY: Duration = Duration::from_millis(250);
+const STOP_RETRY: Duration = Duration::from_millis(250);
 /// Maximum number of failed attempts during a stop: a missing mail server does not delay it.
-const HURRIED_ATTEMPTS: u32 = 3;
+const MAX_STOP_ATTEMPTS: u32 = 3;
 
 /// A queued alert.
 #[derive(Clone, Debug)]
@@ -56,11 +56,11 @@ pub(crate) struct MessageContent {
     pub(crate) lost: u64,
 }
 
-/// The result of an attempt to deliver a parcel.
+/// The result of an attempt to deliver a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Attempt {
-    /// The server answered for each recipient: those not named have received it.
-    Answered {
+    /// The server replied for each recipient. Those not listed have received the message.
+    Completed {
         /// Permanently refused recipients, with reasons.
         refused: Vec<(String, String)>,
         /// Temporarily refused recipients, with reasons.
@@ -68,14 +68,14 @@ pub(crate) enum Attempt {
     },
     /// The message itself was permanently refused.
     Refused(String),
-    /// The connection or the server failed: nobody has received it.
+    /// The connection or the server failed, so no recipient has received it.
     Failed(String),
 }
 
 pub(crate) struct Queue {
     /// Alerts within this time after the first one share a message.
     window: Duration,
-    pace: Pace,
+    retry: RetryPolicy,
     recipients: Recipients,
     /// In the order of arrival.
     waiting: VecDeque<Waiting>,
@@ -85,35 +85,35 @@ pub(crate) struct Queue {
     /// Alerts dropped since the last message that reported this.
     lost: u64,
     /// Of those, the number that the current message reports.
-    telling: u64,
+    reporting_lost: u64,
     /// End of the current window for collecting alerts.
     window_ends: Option<Instant>,
     /// After a failure: the time of the next attempt, and the delay before it.
-    rest: Option<(Instant, Duration)>,
+    backoff: Option<(Instant, Duration)>,
     /// The reason of the last failure.
-    trouble: Option<String>,
-    /// The daemon stops.
-    hurried: bool,
+    last_error: Option<String>,
+    /// The daemon is stopping.
+    is_stopping: bool,
     /// Failed attempts since then.
-    hurried_failures: u32,
+    stop_failures: u32,
 }
 
 impl Queue {
-    pub(crate) fn new(window: Duration, pace: Pace, recipients: &[String]) -> Self {
+    pub(crate) fn new(window: Duration, retry: RetryPolicy, recipients: &[String]) -> Self {
         Self {
             window,
-            pace,
+            retry,
             recipients: recipients.into(),
             waiting: VecDeque::new(),
             pushed: 0,
             sending: Vec::new(),
             lost: 0,
-            telling: 0,
+            reporting_lost: 0,
             window_ends: None,
-            rest: None,
-            trouble: None,
-            hurried: false,
-            hurried_failures: 0,
+            backoff: None,
+            last_error: None,
+            is_stopping: false,
+            stop_failures: 0,
         }
     }
 
@@ -122,7 +122,7 @@ impl Queue {
     pub(crate) fn configure(
         &mut self,
         window: Duration,
-        pace: Pace,
+        retry: RetryPolicy,
         recipients: &[String],
         now: Instant,
     ) {
@@ -136,14 +136,14 @@ impl Queue {
             waiting.ready = waiting.ready.min(now + window);
         }
         self.waiting.retain(|waiting| !waiting.to.is_empty());
-        (self.window, self.pace, self.rest) = (window, pace, None);
+        (self.window, self.retry, self.backoff) = (window, retry, None);
     }
 
     /// Queues an alert. If the queue is full, the oldest is dropped.
     pub(crate) fn push(&mut self, alert: Alert, now: Instant, reports: &mut Vec<MailReport>) {
         let ready = match self.window_ends {
             Some(end) if end > now => end,
-            _ => now + if self.hurried { Duration::ZERO } else { self.window },
+            _ => now + if self.is_stopping { Duration::ZERO } else { self.window },
         };
         self.window_ends = Some(ready);
         self.pushed += 1;
@@ -153,13 +153,13 @@ impl Queue {
             to: self.recipients.clone(),
             ready,
             delay: Duration::ZERO,
-            expires: now + self.pace.give_up,
+            expires: now + self.retry.max_age,
         });
         self.trim(reports);
     }
 
     fn trim(&mut self, reports: &mut Vec<MailReport>) {
-        while self.waiting.len() > self.pace.queue.max(1) {
+        while self.waiting.len() > self.retry.queue.max(1) {
             self.waiting.pop_front();
             // Reported when it starts; the next message contains the number.
             if self.lost == 0 {
@@ -176,15 +176,15 @@ impl Queue {
         reports: &mut Vec<MailReport>,
     ) -> Option<MessageContent> {
         self.expire(now, reports);
-        if !self.sending.is_empty() || self.rest.is_some_and(|(until, _)| until > now) {
+        if !self.sending.is_empty() || self.backoff.is_some_and(|(until, _)| until > now) {
             return None;
         }
         let to = self.waiting.iter().find(|waiting| waiting.ready <= now)?.to.clone();
         // Those whose window is still open are included, which saves messages.
-        let (sending, rest): (Vec<_>, Vec<_>) =
+        let (sending, others): (Vec<_>, Vec<_>) =
             self.waiting.drain(..).partition(|waiting| waiting.to == to);
-        (self.sending, self.waiting, self.window_ends) = (sending, rest.into(), None);
-        self.telling = self.lost;
+        (self.sending, self.waiting, self.window_ends) = (sending, others.into(), None);
+        self.reporting_lost = self.lost;
         let alerts = self.sending.iter().map(|waiting| waiting.alert.clone()).collect();
         Some(MessageContent { alerts, to, lost: self.lost })
     }
@@ -196,30 +196,30 @@ impl Queue {
         let alerts = sent.len();
         match attempt {
             Attempt::Failed(why) => {
-                let delay = self.next_delay(self.rest.map(|(_, delay)| delay));
-                self.rest = Some((now + delay, delay));
-                self.hurried_failures += u32::from(self.hurried);
+                let delay = self.next_delay(self.backoff.map(|(_, delay)| delay));
+                self.backoff = Some((now + delay, delay));
+                self.stop_failures += u32::from(self.is_stopping);
                 // During a stop, report repeated failures only once.
-                if self.hurried_failures <= 1 {
+                if self.stop_failures <= 1 {
                     let why = why.clone();
                     reports.push(MailReport::Failed { alerts, why, again_in: delay });
                 }
-                self.trouble = Some(why);
+                self.last_error = Some(why);
                 self.put_back(sent, reports);
             }
             Attempt::Refused(why) => {
-                self.rest = None;
+                self.backoff = None;
                 reports.push(MailReport::Refused { alerts, recipient: None, why });
             }
-            Attempt::Answered { refused, deferred } => {
-                self.rest = None;
+            Attempt::Completed { refused, deferred } => {
+                self.backoff = None;
                 let accepted = to.len().saturating_sub(refused.len() + deferred.len());
                 for (recipient, why) in refused {
                     let recipient = Some(recipient);
                     reports.push(MailReport::Refused { alerts, recipient, why });
                 }
                 if accepted > 0 {
-                    self.lost -= std::mem::take(&mut self.telling).min(self.lost);
+                    self.lost -= std::mem::take(&mut self.reporting_lost).min(self.lost);
                     reports.push(MailReport::Delivered { alerts, recipients: accepted });
                 }
                 if !deferred.is_empty() {
@@ -229,8 +229,8 @@ impl Queue {
         }
     }
 
-    /// The attempt was ended before its result: its alerts wait again.
-    pub(crate) fn call_off(&mut self, reports: &mut Vec<MailReport>) {
+    /// Cancels the current attempt, and queues its alerts again.
+    pub(crate) fn cancel(&mut self, reports: &mut Vec<MailReport>) {
         let sent = std::mem::take(&mut self.sending);
         self.put_back(sent, reports);
     }
@@ -243,7 +243,7 @@ impl Queue {
         now: Instant,
         reports: &mut Vec<MailReport>,
     ) {
-        self.hurried_failures += u32::from(self.hurried);
+        self.stop_failures += u32::from(self.is_stopping);
         let alerts = sent.len();
         let last = sent.iter().map(|waiting| waiting.delay).max().filter(|d| !d.is_zero());
         let delay = self.next_delay(last);
@@ -257,17 +257,17 @@ impl Queue {
             (waiting.ready, waiting.delay) = (now + delay, delay);
         }
         for (recipient, why) in deferred {
-            self.trouble = Some(why.clone());
+            self.last_error = Some(why.clone());
             reports.push(MailReport::Deferred { alerts, recipient, why, again_in: delay });
         }
         self.put_back(sent, reports);
     }
 
     fn next_delay(&self, last: Option<Duration>) -> Duration {
-        if self.hurried {
-            return HURRIED_RETRY;
+        if self.is_stopping {
+            return STOP_RETRY;
         }
-        self.pace.next_pause(last)
+        self.retry.next_delay(last)
     }
 
     /// Preserves the order: returned alerts get their old position.
@@ -283,28 +283,28 @@ impl Queue {
         let alerts = before - self.waiting.len();
         if alerts > 0 {
             self.lost += alerts as u64;
-            let why = self.trouble.clone().unwrap_or_default();
+            let why = self.last_error.clone().unwrap_or_default();
             reports.push(MailReport::GivenUp { alerts, why });
         }
     }
 
-    /// The daemon stops: ignores windows and long delays.
-    pub(crate) fn hurry(&mut self, now: Instant) {
-        self.hurried = true;
+    /// Ignores windows and long delays from now on, because the daemon is stopping.
+    pub(crate) fn begin_stop(&mut self, now: Instant) {
+        self.is_stopping = true;
         self.flush(now);
     }
 
-    /// What waits is due at once.
+    /// Makes all queued alerts due at once.
     pub(crate) fn flush(&mut self, now: Instant) {
-        self.rest = None;
+        self.backoff = None;
         for waiting in &mut self.waiting {
             waiting.ready = waiting.ready.min(now);
         }
     }
 
-    /// Whether the daemon stops and the mail server does not respond.
-    pub(crate) fn is_hopeless(&self) -> bool {
-        self.hurried_failures >= HURRIED_ATTEMPTS
+    /// Whether the daemon is stopping and the mail server does not respond.
+    pub(crate) fn has_given_up(&self) -> bool {
+        self.stop_failures >= MAX_STOP_ATTEMPTS
     }
 
     /// Number of alerts that some recipients have not received.
@@ -319,7 +319,7 @@ impl Queue {
             return expires;
         }
         let ready = self.waiting.iter().map(|waiting| waiting.ready).min()?;
-        let ready = self.rest.map_or(ready, |(until, _)| ready.max(until));
+        let ready = self.backoff.map_or(ready, |(until, _)| ready.max(until));
         Some(expires.map_or(ready, |expires| ready.min(expires)))
     }
 }

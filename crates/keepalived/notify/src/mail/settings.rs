@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use journal::pace::Pace;
+use journal::retry::RetryPolicy;
 use keepalived_conf::model::Secret;
 use keepalived_conf::model::global::{Global, MailSecurity};
 
@@ -25,19 +25,19 @@ pub struct MailConfig {
     pub helo: String,
     /// The defaults that the mail thread completes: the role must not wait for DNS.
     pub unqualified: Unqualified,
-    /// `smtp_connect_timeout`: for connecting and for each answer of the server before the message.
+    /// `smtp_connect_timeout`: for connecting, and for each reply of the server before the message.
     pub timeout: Duration,
     /// `smtp_security`.
     pub security: MailSecurity,
     /// `smtp_login`: user and password. Sent only over TLS, or to an address of this host's
     /// loopback interface.
     pub login: Option<(String, Secret)>,
-    /// `smtp_ca`: certificate authorities, PEM; `None`: the system's.
+    /// `smtp_ca`: the CA file in PEM format; `None`: the system's CAs.
     pub ca: Option<PathBuf>,
     /// Alerts within this time after the first one share a message. Not configurable: 2 s.
     pub window: Duration,
     /// Other limits and intervals that are not configurable. An attempt may take 5 min.
-    pub pace: Pace,
+    pub retry: RetryPolicy,
 }
 
 impl MailConfig {
@@ -66,7 +66,7 @@ impl MailConfig {
             login: mail.login.clone(),
             ca: mail.ca.clone(),
             window: Duration::from_secs(2),
-            pace: Pace { attempt: Duration::from_secs(300), ..Pace::default() },
+            retry: RetryPolicy { attempt: Duration::from_secs(300), ..RetryPolicy::default() },
         })
     }
 }
@@ -80,11 +80,11 @@ fn user_name() -> String {
 fn host_name() -> String {
     let short = sys::users::host_name();
     let table = sys::fsafe::text_or_empty("/etc/hosts");
-    whole_name(&short, &table).unwrap_or(short)
+    qualified_name(&short, &table).unwrap_or(short)
 }
 
-/// The first name in the line of the table that contains the short name.
-fn whole_name(short: &str, table: &str) -> Option<String> {
+/// The first name in the line of /etc/hosts that contains the short name.
+fn qualified_name(short: &str, table: &str) -> Option<String> {
     let lines = table.lines().map(|line| line.split('#').next().unwrap_or_default());
     let mut names = lines.map(|line| line.split_whitespace().skip(1));
     let mut line = names.find(|line| line.clone().any(|name| name == short))?;
@@ -96,11 +96,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_of_names_completes_the_host_name() {
+    fn hosts_file_completes_the_host_name() {
         let table = "127.0.0.1 localhost\n# 10.0.0.1 a.example lb1\n198.51.100.1 lb1.example lb1\n";
-        assert_eq!(whole_name("lb1", table).as_deref(), Some("lb1.example"));
-        assert_eq!(whole_name("localhost", table), None);
-        assert_eq!(whole_name("lb2", table), None);
+        assert_eq!(qualified_name("lb1", table).as_deref(), Some("lb1.example"));
+        assert_eq!(qualified_name("localhost", table), None);
+        assert_eq!(qualified_name("lb2", table), None);
     }
 
     #[test]

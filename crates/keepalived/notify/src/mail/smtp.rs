@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use journal::pace::LOOK_UP;
+use journal::retry::RESOLVE_TIMEOUT;
 use keepalived_conf::model::global::MailSecurity;
 use probe::tls;
 use tokio::net::TcpStream;
 
 use super::queue::Attempt;
-use super::session::{Fault, Session, Stream, one_line};
+use super::session::{Session, SmtpError, Stream, one_line};
 use super::settings::MailConfig;
 
-/// Minimum timeout for the answer to the message itself. A server that is slow here mostly delivers it all the same,
-/// and so it would at each further attempt (RFC 5321, 4.5.3.2.6).
-const ACCEPTANCE: Duration = Duration::from_secs(120);
-/// Timeout for the answer to QUIT. The next alerts wait for it.
-const FAREWELL: Duration = Duration::from_secs(1);
+/// Minimum timeout for the reply to the message itself. A server that is slow here usually still delivers it, so each
+/// retry would send a duplicate (RFC 5321, 4.5.3.2.6).
+const MIN_DATA_TIMEOUT: Duration = Duration::from_secs(120);
+/// Timeout for the reply to QUIT. The next alerts wait for it.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Delivers the message to the recipients. Each step before the message has the configured timeout.
 pub(crate) async fn deliver(config: &MailConfig, to: &[String], message: &[u8]) -> Attempt {
@@ -30,55 +30,56 @@ pub(crate) async fn deliver(config: &MailConfig, to: &[String], message: &[u8]) 
         Ok(session) => session,
         Err(why) => return Attempt::Failed(why),
     };
-    let attempt = match converse(&mut session, config.timeout, sender, to, message).await {
+    let attempt = match send_message(&mut session, config.timeout, sender, to, message).await {
         Ok(attempt) => attempt,
-        Err(Fault::Refused { code: 500.., text }) => Attempt::Refused(text),
-        Err(fault) => return Attempt::Failed(fault.to_string()),
+        Err(SmtpError::Refused { code: 500.., text }) => Attempt::Refused(text),
+        Err(error) => return Attempt::Failed(error.to_string()),
     };
-    // The answer does not matter.
-    let _ = session.exchange(b"QUIT\r\n", FAREWELL).await;
+    // The reply does not matter.
+    let _ = session.exchange(b"QUIT\r\n", QUIT_TIMEOUT).await;
     attempt
 }
 
 /// Tries the addresses of the name one after the other, until a server is ready for a message.
 async fn connect(config: &MailConfig) -> Result<Session, String> {
-    let (mut refused, mut unreached) = (None, "its name resolves to no address".to_owned());
+    let (mut refused, mut connect_error) = (None, "its name resolves to no address".to_owned());
     for address in look_up(config.server.0.as_str(), config.server.1).await? {
         match dial(address, config.timeout).await {
-            Ok(stream) => match introduce(config, address, stream).await {
+            Ok(stream) => match start_session(config, address, stream).await {
                 Ok(session) => return Ok(session),
                 Err(why) => refused = refused.or(Some(why)),
             },
-            Err(why) => unreached = why,
+            Err(why) => connect_error = why,
         }
     }
-    // What a server has said tells more than an address where there is none.
-    Err(refused.unwrap_or(unreached))
+    // A server's refusal is more informative than an unreachable address.
+    Err(refused.unwrap_or(connect_error))
 }
 
-/// Begins a session with the configured security: if the server does not support it this fails, and never
-/// continues with less.
-async fn introduce(
+/// Starts a session with the configured security. Fails if the server does not support it, and never falls back to
+/// less.
+async fn start_session(
     config: &MailConfig,
     address: SocketAddr,
     stream: TcpStream,
 ) -> Result<Session, String> {
-    let named = |fault: Fault| fault.to_string();
+    let describe = |error: SmtpError| error.to_string();
     let name = word(&config.helo);
     let ehlo = format!("EHLO {name}");
     let peer = address.ip();
     let mut session = open(config, peer, stream).await?;
-    let mut answer = session.command(&ehlo).await;
-    // A server that knows only HELO (RFC 5321, 4.1.1.1). It may have hung up, also without an answer.
+    let mut reply = session.command(&ehlo).await;
+    // Fall back for a server that supports only HELO (RFC 5321, 4.1.1.1). It may have closed the connection without a
+    // reply.
     let helo_suffices = config.security != MailSecurity::StartTls && config.login.is_none();
-    if matches!(answer, Err(Fault::Refused { code: 500..=502 | 504 | 550, .. }))
-        || (helo_suffices && matches!(answer, Err(Fault::Broken(_))))
+    if matches!(reply, Err(SmtpError::Refused { code: 500..=502 | 504 | 550, .. }))
+        || (helo_suffices && matches!(reply, Err(SmtpError::Broken(_))))
     {
         drop(session);
         session = open(config, peer, dial(address, config.timeout).await?).await?;
-        answer = session.command(&format!("HELO {name}")).await;
+        reply = session.command(&format!("HELO {name}")).await;
     }
-    let mut extensions = answer.map_err(named)?;
+    let mut extensions = reply.map_err(describe)?;
     if config.security == MailSecurity::StartTls {
         if !extensions.iter().any(|line| line.eq_ignore_ascii_case("STARTTLS")) {
             return Err(
@@ -86,9 +87,9 @@ async fn introduce(
                     .to_owned(),
             );
         }
-        session.command("STARTTLS").await.map_err(named)?;
-        session = secure(config, peer, session.into_stream()).await?;
-        extensions = session.command(&ehlo).await.map_err(named)?;
+        session.command("STARTTLS").await.map_err(describe)?;
+        session = start_tls(config, peer, session.into_stream()).await?;
+        extensions = session.command(&ehlo).await.map_err(describe)?;
     }
     if let Some((user, secret)) = &config.login {
         if config.security == MailSecurity::None && !is_this_host(peer) {
@@ -100,10 +101,10 @@ async fn introduce(
         }
         for line in login(&extensions, user, secret.bytes())? {
             // Only the code: the server's text could repeat the credentials.
-            session.command(&line).await.map_err(|fault| match fault {
-                Fault::Refused { code, .. } => format!("it rejected smtp_login ({code})"),
-                Fault::Broken(_) => "it closed the connection during smtp_login".to_owned(),
-                Fault::Late => Fault::Late.to_string(),
+            session.command(&line).await.map_err(|error| match error {
+                SmtpError::Refused { code, .. } => format!("it rejected smtp_login ({code})"),
+                SmtpError::Broken(_) => "it closed the connection during smtp_login".to_owned(),
+                SmtpError::Timeout => SmtpError::Timeout.to_string(),
             })?;
             if !session.wants_more {
                 break;
@@ -116,7 +117,7 @@ async fn introduce(
     Ok(session)
 }
 
-/// The lines that log in at a server with these extensions (RFC 4954).
+/// The lines that authenticate to a server with these extensions (RFC 4954).
 fn login(extensions: &[String], user: &str, password: &[u8]) -> Result<Vec<String>, String> {
     let offers = |mechanism: &str| {
         extensions.iter().any(|line| {
@@ -135,19 +136,19 @@ fn login(extensions: &[String], user: &str, password: &[u8]) -> Result<Vec<Strin
     }
 }
 
-/// Begins TLS if that comes first, and awaits the greeting.
+/// Starts implicit TLS if configured, and waits for the greeting.
 async fn open(config: &MailConfig, peer: IpAddr, stream: TcpStream) -> Result<Session, String> {
     let mut session = if config.security == MailSecurity::Tls {
-        secure(config, peer, Box::new(stream)).await?
+        start_tls(config, peer, Box::new(stream)).await?
     } else {
         Session::new(Box::new(stream), config.timeout)
     };
-    session.exchange(b"", config.timeout).await.map_err(|fault| fault.to_string())?;
+    session.exchange(b"", config.timeout).await.map_err(|error| error.to_string())?;
     Ok(session)
 }
 
-/// Begins TLS, and verifies the server.
-async fn secure(
+/// Starts TLS, and verifies the server.
+async fn start_tls(
     config: &MailConfig,
     peer: IpAddr,
     stream: Box<dyn Stream>,
@@ -161,7 +162,7 @@ async fn secure(
 }
 
 async fn look_up(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
-    match tokio::time::timeout(LOOK_UP, sys::blocking::look_up(host, port)).await {
+    match tokio::time::timeout(RESOLVE_TIMEOUT, sys::blocking::look_up(host, port)).await {
         Ok(Ok(addresses)) => Ok(addresses),
         Ok(Err(error)) => Err(format!("cannot resolve its name: {}", one_line(&error.to_string()))),
         Err(_) => Err("resolving its name timed out".to_owned()),
@@ -175,7 +176,7 @@ async fn dial(address: SocketAddr, limit: Duration) -> Result<TcpStream, String>
             Ok(stream)
         }
         Ok(Err(error)) => Err(one_line(&error.to_string())),
-        Err(_) => Err(Fault::Late.to_string()),
+        Err(_) => Err(SmtpError::Timeout.to_string()),
     }
 }
 
@@ -183,13 +184,13 @@ fn is_this_host(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
-async fn converse(
+async fn send_message(
     session: &mut Session,
     limit: Duration,
     sender: &str,
     to: &[String],
     message: &[u8],
-) -> Result<Attempt, Fault> {
+) -> Result<Attempt, SmtpError> {
     session.command(&format!("MAIL FROM:<{sender}>")).await?;
     let (mut refused, mut deferred) = (Vec::new(), Vec::new());
     for recipient in to {
@@ -202,22 +203,24 @@ async fn converse(
         };
         match session.command(&format!("RCPT TO:<{address}>")).await {
             Ok(_) => {}
-            Err(Fault::Refused { code: 500.., text }) => refused.push((recipient.clone(), text)),
+            Err(SmtpError::Refused { code: 500.., text }) => {
+                refused.push((recipient.clone(), text));
+            }
             // 421 closes the connection and does not concern this recipient.
-            Err(Fault::Refused { code, text }) if code != 421 => {
+            Err(SmtpError::Refused { code, text }) if code != 421 => {
                 deferred.push((recipient.clone(), text));
             }
-            Err(fault) => return Err(fault),
+            Err(error) => return Err(error),
         }
     }
     if refused.len() + deferred.len() < to.len() {
         session.command("DATA").await?;
-        session.exchange(&data(message), limit.max(ACCEPTANCE)).await?;
+        session.exchange(&data(message), limit.max(MIN_DATA_TIMEOUT)).await?;
     }
-    Ok(Attempt::Answered { refused, deferred })
+    Ok(Attempt::Completed { refused, deferred })
 }
 
-/// The message as it follows DATA: a dot at the beginning of a line is doubled, and a single one is the end.
+/// Encodes the message for DATA: doubles a dot at the start of a line, and appends the terminating dot.
 fn data(message: &[u8]) -> Vec<u8> {
     let mut data = Vec::new();
     for line in message.split_inclusive(|byte| *byte == b'\n') {
@@ -258,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_found_and_nothing_else_gets_into_a_command() {
+    fn mailbox_extracts_the_address_and_prevents_command_injection() {
         assert_eq!(mailbox("ops@example.net"), Ok("ops@example.net"));
         assert_eq!(mailbox("Night Watch <night@example.net>"), Ok("night@example.net"));
         assert_eq!(mailbox("root"), Ok("root"));
@@ -269,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_takes_a_mechanism_that_is_offered() {
+    fn login_uses_an_offered_mechanism() {
         let lines = |offer: &str| login(&[offer.to_owned()], "lb", b"hunter2");
         assert_eq!(lines("AUTH LOGIN PLAIN").unwrap(), ["AUTH PLAIN AGxiAGh1bnRlcjI="]);
         assert_eq!(lines("auth ntlm login").unwrap(), ["AUTH LOGIN", "bGI=", "aHVudGVyMg=="]);

@@ -20,7 +20,7 @@ pub fn instance(name: &str, kind: NotifyKind) -> Option<Mail> {
     Some(Mail::new(format!("VRRP Instance {name} - {change}"), body))
 }
 
-/// The same for a `vrrp_sync_group`.
+/// A state change of a `vrrp_sync_group`; `None` for other notifications.
 pub fn group(name: &str, kind: NotifyKind) -> Option<Mail> {
     let change = state_change(kind)?;
     let body = match kind {
@@ -47,7 +47,6 @@ fn state_change(kind: NotifyKind) -> Option<String> {
 pub enum ServerCause<'a> {
     /// A check succeeded or failed. With several checks the server's state may be unchanged.
     Check {
-        /// Which.
         kind: &'a CheckerKind,
         /// The check's error (`HTTP 503, wanted 200-299, from 198.51.100.11:80 after 41 ms`), as
         /// second line of the body. `None`: it succeeded.
@@ -83,8 +82,8 @@ pub fn real_server(server: &str, of: &str, up: bool, cause: ServerCause<'_>) -> 
 
 fn check(kind: &CheckerKind, detail: Option<&str>) -> String {
     let good = detail.is_none();
-    let word = |name: &str, well: &str| {
-        format!("{name} {} on service", if good { well } else { "failed" })
+    let word = |name: &str, success: &str| {
+        format!("{name} {} on service", if good { success } else { "failed" })
     };
     match kind {
         CheckerKind::Http(_) if !good => "CHECK failed on service : HTTP request failed".to_owned(),
@@ -155,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn vrrp() {
+    fn vrrp_alerts_match_keepalived() {
         assert_eq!(
             pair(&instance("A", NotifyKind::Master).unwrap()),
             (
@@ -188,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn real_servers() {
+    fn real_server_alerts_match_keepalived() {
         let kind = CheckerKind::Tcp(probe::Target::of_server(0));
         let tcp = |detail| ServerCause::Check { kind: &kind, detail };
         assert_eq!(
@@ -207,7 +206,7 @@ mod tests {
 
     /// The numbers are from real mails of 2.2.7.
     #[test]
-    fn quorums() {
+    fn quorum_alerts_match_keepalived() {
         let body = |up, cause, q, h, w| virtual_server("FWM 5", up, cause, q, h, w).body;
         let (starting, changed) = (QuorumCause::Starting, QuorumCause::Changed);
         assert_eq!(body(true, starting, 2, 1, 3), "=> Starting with quorum up 2+1=3 <= 3 <=");

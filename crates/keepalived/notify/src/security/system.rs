@@ -66,7 +66,7 @@ impl FileSystem for RealSystem {
     }
 
     fn keeps_user(&self) -> bool {
-        // Who may not set addresses is not the daemon, and only checks its file.
+        // A process without `CAP_NET_ADMIN` is not the daemon, and only checks its configuration.
         has(Capability::NetAdmin) && !(has(Capability::Setuid) && has(Capability::Setgid))
     }
 

@@ -9,10 +9,10 @@ use keepalived_conf::model::TrackFile;
 use nix::fcntl::OFlag;
 
 use crate::event::{FileContent, TrackKind, TrackerDetail, TrackerId, TrackerReport, TrackerState};
-use crate::settings::Occasion;
+use crate::settings::ConfigReason;
 
 /// Maximum number of bytes read from a file.
-const MOST_BYTES: u64 = 128;
+const MAX_BYTES: u64 = 128;
 
 /// How certain it is that the file is not being written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(crate) enum Reading {
     Fresh,
     /// The file has not changed for a while.
     Confirmed,
-    /// No change was reported: `slow_command > FILE` may keep it empty for any time.
+    /// No change was reported. `slow_command > FILE` may keep the file empty indefinitely.
     Unprompted,
 }
 
@@ -31,9 +31,9 @@ pub(crate) enum ReadResult {
     /// The same value.
     Unchanged,
     /// The first value or a different one.
-    News(TrackerReport),
-    /// Read it again soon.
-    Doubtful,
+    Changed(TrackerReport),
+    /// The file may be in the middle of an update: read it again soon.
+    Unconfirmed,
 }
 
 /// A track file and its value.
@@ -57,7 +57,7 @@ impl FileTracker {
         self.value
     }
 
-    /// Whether the last reading has failed.
+    /// Whether the last read failed.
     pub(crate) fn is_unreadable(&self) -> bool {
         matches!(self.content, Some(FileContent::Unreadable(_)))
     }
@@ -67,22 +67,22 @@ impl FileTracker {
         self.value = value;
     }
 
-    /// `init_file`: creates the file. Only the start of the daemon overwrites it, if configured: later it holds
-    /// what somebody has written, perhaps for the other role too.
+    /// `init_file`: creates the file. It is overwritten, if configured, only when the daemon starts: later it holds a
+    /// value that the operator has written, and that the other role may use too.
     ///
     /// # Errors
     /// The system's error. A link in the last component is not followed.
-    pub(crate) fn write_initial(&self, occasion: Occasion) -> io::Result<()> {
+    pub(crate) fn write_initial(&self, reason: ConfigReason) -> io::Result<()> {
         let Some(init) = self.config.init else { return Ok(()) };
-        let overwrite = match occasion {
-            Occasion::Start => init.overwrite,
-            Occasion::Reload => false,
-            Occasion::Succession => return Ok(()),
+        let overwrite = match reason {
+            ConfigReason::Start => init.overwrite,
+            ConfigReason::Reload => false,
+            ConfigReason::Resume => return Ok(()),
         };
         let mut options = OpenOptions::new();
         options
             .write(true)
-            // `umask` says who else may write.
+            // `umask` restricts this.
             .mode(0o666)
             .custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits());
         if overwrite {
@@ -100,11 +100,11 @@ impl FileTracker {
 
     /// Reads the file; reports the value if it changed or is the first.
     ///
-    /// A file that has become empty is probably being written (`echo 5 > FILE` truncates it first), and one that
-    /// has gone may be being replaced, alone or with its directory: this counts only if it is [`Reading::Confirmed`].
+    /// A file that has become empty is probably being written (`echo 5 > FILE` truncates it first), and a missing one
+    /// may be being replaced, alone or with its directory. Both count only with [`Reading::Confirmed`].
     pub(crate) fn read(&mut self, reading: Reading) -> ReadResult {
         let (found, content) = match read_start(&self.config.path) {
-            // It says nothing of the file, which is read again like any that could not be read.
+            // A resource shortage says nothing about the value. The file is polled like any unreadable one.
             Err(error) if sys::script::is_shortage(&error) => {
                 self.content = Some(FileContent::Unreadable(error.to_string()));
                 return ReadResult::Unchanged;
@@ -118,18 +118,18 @@ impl FileTracker {
             && reading != Reading::Confirmed
             && self.value.is_some_and(|value| value != 0)
         {
-            return ReadResult::Doubtful;
+            return ReadResult::Unconfirmed;
         }
         // A number out of range does not change the value.
         let value = found.or(self.value).unwrap_or(0);
         let first = self.value.is_none();
-        let news = self.content.is_none() || self.value != Some(value);
+        let is_changed = self.content.is_none() || self.value != Some(value);
         self.value = Some(value);
         self.content = Some(content.clone());
-        if !news {
+        if !is_changed {
             return ReadResult::Unchanged;
         }
-        ReadResult::News(TrackerReport {
+        ReadResult::Changed(TrackerReport {
             id: TrackerId { kind: TrackKind::File, name: self.config.name.text.clone() },
             state: TrackerState::Value(value),
             first,
@@ -138,7 +138,7 @@ impl FileTracker {
     }
 }
 
-/// The value of a file; `None`: it does not change.
+/// The value and content of a file; `None` keeps the previous value.
 fn value_of(read: io::Result<Vec<u8>>) -> (Option<i64>, FileContent) {
     match read {
         Ok(bytes) => parse(&bytes),
@@ -149,8 +149,8 @@ fn value_of(read: io::Result<Vec<u8>>) -> (Option<i64>, FileContent) {
 
 fn read_start(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    sys::fsafe::open(path)?.take(MOST_BYTES).read_to_end(&mut bytes)?;
-    // Whatever follows the number is ignored, including the NUL of a C string: a fault must not be lost over it.
+    sys::fsafe::open(path)?.take(MAX_BYTES).read_to_end(&mut bytes)?;
+    // Anything after the number is ignored, including the NUL of a C string, so that it cannot hide a fault.
     Ok(textfile::decode(&bytes).unwrap_or_else(textfile::NulByte::into_bytes))
 }
 
@@ -227,21 +227,21 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         let mut config = TrackFile { path: path.clone(), ..TrackFile::new("f".into()) };
-        FileTracker::new(config.clone()).write_initial(Occasion::Start).unwrap();
+        FileTracker::new(config.clone()).write_initial(ConfigReason::Start).unwrap();
         assert!(!path.exists());
         config.init = Some(InitFile { value: 3, overwrite: false });
-        FileTracker::new(config.clone()).write_initial(Occasion::Start).unwrap();
+        FileTracker::new(config.clone()).write_initial(ConfigReason::Start).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "3\n");
         config.init = Some(InitFile { value: 4, overwrite: false });
-        FileTracker::new(config.clone()).write_initial(Occasion::Start).unwrap();
+        FileTracker::new(config.clone()).write_initial(ConfigReason::Start).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "3\n");
         config.init = Some(InitFile { value: 5, overwrite: true });
-        FileTracker::new(config.clone()).write_initial(Occasion::Start).unwrap();
+        FileTracker::new(config.clone()).write_initial(ConfigReason::Start).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "5\n");
         std::fs::remove_file(&path).unwrap();
         let target = dir.path().join("target");
         std::os::unix::fs::symlink(&target, &path).unwrap();
-        assert!(FileTracker::new(config).write_initial(Occasion::Start).is_err());
+        assert!(FileTracker::new(config).write_initial(ConfigReason::Start).is_err());
         assert!(!target.exists());
     }
 
@@ -264,7 +264,7 @@ mod tests {
             FileTracker::new(TrackFile { path: here.join("f"), ..TrackFile::new("f".into()) });
         tracker.read(Reading::Confirmed);
         std::fs::rename(&here, &away).unwrap();
-        assert_eq!(tracker.read(Reading::Fresh), ReadResult::Doubtful);
+        assert_eq!(tracker.read(Reading::Fresh), ReadResult::Unconfirmed);
         std::fs::rename(&away, &here).unwrap();
         assert_eq!(tracker.read(Reading::Fresh), ReadResult::Unchanged);
         std::fs::rename(&here, &away).unwrap();
@@ -273,31 +273,31 @@ mod tests {
     }
 
     #[test]
-    fn only_news_are_reported() {
+    fn only_changes_are_reported() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         let config = TrackFile { path: path.clone(), ..TrackFile::new("f".into()) };
         let mut tracker = FileTracker::new(config);
-        let news = |tracker: &mut FileTracker| match tracker.read(Reading::Fresh) {
-            ReadResult::News(report) => (report.state, report.first),
+        let next_report = |tracker: &mut FileTracker| match tracker.read(Reading::Fresh) {
+            ReadResult::Changed(report) => (report.state, report.first),
             other => panic!("{other:?}"),
         };
-        assert_eq!(news(&mut tracker), (TrackerState::Value(0), true));
+        assert_eq!(next_report(&mut tracker), (TrackerState::Value(0), true));
         assert_eq!(tracker.content, Some(FileContent::Missing));
         std::fs::write(&path, "0").unwrap();
         assert_eq!(tracker.read(Reading::Fresh), ReadResult::Unchanged);
         std::fs::write(&path, "9").unwrap();
-        assert_eq!(news(&mut tracker), (TrackerState::Value(9), false));
+        assert_eq!(next_report(&mut tracker), (TrackerState::Value(9), false));
         std::fs::write(&path, "99999999999").unwrap();
         assert_eq!(tracker.read(Reading::Fresh), ReadResult::Unchanged, "out of range");
         std::fs::write(&path, "").unwrap();
-        assert_eq!(tracker.read(Reading::Fresh), ReadResult::Doubtful);
-        assert!(matches!(tracker.read(Reading::Confirmed), ReadResult::News(_)));
+        assert_eq!(tracker.read(Reading::Fresh), ReadResult::Unconfirmed);
+        assert!(matches!(tracker.read(Reading::Confirmed), ReadResult::Changed(_)));
         std::fs::write(&path, "9").unwrap();
-        assert_eq!(news(&mut tracker), (TrackerState::Value(9), false));
+        assert_eq!(next_report(&mut tracker), (TrackerState::Value(9), false));
         std::fs::remove_file(&path).unwrap();
         std::fs::create_dir(&path).unwrap();
-        assert_eq!(news(&mut tracker), (TrackerState::Value(0), false));
+        assert_eq!(next_report(&mut tracker), (TrackerState::Value(0), false));
         assert!(matches!(tracker.content, Some(FileContent::Unreadable(_))));
     }
 }

@@ -16,41 +16,41 @@ use super::file::{FileTracker, ReadResult, Reading};
 use super::{known_of, watch, watch::FileWatch};
 use crate::engine::{Outbox, poll_timeout};
 use crate::event::{KnownTrackers, Report, TrackKind, TrackerState};
-use crate::settings::Occasion;
+use crate::settings::ConfigReason;
 
 /// Polling interval where the kernel reports no changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An emptied or removed file counts as 0 only after this time, because it may be being written or replaced.
-const SETTLE: Duration = Duration::from_millis(50);
+const CONFIRM_DELAY: Duration = Duration::from_millis(50);
 
 /// Stack of the thread, bytes.
 const STACK: usize = 128 * 1024;
 
-/// New definitions, their occasion, and the states of an earlier process.
-type Reconfiguration = (Vec<TrackFile>, Occasion, KnownTrackers);
+/// New definitions, the reason for applying them, and the states of an earlier process.
+type Reconfiguration = (Vec<TrackFile>, ConfigReason, KnownTrackers);
 
 /// The handle to the thread, which runs while there are files.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     thread: Option<Thread>,
-    /// What waits for a thread that could not be started, and when that is tried again.
+    /// The configuration that waits because the thread could not be started, and the time of the retry.
     waiting: Option<(Reconfiguration, Instant)>,
 }
 
 #[derive(Debug)]
 struct Thread {
-    orders: Sender<Reconfiguration>,
+    updates: Sender<Reconfiguration>,
     // Dropped after the queue, so that the thread sees the closed queue when it wakes.
-    bell: Bell,
+    wakeup: WakeUp,
 }
 
 #[derive(Debug)]
-struct Bell(Arc<EventFd>);
+struct WakeUp(Arc<EventFd>);
 
-impl Drop for Bell {
+impl Drop for WakeUp {
     fn drop(&mut self) {
-        // Wakes the thread, which ends when it finds the queue closed. Nobody waits for it: it may hang.
+        // Wakes the thread, which ends when it finds the queue closed. It is not joined, because it may hang.
         let _ = self.0.write(1);
     }
 }
@@ -60,7 +60,7 @@ impl Files {
     pub(super) fn configure(
         &mut self,
         configs: &[TrackFile],
-        occasion: Occasion,
+        reason: ConfigReason,
         earlier: &KnownTrackers,
         outbox: &Outbox,
         now: Instant,
@@ -68,7 +68,7 @@ impl Files {
         if configs.is_empty() {
             *self = Self::default();
         } else if let Err(error) =
-            self.send((configs.to_vec(), occasion, earlier.clone()), outbox, now)
+            self.send((configs.to_vec(), reason, earlier.clone()), outbox, now)
         {
             log::error!("track_file: {error}; retrying");
         }
@@ -79,23 +79,23 @@ impl Files {
     }
 
     pub(super) fn handle_timeout(&mut self, now: Instant, outbox: &Outbox) {
-        if let Some((order, _)) = self.waiting.take_if(|(_, at)| *at <= now) {
-            // The first failure is in the log.
-            let _ = self.send(order, outbox, now);
+        if let Some((update, _)) = self.waiting.take_if(|(_, at)| *at <= now) {
+            // The first failure was logged.
+            let _ = self.send(update, outbox, now);
         }
     }
 
-    fn send(&mut self, order: Reconfiguration, outbox: &Outbox, now: Instant) -> io::Result<()> {
-        match self.thread.take().map_or_else(|| Thread::start(outbox.another()), Ok) {
+    fn send(&mut self, update: Reconfiguration, outbox: &Outbox, now: Instant) -> io::Result<()> {
+        match self.thread.take().map_or_else(|| Thread::start(outbox.duplicate()), Ok) {
             Ok(thread) => {
                 // Both fail only if the thread has ended.
-                let _ = thread.orders.send(order);
-                let _ = thread.bell.0.write(1);
+                let _ = thread.updates.send(update);
+                let _ = thread.wakeup.0.write(1);
                 *self = Self { thread: Some(thread), waiting: None };
                 Ok(())
             }
             Err(error) => {
-                self.waiting = Some((order, now + POLL_INTERVAL));
+                self.waiting = Some((update, now + POLL_INTERVAL));
                 Err(error)
             }
         }
@@ -104,43 +104,44 @@ impl Files {
 
 impl Thread {
     fn start(outbox: Outbox) -> io::Result<Self> {
-        let (orders, inbox) = channel();
-        let bell = EventFd::from_value_and_flags(0, EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
-        let bell = Arc::new(bell?);
-        let heard = Arc::clone(&bell);
+        let (updates, inbox) = channel();
+        let wakeup =
+            EventFd::from_value_and_flags(0, EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
+        let wakeup = Arc::new(wakeup?);
+        let thread_wakeup = Arc::clone(&wakeup);
         std::thread::Builder::new()
             .name("track-files".to_owned())
             .stack_size(STACK)
-            .spawn(move || run(&inbox, &heard, outbox))?;
-        Ok(Self { orders, bell: Bell(bell) })
+            .spawn(move || run(&inbox, &thread_wakeup, outbox))?;
+        Ok(Self { updates, wakeup: WakeUp(wakeup) })
     }
 }
 
-/// Runs until the queue of orders closes.
-fn run(inbox: &Receiver<Reconfiguration>, bell: &EventFd, mut outbox: Outbox) {
+/// Runs until the queue is closed.
+fn run(inbox: &Receiver<Reconfiguration>, wakeup: &EventFd, mut outbox: Outbox) {
     let mut files = Slots::default();
     loop {
         let now = Instant::now();
         match inbox.try_recv() {
-            Ok((configs, occasion, earlier)) => {
-                files.configure(&configs, occasion, &earlier, &mut outbox, now);
+            Ok((configs, reason, earlier)) => {
+                files.configure(&configs, reason, &earlier, &mut outbox, now);
                 continue;
             }
             Err(TryRecvError::Disconnected) => return,
             Err(TryRecvError::Empty) => {}
         }
         files.handle_timeout(now, &mut outbox);
-        outbox.announce();
+        outbox.wake_receiver();
         let wait = files.deadline().map(|at| at.saturating_duration_since(now));
         let watched = files.watch.as_ref().map(FileWatch::as_fd);
-        let mut fds: Vec<_> = [Some(bell.as_fd()), watched]
+        let mut fds: Vec<_> = [Some(wakeup.as_fd()), watched]
             .into_iter()
             .flatten()
             .map(|fd| PollFd::new(fd, PollFlags::POLLIN))
             .collect();
         // If polling fails or is interrupted, the loop just checks everything.
         let _ = poll(&mut fds, poll_timeout(wait));
-        let _ = bell.read();
+        let _ = wakeup.read();
         files.serve(&mut outbox, Instant::now());
     }
 }
@@ -151,23 +152,23 @@ struct Slots {
     slots: Vec<FileSlot>,
     /// `None` without trackers, or if inotify is not available: then all files are polled.
     watch: Option<FileWatch>,
-    next_look: Option<Instant>,
+    next_poll: Option<Instant>,
 }
 
 #[derive(Debug)]
 struct FileSlot {
     tracker: FileTracker,
     /// Whether the kernel reports no changes for this file.
-    silent: bool,
+    lacks_events: bool,
     /// It was empty or missing: when to read it again.
-    doubtful: Option<Instant>,
+    confirm_at: Option<Instant>,
 }
 
 impl Slots {
     fn configure(
         &mut self,
         configs: &[TrackFile],
-        occasion: Occasion,
+        reason: ConfigReason,
         earlier: &KnownTrackers,
         outbox: &mut Outbox,
         now: Instant,
@@ -189,11 +190,15 @@ impl Slots {
                         // The file was initialised at the first start, and may have been written
                         // since.
                         tracker.carry_over(Some(value));
-                    } else if let Err(error) = tracker.write_initial(occasion) {
+                    } else if let Err(error) = tracker.write_initial(reason) {
                         let path = config.path.display();
                         log::warn!("track_file {}: cannot write {path}: {error}", config.name);
                     }
-                    FileSlot { tracker, silent: watch::is_silent(&config.path), doubtful: None }
+                    FileSlot {
+                        tracker,
+                        lacks_events: watch::lacks_inotify(&config.path),
+                        confirm_at: None,
+                    }
                 }
             });
         }
@@ -216,9 +221,9 @@ impl Slots {
         for (slot, is_fresh) in self.slots.iter_mut().zip(fresh) {
             if is_fresh {
                 slot.read(Reading::Confirmed, outbox, now);
-            } else if slot.doubtful.is_none() {
-                // The kernel reports neither a mount, nor a write by another path, nor one of a file that stays open.
-                slot.silent |= watch::is_silent(slot.path());
+            } else if slot.confirm_at.is_none() {
+                // The kernel does not report mounts, writes through another path, or writes to a file that stays open.
+                slot.lacks_events |= watch::lacks_inotify(slot.path());
                 slot.read(Reading::Unprompted, outbox, now);
             }
         }
@@ -226,18 +231,19 @@ impl Slots {
 
     fn handle_timeout(&mut self, now: Instant, outbox: &mut Outbox) {
         for slot in &mut self.slots {
-            if slot.doubtful.is_some_and(|at| at <= now) {
+            if slot.confirm_at.is_some_and(|at| at <= now) {
                 slot.read(Reading::Confirmed, outbox, now);
             }
         }
-        let blind = self.watch.as_ref().is_none_or(FileWatch::has_gaps);
-        let is_polled = |slot: &FileSlot| blind || slot.silent || slot.tracker.is_unreadable();
-        if self.next_look.take_if(|at| *at <= now).is_some() {
+        let polls_all = self.watch.as_ref().is_none_or(FileWatch::has_gaps);
+        let is_polled =
+            |slot: &FileSlot| polls_all || slot.lacks_events || slot.tracker.is_unreadable();
+        if self.next_poll.take_if(|at| *at <= now).is_some() {
             for slot in &mut self.slots {
                 if is_polled(slot) {
                     slot.read(Reading::Fresh, outbox, now);
                 } else if self.watch.as_mut().is_some_and(|it| it.follow_unmounted(slot.path()))
-                    && slot.doubtful.is_none()
+                    && slot.confirm_at.is_none()
                 {
                     slot.read(Reading::Unprompted, outbox, now);
                 }
@@ -245,7 +251,7 @@ impl Slots {
         }
         let awaits_mount = self.watch.as_ref().is_some_and(FileWatch::has_unmounted);
         if awaits_mount || self.slots.iter().any(is_polled) {
-            self.next_look.get_or_insert(now + POLL_INTERVAL);
+            self.next_poll.get_or_insert(now + POLL_INTERVAL);
         }
     }
 
@@ -259,7 +265,7 @@ impl Slots {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        self.slots.iter().filter_map(|slot| slot.doubtful).chain(self.next_look).min()
+        self.slots.iter().filter_map(|slot| slot.confirm_at).chain(self.next_poll).min()
     }
 }
 
@@ -269,11 +275,11 @@ impl FileSlot {
     }
 
     fn read(&mut self, reading: Reading, outbox: &mut Outbox, now: Instant) {
-        self.doubtful = None;
+        self.confirm_at = None;
         match self.tracker.read(reading) {
             ReadResult::Unchanged => {}
-            ReadResult::News(report) => outbox.put(Report::Tracker(report)),
-            ReadResult::Doubtful => self.doubtful = Some(now + SETTLE),
+            ReadResult::Changed(report) => outbox.put(Report::Tracker(report)),
+            ReadResult::Unconfirmed => self.confirm_at = Some(now + CONFIRM_DELAY),
         }
     }
 }
@@ -291,9 +297,15 @@ mod tests {
         let mut outbox = Outbox::new(sys::queue::channel().0, Box::new(|| ()));
         for (text, value) in [("1", 1), ("7", 7), ("", 7), ("0", 0)] {
             std::fs::write(&path, text).unwrap();
-            files.configure(&configs, Occasion::Reload, &KnownTrackers::new(), &mut outbox, now);
+            files.configure(
+                &configs,
+                ConfigReason::Reload,
+                &KnownTrackers::new(),
+                &mut outbox,
+                now,
+            );
             let slot = &files.slots[0];
-            assert_eq!((slot.tracker.value(), slot.doubtful), (Some(value), None));
+            assert_eq!((slot.tracker.value(), slot.confirm_at), (Some(value), None));
         }
     }
 
@@ -305,7 +317,7 @@ mod tests {
         let config = TrackFile { path: path.clone(), ..TrackFile::new("f".into()) };
         let (mut files, now) = (Slots::default(), Instant::now());
         let mut outbox = Outbox::new(sys::queue::channel().0, Box::new(|| ()));
-        files.configure(&[config], Occasion::Start, &KnownTrackers::new(), &mut outbox, now);
+        files.configure(&[config], ConfigReason::Start, &KnownTrackers::new(), &mut outbox, now);
         files.handle_timeout(now, &mut outbox);
         std::fs::remove_dir(&path).unwrap();
         std::fs::write(&path, "7").unwrap();

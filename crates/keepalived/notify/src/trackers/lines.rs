@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How long one of them may take, if no other one hangs.
+/// Timeout for reading one command line, if no other read hangs.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Stack of the thread, bytes.
 const STACK: usize = 64 * 1024;
@@ -24,9 +24,9 @@ pub(super) enum Line {
 #[derive(Debug)]
 pub(super) struct Lines {
     read: fn(u32) -> Line,
-    patience: Duration,
+    timeout: Duration,
     thread: Option<Reader>,
-    /// Processes whose command lines cannot be read now, and the threads that try it.
+    /// Processes whose command lines cannot be read now, and the threads that are blocked on them.
     hanging: Vec<(u32, JoinHandle<()>)>,
 }
 
@@ -43,15 +43,15 @@ impl Default for Lines {
             Ok(line) => line.map_or(Line::Gone, Line::Read),
             Err(_) => Line::Unread,
         };
-        Self { read, patience: READ_TIMEOUT, thread: None, hanging: Vec::new() }
+        Self { read, timeout: READ_TIMEOUT, thread: None, hanging: Vec::new() }
     }
 }
 
 impl Lines {
-    /// With another way to read them.
+    /// Uses another function to read command lines.
     #[cfg(test)]
     pub(super) fn with(read: fn(u32) -> Line) -> Self {
-        Self { read, patience: Duration::from_millis(50), ..Self::default() }
+        Self { read, timeout: Duration::from_millis(50), ..Self::default() }
     }
 
     /// The command lines of these processes.
@@ -81,15 +81,15 @@ impl Lines {
             }
         };
         for &pid in pids.iter().filter(|pid| !self.hangs(**pid)) {
-            // Fails only if the thread has ended, which shows below.
+            // Fails only if the thread has ended, which is detected below.
             let _ = reader.pids.send(pid);
         }
-        // Many that hang shall not cost as many seconds.
-        let patience = self.patience / (self.hanging.len() as u32 + 1);
+        // Shorten the timeout, so that many hanging reads do not cost a second each.
+        let timeout = self.timeout / (self.hanging.len() as u32 + 1);
         for &pid in pids {
             let line = match self.hangs(pid) {
                 true => Ok(Line::Unread),
-                false => reader.lines.recv_timeout(patience),
+                false => reader.lines.recv_timeout(timeout),
             };
             let Ok(line) = line else {
                 log::warn!("track_process: the command line of process {pid} cannot be read");
@@ -104,11 +104,11 @@ impl Lines {
 
 impl Reader {
     fn start(read: fn(u32) -> Line) -> io::Result<Self> {
-        let ((pids, orders), (answers, lines)) = (channel(), channel());
-        // It ends with the queue of orders. Nobody waits for it: it may hang.
+        let ((pids, requests), (responses, lines)) = (channel(), channel());
+        // The thread ends when the queue is closed. It is not joined, because it may hang.
         let work = move || {
-            for pid in orders {
-                if answers.send(read(pid)).is_err() {
+            for pid in requests {
+                if responses.send(read(pid)).is_err() {
                     return;
                 }
             }
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn real_time_a_process_that_cannot_be_read_holds_up_nobody() {
+    fn real_time_hanging_read_does_not_block_other_processes() {
         fn read(pid: u32) -> Line {
             if pid == 2 {
                 loop {
@@ -134,7 +134,7 @@ mod tests {
         }
         let mut lines = Lines::with(read);
         let expected = [Line::Read(vec![1]), Line::Unread, Line::Gone, Line::Read(vec![4])];
-        // On a busy machine others take long too, but come.
+        // On a busy machine other reads may time out too, but succeed later.
         while lines.of(&[1, 2, 3, 4]) != expected {}
         assert!(lines.hanging.iter().any(|(pid, _)| *pid == 2));
     }

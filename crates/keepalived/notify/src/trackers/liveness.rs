@@ -8,20 +8,20 @@ use super::process::ProcessNames;
 use crate::event::{Outcome, Run};
 use crate::settings::ScriptTrackerConfig;
 
-/// A script of this kind, and the processes that it asks for.
+/// A liveness check, and the processes that match it.
 #[derive(Debug)]
-pub(crate) struct Answers {
+pub(crate) struct Liveness {
     script: String,
     check: LivenessCheck,
     /// The user that would run it; `None`: ours.
     user: Option<u32>,
     matching: BTreeSet<u32>,
-    /// One has ended since the last look.
+    /// A matching process has exited since the last call of [`Self::take_lost`].
     lost: bool,
 }
 
-impl Answers {
-    /// `None` for a script that has to be run.
+impl Liveness {
+    /// `None` for a script that must be run.
     pub(crate) fn of(script: &ScriptTrackerConfig) -> Option<Self> {
         Some(Self {
             script: script.name.clone(),
@@ -32,7 +32,7 @@ impl Answers {
         })
     }
 
-    /// Whether the other one asks the same.
+    /// Whether both are the same check.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         (&self.script, &self.check, self.user) == (&other.script, &other.check, other.user)
     }
@@ -44,7 +44,7 @@ impl Answers {
 
     /// Replaces the processes after a complete scan.
     pub(crate) fn replace<'a>(&mut self, all: impl Iterator<Item = (u32, &'a ProcessNames)>) {
-        let found = all.filter(|(pid, seen)| self.asks_for(*pid, seen)).map(|(pid, _)| pid);
+        let found = all.filter(|(pid, seen)| self.is_match(*pid, seen)).map(|(pid, _)| pid);
         let found = found.collect();
         self.lost |= !self.matching.is_subset(&found);
         self.matching = found;
@@ -52,24 +52,23 @@ impl Answers {
 
     /// A process changed; `None`: it has ended.
     pub(crate) fn update(&mut self, pid: u32, seen: Option<&ProcessNames>) {
-        if seen.is_some_and(|seen| self.asks_for(pid, seen)) {
+        if seen.is_some_and(|seen| self.is_match(pid, seen)) {
             self.matching.insert(pid);
         } else {
             self.lost |= self.matching.remove(&pid);
         }
     }
 
-    fn asks_for(&self, pid: u32, seen: &ProcessNames) -> bool {
+    fn is_match(&self, pid: u32, seen: &ProcessNames) -> bool {
         let is_unknown = seen.unread && self.check.program == Program::Pidof;
         matches(&self.check, seen) || is_unknown && self.counts(pid)
     }
 
-    /// Whether a process is one of those that it asks for.
     fn counts(&self, pid: u32) -> bool {
         self.matching.contains(&pid)
     }
 
-    /// The processes that it asks for.
+    /// The matching processes.
     pub(crate) fn pids(&self) -> impl Iterator<Item = u32> {
         self.matching.iter().copied()
     }
@@ -84,7 +83,7 @@ impl Answers {
         self.pids().any(|pid| !self.check.program.signals() || may_signal(self.user, pid))
     }
 
-    /// Why a run has failed although the process is there. The last words of `killall` are "no process found" then.
+    /// Why a run failed although the process exists. `killall` misleadingly prints "no process found" in this case.
     pub(crate) fn refusal(&self, may_signal: impl Fn(Option<u32>, u32) -> bool) -> Option<String> {
         let process = &self.check.process;
         (!self.matching.is_empty() && !self.succeeds(may_signal)).then(|| {
@@ -92,10 +91,11 @@ impl Answers {
         })
     }
 
-    /// What the command would answer; `None`: only a run can tell.
+    /// The result that the command would give; `None` if it must be run.
     ///
-    /// Each make of `pidof` finds more than we do: threads of the kernel such as `nfsd`, or processes by the file that
-    /// they run. And a command may signal more than its user: by our ambient `CAP_KILL`, or by the rights of its file.
+    /// Every implementation of `pidof` finds more than we do: kernel threads such as `nfsd`, or processes by their
+    /// executable. And a command may have more rights to signal than its user: our ambient `CAP_KILL`, or those of its
+    /// file.
     pub(crate) fn run(&self, may_signal: impl Fn(Option<u32>, u32) -> bool) -> Option<Run> {
         let process = &self.check.process;
         let (status, reason) = if self.succeeds(may_signal) {
@@ -109,8 +109,7 @@ impl Answers {
     }
 }
 
-/// Whether the program would find this process. Unlike `killall` and `pgrep`, a zombie never counts:
-/// it serves nobody.
+/// Whether the program would find this process. Unlike in `killall` and `pgrep`, a zombie never counts.
 fn matches(check: &LivenessCheck, seen: &ProcessNames) -> bool {
     let process = &check.process;
     match check.program {
@@ -134,32 +133,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_run_tells_whether_the_process_of_another_user_may_be_signalled() {
+    fn check_must_run_if_its_user_may_not_signal_the_process() {
         let check = LivenessCheck { process: "worker".to_owned(), program: Program::Killall };
         let (script, matching) = ("s".to_owned(), BTreeSet::from([7]));
-        let mut answers = Answers { script, check, user: Some(1000), matching, lost: false };
-        assert_eq!(answers.run(|_, _| true).unwrap().outcome, Outcome::Exited(0));
-        assert!(answers.run(|_, _| false).is_none());
-        assert!(answers.refusal(|_, _| false).unwrap().starts_with("worker runs as another user"));
-        assert_eq!(answers.refusal(|_, _| true), None);
-        answers.update(7, None);
-        assert_eq!(answers.refusal(|_, _| false), None);
-        assert_eq!(answers.run(|_, _| false).unwrap().outcome, Outcome::Exited(1));
+        let mut liveness = Liveness { script, check, user: Some(1000), matching, lost: false };
+        assert_eq!(liveness.run(|_, _| true).unwrap().outcome, Outcome::Exited(0));
+        assert!(liveness.run(|_, _| false).is_none());
+        assert!(liveness.refusal(|_, _| false).unwrap().starts_with("worker runs as another user"));
+        assert_eq!(liveness.refusal(|_, _| true), None);
+        liveness.update(7, None);
+        assert_eq!(liveness.refusal(|_, _| false), None);
+        assert_eq!(liveness.run(|_, _| false).unwrap().outcome, Outcome::Exited(1));
     }
 
     #[test]
-    fn pidof_finds_a_process_again_whose_command_cannot_be_read() {
+    fn pidof_keeps_a_process_whose_command_line_is_unreadable() {
         let check = LivenessCheck { process: "worker".to_owned(), program: Program::Pidof };
         let (script, matching) = ("s".to_owned(), BTreeSet::new());
-        let mut answers = Answers { script, check, user: None, matching, lost: false };
+        let mut liveness = Liveness { script, check, user: None, matching, lost: false };
         let argv = vec!["/opt/worker".to_owned()];
         let read = ProcessNames { comm: "sh".to_owned(), argv, unread: false };
         let unread = ProcessNames { argv: Vec::new(), unread: true, ..read.clone() };
-        answers.replace([(7, &read), (8, &unread)].into_iter());
-        answers.replace([(7, &unread), (8, &unread)].into_iter());
-        answers.update(7, Some(&unread));
-        assert!(answers.pids().eq([7]) && !answers.take_lost());
-        answers.update(7, None);
-        assert!(answers.take_lost());
+        liveness.replace([(7, &read), (8, &unread)].into_iter());
+        liveness.replace([(7, &unread), (8, &unread)].into_iter());
+        liveness.update(7, Some(&unread));
+        assert!(liveness.pids().eq([7]) && !liveness.take_lost());
+        liveness.update(7, None);
+        assert!(liveness.take_lost());
     }
 }

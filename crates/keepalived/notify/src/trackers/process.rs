@@ -18,7 +18,7 @@ pub(crate) struct ProcessNames {
     pub(crate) comm: String,
     /// Its arguments, including the zeroth; empty for kernel threads and zombies.
     pub(crate) argv: Vec<String>,
-    /// The arguments cannot be read now: who counted the process goes on to do so.
+    /// The arguments cannot be read now. A tracker that counted the process keeps counting it.
     pub(crate) unread: bool,
 }
 
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn the_quorum_has_two_ends() {
+    fn quorum_has_a_minimum_and_a_maximum() {
         let now = Instant::now();
         let mut c = config("x");
         (c.quorum, c.quorum_max) = (2, Some(3));
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_do_not_last_are_not_told() {
+    fn changes_shorter_than_the_delay_are_not_reported() {
         let t0 = Instant::now();
         let at = |ms| t0 + Duration::from_millis(ms);
         let mut c = config("x");
@@ -281,14 +281,14 @@ mod tests {
         c.fork_delay = Duration::from_millis(100);
         let mut tracker = ProcessTracker::new(c, None);
         with_count(&mut tracker, 1);
-        assert!(tracker.settle(at(0), true).unwrap().first, "the first finding is told at once");
+        assert!(tracker.settle(at(0), true).unwrap().first, "the first result is reported at once");
         with_count(&mut tracker, 0);
         assert_eq!(tracker.settle(at(0), true), None);
         assert_eq!(tracker.deadline(), Some(at(500)));
         assert_eq!(tracker.settle(at(499), true), None);
         with_count(&mut tracker, 1);
         assert_eq!(tracker.settle(at(499), true), None);
-        assert_eq!(tracker.deadline(), None, "it came back in time");
+        assert_eq!(tracker.deadline(), None, "the process returned within the delay");
         with_count(&mut tracker, 0);
         tracker.settle(at(1000), true);
         assert_eq!(tracker.settle(at(1500), true).unwrap().state, TrackerState::Down);
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_before_is_told_again_only_if_it_changed_for_long() {
+    fn recalled_state_changes_only_after_the_delay() {
         let t0 = Instant::now();
         let mut c = config("x");
         c.terminate_delay = Duration::from_millis(500);
@@ -316,14 +316,14 @@ mod tests {
     }
 
     #[test]
-    fn single_events_keep_the_count() {
+    fn process_events_update_the_count() {
         let mut tracker = ProcessTracker::new(config("x"), None);
         tracker.update(7, Some(&seen("x", &["x"])));
         tracker.update(7, Some(&seen("x", &["x"])));
         assert!(tracker.counts(7));
         assert_eq!(tracker.count(), 1);
         tracker.update(7, Some(&seen("y", &["y"])));
-        assert_eq!(tracker.count(), 0, "it executed something else");
+        assert_eq!(tracker.count(), 0, "the process executed another program");
         tracker.update(7, Some(&seen("x", &["x"])));
         tracker.update(7, None);
         assert_eq!(tracker.count(), 0);
@@ -342,6 +342,6 @@ mod tests {
         tracker.replace([(7, &unread), (8, &unread)].into_iter());
         assert!(tracker.pids().eq([7]));
         tracker.replace([(8, &unread)].into_iter());
-        assert_eq!(tracker.count(), 0, "it has ended");
+        assert_eq!(tracker.count(), 0, "the process has exited");
     }
 }

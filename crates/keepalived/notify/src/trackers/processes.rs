@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use sys::proc_events::{ProcEvents, ProcessEvent};
 
 use super::lines::Lines;
-use super::liveness::Answers;
+use super::liveness::Liveness;
 use super::process::{ProcessNames, ProcessTracker};
 use super::{known_of, scan};
 use crate::engine::Outbox;
@@ -26,23 +26,23 @@ const RESCAN_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_PER_TURN: usize = 256;
 
 /// Maximum number of processes whose end is awaited without kernel events.
-const MOST_AWAITED: usize = 64;
+const MAX_EXIT_WATCHES: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Processes {
     trackers: Vec<ProcessTracker>,
-    answers: Vec<Answers>,
+    liveness: Vec<Liveness>,
     events: Option<ProcEvents>,
     lines: Lines,
     /// Processes whose command lines could not be read, and when that is tried again.
     unread: BTreeSet<u32>,
     next_read: Option<Instant>,
     /// Without events: readable when a counted process ends.
-    ends: Vec<OwnedFd>,
+    exit_watches: Vec<OwnedFd>,
     scanned: Option<Instant>,
     next_scan: Option<Instant>,
-    /// The last scan has failed: nothing is judged until one succeeds.
-    is_blind: bool,
+    /// The last scan failed: no state changes until one succeeds.
+    scan_failed: bool,
 }
 
 impl Processes {
@@ -70,18 +70,18 @@ impl Processes {
                 }
             });
         }
-        // Who does not see a process does not find it.
+        // With `hidepid`, a script of another user would not find the process, so it must really run.
         let hidden = scan::hides_processes();
         let known = config.scripts.iter().filter(|script| {
             !hidden || script.command.run_as.as_ref().is_none_or(|it| it.uid == 0)
         });
-        let mut old = std::mem::take(&mut self.answers);
-        let known = known.filter_map(Answers::of).map(|new| {
+        let mut old = std::mem::take(&mut self.liveness);
+        let known = known.filter_map(Liveness::of).map(|new| {
             let same = old.iter().position(|it| it.is_same(&new));
             same.map_or(new, |same| old.swap_remove(same))
         });
-        self.answers = known.collect();
-        if self.trackers.is_empty() && self.answers.is_empty() {
+        self.liveness = known.collect();
+        if self.trackers.is_empty() && self.liveness.is_empty() {
             *self = Self::default();
             return;
         }
@@ -99,7 +99,7 @@ impl Processes {
         }
         if self.next_read.is_some_and(|at| at <= now) {
             for pid in std::mem::take(&mut self.unread) {
-                self.look_at(pid);
+                self.read_process(pid);
             }
         }
         self.settle(now, outbox);
@@ -108,39 +108,39 @@ impl Processes {
     pub(super) fn deadline(&self) -> Option<Instant> {
         let next = self.next_scan.into_iter().chain(self.next_read);
         let delays = self.trackers.iter().filter_map(ProcessTracker::deadline);
-        delays.filter(|_| !self.is_blind).chain(next).min()
+        delays.filter(|_| !self.scan_failed).chain(next).min()
     }
 
-    /// What a script that only asks for a process would find now; `None`: it has to be run.
-    pub(super) fn answer(
+    /// The current result of a liveness check; `None` if the script must be run.
+    pub(super) fn evaluate_liveness(
         &mut self,
         script: &str,
         outbox: &mut Outbox,
         now: Instant,
     ) -> Option<Run> {
-        let place = self.answers.iter().position(|it| it.script() == script)?;
+        let index = self.liveness.iter().position(|it| it.script() == script)?;
         // Scripts that are due together share a scan.
         if self.events.is_none() && self.scanned != Some(now) {
             self.scan(now, outbox);
         }
-        self.answers[place].run(scan::may_signal).filter(|_| !self.is_blind)
+        self.liveness[index].run(scan::may_signal).filter(|_| !self.scan_failed)
     }
 
-    /// Why such a script has failed, if its process is there.
+    /// Why a liveness check failed although its process exists.
     pub(super) fn refusal(&self, script: &str) -> Option<String> {
-        self.answers.iter().find(|it| it.script() == script)?.refusal(scan::may_signal)
+        self.liveness.iter().find(|it| it.script() == script)?.refusal(scan::may_signal)
     }
 
-    /// The scripts that ask for a process that has ended since the last call.
+    /// The liveness checks that have lost a process since the last call.
     pub(super) fn lost(&mut self) -> Vec<String> {
-        let lost = self.answers.iter_mut().filter_map(|it| it.take_lost().then_some(&*it));
+        let lost = self.liveness.iter_mut().filter_map(|it| it.take_lost().then_some(&*it));
         let lost = lost.filter(|it| !it.succeeds(scan::may_signal));
         lost.map(|it| it.script().to_owned()).collect()
     }
 
-    /// Events are there.
+    /// Handles pending process events.
     pub(super) fn serve(&mut self, outbox: &mut Outbox, now: Instant) {
-        if self.events.is_none() && !self.ends.is_empty() {
+        if self.events.is_none() && !self.exit_watches.is_empty() {
             self.scan(now, outbox);
             return;
         }
@@ -150,7 +150,7 @@ impl Processes {
             match events.next_event() {
                 Ok(Some(ProcessEvent::Lost)) => {
                     self.scan(now, outbox);
-                    // Until its queue is empty the kernel drops further events, and does not say so again.
+                    // Until its queue is empty the kernel drops further events, without reporting the loss again.
                     self.next_scan = Some(now + POLL_INTERVAL);
                     return;
                 }
@@ -169,7 +169,7 @@ impl Processes {
 
     /// Readable when there are events for [`Processes::serve`].
     pub(super) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.events.iter().map(AsFd::as_fd).chain(self.ends.iter().map(AsFd::as_fd))
+        self.events.iter().map(AsFd::as_fd).chain(self.exit_watches.iter().map(AsFd::as_fd))
     }
 
     fn listen(&mut self, buffer: Option<(usize, bool)>) {
@@ -185,11 +185,11 @@ impl Processes {
     /// Scans all processes.
     fn scan(&mut self, now: Instant, outbox: &mut Outbox) {
         self.scanned = Some(now);
-        self.ends.clear();
+        self.exit_watches.clear();
         let all = match scan::all(&mut self.lines) {
             Ok(all) => all,
             Err(error) => {
-                if !std::mem::replace(&mut self.is_blind, true) {
+                if !std::mem::replace(&mut self.scan_failed, true) {
                     log::error!(
                         "tracked processes keep their last state: cannot read /proc: {error}"
                     );
@@ -198,31 +198,31 @@ impl Processes {
                 return;
             }
         };
-        self.is_blind = false;
+        self.scan_failed = false;
         let has_events = self.events.is_some();
         let interval = if has_events { RESCAN_INTERVAL } else { POLL_INTERVAL };
-        // Without events, scripts have a scan of their own when they are due.
+        // Without events, liveness checks trigger their own scan when they are due.
         let is_needed = has_events || !self.trackers.is_empty();
         self.next_scan = is_needed.then(|| now + interval);
         self.unread = all.iter().filter(|(_, seen)| seen.unread).map(|(pid, _)| *pid).collect();
-        for answers in &mut self.answers {
-            answers.replace(all.iter().map(|(pid, seen)| (*pid, seen)));
+        for check in &mut self.liveness {
+            check.replace(all.iter().map(|(pid, seen)| (*pid, seen)));
         }
         for tracker in &mut self.trackers {
             tracker.replace(all.iter().map(|(pid, seen)| (*pid, seen)));
         }
-        self.await_ends();
+        self.watch_exits();
         self.settle(now, outbox);
     }
 
-    /// Without events: has the end of each process reported that anybody counts.
-    fn await_ends(&mut self) {
+    /// Without kernel events, opens a descriptor for each counted process to detect its exit.
+    fn watch_exits(&mut self) {
         if self.events.is_none() {
             let counted = self.trackers.iter().flat_map(ProcessTracker::pids);
             let counted: BTreeSet<u32> =
-                counted.chain(self.answers.iter().flat_map(Answers::pids)).collect();
-            let watched = counted.into_iter().take(MOST_AWAITED).map(sys::process::watch);
-            self.ends.extend(watched.flatten());
+                counted.chain(self.liveness.iter().flat_map(Liveness::pids)).collect();
+            let watched = counted.into_iter().take(MAX_EXIT_WATCHES).map(sys::process::watch);
+            self.exit_watches.extend(watched.flatten());
         }
     }
 
@@ -230,7 +230,7 @@ impl Processes {
     /// harm.
     fn apply(&mut self, event: ProcessEvent) {
         let pid = match event {
-            // Also if the parent is not counted: that of a daemon may have ended before we could look at it.
+            // Even if the parent is not counted: a daemon's parent may have exited before it could be read.
             ProcessEvent::Forked { child: pid, .. }
             | ProcessEvent::Executed { pid }
             | ProcessEvent::Renamed { pid } => pid,
@@ -240,10 +240,10 @@ impl Processes {
             }
             ProcessEvent::Lost => return,
         };
-        self.look_at(pid);
+        self.read_process(pid);
     }
 
-    fn look_at(&mut self, pid: u32) {
+    fn read_process(&mut self, pid: u32) {
         if let Ok(seen) = scan::one(pid, &mut self.lines) {
             self.update(pid, seen.as_ref());
         } else {
@@ -258,17 +258,17 @@ impl Processes {
             self.unread.remove(&pid);
         }
         self.trackers.iter_mut().for_each(|tracker| tracker.update(pid, seen));
-        self.answers.iter_mut().for_each(|answers| answers.update(pid, seen));
+        self.liveness.iter_mut().for_each(|check| check.update(pid, seen));
     }
 
     fn settle(&mut self, now: Instant, outbox: &mut Outbox) {
         let next = self.next_read.filter(|at| *at > now).unwrap_or(now + POLL_INTERVAL);
         self.next_read = (!self.unread.is_empty()).then_some(next);
-        if self.is_blind {
+        if self.scan_failed {
             return;
         }
         let events = self.events.is_some();
-        // A process that was read just now may have begun after `now`: its delay must not.
+        // A process that was just read may have started after `now`, and its delay must not start earlier.
         let now = now.max(Instant::now());
         for tracker in &mut self.trackers {
             if let Some(report) = tracker.settle(now, events) {
@@ -299,7 +299,7 @@ mod tests {
         let (own, now) = (std::process::id(), Instant::now());
         let mut outbox = Outbox::new(sys::queue::channel().0, Box::new(|| ()));
         let mut processes = Processes { lines: Lines::with(read), ..Processes::default() };
-        processes.look_at(own);
+        processes.read_process(own);
         processes.settle(now, &mut outbox);
         let next = now + POLL_INTERVAL;
         assert_eq!((processes.unread.contains(&own), processes.deadline()), (true, Some(next)));
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_daemon_counts_whose_parent_has_ended_before_its_events_are_read() {
+    fn daemon_is_counted_if_its_parent_exits_before_events_are_read() {
         let (parent, child) = (u32::MAX, std::process::id());
         let mut processes = Processes::default();
         let process = scan::one(child, &mut processes.lines).unwrap().unwrap().comm;
@@ -330,7 +330,7 @@ mod tests {
     fn may_need_vm_the_scan_after_lost_events_is_repeated() {
         let events = ProcEvents::open(Some((8192, false)));
         let Some(events) = testkit::here_or_in_vm("process events", events) else { return };
-        // Threads are told too.
+        // Threads also cause events.
         (0..100).for_each(|_| std::thread::spawn(|| ()).join().unwrap());
         let mut processes = Processes { events: Some(events), ..Processes::default() };
         let now = Instant::now();

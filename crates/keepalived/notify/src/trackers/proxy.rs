@@ -7,7 +7,7 @@
 //! 3. Leaving: the proxy is stopping, and waits to be released.
 //! 4. Released: another proxy serves the same parts, or the VRRP role has handed over.
 //!
-//! Each proxy is polled every second, and counts as hung after [`MAX_MISSED_BEATS`] seconds without a response.
+//! Each proxy is polled every second, and counts as hung after [`MAX_MISSED_POLLS`] seconds without a response.
 //!
 //! A part that is lost while a notify script runs gets the grace period to recover, without a handover. Many such
 //! scripts restart the proxy, so each transition would otherwise cause the next one. The grace period also applies
@@ -28,20 +28,20 @@ use crate::event::{
 /// The number of a connection to a proxy.
 pub(crate) type Peer = u64;
 
-/// How often proxies are asked for a sign of life.
-const BEAT: Duration = Duration::from_secs(1);
-/// So many beats later one that has not answered hangs. Beats are counted instead of time: if we were
-/// held up ourselves, it has had no chance to answer.
-const MAX_MISSED_BEATS: u8 = 4;
-/// The longest grace after a handover in which nobody took over: about an election. Another node may be ready a
-/// moment later, which a MASTER does not hear, and this proxy may never come back.
-const LONGEST_IN_VAIN: Duration = Duration::from_secs(4);
+/// The interval for polling proxies.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A proxy that has not responded for this many polls is hung. Polls are counted instead of time, because the proxy has
+/// had no chance to respond if this process was stalled.
+const MAX_MISSED_POLLS: u8 = 4;
+/// The maximum grace period after a handover in which no node took over: about one election. Another node may become
+/// ready a moment later, which a MASTER cannot detect, and the proxy may never return.
+const MAX_GRACE_WITHOUT_TAKEOVER: Duration = Duration::from_secs(4);
 /// This many worker crashes within [`CRASH_LOOP_WINDOW`] are a crash loop.
 const CRASH_LOOP_COUNT: usize = 3;
 /// A crash loop ends after this time without a crash.
 const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(60);
 
-/// What has to be done.
+/// An action for the I/O side.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     /// A part's state.
@@ -50,9 +50,9 @@ pub(crate) enum Action {
     HandOver(Vec<Part>),
     /// That proxy has stopped waiting, or may stop now.
     HandedOver,
-    /// Tell this proxy that it may stop.
+    /// Allow this proxy to stop.
     Release(Peer),
-    /// Ask this proxy again what it can serve.
+    /// Query this proxy for the parts that it can serve.
     Ask(Peer),
     /// A crash loop has started (`true`) or ended.
     CrashLoop(bool),
@@ -88,24 +88,24 @@ impl Crashes {
     }
 }
 
-/// A proxy, as far as it is known.
+/// The known state of a proxy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
-    /// It has not said anything yet: it starts, or takes the place of one that died.
+    /// It has not reported yet: it is starting, or replaces one that died.
     Silent { until: Instant },
-    /// It should have said something, or its threads stand still.
+    /// Its report is overdue, or its threads are stalled.
     Hanging,
     /// It serves these parts.
     Serving(Vec<Part>),
-    /// It serves them until it is released. `asked`: the VRRP role hands over.
-    Leaving { parts: Vec<Part>, asked: bool },
-    /// It may stop. `told`: it knows.
-    Released { told: bool },
+    /// It serves the parts until it is released. `requested`: the handover was requested from the VRRP role.
+    Leaving { parts: Vec<Part>, requested: bool },
+    /// It may stop. `notified`: the release was sent.
+    Released { notified: bool },
 }
 
 impl State {
-    /// It has said what it serves, and that counts.
-    fn speaks(&self) -> bool {
+    /// Whether it has reported its parts, and the report is still valid.
+    fn has_reported(&self) -> bool {
         matches!(self, Self::Serving(_) | Self::Leaving { .. })
     }
 }
@@ -114,8 +114,8 @@ impl State {
 #[derive(Debug)]
 struct Proxy {
     state: State,
-    /// Beats since it was asked, if it owes an answer.
-    owes: Option<u8>,
+    /// The number of polls since an unanswered query.
+    missed_polls: Option<u8>,
 }
 
 /// A part that is tracked.
@@ -123,10 +123,10 @@ struct Proxy {
 struct Tracked {
     part: Part,
     up: Option<bool>,
-    /// What was reported last, if by this process.
+    /// The last finding that this process reported.
     finding: Option<ProxyFinding>,
     reported: bool,
-    /// A proxy that ran could not serve it, and it has been down since.
+    /// A running proxy could not serve it, and it has been down since.
     has_failed: bool,
 }
 
@@ -136,32 +136,32 @@ pub(crate) struct ProxyTrackers {
     grace: Duration,
     tracked: Vec<Tracked>,
     peers: BTreeMap<Peer, Proxy>,
-    /// Those who have yet to be asked for the parts that are tracked since a reload.
-    unasked: Vec<Peer>,
-    /// Those who have not answered that yet.
+    /// Proxies that must be queried again, because a reload changed the tracked parts.
+    to_query: Vec<Peer>,
+    /// Proxies that have not responded to that query yet.
     outdated: BTreeSet<Peer>,
-    next_beat: Option<Instant>,
-    /// The VRRP role hands over.
+    next_poll: Option<Instant>,
+    /// A handover is in progress.
     handing_over: bool,
-    /// Until when a loss may be the work of a notify script that runs.
+    /// Until this time a lost part may be caused by a running notify script.
     script_until: Option<Instant>,
-    /// Until when such a loss is not reported, or one for which nobody took over.
-    excused_until: Option<Instant>,
+    /// Until this time a lost part is not reported, if a script caused it or no node took over.
+    grace_until: Option<Instant>,
     crashes: Crashes,
     /// The last proxy that exited had announced it.
     was_stopped: bool,
 }
 
 impl ProxyTrackers {
-    /// Tracks these parts; what is known of them stays. `grace`: how long a proxy may be silent.
+    /// Sets the tracked parts, and keeps the state of known ones. `grace`: how long a proxy may be silent.
     pub(crate) fn configure(&mut self, parts: &[Part], grace: Duration) {
         self.grace = grace;
         if !self.tracks(parts) {
-            for (peer, Proxy { state, owes }) in &mut self.peers {
-                // Who watches it again would hold it up.
+            for (peer, Proxy { state, missed_polls }) in &mut self.peers {
+                // A new query would delay the stop of a released proxy.
                 if !matches!(state, State::Released { .. }) {
-                    owes.get_or_insert(0);
-                    self.unasked.push(*peer);
+                    missed_polls.get_or_insert(0);
+                    self.to_query.push(*peer);
                     self.outdated.insert(*peer);
                 }
             }
@@ -170,7 +170,7 @@ impl ProxyTrackers {
         self.tracked = parts
             .iter()
             .map(|part| match old.iter().position(|it| it.part == *part) {
-                Some(place) => old.swap_remove(place),
+                Some(index) => old.swap_remove(index),
                 None => Tracked {
                     part: part.clone(),
                     up: None,
@@ -192,53 +192,53 @@ impl ProxyTrackers {
         if let Some(tracked) = self.tracked.iter_mut().find(|it| it.part == *part) {
             (tracked.up, tracked.reported) = (Some(up), true);
         }
-        // It may have died while a proxy waited for it: the next one has to hear of the end.
+        // The earlier process may have died during a handover, whose end must still be reported.
         self.handing_over = true;
     }
 
-    /// A proxy answers.
+    /// A connection to a proxy was opened.
     pub(crate) fn connected(&mut self, peer: Peer, now: Instant) {
         let state = State::Silent { until: now + self.grace };
-        self.peers.insert(peer, Proxy { state, owes: Some(0) });
+        self.peers.insert(peer, Proxy { state, missed_polls: Some(0) });
     }
 
-    /// A proxy says what it can serve, and whether it was told to stop.
+    /// A proxy reports the parts that it can serve, and whether it is stopping.
     pub(crate) fn told(&mut self, peer: Peer, parts: Vec<Part>, leaving: bool) {
-        let Some(Proxy { state, owes }) = self.peers.get_mut(&peer) else { return };
-        *owes = None;
+        let Some(Proxy { state, missed_polls }) = self.peers.get_mut(&peer) else { return };
+        *missed_polls = None;
         self.outdated.remove(&peer);
         if matches!(state, State::Silent { .. }) {
             self.crashes.was_replaced |= std::mem::take(&mut self.crashes.awaits_replacement);
         }
         *state = match state {
-            State::Released { told } => State::Released { told: *told },
-            State::Leaving { asked, .. } => State::Leaving { parts, asked: *asked },
-            _ if leaving => State::Leaving { parts, asked: false },
+            State::Released { notified } => State::Released { notified: *notified },
+            State::Leaving { requested, .. } => State::Leaving { parts, requested: *requested },
+            _ if leaving => State::Leaving { parts, requested: false },
             _ => State::Serving(parts),
         };
     }
 
-    /// Whether only a check can bring this part back. A new proxy takes all servers for UP, also those that the last
-    /// one could not reach: the address would come to a node that cannot serve.
+    /// Whether this part needs a successful health check to come up again. A new proxy assumes that all servers are UP,
+    /// even those that the last one could not reach, so the address could move to a node that cannot serve.
     pub(crate) fn doubts(&self, part: &Part) -> bool {
         self.tracked.iter().any(|it| it.part == *part && it.has_failed)
     }
 
-    /// Goes on with such a doubt of an earlier process.
+    /// Restores that requirement from an earlier process.
     pub(crate) fn doubt(&mut self, part: &Part) {
         if let Some(tracked) = self.tracked.iter_mut().find(|it| it.part == *part) {
             tracked.has_failed = true;
         }
     }
 
-    /// A proxy says that its threads stand still.
+    /// A proxy reports that its threads are stalled.
     pub(crate) fn stalled(&mut self, peer: Peer) {
         if let Some(proxy) = self.peers.get_mut(&peer) {
-            *proxy = Proxy { state: State::Hanging, owes: None };
+            *proxy = Proxy { state: State::Hanging, missed_polls: None };
         }
     }
 
-    /// A proxy has ended.
+    /// The connection to a proxy was closed.
     pub(crate) fn closed(&mut self, peer: Peer) {
         let state = self.peers.remove(&peer).map(|proxy| proxy.state);
         self.crashes.awaits_replacement |= matches!(state, Some(State::Serving(_)));
@@ -251,46 +251,47 @@ impl ProxyTrackers {
         self.outdated.remove(&peer);
     }
 
-    /// The VRRP role has handed over what it could. `in_vain`: an instance is MASTER all the same.
-    pub(crate) fn handed_over(&mut self, in_vain: bool, now: Instant) {
+    /// The VRRP role has finished the handover. `still_master`: an instance is still MASTER.
+    pub(crate) fn handed_over(&mut self, still_master: bool, now: Instant) {
         for Proxy { state, .. } in self.peers.values_mut() {
-            if matches!(state, State::Leaving { asked: true, .. }) {
-                *state = State::Released { told: false };
-                if in_vain {
-                    self.excused_until.get_or_insert(now + self.grace.min(LONGEST_IN_VAIN));
+            if matches!(state, State::Leaving { requested: true, .. }) {
+                *state = State::Released { notified: false };
+                if still_master {
+                    self.grace_until
+                        .get_or_insert(now + self.grace.min(MAX_GRACE_WITHOUT_TAKEOVER));
                 }
             }
         }
     }
 
-    /// A notify script runs, and counts until then; `None`: there is none.
+    /// A running notify script may restart a proxy until this time; `None` if no script is running.
     pub(crate) fn script_runs(&mut self, until: Option<Instant>) {
         self.script_until = until;
     }
 
-    /// Whether parts are lost, and the notify script that is taken for the cause still runs.
+    /// Whether parts are lost, and the notify script that presumably caused it is still running.
     pub(crate) fn is_excused_by_script(&self, now: Instant) -> bool {
-        self.excused_until.is_some() && self.script_until.is_some_and(|until| now < until)
+        self.grace_until.is_some() && self.script_until.is_some_and(|until| now < until)
     }
 
     /// When to call [`ProxyTrackers::settle`] again.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        [self.silent_until(), self.next_beat, self.excused_until, self.crashes.loop_until]
+        [self.silent_until(), self.next_poll, self.grace_until, self.crashes.loop_until]
             .into_iter()
             .flatten()
             .min()
     }
 
-    /// Begins or ends the grace for parts that were up, and that nobody stays to serve. It is not prolonged.
-    fn excuse(&mut self, unserved: &[Part], now: Instant) {
+    /// Starts or ends the grace period for parts that were up and that no remaining proxy serves. It is never extended.
+    fn update_grace_period(&mut self, unserved: &[Part], now: Instant) {
         let is_lost = |it: &Tracked| it.up == Some(true) && unserved.contains(&it.part);
-        // The scripts of a handover are its effect.
+        // Scripts that run during a handover are its effect, not the cause.
         let by_script = !self.handing_over && self.script_until.is_some_and(|until| now < until);
-        let until = self.excused_until.or(by_script.then(|| now + self.grace));
-        self.excused_until = until.filter(|until| now < *until && self.tracked.iter().any(is_lost));
+        let until = self.grace_until.or(by_script.then(|| now + self.grace));
+        self.grace_until = until.filter(|until| now < *until && self.tracked.iter().any(is_lost));
     }
 
-    /// When the first of those who have not said anything yet should have.
+    /// The earliest deadline of a proxy that has not reported yet.
     fn silent_until(&self) -> Option<Instant> {
         let silent = self.peers.values().filter_map(|proxy| match proxy.state {
             State::Silent { until } => Some(until),
@@ -299,37 +300,37 @@ impl ProxyTrackers {
         silent.min()
     }
 
-    /// Asks for signs of life, and gives up those who owe one for too long.
-    fn beat(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        if self.next_beat.take_if(|at| *at <= now).is_some() {
-            for (peer, Proxy { state, owes }) in &mut self.peers {
-                match (&state, &mut *owes) {
-                    // Who watches it again would hold it up.
+    /// Polls the proxies, and marks those with an overdue response as hung.
+    fn poll_proxies(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        if self.next_poll.take_if(|at| *at <= now).is_some() {
+            for (peer, Proxy { state, missed_polls }) in &mut self.peers {
+                match (&state, &mut *missed_polls) {
+                    // A new query would delay the stop of a released proxy.
                     (State::Released { .. }, _) => {}
-                    (_, Some(beats)) => {
-                        *beats = beats.saturating_add(1);
-                        if *beats >= MAX_MISSED_BEATS && !matches!(state, State::Silent { .. }) {
+                    (_, Some(missed)) => {
+                        *missed = missed.saturating_add(1);
+                        if *missed >= MAX_MISSED_POLLS && !matches!(state, State::Silent { .. }) {
                             *state = State::Hanging;
                         }
                     }
                     (_, None) => {
-                        *owes = Some(0);
+                        *missed_polls = Some(0);
                         actions.push(Action::Ask(*peer));
                     }
                 }
             }
         }
         if self.peers.is_empty() {
-            self.next_beat = None;
+            self.next_poll = None;
         } else {
-            self.next_beat.get_or_insert(now + BEAT);
+            self.next_poll.get_or_insert(now + POLL_INTERVAL);
         }
     }
 
-    /// Decides, after anything has changed.
+    /// Returns the actions that are due. Call it after every change.
     pub(crate) fn settle(&mut self, now: Instant) -> Vec<Action> {
-        let mut actions: Vec<Action> = self.unasked.drain(..).map(Action::Ask).collect();
-        self.beat(now, &mut actions);
+        let mut actions: Vec<Action> = self.to_query.drain(..).map(Action::Ask).collect();
+        self.poll_proxies(now, &mut actions);
         for Proxy { state, .. } in self.peers.values_mut() {
             if matches!(state, State::Silent { until } if *until <= now) {
                 *state = State::Hanging;
@@ -339,47 +340,48 @@ impl ProxyTrackers {
         self.crashes.awaits_replacement &= self.silent_until().is_some();
         actions.extend(self.crashes.settle(now));
         let mut outdated = self.outdated.iter().filter_map(|peer| self.peers.get(peer));
-        let awaits = self.silent_until().is_some() || outdated.any(|it| it.state.speaks());
+        let is_pending =
+            self.silent_until().is_some() || outdated.any(|it| it.state.has_reported());
         let stays = |part: &Part| {
             self.peers
                 .values()
                 .any(|it| matches!(&it.state, State::Serving(parts) if parts.contains(part)))
         };
-        // Parts that nobody would serve without those who leave.
-        let alone: Vec<Part> =
+        // Parts that no proxy would serve after the leaving ones have stopped.
+        let unserved: Vec<Part> =
             self.tracked.iter().map(|it| &it.part).filter(|part| !stays(part)).cloned().collect();
-        self.excuse(&alone, now);
-        let restarts = self.excused_until.is_some();
+        self.update_grace_period(&unserved, now);
+        let restarts = self.grace_until.is_some();
         let mut needed = Vec::new();
         let mut released = Vec::new();
         for (peer, Proxy { state, .. }) in &mut self.peers {
-            let State::Leaving { parts, asked } = state else { continue };
-            let mut lost = parts.iter().filter(|part| alone.contains(part)).cloned().peekable();
-            if lost.peek().is_none() || (restarts && !awaits) {
+            let State::Leaving { parts, requested } = state else { continue };
+            let mut lost = parts.iter().filter(|part| unserved.contains(part)).cloned().peekable();
+            if lost.peek().is_none() || (restarts && !is_pending) {
                 released.push(*peer);
-            } else if !awaits && !std::mem::replace(asked, true) {
+            } else if !is_pending && !std::mem::replace(requested, true) {
                 needed.extend(lost);
             }
         }
         for peer in released {
-            let state = State::Released { told: false };
-            self.peers.insert(peer, Proxy { state, owes: None });
+            let state = State::Released { notified: false };
+            self.peers.insert(peer, Proxy { state, missed_polls: None });
         }
-        let awaits = awaits || restarts;
-        self.report(awaits, &mut actions);
+        let is_pending = is_pending || restarts;
+        self.report(is_pending, &mut actions);
         if !needed.is_empty() {
             self.handing_over = true;
             actions.push(Action::HandOver(needed));
         }
-        let asked = |it: &Proxy| matches!(it.state, State::Leaving { asked: true, .. });
-        if self.handing_over && !awaits && !self.peers.values().any(asked) {
+        let is_waiting = |it: &Proxy| matches!(it.state, State::Leaving { requested: true, .. });
+        if self.handing_over && !is_pending && !self.peers.values().any(is_waiting) {
             self.handing_over = false;
             actions.push(Action::HandedOver);
         }
         // Last, so that the parts are reported before the proxy stops.
         for (peer, Proxy { state, .. }) in &mut self.peers {
-            if let State::Released { told } = state
-                && !std::mem::replace(told, true)
+            if let State::Released { notified } = state
+                && !std::mem::replace(notified, true)
             {
                 actions.push(Action::Release(*peer));
             }
@@ -387,7 +389,7 @@ impl ProxyTrackers {
         actions
     }
 
-    fn report(&mut self, awaits: bool, actions: &mut Vec<Action>) {
+    fn report(&mut self, is_pending: bool, actions: &mut Vec<Action>) {
         let states = || self.peers.values().map(|proxy| &proxy.state);
         for tracked in &mut self.tracked {
             let up = states().any(|state| match state {
@@ -396,20 +398,20 @@ impl ProxyTrackers {
                 }
                 State::Silent { .. } | State::Hanging | State::Released { .. } => false,
             });
-            if !up && awaits {
+            if !up && is_pending {
                 continue;
             }
             let finding = match up {
-                true => ProxyFinding::Serves,
-                false if states().any(State::speaks) => ProxyFinding::CannotServe,
-                false if states().any(|state| *state == State::Hanging) => ProxyFinding::Hangs,
-                false if states().next().is_some() => ProxyFinding::Stops,
+                true => ProxyFinding::Serving,
+                false if states().any(State::has_reported) => ProxyFinding::CannotServe,
+                false if states().any(|state| *state == State::Hanging) => ProxyFinding::Hung,
+                false if states().next().is_some() => ProxyFinding::Stopping,
                 false if self.was_stopped => ProxyFinding::Stopped,
                 false => ProxyFinding::NotRunning,
             };
             tracked.has_failed =
                 !up && (tracked.has_failed || finding == ProxyFinding::CannotServe);
-            // What stays down may do so for another reason.
+            // A part that stays down is reported again if the reason changes.
             if tracked.up == Some(up) && (up || tracked.finding == Some(finding)) {
                 continue;
             }
@@ -445,7 +447,7 @@ mod tests {
         trackers
     }
 
-    /// What was decided, in short: `+haproxy` up, `-haproxy` down.
+    /// The due actions in short form: `+haproxy` is up, `-haproxy` is down.
     fn decide(trackers: &mut ProxyTrackers, now: Instant) -> Vec<String> {
         let short = |action| match action {
             Action::Report(report) => {
@@ -455,7 +457,7 @@ mod tests {
             Action::HandOver(parts) => format!("hand over {}", parts.len()),
             Action::HandedOver => "handed over".to_owned(),
             Action::Release(peer) => format!("release {peer}"),
-            Action::Ask(peer) => format!("ask {peer}"),
+            Action::Ask(peer) => format!("query {peer}"),
             Action::CrashLoop(is_looping) => format!("crash loop {is_looping}"),
         };
         trackers.settle(now).into_iter().map(short).collect()
@@ -475,7 +477,7 @@ mod tests {
     fn without_a_proxy_everything_is_down_at_once() {
         let mut trackers = trackers();
         assert_eq!(decide(&mut trackers, Instant::now()), ["-haproxy", "-backend app"]);
-        assert_eq!(decide(&mut trackers, Instant::now()), [""; 0], "once");
+        assert_eq!(decide(&mut trackers, Instant::now()), [""; 0], "reported only once");
     }
 
     #[test]
@@ -493,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backend_that_loses_its_servers_is_down_alone() {
+    fn backend_without_servers_goes_down_alone() {
         let now = Instant::now();
         let mut trackers = serving(now);
         trackers.told(1, vec![Part::Proxy], false);
@@ -503,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn a_death_is_told_at_once_unless_somebody_takes_the_place() {
+    fn crash_is_reported_at_once_unless_a_replacement_connects() {
         let now = Instant::now();
         let mut trackers = serving(now);
         trackers.closed(1);
@@ -516,10 +518,10 @@ mod tests {
         assert_eq!(decide(&mut trackers, now), [""; 0]);
         assert_eq!(trackers.silent_until(), Some(now + GRACE));
         trackers.told(2, both(), false);
-        assert_eq!(decide(&mut trackers, now + GRACE - TICK), ["ask 2"]);
+        assert_eq!(decide(&mut trackers, now + GRACE - TICK), ["query 2"]);
         assert_eq!(trackers.silent_until(), None);
 
-        // And that one does not get on.
+        // The next worker never reports.
         trackers.closed(2);
         trackers.connected(3, now);
         assert_eq!(decide(&mut trackers, now + GRACE - TICK), [""; 0]);
@@ -533,7 +535,7 @@ mod tests {
         let mut actions = decide(trackers, now);
         trackers.told(peer + 1, both(), false);
         actions.extend(decide(trackers, now));
-        actions.retain(|it| !it.starts_with("ask"));
+        actions.retain(|it| !it.starts_with("query"));
         actions
     }
 
@@ -549,7 +551,7 @@ mod tests {
         assert_eq!(replace(&mut trackers, 4, at(89)), ["crash loop true"]);
         // A single further crash extends it.
         assert_eq!(replace(&mut trackers, 5, at(140)), [""; 0]);
-        assert_eq!(decide(&mut trackers, at(200) - TICK), ["ask 6"]);
+        assert_eq!(decide(&mut trackers, at(200) - TICK), ["query 6"]);
         assert_eq!(trackers.deadline(), Some(at(200)));
         assert_eq!(decide(&mut trackers, at(200)), ["crash loop false"]);
         assert_eq!(replace(&mut trackers, 6, at(201)), [""; 0]);
@@ -571,12 +573,12 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_lets_the_old_proxy_go_without_a_handover() {
+    fn successor_releases_the_old_proxy_without_a_handover() {
         let now = Instant::now();
         let mut trackers = serving(now);
         trackers.connected(2, now);
         trackers.told(1, both(), true);
-        assert_eq!(decide(&mut trackers, now), [""; 0], "the new one has not spoken yet");
+        assert_eq!(decide(&mut trackers, now), [""; 0], "the new proxy has not reported yet");
         trackers.told(2, both(), false);
         assert_eq!(decide(&mut trackers, now), ["release 1"]);
         trackers.closed(1);
@@ -589,14 +591,14 @@ mod tests {
         let mut trackers = serving(now);
         trackers.told(1, both(), true);
         assert_eq!(decide(&mut trackers, now), ["hand over 2"]);
-        assert_eq!(decide(&mut trackers, now), [""; 0], "once, and it serves meanwhile");
+        assert_eq!(decide(&mut trackers, now), [""; 0], "requested once, and the parts stay up");
         trackers.handed_over(false, now);
         let all = ["-haproxy", "-backend app", "handed over", "release 1"];
         assert_eq!(decide(&mut trackers, now), all);
     }
 
-    /// The proxy has stopped, and nobody took over.
-    fn left_in_vain(grace: Duration, now: Instant) -> ProxyTrackers {
+    /// The proxy has stopped, and no node took over.
+    fn stopped_without_takeover(grace: Duration, now: Instant) -> ProxyTrackers {
         let mut trackers = serving(now);
         trackers.configure(&both(), grace);
         trackers.told(1, both(), true);
@@ -609,19 +611,19 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_for_which_nobody_took_over_is_no_failure() {
+    fn restart_without_takeover_is_not_a_failure() {
         let now = Instant::now();
-        let mut trackers = left_in_vain(GRACE, now);
+        let mut trackers = stopped_without_takeover(GRACE, now);
         trackers.connected(2, now);
         trackers.told(2, both(), false);
         assert_eq!(decide(&mut trackers, now), ["handed over"]);
     }
 
     #[test]
-    fn a_stop_for_which_nobody_took_over_counts_after_the_grace_or_an_election() {
+    fn stop_without_takeover_is_reported_after_the_grace_period_or_an_election() {
         let now = Instant::now();
-        for (grace, wait) in [(GRACE, GRACE), (GRACE * 30, LONGEST_IN_VAIN)] {
-            let mut trackers = left_in_vain(grace, now);
+        for (grace, wait) in [(GRACE, GRACE), (GRACE * 30, MAX_GRACE_WITHOUT_TAKEOVER)] {
+            let mut trackers = stopped_without_takeover(grace, now);
             assert_eq!(trackers.deadline(), Some(now + wait));
             let all = ["-haproxy", "-backend app", "handed over"];
             assert_eq!(decide(&mut trackers, now + wait), all);
@@ -629,7 +631,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_by_a_notify_script_is_no_failure() {
+    fn restart_by_a_notify_script_is_not_a_failure() {
         let now = Instant::now();
         let restarting = || {
             let mut trackers = serving(now);
@@ -648,14 +650,14 @@ mod tests {
         trackers.script_runs(None);
         trackers.closed(2);
         assert_eq!(decide(&mut trackers, now), ["-haproxy", "-backend app"]);
-        // It does not come back, and the script does not end.
+        // The proxy does not return, and the script does not end.
         let mut trackers = restarting();
         assert_eq!(trackers.deadline(), Some(now + GRACE));
         assert_eq!(decide(&mut trackers, now + GRACE), ["-haproxy", "-backend app"]);
     }
 
     #[test]
-    fn the_scripts_of_a_handover_do_not_cut_it_short() {
+    fn scripts_during_a_handover_do_not_end_it_early() {
         let now = Instant::now();
         let mut trackers = serving(now);
         trackers.told(1, both(), true);
@@ -668,7 +670,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_that_does_not_wait_any_longer_is_down() {
+    fn proxy_that_exits_during_the_handover_is_down() {
         let now = Instant::now();
         let mut trackers = serving(now);
         trackers.told(1, both(), true);
@@ -680,11 +682,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_survives_a_reload_and_a_restart() {
+    fn state_survives_a_reload_and_a_restart() {
         let now = Instant::now();
         let mut trackers = serving(now);
         trackers.configure(&[backend(), Part::Frontend("web".into())], GRACE);
-        assert_eq!(decide(&mut trackers, now), ["ask 1"]);
+        assert_eq!(decide(&mut trackers, now), ["query 1"]);
         trackers.told(1, vec![backend()], false);
         assert_eq!(decide(&mut trackers, now), ["-frontend web"]);
         let mut resumed = self::trackers();
@@ -695,53 +697,53 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_that_gives_no_sign_of_life_is_down_until_it_does() {
+    fn unresponsive_proxy_is_down_until_it_responds() {
         let mut now = Instant::now();
         let mut trackers = serving(now);
-        let mut beat = |trackers: &mut ProxyTrackers| {
-            assert_eq!(trackers.deadline(), Some(now + BEAT));
-            now += BEAT;
+        let mut poll = |trackers: &mut ProxyTrackers| {
+            assert_eq!(trackers.deadline(), Some(now + POLL_INTERVAL));
+            now += POLL_INTERVAL;
             decide(trackers, now)
         };
         for _ in 0..20 {
-            assert_eq!(beat(&mut trackers), ["ask 1"]);
+            assert_eq!(poll(&mut trackers), ["query 1"]);
             trackers.told(1, both(), false);
         }
-        assert_eq!(beat(&mut trackers), ["ask 1"]);
-        for _ in 1..MAX_MISSED_BEATS {
-            assert_eq!(beat(&mut trackers), [""; 0]);
+        assert_eq!(poll(&mut trackers), ["query 1"]);
+        for _ in 1..MAX_MISSED_POLLS {
+            assert_eq!(poll(&mut trackers), [""; 0]);
         }
-        assert_eq!(beat(&mut trackers), ["-haproxy", "-backend app"]);
-        assert_eq!(beat(&mut trackers), [""; 0]);
+        assert_eq!(poll(&mut trackers), ["-haproxy", "-backend app"]);
+        assert_eq!(poll(&mut trackers), [""; 0]);
         trackers.told(1, both(), false);
-        assert_eq!(beat(&mut trackers), ["ask 1", "+haproxy", "+backend app"]);
+        assert_eq!(poll(&mut trackers), ["query 1", "+haproxy", "+backend app"]);
         trackers.stalled(1);
-        assert_eq!(beat(&mut trackers), ["ask 1", "-haproxy", "-backend app"]);
+        assert_eq!(poll(&mut trackers), ["query 1", "-haproxy", "-backend app"]);
     }
 
     #[test]
-    fn who_was_held_up_itself_gives_a_proxy_its_time() {
+    fn own_stall_does_not_mark_the_proxy_as_hung() {
         let now = Instant::now();
         let mut trackers = serving(now);
-        assert_eq!(decide(&mut trackers, now + BEAT), ["ask 1"]);
-        assert_eq!(decide(&mut trackers, now + 1000 * BEAT), [""; 0]);
+        assert_eq!(decide(&mut trackers, now + POLL_INTERVAL), ["query 1"]);
+        assert_eq!(decide(&mut trackers, now + 1000 * POLL_INTERVAL), [""; 0]);
         trackers.told(1, both(), false);
-        assert_eq!(decide(&mut trackers, now + 1001 * BEAT), ["ask 1"]);
+        assert_eq!(decide(&mut trackers, now + 1001 * POLL_INTERVAL), ["query 1"]);
     }
 
     /// The VRRP role dies while a proxy waits for its handover.
     #[test]
-    fn the_next_role_hears_that_no_proxy_waits_any_more() {
+    fn restarted_role_is_notified_that_the_handover_ended() {
         let now = Instant::now();
         let resumed = || {
             let mut trackers = trackers();
             both().iter().for_each(|part| trackers.recall(part, true));
             trackers
         };
-        // The proxy has gone meanwhile.
+        // The proxy has exited meanwhile.
         let mut trackers = resumed();
         assert_eq!(decide(&mut trackers, now), ["-haproxy", "-backend app", "handed over"]);
-        // It still waits.
+        // The proxy is still waiting.
         let mut trackers = resumed();
         trackers.connected(1, now);
         assert_eq!(decide(&mut trackers, now), [""; 0]);

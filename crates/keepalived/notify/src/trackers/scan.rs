@@ -23,7 +23,7 @@ pub(crate) fn one(pid: u32, lines: &mut Lines) -> io::Result<Option<ProcessNames
     Ok(name(pid)?.and_then(|comm| names_of(comm, lines.of(&[pid]).pop()?)))
 }
 
-/// What was read, if it is there. Fails for want of descriptors or memory, which says nothing of a process.
+/// Maps read errors to `None`, except a shortage of descriptors or memory, which says nothing about the process.
 pub(super) fn found<T>(read: io::Result<T>) -> io::Result<Option<T>> {
     match read {
         Err(error) if sys::script::is_shortage(&error) => Err(error),
@@ -31,13 +31,13 @@ pub(super) fn found<T>(read: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Its name in the kernel.
+/// The process's `comm`; `None` if it does not exist or is a zombie.
 fn name(pid: u32) -> io::Result<Option<String>> {
     let stat = found(std::fs::read(format!("/proc/{pid}/stat")))?;
-    Ok(stat.and_then(|stat| name_in(&String::from_utf8_lossy(&stat))))
+    Ok(stat.and_then(|stat| parse_comm(&String::from_utf8_lossy(&stat))))
 }
 
-fn name_in(stat: &str) -> Option<String> {
+fn parse_comm(stat: &str) -> Option<String> {
     // `PID (comm) STATE …`; the name may contain any character, so search for the last parenthesis.
     let (before, after) = stat.rsplit_once(')')?;
     if matches!(after.trim_start().chars().next(), Some('Z' | 'X')) {
@@ -67,7 +67,7 @@ pub(crate) fn may_signal(user: Option<u32>, pid: u32) -> bool {
     if user == 0 {
         return true;
     }
-    // In doubt it is enough that the process runs.
+    // If the status cannot be read, assume that the user may.
     let Ok(status) = found(std::fs::read_to_string(format!("/proc/{pid}/status"))) else {
         return true;
     };
@@ -75,7 +75,7 @@ pub(crate) fn may_signal(user: Option<u32>, pid: u32) -> bool {
     // Real, effective, saved and file system user.
     let ids = status.lines().find_map(|line| line.strip_prefix("Uid:")).unwrap_or_default();
     let ids: Vec<u32> = ids.split_whitespace().filter_map(|id| id.parse().ok()).collect();
-    [0, 2].iter().any(|place| ids.get(*place) == Some(&user))
+    [0, 2].iter().any(|index| ids.get(*index) == Some(&user))
 }
 
 /// Whether users see only their own processes (`hidepid`).
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_test_is_among_all_processes() {
+    fn scan_finds_the_current_process() {
         let (own, mut lines) = (std::process::id(), Lines::default());
         let seen = one(own, &mut lines).unwrap().unwrap();
         assert_eq!(seen.argv, std::env::args().collect::<Vec<_>>());
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dead_are_not_seen() {
+    fn zombies_and_exited_processes_are_skipped() {
         let mut child = std::process::Command::new("/bin/true").spawn().unwrap();
         let (pid, mut lines) = (child.id(), Lines::default());
         while one(pid, &mut lines).unwrap().is_some() {

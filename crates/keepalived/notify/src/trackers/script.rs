@@ -12,7 +12,7 @@ use crate::event::{
     TrackerState,
 };
 use crate::jobs::{JobId, Jobs, Limits};
-use crate::settings::{Occasion, ScriptTrackerConfig, WorkerConfig};
+use crate::settings::{ConfigReason, ScriptTrackerConfig, WorkerConfig};
 use crate::trackers::{Trackers, known_of};
 
 /// With at least this many scripts, their second runs are spread over the interval, so that they do
@@ -22,19 +22,20 @@ const SPREAD_FROM: usize = 8;
 /// Maximum number of scripts started per turn.
 const MAX_PER_TURN: usize = 32;
 
-/// How long a script that has run may fail to start before it counts as unrunnable: its file may be being replaced.
-const REPLACEMENT: Duration = Duration::from_secs(3);
-/// The same while its file is open for writing, as during `scp`.
-const UPLOAD: Duration = Duration::from_secs(10);
+/// How long a script that has run before may fail to start until it counts as unrunnable, in case its file is being
+/// replaced.
+const REPLACEMENT_GRACE: Duration = Duration::from_secs(3);
+/// That grace period while its file is open for writing, as during `scp`.
+const UPLOAD_GRACE: Duration = Duration::from_secs(10);
 /// Maximum time until a script that failed to start is tried again.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// How long no check starts after an interruption.
 const INTERRUPTION: Duration = CHECK_ENDS_WITHIN.saturating_add(Duration::from_millis(300));
 
-/// So long after the end of a process a script that asks for it looks again. `systemctl restart` has started the
-/// next one by then: on all nodes at once, a failure would leave the addresses to nobody for an election.
-const RESTART: Duration = Duration::from_millis(500);
+/// Delay between the exit of a process and the next run of a liveness check for it. `systemctl restart` has started the
+/// new process by then. A failure on all nodes at once would leave the addresses without a MASTER for an election.
+const RECHECK_DELAY: Duration = Duration::from_millis(500);
 
 /// A script, its results and its next start.
 #[derive(Debug)]
@@ -45,7 +46,7 @@ pub(crate) struct ScriptTracker {
     last: Option<bool>,
     in_a_row: u32,
     /// The next result counts at once, whatever `rise` and `fall` are.
-    one_is_enough: bool,
+    next_result_decides: bool,
     reported: bool,
     /// The reason for the current state.
     decided: Option<TrackerDetail>,
@@ -55,7 +56,7 @@ pub(crate) struct ScriptTracker {
     running: bool,
     /// The last reported line of output.
     output: String,
-    /// Since when it cannot be started, while that may be a replacement of its file.
+    /// When it first failed to start, during the grace period for replacing its file.
     unstartable_since: Option<Instant>,
 }
 
@@ -74,13 +75,13 @@ impl ScriptTracker {
         } else {
             0.5 + 0.5 * (index % count + 1) as f64 / count as f64
         };
-        let one_is_enough = !config.init_fail;
+        let next_result_decides = !config.init_fail;
         Self {
             config,
             up: None,
             last: None,
             in_a_row: 0,
-            one_is_enough,
+            next_result_decides,
             reported: false,
             decided: None,
             next_start: now,
@@ -101,12 +102,12 @@ impl ScriptTracker {
     fn recall(&mut self, up: bool) {
         self.up = Some(up);
         self.reported = true;
-        self.one_is_enough = false;
+        self.next_result_decides = false;
     }
 
     /// The report before the first run: with `init_fail` it is down initially.
     pub(crate) fn initial_report(&mut self) -> Option<TrackerReport> {
-        if self.one_is_enough || self.up.is_some() {
+        if self.next_result_decides || self.up.is_some() {
             return None;
         }
         self.up = Some(false);
@@ -118,14 +119,14 @@ impl ScriptTracker {
         (!self.running).then_some(self.next_start)
     }
 
-    /// The last result is not true any more: the next run starts soon.
-    fn look_soon(&mut self, now: Instant) {
+    /// Schedules the next run early, because the last result is outdated.
+    fn check_soon(&mut self, now: Instant) {
         if self.last == Some(true) && !self.running {
-            self.next_start = self.next_start.min(now + RESTART);
+            self.next_start = self.next_start.min(now + RECHECK_DELAY);
         }
     }
 
-    /// A reload: who has mended what a failed check found need not wait for the end of its interval.
+    /// At a reload, runs a failed check at once: the operator may have fixed the cause.
     fn try_again(&mut self, now: Instant) {
         if self.up == Some(false) && !self.running {
             self.next_start = self.next_start.min(now);
@@ -153,8 +154,8 @@ impl ScriptTracker {
         }
     }
 
-    /// The process has ended because its time was over. By default the timeout is the interval: to leave out the run
-    /// that has just become due would double the time for `fall` failures.
+    /// The process has ended after a timeout. By default the timeout equals the interval, so skipping the run that has
+    /// just become due would double the time for `fall` failures.
     fn timed_out(&mut self, now: Instant) {
         self.running = false;
         self.next_start = self.next_start.max(now);
@@ -168,42 +169,42 @@ impl ScriptTracker {
             if self.last == Some(success) { self.in_a_row.saturating_add(1) } else { 1 };
         self.last = Some(success);
         let needed = if success { self.config.rise } else { self.config.fall };
-        let decided = self.one_is_enough || self.in_a_row >= needed;
-        if self.up == Some(success) && !self.is_another_reason(&run) {
+        let decided = self.next_result_decides || self.in_a_row >= needed;
+        if self.up == Some(success) && !self.has_new_failure_reason(&run) {
             return None;
         }
         if !decided && self.up != Some(success) {
             return None;
         }
-        self.one_is_enough = false;
+        self.next_result_decides = false;
         self.up = Some(success);
         Some(self.report(TrackerDetail::ScriptRun { run, in_a_row: self.in_a_row }))
     }
 
-    /// The program could not be started, which says nothing of what it checks. Unless the machine is short of processes
-    /// or memory, the script loses its result: it is absent until a run has another one.
+    /// The program could not be started, which is not a result of the check. Unless processes or memory are short, the
+    /// script's state becomes absent until a run gives a result.
     fn not_started(&mut self, error: NotStarted, now: Instant) -> Option<TrackerReport> {
         self.next_start = self.next_start.min(now + RETRY);
         let grace = match error.obstacle {
             Obstacle::Shortage => return None,
-            Obstacle::BeingWritten => UPLOAD,
-            _ => REPLACEMENT,
+            Obstacle::BeingWritten => UPLOAD_GRACE,
+            _ => REPLACEMENT_GRACE,
         };
         let has_run = self.last.is_some() || self.up == Some(true);
         if has_run && now < *self.unstartable_since.get_or_insert(now) + grace {
             return None;
         }
-        (self.up, self.last, self.one_is_enough) = (None, None, true);
+        (self.up, self.last, self.next_result_decides) = (None, None, true);
         let detail = TrackerDetail::Unrunnable(error.reason);
         (self.decided.as_ref() != Some(&detail)).then(|| self.report(detail))
     }
 
     /// Whether it still fails, but for another reason than the reported one.
-    fn is_another_reason(&mut self, run: &Run) -> bool {
+    fn has_new_failure_reason(&mut self, run: &Run) -> bool {
         match &self.decided {
             _ if run.outcome.is_success() => false,
-            Some(TrackerDetail::ScriptRun { run: told, .. }) => {
-                (&told.outcome, &told.reason) != (&run.outcome, &run.reason)
+            Some(TrackerDetail::ScriptRun { run: reported_run, .. }) => {
+                (&reported_run.outcome, &reported_run.reason) != (&run.outcome, &run.reason)
             }
             Some(_) => true,
             // An earlier process has reported it.
@@ -238,8 +239,8 @@ pub(crate) struct ScriptTrackers {
     next_serial: u64,
     /// Runs of former definitions, by serial number and name.
     cancelled: Cancelled<String>,
-    /// The lack of processes or memory is in the log.
-    told_shortage: bool,
+    /// A shortage of processes or memory has been logged.
+    shortage_logged: bool,
 }
 
 #[derive(Debug)]
@@ -249,7 +250,7 @@ struct Slot {
     tracker: ScriptTracker,
     job: Option<JobId>,
     /// The result of this run is already processed, because it timed out.
-    judged: bool,
+    has_result: bool,
 }
 
 impl Slot {
@@ -284,8 +285,8 @@ impl ScriptTrackers {
                 }
                 known => {
                     let mut tracker = ScriptTracker::new(config.clone(), now, index, configs.len());
-                    // `init_fail` is for the start: later it would take the addresses from a healthy MASTER.
-                    tracker.one_is_enough |= worker.occasion != Occasion::Start;
+                    // `init_fail` applies only at the start: later it would take the addresses from a healthy MASTER.
+                    tracker.next_result_decides |= worker.reason != ConfigReason::Start;
                     if let Some(state) = known_of(earlier, TrackKind::Script, &config.name) {
                         tracker.recall(state == TrackerState::Up);
                     }
@@ -297,16 +298,16 @@ impl ScriptTrackers {
                     tracker.output = known.iter().map(|old| &*old.tracker.output).collect();
                     old.extend(known);
                     self.next_serial += 1;
-                    Slot { serial: self.next_serial, tracker, job: None, judged: false }
+                    Slot { serial: self.next_serial, tracker, job: None, has_result: false }
                 }
             };
             self.slots.push(slot);
         }
-        for gone in old {
-            if let Some(job) = gone.job {
+        for removed in old {
+            if let Some(job) = removed.job {
                 jobs.terminate(job, now);
-                let config = gone.tracker.config;
-                self.cancelled.add(gone.serial, config.name, config.command.program, now);
+                let config = removed.tracker.config;
+                self.cancelled.add(removed.serial, config.name, config.command.program, now);
             }
         }
     }
@@ -328,7 +329,8 @@ impl ScriptTrackers {
                 slot.tracker.next_start = now;
             }
             if slot.tracker.config.liveness.is_some()
-                && let Some(run) = trackers.answer(&slot.tracker.config.name, outbox, now)
+                && let Some(run) =
+                    trackers.evaluate_liveness(&slot.tracker.config.name, outbox, now)
             {
                 slot.tracker.started(now);
                 slot.tracker.ended(now);
@@ -340,25 +342,25 @@ impl ScriptTrackers {
             let config = &slot.tracker.config;
             let purpose = Purpose::Tracker(slot.serial);
             let limit = Some(config.timeout);
-            let terms = Limits {
+            let limits = Limits {
                 limit,
                 kill_after: KILL_CHECK_AFTER,
                 on_parent_exit: OnParentExit::Terminate,
-                heard: true,
+                captures_output: true,
                 may_detach: false,
             };
-            let started = jobs.start(&config.command, terms, purpose, now);
+            let started = jobs.start(&config.command, limits, purpose, now);
             slot.tracker.started(now);
-            slot.judged = false;
+            slot.has_result = false;
             match started {
                 Ok(job) => {
                     slot.job = Some(job);
-                    self.told_shortage = false;
+                    self.shortage_logged = false;
                 }
                 Err(error) => {
                     slot.tracker.ended(now);
                     if error.obstacle == Obstacle::Shortage
-                        && !std::mem::replace(&mut self.told_shortage, true)
+                        && !std::mem::replace(&mut self.shortage_logged, true)
                     {
                         log::error!("checks keep their last state: {}", error.reason);
                     }
@@ -370,18 +372,18 @@ impl ScriptTrackers {
         }
     }
 
-    /// A process ended that this script asks for: it looks again soon.
-    pub(crate) fn look_soon(&mut self, script: &str, now: Instant) {
+    /// Schedules an early run of a liveness check whose process has exited.
+    pub(crate) fn check_soon(&mut self, script: &str, now: Instant) {
         let slot = self.slots.iter_mut().find(|slot| slot.tracker.config.name == script);
         if let Some(slot) = slot {
-            slot.tracker.look_soon(now);
+            slot.tracker.check_soon(now);
         }
     }
 
-    /// Reports the last line of a failed run if it has changed. It travels apart from the result, which is logged.
+    /// Reports the last line of a failed run if it has changed. It is sent separately from the result, which is logged.
     pub(crate) fn output(&mut self, serial: u64, run: &Run, line: String, outbox: &mut Outbox) {
         let Some(slot) = self.slots.iter_mut().find(|slot| slot.serial == serial) else { return };
-        if !run.outcome.is_success() && !slot.judged && slot.tracker.output != line {
+        if !run.outcome.is_success() && !slot.has_result && slot.tracker.output != line {
             slot.tracker.output.clone_from(&line);
             outbox.put(Report::CheckOutput { name: slot.tracker.config.name.clone(), line });
         }
@@ -401,7 +403,7 @@ impl ScriptTrackers {
         {
             run.reason = reason;
         }
-        if !std::mem::replace(&mut slot.judged, true)
+        if !std::mem::replace(&mut slot.has_result, true)
             && let Some(report) = slot.tracker.result(run)
         {
             outbox.put(Report::Tracker(report));
@@ -430,13 +432,13 @@ impl ScriptTrackers {
         self.slots.iter().filter_map(|slot| slot.next_start(&self.cancelled)).min()
     }
 
-    /// Terminates the runs without a result, and starts none for a moment. The end of our process would terminate
-    /// only the scripts themselves: what they have started would go on, and keep the lock of a script from its next run.
+    /// Terminates the running scripts without a result, and delays new runs. Our exit would terminate only the scripts
+    /// themselves: their children would continue, and could hold a lock that the next run needs.
     pub(crate) fn interrupt(&mut self, jobs: &mut Jobs<Purpose>, now: Instant) {
         for slot in &mut self.slots {
             slot.tracker.next_start = slot.tracker.next_start.max(now + INTERRUPTION);
             if let Some(job) = slot.job {
-                slot.judged = true;
+                slot.has_result = true;
                 jobs.terminate(job, now);
             }
         }
@@ -464,7 +466,7 @@ mod tests {
     }
 
     fn feed(tracker: &mut ScriptTracker, results: &str) -> String {
-        let told = results.chars().map(|result| {
+        let states = results.chars().map(|result| {
             let outcome = Outcome::Exited(i32::from(result == '-'));
             match tracker.result(Run { outcome, took: Some(SECOND), reason: String::new() }) {
                 None => '.',
@@ -472,7 +474,7 @@ mod tests {
                 Some(_) => 'D',
             }
         });
-        told.collect()
+        states.collect()
     }
 
     #[test]
@@ -490,11 +492,11 @@ mod tests {
         let report = tracker.initial_report().unwrap();
         assert_eq!((report.state, report.first), (TrackerState::Down, true));
         assert_eq!(tracker.initial_report(), None);
-        assert_eq!(feed(&mut tracker, "-++-"), "D.UD", "the first failure says why");
+        assert_eq!(feed(&mut tracker, "-++-"), "D.UD", "the first failure reports the reason");
     }
 
     #[test]
-    fn a_script_that_fails_for_another_reason_says_so() {
+    fn new_failure_reason_is_reported() {
         let mut tracker = ScriptTracker::new(config(1, 1, false), Instant::now(), 0, 1);
         let mut reported = |status, reason: &str| {
             let outcome = Outcome::Exited(status);
@@ -509,7 +511,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_that_cannot_be_started_for_a_while_loses_its_result() {
+    fn script_that_keeps_failing_to_start_becomes_absent() {
         let now = Instant::now();
         for (obstacle, results, expected) in [
             (Obstacle::Unrunnable, "", Some(0)),
@@ -542,10 +544,10 @@ mod tests {
     }
 
     #[test]
-    fn a_carried_over_state_is_told_only_when_it_changes() {
+    fn carried_over_state_is_reported_again_only_on_change() {
         let mut tracker = ScriptTracker::new(config(1, 2, true), Instant::now(), 0, 1);
         let mut earlier = ScriptTracker::new(config(1, 1, false), Instant::now(), 0, 1);
-        assert_eq!(tracker.carry_over(&earlier), None, "it had found nothing yet");
+        assert_eq!(tracker.carry_over(&earlier), None, "there is no result yet");
         feed(&mut earlier, "+");
         let report = tracker.carry_over(&earlier).unwrap();
         assert_eq!((report.state, report.first), (TrackerState::Up, false));
@@ -564,27 +566,27 @@ mod tests {
         assert_eq!(tracker.next_start(), Some(t0 + SECOND));
         tracker.started(t0 + SECOND);
         tracker.ended(t0 + SECOND * 7 / 2);
-        assert_eq!(tracker.next_start(), Some(t0 + SECOND * 4), "missed runs are not made up for");
+        assert_eq!(tracker.next_start(), Some(t0 + SECOND * 4), "missed runs are skipped");
         tracker.started(t0 + SECOND * 9);
         tracker.ended(t0 + SECOND * 9);
-        assert_eq!(tracker.next_start(), Some(t0 + SECOND * 10), "nor after a long pause");
+        assert_eq!(tracker.next_start(), Some(t0 + SECOND * 10), "also after a long pause");
     }
 
     #[test]
-    fn a_process_that_has_ended_has_time_for_a_restart_but_no_look_is_put_off() {
+    fn process_exit_triggers_an_early_check_but_never_delays_one() {
         let t0 = Instant::now();
-        for (ended, look) in [(SECOND / 10, SECOND * 6 / 10), (SECOND * 9 / 10, SECOND)] {
+        for (ended, next_check) in [(SECOND / 10, SECOND * 6 / 10), (SECOND * 9 / 10, SECOND)] {
             let mut tracker = ScriptTracker::new(config(1, 1, false), t0, 0, 1);
             tracker.started(t0);
             tracker.ended(t0);
             feed(&mut tracker, "+");
-            tracker.look_soon(t0 + ended);
-            assert_eq!(tracker.next_start(), Some(t0 + look));
+            tracker.check_soon(t0 + ended);
+            assert_eq!(tracker.next_start(), Some(t0 + next_check));
         }
     }
 
     #[test]
-    fn a_script_that_hangs_fails_once_in_each_interval() {
+    fn hanging_script_fails_once_per_interval() {
         let t0 = Instant::now();
         let mut tracker = ScriptTracker::new(config(1, 1, false), t0, 0, 1);
         tracker.started(t0);

@@ -14,10 +14,10 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, WatchDescriptor};
 use nix::sys::statfs;
 
 /// The kernel's limit for following links.
-const MOST_LINKS: usize = 40;
+const MAX_LINKS: usize = 40;
 
 /// Maximum number of repetitions if a path changes while it is being watched.
-const MOST_ROUNDS: usize = 8;
+const MAX_ROUNDS: usize = 8;
 
 /// A directory entry in the path of a file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,7 @@ pub struct FileWatch {
     files: BTreeMap<PathBuf, BTreeSet<Step>>,
     /// The kernel has refused a watch since the files were set.
     has_gaps: bool,
-    /// Files that have lost a filesystem in their path since then. The kernel does not report its return.
+    /// Files whose path has had a filesystem unmounted since then. The kernel does not report a new mount.
     unmounted: BTreeSet<PathBuf>,
 }
 
@@ -69,12 +69,12 @@ impl FileWatch {
         self.has_gaps
     }
 
-    /// Whether a file has lost a filesystem in its path.
+    /// Whether a filesystem in the path of any file was unmounted.
     pub(super) fn has_unmounted(&self) -> bool {
         !self.unmounted.is_empty()
     }
 
-    /// Whether this file has. If so, whatever is mounted there now is watched.
+    /// Whether a filesystem in this file's path was unmounted. If so, watches whatever is mounted there now.
     pub(super) fn follow_unmounted(&mut self, file: &Path) -> bool {
         let is_unmounted = self.unmounted.contains(file);
         if is_unmounted {
@@ -139,13 +139,13 @@ impl FileWatch {
 
     /// Watches the current path of a file.
     fn follow(&mut self, file: &Path) {
-        for _ in 0..MOST_ROUNDS {
-            let way = way(file);
+        for _ in 0..MAX_ROUNDS {
+            let steps = path_steps(file);
             let mut fresh = false;
-            for step in &way {
+            for step in &steps {
                 fresh |= self.add(&step.directory);
             }
-            self.files.insert(file.to_owned(), way);
+            self.files.insert(file.to_owned(), steps);
             // Existing watches report changes. After adding a new one, check again: the entry may
             // have changed before.
             if !fresh {
@@ -156,7 +156,7 @@ impl FileWatch {
 
     /// Watches a directory; true if it was not watched before.
     fn add(&mut self, directory: &Path) -> bool {
-        // Not `IN_ATTRIB`: a `chmod` would have the file read while `slow_command > FILE` keeps it empty.
+        // Not `IN_ATTRIB`: a `chmod` would trigger a read while `slow_command > FILE` keeps the file empty.
         let flags = AddWatchFlags::IN_CLOSE_WRITE
             | AddWatchFlags::IN_MOVED_TO
             | AddWatchFlags::IN_MOVED_FROM
@@ -188,7 +188,7 @@ impl FileWatch {
         let used: BTreeSet<&Path> = self
             .files
             .values()
-            .flat_map(|way| way.iter().map(|step| step.directory.as_path()))
+            .flat_map(|steps| steps.iter().map(|step| step.directory.as_path()))
             .collect();
         let (kept, dropped): (BTreeMap<_, _>, BTreeMap<_, _>) =
             std::mem::take(&mut self.directories)
@@ -214,7 +214,7 @@ impl AsFd for FileWatch {
 
 /// Every directory in the path of a file, with the entry searched there; up to the first missing
 /// one.
-fn way(file: &Path) -> BTreeSet<Step> {
+fn path_steps(file: &Path) -> BTreeSet<Step> {
     let mut steps = BTreeSet::new();
     let mut directory = PathBuf::from("/");
     let mut names: VecDeque<OsString> = names(&absolute(file)).collect();
@@ -229,7 +229,7 @@ fn way(file: &Path) -> BTreeSet<Step> {
         match std::fs::read_link(&next) {
             Ok(target) => {
                 links += 1;
-                if links > MOST_LINKS {
+                if links > MAX_LINKS {
                     break;
                 }
                 if target.is_absolute() {
@@ -247,7 +247,7 @@ fn way(file: &Path) -> BTreeSet<Step> {
     steps
 }
 
-/// A relative path begins in the working directory, as when the file is read.
+/// A relative path starts in the working directory, as when the file is read.
 fn absolute(file: &Path) -> PathBuf {
     std::path::absolute(file).unwrap_or_else(|_| file.to_owned())
 }
@@ -260,13 +260,13 @@ fn names(path: &Path) -> impl Iterator<Item = OsString> {
 
 /// Whether the kernel reports no changes on the file's filesystem: network, user-space and kernel
 /// filesystems. Keepalived refuses these; we poll them.
-pub(crate) fn is_silent(file: &Path) -> bool {
+pub(crate) fn lacks_inotify(file: &Path) -> bool {
     /// CIFS and SMB2, which the library does not define.
     const CIFS: statfs::FsType = statfs::FsType(0xff53_4d42_u32 as _);
     const SMB2: statfs::FsType = statfs::FsType(0xfe53_4d42_u32 as _);
     /// 9P, common in virtual machines.
     const NINE_P: statfs::FsType = statfs::FsType(0x0102_1997);
-    // A missing file will come where its nearest directory is.
+    // A missing file will be created on the filesystem of its nearest existing directory.
     let found = absolute(file).ancestors().find_map(|path| statfs::statfs(path).ok());
     let Some(found) = found else { return false };
     [
@@ -311,7 +311,7 @@ mod tests {
             self.dir.path().join(path)
         }
 
-        /// Events are in the queue when the system call that caused them is over.
+        /// Events are queued by the time the system call that caused them returns.
         fn assert_seen(&mut self, what: &str) {
             assert_eq!(self.watch.changed(), std::slice::from_ref(&self.file), "{what}");
             assert!(self.watch.changed().is_empty(), "{what}: once");
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_may_come_go_and_come_again() {
+    fn directories_may_be_created_removed_and_moved() {
         let mut f = Fixture::new("a/b/f").start();
         fs::create_dir(f.at("a")).unwrap();
         f.assert_seen("a created");
@@ -393,13 +393,13 @@ mod tests {
         fs::write(f.at("two/f"), "y").unwrap();
         f.assert_seen("the new target was written");
         fs::write(f.at("one/f"), "z").unwrap();
-        assert!(f.watch.changed().is_empty(), "the old target is of no interest");
+        assert!(f.watch.changed().is_empty(), "the old target is no longer watched");
     }
 
     #[test]
     fn a_relative_path_begins_in_the_working_directory() {
         let directory = std::env::current_dir().unwrap();
-        assert!(way(Path::new("f")).contains(&Step { directory, name: "f".into() }));
+        assert!(path_steps(Path::new("f")).contains(&Step { directory, name: "f".into() }));
     }
 
     #[test]
@@ -414,10 +414,10 @@ mod tests {
     }
 
     #[test]
-    fn silent_filesystems_are_known() {
-        assert!(is_silent(Path::new("/proc/self/stat")));
-        assert!(is_silent(Path::new("/proc/sys/not/yet")));
-        assert!(!is_silent(&std::env::temp_dir()));
-        assert!(!is_silent(Path::new("/nonexistent")));
+    fn filesystems_without_inotify_are_recognised() {
+        assert!(lacks_inotify(Path::new("/proc/self/stat")));
+        assert!(lacks_inotify(Path::new("/proc/sys/not/yet")));
+        assert!(!lacks_inotify(&std::env::temp_dir()));
+        assert!(!lacks_inotify(Path::new("/nonexistent")));
     }
 }

@@ -1,4 +1,4 @@
-//! Lookups and the rules about scripts, on an invented system.
+//! Lookups and script security, on a fake system.
 
 mod outside;
 mod security;

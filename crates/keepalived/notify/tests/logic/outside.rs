@@ -43,9 +43,9 @@ fn machine(programs: &[&str]) -> Outside {
         out.files.insert(directory.into(), entry(Kind::Directory));
     }
     for name in ["/bin/check", "/sbin/check"] {
-        let there = programs.contains(&name);
+        let exists = programs.contains(&name);
         out.files
-            .insert(name.into(), if there { entry(Kind::File) } else { Err(Absence::Missing) });
+            .insert(name.into(), if exists { entry(Kind::File) } else { Err(Absence::Missing) });
     }
     out.users.insert("nobody".into(), user(NOBODY));
     out.users.insert("root".into(), user(0));
@@ -74,19 +74,19 @@ fn ids(command: &Option<ScriptCommand>) -> Option<(u32, u32)> {
 }
 
 #[test]
-fn a_script_that_is_away_is_taken_to_be_there() {
+fn temporarily_missing_script_is_assumed_to_exist() {
     let model = model("script_user nobody", "/bin/check");
-    let (there, away) = (machine(&["/bin/check"]), machine(&[]));
-    let (settled, command) = settle(&model, &there, &Outside::default());
+    let (present, missing) = (machine(&["/bin/check"]), machine(&[]));
+    let (settled, command) = settle(&model, &present, &Outside::default());
     assert!(!settled.is_lacking() && settled.kept.is_empty(), "{settled:?}");
     assert_eq!(ids(&command), Some((NOBODY, NOBODY)));
-    let (settled, kept) = settle(&model, &away, &settled.outside);
+    let (settled, kept) = settle(&model, &missing, &settled.outside);
     assert_eq!(kept, command);
     assert!(settled.is_lacking() && settled.kept.len() == 1, "{settled:?}");
     // And again, for the next reload.
-    assert_eq!(settle(&model, &away, &settled.outside).1, command);
-    // One that was never there is not.
-    let (settled, command) = settle(&model, &away, &Outside::default());
+    assert_eq!(settle(&model, &missing, &settled.outside).1, command);
+    // A script that never existed is not assumed to exist.
+    let (settled, command) = settle(&model, &missing, &Outside::default());
     assert!(settled.is_lacking() && command.is_none());
     let check = &settled.unusable[0];
     assert_eq!(
@@ -96,7 +96,7 @@ fn a_script_that_is_away_is_taken_to_be_there() {
 }
 
 #[test]
-fn a_script_that_nothing_tracks_is_not_missed() {
+fn missing_untracked_script_is_marked_unused() {
     for (tracked, is_used) in [("", false), ("track_script {\n c\n }", true)] {
         let text = format!(
             "vrrp_script c {{\n script /bin/check\n user root\n}}\n\
@@ -122,13 +122,13 @@ fn a_user_who_cannot_be_looked_up_stays_and_is_not_replaced_by_root() {
             assert_eq!(ids(&command), Some((NOBODY, NOBODY)), "{name}");
             assert!(settled.is_lacking() && settled.kept.len() == 1, "{settled:?}");
         }
-        // Nothing is known of the user: nobody else runs it.
+        // Without an earlier result for the user, the script is not run at all.
         assert_eq!(settle(&model, &silent, &Outside::default()).1, None);
     }
 }
 
 #[test]
-fn what_is_not_safe_now_is_not_run_because_it_was_safe() {
+fn script_that_became_unsafe_is_refused() {
     let model = model("script_user root\nenable_script_security", "/bin/check");
     let before = machine(&["/bin/check"]);
     assert!(settle(&model, &before, &Outside::default()).1.is_some());
@@ -155,7 +155,7 @@ fn a_program_that_has_moved_is_found() {
 }
 
 #[test]
-fn a_key_that_is_away_stays_and_is_never_shown() {
+fn temporarily_missing_key_is_kept() {
     let model = model("script_user nobody", "/bin/check");
     let before = machine(&["/bin/check"]);
     let mut now = before.clone();
@@ -167,13 +167,13 @@ fn a_key_that_is_away_stays_and_is_never_shown() {
 }
 
 #[test]
-fn this_machine_answers() {
+fn real_system_is_queried() {
     let model = model("script_user root", "/bin/sh");
     let mut found = Outside::default();
     Queries::of(&model).answers(|known| found = known.clone());
     let (settled, command) = settle(&model, &found, &Outside::default());
     assert!(command.is_some(), "{settled:?}");
-    assert!(settled.is_lacking(), "/etc/key is not there");
+    assert!(settled.is_lacking(), "/etc/key does not exist");
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn a_fifo_that_names_no_owner_belongs_to_the_user_of_scripts() {
         ("script_user nobody\nnotify_fifo /run/f", Some(990), Some(NOBODY)),
         ("script_user nobody\nnotify_fifo /run/f root", None, Some(0)),
     ] {
-        // No script makes anybody ask for the user.
+        // No script triggers a lookup of the user.
         let model = model(global, "/bin/check\n user root");
         let mut now = machine(&["/bin/check"]);
         now.users.insert("keepalived_script".into(), default_user.and_then(user));

@@ -1,4 +1,4 @@
-//! The rules about scripts on an invented file system.
+//! Script security on a fake file system.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,7 +12,7 @@ use standfast_notify::security::{
 };
 use standfast_notify::settings::ScriptCommand;
 
-/// A root-owned, well-kept system with `/usr/bin/check`, to be spoiled by each test.
+/// A secure, root-owned system with `/usr/bin/check`, which each test modifies.
 struct Fake {
     entries: BTreeMap<PathBuf, Metadata>,
     denied: Option<PathBuf>,
@@ -103,7 +103,7 @@ fn ids(command: &Option<ScriptCommand>) -> Option<(u32, u32)> {
 }
 
 #[test]
-fn a_safe_script_is_started_without_a_word() {
+fn safe_script_has_no_findings() {
     let found = as_root(&mut Fake::new(), "/usr/bin/check a b", &policy());
     assert_eq!(found.findings, []);
     let command = found.command.unwrap();
@@ -113,7 +113,7 @@ fn a_safe_script_is_started_without_a_word() {
 }
 
 #[test]
-fn the_default_user_runs_scripts_and_its_absence_is_told() {
+fn default_user_runs_scripts_and_its_absence_is_reported() {
     let mut fake = Fake::new();
     let words = ["/usr/bin/check".to_owned()];
     let found = resolve(&words, None, &policy(), &fake);
@@ -129,7 +129,7 @@ fn the_default_user_runs_scripts_and_its_absence_is_told() {
 }
 
 #[test]
-fn with_security_root_does_not_stand_in_for_the_default_user() {
+fn with_script_security_root_does_not_replace_the_default_user() {
     let mut fake = Fake::new();
     fake.users.clear();
     let words = ["/usr/bin/check".to_owned()];
@@ -141,7 +141,7 @@ fn with_security_root_does_not_stand_in_for_the_default_user() {
 }
 
 #[test]
-fn the_nearest_user_wins() {
+fn script_line_user_overrides_script_user() {
     let fake = Fake::new();
     let words = ["/usr/bin/check".to_owned()];
     let name = |user: &str| UserName { user: Some(user.into()), group: None };
@@ -182,15 +182,15 @@ fn each_weak_component_is_named_with_its_remedy() {
     fake.change("/usr/bin/check", |m| m.uid = 1000);
     let found = as_root(&mut fake, "/usr/bin/check", &policy());
     assert_eq!(found.command, None);
-    let told: Vec<_> = found.findings.iter().map(|f| (f.to_string(), f.remedy())).collect();
-    let last_line =
+    let messages: Vec<_> = found.findings.iter().map(|f| (f.to_string(), f.remedy())).collect();
+    let expected =
         |text: &str, remedy: &str| (format!("{text}, and root would run it"), remedy.into());
     assert_eq!(
-        told,
+        messages,
         [
-            last_line("/usr is world-writable", "chmod o-w /usr"),
-            last_line("/usr/bin is writable by group 50", "chmod g-w /usr/bin"),
-            last_line(
+            expected("/usr is world-writable", "chmod o-w /usr"),
+            expected("/usr/bin is writable by group 50", "chmod g-w /usr/bin"),
+            expected(
                 "/usr/bin/check is owned by user 1000, not by root",
                 "chown root /usr/bin/check"
             ),
@@ -199,7 +199,7 @@ fn each_weak_component_is_named_with_its_remedy() {
 }
 
 #[test]
-fn without_script_security_the_weakness_is_told_and_the_script_runs() {
+fn without_script_security_a_weakness_is_reported_and_the_script_runs() {
     let mut fake = Fake::new();
     fake.change("/usr/bin/check", |m| m.mode = 0o757);
     let found = as_root(&mut fake, "/usr/bin/check", &Policy::default());
@@ -216,7 +216,7 @@ fn without_script_security_the_weakness_is_told_and_the_script_runs() {
 }
 
 #[test]
-fn other_users_scripts_need_not_be_roots() {
+fn scripts_of_other_users_need_not_be_owned_by_root() {
     let mut fake = Fake::new();
     fake.change("/usr/bin/check", |m| (m.uid, m.mode) = (65_534, 0o777));
     let found = resolve(&["/usr/bin/check".into()], None, &policy(), &fake);
@@ -246,7 +246,7 @@ fn root_group_and_sticky_directories_are_trusted() {
 }
 
 #[test]
-fn links_are_resolved_unless_told_otherwise() {
+fn links_are_resolved_unless_use_symlink_paths_is_set() {
     let mut fake = Fake::new();
     fake.link("/etc/check", "../usr/./bin/check");
     fake.link("/bin", "/usr/bin");
@@ -254,7 +254,7 @@ fn links_are_resolved_unless_told_otherwise() {
     fake.link("/usr/bin/pidof", "killall5");
     assert_eq!(program(&as_root(&mut fake, "/etc/check", &policy())), "/usr/bin/check");
     let found = as_root(&mut fake, "/bin/pidof", &policy());
-    assert_eq!(program(&found), "/usr/bin/pidof", "a script has no other way to its name");
+    assert_eq!(program(&found), "/usr/bin/pidof", "a script gets its name only from its path");
     fake.link("/etc/pidof", "/usr/bin/killall5");
     let found = as_root(&mut fake, "/etc/pidof", &policy());
     assert_eq!(program(&found), "/usr/bin/killall5");
@@ -263,7 +263,7 @@ fn links_are_resolved_unless_told_otherwise() {
     assert_eq!(program(&as_root(&mut fake, "/bin/pidof", &kept)), "/bin/pidof");
 }
 
-/// A link in a directory of somebody else's matters only as long as it is followed at each start.
+/// A link in another user's directory matters only if it is followed at each start.
 #[test]
 fn directories_that_hold_links_matter_when_links_are_kept() {
     let mut fake = Fake::new();
@@ -271,7 +271,7 @@ fn directories_that_hold_links_matter_when_links_are_kept() {
     fake.link("/home/eve/check", "/usr/bin/check");
     let found = as_root(&mut fake, "/home/eve/check", &policy());
     assert_eq!(found.findings, []);
-    assert!(found.command.unwrap().is_guarded, "also when the program has gone");
+    assert!(found.command.unwrap().is_guarded, "also if the program is removed");
     let kept = Policy { use_symlink_paths: true, ..policy() };
     let found = as_root(&mut fake, "/home/eve/check", &kept);
     assert_eq!(
@@ -288,7 +288,7 @@ fn directories_that_hold_links_matter_when_links_are_kept() {
 }
 
 #[test]
-fn link_loops_end() {
+fn link_loop_is_refused() {
     let mut fake = Fake::new();
     fake.link("/etc/a", "b");
     fake.link("/etc/b", "a");
@@ -320,7 +320,7 @@ fn the_first_missing_component_is_named() {
 }
 
 #[test]
-fn what_the_user_may_not_execute_is_not_run() {
+fn program_that_the_user_may_not_execute_is_refused() {
     let mut fake = Fake::new();
     fake.change("/usr/bin/check", |m| m.mode = 0o644);
     let found = as_root(&mut fake, "/usr/bin/check", &policy());
@@ -344,7 +344,7 @@ fn what_the_user_may_not_execute_is_not_run() {
 }
 
 #[test]
-fn a_name_that_is_found_is_no_problem_of_the_daemon() {
+fn program_found_in_path_causes_no_notice() {
     let (fake, mut notices) = (Fake::new(), Vec::new());
     let resolver = Resolver::new(&Model::default(), &fake);
     for name in ["check", "chekc"] {
@@ -355,7 +355,7 @@ fn a_name_that_is_found_is_no_problem_of_the_daemon() {
 }
 
 #[test]
-fn names_are_searched_and_relative_paths_are_told() {
+fn names_are_searched_and_relative_paths_are_reported() {
     let mut fake = Fake::new();
     let found = as_root(&mut fake, "check", &policy());
     assert_eq!(program(&found), "/usr/bin/check");
@@ -372,7 +372,7 @@ fn names_are_searched_and_relative_paths_are_told() {
 }
 
 #[test]
-fn the_search_passes_over_what_cannot_be_executed() {
+fn search_skips_files_that_are_not_executable() {
     let mut fake = Fake::new();
     fake.add("/sbin", Kind::Directory, 0, 0o755);
     fake.add("/sbin/check", Kind::File, 0, 0o644);
@@ -415,9 +415,9 @@ fn public_findings_name_the_script_user() {
 }
 
 #[test]
-fn shell_syntax_without_a_shell_is_told() {
+fn shell_syntax_without_a_shell_is_reported() {
     let mut fake = Fake::new();
-    let told = |fake: &mut Fake, line: &str| -> Vec<String> {
+    let shell_words = |fake: &mut Fake, line: &str| -> Vec<String> {
         let words = as_root(fake, line, &Policy::default()).findings;
         words
             .into_iter()
@@ -427,20 +427,20 @@ fn shell_syntax_without_a_shell_is_told() {
             })
             .collect()
     };
-    assert_eq!(told(&mut fake, "/usr/bin/check a | b && c"), ["|", "&&"]);
+    assert_eq!(shell_words(&mut fake, "/usr/bin/check a | b && c"), ["|", "&&"]);
     assert_eq!(
-        told(&mut fake, "/usr/bin/check 2>&1 >/dev/null $HOME ${X} $(id) `id` x; 2> f"),
+        shell_words(&mut fake, "/usr/bin/check 2>&1 >/dev/null $HOME ${X} $(id) `id` x; 2> f"),
         ["2>&1", ">/dev/null", "$HOME", "${X}", "$(id)", "`id`", "x;", "2>"]
     );
-    assert_eq!(told(&mut fake, "/usr/bin/check -a --b=c x$ <tag> a|b 5 ;x"), [""; 0]);
+    assert_eq!(shell_words(&mut fake, "/usr/bin/check -a --b=c x$ <tag> a|b 5 ;x"), [""; 0]);
     fake.add("/usr/bin/sh", Kind::File, 0, 0o755);
-    assert_eq!(told(&mut fake, "/usr/bin/sh -c a | b"), [""; 0]);
-    assert_eq!(told(&mut fake, "/usr/bin/sh script | b"), ["|"]);
+    assert_eq!(shell_words(&mut fake, "/usr/bin/sh -c a | b"), [""; 0]);
+    assert_eq!(shell_words(&mut fake, "/usr/bin/sh script | b"), ["|"]);
 }
 
 /// From Keepalived's own sample.
 #[test]
-fn a_line_that_begins_with_a_redirection_is_the_shell_s() {
+fn line_that_starts_with_a_redirection_is_run_by_the_shell() {
     let mut fake = Fake::new();
     fake.add("/bin", Kind::Directory, 0, 0o755);
     fake.add("/bin/sh", Kind::File, 0, 0o755);
@@ -462,7 +462,7 @@ fn a_line_that_begins_with_a_redirection_is_the_shell_s() {
 }
 
 #[test]
-fn root_follows_no_link_again_that_could_lead_to_a_file_of_a_user() {
+fn root_does_not_follow_links_that_could_lead_to_a_user_file() {
     let mut fake = Fake::new();
     fake.add("/shared", Kind::Directory, 0, 0o1777);
     fake.add("/shared/real", Kind::File, 0, 0o755);
@@ -470,7 +470,7 @@ fn root_follows_no_link_again_that_could_lead_to_a_file_of_a_user() {
     assert_eq!(program(&as_root(&mut fake, "/shared/check", &policy())), "/shared/real");
     let kept = Policy { use_symlink_paths: true, ..policy() };
     assert!(as_root(&mut fake, "/shared/check", &kept).command.is_none());
-    // Root's own link: the next release behind it may belong to somebody else.
+    // The link is root's, but its next target may belong to another user.
     fake.link("/etc/check", "/usr/bin/check");
     assert!(as_root(&mut fake, "/etc/check", &policy()).command.unwrap().is_guarded);
 }

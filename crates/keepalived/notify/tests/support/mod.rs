@@ -1,4 +1,4 @@
-//! What the tests of the worker share: a worker whose reports can be awaited.
+//! Shared by the worker's tests: a worker whose reports can be awaited.
 #![allow(dead_code, reason = "each test binary uses a part")]
 
 use std::path::Path;
@@ -33,11 +33,11 @@ impl Harness {
 
     /// The next report.
     pub(crate) fn report(&self) -> Report {
-        self.report_within(WAIT_LIMIT).expect("no report came")
+        self.report_within(WAIT_LIMIT).expect("no report arrived")
     }
 
-    pub(crate) fn report_within(&self, patience: Duration) -> Option<Report> {
-        let until = Instant::now() + patience;
+    pub(crate) fn report_within(&self, timeout: Duration) -> Option<Report> {
+        let until = Instant::now() + timeout;
         loop {
             match self.worker.try_report() {
                 Some(Report::ScriptDequeued(_)) => continue,
@@ -49,12 +49,12 @@ impl Harness {
         }
     }
 
-    /// The next report that the function picks; others are passed over.
+    /// The next report that `picks` selects; others are skipped.
     pub(crate) fn pick<T>(&self, mut picks: impl FnMut(&Report) -> Option<T>) -> T {
         let until = Instant::now() + WAIT_LIMIT;
         loop {
             let left = until.saturating_duration_since(Instant::now());
-            let report = self.report_within(left).expect("the awaited report did not come");
+            let report = self.report_within(left).expect("the expected report did not arrive");
             if let Some(picked) = picks(&report) {
                 return picked;
             }
@@ -69,7 +69,7 @@ impl Harness {
         })
     }
 
-    /// Passes over reports until the tracker says this.
+    /// Skips reports until the tracker has this state.
     pub(crate) fn until_tracker(&self, name: &str, state: TrackerState) -> TrackerReport {
         self.pick(|report| match report {
             Report::Tracker(report) if report.id.name == name && report.state == state => {
@@ -79,7 +79,7 @@ impl Harness {
         })
     }
 
-    /// Stops the worker and gives the last report back.
+    /// Stops the worker and returns the last report.
     pub(crate) fn stop(self, deadline: Duration) -> Report {
         assert!(!self.worker.has_ended());
         self.worker.stop(deadline);
@@ -125,11 +125,11 @@ pub(crate) fn script(command: ScriptCommand) -> NotifyScript {
     NotifyScript { command, with_arguments: false }
 }
 
-/// Looks again and again until the condition holds.
+/// Polls until the condition holds.
 pub(crate) fn await_true(what: &str, mut condition: impl FnMut() -> bool) {
     let until = Instant::now() + WAIT_LIMIT;
     while !condition() {
-        assert!(Instant::now() < until, "in vain: {what}");
+        assert!(Instant::now() < until, "timed out waiting for: {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }
@@ -138,7 +138,7 @@ pub(crate) fn read(path: &Path) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
-/// Whether a process exists and is no zombie.
+/// Whether a process exists and is not a zombie.
 pub(crate) fn is_alive(pid: u32) -> bool {
     std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| {
         stat.rsplit(')').next().is_some_and(|rest| !rest.trim_start().starts_with('Z'))

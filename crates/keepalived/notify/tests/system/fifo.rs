@@ -1,4 +1,4 @@
-//! Notify FIFOs with real pipes and readers: slow, late, absent, dying, and the end.
+//! Notify FIFOs with real pipes, and readers that are slow, late, absent or crash.
 
 use std::fs::OpenOptions;
 use std::io::{BufRead, BufReader, Read};
@@ -32,7 +32,7 @@ fn fifo_event(harness: &Harness) -> FifoEvent {
 
 /// A reader that waits for the FIFO, but not for a writer.
 fn open_reader(path: &Path) -> BufReader<std::fs::File> {
-    await_true("the FIFO is there", || path.exists());
+    await_true("the FIFO exists", || path.exists());
     let file =
         OpenOptions::new().read(true).custom_flags(nix::libc::O_NONBLOCK).open(path).unwrap();
     nix::fcntl::fcntl(&file, nix::fcntl::FcntlArg::F_SETFL(nix::fcntl::OFlag::empty())).unwrap();
@@ -48,7 +48,7 @@ fn expected(numbers: impl IntoIterator<Item = usize>) -> Vec<String> {
 }
 
 #[test]
-fn it_is_created_with_its_mode_and_removed_at_the_end() {
+fn fifo_is_created_with_its_mode_and_removed_at_the_stop() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("fifo");
     let mut config = FifoConfig::new(&path);
@@ -61,21 +61,21 @@ fn it_is_created_with_its_mode_and_removed_at_the_end() {
     assert!(metadata.file_type().is_fifo());
     assert_eq!(metadata.permissions().mode() & 0o777, 0o620);
     assert_eq!(metadata.uid(), own);
-    // A reload changes both. Only root can give a file away.
+    // A reload changes both. Only root can change the owner.
     let other = if own == 0 { 65_534 } else { own };
     let owner = Some((other, metadata.gid()));
     let config = FifoConfig { mode: 0o640, owner, ..FifoConfig::new(&path) };
     let access = || std::fs::metadata(&path).map(|it| (it.mode() & 0o777, it.uid())).unwrap();
     harness.worker.reload(with_fifos(vec![config]));
-    await_true("it has the new mode and owner", || access() == (0o640, other));
+    await_true("the FIFO has the new mode and owner", || access() == (0o640, other));
     harness.worker.reload(with_fifos(vec![FifoConfig::new(&path)]));
-    await_true("it is ours again", || access() == (0o600, own));
+    await_true("the FIFO has our owner again", || access() == (0o600, own));
     assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     assert!(!path.exists());
 }
 
 #[test]
-fn one_that_was_there_stays_unless_an_earlier_run_made_it() {
+fn existing_fifo_is_kept_unless_an_earlier_run_created_it() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("fifo");
     nix::unistd::mkfifo(&path, nix::sys::stat::Mode::from_bits_truncate(0o640)).unwrap();
@@ -110,7 +110,7 @@ fn links_and_other_files_are_refused_and_left_alone() {
     assert_eq!(read(&file), "precious");
 }
 
-/// Far more than a pipe holds; nobody reads until all of it was handed over.
+/// Far more than a pipe holds. The reader starts only after all lines were sent.
 #[test]
 fn ten_thousand_lines_for_a_late_reader_all_arrive_in_order() {
     const LINES: usize = 10_000;
@@ -131,13 +131,13 @@ fn ten_thousand_lines_for_a_late_reader_all_arrive_in_order() {
 }
 
 #[test]
-fn a_slow_reader_gets_every_line_before_the_stop_is_over() {
+fn slow_reader_gets_every_line_before_the_stop_ends() {
     const LINES: usize = 5_000;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("fifo");
     let out = dir.path().join("out");
     let mut config = FifoConfig::new(&path);
-    // Slow to begin, slow to read; ends at the end of file.
+    // Slow to start and to read; exits at the end of file.
     config.reader = Some(shell(
         r#"sleep 0.2; while read -r line; do echo "$line" >> "$1"; done < "$2""#,
         [out.to_str().unwrap()],
@@ -157,7 +157,7 @@ fn a_slow_reader_gets_every_line_before_the_stop_is_over() {
 
 /// Keepalived sends such a reader SIGTERM while its last lines are unread.
 #[test]
-fn a_reader_that_never_ends_gets_its_lines_first_and_sigterm_then() {
+fn endless_reader_gets_its_lines_before_sigterm() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("fifo");
     let out = dir.path().join("out");
@@ -180,10 +180,9 @@ fn a_reader_that_never_ends_gets_its_lines_first_and_sigterm_then() {
     assert!(!path.exists());
 }
 
-/// The reader is not ours, and it takes its time: longer than a second for everything, but it
-/// takes something now and then.
+/// A foreign reader that needs more than a second in total, but keeps making progress.
 #[test]
-fn a_stop_has_patience_with_a_slow_stranger() {
+fn stop_waits_for_a_slow_foreign_reader() {
     const LINES: usize = 8_000;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("fifo");
@@ -197,21 +196,21 @@ fn a_stop_has_patience_with_a_slow_stranger() {
         let mut got = Vec::new();
         for line in reader.by_ref().lines() {
             got.push(line.unwrap());
-            // A reader that is slow by nature, not a wait for something.
+            // This sleep simulates a slow reader; it does not wait for anything.
             if got.len() % 100 == 0 && got.len() < 5_000 {
                 std::thread::sleep(Duration::from_millis(40));
             }
         }
         got
     });
-    let begun = Instant::now();
+    let started = Instant::now();
     assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
-    assert!(begun.elapsed() > Duration::from_secs(1), "the reader was not slow enough");
+    assert!(started.elapsed() > Duration::from_secs(1), "the reader was not slow enough");
     assert_eq!(reading.join().unwrap(), expected(0..LINES));
 }
 
 #[test]
-fn a_hung_reader_does_not_hold_a_stop_beyond_its_deadline() {
+fn hung_reader_does_not_delay_a_stop_beyond_its_deadline() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("fifo");
     let out = dir.path().join("pid");
@@ -220,14 +219,14 @@ fn a_hung_reader_does_not_hold_a_stop_beyond_its_deadline() {
     config.reader = Some(shell(hung, [out.to_str().unwrap()]));
     let harness = Harness::start(with_fifos(vec![config]));
     harness.worker.notify(event(0));
-    await_true("it runs", || read(&out).ends_with('\n'));
+    await_true("the reader is running", || read(&out).ends_with('\n'));
     let last = harness.stop(Duration::from_millis(100));
     assert!(matches!(last, Report::Stopped { unread_lines: 1, .. }), "{last:?}");
     let pid: u32 = read(&out).trim().parse().unwrap();
-    await_true("it is gone", || !is_alive(pid));
+    await_true("the reader has exited", || !is_alive(pid));
 }
 
-/// A second one would take letters out of the lines of the first.
+/// A second reader would steal parts of the first one's lines.
 #[test]
 fn a_reader_in_the_background_is_not_started_again() {
     let dir = tempfile::tempdir().unwrap();
@@ -237,13 +236,13 @@ fn a_reader_in_the_background_is_not_started_again() {
     let harness = Harness::start(with_fifos(vec![config]));
     assert_eq!(fifo_event(&harness), FifoEvent::Opened { created: true });
     harness.worker.notify(event(0));
-    await_true("it reads", || read(&out).ends_with('\n'));
+    await_true("the reader gets the line", || read(&out).ends_with('\n'));
     assert_eq!(harness.report_within(Duration::from_millis(300)), None);
     assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
 #[test]
-fn a_reader_that_fails_and_leaves_a_child_is_not_in_the_background() {
+fn failed_reader_with_a_child_does_not_count_as_daemonised() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = FifoConfig::new(dir.path().join("fifo"));
     let script = r#"while test -d "$1"; do sleep 0.1; done & exit 1"#;
@@ -259,7 +258,7 @@ fn a_reader_that_dies_is_started_again() {
     let path = dir.path().join("fifo");
     let out = dir.path().join("out");
     let mut config = FifoConfig::new(&path);
-    // Takes one line and dies.
+    // Reads one line and exits.
     config.reader = Some(shell(
         r#"read -r line < "$2"; echo "$line" >> "$1"; exit 3"#,
         [out.to_str().unwrap()],
@@ -280,7 +279,7 @@ fn a_reader_that_dies_is_started_again() {
 }
 
 #[test]
-fn a_reader_that_cannot_be_started_is_told() {
+fn reader_start_failure_is_reported() {
     let dir = tempfile::tempdir().unwrap();
     let mut config = FifoConfig::new(dir.path().join("fifo"));
     config.reader = Some(ScriptCommand::new("/nonexistent/reader"));
@@ -294,7 +293,7 @@ fn a_reader_that_cannot_be_started_is_told() {
 }
 
 #[test]
-fn beyond_the_bound_lines_are_dropped_and_counted() {
+fn lines_beyond_the_limit_are_dropped_and_counted() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("fifo");
     let mut config = FifoConfig::new(&path);
@@ -307,7 +306,6 @@ fn beyond_the_bound_lines_are_dropped_and_counted() {
     }
     assert_eq!(fifo_event(&harness), FifoEvent::Full);
     assert_eq!(fifo_event(&harness), FifoEvent::Dropped(1));
-    // The bell comes after everything before it: this one is the last line that is handed over.
     let mut reader = open_reader(&path);
     let reading = std::thread::spawn(move || lines(&mut reader));
     let mut dropped = 1;
@@ -330,7 +328,7 @@ fn a_reload_keeps_an_unchanged_fifo_open_and_retires_a_removed_one() {
     let (kept, gone) = (dir.path().join("kept"), dir.path().join("gone"));
     let out = dir.path().join("out");
     let mut config = FifoConfig::new(&kept);
-    // Tells its process number: a restarted reader would be another one.
+    // Prints its pid, which would change with a restart.
     config.reader = Some(shell(
         r#"while read -r line; do echo "$$" >> "$1"; done < "$2""#,
         [out.to_str().unwrap()],
@@ -340,7 +338,7 @@ fn a_reload_keeps_an_unchanged_fifo_open_and_retires_a_removed_one() {
     harness.worker.notify(event(0));
     await_true("the first line arrives", || read(&out).lines().count() == 1);
     let before = std::fs::symlink_metadata(&kept).unwrap().ino();
-    let mut stranger = open_reader(&gone);
+    let mut foreign_reader = open_reader(&gone);
     harness.worker.reload(with_fifos(vec![config.clone()]));
     harness.worker.notify(event(1));
     await_true("the second line arrives", || read(&out).lines().count() == 2);
@@ -349,8 +347,8 @@ fn a_reload_keeps_an_unchanged_fifo_open_and_retires_a_removed_one() {
     let pids: Vec<&str> = text.lines().collect();
     assert_eq!(pids[0], pids[1]);
     // The removed one was read to its end, closed and removed.
-    assert_eq!(lines(&mut stranger), expected([0]));
-    await_true("it is removed", || !gone.exists());
+    assert_eq!(lines(&mut foreign_reader), expected([0]));
+    await_true("the FIFO is removed", || !gone.exists());
 
     let old: u32 = pids[0].parse().unwrap();
     config.reader = Some(shell(
@@ -366,15 +364,15 @@ fn a_reload_keeps_an_unchanged_fifo_open_and_retires_a_removed_one() {
 }
 
 #[test]
-fn a_fifo_that_somebody_removed_is_made_again() {
+fn removed_fifo_is_created_again() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("fifo");
     let harness = Harness::start(with_fifos(vec![FifoConfig::new(&path)]));
     assert_eq!(fifo_event(&harness), FifoEvent::Opened { created: true });
     std::fs::remove_file(&path).unwrap();
-    // The path is looked at once per second at most, and only when there is something to write.
+    // The path is checked at most once per second, and only when there is a line to write.
     let mut lines = 0;
-    await_true("it is there again", || {
+    await_true("the FIFO exists again", || {
         harness.worker.notify(event(lines));
         lines += 1;
         path.exists()
@@ -390,7 +388,7 @@ fn the_reader_of_a_removed_fifo_still_gets_lines() {
         std::fs::create_dir(&folder).unwrap();
         let path = folder.join("fifo");
         let mut config = FifoConfig::new(&path);
-        // It never sees the end of the file.
+        // This reader never sees the end of file.
         config.reader = Some(shell(r#"exec cat <> "$2" >> "$1""#, [out.to_str().unwrap()]));
         let harness = Harness::start(with_fifos(vec![config]));
         await_true("the reader has the FIFO", || out.exists());
@@ -398,7 +396,7 @@ fn the_reader_of_a_removed_fifo_still_gets_lines() {
         if with_folder {
             std::fs::remove_dir(&folder).unwrap();
         }
-        // The path is looked at once per second at most.
+        // The path is checked at most once per second.
         std::thread::sleep(Duration::from_millis(1100));
         harness.worker.notify(event(1));
         await_true("the line arrives", || read(&out).contains("MASTER"));
@@ -408,7 +406,7 @@ fn the_reader_of_a_removed_fifo_still_gets_lines() {
 }
 
 #[test]
-fn a_stop_does_not_wait_for_a_reader_that_fails_again_and_again() {
+fn stop_does_not_wait_for_a_reader_that_keeps_failing() {
     for reader in [shell("exit 1", [""]), ScriptCommand::new("/nonexistent/reader")] {
         let dir = tempfile::tempdir().unwrap();
         let mut config = FifoConfig::new(dir.path().join("fifo"));

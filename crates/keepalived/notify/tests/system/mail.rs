@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use journal::pace::Pace;
+use journal::retry::RetryPolicy;
 use keepalived_conf::model::Secret;
 use keepalived_conf::model::global::MailSecurity;
 use standfast_notify::event::NotifyKind;
@@ -14,11 +14,11 @@ use standfast_notify::mail::{Mail, MailConfig, MailReport, Mailer, Unqualified, 
 
 use crate::support::WAIT_LIMIT;
 
-/// What a server says at each step; an empty text: it hangs up instead.
+/// A server's reply at each step. An empty text closes the connection instead.
 #[derive(Clone)]
-struct Manners {
+struct Behaviour {
     greeting: &'static str,
-    /// Lines of the answer to EHLO, without codes; none: it knows only HELO.
+    /// The lines of the reply to EHLO, without codes. Empty if the server supports only HELO.
     ehlo: &'static [&'static str],
     starttls: &'static str,
     auth: &'static str,
@@ -29,7 +29,7 @@ struct Manners {
     quit: &'static str,
 }
 
-const POLITE: Manners = Manners {
+const NORMAL: Behaviour = Behaviour {
     greeting: "220 sink",
     ehlo: &["sink", "8BITMIME"],
     starttls: "454 not now",
@@ -41,56 +41,60 @@ const POLITE: Manners = Manners {
     quit: "221 bye",
 };
 
-/// What a server has heard in one connection.
+/// What a server has received on one connection.
 #[derive(Debug, Default)]
-struct Heard {
+struct Received {
     commands: Vec<String>,
     message: String,
-    taken: bool,
+    accepted: bool,
 }
 
 struct Server {
     port: u16,
-    heard: Receiver<Heard>,
+    received: Receiver<Received>,
 }
 
 impl Server {
-    /// The nth connection meets the nth manners, later ones the last.
-    fn start(manners: Vec<Manners>) -> Self {
-        Self::on(TcpListener::bind("127.0.0.1:0").unwrap(), manners)
+    /// The nth connection gets the nth behaviour, and later connections the last one.
+    fn start(behaviours: Vec<Behaviour>) -> Self {
+        Self::on(TcpListener::bind("127.0.0.1:0").unwrap(), behaviours)
     }
 
-    fn on(listener: TcpListener, manners: Vec<Manners>) -> Self {
+    fn on(listener: TcpListener, behaviours: Vec<Behaviour>) -> Self {
         let port = listener.local_addr().unwrap().port();
-        let (tell, heard) = channel();
+        let (sender, received) = channel();
         std::thread::spawn(move || {
             for (n, stream) in listener.incoming().flatten().enumerate() {
-                let manners = manners[n.min(manners.len() - 1)].clone();
-                let tell = tell.clone();
-                std::thread::spawn(move || serve(stream, &manners, &tell));
+                let behaviour = behaviours[n.min(behaviours.len() - 1)].clone();
+                let sender = sender.clone();
+                std::thread::spawn(move || serve(stream, &behaviour, &sender));
             }
         });
-        Self { port, heard }
+        Self { port, received }
     }
 
-    fn next(&self) -> Heard {
-        self.heard.recv_timeout(WAIT_LIMIT).expect("a connection that has ended")
+    fn next(&self) -> Received {
+        self.received.recv_timeout(WAIT_LIMIT).expect("a connection that has ended")
     }
 }
 
-fn serve(stream: TcpStream, manners: &Manners, tell: &Sender<Heard>) {
-    let mut heard = Heard::default();
-    let _ = converse(&stream, manners, &mut heard);
+fn serve(stream: TcpStream, behaviour: &Behaviour, sender: &Sender<Received>) {
+    let mut received = Received::default();
+    let _ = run_session(&stream, behaviour, &mut received);
     drop(stream);
-    let _ = tell.send(heard);
+    let _ = sender.send(received);
 }
 
-/// Ends with an error when somebody hangs up.
-fn converse(stream: &TcpStream, manners: &Manners, heard: &mut Heard) -> std::io::Result<()> {
+/// Fails when either side closes the connection.
+fn run_session(
+    stream: &TcpStream,
+    behaviour: &Behaviour,
+    received: &mut Received,
+) -> std::io::Result<()> {
     let mut out = stream;
-    let mut say = |text: &str| match text {
+    let mut reply = |text: &str| match text {
         "" => Err(std::io::ErrorKind::ConnectionAborted.into()),
-        // One octet at a time, for ever: every single read is in time.
+        // One byte at a time, forever, so that no single read times out.
         "drip" => loop {
             out.write_all(b"2")?;
             sleep(Duration::from_millis(20));
@@ -110,29 +114,29 @@ fn converse(stream: &TcpStream, manners: &Manners, heard: &mut Heard) -> std::io
         },
         text => out.write_all(format!("{text}\r\n").as_bytes()),
     };
-    say(manners.greeting)?;
+    reply(behaviour.greeting)?;
     let mut lines = BufReader::new(stream).lines();
     while let Some(line) = lines.next() {
         let line = line?;
-        heard.commands.push(line.clone());
+        received.commands.push(line.clone());
         let verb = line.split_whitespace().next().unwrap_or_default().to_uppercase();
         match verb.as_str() {
-            "HELO" => say("250 sink")?,
-            "EHLO" if manners.ehlo.contains(&"hang up") => say("")?,
-            "EHLO" if !manners.ehlo.is_empty() => {
-                let (last, first) = manners.ehlo.split_last().unwrap();
+            "HELO" => reply("250 sink")?,
+            "EHLO" if behaviour.ehlo.contains(&"hang up") => reply("")?,
+            "EHLO" if !behaviour.ehlo.is_empty() => {
+                let (last, first) = behaviour.ehlo.split_last().unwrap();
                 for line in first {
-                    say(&format!("250-{line}"))?;
+                    reply(&format!("250-{line}"))?;
                 }
-                say(&format!("250 {last}"))?;
+                reply(&format!("250 {last}"))?;
             }
-            "STARTTLS" => say(manners.starttls)?,
-            "AUTH" => say(manners.auth)?,
-            "MAIL" => say(manners.mail)?,
-            "RCPT" => say((manners.rcpt)(&line))?,
+            "STARTTLS" => reply(behaviour.starttls)?,
+            "AUTH" => reply(behaviour.auth)?,
+            "MAIL" => reply(behaviour.mail)?,
+            "RCPT" => reply((behaviour.rcpt)(&line))?,
             "DATA" => {
-                say(manners.data)?;
-                if !manners.data.starts_with('3') {
+                reply(behaviour.data)?;
+                if !behaviour.data.starts_with('3') {
                     continue;
                 }
                 for line in lines.by_ref() {
@@ -140,17 +144,17 @@ fn converse(stream: &TcpStream, manners: &Manners, heard: &mut Heard) -> std::io
                     if line == "." {
                         break;
                     }
-                    heard.message.push_str(&line);
-                    heard.message.push('\n');
+                    received.message.push_str(&line);
+                    received.message.push('\n');
                 }
-                say(manners.end)?;
-                heard.taken = manners.end.starts_with('2');
+                reply(behaviour.end)?;
+                received.accepted = behaviour.end.starts_with('2');
             }
             "QUIT" => {
-                say(manners.quit)?;
+                reply(behaviour.quit)?;
                 return Ok(());
             }
-            _ => say("500 what?")?,
+            _ => reply("500 what?")?,
         }
     }
     Ok(())
@@ -169,27 +173,27 @@ fn config(port: u16) -> MailConfig {
         login: None,
         ca: None,
         window: Duration::from_millis(50),
-        pace: Pace {
-            first_retry: Duration::from_millis(50),
-            longest_retry: Duration::from_millis(400),
-            ..Pace::default()
+        retry: RetryPolicy {
+            initial_delay: Duration::from_millis(50),
+            max_delay: Duration::from_millis(400),
+            ..RetryPolicy::default()
         },
     }
 }
 
-struct Post {
+struct Harness {
     mailer: Mailer,
     woken: Receiver<()>,
 }
 
-impl Post {
+impl Harness {
     fn start(config: MailConfig) -> Self {
         let (wake, woken) = channel();
         let mailer = Mailer::start(config, Box::new(move || _ = wake.send(()))).unwrap();
         Self { mailer, woken }
     }
 
-    /// The next report that the function picks; others are passed over.
+    /// The next report that `picks` selects; others are skipped.
     fn pick<T>(&self, picks: impl Fn(&MailReport) -> Option<T>) -> T {
         let until = Instant::now() + WAIT_LIMIT;
         loop {
@@ -199,7 +203,7 @@ impl Post {
                 }
             }
             let left = until.saturating_duration_since(Instant::now());
-            self.woken.recv_timeout(left).expect("the awaited report did not come");
+            self.woken.recv_timeout(left).expect("the expected report did not arrive");
         }
     }
 
@@ -222,28 +226,28 @@ fn alert(name: &str) -> Mail {
     Mail::new(format!("VRRP Instance {name} - Entering MASTER state"), "=> text <=")
 }
 
-/// A first server of these manners, a polite one afterwards; the alert arrives, and this is why it
-/// did not at first.
-fn recovers_from(first: Manners, adjust: impl FnOnce(&mut MailConfig)) -> String {
-    let server = Server::start(vec![first, POLITE]);
+/// Sends an alert to a server that first behaves like `first`, then normally. Asserts that the alert arrives, and
+/// returns the error of the first attempt.
+fn recovers_from(first: Behaviour, adjust: impl FnOnce(&mut MailConfig)) -> String {
+    let server = Server::start(vec![first, NORMAL]);
     let mut config = config(server.port);
     adjust(&mut config);
-    let post = Post::start(config);
-    post.mailer.send(alert("A"));
-    let why = post.failed();
-    assert_eq!(post.delivered(), (1, 2), "{why}");
+    let harness = Harness::start(config);
+    harness.mailer.send(alert("A"));
+    let why = harness.failed();
+    assert_eq!(harness.delivered(), (1, 2), "{why}");
     why
 }
 
 #[test]
-fn one_alert_is_keepalived_s_conversation_and_message() {
-    let server = Server::start(vec![POLITE]);
-    let post = Post::start(config(server.port));
-    post.mailer.send(text::instance("A", NotifyKind::Master).unwrap());
-    assert_eq!(post.delivered(), (1, 2));
-    let heard = server.next();
+fn single_alert_has_keepalived_commands_and_message() {
+    let server = Server::start(vec![NORMAL]);
+    let harness = Harness::start(config(server.port));
+    harness.mailer.send(text::instance("A", NotifyKind::Master).unwrap());
+    assert_eq!(harness.delivered(), (1, 2));
+    let received = server.next();
     assert_eq!(
-        heard.commands,
+        received.commands,
         [
             "EHLO lb1.example.org",
             "MAIL FROM:<daemon@example.org>",
@@ -254,7 +258,7 @@ fn one_alert_is_keepalived_s_conversation_and_message() {
             "QUIT"
         ]
     );
-    let kept: Vec<&str> = (heard.message.lines())
+    let kept: Vec<&str> = (received.message.lines())
         .filter(|line| !line.starts_with("Date: ") && !line.starts_with("Message-ID: <"))
         .collect();
     assert_eq!(
@@ -273,71 +277,75 @@ fn one_alert_is_keepalived_s_conversation_and_message() {
 
 #[test]
 fn a_server_that_hangs_up_at_ehlo_gets_helo() {
-    gets_it_at_once(Manners { ehlo: &["hang up"], ..POLITE }, WAIT_LIMIT);
+    assert_first_attempt_succeeds(Behaviour { ehlo: &["hang up"], ..NORMAL }, WAIT_LIMIT);
 }
 
 #[test]
-fn a_server_that_hangs_up_at_ehlo_is_not_said_to_lack_starttls() {
-    let server = Server::start(vec![Manners { ehlo: &["hang up"], ..POLITE }]);
-    let post = Post::start(MailConfig { security: MailSecurity::StartTls, ..config(server.port) });
-    post.mailer.send(alert("A"));
-    let why = post.failed();
+fn disconnect_at_ehlo_is_not_reported_as_missing_starttls() {
+    let server = Server::start(vec![Behaviour { ehlo: &["hang up"], ..NORMAL }]);
+    let harness =
+        Harness::start(MailConfig { security: MailSecurity::StartTls, ..config(server.port) });
+    harness.mailer.send(alert("A"));
+    let why = harness.failed();
     assert!(why.contains("closed the connection"), "{why}");
 }
 
 #[test]
-fn a_server_that_knows_only_helo_gets_it() {
-    let server = Server::start(vec![Manners { ehlo: &[], ..POLITE }]);
-    let post = Post::start(config(server.port));
-    post.mailer.send(alert("A"));
-    assert_eq!(post.delivered(), (1, 2));
+fn helo_only_server_gets_the_alert() {
+    let server = Server::start(vec![Behaviour { ehlo: &[], ..NORMAL }]);
+    let harness = Harness::start(config(server.port));
+    harness.mailer.send(alert("A"));
+    assert_eq!(harness.delivered(), (1, 2));
     assert_eq!(server.next().commands[0], "EHLO lb1.example.org");
     assert_eq!(server.next().commands[0], "HELO lb1.example.org");
 }
 
-/// The first attempt at a server of these manners succeeds.
-fn gets_it_at_once(manners: Manners, timeout: Duration) {
-    let server = Server::start(vec![manners]);
-    let post = Post::start(MailConfig { timeout, ..config(server.port) });
-    post.mailer.send(alert("A"));
-    let first = post.pick(|report| Some(report.clone()));
+/// Asserts that the first attempt succeeds with this server.
+fn assert_first_attempt_succeeds(behaviour: Behaviour, timeout: Duration) {
+    let server = Server::start(vec![behaviour]);
+    let harness = Harness::start(MailConfig { timeout, ..config(server.port) });
+    harness.mailer.send(alert("A"));
+    let first = harness.pick(|report| Some(report.clone()));
     assert_eq!(first, MailReport::Delivered { alerts: 1, recipients: 2 });
 }
 
 #[test]
-fn the_text_of_an_answer_does_not_matter() {
+fn reply_text_is_ignored() {
     let odd = [
-        Manners { ehlo: &["sink", " ", "SIZE"], ..POLITE },
-        Manners { ehlo: &[""], ..POLITE },
-        Manners { greeting: "220", mail: "250", data: "354", end: "250", ..POLITE },
-        Manners { end: "latin", ..POLITE },
-        Manners { greeting: "220 sink\r\nwelcome", ..POLITE },
+        Behaviour { ehlo: &["sink", " ", "SIZE"], ..NORMAL },
+        Behaviour { ehlo: &[""], ..NORMAL },
+        Behaviour { greeting: "220", mail: "250", data: "354", end: "250", ..NORMAL },
+        Behaviour { end: "latin", ..NORMAL },
+        Behaviour { greeting: "220 sink\r\nwelcome", ..NORMAL },
     ];
-    for manners in odd {
-        gets_it_at_once(manners, WAIT_LIMIT);
+    for behaviour in odd {
+        assert_first_attempt_succeeds(behaviour, WAIT_LIMIT);
     }
 }
 
 #[test]
 fn a_server_that_is_slow_to_confirm_gets_the_message_once() {
-    gets_it_at_once(Manners { end: "slow", ..POLITE }, Duration::from_secs(3));
+    assert_first_attempt_succeeds(Behaviour { end: "slow", ..NORMAL }, Duration::from_secs(3));
 }
 
 #[test]
-fn a_server_that_does_not_answer_quit_holds_nothing_up() {
-    gets_it_at_once(Manners { quit: "silence", ..POLITE }, Duration::from_secs(3_600));
+fn missing_quit_reply_does_not_delay_delivery() {
+    assert_first_attempt_succeeds(
+        Behaviour { quit: "silence", ..NORMAL },
+        Duration::from_secs(3_600),
+    );
 }
 
 #[test]
 fn a_burst_is_one_message() {
-    let server = Server::start(vec![POLITE]);
+    let server = Server::start(vec![NORMAL]);
     let mut config = config(server.port);
     config.window = Duration::from_millis(500);
-    let post = Post::start(config);
+    let harness = Harness::start(config);
     for n in 0..200 {
-        post.mailer.send(alert(&n.to_string()));
+        harness.mailer.send(alert(&n.to_string()));
     }
-    assert_eq!(post.delivered(), (200, 2));
+    assert_eq!(harness.delivered(), (200, 2));
     let message = server.next().message;
     assert!(message.contains("Subject: [LVS_ONE] 200 alerts, the last: VRRP Instance 199"));
     let listed = message.lines().filter(|l| l.contains("+0000 VRRP Instance ")).count();
@@ -345,68 +353,68 @@ fn a_burst_is_one_message() {
 }
 
 #[test]
-fn a_dot_at_the_beginning_of_a_line_ends_nothing() {
-    let server = Server::start(vec![POLITE]);
-    let post = Post::start(config(server.port));
-    post.mailer.send(Mail::new("dots", ".\n..\nRCPT TO:<x@y>"));
-    post.delivered();
-    let heard = server.next();
-    assert!(heard.message.contains("\n..\n...\nRCPT TO:<x@y>\n"), "{heard:?}");
+fn leading_dots_are_escaped() {
+    let server = Server::start(vec![NORMAL]);
+    let harness = Harness::start(config(server.port));
+    harness.mailer.send(Mail::new("dots", ".\n..\nRCPT TO:<x@y>"));
+    harness.delivered();
+    let received = server.next();
+    assert!(received.message.contains("\n..\n...\nRCPT TO:<x@y>\n"), "{received:?}");
 }
 
 #[test]
 fn a_server_that_hangs_up_is_tried_again() {
     let hang_up = [
-        Manners { greeting: "", ..POLITE },
-        Manners { mail: "", ..POLITE },
-        Manners { rcpt: |_| "", ..POLITE },
-        Manners { data: "", ..POLITE },
-        Manners { end: "", ..POLITE },
+        Behaviour { greeting: "", ..NORMAL },
+        Behaviour { mail: "", ..NORMAL },
+        Behaviour { rcpt: |_| "", ..NORMAL },
+        Behaviour { data: "", ..NORMAL },
+        Behaviour { end: "", ..NORMAL },
     ];
-    for manners in hang_up {
-        recovers_from(manners, |_| {});
+    for behaviour in hang_up {
+        recovers_from(behaviour, |_| {});
     }
 }
 
 #[test]
-fn a_server_that_says_later_is_tried_again() {
+fn temporary_failures_are_retried() {
     let later = [
-        Manners { greeting: "421 too busy", ..POLITE },
-        Manners { mail: "451 later", ..POLITE },
-        Manners { rcpt: |_| "421 closing", ..POLITE },
-        Manners { data: "452 disk full", ..POLITE },
-        Manners { end: "451 local error", ..POLITE },
+        Behaviour { greeting: "421 too busy", ..NORMAL },
+        Behaviour { mail: "451 later", ..NORMAL },
+        Behaviour { rcpt: |_| "421 closing", ..NORMAL },
+        Behaviour { data: "452 disk full", ..NORMAL },
+        Behaviour { end: "451 local error", ..NORMAL },
         // A greeting of 554 is about the server, not about the message.
-        Manners { greeting: "554 no service", ..POLITE },
+        Behaviour { greeting: "554 no service", ..NORMAL },
     ];
-    for manners in later {
-        let why = recovers_from(manners, |_| {});
+    for behaviour in later {
+        let why = recovers_from(behaviour, |_| {});
         assert!(why.contains("127.0.0.1 port") && why.contains(['4', '5']), "{why}");
     }
 }
 
 #[test]
-fn silence_dripping_and_floods_end() {
+fn silent_dripping_and_flooding_servers_are_abandoned() {
     let quick = |config: &mut MailConfig| config.timeout = Duration::from_millis(300);
-    let why = recovers_from(Manners { greeting: "silence", ..POLITE }, quick);
+    let why = recovers_from(Behaviour { greeting: "silence", ..NORMAL }, quick);
     assert!(why.contains("did not respond in time"), "{why}");
-    recovers_from(Manners { greeting: "flood", ..POLITE }, |_| {});
-    recovers_from(Manners { end: "flood", ..POLITE }, |_| {});
-    let short = |config: &mut MailConfig| config.pace.attempt = Duration::from_millis(500);
-    let why = recovers_from(Manners { mail: "drip", ..POLITE }, short);
+    recovers_from(Behaviour { greeting: "flood", ..NORMAL }, |_| {});
+    recovers_from(Behaviour { end: "flood", ..NORMAL }, |_| {});
+    let short = |config: &mut MailConfig| config.retry.attempt = Duration::from_millis(500);
+    let why = recovers_from(Behaviour { mail: "drip", ..NORMAL }, short);
     assert!(why.contains("delivery timed out"), "{why}");
 }
 
 #[test]
-fn who_is_put_off_gets_it_later_and_nobody_gets_it_twice() {
-    fn grey(command: &str) -> &'static str {
+fn deferred_recipient_is_retried_without_duplicates() {
+    fn greylist(command: &str) -> &'static str {
         if command.contains("night") { "450 greylisted" } else { "250 ok" }
     }
-    let server = Server::start(vec![Manners { rcpt: grey, ..POLITE }, POLITE]);
-    let post = Post::start(config(server.port));
-    post.mailer.send(alert("A"));
-    assert_eq!(post.delivered(), (1, 1));
-    assert_eq!(post.delivered(), (1, 1));
+    let server = Server::start(vec![Behaviour { rcpt: greylist, ..NORMAL }, NORMAL]);
+    let harness = Harness::start(config(server.port));
+    harness.mailer.send(alert("A"));
+    assert_eq!(harness.delivered(), (1, 1));
+    assert_eq!(harness.delivered(), (1, 1));
     server.next();
     let second = server.next();
     let rcpt: Vec<&String> = second.commands.iter().filter(|c| c.starts_with("RCPT")).collect();
@@ -415,90 +423,90 @@ fn who_is_put_off_gets_it_later_and_nobody_gets_it_twice() {
 }
 
 #[test]
-fn who_is_refused_is_told_and_the_others_get_it() {
+fn refused_recipient_is_reported_and_others_get_the_alert() {
     fn unknown(command: &str) -> &'static str {
         if command.contains("ops") { "550 no such user" } else { "250 ok" }
     }
-    let server = Server::start(vec![Manners { rcpt: unknown, ..POLITE }]);
-    let post = Post::start(config(server.port));
-    post.mailer.send(alert("A"));
-    let (recipient, why) = post.pick(|report| match report {
+    let server = Server::start(vec![Behaviour { rcpt: unknown, ..NORMAL }]);
+    let harness = Harness::start(config(server.port));
+    harness.mailer.send(alert("A"));
+    let (recipient, why) = harness.pick(|report| match report {
         MailReport::Refused { recipient, why, .. } => Some((recipient.clone(), why.clone())),
         _ => None,
     });
     assert_eq!(recipient.as_deref(), Some("ops@example.org"));
     assert_eq!(why, "550 no such user");
-    assert_eq!(post.delivered(), (1, 1));
-    assert!(server.next().taken);
+    assert_eq!(harness.delivered(), (1, 1));
+    assert!(server.next().accepted);
 }
 
 #[test]
-fn a_server_that_was_away_gets_what_happened_meanwhile() {
+fn recovered_server_gets_the_queued_alerts() {
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], testkit::reserve_port()));
     let server = (address.ip().to_string(), address.port());
-    let post = Post::start(MailConfig { server, ..config(0) });
-    post.mailer.send(alert("A"));
-    let why = post.failed();
+    let harness = Harness::start(MailConfig { server, ..config(0) });
+    harness.mailer.send(alert("A"));
+    let why = harness.failed();
     assert!(why.contains("Connection refused"), "{why}");
-    post.mailer.send(alert("B"));
-    post.failed();
-    let server = Server::on(TcpListener::bind(address).unwrap(), vec![POLITE]);
-    assert_eq!(post.delivered(), (2, 2));
+    harness.mailer.send(alert("B"));
+    harness.failed();
+    let server = Server::on(TcpListener::bind(address).unwrap(), vec![NORMAL]);
+    assert_eq!(harness.delivered(), (2, 2));
     assert!(server.next().message.contains("2 alerts"));
 }
 
-/// What is demanded and not offered is never done without.
+/// There is no fallback if the server does not provide the required security.
 #[test]
-fn without_starttls_nothing_goes_in_clear() {
+fn nothing_is_sent_in_clear_if_starttls_fails() {
     let offers = &["sink", "STARTTLS", "AUTH PLAIN LOGIN"];
-    let rude = [
-        Manners { ehlo: &["sink", "AUTH PLAIN LOGIN"], ..POLITE },
-        Manners { ehlo: offers, starttls: "454 not now", ..POLITE },
-        // It says yes and goes on in clear.
-        Manners { ehlo: offers, starttls: "220 go\r\n250 sink", ..POLITE },
-        Manners { ehlo: offers, starttls: "", ..POLITE },
+    let without_tls = [
+        Behaviour { ehlo: &["sink", "AUTH PLAIN LOGIN"], ..NORMAL },
+        Behaviour { ehlo: offers, starttls: "454 not now", ..NORMAL },
+        // The server accepts STARTTLS, and continues in clear text.
+        Behaviour { ehlo: offers, starttls: "220 go\r\n250 sink", ..NORMAL },
+        Behaviour { ehlo: offers, starttls: "", ..NORMAL },
     ];
-    for manners in rude {
-        let server = Server::start(vec![manners]);
+    for behaviour in without_tls {
+        let server = Server::start(vec![behaviour]);
         let mut config = config(server.port);
         config.security = MailSecurity::StartTls;
         config.login = Some(("lb".into(), Secret::new("hunter2")));
         config.timeout = Duration::from_secs(1);
-        let post = Post::start(config);
-        post.mailer.send(alert("A"));
-        post.failed();
-        let heard = server.next();
-        // Octets of a handshake may follow; no word of a mail may.
-        let all = heard.commands.join("\n");
+        let harness = Harness::start(config);
+        harness.mailer.send(alert("A"));
+        harness.failed();
+        let received = server.next();
+        // Bytes of a TLS handshake may follow, but no part of a mail.
+        let all = received.commands.join("\n");
         assert!(!all.contains("MAIL") && !all.contains("AUTH"), "{all}");
-        assert!(!heard.taken);
+        assert!(!received.accepted);
     }
 }
 
 #[test]
-fn tls_from_the_first_octet_says_nothing_in_clear() {
-    let server = Server::start(vec![POLITE]);
+fn implicit_tls_sends_nothing_in_clear() {
+    let server = Server::start(vec![NORMAL]);
     let mut config = config(server.port);
     config.security = MailSecurity::Tls;
     config.timeout = Duration::from_secs(1);
-    let post = Post::start(config);
-    post.mailer.send(alert("A"));
-    post.failed();
-    let heard = server.next();
-    assert!(!heard.commands.join("\n").contains("EHLO"), "{heard:?}");
+    let harness = Harness::start(config);
+    harness.mailer.send(alert("A"));
+    harness.failed();
+    let received = server.next();
+    assert!(!received.commands.join("\n").contains("EHLO"), "{received:?}");
 }
 
 #[test]
 fn a_password_is_not_in_any_report() {
-    // The server repeats what it was sent: that would be in the log.
-    let echo = Manners { ehlo: &["sink", "AUTH PLAIN"], auth: "535 AGxiAGh1bnRlcjI=", ..POLITE };
+    // The server echoes the credentials, which must not reach the log.
+    let echo = Behaviour { ehlo: &["sink", "AUTH PLAIN"], auth: "535 AGxiAGh1bnRlcjI=", ..NORMAL };
     let why = {
         let server = Server::start(vec![echo]);
         let mut config = config(server.port);
         config.login = Some(("lb".into(), Secret::new("hunter2")));
-        let post = Post::start(config);
-        post.mailer.send(alert("A"));
-        let why = post.failed();
+        let harness = Harness::start(config);
+        harness.mailer.send(alert("A"));
+        let why = harness.failed();
         assert!(server.next().commands.iter().any(|c| c == "AUTH PLAIN AGxiAGh1bnRlcjI="));
         why
     };
@@ -506,62 +514,62 @@ fn a_password_is_not_in_any_report() {
 }
 
 #[test]
-fn a_login_ends_when_the_server_says_so() {
+fn login_ends_at_the_final_reply() {
     let server = Server::start(vec![
-        Manners { ehlo: &["sink", "AUTH PLAIN"], auth: "334 ", mail: "501 no base64", ..POLITE },
-        Manners { ehlo: &["sink", "AUTH LOGIN"], auth: "235 known", ..POLITE },
+        Behaviour { ehlo: &["sink", "AUTH PLAIN"], auth: "334 ", mail: "501 no base64", ..NORMAL },
+        Behaviour { ehlo: &["sink", "AUTH LOGIN"], auth: "235 known", ..NORMAL },
     ]);
     let login = Some(("lb".into(), Secret::new("hunter2")));
-    let post = Post::start(MailConfig { login, ..config(server.port) });
-    post.mailer.send(alert("A"));
-    let why = post.failed();
+    let harness = Harness::start(MailConfig { login, ..config(server.port) });
+    harness.mailer.send(alert("A"));
+    let why = harness.failed();
     assert!(why.contains("requests more credentials"), "{why}");
-    assert_eq!(post.delivered(), (1, 2));
+    assert_eq!(harness.delivered(), (1, 2));
 }
 
 #[test]
-fn a_stop_sends_what_waits_and_ends_in_time() {
-    let server = Server::start(vec![POLITE]);
-    let mut patient = config(server.port);
-    patient.window = Duration::from_secs(3_600);
-    let post = Post::start(patient);
-    post.mailer.send(alert("A"));
-    post.mailer.stop(WAIT_LIMIT);
-    let reports = post.mailer.join();
+fn stop_sends_queued_alerts_and_ends_in_time() {
+    let server = Server::start(vec![NORMAL]);
+    let mut long_window = config(server.port);
+    long_window.window = Duration::from_secs(3_600);
+    let harness = Harness::start(long_window);
+    harness.mailer.send(alert("A"));
+    harness.mailer.stop(WAIT_LIMIT);
+    let reports = harness.mailer.join();
     assert_eq!(reports.last(), Some(&MailReport::Stopped { unsent: 0 }), "{reports:?}");
-    assert!(server.next().taken);
-    // A server that never answers does not hold it.
-    let server = Server::start(vec![Manners { greeting: "silence", ..POLITE }]);
-    let post = Post::start(config(server.port));
-    post.mailer.send(alert("A"));
-    let begun = Instant::now();
-    post.mailer.stop(Duration::from_millis(300));
-    let reports = post.mailer.join();
+    assert!(server.next().accepted);
+    // A server that never replies does not delay the stop.
+    let server = Server::start(vec![Behaviour { greeting: "silence", ..NORMAL }]);
+    let harness = Harness::start(config(server.port));
+    harness.mailer.send(alert("A"));
+    let started = Instant::now();
+    harness.mailer.stop(Duration::from_millis(300));
+    let reports = harness.mailer.join();
     assert_eq!(reports.last(), Some(&MailReport::Stopped { unsent: 1 }));
-    assert!(begun.elapsed() < Duration::from_secs(8), "the server's time-out is 10 s");
+    assert!(started.elapsed() < Duration::from_secs(8), "the server's time-out is 10 s");
 }
 
 #[test]
-fn a_flush_tells_in_time_what_a_silent_server_has_not_taken() {
-    let server = Server::start(vec![Manners { greeting: "silence", ..POLITE }]);
-    let post = Post::start(config(server.port));
-    post.mailer.send(alert("A"));
-    post.mailer.flush(Duration::from_millis(100));
-    assert_eq!(post.pick(|report| Some(report.clone())), MailReport::Flushed { unsent: 1 });
+fn flush_reports_unsent_alerts_in_time() {
+    let server = Server::start(vec![Behaviour { greeting: "silence", ..NORMAL }]);
+    let harness = Harness::start(config(server.port));
+    harness.mailer.send(alert("A"));
+    harness.mailer.flush(Duration::from_millis(100));
+    assert_eq!(harness.pick(|report| Some(report.clone())), MailReport::Flushed { unsent: 1 });
 }
 
 #[test]
-fn new_settings_reach_what_waits() {
-    let silent = Server::start(vec![Manners { greeting: "554 no service", ..POLITE }]);
-    let server = Server::start(vec![POLITE]);
+fn new_settings_apply_to_queued_alerts() {
+    let silent = Server::start(vec![Behaviour { greeting: "554 no service", ..NORMAL }]);
+    let server = Server::start(vec![NORMAL]);
     let mut old = config(silent.port);
-    old.pace.longest_retry = Duration::from_secs(3_600);
-    old.pace.first_retry = Duration::from_secs(3_600);
-    let post = Post::start(old);
-    post.mailer.send(alert("A"));
-    post.failed();
-    post.mailer.reload(MailConfig { recipients: vec!["root".into()], ..config(server.port) });
-    assert_eq!(post.delivered(), (1, 1));
+    old.retry.max_delay = Duration::from_secs(3_600);
+    old.retry.initial_delay = Duration::from_secs(3_600);
+    let harness = Harness::start(old);
+    harness.mailer.send(alert("A"));
+    harness.failed();
+    harness.mailer.reload(MailConfig { recipients: vec!["root".into()], ..config(server.port) });
+    assert_eq!(harness.delivered(), (1, 1));
     assert!(server.next().commands.contains(&"RCPT TO:<root>".to_owned()));
 }
 
@@ -569,27 +577,30 @@ fn new_settings_reach_what_waits() {
 fn new_settings_do_not_wait_for_an_attempt_that_hangs() {
     let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut old = config(hanging.local_addr().unwrap().port());
-    (old.timeout, old.pace.attempt) = (Duration::from_secs(3_600), Duration::from_secs(3_600));
-    let post = Post::start(old);
-    post.mailer.send(alert("A"));
+    (old.timeout, old.retry.attempt) = (Duration::from_secs(3_600), Duration::from_secs(3_600));
+    let harness = Harness::start(old);
+    harness.mailer.send(alert("A"));
     let _attempt = hanging.accept().unwrap();
-    let server = Server::start(vec![POLITE]);
-    post.mailer.reload(MailConfig { recipients: vec!["root".into()], ..config(server.port) });
-    assert_eq!(post.delivered(), (1, 1));
+    let server = Server::start(vec![NORMAL]);
+    harness.mailer.reload(MailConfig { recipients: vec!["root".into()], ..config(server.port) });
+    assert_eq!(harness.delivered(), (1, 1));
     assert!(server.next().commands.contains(&"RCPT TO:<root>".to_owned()));
 }
 
 #[test]
-fn a_message_that_is_given_up_is_not_sent_on() {
+fn timed_out_connection_is_reset() {
     for security in [MailSecurity::None, MailSecurity::Tls] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        let post =
-            Post::start(MailConfig { timeout: Duration::from_secs(1), security, ..config(port) });
-        post.mailer.send(Mail::new("MASTER", "it is"));
+        let harness = Harness::start(MailConfig {
+            timeout: Duration::from_secs(1),
+            security,
+            ..config(port)
+        });
+        harness.mailer.send(Mail::new("MASTER", "it is"));
         let (mut silent, _) = listener.accept().unwrap();
         silent.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
-        // Only with a reset the system forgets what has not arrived.
+        // Only a reset makes the kernel discard unsent data.
         let end = std::io::copy(&mut silent, &mut std::io::sink()).map_err(|error| error.kind());
         assert_eq!(end, Err(std::io::ErrorKind::ConnectionReset), "{security:?}");
     }

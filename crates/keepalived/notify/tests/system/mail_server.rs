@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use journal::pace::Pace;
+use journal::retry::RetryPolicy;
 use keepalived_conf::model::Secret;
 use keepalived_conf::model::global::MailSecurity;
 use standfast_notify::event::NotifyKind;
@@ -20,9 +20,9 @@ const PROGRAM: &str = "/usr/sbin/exim4";
 
 struct Exim {
     dir: tempfile::TempDir,
-    /// STARTTLS and authentication after it.
+    /// The port for STARTTLS, followed by authentication.
     port: u16,
-    /// TLS from the first octet.
+    /// The port for implicit TLS.
     tls_port: u16,
     daemon: Option<Child>,
 }
@@ -59,7 +59,7 @@ impl Exim {
             .arg(self.path("conf"))
             .arg("-bdf")
             .stdin(Stdio::null())
-            // What there is to say is in its log.
+            // Exim also writes its messages to its log.
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
@@ -100,7 +100,7 @@ impl Exim {
         fs::read_to_string(self.path("log/mainlog")).unwrap_or_default()
     }
 
-    /// Settings with which it takes mail.
+    /// Settings with which Exim accepts mail.
     fn config(&self) -> MailConfig {
         MailConfig {
             router_id: "LVS_ONE".into(),
@@ -114,10 +114,10 @@ impl Exim {
             login: Some(("lb".into(), Secret::new("hunter2"))),
             ca: Some(self.path("ca.pem")),
             window: Duration::from_millis(50),
-            pace: Pace {
-                first_retry: Duration::from_millis(100),
-                longest_retry: Duration::from_secs(1),
-                ..Pace::default()
+            retry: RetryPolicy {
+                initial_delay: Duration::from_millis(100),
+                max_delay: Duration::from_secs(1),
+                ..RetryPolicy::default()
             },
         }
     }
@@ -127,8 +127,8 @@ impl Drop for Exim {
     fn drop(&mut self) {
         self.end();
         // A delivery under way would write into the directory while it is removed.
-        let begin = Instant::now();
-        while !self.processes().is_empty() && begin.elapsed() < WAIT_LIMIT {
+        let started = Instant::now();
+        while !self.processes().is_empty() && started.elapsed() < WAIT_LIMIT {
             std::thread::sleep(Duration::from_millis(20));
         }
         for process in self.processes() {
@@ -137,7 +137,7 @@ impl Drop for Exim {
     }
 }
 
-/// An authority, and a certificate for this host that it has signed.
+/// Creates a CA, and a certificate for this host signed by it.
 fn certificates(dir: &Path) {
     let openssl = |arguments: &str| {
         let status = Command::new("openssl")
@@ -145,7 +145,7 @@ fn certificates(dir: &Path) {
             .current_dir(dir)
             .stderr(Stdio::null())
             .status()
-            .expect("openssl is there");
+            .expect("openssl is installed");
         assert!(status.success(), "openssl {arguments}");
     };
     let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
@@ -210,7 +210,7 @@ fn report(mailer: &Mailer, picks: impl Fn(&MailReport) -> bool) -> MailReport {
             Some(report) if picks(&report) => return report,
             Some(_) => {}
             None => {
-                assert!(Instant::now() < until, "the awaited report did not come");
+                assert!(Instant::now() < until, "the expected report did not arrive");
                 std::thread::sleep(Duration::from_millis(20));
             }
         }
@@ -225,14 +225,14 @@ fn failed(report: &MailReport) -> bool {
     matches!(report, MailReport::Failed { .. })
 }
 
-fn post(config: MailConfig) -> Mailer {
+fn start_mailer(config: MailConfig) -> Mailer {
     Mailer::start(config, Box::new(|| {})).unwrap()
 }
 
 #[test]
-fn it_is_delivered_over_starttls_and_over_tls_with_a_login() {
+fn mail_is_delivered_over_starttls_and_tls_with_a_login() {
     let Some(exim) = Exim::start() else { return };
-    let mailer = post(exim.config());
+    let mailer = start_mailer(exim.config());
     mailer.send(text::instance("Zürich", NotifyKind::Master).unwrap());
     report(&mailer, delivered);
     mailer.reload(MailConfig {
@@ -260,10 +260,10 @@ fn it_is_delivered_over_starttls_and_over_tls_with_a_login() {
 }
 
 #[test]
-fn mail_that_waits_survives_the_server_s_restart() {
+fn queued_mail_survives_a_server_restart() {
     let Some(mut exim) = Exim::start() else { return };
     exim.end();
-    let mailer = post(exim.config());
+    let mailer = start_mailer(exim.config());
     mailer.send(text::instance("A", NotifyKind::Master).unwrap());
     let MailReport::Failed { why, .. } = report(&mailer, failed) else { unreachable!() };
     assert!(why.contains("Connection refused"), "{why}");
@@ -279,7 +279,7 @@ fn mail_that_waits_survives_the_server_s_restart() {
 }
 
 #[test]
-fn what_is_not_as_demanded_is_not_used() {
+fn untrusted_servers_and_wrong_logins_fail() {
     let Some(exim) = Exim::start() else { return };
     let tls = |host: &str| MailConfig {
         security: MailSecurity::Tls,
@@ -287,7 +287,7 @@ fn what_is_not_as_demanded_is_not_used() {
         ..exim.config()
     };
     let wrong = [
-        // Nobody that this machine trusts has signed the certificate.
+        // The certificate's CA is not trusted by this machine.
         (MailConfig { ca: None, ..exim.config() }, "certificate"),
         (MailConfig { ca: None, ..tls("127.0.0.1") }, "certificate"),
         // The same address by a name that the certificate does not have.
@@ -300,11 +300,11 @@ fn what_is_not_as_demanded_is_not_used() {
             MailConfig { login: Some(("lb".into(), Secret::new("wrong"))), ..exim.config() },
             "smtp_login (535",
         ),
-        // It takes no mail from strangers.
+        // Exim accepts no mail without authentication.
         (MailConfig { login: None, ..exim.config() }, "authenticate first"),
     ];
     for (config, wanted) in wrong {
-        let mailer = post(config);
+        let mailer = start_mailer(config);
         mailer.send(text::instance("A", NotifyKind::Master).unwrap());
         let report = report(&mailer, |report| {
             matches!(report, MailReport::Failed { .. } | MailReport::Refused { .. })

@@ -14,7 +14,7 @@ use standfast_notify::mail::{Mail, MailConfig, Mailer};
 
 const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
-/// Runs a test on the machine `lb1` with this resolv.conf. The name server 127.0.0.1 answers, 127.0.0.2 is silent.
+/// Runs a test on the host `lb1` with this resolv.conf. The name server 127.0.0.1 responds, 127.0.0.2 does not.
 fn with_resolver(settings: &'static str, test: fn()) {
     let kinds = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS;
     testkit::in_namespaces(kinds, || {
@@ -31,27 +31,27 @@ fn with_resolver(settings: &'static str, test: fn()) {
 
 /// Every name has the address 127.0.0.1; those that begin with `two.` also have 127.0.0.3.
 fn serve_names(socket: &UdpSocket) {
-    let mut question = [0_u8; 512];
-    while let Ok((length, from)) = socket.recv_from(&mut question) {
-        let mut answer = question[..length].to_vec();
-        answer[2..4].copy_from_slice(&[0x81, 0x80]);
+    let mut query = [0_u8; 512];
+    while let Ok((length, from)) = socket.recv_from(&mut query) {
+        let mut response = query[..length].to_vec();
+        response[2..4].copy_from_slice(&[0x81, 0x80]);
         // Type A, class IN.
-        if answer.ends_with(&[0, 1, 0, 1]) {
-            answer[7] = 1;
-            answer.extend_from_slice(&[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4, 127, 0, 0, 1]);
-            if question[12..].starts_with(b"\x03two") {
-                answer[7] = 2;
-                answer.extend_from_slice(&[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4, 127, 0, 0, 3]);
+        if response.ends_with(&[0, 1, 0, 1]) {
+            response[7] = 1;
+            response.extend_from_slice(&[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4, 127, 0, 0, 1]);
+            if query[12..].starts_with(b"\x03two") {
+                response[7] = 2;
+                response.extend_from_slice(&[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4, 127, 0, 0, 3]);
             }
         }
-        socket.send_to(&answer, from).unwrap();
+        socket.send_to(&response, from).unwrap();
     }
 }
 
 fn accept(listener: TcpListener) -> TcpStream {
-    let (tell, told) = channel();
-    std::thread::spawn(move || tell.send(listener.accept().unwrap().0));
-    told.recv_timeout(WAIT_LIMIT).expect("a connection")
+    let (sender, receiver) = channel();
+    std::thread::spawn(move || sender.send(listener.accept().unwrap().0));
+    receiver.recv_timeout(WAIT_LIMIT).expect("a connection")
 }
 
 /// The first two commands for an alert.
@@ -62,8 +62,8 @@ fn commands(mut global: Global) -> [String; 2] {
     let mailer = Mailer::start(MailConfig::of(&global).unwrap(), Box::new(|| {})).unwrap();
     mailer.send(Mail::new("subject", "body"));
     let mut stream = BufReader::new(accept(listener));
-    ["220 sink\r\n", "250 sink\r\n"].map(|answer| {
-        stream.get_mut().write_all(answer.as_bytes()).unwrap();
+    ["220 sink\r\n", "250 sink\r\n"].map(|response| {
+        stream.get_mut().write_all(response.as_bytes()).unwrap();
         let mut line = String::new();
         stream.read_line(&mut line).unwrap();
         line.trim_end().to_owned()
@@ -131,7 +131,7 @@ fn greeting_and_sender_have_the_domain_from_dns() {
 }
 
 #[test]
-fn a_greeting_and_a_sender_that_are_written_stay() {
+fn configured_greeting_and_sender_are_kept() {
     with_resolver("nameserver 127.0.0.1\nsearch example.net\n", || {
         let mut global = Global::default();
         global.mail.helo = Some("lb1".into());
@@ -141,7 +141,7 @@ fn a_greeting_and_a_sender_that_are_written_stay() {
 }
 
 #[test]
-fn a_silent_name_server_does_not_use_up_the_time_of_a_stop() {
+fn silent_name_server_does_not_use_up_the_stop_timeout() {
     with_resolver("nameserver 127.0.0.2\n", || {
         let listener = TcpListener::bind("127.0.0.1:25").unwrap();
         let mut global = Global::default();

@@ -9,7 +9,7 @@ use standfast_notify::settings::ScriptCommand;
 use crate::support::{WAIT_LIMIT, await_true, is_alive, read, shell};
 
 #[test]
-fn its_end_is_waited_for() {
+fn run_waits_for_the_script_and_returns_its_outcome() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("out");
     let command = shell(r#"sleep 0.1; echo done > "$1"; exit 5"#, [out.to_str().unwrap()]);
@@ -21,22 +21,22 @@ fn its_end_is_waited_for() {
 }
 
 #[test]
-fn its_time_is_limited() {
+fn script_is_killed_after_the_timeout() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("pid");
     let command = shell(r#"echo $$ > "$1"; exec sleep 1000"#, [out.to_str().unwrap()]);
-    let begun = Instant::now();
+    let started = Instant::now();
     // Long enough for the shell to write its id on a busy machine.
     let limit = Duration::from_secs(2);
     assert_eq!(oneshot::run(&command, limit), Outcome::TimedOut);
-    assert!((limit..WAIT_LIMIT).contains(&begun.elapsed()));
+    assert!((limit..WAIT_LIMIT).contains(&started.elapsed()));
     let pid: u32 = read(&out).trim().parse().unwrap();
-    await_true("it is gone", || !is_alive(pid));
+    await_true("the script has exited", || !is_alive(pid));
 }
 
-/// What a script leaves behind on purpose (a daemon that it started) lives on.
+/// A daemon that the script started keeps running.
 #[test]
-fn children_of_a_script_that_ended_in_time_live_on() {
+fn children_survive_a_script_that_ends_in_time() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("pid");
     let command = shell(r#"sleep 1000 & echo $! > "$1""#, [out.to_str().unwrap()]);
@@ -47,14 +47,14 @@ fn children_of_a_script_that_ended_in_time_live_on() {
         .unwrap();
 }
 
-/// Standard streams lead nowhere, nothing else is open, the script leads its own group.
+/// The standard streams are /dev/null, no other descriptor is open, and the script leads its own group.
 #[test]
-fn the_surroundings_are_clean() {
+fn script_inherits_no_descriptors_and_leads_its_group() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("out");
     let secret = dir.path().join("secret");
     std::fs::write(&secret, "").unwrap();
-    // A careless descriptor: it has no close-on-exec flag.
+    // A descriptor without close-on-exec.
     let flags = nix::fcntl::OFlag::O_RDONLY;
     let _open = nix::fcntl::open(&secret, flags, nix::sys::stat::Mode::empty()).unwrap();
     let command = shell(
@@ -67,6 +67,6 @@ fn the_surroundings_are_clean() {
     let text = read(&out);
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines[..3], ["/dev/null"; 3]);
-    assert_eq!(lines[3], lines[4], "it leads its own group");
+    assert_eq!(lines[3], lines[4], "the script leads its own group");
     assert!(!text.contains("secret"), "{text}");
 }

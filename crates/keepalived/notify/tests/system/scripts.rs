@@ -1,4 +1,4 @@
-//! Notification scripts with real processes: order, bounds, time limits, the end.
+//! Notification scripts with real processes: order, limits, timeouts and stops.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ fn server(name: &str) -> Subject {
 }
 
 #[test]
-fn the_arguments_are_keepaliveds() {
+fn arguments_match_keepalived() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("out");
     let path = out.to_str().unwrap();
@@ -61,7 +61,8 @@ fn the_arguments_are_keepaliveds() {
 
 #[test]
 fn no_script_of_an_instance_or_group_waits_for_another() {
-    let limits = ScriptLimits { parallel: 1, patience: WAIT_LIMIT * 10, ..ScriptLimits::default() };
+    let limits =
+        ScriptLimits { parallel: 1, max_blocking: WAIT_LIMIT * 10, ..ScriptLimits::default() };
     let harness = with_limits(limits);
     let subjects = [instance("a"), Subject::Group("g".to_owned())];
     for subject in &subjects {
@@ -81,13 +82,13 @@ fn no_script_of_an_instance_or_group_waits_for_another() {
 }
 
 #[test]
-fn the_current_state_has_the_last_word() {
-    let patience = Duration::from_millis(50);
+fn script_of_the_current_state_runs_last() {
+    let max_blocking = Duration::from_millis(50);
     for subject in [instance("a"), Subject::Group("g".to_owned()), server("v")] {
         let dir = tempfile::tempdir().unwrap();
         let (out, go) = (dir.path().join("out"), dir.path().join("go"));
         let paths = [out.to_str().unwrap(), go.to_str().unwrap()];
-        let harness = with_limits(ScriptLimits { patience, ..ScriptLimits::default() });
+        let harness = with_limits(ScriptLimits { max_blocking, ..ScriptLimits::default() });
         let slow = shell(r#"until [ -e "$2" ]; do sleep 0.01; done; echo stop >> "$1""#, paths);
         let quick = shell(r#"echo start >> "$1""#, paths);
         harness.worker.notify(entered(&subject, NotifyKind::Backup, vec![script(slow)]));
@@ -116,13 +117,13 @@ fn a_stop_is_confirmed_after_its_own_scripts() {
     harness.stop(Duration::ZERO);
 }
 
-/// Ten servers, a hundred events each, scripts that take as long as they like.
+/// Ten servers with a hundred events each, and scripts of varying duration.
 #[test]
 fn each_subject_sees_its_events_in_order_under_load() {
     const SUBJECTS: usize = 10;
     const EVENTS: usize = 100;
     let dir = tempfile::tempdir().unwrap();
-    let harness = with_limits(ScriptLimits { patience: WAIT_LIMIT, ..ScriptLimits::default() });
+    let harness = with_limits(ScriptLimits { max_blocking: WAIT_LIMIT, ..ScriptLimits::default() });
     for event in 0..EVENTS {
         for subject in 0..SUBJECTS {
             let out = dir.path().join(subject.to_string());
@@ -143,9 +144,9 @@ fn each_subject_sees_its_events_in_order_under_load() {
 }
 
 #[test]
-fn different_subjects_run_side_by_side_up_to_the_bound() {
+fn different_subjects_run_in_parallel_up_to_the_limit() {
     let dir = tempfile::tempdir().unwrap();
-    let limits = ScriptLimits { parallel: 3, patience: WAIT_LIMIT, ..ScriptLimits::default() };
+    let limits = ScriptLimits { parallel: 3, max_blocking: WAIT_LIMIT, ..ScriptLimits::default() };
     let harness = with_limits(limits);
     let go = dir.path().join("go");
     let script_text = r#"touch "$1/$2"; until [ -e "$1/go" ]; do sleep 0.01; done"#;
@@ -164,12 +165,13 @@ fn different_subjects_run_side_by_side_up_to_the_bound() {
 
 /// `quorum_up` may run a service in the foreground that `quorum_down` ends.
 #[test]
-fn a_script_that_runs_on_holds_up_nobody_and_ends_with_us() {
+fn long_running_script_blocks_no_others_and_is_killed_at_the_stop() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("pids");
-    let patience = Duration::from_millis(100);
-    let harness = with_limits(ScriptLimits { parallel: 1, patience, ..ScriptLimits::default() });
-    // Neither the script nor its child listens to SIGTERM.
+    let max_blocking = Duration::from_millis(100);
+    let harness =
+        with_limits(ScriptLimits { parallel: 1, max_blocking, ..ScriptLimits::default() });
+    // The script and its child both ignore SIGTERM.
     let service = shell(
         r#"trap '' TERM; sleep 1000 & echo $! >> "$1"; echo $$ >> "$1"; wait; sleep 1000"#,
         [out.to_str().unwrap()],
@@ -194,11 +196,11 @@ fn a_script_that_runs_on_holds_up_nobody_and_ends_with_us() {
         harness.stop(WAIT_LIMIT),
         Report::Stopped { unfinished_scripts: 1, unread_lines: 0 }
     );
-    await_true("both are gone", || !pids.iter().any(|pid| is_alive(*pid)));
+    await_true("both processes have exited", || !pids.iter().any(|pid| is_alive(*pid)));
 }
 
 #[test]
-fn what_cannot_be_started_is_told_with_a_remedy() {
+fn start_failure_and_signal_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let harness = with_limits(ScriptLimits::default());
     let command = ScriptCommand::new(dir.path().join("absent"));
@@ -243,7 +245,7 @@ fn a_script_is_found_again_when_an_update_has_moved_its_link() {
 }
 
 #[test]
-fn root_follows_a_moved_link_only_to_what_is_its_own() {
+fn root_follows_a_moved_link_only_to_root_owned_files() {
     use std::os::unix::fs::{PermissionsExt as _, lchown, symlink};
 
     if !testkit::has_root() {
@@ -273,21 +275,21 @@ fn root_follows_a_moved_link_only_to_what_is_its_own() {
     assert!(runs());
     for name in ["2", "2/check"] {
         set_mode(name, 0o757);
-        assert!(!runs(), "everybody may write {name}");
+        assert!(!runs(), "{name} is world-writable");
         set_mode(name, 0o755);
     }
     // With the sticky bit, the owner of a link may replace it.
     set_mode(".", 0o1777);
     for name in ["data", "2", "2/check"] {
         lchown(at(name), Some(1), None).unwrap();
-        assert!(!runs(), "{name} is a user's");
+        assert!(!runs(), "{name} is owned by a user");
         lchown(at(name), Some(0), None).unwrap();
     }
     assert!(runs());
 }
 
 #[test]
-fn scripts_without_a_first_line_are_run_by_the_shell() {
+fn scripts_without_a_shebang_are_run_by_the_shell() {
     let dir = tempfile::tempdir().unwrap();
     let (path, out) = (dir.path().join("plain"), dir.path().join("out"));
     testkit::write_script(&path, "echo \"$1\" > \"$2\"\n");
@@ -322,13 +324,13 @@ fn scripts_run_as_their_user_with_their_groups_only() {
 }
 
 #[test]
-fn the_queue_is_bounded_and_what_it_drops_is_told() {
+fn queue_overflow_is_dropped_and_reported() {
     let dir = tempfile::tempdir().unwrap();
     let go = dir.path().join("go");
-    let limits = ScriptLimits { queue: 10, patience: WAIT_LIMIT, ..ScriptLimits::default() };
+    let limits = ScriptLimits { queue: 10, max_blocking: WAIT_LIMIT, ..ScriptLimits::default() };
     let harness = with_limits(limits);
     let wait = shell(r#"until [ -e "$1" ]; do sleep 0.01; done"#, [go.to_str().unwrap()]);
-    // The first one runs (or waits to); the others queue up behind it.
+    // The first script runs or is about to; the others queue up behind it.
     for _ in 0..20 {
         harness.worker.notify(entered(
             &server("a"),
@@ -359,7 +361,7 @@ fn the_queue_is_bounded_and_what_it_drops_is_told() {
             other => panic!("{other:?}"),
         }
     }
-    // Whether the first one left the queue before the others came is a matter of luck.
+    // Whether the first script left the queue before the others arrived is a race.
     assert!(dropped == 9 || dropped == 10, "{dropped}");
     assert_eq!(tally, HashMap::from([(true, 20 - dropped)]));
 }
@@ -376,34 +378,34 @@ fn a_stop_waits_for_scripts_and_not_longer_than_its_deadline() {
     );
     harness.worker.notify(entered(&a, NotifyKind::Stop, vec![script(hung)]));
     harness.worker.notify(entered(&a, NotifyKind::Stop, vec![script(shell("true", [""]))]));
-    await_true("it runs", || read(&pid_file).ends_with('\n'));
-    let begun = Instant::now();
+    await_true("the script is running", || read(&pid_file).ends_with('\n'));
+    let started = Instant::now();
     let last = harness.stop(Duration::from_millis(200));
-    assert!(begun.elapsed() >= Duration::from_millis(200));
+    assert!(started.elapsed() >= Duration::from_millis(200));
     // The second one did not wait for it.
     assert_eq!(last, Report::Stopped { unfinished_scripts: 1, unread_lines: 0 });
     let pid: u32 = read(&pid_file).trim().parse().unwrap();
-    await_true("it is gone", || !is_alive(pid));
+    await_true("the script has exited", || !is_alive(pid));
 }
 
 #[test]
-fn the_script_of_a_stop_is_run_behind_slow_ones() {
+fn stop_script_runs_despite_slow_scripts() {
     let dir = tempfile::tempdir().unwrap();
     let (harness, a) = (with_limits(ScriptLimits::default()), instance("a"));
     for _ in 0..5 {
         let slow = script(shell("exec sleep 1000", [""]));
         harness.worker.notify(entered(&a, NotifyKind::Fault, vec![slow]));
     }
-    let told = dir.path().join("told");
-    let last = script(shell(r#"echo STOP > "$1""#, [told.to_str().unwrap()]));
+    let out = dir.path().join("out");
+    let last = script(shell(r#"echo STOP > "$1""#, [out.to_str().unwrap()]));
     harness.worker.notify(entered(&a, NotifyKind::Stop, vec![last]));
     harness.stop(Duration::from_secs(3));
-    assert_eq!(read(&told), "STOP\n");
+    assert_eq!(read(&out), "STOP\n");
 }
 
-/// Others of its subject may start earlier, but it is not ended for that.
+/// Later scripts of its subject may start before it ends, but it is not terminated for them.
 #[test]
-fn a_stop_leaves_the_last_script_its_time() {
+fn stop_lets_the_last_script_finish() {
     let harness = with_limits(ScriptLimits::default());
     let last = script(shell("sleep 0.7; exit 7", [""]));
     harness.worker.notify(entered(&instance("a"), NotifyKind::Stop, vec![last]));
@@ -422,10 +424,10 @@ fn dropping_the_handle_ends_the_worker() {
     let harness = with_limits(ScriptLimits::default());
     let hung = shell(r#"echo $$ > "$1"; exec sleep 1000"#, [out.to_str().unwrap()]);
     harness.worker.notify(entered(&instance("a"), NotifyKind::Master, vec![script(hung)]));
-    await_true("it runs", || read(&out).ends_with('\n'));
+    await_true("the script is running", || read(&out).ends_with('\n'));
     let pid: u32 = read(&out).trim().parse().unwrap();
     harness.worker.join();
-    await_true("it is gone", || !is_alive(pid));
+    await_true("the script has exited", || !is_alive(pid));
 }
 
 /// A role has 300 ms after the deadline, then its supervisor kills it.
@@ -435,12 +437,16 @@ fn a_script_that_ignores_sigterm_is_killed_soon_after_the_deadline() {
         let dir = tempfile::tempdir().unwrap();
         let out = dir.path().join("out");
         let harness = with_limits(ScriptLimits::default());
-        let deaf = shell(
+        let ignores_sigterm = shell(
             r#"trap 'sleep 0.4; echo late >> "$1"' TERM; echo runs > "$1"; sleep 60 & wait"#,
             [out.to_str().unwrap()],
         );
-        harness.worker.notify(entered(&instance("a"), NotifyKind::Stop, vec![script(deaf)]));
-        await_true("it runs", || read(&out) == "runs\n");
+        harness.worker.notify(entered(
+            &instance("a"),
+            NotifyKind::Stop,
+            vec![script(ignores_sigterm)],
+        ));
+        await_true("the script is running", || read(&out) == "runs\n");
         harness.stop(Duration::from_millis(200));
         read(&out) == "runs\n"
     };
@@ -448,9 +454,9 @@ fn a_script_that_ignores_sigterm_is_killed_soon_after_the_deadline() {
     assert!((0..5).any(is_killed_in_time));
 }
 
-/// `setfacl -m u:nobody:x`, on a directory that is root's alone by its mode.
+/// `setfacl -m u:nobody:x`, on a directory whose mode admits only root.
 #[test]
-fn an_access_control_list_lets_the_user_in() {
+fn access_control_list_grants_access() {
     use std::os::unix::fs::PermissionsExt as _;
 
     const SETFACL: &str = "import os, struct, sys
@@ -479,8 +485,8 @@ os.setxattr(sys.argv[1], 'system.posix_acl_access', packed)";
     ] {
         let mut python = std::process::Command::new("python3");
         python.args(["-c", SETFACL]).arg(dir.path()).args(entry.map(|it: u32| it.to_string()));
-        let said = python.output().expect("python3 is installed");
-        assert!(said.status.success(), "{said:?}");
+        let output = python.output().expect("python3 is installed");
+        assert!(output.status.success(), "{output:?}");
         let command = resolve(&words, Some(&nobody), &policy, &RealSystem::default()).command;
         let runs = command.map(|command| oneshot::run(&command, WAIT_LIMIT).is_success());
         assert_eq!(runs, admits.then_some(true), "{entry:?}");

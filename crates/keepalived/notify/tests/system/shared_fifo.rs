@@ -1,5 +1,5 @@
-//! One FIFO, several writers: the roles of a daemon share `notify_fifo`. Locks belong to open file
-//! descriptions, so that two workers of this process are to each other what two processes are.
+//! One FIFO, several writers: the roles of a daemon share `notify_fifo`. Locks belong to open file descriptions, so two
+//! workers in this process behave like two processes.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -55,7 +55,7 @@ fn await_open(worker: &Harness, path: &Path) {
 }
 
 #[test]
-fn there_is_one_reader_and_it_reads_what_all_write() {
+fn one_reader_gets_the_lines_of_all_writers() {
     let shared = Shared::new();
     let first = shared.worker();
     shared.await_line("begin");
@@ -65,9 +65,9 @@ fn there_is_one_reader_and_it_reads_what_all_write() {
     shared.await_line("VS second UP");
     first.worker.notify(up("first"));
     shared.await_line("VS first UP");
-    // The one with the reader is asked to stop first, and waits for the other's last words.
+    // The worker with the reader is stopped first, and waits for the other's last line.
     first.worker.stop(WAIT_LIMIT);
-    second.worker.notify(up("last words"));
+    second.worker.notify(up("last line"));
     assert_eq!(second.stop(WAIT_LIMIT), CLEAN);
     let last = first.pick(|report| match report {
         Report::Stopped { .. } => Some(report.clone()),
@@ -76,31 +76,31 @@ fn there_is_one_reader_and_it_reads_what_all_write() {
     assert_eq!(last, CLEAN);
     assert_eq!(
         read(&shared.out),
-        "begin\nVS second UP\nVS first UP\nVS last words UP\n",
+        "begin\nVS second UP\nVS first UP\nVS last line UP\n",
         "one reader, every line once"
     );
     assert!(!shared.fifo.exists());
 }
 
 #[test]
-fn when_the_one_with_the_reader_goes_another_takes_over_and_the_fifo_stays() {
+fn another_writer_starts_the_reader_when_the_leader_stops() {
     let shared = Shared::new();
     let first = shared.worker();
     shared.await_line("begin");
     let second = shared.worker();
     await_open(&second, &shared.fifo);
-    // It goes alone, as a role that died or that a reload made superfluous.
+    // Only this worker stops, like a role that died or that a reload removed.
     let _ = first.stop(Duration::from_millis(100));
-    assert!(shared.fifo.exists(), "somebody still writes to it");
+    assert!(shared.fifo.exists(), "the second worker still writes to it");
     await_true("a second reader", || shared.readers() == 2);
     second.worker.notify(up("after"));
     shared.await_line("VS after UP");
     assert_eq!(second.stop(WAIT_LIMIT), CLEAN);
-    assert!(!shared.fifo.exists(), "made by one of them, removed by the last");
+    assert!(!shared.fifo.exists(), "the last writer removes it");
 }
 
 #[test]
-fn a_fifo_that_is_made_again_gets_one_reader() {
+fn recreated_fifo_gets_one_reader() {
     let shared = Shared::new();
     let first = shared.worker();
     first.worker.notify(up("before"));
@@ -108,11 +108,11 @@ fn a_fifo_that_is_made_again_gets_one_reader() {
     let second = shared.worker();
     await_open(&second, &shared.fifo);
     std::fs::remove_file(&shared.fifo).unwrap();
-    await_true("it is there again", || {
+    await_true("the FIFO exists again", || {
         first.worker.notify(up("meanwhile"));
         shared.fifo.exists()
     });
-    // It has no line to write, but gets the lock on the old pipe.
+    // The second worker has no line to write, but gets the lock on the old pipe.
     await_open(&second, &shared.fifo);
     second.worker.notify(up("after"));
     shared.await_line("VS after UP");
@@ -123,7 +123,7 @@ fn a_fifo_that_is_made_again_gets_one_reader() {
 }
 
 #[test]
-fn the_user_s_own_fifo_stays_when_all_have_gone() {
+fn user_created_fifo_stays_after_all_writers_stop() {
     let shared = Shared::new();
     let mode = nix::sys::stat::Mode::from_bits_truncate(0o600);
     nix::unistd::mkfifo(&shared.fifo, mode).unwrap();

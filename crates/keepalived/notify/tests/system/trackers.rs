@@ -1,4 +1,4 @@
-//! Tracked scripts, files and processes with real ones.
+//! Trackers with real scripts, files and processes.
 
 use std::fs;
 use std::os::fd::AsRawFd as _;
@@ -48,7 +48,7 @@ fn with_processes(processes: Vec<TrackProcess>) -> WorkerConfig {
 }
 
 #[test]
-fn a_script_goes_up_and_down_with_what_it_checks() {
+fn script_state_follows_rise_and_fall() {
     let dir = tempfile::tempdir().unwrap();
     let flag = dir.path().join("flag");
     let mut config = exists("s", &flag);
@@ -78,7 +78,7 @@ fn a_script_goes_up_and_down_with_what_it_checks() {
 fn runs_come_at_the_interval_one_at_a_time() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("out");
-    // Complains if another one is running.
+    // Writes `twice` if another run is in progress.
     let check = shell(
         r#"mkdir "$1.lock" 2>/dev/null || echo twice >> "$1"
            echo run >> "$1"; sleep 0.12; rmdir "$1.lock""#,
@@ -86,11 +86,11 @@ fn runs_come_at_the_interval_one_at_a_time() {
     );
     let mut config = ScriptTrackerConfig::new("s", check);
     (config.interval, config.timeout) = (TICK, WAIT_LIMIT);
-    let begun = Instant::now();
+    let started = Instant::now();
     let harness = Harness::start(with_scripts(vec![config]));
     await_true("some runs", || read(&out).lines().count() >= 6);
     // A run takes at least 120 ms: the next one starts at the third tick after it.
-    assert!(begun.elapsed() >= TICK * 3 * 5, "{:?}", begun.elapsed());
+    assert!(started.elapsed() >= TICK * 3 * 5, "{:?}", started.elapsed());
     assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     assert!(!read(&out).contains("twice"));
 }
@@ -114,13 +114,13 @@ fn a_run_that_takes_too_long_has_failed_and_is_killed_with_its_children() {
         "{report:?}"
     );
     let pids: Vec<u32> = read(&out).lines().take(2).map(|pid| pid.parse().unwrap()).collect();
-    await_true("both are gone", || !pids.iter().any(|pid| is_alive(*pid)));
-    await_true("it runs again", || read(&out).lines().count() > 2);
+    await_true("both processes have exited", || !pids.iter().any(|pid| is_alive(*pid)));
+    await_true("the check runs again", || read(&out).lines().count() > 2);
 }
 
 #[test]
-fn a_script_that_fails_says_why() {
-    // Whoever runs it may open /dev/stderr; much of what it writes does not stop it.
+fn failing_script_reports_its_last_line() {
+    // The script's user may open /dev/stderr, and a large output does not block the script.
     let mut check = shell::<&str>(
         "head -c 300000 /dev/zero; echo; echo a; echo the reason 1<> /dev/stderr || exit 9; exit 3",
         [],
@@ -144,24 +144,24 @@ fn next_output(harness: &Harness) -> String {
 }
 
 #[test]
-fn what_a_script_leaves_behind_can_go_on_writing() {
+fn background_process_of_a_script_can_keep_writing() {
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("out");
     let check = shell(
-        r#"test -e "$1.begun" && exit 1; : > "$1.begun"
-           (until test -e "$1.heard"; do sleep 0.02; done
+        r#"test -e "$1.started" && exit 1; : > "$1.started"
+           (until test -e "$1.reported"; do sleep 0.02; done
             head -c 300000 /dev/zero && echo written > "$1") &
            echo left one behind; exit 1"#,
         [out.to_str().unwrap()],
     );
     let harness = Harness::start(with_scripts(vec![ScriptTrackerConfig::new("s", check)]));
     assert_eq!(next_output(&harness), "left one behind");
-    fs::write(dir.path().join("out.heard"), "").unwrap();
-    await_true("it is neither ended nor stopped", || read(&out) == "written\n");
+    fs::write(dir.path().join("out.reported"), "").unwrap();
+    await_true("the background process has written", || read(&out) == "written\n");
 }
 
 #[test]
-fn what_was_known_before_a_crash_is_not_asked_for_again() {
+fn states_known_before_a_crash_are_resumed() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     fs::write(&path, "-300\n").unwrap();
@@ -176,14 +176,14 @@ fn what_was_known_before_a_crash_is_not_asked_for_again() {
         (id(TrackKind::File, "f"), TrackerState::Value(-300)),
     ];
     let harness = Harness::resume(config, known.into());
-    // The script is up as before: nothing is told of it.
+    // The script is still up, so it is not reported.
     let report = harness.tracker();
     assert_eq!((&*report.id.name, report.state), ("f", TrackerState::Value(-300)));
     fs::remove_dir_all(dir.path()).unwrap();
     assert!(!harness.until_tracker("s", TrackerState::Down).first);
 }
 
-/// A file server that never answers. `None` without the privilege to mount it.
+/// A file server that never responds. `None` without the privilege to mount it.
 struct DeadServer {
     dir: tempfile::TempDir,
     _device: fs::File,
@@ -209,7 +209,7 @@ impl Drop for DeadServer {
 }
 
 #[test]
-fn a_file_on_a_dead_server_stops_neither_scripts_nor_the_end() {
+fn file_on_a_dead_server_blocks_neither_scripts_nor_the_stop() {
     let Some(server) = DeadServer::start() else { return };
     let dir = tempfile::tempdir().unwrap();
     let file = TrackFile { path: server.dir.path().join("f"), ..TrackFile::new("f".into()) };
@@ -254,14 +254,14 @@ fn a_reload_leaves_equal_scripts_alone_and_carries_the_state_of_changed_ones() {
     let (flag, pid) = (dir.path().join("flag"), dir.path().join("pid"));
     fs::write(&flag, "").unwrap();
     let changing = exists("changing", &flag);
-    // One run that goes on for the whole test.
+    // One run that lasts for the whole test.
     let long = shell(r#"echo $$ >> "$1"; exec sleep 1000"#, [pid.to_str().unwrap()]);
     let mut long = ScriptTrackerConfig::new("long", long);
     long.timeout = Duration::from_secs(1000);
-    let going = exists("going", &flag);
-    let harness = Harness::start(with_scripts(vec![long.clone(), changing.clone(), going]));
+    let removed = exists("removed", &flag);
+    let harness = Harness::start(with_scripts(vec![long.clone(), changing.clone(), removed]));
     harness.until_tracker("changing", TrackerState::Up);
-    await_true("it runs", || read(&pid).ends_with('\n'));
+    await_true("the check is running", || read(&pid).ends_with('\n'));
     let mut changed = changing;
     changed.fall = 2;
     harness.worker.reload(with_scripts(vec![changed, long]));
@@ -272,7 +272,11 @@ fn a_reload_leaves_equal_scripts_alone_and_carries_the_state_of_changed_ones() {
     assert_eq!((carried.state, carried.first), (TrackerState::Up, false));
     fs::remove_file(&flag).unwrap();
     let down = harness.tracker();
-    assert_eq!((&*down.id.name, down.state), ("changing", TrackerState::Down), "`going` is gone");
+    assert_eq!(
+        (&*down.id.name, down.state),
+        ("changing", TrackerState::Down),
+        "`removed` is not run"
+    );
     assert!(matches!(down.detail, TrackerDetail::ScriptRun { in_a_row: 2, .. }));
     assert_eq!(read(&pid).lines().count(), 1, "the long run was not disturbed");
     let long: u32 = read(&pid).trim().parse().unwrap();
@@ -282,7 +286,7 @@ fn a_reload_leaves_equal_scripts_alone_and_carries_the_state_of_changed_ones() {
 }
 
 #[test]
-fn hundreds_of_scripts_all_run_and_notifications_go_between() {
+fn hundreds_of_scripts_run_without_delaying_notifications() {
     let dir = tempfile::tempdir().unwrap();
     let scripts: Vec<_> = (0..300)
         .map(|n| {
@@ -292,27 +296,30 @@ fn hundreds_of_scripts_all_run_and_notifications_go_between() {
         })
         .collect();
     let harness = Harness::start(with_scripts(scripts));
-    let note = script(shell("true", [""]));
-    harness.worker.notify(entered(&instance("a"), NotifyKind::Master, vec![note]));
+    let notification = script(shell("true", [""]));
+    harness.worker.notify(entered(&instance("a"), NotifyKind::Master, vec![notification]));
     let mut up = 0;
-    let mut up_before_note = None;
-    while up < 300 || up_before_note.is_none() {
+    let mut up_before_notification = None;
+    while up < 300 || up_before_notification.is_none() {
         match harness.report() {
             Report::Tracker(report) => {
                 assert_eq!((report.state, report.first), (TrackerState::Up, true));
                 up += 1;
             }
-            Report::ScriptFinished { .. } => up_before_note = Some(up),
+            Report::ScriptFinished { .. } => up_before_notification = Some(up),
             other => panic!("{other:?}"),
         }
     }
-    assert!(up_before_note.is_some_and(|before| before < 300), "{up_before_note:?}");
+    assert!(
+        up_before_notification.is_some_and(|before| before < 300),
+        "{up_before_notification:?}"
+    );
     assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
-/// A lock that stays would let each later run fail.
+/// A stale lock would make every later run fail.
 #[test]
-fn a_check_behind_a_wrapper_may_clean_up_when_it_is_ended() {
+fn wrapped_check_may_clean_up_when_terminated() {
     let dir = tempfile::tempdir().unwrap();
     let lock = dir.path().join("lock");
     let inner = r#"trap 'sleep 0.1; rm "$0"' TERM
@@ -321,16 +328,16 @@ fn a_check_behind_a_wrapper_may_clean_up_when_it_is_ended() {
     let mut config = ScriptTrackerConfig::new("s", check);
     config.timeout = Duration::from_secs(1000);
     let harness = Harness::start(with_scripts(vec![config]));
-    await_true("it runs", || read(&lock).ends_with('\n'));
+    await_true("the check is running", || read(&lock).ends_with('\n'));
     let stubborn: u32 = read(&lock).trim().parse().unwrap();
     harness.worker.reload(WorkerConfig::default());
     await_true("the lock is gone", || !lock.exists());
-    await_true("what ignores SIGTERM is killed", || !is_alive(stubborn));
+    await_true("the process that ignores SIGTERM is killed", || !is_alive(stubborn));
     assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
 #[test]
-fn a_changed_check_does_not_meet_the_lock_of_its_last_run() {
+fn changed_check_waits_for_its_previous_run_to_release_its_lock() {
     let text = r#"[ -e "$1" ] && exit 1
                   [ -e "$1.ran" ] && exit 0
                   trap 'sleep 0.3; mv "$1" "$1.ran"; exit' TERM
@@ -341,7 +348,7 @@ fn a_changed_check_does_not_meet_the_lock_of_its_last_run() {
         let mut config = ScriptTrackerConfig::new("s", shell(text, [lock.to_str().unwrap()]));
         config.timeout = Duration::from_secs(1000);
         let harness = Harness::start(with_scripts(vec![config.clone()]));
-        await_true("it runs", || lock.exists());
+        await_true("the check is running", || lock.exists());
         for reload in 0..reloads {
             (config.name, config.rise) = (name.to_owned(), 2 + reload);
             harness.worker.reload(with_scripts(vec![config.clone()]));
@@ -350,7 +357,7 @@ fn a_changed_check_does_not_meet_the_lock_of_its_last_run() {
     }
 }
 
-/// Check scripts are of no use any more when a stop begins: a stubborn one is killed.
+/// Check results are not needed during a stop, so a script that ignores SIGTERM is killed.
 #[test]
 fn a_stop_does_not_wait_for_check_scripts() {
     let dir = tempfile::tempdir().unwrap();
@@ -362,7 +369,7 @@ fn a_stop_does_not_wait_for_check_scripts() {
     let mut config = ScriptTrackerConfig::new("s", check);
     config.timeout = Duration::from_secs(1000);
     let harness = Harness::start(with_scripts(vec![config]));
-    await_true("it runs", || read(&pid).ends_with('\n'));
+    await_true("the check is running", || read(&pid).ends_with('\n'));
     // The deadline is later than the harness waits.
     assert_eq!(harness.stop(WAIT_LIMIT * 10), CLEAN);
     let pid: u32 = read(&pid).trim().parse().unwrap();
@@ -370,7 +377,7 @@ fn a_stop_does_not_wait_for_check_scripts() {
 }
 
 #[test]
-fn a_track_file_is_followed_through_everything_that_happens_to_it() {
+fn track_file_follows_creation_replacement_and_removal() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("sub/value");
     let config = TrackFile { path: path.clone(), ..TrackFile::new("f".into()) };
@@ -378,27 +385,27 @@ fn a_track_file_is_followed_through_everything_that_happens_to_it() {
     let first = harness.tracker();
     assert_eq!((first.state, first.first), (TrackerState::Value(0), true));
     assert!(matches!(first.detail, TrackerDetail::File { content: FileContent::Missing, .. }));
-    let says = |value| harness.until_tracker("f", TrackerState::Value(value));
+    let expect_value = |value| harness.until_tracker("f", TrackerState::Value(value));
     fs::create_dir(dir.path().join("sub")).unwrap();
     fs::write(&path, "5\n").unwrap();
-    says(5);
+    expect_value(5);
     fs::write(dir.path().join("new"), "-6").unwrap();
     fs::rename(dir.path().join("new"), &path).unwrap();
-    says(-6);
+    expect_value(-6);
     fs::rename(dir.path().join("sub"), dir.path().join("away")).unwrap();
-    says(0);
+    expect_value(0);
     fs::rename(dir.path().join("away"), dir.path().join("sub")).unwrap();
-    says(-6);
+    expect_value(-6);
     fs::remove_file(&path).unwrap();
-    says(0);
+    expect_value(0);
     fs::write(&path, "7").unwrap();
-    says(7);
+    expect_value(7);
     assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
 }
 
-/// `echo 5 > FILE` empties the file before it writes: nobody is to be told of a 0 in between.
+/// `echo 5 > FILE` truncates the file before it writes. No 0 must be reported in between.
 #[test]
-fn a_file_that_is_being_written_is_not_taken_for_an_empty_one() {
+fn file_being_written_does_not_count_as_empty() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("value");
     fs::write(&path, "1").unwrap();
@@ -406,12 +413,12 @@ fn a_file_that_is_being_written_is_not_taken_for_an_empty_one() {
     let harness = Harness::start(with_files(vec![config]));
     assert_eq!(harness.tracker().state, TrackerState::Value(1));
     for value in 2..200 {
-        let began = Instant::now();
-        // This makes the worker look while it is empty.
+        let started = Instant::now();
+        // This makes the worker read the file while it is empty.
         fs::write(&path, "").unwrap();
         fs::write(&path, value.to_string()).unwrap();
         // On a busy machine the file may stay empty for so long that it counts as 0.
-        if began.elapsed() < Duration::from_millis(50) {
+        if started.elapsed() < Duration::from_millis(50) {
             assert_eq!(harness.tracker().state, TrackerState::Value(value));
         } else {
             harness.until_tracker("f", TrackerState::Value(value));
@@ -438,7 +445,7 @@ fn a_file_is_found_again_when_its_filesystem_is_back() {
         harness.until_tracker("f", TrackerState::Value(0));
         mount_with_file();
         harness.until_tracker("f", TrackerState::Value(1));
-        // `slow_command > FILE` keeps "f" empty. Each new value of "g", which stays open, tells of a poll.
+        // `slow_command > FILE` keeps "f" empty. "g" stays open, so each new value of it proves a poll.
         let open = ["f", "g"].map(|name| fs::File::create(dir.path().join(name)).unwrap());
         for value in 2..5 {
             open[1].write_all_at(value.to_string().as_bytes(), 0).unwrap();
@@ -481,7 +488,7 @@ fn a_reload_leaves_equal_files_alone_and_follows_changed_ones() {
     assert_eq!(harness.tracker().state, TrackerState::Value(8), "a reload overwrites nothing");
 }
 
-/// A process under a name that nobody else has.
+/// A process with a unique name.
 struct Named(Child);
 
 impl Named {
@@ -503,7 +510,7 @@ fn unique(name: &str) -> String {
     format!("{name}-{}", std::process::id())
 }
 
-/// Two processes come and go. Gives back whether the kernel told of it.
+/// Starts and ends two processes. Returns whether kernel process events were available.
 fn count_processes(name: &str) -> bool {
     let name = unique(name);
     let mut config = tracked("p", &name);
@@ -532,21 +539,21 @@ fn may_need_vm_processes_are_counted_as_they_come_and_go() {
     }
 }
 
-/// In a network namespace of its own the kernel refuses its events.
+/// The kernel refuses process events in a separate network namespace.
 #[test]
-fn processes_are_counted_where_the_kernel_tells_nothing() {
+fn processes_are_counted_without_kernel_events() {
     testkit::in_namespaces(CloneFlags::CLONE_NEWNET, || assert!(!count_processes("sf-blind")));
 }
 
-/// A process that copies itself counts several times, and no more when it executes another program.
+/// Forked copies of a process count, until they execute another program.
 #[test]
-fn copies_and_renamings_are_followed() {
+fn forks_and_execs_are_followed() {
     let name = unique("sf-fork");
     let mut config = tracked("p", &name);
     config.quorum = 3;
     let harness = Harness::start(with_processes(vec![config]));
     assert_eq!(harness.tracker().state, TrackerState::Down);
-    // A shell of that name makes two copies of itself and waits for its input to end.
+    // A shell of that name forks twice and waits for its input to end.
     let script =
         "exec 3<&0; (read -r x <&3; :) & (read -r x <&3; :) & read -r x <&3; exec sleep 1000";
     let mut command = Command::new("/bin/sh");
@@ -562,7 +569,7 @@ fn copies_and_renamings_are_followed() {
 }
 
 #[test]
-fn arguments_and_quorum_max_and_delays_are_heeded() {
+fn arguments_quorum_max_and_delays_apply() {
     let name = unique("sf-args");
     let mut none = tracked("none", &name);
     (none.param_match, none.params) = (Some(ParamMatch::Exact), vec!["1000".into()]);
@@ -572,7 +579,7 @@ fn arguments_and_quorum_max_and_delays_are_heeded() {
     let harness = Harness::start(with_processes(vec![none, late]));
     harness.until_tracker("none", TrackerState::Up);
     harness.until_tracker("late", TrackerState::Down);
-    let begun = Instant::now();
+    let started = Instant::now();
     let other = Named::start(&name, &["2000"]);
     let up = harness.tracker();
     assert_eq!(
@@ -580,7 +587,7 @@ fn arguments_and_quorum_max_and_delays_are_heeded() {
         ("late", TrackerState::Up),
         "other arguments do not count"
     );
-    assert!(begun.elapsed() >= Duration::from_millis(700));
+    assert!(started.elapsed() >= Duration::from_millis(700));
     let same = Named::start(&name, &["1000"]);
     harness.until_tracker("none", TrackerState::Down);
     drop(same);
@@ -592,20 +599,22 @@ fn arguments_and_quorum_max_and_delays_are_heeded() {
 fn start_sleeper(path: &Path) -> Child {
     let process = Command::new(path).arg("1000").spawn().unwrap();
     let cmdline = format!("/proc/{}/cmdline", process.id());
-    await_true("it has its name", || read(cmdline.as_ref()).starts_with(path.to_str().unwrap()));
+    await_true("the process has its name", || {
+        read(cmdline.as_ref()).starts_with(path.to_str().unwrap())
+    });
     process
 }
 
-/// Commands that only ask whether a process runs, as run and as answered, agree; the end of the process
-/// is noticed long before the next look. `mark`: the beginning of their names, which no other test has.
-fn ask_for_processes(mark: &'static str) {
+/// Asserts that liveness checks give the same result when run and when evaluated, and that the exit of the process is
+/// detected long before the next interval. `mark` is a name prefix that no other test uses.
+fn compare_liveness_checks(mark: &'static str) {
     let dir = tempfile::tempdir().unwrap();
     for program in ["killall -0", "pidof", "pgrep", "pkill -0"] {
         // Names are compared in full up to 14 characters.
         let name = format!("{mark}{:x}{}", std::process::id(), program.len());
         let path = dir.path().join(&name);
-        // Not by this process: a child that a test beside this one starts meanwhile would have the copy open for
-        // writing, and such a file cannot be run.
+        // Use `cp`: a child that a parallel test spawns meanwhile would inherit the copy open for writing, and such a
+        // file cannot be executed.
         let copied = Command::new("cp").arg("/bin/sleep").arg(&path).status().unwrap();
         assert!(copied.success());
         let words: Vec<String> = program.split(' ').chain([&*name]).map(str::to_owned).collect();
@@ -616,31 +625,31 @@ fn ask_for_processes(mark: &'static str) {
             user: None,
             span: findings::source::Span::NOWHERE,
         };
-        let mut answered = ScriptTrackerConfig::new("answered", command.clone());
-        answered.liveness = written.liveness_check();
-        answered.interval = Duration::from_secs(3600);
-        assert!(answered.liveness.is_some(), "{program}");
+        let mut evaluated = ScriptTrackerConfig::new("evaluated", command.clone());
+        evaluated.liveness = written.liveness_check();
+        evaluated.interval = Duration::from_secs(3600);
+        assert!(evaluated.liveness.is_some(), "{program}");
         let mut run = ScriptTrackerConfig::new("run", command);
         (run.interval, run.timeout) = (TICK, WAIT_LIMIT);
 
         let mut process = start_sleeper(&path);
-        let harness = Harness::start(with_scripts(vec![answered.clone(), run.clone()]));
+        let harness = Harness::start(with_scripts(vec![evaluated.clone(), run.clone()]));
         let mut states = [harness.tracker(), harness.tracker()].map(|it| (it.id.name, it.state));
         states.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        let up = ["answered", "run"].map(|name| (name.to_owned(), TrackerState::Up));
+        let up = ["evaluated", "run"].map(|name| (name.to_owned(), TrackerState::Up));
         assert_eq!(states, up, "{program}");
         process.kill().unwrap();
         process.wait().unwrap();
         let mut states = [harness.tracker(), harness.tracker()].map(|it| (it.id.name, it.state));
         states.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        let down = ["answered", "run"].map(|name| (name.to_owned(), TrackerState::Down));
+        let down = ["evaluated", "run"].map(|name| (name.to_owned(), TrackerState::Down));
         assert_eq!(states, down, "{program}");
         assert_eq!(harness.stop(WAIT_LIMIT), CLEAN);
     }
 }
 
 #[test]
-fn a_process_that_a_notification_ends_is_missed_only_at_the_next_look() {
+fn process_ended_by_a_notification_triggers_no_early_check() {
     let dir = tempfile::tempdir().unwrap();
     let name = format!("sn{:x}", std::process::id());
     let path = dir.path().join(&name);
@@ -652,20 +661,20 @@ fn a_process_that_a_notification_ends_is_missed_only_at_the_next_look() {
         user: None,
         span: findings::source::Span::NOWHERE,
     };
-    let asks = |name, interval| ScriptTrackerConfig {
+    let liveness_check = |name, interval| ScriptTrackerConfig {
         liveness: written.liveness_check(),
         interval,
         ..ScriptTrackerConfig::new(name, ScriptCommand::new("/bin/false"))
     };
-    // It would look after half a second, and so before the other one has failed twenty times.
-    let rare = asks("rare", Duration::from_secs(3600));
-    let often = ScriptTrackerConfig { fall: 20, ..asks("often", TICK) };
+    // An early check would come after half a second, before the other one has failed twenty times.
+    let rare = liveness_check("rare", Duration::from_secs(3600));
+    let often = ScriptTrackerConfig { fall: 20, ..liveness_check("often", TICK) };
     let harness = Harness::start(with_scripts(vec![rare, often]));
     assert_eq!([harness.tracker().state, harness.tracker().state], [TrackerState::Up; 2]);
 
     let text = r#"kill "$1"; for _ in $(seq 600); do [ -e "$2" ] || break; sleep 0.05; done"#;
-    let ends = script(shell(text, [process.id().to_string(), path.display().to_string()]));
-    harness.worker.notify(entered(&instance("VI_1"), NotifyKind::Master, vec![ends]));
+    let killer = script(shell(text, [process.id().to_string(), path.display().to_string()]));
+    harness.worker.notify(entered(&instance("VI_1"), NotifyKind::Master, vec![killer]));
     process.wait().unwrap();
     assert_eq!(harness.tracker().id.name, "often");
     fs::remove_file(&path).unwrap();
@@ -673,7 +682,7 @@ fn a_process_that_a_notification_ends_is_missed_only_at_the_next_look() {
 }
 
 #[test]
-fn pidof_is_asked_itself_for_a_process_that_we_do_not_find() {
+fn pidof_is_run_for_a_process_that_the_scan_does_not_find() {
     use keepalived_conf::model::liveness::{LivenessCheck, Program};
     let mut finds = ScriptTrackerConfig::new("finds", ScriptCommand::new("/bin/true"));
     finds.liveness = Some(LivenessCheck { process: unique("sf-kernel"), program: Program::Pidof });
@@ -682,11 +691,11 @@ fn pidof_is_asked_itself_for_a_process_that_we_do_not_find() {
 }
 
 #[test]
-fn who_only_asks_for_a_process_is_answered_without_a_run() {
-    ask_for_processes("sf");
+fn liveness_check_is_evaluated_without_a_run() {
+    compare_liveness_checks("sf");
 }
 
 #[test]
-fn who_only_asks_for_a_process_is_answered_where_the_kernel_tells_nothing() {
-    testkit::in_namespaces(CloneFlags::CLONE_NEWNET, || ask_for_processes("sg"));
+fn liveness_check_is_evaluated_without_kernel_events() {
+    testkit::in_namespaces(CloneFlags::CLONE_NEWNET, || compare_liveness_checks("sg"));
 }

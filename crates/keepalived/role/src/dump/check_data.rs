@@ -23,7 +23,7 @@ pub fn check_data(snapshot: &Balancing, globals: &[String]) -> String {
     if snapshot.virtual_servers.iter().any(|v| v.real_servers.iter().any(checks)) {
         put!(out, "------< Health checkers >------");
         for v in &snapshot.virtual_servers {
-            // Keepalived does not tell the family of a mark.
+            // Keepalived does not print the address family of a mark.
             let name = v.settings.mark.map_or_else(|| v.name.clone(), |mark| format!("FWM {mark}"));
             for r in &v.real_servers {
                 for check in &r.checks {
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn labels_are_keepalived_s() {
+    fn labels_match_keepalived() {
         let check = Check {
             kind: "TCP_CHECK".into(),
             state: Health::Up,

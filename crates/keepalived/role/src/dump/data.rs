@@ -234,7 +234,7 @@ fn tracker(out: &mut String, t: &Tracker) {
         put!(out, "   Detail = {}", t.detail);
     }
     if t.kind == "script" {
-        // Exporters complain without it. A snapshot has results, not the runs that are under way.
+        // Exporters require this line. A snapshot has only results, not runs in progress.
         put!(out, "   State = idle");
     }
 }
@@ -269,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_labels_that_exporters_read_are_there() {
+    fn dump_has_the_labels_that_exporters_read() {
         let mut instance = Instance {
             name: "V4".into(),
             version: 2,
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn the_unit_of_the_interval_is_that_of_the_version() {
+    fn interval_unit_depends_on_the_vrrp_version() {
         for (version, expected) in [(2, "1 sec"), (3, "1000 milli-sec")] {
             let instance = Instance { version, advert_interval: 1.0, ..Instance::default() };
             let snapshot = Snapshot { instances: vec![instance], ..Snapshot::default() };

@@ -1,4 +1,4 @@
-//! The first section of Keepalived's dump files: global settings, one a line.
+//! The first section of Keepalived's dump files: global settings, one per line.
 
 use std::fmt::Display;
 

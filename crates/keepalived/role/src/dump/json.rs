@@ -30,7 +30,7 @@ pub fn json(snapshot: &Snapshot) -> String {
     out
 }
 
-/// Version 2: an object; `track_process` only where there are any.
+/// Version 2: an object, with `track_process` only if there are process trackers.
 pub fn json_v2(snapshot: &Snapshot, processes: &[ProcessDump]) -> String {
     let mut out = String::from("{\"vrrp\":");
     out.push_str(&instances(snapshot));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_keys_stand_in_keepaliveds_order_and_the_secret_is_masked() {
+    fn keys_are_in_keepalived_order_and_the_secret_is_masked() {
         let text = json(&snapshot());
         let value: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(value[0]["data"]["iname"], "V \"4\"");

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// A line. Writing to a String cannot fail.
+/// Appends a line. Writing to a String cannot fail.
 macro_rules! put {
     ($out:expr, $($arg:tt)*) => {{ let _ = writeln!($out, $($arg)*); }};
 }
@@ -35,13 +35,18 @@ const fn enabled(yes: bool) -> &'static str {
 
 /// The path of a dump file: its configured one, or `name` in `directory`, possibly with the
 /// daemon's instance name (`data_use_instance`).
-pub fn path(directory: &Path, own: Option<&Path>, name: &str, instance: Option<&str>) -> PathBuf {
-    if let Some(own) = own {
-        return own.to_owned();
+pub fn path(
+    directory: &Path,
+    configured: Option<&Path>,
+    name: &str,
+    instance: Option<&str>,
+) -> PathBuf {
+    if let Some(configured) = configured {
+        return configured.to_owned();
     }
     match (instance, name.split_once('.')) {
-        (Some(instance), Some((stem, ending))) => {
-            directory.join(format!("{stem}.{instance}.{ending}"))
+        (Some(instance), Some((stem, extension))) => {
+            directory.join(format!("{stem}.{instance}.{extension}"))
         }
         _ => directory.join(name),
     }
@@ -52,9 +57,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dump_files_are_where_exporters_look() {
-        let at = |own: Option<&str>, instance| {
-            path(Path::new("/tmp"), own.map(Path::new), "keepalived.json", instance)
+    fn dump_paths_match_keepalived() {
+        let at = |configured: Option<&str>, instance| {
+            path(Path::new("/tmp"), configured.map(Path::new), "keepalived.json", instance)
         };
         assert_eq!(at(None, None), Path::new("/tmp/keepalived.json"));
         assert_eq!(at(Some("/run/x"), Some("a")), Path::new("/run/x"));

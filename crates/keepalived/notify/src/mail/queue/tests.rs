@@ -13,8 +13,8 @@ fn alert(name: &str) -> Alert {
     Alert { mail: Mail::new(name, "=> text <="), at: SystemTime::UNIX_EPOCH }
 }
 
-fn taken() -> Attempt {
-    Attempt::Answered { refused: Vec::new(), deferred: Vec::new() }
+fn accepted() -> Attempt {
+    Attempt::Completed { refused: Vec::new(), deferred: Vec::new() }
 }
 
 fn failed() -> Attempt {
@@ -23,28 +23,28 @@ fn failed() -> Attempt {
 
 const WINDOW: Duration = Duration::from_secs(2);
 
-struct Bench {
+struct Fixture {
     queue: Queue,
-    begun: Instant,
+    start: Instant,
     now: Instant,
     reports: Vec<MailReport>,
 }
 
-impl Bench {
+impl Fixture {
     fn new(recipients: &[&str]) -> Self {
-        Self::with(Pace::default(), recipients)
+        Self::with(RetryPolicy::default(), recipients)
     }
 
-    fn with(pace: Pace, recipients: &[&str]) -> Self {
+    fn with(retry: RetryPolicy, recipients: &[&str]) -> Self {
         let recipients: Vec<String> = recipients.iter().map(ToString::to_string).collect();
-        let begun = Instant::now();
-        let queue = Queue::new(WINDOW, pace, &recipients);
-        Self { queue, begun, now: begun, reports: Vec::new() }
+        let start = Instant::now();
+        let queue = Queue::new(WINDOW, retry, &recipients);
+        Self { queue, start, now: start, reports: Vec::new() }
     }
 
-    /// So many milliseconds after the beginning.
+    /// Sets the time, in milliseconds after the start.
     fn at(&mut self, ms: u64) -> &mut Self {
-        self.now = self.begun + Duration::from_millis(ms);
+        self.now = self.start + Duration::from_millis(ms);
         self
     }
 
@@ -52,11 +52,11 @@ impl Bench {
         self.queue.push(alert(name), self.now, &mut self.reports);
     }
 
-    /// Subjects of what is sent now, and to whom.
+    /// The subjects and recipients of the message that is due now.
     fn take(&mut self) -> Option<(Vec<String>, Vec<String>)> {
-        let parcel = self.queue.take(self.now, &mut self.reports)?;
-        let subjects = parcel.alerts.iter().map(|alert| alert.mail.subject.clone()).collect();
-        Some((subjects, parcel.to.to_vec()))
+        let content = self.queue.take(self.now, &mut self.reports)?;
+        let subjects = content.alerts.iter().map(|alert| alert.mail.subject.clone()).collect();
+        Some((subjects, content.to.to_vec()))
     }
 
     fn subjects(&mut self) -> Vec<String> {
@@ -68,217 +68,225 @@ impl Bench {
     }
 
     fn deadline(&self) -> Option<u128> {
-        self.queue.deadline().map(|at| at.duration_since(self.begun).as_millis())
+        self.queue.deadline().map(|at| at.duration_since(self.start).as_millis())
     }
 }
 
 #[test]
-fn a_burst_shares_a_message_and_what_comes_later_has_its_own() {
-    let mut bench = Bench::new(&[OPS]);
-    bench.push("a");
-    assert_eq!(bench.deadline(), Some(2_000));
-    bench.at(1_500).push("b");
-    assert_eq!(bench.at(1_999).take(), None);
-    assert_eq!(bench.at(2_000).subjects(), ["a", "b"]);
-    bench.push("c");
-    assert_eq!(bench.at(9_000).take(), None, "one attempt at a time");
-    bench.finish(taken());
-    assert_eq!(bench.subjects(), ["c"]);
-    bench.finish(taken());
-    assert_eq!((bench.queue.unsent(), bench.deadline()), (0, None));
+fn burst_shares_a_message_and_a_later_alert_gets_its_own() {
+    let mut fixture = Fixture::new(&[OPS]);
+    fixture.push("a");
+    assert_eq!(fixture.deadline(), Some(2_000));
+    fixture.at(1_500).push("b");
+    assert_eq!(fixture.at(1_999).take(), None);
+    assert_eq!(fixture.at(2_000).subjects(), ["a", "b"]);
+    fixture.push("c");
+    assert_eq!(fixture.at(9_000).take(), None, "one attempt at a time");
+    fixture.finish(accepted());
+    assert_eq!(fixture.subjects(), ["c"]);
+    fixture.finish(accepted());
+    assert_eq!((fixture.queue.unsent(), fixture.deadline()), (0, None));
     let delivered = |alerts| MailReport::Delivered { alerts, recipients: 1 };
-    assert_eq!(bench.reports, [delivered(2), delivered(1)]);
+    assert_eq!(fixture.reports, [delivered(2), delivered(1)]);
 }
 
 #[test]
-fn a_server_that_is_away_is_tried_at_growing_intervals_and_gets_all_in_one() {
-    let mut bench = Bench::new(&[OPS]);
-    bench.push("0");
+fn unreachable_server_is_retried_with_backoff_and_gets_one_message() {
+    let mut fixture = Fixture::new(&[OPS]);
+    fixture.push("0");
     let mut at = 2_000;
     for (n, delay) in [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300].into_iter().enumerate() {
-        assert_eq!(bench.deadline(), Some(at.into()));
-        assert_eq!(bench.at(at - 1).take(), None);
+        assert_eq!(fixture.deadline(), Some(at.into()));
+        assert_eq!(fixture.at(at - 1).take(), None);
         let waiting: Vec<String> = (0..=n).map(|n| n.to_string()).collect();
-        assert_eq!(bench.at(at).subjects(), waiting);
-        bench.finish(failed());
+        assert_eq!(fixture.at(at).subjects(), waiting);
+        fixture.finish(failed());
         assert_eq!(
-            bench.reports.pop(),
+            fixture.reports.pop(),
             Some(MailReport::Failed {
                 alerts: n + 1,
                 why: "Connection refused".into(),
                 again_in: seconds(delay)
             })
         );
-        // Something happens meanwhile: it waits too.
-        bench.push(&(n + 1).to_string());
+        // A new alert joins the queue.
+        fixture.push(&(n + 1).to_string());
         at += delay * 1_000;
-        // Its window ends at the earliest 2 s from now, and the older ones need not wait for it.
+        // Its window ends in 2 s at the earliest, but the older alerts need not wait for it.
     }
-    assert_eq!(bench.at(at).subjects().len(), 12);
-    bench.finish(taken());
-    // All is well again: the next trouble begins with short intervals.
-    bench.push("x");
-    assert_eq!(bench.at(at + 2_000).subjects(), ["x"]);
-    bench.finish(failed());
-    assert_eq!(bench.deadline(), Some((at + 3_000).into()));
+    assert_eq!(fixture.at(at).subjects().len(), 12);
+    fixture.finish(accepted());
+    // After a success, the next failure starts with the shortest delay.
+    fixture.push("x");
+    assert_eq!(fixture.at(at + 2_000).subjects(), ["x"]);
+    fixture.finish(failed());
+    assert_eq!(fixture.deadline(), Some((at + 3_000).into()));
 }
 
 #[test]
-fn one_recipient_s_trouble_is_not_the_other_s() {
-    let mut bench = Bench::new(&[OPS, NIGHT]);
-    bench.push("a");
-    bench.at(2_000).take().unwrap();
+fn deferred_recipient_does_not_affect_the_other() {
+    let mut fixture = Fixture::new(&[OPS, NIGHT]);
+    fixture.push("a");
+    fixture.at(2_000).take().unwrap();
     let deferred = vec![(NIGHT.to_owned(), "450 later".to_owned())];
-    bench.finish(Attempt::Answered { refused: Vec::new(), deferred: deferred.clone() });
-    bench.push("b");
-    // The one who was put off gets what is due, and only that.
-    assert_eq!(bench.at(3_000).take(), Some((vec!["a".into()], vec![NIGHT.into()])));
-    bench.finish(Attempt::Answered { refused: Vec::new(), deferred });
+    fixture.finish(Attempt::Completed { refused: Vec::new(), deferred: deferred.clone() });
+    fixture.push("b");
+    // The deferred recipient gets only the alert that is due.
+    assert_eq!(fixture.at(3_000).take(), Some((vec!["a".into()], vec![NIGHT.into()])));
+    fixture.finish(Attempt::Completed { refused: Vec::new(), deferred });
     assert_eq!(
-        bench.at(4_000).take(),
+        fixture.at(4_000).take(),
         Some((vec!["b".into()], vec![OPS.into(), NIGHT.into()])),
         "new alerts are for both"
     );
-    bench.finish(taken());
-    assert_eq!(bench.deadline(), Some(5_000), "the second time, after 2 s");
-    assert_eq!(bench.at(5_000).take(), Some((vec!["a".into()], vec![NIGHT.into()])));
-    bench.finish(Attempt::Answered {
+    fixture.finish(accepted());
+    assert_eq!(fixture.deadline(), Some(5_000), "the second time, after 2 s");
+    assert_eq!(fixture.at(5_000).take(), Some((vec!["a".into()], vec![NIGHT.into()])));
+    fixture.finish(Attempt::Completed {
         refused: vec![(NIGHT.to_owned(), "550 no such user".to_owned())],
         deferred: Vec::new(),
     });
-    assert_eq!(bench.queue.unsent(), 0);
-    assert!(matches!(bench.reports.last(), Some(MailReport::Refused { alerts: 1, .. })));
+    assert_eq!(fixture.queue.unsent(), 0);
+    assert!(matches!(fixture.reports.last(), Some(MailReport::Refused { alerts: 1, .. })));
 }
 
 #[test]
-fn after_a_day_it_is_given_up_and_the_next_message_says_so() {
-    let mut bench = Bench::new(&[OPS]);
-    bench.push("a");
-    bench.at(2_000).take().unwrap();
-    bench.finish(failed());
-    bench.at(24 * 3_600_000 - 1);
-    bench.take().unwrap();
-    bench.finish(failed());
-    bench.at(24 * 3_600_000);
-    assert_eq!(bench.take(), None);
-    assert!(matches!(bench.reports.last(), Some(MailReport::GivenUp { alerts: 1, .. })));
-    bench.push("b");
-    bench.at(24 * 3_600_000 + 10_000);
-    let parcel = bench.queue.take(bench.now, &mut bench.reports).unwrap();
-    assert_eq!((parcel.alerts.len(), parcel.lost), (1, 1));
-    bench.finish(taken());
-    bench.push("c");
-    bench.at(24 * 3_600_000 + 20_000);
-    assert_eq!(bench.queue.take(bench.now, &mut bench.reports).unwrap().lost, 0, "told once");
+fn alert_expires_after_a_day_and_the_next_message_reports_it() {
+    let mut fixture = Fixture::new(&[OPS]);
+    fixture.push("a");
+    fixture.at(2_000).take().unwrap();
+    fixture.finish(failed());
+    fixture.at(24 * 3_600_000 - 1);
+    fixture.take().unwrap();
+    fixture.finish(failed());
+    fixture.at(24 * 3_600_000);
+    assert_eq!(fixture.take(), None);
+    assert!(matches!(fixture.reports.last(), Some(MailReport::GivenUp { alerts: 1, .. })));
+    fixture.push("b");
+    fixture.at(24 * 3_600_000 + 10_000);
+    let content = fixture.queue.take(fixture.now, &mut fixture.reports).unwrap();
+    assert_eq!((content.alerts.len(), content.lost), (1, 1));
+    fixture.finish(accepted());
+    fixture.push("c");
+    fixture.at(24 * 3_600_000 + 20_000);
+    assert_eq!(
+        fixture.queue.take(fixture.now, &mut fixture.reports).unwrap().lost,
+        0,
+        "reported once"
+    );
 }
 
 #[test]
-fn beyond_the_bound_the_oldest_go_and_it_is_told_once() {
-    let mut bench = Bench::with(Pace { queue: 3, ..Pace::default() }, &[OPS]);
+fn overflow_drops_the_oldest_and_is_reported_once() {
+    let mut fixture = Fixture::with(RetryPolicy { queue: 3, ..RetryPolicy::default() }, &[OPS]);
     for name in ["a", "b", "c", "d", "e"] {
-        bench.push(name);
+        fixture.push(name);
     }
-    assert_eq!(bench.reports, [MailReport::Overflow { waiting: 3 }]);
-    bench.at(2_000);
-    let parcel = bench.queue.take(bench.now, &mut bench.reports).unwrap();
-    assert_eq!((parcel.alerts[0].mail.subject.as_str(), parcel.lost), ("c", 2));
-    assert_eq!(bench.queue.unsent(), 3);
+    assert_eq!(fixture.reports, [MailReport::Overflow { waiting: 3 }]);
+    fixture.at(2_000);
+    let content = fixture.queue.take(fixture.now, &mut fixture.reports).unwrap();
+    assert_eq!((content.alerts[0].mail.subject.as_str(), content.lost), ("c", 2));
+    assert_eq!(fixture.queue.unsent(), 3);
 }
 
 #[test]
 fn a_refused_message_is_not_repeated() {
-    let mut bench = Bench::new(&[OPS]);
-    bench.push("a");
-    bench.at(2_000).take().unwrap();
-    bench.finish(Attempt::Refused("554 no".into()));
-    assert_eq!((bench.queue.unsent(), bench.deadline()), (0, None));
+    let mut fixture = Fixture::new(&[OPS]);
+    fixture.push("a");
+    fixture.at(2_000).take().unwrap();
+    fixture.finish(Attempt::Refused("554 no".into()));
+    assert_eq!((fixture.queue.unsent(), fixture.deadline()), (0, None));
 }
 
 #[test]
-fn at_a_stop_nothing_waits_for_windows_or_long_pauses() {
-    let mut bench = Bench::new(&[OPS]);
-    bench.push("a");
-    bench.at(2_000).take().unwrap();
-    bench.finish(failed());
-    bench.push("b");
-    bench.at(2_100);
-    bench.queue.hurry(bench.now);
-    assert_eq!(bench.subjects(), ["a", "b"]);
-    bench.finish(failed());
-    bench.push("c");
-    assert_eq!(bench.deadline(), Some(2_350), "a moment's rest all the same");
-    assert_eq!(bench.at(2_350).subjects(), ["a", "b", "c"]);
+fn stop_skips_windows_and_long_delays() {
+    let mut fixture = Fixture::new(&[OPS]);
+    fixture.push("a");
+    fixture.at(2_000).take().unwrap();
+    fixture.finish(failed());
+    fixture.push("b");
+    fixture.at(2_100);
+    fixture.queue.begin_stop(fixture.now);
+    assert_eq!(fixture.subjects(), ["a", "b"]);
+    fixture.finish(failed());
+    fixture.push("c");
+    assert_eq!(fixture.deadline(), Some(2_350), "a short delay still applies");
+    assert_eq!(fixture.at(2_350).subjects(), ["a", "b", "c"]);
     let deferred = vec![(OPS.to_owned(), "450 later".to_owned())];
-    bench.finish(Attempt::Answered { refused: Vec::new(), deferred });
-    assert_eq!(bench.take(), None, "a server that says later is not asked without a pause");
-    assert_eq!(bench.deadline(), Some(2_600));
-    assert!(!bench.queue.is_hopeless());
-    bench.at(2_600).take().unwrap();
-    bench.finish(failed());
-    assert!(bench.queue.is_hopeless());
-    let last_line = bench.reports.iter().filter(|r| matches!(r, MailReport::Failed { .. })).count();
-    assert_eq!(last_line, 2, "once before the stop and once in it");
+    fixture.finish(Attempt::Completed { refused: Vec::new(), deferred });
+    assert_eq!(fixture.take(), None, "a deferral is not retried without a delay");
+    assert_eq!(fixture.deadline(), Some(2_600));
+    assert!(!fixture.queue.has_given_up());
+    fixture.at(2_600).take().unwrap();
+    fixture.finish(failed());
+    assert!(fixture.queue.has_given_up());
+    let failures =
+        fixture.reports.iter().filter(|r| matches!(r, MailReport::Failed { .. })).count();
+    assert_eq!(failures, 2, "once before the stop and once in it");
 }
 
 #[test]
-fn new_settings_are_for_what_waits_too() {
-    let mut bench = Bench::new(&[OPS, NIGHT]);
-    bench.push("a");
-    bench.at(2_000).take().unwrap();
+fn new_settings_apply_to_queued_alerts() {
+    let mut fixture = Fixture::new(&[OPS, NIGHT]);
+    fixture.push("a");
+    fixture.at(2_000).take().unwrap();
     let deferred = vec![(NIGHT.to_owned(), "450 later".to_owned())];
-    bench.finish(Attempt::Answered { refused: Vec::new(), deferred });
-    bench.push("b");
+    fixture.finish(Attempt::Completed { refused: Vec::new(), deferred });
+    fixture.push("b");
     let new: Vec<String> = vec!["day@example.net".into()];
-    bench.queue.configure(WINDOW, Pace::default(), &new, bench.now);
+    fixture.queue.configure(WINDOW, RetryPolicy::default(), &new, fixture.now);
     // NIGHT is no longer to get the first; the second goes to the new one.
-    assert_eq!(bench.at(10_000).take(), Some((vec!["b".into()], new)));
-    bench.finish(taken());
-    assert_eq!(bench.queue.unsent(), 0);
+    assert_eq!(fixture.at(10_000).take(), Some((vec!["b".into()], new)));
+    fixture.finish(accepted());
+    assert_eq!(fixture.queue.unsent(), 0);
 }
 
-/// Whatever happens, each alert is with its recipients, refused, lost (and counted) or waiting; it
-/// is never sent to anybody twice unless an attempt failed as a whole; and the bounds hold.
+/// Under random events, each alert is delivered, refused, counted as lost or still queued; no recipient gets it twice
+/// unless an attempt failed as a whole; and the limits hold.
 #[test]
-fn nothing_disappears() {
+fn every_alert_is_accounted_for() {
     for seed in 0..500 {
         let mut random = fastrand::Rng::with_seed(seed);
-        let everybody = [OPS, NIGHT, "day@example.net"];
-        let pace = Pace { queue: 20, give_up: seconds(600), ..Pace::default() };
-        let mut bench = Bench::with(pace, &everybody);
-        // Deliveries still owed: alert and recipient.
-        let mut owed: Vec<(String, String)> = Vec::new();
+        let recipients = [OPS, NIGHT, "day@example.net"];
+        let retry = RetryPolicy { queue: 20, max_age: seconds(600), ..RetryPolicy::default() };
+        let mut fixture = Fixture::with(retry, &recipients);
+        // Pending deliveries: alert and recipient.
+        let mut pending: Vec<(String, String)> = Vec::new();
         let (mut pushed, mut ms) = (0, 0);
-        let (mut gone, mut told) = (0, 0);
+        let (mut total_lost, mut reported) = (0, 0);
         for _ in 0..400 {
             ms += random.u64(0..3_000);
-            bench.at(ms);
+            fixture.at(ms);
             if random.u8(0..3) > 0 {
                 let name = pushed.to_string();
-                bench.push(&name);
-                owed.extend(everybody.iter().map(|to| (name.clone(), (*to).to_owned())));
+                fixture.push(&name);
+                pending.extend(recipients.iter().map(|to| (name.clone(), (*to).to_owned())));
                 pushed += 1;
             }
-            if let Some((names, to)) = bench.take() {
+            if let Some((names, to)) = fixture.take() {
                 assert!(names.len() <= 20 && !names.is_empty());
                 for name in &names {
                     for to in &to {
-                        assert!(owed.contains(&(name.clone(), to.clone())), "{name} twice to {to}");
+                        assert!(
+                            pending.contains(&(name.clone(), to.clone())),
+                            "{name} twice to {to}"
+                        );
                     }
                 }
                 let sorted = names.is_sorted_by_key(|name| name.parse::<u32>().unwrap());
                 assert!(sorted, "seed {seed}: {names:?}");
                 if random.bool() {
-                    bench.push(&format!("{pushed}"));
-                    let all = everybody.iter().map(|to| (pushed.to_string(), (*to).to_owned()));
-                    owed.extend(all);
+                    fixture.push(&format!("{pushed}"));
+                    let all = recipients.iter().map(|to| (pushed.to_string(), (*to).to_owned()));
+                    pending.extend(all);
                     pushed += 1;
                 }
-                let telling = bench.queue.telling;
+                let reporting_lost = fixture.queue.reporting_lost;
                 match random.u8(0..4) {
-                    0 => bench.finish(failed()),
+                    0 => fixture.finish(failed()),
                     1 => {
-                        bench.finish(Attempt::Refused("554".into()));
-                        owed.retain(|(name, r)| !(names.contains(name) && to.contains(r)));
+                        fixture.finish(Attempt::Refused("554".into()));
+                        pending.retain(|(name, r)| !(names.contains(name) && to.contains(r)));
                     }
                     _ => {
                         let (mut refused, mut deferred) = (Vec::new(), Vec::new());
@@ -295,28 +303,31 @@ fn nothing_disappears() {
                                 _ => true,
                             };
                             if done {
-                                owed.retain(|(name, r)| !(names.contains(name) && r == to));
+                                pending.retain(|(name, r)| !(names.contains(name) && r == to));
                             }
                         }
-                        bench.finish(Attempt::Answered { refused, deferred });
+                        fixture.finish(Attempt::Completed { refused, deferred });
                     }
                 }
-                // A message that somebody has told of those that were lost before.
-                told += telling - bench.queue.telling;
-            } else if bench.queue.unsent() > 0 {
-                let at = bench.queue.deadline().expect("what waits has its time");
-                assert!(at > bench.now, "seed {seed}: a deadline that has passed is a busy loop");
+                // A delivered message reports the earlier losses.
+                reported += reporting_lost - fixture.queue.reporting_lost;
+            } else if fixture.queue.unsent() > 0 {
+                let at = fixture.queue.deadline().expect("a queued alert has a deadline");
+                assert!(at > fixture.now, "seed {seed}: a deadline that has passed is a busy loop");
             }
-            // What is owed and does not wait was lost, and is counted as such.
+            // A pending alert that is not queued was lost, and must be counted.
             let waiting: Vec<String> =
-                bench.queue.waiting.iter().map(|w| w.alert.mail.subject.clone()).collect();
-            let mut lost: Vec<&String> =
-                owed.iter().map(|(name, _)| name).filter(|name| !waiting.contains(name)).collect();
+                fixture.queue.waiting.iter().map(|w| w.alert.mail.subject.clone()).collect();
+            let mut lost: Vec<&String> = pending
+                .iter()
+                .map(|(name, _)| name)
+                .filter(|name| !waiting.contains(name))
+                .collect();
             lost.dedup();
-            gone += lost.len() as u64;
-            assert_eq!(gone, told + bench.queue.lost, "seed {seed}");
-            owed.retain(|(name, _)| waiting.contains(name));
-            assert!(waiting.len() <= 20, "seed {seed}: {} wait", waiting.len());
+            total_lost += lost.len() as u64;
+            assert_eq!(total_lost, reported + fixture.queue.lost, "seed {seed}");
+            pending.retain(|(name, _)| waiting.contains(name));
+            assert!(waiting.len() <= 20, "seed {seed}: {} queued", waiting.len());
         }
     }
 }
