@@ -16,10 +16,11 @@ pub use conversation::{Conversation, Step as ConversationStep};
 pub use mysql::{LoginAction, MysqlLogin};
 pub(crate) use script::{http_check, tcp_check};
 
-use crate::arguments::{Args, Fault};
-use crate::context::Context;
 use crate::diagnostics::{Finding, Usage};
-use crate::keyword::{Keyword, allowed_in::BACK, key};
+use crate::keyword::allowed_in::BACK;
+use crate::keyword::arguments::{Args, Fault};
+use crate::keyword::context::Context;
+use crate::keyword::{Keyword, key};
 use crate::model::check::{Checks, Expect, Expected, HttpRequest, Step, StepAction};
 use crate::proxy;
 

@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 
 use findings::Severity;
 
-use crate::password;
-use crate::small_sections::KINDS;
+use crate::sections::small_sections::KINDS;
+use crate::syntax::password;
 
 findings::family! {
     /// Syntax errors.
@@ -150,7 +150,7 @@ impl findings::Language for HaProxy {
     fn is_own_word(word: &str) -> bool {
         static WORDS: LazyLock<HashSet<String>> = LazyLock::new(|| {
             let mut words = HashSet::new();
-            for entry in crate::reference::groups().into_iter().flat_map(|it| it.entries) {
+            for entry in crate::keyword::reference::groups().into_iter().flat_map(|it| it.entries) {
                 // A placeholder such as `<secret>` is nothing that a file has.
                 let syntax = entry.syntax();
                 let parts = syntax.split(|it| " []{}()|,:=@".contains(it));

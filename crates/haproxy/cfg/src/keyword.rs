@@ -1,7 +1,12 @@
 //! Keyword tables. A row defines a keyword completely: its name, the sections that allow it, its arguments, and the
 //! function that stores it in the model.
 
+pub(crate) mod address;
+pub(crate) mod arguments;
+pub(crate) mod context;
 pub(crate) mod reason;
+pub mod reference;
+pub(crate) mod value;
 
 use std::cell::RefCell;
 
@@ -9,13 +14,13 @@ use findings::source::Span;
 use findings::{Severity, meant};
 use rustc_hash::FxHashMap;
 
-use crate::arguments::{Args, Fault, no_effect};
-use crate::context::Context;
+use self::arguments::{Args, Fault, no_effect};
+use self::context::Context;
+use self::reference::Support;
+use self::value::{Field, Value};
 use crate::diagnostics::{Finding, Usage};
-use crate::lexer::Word;
-use crate::reader::{Line, Prefix};
-use crate::reference::Support;
-use crate::value::{Field, Value};
+use crate::syntax::lexer::Word;
+use crate::syntax::reader::{Line, Prefix};
 
 /// The sections that allow a keyword, as bits.
 pub(crate) mod allowed_in {

@@ -4,98 +4,33 @@
 //!  files ─► reader (words, variables, `.if`) ─► sections ─► keyword tables ─► resolve ─► model::Config
 //! ```
 //!
-//! | part | module |
+//! | folder | contents |
 //! |---|---|
-//! | quotes, escapes, variables | `lexer` |
-//! | Unicode spaces, typographic quotes and dashes | `pasted` |
-//! | findings in lists, maps and other named files | `side_files` |
-//! | files, `.if`, sections | `reader`, `conditional` |
-//! | the HAProxy version in effect, and what differs between versions | `version` |
-//! | the effective lines, for comparing files | `outline` |
-//! | the inventory of files that were read | `inputs` |
-//! | secrets left empty by an unset variable | `unset` |
-//! | OpenSSL's names of ciphers, curves and signatures | `algorithms` |
-//! | times, sizes, addresses | `arguments`, `address` |
-//! | table rows, and parsing a line with them | `keyword` |
-//! | the keyword reference, generated from the tables | `reference` |
-//! | parsing the values of simple settings | `value` |
-//! | the tables: one for each kind of line | `global`, `proxy`, `option`, `stats`, `bind`, `server`, `action`, `check`, `small_sections`, `cache`, `compression`, `fcgi`, `spoe`, `log_profile`, `tracing` |
-//! | the order of a proxy's filters | `filter_sequence` |
-//! | shared parser state: expressions, files, users | `context` |
-//! | `acme` and `crt-store` | `acme`, `crt_store` |
-//! | encrypted private keys | `passphrase` |
-//! | the lines of an ACL | `acls` |
-//! | server state files | `state_file` |
-//! | `stats-file` | `stats_file` |
-//! | `defaults` sections for `add backend` | `templates` |
-//! | Lua files, and their access to pattern lists | `lua_files`, `lua_lists` |
-//! | the order in which sections are read | `sections` |
-//! | name resolution and consistency checks | `resolve` |
-//! | environment variables and paths, as the file changes them | `overlay` |
-//! | valid configurations that risk an outage | `outages` |
+//! | `syntax` | from text to sections of lines: quotes, escapes, variables, `.if` |
+//! | `files` | the [`Environment`], the inventory of what was read, Lua files, state files |
+//! | `keyword` | what all keyword tables share: rows, arguments, values, addresses, parser state, the reference |
+//! | `sections` | the order of sections; `global`, `resolvers`, `peers`, `cache` and the like; `log` lines |
+//! | `proxy` | `defaults`, `frontend`, `backend` and `listen`, with `bind`, `server`, `option` and `timeout` |
+//! | `tls` | TLS options, certificates and keys, `crt-store`, `acme` |
+//! | `rule` | `acl`, `http-request` and the other rules, their actions, generated responses |
+//! | `check` | health checks |
+//! | `resolve` | the passes after parsing: name resolution, consistency checks, risks of an outage |
+//! | [`model`] | the result |
+//!
+//! [`diagnostics`] has the finding codes, and `version` the differences between HAProxy versions.
 #![forbid(unsafe_code)]
 
-mod acls;
-mod acme;
-mod action;
-mod address;
-pub mod algorithms;
-mod arguments;
-mod balancing;
-mod bandwidth;
-mod bind;
-mod cache;
-mod certificate_chain;
 mod check;
-mod compression;
-mod conditional;
-mod context;
-pub mod cpus;
-mod crt_store;
-mod defaults;
 pub mod diagnostics;
-mod environment;
-mod fcgi;
-mod filter_sequence;
-mod global;
-pub mod inputs;
+mod files;
 mod keyword;
-mod lexer;
-mod log;
-mod log_profile;
-mod lua_files;
-mod lua_lists;
 pub mod model;
-mod option;
-pub mod outages;
-pub mod outline;
-mod overlay;
-mod passphrase;
-mod password;
-mod pasted;
-mod peers;
-mod pem;
 mod proxy;
-mod reader;
-pub mod reference;
-mod reply;
 mod resolve;
 mod rule;
 mod sections;
-mod server;
-mod side_files;
-mod small_sections;
-mod spoe;
-mod state_file;
-mod stats;
-pub mod stats_file;
-mod stick_table;
-mod templates;
+mod syntax;
 mod tls;
-mod tracing;
-mod unset;
-mod users;
-mod value;
 mod version;
 
 use std::collections::{BTreeSet, HashSet};
@@ -105,19 +40,32 @@ use std::path::{Path, PathBuf};
 use findings::source::{FileId, SourceMap, Span};
 use findings::{CodeInfo, Public, render};
 
-pub use certificate_chain::ExtraFiles;
-pub use conditional::FEATURES;
 pub use diagnostics::{Code, Finding, HaProxy, HaproxyLevel};
-pub use environment::{Environment, Memory, System};
-pub use lexer::written_words;
-pub use lua_files::proxies as proxies_for_scripts;
-pub use lua_lists::call as lists_for_scripts;
+pub use files::environment::{Environment, Memory, System};
+pub use files::inputs;
+pub use files::lua_files::proxies as proxies_for_scripts;
+pub use files::lua_lists::call as lists_for_scripts;
+pub use files::state_file::{States, publication_line, restore_publication, restore_tls};
+pub use files::stats_file;
+pub use keyword::reference;
 pub use model::Config;
-pub use outline::Outline;
-pub use passphrase::{PassphraseCommand, Passphrases, has_decrypted_key, without_keys};
-pub use state_file::{States, publication_line, restore_publication, restore_tls};
+pub use resolve::outages;
+pub use sections::cpus;
+pub use syntax::conditional::FEATURES;
+pub use syntax::lexer::written_words;
+pub use syntax::outline;
+pub use syntax::outline::Outline;
+pub use tls::algorithms;
+pub use tls::certificate_chain::ExtraFiles;
+pub use tls::passphrase::{PassphraseCommand, Passphrases, has_decrypted_key, without_keys};
 pub use tls::{is_system_ca, resolve_path, system_cas};
 pub use version::{Change, RECORD as VERSION_RECORD, Version};
+
+use self::files::overlay;
+use self::proxy::{bind, server};
+use self::rule::action;
+use self::sections::small_sections;
+use self::syntax::{conditional, lexer, reader};
 
 /// All keywords by line type, each with whether it has an effect.
 pub fn keywords() -> [(&'static str, Vec<(&'static str, bool)>); 5] {

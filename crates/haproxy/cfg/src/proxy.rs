@@ -1,5 +1,15 @@
 //! The keywords of `defaults`, `frontend`, `backend` and `listen`, except `option` and `timeout`.
 
+pub(crate) mod balancing;
+pub(crate) mod bind;
+pub(crate) mod compression;
+pub(crate) mod defaults;
+pub(crate) mod option;
+pub(crate) mod server;
+pub(crate) mod spoe;
+pub(crate) mod stats;
+pub(crate) mod stick_table;
+
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,24 +17,24 @@ use std::sync::Arc;
 use findings::source::Span;
 use sample::Condition;
 
-use crate::arguments::{Args, Fault, bad};
-use crate::context::Context;
+use crate::check;
 use crate::diagnostics::{Consistency, Finding, Usage};
-use crate::global::joined;
+use crate::files::lua_files;
 use crate::keyword::allowed_in::{ALL, BACK, FRONT, OWN};
-use crate::keyword::{Keyword, field_in, ignored, key, reason};
-use crate::lexer::Word;
-use crate::model::proxy::{Capture, Dispatch, EmailAlert, Kind, Mode, ServerState};
-use crate::model::{Name, Proxy, When};
-use crate::reference::Support;
-use crate::rule::{self, list};
-use crate::value::{
+use crate::keyword::arguments::{Args, Fault, bad};
+use crate::keyword::context::Context;
+use crate::keyword::reference::Support;
+use crate::keyword::value::{
     AMOUNT, CHOICE, LIMIT, NAME, OFF, ON, SECONDS, TIME, UNSIGNED, push, put, range, set, text,
 };
-use crate::{
-    balancing, bandwidth, bind, cache, check, compression, fcgi, filter_sequence, log, lua_files,
-    reply, server, spoe, stick_table,
-};
+use crate::keyword::{Keyword, field_in, ignored, key, reason};
+use crate::model::proxy::{Capture, Dispatch, EmailAlert, Kind, Mode, ServerState};
+use crate::model::{Name, Proxy, When};
+use crate::resolve::filter_sequence;
+use crate::rule::{self, bandwidth, list, reply};
+use crate::sections::global::joined;
+use crate::sections::{cache, fcgi, log};
+use crate::syntax::lexer::Word;
 
 /// A proxy being parsed. A `defaults` section is a draft too, and the proxies that inherit from it start as copies.
 #[derive(Clone, Debug, Default)]
@@ -173,7 +183,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             "udp" => Mode::Udp,
             "haterm" => {
                 let why = "the built-in benchmark server is not supported";
-                return Err(crate::arguments::unsupported("mode haterm", word.span, why));
+                return Err(crate::keyword::arguments::unsupported("mode haterm", word.span, why));
             }
             "health" => {
                 context.warn_no_effect(&format!("mode {}", word.text), word.span);
@@ -358,7 +368,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         put(&mut draft.proxy.name_header, args.word().map(|word| word.text.to_lowercase()))
     }),
     key("dispatch", "<address>:<port>", BACK & OWN, |context, draft, args| {
-        let address = crate::global::socket(context, args, None)?;
+        let address = crate::sections::global::socket(context, args, None)?;
         let host = crate::model::server::Host::Ip(address.ip());
         let port = crate::model::server::Port::Fixed(address.port());
         draft.proxy.dispatch =
@@ -396,7 +406,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
             let message = format!("backend '{}' : 'log-steps' is ignored in backends", draft.proxy.name);
             args.warnings.push(Finding::warning(Usage::Misplaced, message).at(args.span, ""));
         }
-        crate::log_profile::steps(&mut draft.proxy.logs.steps, args)
+        crate::sections::log_profile::steps(&mut draft.proxy.logs.steps, args)
     }),
     key("log-format", "<format>", ALL, |_, draft, args| {
         let word = args.need("an argument")?;
@@ -685,7 +695,7 @@ fn added(
     let text = args.text("<header> as an argument")?;
     let (name, value) = text.split_once(':').unwrap_or((&text, ""));
     let value = sample::Format::literal(value.trim());
-    let action = crate::action::headers::add(name.trim().to_owned(), value)?;
+    let action = crate::rule::action::headers::add(name.trim().to_owned(), value)?;
     context.list = list::REQUEST;
     Ok(crate::model::action::Rule {
         span: args.span,

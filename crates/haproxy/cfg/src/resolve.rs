@@ -1,5 +1,9 @@
 //! The pass over all proxies: resolves names to indexes, compiles formats and reports inconsistencies.
 
+pub(crate) mod filter_sequence;
+pub mod outages;
+pub(crate) mod templates;
+
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
@@ -12,11 +16,11 @@ use proxy_select::stick::KeyType;
 use sample::pattern::file::{self, Layout};
 use sample::{Expression, Files as _, Format, Makes, Mention, Type, raw};
 
-use crate::arguments::no_effect;
-use crate::context::{Context, ExpressionFiles};
-use crate::defaults::Defaults;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
-use crate::lexer::Word;
+use crate::files::side_files::MAX_PER_KIND;
+use crate::files::{side_files, state_file};
+use crate::keyword::arguments::no_effect;
+use crate::keyword::context::{Context, ExpressionFiles};
 use crate::model::action::{Action, Rule};
 use crate::model::bind::Endpoint;
 use crate::model::check::CheckKind;
@@ -27,10 +31,12 @@ use crate::model::proxy::{
 use crate::model::server::{Host, Port, Server};
 use crate::model::stick::StickTable;
 use crate::model::{Config, Proxy};
-use crate::proxy::{Draft, LogFormat};
-use crate::side_files::{self, MAX_PER_KIND};
+use crate::proxy::defaults::Defaults;
+use crate::proxy::{Draft, LogFormat, option, spoe};
+use crate::rule::bandwidth;
+use crate::sections::{fcgi, small_sections};
+use crate::syntax::lexer::Word;
 use crate::version::{Change, VARIABLE};
-use crate::{bandwidth, fcgi, option, small_sections, spoe, state_file, templates};
 
 /// The name of a proxy type in HAProxy's messages.
 pub(crate) fn kind(kind: Kind) -> &'static str {
@@ -249,7 +255,7 @@ fn resolve_proxy(
     let aborts_by_default = http && config.global.version.has(Change::AbortOnClose);
     draft.proxy.options.abort_on_close = draft.abort_on_close.unwrap_or(aborts_by_default);
     record_changes(draft, context);
-    crate::tracing::resolve(&mut draft.proxy, context, &config.global);
+    crate::sections::tracing::resolve(&mut draft.proxy, context, &config.global);
     if draft.proxy.mode == Mode::Udp {
         resolve_udp(&mut draft.proxy, config.global.maxconn, context);
     } else {
@@ -746,7 +752,7 @@ fn resolve_logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config) {
     if draft.log_global {
         proxy.logs.targets.extend(config.global.logs.iter().cloned());
     }
-    crate::log::apply_rings(&mut proxy.logs.targets, &config.rings);
+    crate::sections::log::apply_rings(&mut proxy.logs.targets, &config.rings);
     if proxy.logs.tag.is_none() {
         proxy.logs.tag.clone_from(&config.global.log_tag);
     }
@@ -1115,7 +1121,7 @@ pub(crate) fn check_mentions(context: &mut Context<'_>, names: &Names<'_>) {
             Mention::JwtCertificate { name, decrypts } => {
                 context
                     .jwt_certificates
-                    .push((crate::lexer::Word::synthetic(name, span), *decrypts));
+                    .push((crate::syntax::lexer::Word::synthetic(name, span), *decrypts));
                 continue;
             }
             Mention::Ring(name) => {

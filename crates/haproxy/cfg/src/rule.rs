@@ -1,19 +1,25 @@
 //! The actions of `http-request`, `http-response`, `http-after-response`, `tcp-request` and
 //! `tcp-response`.
 
+pub(crate) mod acls;
+pub(crate) mod action;
+pub(crate) mod bandwidth;
+pub(crate) mod reply;
+
 use sample::variables::{Conditions, Name, Scope};
 use sample::{Expression, Format, Needs};
 
-use crate::action::{ACTIONS, Row};
-use crate::arguments::{Args, Fault, bad};
-use crate::context::Context;
+use self::action::{ACTIONS, Row};
+use crate::files::lua_files;
+use crate::keyword::arguments::{Args, Fault, bad};
+use crate::keyword::context::Context;
 use crate::keyword::{Handling, Keyword, similar};
-use crate::lexer::{self, Word};
-use crate::lua_files;
 use crate::model::When;
 use crate::model::action::{
     Action, QuicInitialAction, QuicInitialRule, Redirect, RedirectTo, Reply, Rule,
 };
+use crate::syntax::lexer;
+use crate::syntax::lexer::Word;
 
 /// The rule sets, as bits.
 pub(crate) mod list {
@@ -138,7 +144,7 @@ pub(crate) fn admission(
     ])?;
     let admission = match action {
         Some(action) => QuicInitialRule::Decide(action),
-        None => QuicInitialRule::Log(crate::log_profile::action(
+        None => QuicInitialRule::Log(crate::sections::log_profile::action(
             context,
             args,
             sample::Origin::QuicInitial,

@@ -1,6 +1,17 @@
 //! Builds a configuration from sections: first `global`, then the sections that others refer to, then the proxies
 //! in order.
 
+pub(crate) mod cache;
+pub mod cpus;
+pub(crate) mod fcgi;
+pub(crate) mod global;
+pub(crate) mod log;
+pub(crate) mod log_profile;
+pub(crate) mod peers;
+pub(crate) mod small_sections;
+pub(crate) mod tracing;
+pub(crate) mod users;
+
 use std::collections::HashMap;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
@@ -8,32 +19,32 @@ use std::sync::Arc;
 use findings::source::{SourceMap, Span};
 use sorting::Arrange as _;
 
-use crate::arguments::Args;
-use crate::context::{Context, ExpressionFiles};
-use crate::defaults::{Defaults, Deferred, is_unused};
 use crate::diagnostics::{Consistency, Finding, Findings, HaproxyLevel, Usage};
+use crate::files::lua_files;
+use crate::files::overlay::Overlay;
+use crate::keyword::arguments::Args;
+use crate::keyword::context::{Context, ExpressionFiles};
 use crate::keyword::{SectionInfo, allowed_in, apply};
-use crate::lexer::Word;
 use crate::model::proxy::Kind;
 use crate::model::section::{LogForward, Mailers, Program, Ring};
 use crate::model::{Config, Global, Proxy};
-use crate::overlay::Overlay;
-use crate::proxy::Draft;
-use crate::reader::{Line, Prefix, Section};
-use crate::{
-    Change, Options, acls, acme, bind, cache, crt_store, fcgi, global, log_profile, lua_files,
-    option, peers, proxy, resolve, small_sections, stats, users,
-};
+use crate::proxy::defaults::{Defaults, Deferred, is_unused};
+use crate::proxy::{Draft, bind, option, stats};
+use crate::rule::acls;
+use crate::syntax::lexer::Word;
+use crate::syntax::reader::{Line, Prefix, Section};
+use crate::tls::{acme, crt_store};
+use crate::{Change, Options, proxy, resolve};
 
 pub(crate) static GLOBAL: &[&[crate::keyword::Keyword<Global>]] =
-    &[global::KEYWORDS, crate::tracing::GLOBAL, global::WITHOUT_EFFECT];
+    &[global::KEYWORDS, tracing::GLOBAL, global::WITHOUT_EFFECT];
 pub(crate) static PROXY: &[&[crate::keyword::Keyword<Draft>]] = &[
     proxy::KEYWORDS,
     option::OPTIONS,
     crate::check::OPTIONS,
     stats::KEYWORDS,
-    crate::compression::KEYWORDS,
-    crate::tracing::PROXY,
+    crate::proxy::compression::KEYWORDS,
+    tracing::PROXY,
 ];
 
 /// The keywords that are parsed first, because earlier lines depend on them: `init-addr last` on
@@ -134,10 +145,10 @@ pub(crate) fn configuration(
             drafts.push(draft);
         }
     }
-    crate::log::add_default_ring(&mut config.rings);
-    crate::log::apply_rings(&mut config.global.logs, &config.rings);
+    log::add_default_ring(&mut config.rings);
+    log::apply_rings(&mut config.global.logs, &config.rings);
     for forward in &mut config.forwards {
-        crate::log::apply_rings(&mut forward.targets, &config.rings);
+        log::apply_rings(&mut forward.targets, &config.rings);
     }
     small_sections::add_default_resolvers(&context, &mut config);
     let is_default = config.global.version.has(Change::DnsFamily);
@@ -147,10 +158,10 @@ pub(crate) fn configuration(
     }
     defaults.retain(|_| !config.global.purges_defaults);
     resolve::resolve_proxies(drafts, &defaults, &mut context, &mut config);
-    crate::stats_file::load(&mut context, &mut config.global);
+    crate::files::stats_file::load(&mut context, &mut config.global);
     config.stored_certificates = Arc::new(crt_store::finish(&mut context));
     acme::finish(&mut context, &mut config);
-    crate::tracing::finish(&mut context, &config);
+    tracing::finish(&mut context, &config);
     crate::tls::check_ocsp_updates(&mut context, &config);
     config.global.tls.passphrases = std::mem::take(&mut context.passphrases);
     config.global.tls.ocsp.issuers.extend(std::mem::take(&mut context.issuers));
@@ -158,7 +169,7 @@ pub(crate) fn configuration(
     // up. Without them, not all maps are known.
     if !options.check_only || config.global.scripts.is_none() {
         lua_files::initialize(&mut context, &config);
-        crate::action::patterns::find_lists(&mut context);
+        crate::rule::action::patterns::find_lists(&mut context);
     }
     context.compiler.number_lists();
     config.public_keys = context.compiler.keys().clone();
@@ -409,7 +420,7 @@ fn parse_proxy(
     let mut draft = inherited.unwrap_or_else(|| {
         let mut draft = Box::new(Draft::new());
         draft.proxy.maxconn = context.options.proxy_maxconn.filter(|max| *max > 0);
-        draft.proxy.balance = crate::balancing::Balance::default_for(context);
+        draft.proxy.balance = crate::proxy::balancing::Balance::default_for(context);
         draft.hides_version = context.global.version.has(Change::HideVersion);
         draft
     });

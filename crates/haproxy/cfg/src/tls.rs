@@ -1,5 +1,12 @@
 //! TLS settings that `bind` and `server` lines share: versions and certificate files.
 
+pub(crate) mod acme;
+pub mod algorithms;
+pub(crate) mod certificate_chain;
+pub(crate) mod crt_store;
+pub(crate) mod passphrase;
+pub(crate) mod pem;
+
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,24 +16,23 @@ use textfile::NulByte;
 use x509::pem::{Unusable, require_certificate, require_key};
 use x509::{ocsp, tidy_pem};
 
+use self::acme::AcmeOptions;
+use self::algorithms::List;
+use self::pem::{first_certificate, lacks_root, readable_certificates, without_damage};
 use crate::Environment;
-use crate::acme::{self, AcmeOptions};
-use crate::algorithms::List;
-use crate::arguments::{Args, Fault, bad};
-use crate::context::Context;
-use crate::crt_store;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
-use crate::inputs;
+use crate::files::inputs;
+use crate::keyword::arguments::{Args, Fault, bad};
+use crate::keyword::context::Context;
+use crate::keyword::reference::{Entry, entries};
+use crate::keyword::value::{CHOICE, FILE, ON, ON_OFF, PROTOCOLS, put, set};
 use crate::keyword::{Keyword, Table, field, ignored_option, option, reason};
-use crate::lexer::Word;
 use crate::model::Config;
 use crate::model::bind::{
     Certificate, CrtListEntry, CrtListOptions, DhParameters, PemFile, Versions,
 };
-use crate::pem::{self, first_certificate, lacks_root, readable_certificates, without_damage};
-use crate::reader::Prefix;
-use crate::reference::{Entry, entries};
-use crate::value::{CHOICE, FILE, ON, ON_OFF, PROTOCOLS, put, set};
+use crate::syntax::lexer::Word;
+use crate::syntax::reader::Prefix;
 
 /// A line that can restrict TLS versions, ciphers and curves.
 pub(crate) trait HasVersions {
@@ -622,7 +628,11 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
     let text = context.environment.lines(word.text.as_ref());
     let text =
         text.map_err(|error| bad(word, format!("error opening file '{}' : {error}", word.text)))?;
-    crate::side_files::check_crt_list(context.overlay, &word.text, &sample::raw::hide(&text));
+    crate::files::side_files::check_crt_list(
+        context.overlay,
+        &word.text,
+        &sample::raw::hide(&text),
+    );
     let mut list = Vec::new();
     for (number, line) in (1..).zip(String::from_utf8_lossy(&text).lines()) {
         let line = line.split_whitespace().collect::<Vec<_>>().join(" ");

@@ -7,7 +7,7 @@ use findings::source::Span;
 
 use crate::Environment;
 use crate::diagnostics::{Finding, Syntax};
-use crate::lexer::Word;
+use crate::syntax::lexer::Word;
 
 /// The variable that names the version.
 pub(crate) const VARIABLE: &str = "STANDFAST_HAPROXY_VERSION";

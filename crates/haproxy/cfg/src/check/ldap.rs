@@ -3,7 +3,7 @@
 use proxy_select::health::{Status, Verdict};
 
 use super::conversation::{Conversation, Evaluation, expect, invalid, pass, send};
-use crate::arguments::{Args, Fault};
+use crate::keyword::arguments::{Args, Fault};
 
 pub(super) fn check(_: &mut Args<'_>) -> Result<Conversation, Fault> {
     let bind = b"\x30\x0c\x02\x01\x01\x60\x07\x02\x01\x03\x04\x00\x80\x00";

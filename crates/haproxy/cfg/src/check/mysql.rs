@@ -6,7 +6,7 @@
 use proxy_select::health::{Status, Verdict};
 
 use super::conversation::{Conversation, Evaluation, Step, expect, first_line, pass};
-use crate::arguments::{Args, Fault};
+use crate::keyword::arguments::{Args, Fault};
 
 /// The first byte of a packet's payload.
 const OK: u8 = 0x00;

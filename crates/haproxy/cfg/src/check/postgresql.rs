@@ -3,7 +3,7 @@
 use super::conversation::{
     Conversation, Evaluation, expect, failed, first_line, invalid, pass, send,
 };
-use crate::arguments::{Args, Fault};
+use crate::keyword::arguments::{Args, Fault};
 
 /// `user <name>`
 pub(super) fn check(args: &mut Args<'_>) -> Result<Conversation, Fault> {

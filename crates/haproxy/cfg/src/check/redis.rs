@@ -3,7 +3,7 @@
 use proxy_select::health::Status;
 
 use super::conversation::{Conversation, Evaluation, expect_or, failed, first_line, pass, send};
-use crate::arguments::{Args, Fault};
+use crate::keyword::arguments::{Args, Fault};
 
 pub(super) fn check(_: &mut Args<'_>) -> Result<Conversation, Fault> {
     let steps = [send(b"*1\r\n$4\r\nPING\r\n"), expect_or(Status::L7Status, response)];

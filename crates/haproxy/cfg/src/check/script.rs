@@ -4,16 +4,16 @@ use sample::pattern::Method;
 use sample::variables::Scope;
 
 use super::{Draft, expect};
-use crate::arguments::{Args, Fault, bad};
-use crate::context::Context;
+use crate::keyword::arguments::{Args, Fault, bad};
+use crate::keyword::context::Context;
+use crate::keyword::value::{NAME, ON, PROTOCOLS, set, text};
 use crate::keyword::{self, Table, field, listed, option};
-use crate::lexer::Word;
 use crate::model::action::Set;
 use crate::model::check::{
     Connect, Expect, Expected, HeaderPattern, HttpRequest, Step, StepAction,
 };
 use crate::rule::conditional_variable;
-use crate::value::{NAME, ON, PROTOCOLS, set, text};
+use crate::syntax::lexer::Word;
 
 /// `http-check …`
 pub(crate) fn http_check(
@@ -217,7 +217,7 @@ fn request(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(Step, bool
 /// `connect` of a check, with its comment.
 static CONNECT: Table<(Connect, Option<String>)> = &[&[
     option("addr", "<address>[:<port>]", |context, it, args| {
-        set(&mut it.0.address, crate::global::socket(context, args, Some(0)))
+        set(&mut it.0.address, crate::sections::global::socket(context, args, Some(0)))
     }),
     field("alpn", PROTOCOLS, |it| &mut it.0.alpn),
     field("comment", text("<text>", "a comment"), |it| &mut it.1),

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use super::{CheckKind, OPTIONS, http_check, tcp_check};
-use crate::arguments::{Args, Fault, bad, bad_name};
-use crate::context::Context;
 use crate::keyword::allowed_in::ANY;
+use crate::keyword::arguments::{Args, Fault, bad, bad_name};
+use crate::keyword::context::Context;
+use crate::keyword::reference::{Entry, entries};
 use crate::keyword::{Keyword, SectionInfo, Table, apply, key};
 use crate::model::check::Checks;
 use crate::proxy::Draft;
-use crate::reader::{Line, Section};
-use crate::reference::{Entry, entries};
+use crate::syntax::reader::{Line, Section};
 
 static TABLES: Table<Draft> = &[OPTIONS, STEPS];
 

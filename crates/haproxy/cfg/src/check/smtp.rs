@@ -3,8 +3,8 @@
 use proxy_select::health::{Status, Verdict};
 
 use super::conversation::{Conversation, Evaluation, expect, expect_or, first_line, invalid, send};
-use crate::arguments::{Args, Fault};
 use crate::diagnostics::{Finding, Usage};
+use crate::keyword::arguments::{Args, Fault};
 
 const HELLO: &str = "HELO localhost\r\n";
 

@@ -3,7 +3,7 @@
 use proxy_select::health::{Status, Verdict};
 
 use super::conversation::{Conversation, Evaluation, Step, expect_or};
-use crate::arguments::{Args, Fault};
+use crate::keyword::arguments::{Args, Fault};
 
 pub(super) fn check(_: &mut Args<'_>) -> Result<Conversation, Fault> {
     let steps = [Step::SendAt(hello), expect_or(Status::L6Response, record)];

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use findings::source::Span;
 use sample::{Condition, Expression, Format};
 
-pub use crate::action::{Action, Edit, Message, Refused, replace_headers};
+pub use crate::rule::action::{Action, Edit, Message, Refused, replace_headers};
 
 /// One rule.
 #[derive(Clone, Debug)]

@@ -11,8 +11,8 @@ use findings::source::Span;
 use super::Config;
 use super::acme::AcmeCertificate;
 use super::certificates::{CertificateList, Selection};
-pub use crate::acme::AcmeOptions;
-use crate::value::Choice;
+use crate::keyword::value::Choice;
+pub use crate::tls::acme::AcmeOptions;
 
 /// One `bind` line. Several addresses and port ranges make several [`Endpoint`]s.
 #[derive(Clone, Debug, Default)]

@@ -11,7 +11,7 @@ use sample::variables::{Conditions, Name};
 use super::bind::Bind;
 use super::log::Target;
 use crate::Version;
-use crate::value::Choice;
+use crate::keyword::value::Choice;
 
 /// The process-wide settings. `None`: not configured, so the default applies.
 #[derive(Clone, Debug, Default)]
@@ -175,7 +175,7 @@ pub struct Global {
     /// [`Duration::MAX`]: do not close them.
     pub close_spread: Option<Duration>,
     /// `cpu-map`
-    pub cpu_map: crate::cpus::CpuMap,
+    pub cpu_map: crate::sections::cpus::CpuMap,
     /// `fd-hard-limit`
     pub fd_hard_limit: Option<u64>,
     /// `pp2-never-send-local`: health checks send a PROXY header with addresses, as client traffic does.
@@ -309,7 +309,7 @@ pub enum LoggedErrors {
     Stream,
 }
 
-impl crate::value::Choice for LoggedErrors {
+impl crate::keyword::value::Choice for LoggedErrors {
     const WORDS: &'static [(&'static str, Self)] =
         &[("none", Self::None), ("connection", Self::Connection), ("stream", Self::Stream)];
 }

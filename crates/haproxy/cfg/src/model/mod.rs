@@ -134,7 +134,7 @@ pub struct Config {
     /// The source text, for reporting the location of a rule.
     pub sources: Arc<findings::source::SourceMap>,
     /// The files that were read.
-    pub inputs: Arc<crate::inputs::Inputs>,
+    pub inputs: Arc<crate::files::inputs::Inputs>,
     /// The environment, as changed by the program and by `setenv` and related keywords.
     pub environment: Arc<Variables>,
     /// Whether something needs the capability `CAP_NET_ADMIN` while the proxy runs.
@@ -181,7 +181,7 @@ impl Config {
 
     /// Like [`Self::http_client_resolvers`], with a section without name servers if there is none.
     pub fn service_resolvers(&self) -> section::Resolvers {
-        let empty = || crate::small_sections::resolvers("default");
+        let empty = || crate::sections::small_sections::resolvers("default");
         self.http_client_resolvers().cloned().unwrap_or_else(empty)
     }
 

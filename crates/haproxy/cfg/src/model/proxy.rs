@@ -14,8 +14,8 @@ use super::server::Server;
 use super::spoe::Engine;
 use super::stick::{StickKind, StickRule, StickTable};
 use super::{Name, ProxySerial, SharedList, When, log, server};
-pub use crate::balancing::{Balance, HashKey, hash_value};
-use crate::value::Choice;
+use crate::keyword::value::Choice;
+pub use crate::proxy::balancing::{Balance, HashKey, hash_value};
 
 /// One proxy. A `listen` has both sides.
 #[derive(Clone, Debug, Default)]

@@ -12,7 +12,7 @@ use sample::{Expression, Needs};
 
 use super::Name;
 use super::bind::{Certificate, PemFile, Verify, Versions};
-use crate::value::Choice;
+use crate::keyword::value::Choice;
 use crate::{Change, Version};
 
 /// One server.
