@@ -151,7 +151,7 @@ impl findings::Language for HaProxy {
         static WORDS: LazyLock<HashSet<String>> = LazyLock::new(|| {
             let mut words = HashSet::new();
             for entry in crate::keyword::reference::groups().into_iter().flat_map(|it| it.entries) {
-                // A placeholder such as `<secret>` is nothing that a file has.
+                // A placeholder such as `<secret>` never appears in a file.
                 let syntax = entry.syntax();
                 let parts = syntax.split(|it| " []{}()|,:=@".contains(it));
                 words.extend(parts.filter(|it| !it.contains(['<', '>'])).map(str::to_owned));

@@ -58,7 +58,6 @@ pub(crate) enum Handling<T: 'static> {
     Done,
 }
 
-/// One row.
 pub(crate) struct Keyword<T: 'static> {
     /// The keyword: one or two words.
     pub(crate) name: &'static str,
@@ -70,7 +69,6 @@ pub(crate) struct Keyword<T: 'static> {
     pub(crate) allowed_in: u8,
     /// Whether `no` or `default` may precede the keyword.
     pub(crate) negatable: bool,
-    /// How the keyword is handled.
     pub(crate) with: Handling<T>,
     /// The keyword's status in the reference.
     pub(crate) support: Support,
@@ -162,7 +160,7 @@ pub(crate) const fn key<T>(
     }
 }
 
-/// The reason of a keyword without effect whose row gives none.
+/// The default reason for a keyword that has no effect.
 const UNIMPLEMENTED: Support = Support::NoEffect("Standfast does not implement it");
 
 /// Keywords that are accepted but have no effect.
@@ -210,7 +208,6 @@ pub(crate) struct SectionInfo<'a> {
     pub(crate) bit: u8,
     /// `global`, `frontend`, …
     pub(crate) section: &'a str,
-    /// The section's name.
     pub(crate) name: &'a str,
 }
 
@@ -482,8 +479,8 @@ fn unknown<T>(table: Table<T>, info: SectionInfo<'_>, words: &[Word]) -> Finding
     }
 }
 
-/// The error for an unknown word, with a suggestion if a known word is similar. Then the word is a misspelt name, and
-/// no value.
+/// The error for an unknown word, with a suggestion if a known word is similar. The word then counts as a misspelt
+/// name rather than a value, so logs may quote it.
 pub(crate) fn similar<'a>(
     message: String,
     word: &Word,

@@ -99,7 +99,7 @@ pub struct Options {
     pub no_server_verify: bool,
     /// `-dR`: like `noreuseport`.
     pub no_reuse_port: bool,
-    /// `-dS`: as `nosplice`.
+    /// `-dS`: like `nosplice`.
     pub no_splice: bool,
     /// `-dI`: like `insecure-fork-wanted`.
     pub may_fork: bool,
@@ -122,7 +122,6 @@ pub struct Loaded {
     pub config: Option<Config>,
     /// The findings, in source order.
     pub findings: Vec<Finding>,
-    /// The source text.
     pub sources: SourceMap,
     /// The lines that were read without a named version, and that HAProxy 2.6 reads differently.
     changed: Vec<(Change, Span)>,
@@ -132,9 +131,7 @@ pub struct Loaded {
 /// Whether the program can start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The configuration is valid.
     Valid,
-    /// There are errors.
     Invalid,
     /// There is no error, and nothing to listen on.
     NoListener,

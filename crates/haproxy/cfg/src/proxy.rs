@@ -171,7 +171,6 @@ macro_rules! removed {
     };
 }
 
-/// One row for each keyword.
 pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("mode", "tcp|http|udp|log|spop", ALL, |context, draft: &mut Draft, args| {
         let word = args.need("a mode: 'tcp' or 'http'")?;

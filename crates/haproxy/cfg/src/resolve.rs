@@ -56,7 +56,7 @@ pub(crate) fn mode(mode: Mode) -> &'static str {
     }
 }
 
-/// What a proxy needs to know of the backends.
+/// The backends that proxies can refer to.
 pub(crate) struct Backends {
     /// The index, mode and location of each.
     by_name: BTreeMap<Arc<str>, (usize, Mode, Span)>,
@@ -796,7 +796,7 @@ fn resolve_logs(draft: &mut Draft, context: &mut Context<'_>, config: &Config) {
 /// Whether a proxy logs as soon as it connects, or in HTTP mode as soon as the response starts.
 /// Connections may last for days, so as in HAProxy, a line is logged at once if no format needs the
 /// end of the session. The error and unique id formats count too; those of profiles do not. In HTTP
-/// mode this applies only where the step shows, in `%OG` or through a profile.
+/// mode this applies only if the log step is visible, in `%OG` or through a profile.
 fn logs_early(proxy: &Proxy) -> bool {
     let (logs, id) = (&proxy.logs, proxy.unique_id.as_ref().map(|(format, _)| &**format));
     let own = [&logs.format, &logs.structured, &logs.error_format].into_iter().flatten();

@@ -473,7 +473,7 @@ fn parse_proxy(
     };
     let mut deferred = Deferred::default();
     if is_idle && name.is_some() {
-        // `add backend` may still use the section, so find out what it lacks.
+        // `add backend` may still use the section, so collect its unresolved references.
         let (mut strict, tables) = (draft.clone(), context.tables.len());
         let findings = context.isolate_findings(|context| apply_lines(context, &mut strict, false));
         deferred.mentions = context.mentions.split_off(mentioned);
@@ -510,7 +510,7 @@ fn parse_proxy(
     None
 }
 
-/// Records the changes since HAProxy 2.6 that a line's words show. Some matter only in HTTP mode, which may be set later.
+/// Records the changes since HAProxy 2.6 that affect a line. Some matter only in HTTP mode, which may be set later.
 fn record_changes(line: &Line, draft: &mut Draft, context: &mut Context<'_>) {
     if context.global.version.is_named() {
         return;

@@ -1,4 +1,4 @@
-//! The HAProxy version whose meaning a file has, and the table of what has changed since 2.6.
+//! The HAProxy version that determines the meaning of a file, and the table of changes since 2.6.
 
 use std::fmt;
 use std::path::Path;
@@ -12,8 +12,8 @@ use crate::syntax::lexer::Word;
 /// The variable that names the version.
 pub(crate) const VARIABLE: &str = "STANDFAST_HAPROXY_VERSION";
 
-/// The file that names the version if `STANDFAST_HAPROXY_VERSION` is not set. The packages write it. Unlike a variable of the service,
-/// it also reaches `haproxy -c` in a shell, and a running master that is upgraded.
+/// The file that names the version if `STANDFAST_HAPROXY_VERSION` is not set. The packages write it. Unlike a variable
+/// of the service, it also applies to `haproxy -c` in a shell, and to a running master that is upgraded.
 pub const RECORD: &str = "/etc/standfast/haproxy-version";
 
 /// The release that [`Change`]s are relative to.
@@ -184,7 +184,7 @@ impl Version {
     }
 
     fn new(number: Number, is_named: bool) -> Self {
-        // Every tutorial says that a backend without `balance` uses `roundrobin`.
+        // Tutorials assume that a backend without `balance` uses `roundrobin`, so `random` needs a named version.
         let applies = |row: &&Row| {
             row.since <= (number.0, number.1) && (is_named || row.change != Change::RandomBalance)
         };
@@ -256,7 +256,7 @@ pub(crate) fn recorded(environment: &dyn Environment) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join(" "))
 }
 
-/// Parses a version in a condition. What is not a number counts as 0, as in HAProxy.
+/// Parses a version in a condition. A part that is not a number counts as 0, as in HAProxy.
 pub(crate) fn number(text: &str) -> Number {
     let mut numbers = text.split(['.', '-']);
     let mut number = || numbers.next().and_then(|it| it.parse().ok()).unwrap_or(0);

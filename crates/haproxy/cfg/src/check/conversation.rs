@@ -1,4 +1,4 @@
-//! What a protocol-specific health check sends and expects. The proxy connects and runs the steps.
+//! The steps of a protocol-specific health check: what it sends and expects. The proxy connects and runs them.
 
 use std::fmt;
 
@@ -41,7 +41,6 @@ impl PartialEq for Conversation {
     }
 }
 
-/// One step of a conversation.
 #[derive(Clone, Debug)]
 pub enum Step {
     /// Sends these bytes, and discards all input received so far.
@@ -101,7 +100,7 @@ pub(super) fn expect_or(on_close: Status, evaluate: fn(&[u8], bool) -> Evaluatio
     Step::Expect(ExpectedResponse { evaluate, on_close, on_timeout })
 }
 
-/// The expected response.
+/// The response is the expected one.
 pub(super) fn pass(info: impl Into<String>) -> Evaluation {
     Some(Ok(Verdict::new(Status::L7Ok).quote(&info.into())))
 }

@@ -23,7 +23,6 @@ pub trait Environment {
     /// The entries of a directory, sorted bytewise; `None` if the path is not a directory.
     fn folder(&self, path: &Path) -> Option<Vec<PathBuf>>;
 
-    /// An environment variable.
     fn variable(&self, name: &str) -> Option<String>;
 
     /// The uid of a user.
@@ -166,20 +165,17 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// An empty environment.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a file.
     #[must_use]
     pub fn with(mut self, path: impl Into<PathBuf>, text: impl Into<Vec<u8>>) -> Self {
         self.files.insert(path.into(), text.into());
         self
     }
 
-    /// Adds an environment variable.
     #[must_use]
     pub fn with_variable(mut self, name: &str, value: &str) -> Self {
         self.variables.insert(name.to_owned(), value.to_owned());

@@ -81,7 +81,6 @@ pub fn current_digest(path: &Path, kind: Kind, environment: &dyn Environment) ->
     }
 }
 
-/// The SHA-256 digest of `content`.
 pub fn sha256(content: &[u8]) -> Digest {
     let mut bytes = Digest::default();
     bytes.copy_from_slice(digest(&SHA256, content).as_ref());

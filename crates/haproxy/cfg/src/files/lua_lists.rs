@@ -74,7 +74,7 @@ pub fn call(lists: &[Arc<Reference>], args: &[Datum]) -> Result<Vec<Datum>, Stri
     }
 }
 
-/// Each entry of a map has a value, and no entry of an ACL.
+/// Entries of a map have a value; entries of an ACL do not.
 fn value_for<'a>(list: &Reference, value: Option<&'a str>) -> Option<&'a str> {
     list.is_map.then(|| value.unwrap_or_default())
 }

@@ -164,12 +164,10 @@ impl<'a> Overlay<'a> {
         self.variables.borrow().clone()
     }
 
-    /// Sets the base of relative paths.
     pub(crate) fn set_origin(&self, origin: Origin) {
         *self.origin.borrow_mut() = origin;
     }
 
-    /// The current base of relative paths.
     pub(crate) fn origin(&self) -> Origin {
         self.origin.borrow().clone()
     }
@@ -208,7 +206,7 @@ impl<'a> Overlay<'a> {
         found
     }
 
-    /// Reads a file whose path may be a secret instead, so the path is a name only if the file exists.
+    /// Reads a file whose path may be a secret instead, so the path is recorded for logs only if the file exists.
     pub(crate) fn read_if_file(&self, path: &Path) -> Option<Vec<u8>> {
         // No file has a longer name, and `standfast apply` would quote the path in its error.
         const NAME_MAX: usize = 255;
@@ -312,20 +310,20 @@ mod tests {
     #[test]
     fn relative_paths_resolve_against_the_origin() {
         let files =
-            [("x", "here"), ("/a/b/x", "beside"), ("/a/b/../x", "above"), ("/c/x", "there")];
+            [("x", "current"), ("/a/b/x", "config"), ("/a/b/../x", "parent"), ("/c/x", "origin")];
         let environment =
             files.iter().fold(Memory::new(), |all, (path, text)| all.with(*path, *text));
         let overlay = Overlay::new(&environment, BTreeMap::new());
         overlay.enter(Path::new("/a/b/haproxy.cfg"));
         for (origin, text) in [
-            (Origin::Current, "here"),
-            (Origin::Config, "beside"),
-            (Origin::Parent, "above"),
-            (Origin::Folder("/c".into()), "there"),
+            (Origin::Current, "current"),
+            (Origin::Config, "config"),
+            (Origin::Parent, "parent"),
+            (Origin::Folder("/c".into()), "origin"),
         ] {
             overlay.set_origin(origin);
             assert_eq!(overlay.read(Path::new("x")).unwrap(), text.as_bytes());
-            assert_eq!(overlay.read(Path::new("/c/x")).unwrap(), b"there");
+            assert_eq!(overlay.read(Path::new("/c/x")).unwrap(), b"origin");
         }
     }
 }

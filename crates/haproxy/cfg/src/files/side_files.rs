@@ -11,7 +11,7 @@ use sample::pattern::file::{self, Layout, Line};
 use crate::diagnostics::{Finding, HaproxyLevel, Syntax};
 use crate::files::overlay::Overlay;
 
-/// The most findings of one kind about one file. A generated list may have the same fault on a million lines.
+/// The maximum number of findings of one kind per file. A generated list may have the same error on a million lines.
 pub(crate) const MAX_PER_KIND: usize = 100;
 
 const ENTRY: Quoting = Quoting { quotes: &[], comments: &[] };

@@ -30,7 +30,6 @@ pub enum Side {
 pub struct Row<'a> {
     /// The section that the line is in.
     pub side: Side,
-    /// The object's GUID.
     pub guid: &'a str,
     columns: Rc<[&'a str]>,
     values: &'a str,

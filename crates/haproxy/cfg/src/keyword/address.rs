@@ -22,7 +22,6 @@ pub(crate) enum Host {
     Descriptor(i32),
 }
 
-/// A port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Port {
     None,
@@ -32,7 +31,6 @@ pub(crate) enum Port {
     Offset(i32),
 }
 
-/// An address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(crate) host: Host,

@@ -321,7 +321,8 @@ impl<'l> Args<'l> {
     }
 }
 
-/// The warning for everything that is accepted and has no effect. `what` is logged: it holds no free text of the file.
+/// The warning for anything that is accepted but has no effect. `what` is logged, so it must not contain free text
+/// from the file.
 pub(crate) fn no_effect(what: &str, span: Span) -> Finding {
     Finding::warning(Usage::NotActedOn, format!("'{what}' has no effect here")).at(span, "")
 }

@@ -111,7 +111,7 @@ pub(crate) struct Context<'a> {
     pub(crate) key_base: Option<PathBuf>,
     /// `ssl-load-extra-files` and related settings.
     pub(crate) extras: ExtraFiles,
-    /// `ssl-passphrase-cmd`, and the passphrases so far.
+    /// `ssl-passphrase-cmd`, and the passphrases that are known so far.
     pub(crate) passphrases: Passphrases,
     /// See [`crate::model::global::OcspUpdate::issuers`].
     pub(crate) issuers: BTreeSet<Arc<[u8]>>,
@@ -131,8 +131,8 @@ pub(crate) struct Context<'a> {
     pub(crate) missing: Needs,
     /// The inputs that the current rule's expressions and condition read.
     pub(crate) rule_needs: Needs,
-    /// What is read by expressions that cannot be evaluated again after a wait: all but the conditions of rules that have
-    /// no side effects.
+    /// The inputs of expressions that cannot be evaluated again after a wait: all except the conditions of rules that
+    /// have no side effects.
     pub(crate) unrepeatable_needs: Needs,
     /// The expressions of the current rule's action.
     pub(crate) rule_expressions: Vec<Expression>,

@@ -1,4 +1,5 @@
-//! Reasons for having no effect, or for being refused, that several tables share. Users read them in warnings and in the reference.
+//! Reasons why a keyword has no effect or is refused, shared by several tables. They appear in warnings and in the
+//! reference.
 
 pub(crate) const EARLY_DATA: &str = "TLS early data (0-RTT) is not supported";
 pub(crate) const ECH: &str = "Encrypted Client Hello is not supported";

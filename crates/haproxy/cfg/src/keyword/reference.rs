@@ -48,7 +48,6 @@ const RULE_SETS: Contexts = &[
     (list::AFTER, "http-after-response"),
 ];
 
-/// The whole reference.
 pub fn groups() -> Vec<Group> {
     let [agent, message, spoe_group] = spoe::reference();
     let [store, load] = crt_store::reference();
@@ -133,7 +132,7 @@ fn section_entries() -> Vec<Entry> {
     KINDS.iter().map(|kind| Entry::new(kind, "", support(*kind))).collect()
 }
 
-/// What a user needs to know about a keyword's support. `None`: it works.
+/// The status text of a keyword in the reference. `None`: it is fully supported.
 pub fn status(support: Support) -> Option<String> {
     Some(match support {
         Support::Full => return None,

@@ -69,7 +69,6 @@ pub(crate) const TIMEOUT: Value = TIME.or_none();
 pub(crate) const DELAY: Value = Value::new(Kind::Delay);
 /// A time whose default unit is seconds.
 pub(crate) const SECONDS: Value = Value::new(Kind::Seconds);
-/// A name.
 pub(crate) const NAME: Value = text("<name>", "a name");
 /// The path of a file.
 pub(crate) const FILE: Value = Value::new(Kind::Own("<file>"));

@@ -16,7 +16,6 @@ use super::section::Resolvers;
 /// An `acme` section: a CA, and how certificates are ordered from it.
 #[derive(Clone, Debug)]
 pub struct Ca {
-    /// The section's name.
     pub name: Name,
     /// `directory`
     pub directory: String,

@@ -7,12 +7,9 @@ use sample::{Condition, Expression, Format};
 
 pub use crate::rule::action::{Action, Edit, Message, Refused, replace_headers};
 
-/// One rule.
 #[derive(Clone, Debug)]
 pub struct Rule {
-    /// The rule's location in the configuration.
     pub span: Span,
-    /// The action to run.
     pub action: Action,
     /// The `if` or `unless` condition; `None`: the rule always runs.
     pub condition: Option<Condition>,
@@ -39,7 +36,7 @@ impl Rule {
     }
 }
 
-/// Whether no request passes these rules: one refuses without a condition, and no `allow` precedes it.
+/// Whether no request passes these rules: one of them refuses unconditionally, and no `allow` precedes it.
 pub(super) fn refuses_all(rules: &[Rule]) -> bool {
     let mut reached = rules.iter().take_while(|rule| !matches!(rule.action, Action::Allow));
     reached.any(|rule| rule.condition.is_none() && rule.refuses())
@@ -98,7 +95,6 @@ pub enum Set {
 /// A response that the proxy generates.
 #[derive(Clone, Debug)]
 pub struct Reply {
-    /// The status code.
     pub status: u16,
     /// The body, or the complete response.
     pub content: Content,
@@ -157,7 +153,7 @@ pub enum RedirectTo {
     Scheme(Format),
 }
 
-/// How much of a body to wait for. The default is what fits in a buffer beside the head.
+/// How much of a body to wait for. The default is the buffer space that the head leaves.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BodyAmount {
     /// `at-least`: this many bytes are enough.

@@ -17,9 +17,7 @@ pub use crate::tls::acme::AcmeOptions;
 /// One `bind` line. Several addresses and port ranges make several [`Endpoint`]s.
 #[derive(Clone, Debug, Default)]
 pub struct Bind {
-    /// The line's location in the configuration.
     pub span: Span,
-    /// The addresses.
     pub endpoints: Vec<Endpoint>,
     /// `name`
     pub name: Option<String>,
@@ -206,7 +204,7 @@ pub struct ServerTls {
     pub ignored_errors: Option<Vec<u32>>,
     /// `ca-ignore-err`: like `crt-ignore-err`, for the CA certificates in the client's chain.
     pub ignored_ca_errors: Option<Vec<u32>>,
-    /// `tune.ssl.capture-buffer-size`: how many bytes of a ClientHello's offers are kept.
+    /// `tune.ssl.capture-buffer-size`: how many bytes of a ClientHello's lists are captured.
     pub capture_size: usize,
     /// `tune.ssl.maxrecord`: the maximum record size in bytes; 0: the protocol's maximum.
     pub max_record: usize,
@@ -351,7 +349,6 @@ impl std::fmt::Debug for TicketKeys {
 pub struct PemFile {
     /// The path, which identifies the file in the runtime API.
     pub path: Arc<str>,
-    /// The content.
     pub pem: Arc<[u8]>,
 }
 

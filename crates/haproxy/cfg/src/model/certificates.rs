@@ -1,5 +1,5 @@
-//! The certificates of a `bind` line. A runtime command concerns one among thousands, so the list can be copied and
-//! searched without reading them.
+//! The certificates of a `bind` line. A runtime command changes one among thousands, so the list can be copied and
+//! searched without reading each certificate.
 
 use std::fmt;
 use std::hash::BuildHasher as _;
@@ -47,7 +47,7 @@ struct Shared {
     summaries: Vec<Summary>,
 }
 
-/// What [`Selection`]s ask of a certificate.
+/// The properties of a certificate that a [`Selection`] tests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Summary {
     name_hash: u32,
@@ -61,9 +61,8 @@ struct Summary {
 /// Selects certificates of a [`CertificateList`].
 #[derive(Clone, Copy, Debug)]
 pub enum Selection<'a> {
-    /// All of them.
     All,
-    /// Those whose [`Certificate::path`] the runtime API shows like this.
+    /// Those whose [`Certificate::path`] has this name in the runtime API.
     Named(&'a str),
     /// Those with [`Certificate::settings`].
     WithOptions,

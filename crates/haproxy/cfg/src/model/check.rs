@@ -13,7 +13,6 @@ pub use crate::check::{CheckKind, Conversation, ConversationStep, LoginAction, M
 /// The health check of a backend's servers.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Checks {
-    /// The check type.
     pub kind: CheckKind,
     /// `http-check disable-on-404`
     pub disable_on_404: bool,
@@ -58,13 +57,11 @@ impl Checks {
 /// One line of `http-check` or `tcp-check`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// The action of the step.
     pub action: StepAction,
     /// `comment`
     pub comment: Option<String>,
 }
 
-/// What a step does.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StepAction {
     /// `connect`

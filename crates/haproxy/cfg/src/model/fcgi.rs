@@ -10,7 +10,6 @@ use super::log::Logging;
 /// An `fcgi-app` section.
 #[derive(Clone, Debug, Default)]
 pub struct Application {
-    /// The section's name.
     pub name: Name,
     /// The location of the section header.
     pub span: Span,

@@ -165,7 +165,7 @@ pub struct Global {
     pub lua_booleans: bool,
     /// `tune.lua.log.loggers off`: messages of scripts do not go to `log` targets.
     pub lua_skips_loggers: bool,
-    /// `tune.lua.log.stderr`: whether they go to standard error. `None`: only if they go to no `log` target.
+    /// `tune.lua.log.stderr`: whether script messages go to standard error. `None`: only without a `log` target.
     pub lua_stderr: Option<bool>,
     /// `lua-load` and `lua-load-per-thread`: the file, its arguments, and whether all threads share its state.
     pub lua_files: Vec<(PathBuf, Vec<String>, bool, Span)>,
@@ -301,7 +301,6 @@ impl Default for Tune {
 /// The HTTP/2 errors that are logged. Each level includes the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LoggedErrors {
-    /// No errors.
     None,
     /// Errors that end a connection.
     Connection,

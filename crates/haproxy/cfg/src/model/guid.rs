@@ -10,19 +10,13 @@ const MAX_LENGTH: usize = 127;
 pub struct Guids(SharedList<(Name, Name)>);
 
 impl Guids {
-    /// Reserves the GUID of a proxy, if it has one.
-    ///
-    /// # Errors
-    /// The GUID is invalid or in use.
+    /// Reserves the GUID of a proxy, if it has one. Fails if it is invalid or in use.
     pub fn add_proxy(&mut self, proxy: &Proxy) -> Result<(), String> {
         let owner = || format!("{} {}", crate::resolve::kind(proxy.kind), proxy.name);
         self.add(proxy.guid.as_ref(), owner)
     }
 
-    /// Reserves the GUID of a server, if it has one.
-    ///
-    /// # Errors
-    /// The GUID is invalid or in use.
+    /// Reserves the GUID of a server, if it has one. Fails if it is invalid or in use.
     pub fn add_server(
         &mut self,
         backend: &str,

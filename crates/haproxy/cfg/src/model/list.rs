@@ -28,38 +28,32 @@ struct Child<T> {
 }
 
 impl<T> SharedList<T> {
-    /// An empty list.
     #[must_use]
     pub const fn new() -> Self {
         Self(Node::Leaf(Vec::new()))
     }
 
-    /// The number of items.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are no items.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The item at this index.
     #[must_use]
     #[inline]
     pub fn get(&self, index: usize) -> Option<&T> {
         self.0.run_from(index).first()
     }
 
-    /// The first item.
     #[must_use]
     pub fn first(&self) -> Option<&T> {
         self.get(0)
     }
 
-    /// All items.
     #[must_use]
     pub fn iter(&self) -> Iter<'_, T> {
         self.range(0..self.len())
@@ -81,7 +75,7 @@ impl<T> SharedList<T> {
         low
     }
 
-    /// How many items at the start, and how many at the end, both lists keep in shared storage. The two may overlap, and
+    /// The numbers of leading and of trailing items that both lists keep in shared storage. The two may overlap, and
     /// further items may be equal.
     #[must_use]
     pub fn shared_ends(&self, other: &Self) -> (usize, usize) {
@@ -90,7 +84,6 @@ impl<T> SharedList<T> {
 }
 
 impl<T: Clone> SharedList<T> {
-    /// Appends an item.
     pub fn push(&mut self, item: T) {
         self.insert(self.len(), item);
     }

@@ -33,12 +33,10 @@ impl Steps {
     /// `log-steps all`
     pub const ALL: Self = Self(u16::MAX);
 
-    /// Whether there is no step.
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// Whether the set has this step.
     pub fn contains(self, step: Origin) -> bool {
         self.0 >> step as u16 & 1 != 0
     }
@@ -89,7 +87,7 @@ impl Profile {
 pub struct ProfileRef(pub(crate) Arc<OnceLock<Profile>>);
 
 impl ProfileRef {
-    /// The profile. It is there once the configuration is loaded.
+    /// The profile. It is set once the configuration is loaded.
     pub fn get(&self) -> Option<&Profile> {
         self.0.get()
     }
@@ -107,7 +105,6 @@ pub struct LogAction {
 /// One `log` line.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// The destination.
     pub sink: Sink,
     /// `len`: the maximum line length.
     pub length: usize,

@@ -53,7 +53,6 @@ pub use list::SharedList;
 pub use proxy::Proxy;
 pub use variables::Variables;
 
-/// A shared name.
 pub type Name = Arc<str>;
 
 /// Identifies a proxy until the next reload: its index in [`Config::proxies`] when the files were loaded, or a higher
@@ -63,7 +62,6 @@ pub type ProxySerial = usize;
 /// The condition of a line, and the line's location.
 #[derive(Clone, Debug)]
 pub struct When {
-    /// The line's location in the configuration.
     pub span: Span,
     /// The `if` or `unless` condition; `None`: the line always applies.
     pub condition: Option<Condition>,
@@ -93,7 +91,7 @@ pub struct Config {
     pub guids: guid::Guids,
     /// `userlist`
     pub users: Vec<Arc<sample::users::UserList>>,
-    /// A request's password is hashed before anything reads the request, because it may be needed where nothing can wait.
+    /// Whether a request's password is hashed before any rule runs, because an expression that cannot wait may need it.
     /// Otherwise it is hashed when the condition of a rule needs it.
     pub checks_passwords_early: bool,
     /// `resolvers`

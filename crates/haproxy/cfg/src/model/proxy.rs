@@ -17,7 +17,7 @@ use super::{Name, ProxySerial, SharedList, When, log, server};
 use crate::keyword::value::Choice;
 pub use crate::proxy::balancing::{Balance, HashKey, hash_value};
 
-/// One proxy. A `listen` has both sides.
+/// A proxy. A `listen` section is both a frontend and a backend.
 #[derive(Clone, Debug, Default)]
 pub struct Proxy {
     /// `id`, or else a number assigned in file order.
@@ -28,7 +28,6 @@ pub struct Proxy {
     pub serial: ProxySerial,
     /// `guid`
     pub guid: Option<Name>,
-    /// The proxy's name.
     pub name: Name,
     /// The section type.
     pub kind: Kind,
@@ -211,7 +210,7 @@ pub enum Kind {
 }
 
 impl Proxy {
-    /// Whether it is a backend that serves no request: a rule refuses without a condition, or nothing could respond.
+    /// Whether this backend serves no request: a rule refuses unconditionally, or it has no way to respond.
     pub fn refuses_all(&self) -> bool {
         let has_destination = !self.servers.is_empty() || self.dispatch.is_some();
         let may_respond = self.stats.is_some()
@@ -332,9 +331,8 @@ pub enum Mode {
     /// A stream of bytes.
     #[default]
     Tcp,
-    /// HTTP.
     Http,
-    /// Datagrams. A session is what a client's address and port exchange with one server.
+    /// Datagrams. A session is the traffic between one client address and port, and one server.
     Udp,
 }
 
@@ -370,9 +368,7 @@ pub struct Timeouts {
 /// One `use_backend`.
 #[derive(Clone, Debug)]
 pub struct Switch {
-    /// The backend to select.
     pub to: BackendChoice,
-    /// The condition.
     pub when: When,
 }
 
@@ -651,9 +647,7 @@ pub struct Stats {
 /// `compression …`
 #[derive(Clone, Debug)]
 pub struct Compression {
-    /// The settings for requests.
     pub request: CompressionRules,
-    /// The settings for responses.
     pub response: CompressionRules,
     /// `offload`: prevent servers from compressing.
     pub offload: bool,
@@ -718,10 +712,9 @@ impl EmailAlert {
     }
 }
 
-/// `filter bwlim-in` and `filter bwlim-out`: what `set-bandwidth-limit` applies.
+/// `filter bwlim-in` and `filter bwlim-out`: a limit that `set-bandwidth-limit` applies.
 #[derive(Clone, Debug)]
 pub struct BandwidthLimit {
-    /// The filter's name.
     pub name: Name,
     /// The location of the `filter` line.
     pub span: Span,

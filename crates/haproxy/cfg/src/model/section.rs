@@ -12,7 +12,6 @@ use super::server::{ClientTls, Server};
 /// `cache`: responses that are kept in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cache {
-    /// The section's name.
     pub name: Name,
     /// `total-max-size` in bytes.
     pub size: usize,
@@ -31,7 +30,6 @@ pub struct Cache {
 /// `resolvers`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resolvers {
-    /// The section's name.
     pub name: String,
     /// `nameserver` lines and those of `parse-resolv-conf`.
     pub servers: Vec<NameServer>,
@@ -54,9 +52,7 @@ pub struct Resolvers {
 /// `nameserver`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NameServer {
-    /// The name server's id.
     pub name: String,
-    /// The address and port.
     pub address: SocketAddr,
     /// Whether queries use only TCP (`tcp@`).
     pub over_tcp: bool,
@@ -93,7 +89,6 @@ pub struct Hold {
 /// `program`: a process that the master starts in addition to its worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Program {
-    /// The section's name.
     pub name: String,
     /// `command`, with its arguments.
     pub command: Vec<String>,
@@ -110,7 +105,6 @@ pub struct Program {
 /// `peers`
 #[derive(Clone, Debug, Default)]
 pub struct Peers {
-    /// The section's name.
     pub name: String,
     /// `disabled`: no table is synchronized.
     pub disabled: bool,
@@ -134,7 +128,6 @@ impl Peers {
 /// `mailers`
 #[derive(Clone, Debug, Default)]
 pub struct Mailers {
-    /// The section's name.
     pub name: String,
     /// `mailer` lines.
     pub mailers: Vec<(String, SocketAddr)>,
@@ -145,7 +138,6 @@ pub struct Mailers {
 /// `log-forward`: receives syslog messages and forwards them.
 #[derive(Clone, Debug, Default)]
 pub struct LogForward {
-    /// The section's name.
     pub name: String,
     /// `bind` and `dgram-bind` lines.
     pub binds: Vec<Bind>,
@@ -180,7 +172,6 @@ pub enum SenderAsHost {
 /// `ring`
 #[derive(Clone, Debug, Default)]
 pub struct Ring {
-    /// The section's name.
     pub name: String,
     /// `size` in bytes.
     pub size: usize,

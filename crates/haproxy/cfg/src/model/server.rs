@@ -15,18 +15,14 @@ use super::bind::{Certificate, PemFile, Verify, Versions};
 use crate::keyword::value::Choice;
 use crate::{Change, Version};
 
-/// One server.
 #[derive(Clone, Debug, Default)]
 pub struct Server {
     /// `id`, or else the server's position in the backend, from 1.
     pub id: u32,
     /// Whether `id` is set in the file.
     pub id_is_explicit: bool,
-    /// The server's name.
     pub name: Name,
-    /// The line's location in the configuration.
     pub span: Span,
-    /// The host and port.
     pub address: Address,
     /// `resolvers`: the section that keeps resolving the host name at run time.
     pub resolvers: Option<String>,
@@ -154,7 +150,7 @@ pub enum Origin {
     Instance(Box<Instance>),
 }
 
-/// Where a server that DNS has supplied comes from.
+/// The origin of a server that was created from a DNS record.
 #[derive(Clone, Debug)]
 pub struct Instance {
     /// The name of its template.
@@ -163,7 +159,7 @@ pub struct Instance {
     pub dns_name: Name,
     /// The host that its SRV record names.
     pub target: Option<Name>,
-    /// Its record is gone. The server only finishes its requests.
+    /// Its DNS record no longer exists. The server only finishes its requests.
     pub is_removed: bool,
 }
 
@@ -173,12 +169,12 @@ impl Server {
         matches!(self.origin, Origin::Template)
     }
 
-    /// The origin of a server that DNS has supplied.
+    /// The origin of a server that was created from a DNS record.
     pub fn instance(&self) -> Option<&Instance> {
         if let Origin::Instance(instance) = &self.origin { Some(instance) } else { None }
     }
 
-    /// Whether DNS has supplied the server, and has withdrawn it since.
+    /// Whether the server was created from a DNS record that no longer exists.
     pub fn is_removed(&self) -> bool {
         self.instance().is_some_and(|it| it.is_removed)
     }
@@ -261,29 +257,22 @@ impl Server {
 /// The HTTP version that carries WebSocket connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WebSocket {
-    /// HTTP/1.1
     Http1,
     /// HTTP/2, as in RFC 8441.
     Http2,
 }
 
-/// The address of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Address {
-    /// The host.
     pub host: Host,
-    /// The port.
     pub port: Port,
 }
 
-/// A host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Host {
-    /// An address.
     Ip(IpAddr),
     /// A host name, and its address at startup; `None`: not resolved yet.
     Name(String, Option<IpAddr>),
-    /// A unix socket.
     Unix(PathBuf),
     /// A unix socket in the abstract namespace.
     Abstract(Vec<u8>),
@@ -292,10 +281,8 @@ pub enum Host {
     OriginalDestination,
 }
 
-/// A port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// A fixed port.
     Fixed(u16),
     /// An offset (`+100`) from the client's original destination port; 0 if no port is configured.
     Offset(i32),
@@ -476,7 +463,6 @@ impl Eq for ClientTls {}
 /// `cookie NAME …`
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cookie {
-    /// The cookie's name.
     pub name: String,
     /// How the cookie is set.
     pub mode: CookieMode,

@@ -59,7 +59,6 @@ pub struct Engine {
 /// `spoe-message`
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// The section's name.
     pub name: Name,
     /// `args`: names, which may be empty, and values.
     pub arguments: Vec<(String, Expression)>,
@@ -89,7 +88,6 @@ pub enum Event {
 }
 
 impl Event {
-    /// All events.
     pub const ALL: [Self; 8] = [
         Self::ClientSession,
         Self::FrontendTcp,

@@ -18,13 +18,10 @@ pub struct StickTable {
 /// `stick …`
 #[derive(Clone, Debug)]
 pub struct StickRule {
-    /// The rule type.
     pub kind: StickKind,
-    /// The key.
     pub key: Expression,
     /// The proxy that owns the table; `None`: the rule's own proxy.
     pub table: Option<String>,
-    /// The condition.
     pub when: When,
 }
 

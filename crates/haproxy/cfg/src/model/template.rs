@@ -15,7 +15,7 @@ pub struct Template {
     pub(crate) http: Prototype,
 }
 
-/// A backend with an empty name, and the messages about it.
+/// A backend with an empty name, and its warnings or errors.
 #[derive(Clone, Debug)]
 pub(crate) struct Prototype {
     /// `None`: there are errors.

@@ -26,7 +26,6 @@ pub struct Collector {
     pub url: Url,
     /// The address of its host in `/etc/hosts`.
     pub address: Option<IpAddr>,
-    /// The line's location.
     pub span: Span,
 }
 
@@ -37,7 +36,6 @@ pub struct Header {
     pub name: String,
     /// The value, which is a secret.
     pub value: String,
-    /// The line's location.
     pub span: Span,
 }
 
@@ -48,7 +46,6 @@ pub struct Sampling {
     pub rate: u32,
     /// `follow-parent`: the requests for which a valid `traceparent` decides instead.
     pub follow_parent: Option<When>,
-    /// The line's location.
     pub span: Span,
 }
 

@@ -1,9 +1,8 @@
-//! The URL of a service that the proxy calls itself.
+//! The URL of a service to which the proxy sends its own requests.
 
 /// The parts of an HTTP or HTTPS URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
-    /// Whether the scheme is `https`.
     pub is_https: bool,
     /// The host, with the port if the URL has one.
     pub authority: String,

@@ -20,7 +20,6 @@ use crate::syntax::lexer::Word;
 pub struct Balance {
     /// The algorithm's name in the file, without arguments.
     pub name: &'static str,
-    /// The selection algorithm.
     pub algorithm: Algorithm,
     /// The hash function of a request, for [`Algorithm::Hash`].
     pub key: Option<HashKey>,
@@ -131,7 +130,6 @@ type Row = (
     fn(&mut Context<'_>, &mut Args<'_>, &Word) -> Result<Balance, Fault>,
 );
 
-/// One row for each algorithm.
 static ALGORITHMS: &[Row] = &[
     ("roundrobin", Parentheses::None, |_, _, _| Ok(Algorithm::RoundRobin.into())),
     ("static-rr", Parentheses::None, |_, _, _| Ok(Algorithm::StaticRoundRobin.into())),

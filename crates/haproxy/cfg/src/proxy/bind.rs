@@ -43,7 +43,6 @@ pub(crate) struct Draft {
     quic: Quic,
 }
 
-/// One row for each option.
 pub(crate) static TABLES: Table<Draft> = &[OPTIONS, &tls::limits(), &tls::versions()];
 
 impl tls::HasVersions for Draft {

@@ -17,7 +17,6 @@ const ALGORITHMS: &[(&str, Algorithm)] = &[
     ("zstd", Algorithm::Zstd),
 ];
 
-/// One row for each keyword.
 pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("compression algo", "<algorithm>…", ALL, |_, draft: &mut Draft, args| {
         if !args.has_more() {

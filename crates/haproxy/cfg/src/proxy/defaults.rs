@@ -26,7 +26,7 @@ pub(crate) struct Defaults {
     pub(crate) deferred: Deferred,
 }
 
-/// What an idle section refers to. That need not exist, unless `add backend` uses the section.
+/// The references of an unused section. Their targets need to exist only if `add backend` uses the section.
 #[derive(Default)]
 pub(crate) struct Deferred {
     pub(crate) errors: Vec<Finding>,

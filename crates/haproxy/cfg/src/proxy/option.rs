@@ -60,7 +60,6 @@ macro_rules! removed {
     };
 }
 
-/// One row for each option.
 pub(crate) static OPTIONS: &[Keyword<Draft>] = &[
     // ---- connection handling ------------------------------------------------------------------
     mode!("option http-keep-alive", ConnectionMode::KeepAlive),

@@ -85,7 +85,6 @@ macro_rules! send_proxy {
     };
 }
 
-/// One row for each option.
 pub(crate) static TABLES: Table<Draft> = &[OPTIONS, &tls::limits(), &tls::versions()];
 
 impl tls::HasVersions for Draft {
@@ -765,7 +764,7 @@ fn template_without_count(
         let help = "remove it: the id of each server is derived from its name";
         return refuse(prefix, "cannot give all its servers the same 'id' or 'guid'", help);
     }
-    // What `default-server` sets may be meant for other lines.
+    // Options inherited from `default-server` may be meant for other lines, so they get no warning.
     let (is_srv, inherited) = (name.starts_with('_'), &defaults.server);
     for (is_idle, what) in [
         (draft.init_addr != defaults.init_addr, "init-addr"),

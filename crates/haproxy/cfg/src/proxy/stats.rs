@@ -35,7 +35,6 @@ fn stats(draft: &mut Draft) -> &mut Stats {
     })
 }
 
-/// One row for each keyword.
 pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("stats enable", "", ALL, |_, draft, _| {
         stats(draft);

@@ -47,7 +47,7 @@ impl Draft {
     /// lines.
     ///
     /// # Errors
-    /// A sequence names an unknown filter, or asks for something that cannot be done.
+    /// A sequence names an unknown filter, puts compression before a Lua filter, or omits `fcgi-app`.
     pub(crate) fn apply(&self, proxy: &mut Proxy, caches: &[Name]) -> Result<(), Fault> {
         for (direction, listed) in self.listed.iter().enumerate() {
             self.check(direction)?;

@@ -46,7 +46,7 @@ fn prototype(
 ) -> Prototype {
     let mut draft = section.draft.clone();
     draft.checks.inherit();
-    // In an expression, the empty name stands for the proxy that evaluates it.
+    // In an expression, the empty name means the proxy that evaluates it.
     (draft.proxy.name, draft.proxy.kind, draft.proxy.mode) = ("".into(), Kind::Backend, mode);
     (draft.state_file, draft.proxy.server_state) = (None, ServerState::None);
     let changed_lines = context.changed.len();

@@ -77,7 +77,6 @@ pub enum Action {
     Capture {
         /// The sample to capture.
         value: Expression,
-        /// The slot.
         slot: usize,
         /// The maximum length in bytes.
         length: usize,
@@ -86,14 +85,12 @@ pub enum Action {
     Track {
         /// The number of the sticky counter: 0, 1, 2, …
         counter: usize,
-        /// The key.
         key: Expression,
         /// The table; `None`: the proxy's own.
         table: Option<String>,
     },
     /// `set-bandwidth-limit`: applies a filter of the rule's own proxy.
     LimitBandwidth {
-        /// The filter's name.
         name: Name,
         /// The filter. It is resolved after the whole section is parsed, because it may be declared below the rule.
         filter: Option<Arc<BandwidthLimit>>,
@@ -114,9 +111,7 @@ pub enum Action {
     Prometheus,
     /// `lua.name`
     Script {
-        /// The function.
         name: Arc<str>,
-        /// The function's arguments.
         arguments: Vec<String>,
         /// The proxy that has the rule; `None` in `defaults`.
         proxy: Option<Arc<str>>,

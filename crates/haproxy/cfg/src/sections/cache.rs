@@ -49,7 +49,6 @@ static KEYWORDS: Table<Cache> = &[&[
     field("max-secondary-entries", range(1, i32::MAX as u64), |it| &mut it.variants),
 ]];
 
-/// Reads a section.
 pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     let [head, name, ..] = &section.head.words[..] else { return };
     let mut cache = Cache {

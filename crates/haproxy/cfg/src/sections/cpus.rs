@@ -123,7 +123,7 @@ mod tests {
     fn read(lines: &[&str]) -> Result<CpuMap, String> {
         let mut map = CpuMap::default();
         for line in lines {
-            let words = crate::syntax::lexer::split(line, Span::NOWHERE, &|_| None).expect("words");
+            let words = crate::syntax::lexer::split(line, Span::NOWHERE, &|_| None).expect("a valid line");
             let mut args = Args::new("cpu-map", Span::NOWHERE, &words, Prefix::None);
             map.line(&mut args).map_err(|fault| fault.message.clone())?;
         }
@@ -136,7 +136,7 @@ mod tests {
         let of = |thread| map.of(thread);
         assert_eq!((of(1), of(2)), (Some(vec![0]), Some(vec![3])));
         assert_eq!((of(3), of(4)), (Some(vec![0]), Some(vec![0, 1, 2, 3])));
-        assert_eq!(read(&["1 0", "1/1 5"]).unwrap().of(1), None, "they have nothing in common");
+        assert_eq!(read(&["1 0", "1/1 5"]).unwrap().of(1), None, "the CPU sets are disjoint");
         assert_eq!(read(&["2 0"]).unwrap(), CpuMap::default(), "there is no second group");
     }
 

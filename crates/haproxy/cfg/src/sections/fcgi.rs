@@ -26,7 +26,6 @@ struct AppDraft {
     log_global: bool,
 }
 
-/// One row for each keyword.
 static KEYWORDS: &[&[Keyword<AppDraft>]] = &[&[
     field("docroot", text("<path>", "<path> as argument"), |it| &mut it.application.root),
     field("index", text("<filename>", "<filename> as argument"), |it| &mut it.application.index),
@@ -73,7 +72,6 @@ static KEYWORDS: &[&[Keyword<AppDraft>]] = &[&[
     }),
 ]];
 
-/// Reads a section.
 pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     let [head, name, others @ ..] = &section.head.words[..] else { return };
     let span = head.span.to(name.span);

@@ -40,7 +40,6 @@ const OFF_ON: Value = words(&[("on", false), ("off", true)]);
 
 const CIPHERS: &str = "ciphers other than ECDHE with AES-GCM or ChaCha20-Poly1305 serve only peers that have none of those";
 
-/// One row for each keyword.
 pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     field("daemon", ON, |it| &mut it.daemon),
     field("nosplice", ON, |it| &mut it.no_splice),
@@ -806,7 +805,6 @@ fn variable(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(Name, Con
     conditional_variable(context, args, word, &[Scope::Process])
 }
 
-/// A path.
 pub(crate) fn path(args: &mut Args<'_>) -> Result<PathBuf, Fault> {
     args.need("one argument: a file path").map(|word| Path::new(&word.text).to_owned())
 }
@@ -853,7 +851,7 @@ fn script(
     Ok(())
 }
 
-/// Warns of a keyword that only OpenSSL implements, if the program lacks that.
+/// Warns about a keyword that only OpenSSL implements, if the program was built without it.
 fn warn_without_openssl(context: &mut Context<'_>, args: &Args<'_>) {
     if !algorithms::HAS_OPENSSL {
         context.findings.push(no_effect(&args.keyword, args.span).help(algorithms::NO_OPENSSL));

@@ -30,7 +30,6 @@ pub(crate) struct Draft {
     address: Option<(Word, Span)>,
 }
 
-/// One row for each keyword.
 static PEERS: &[&[Keyword<Draft>]] = &[&[
     key("peer", "<name> <address>:<port> [<option>…]", ANY, peer),
     key("server", "<name> [<address>:<port>] [<option>…]", ANY, peer),
@@ -64,7 +63,6 @@ static PEERS: &[&[Keyword<Draft>]] = &[&[
     ignored(&["shards"], ANY).because(reason::SHARDS),
 ]];
 
-/// Reads a section.
 pub(crate) fn section(section: &Section, name: &str, context: &mut Context<'_>) -> Peers {
     context.start_section("peers", name);
     let mut draft = Draft {

@@ -77,7 +77,7 @@ fn collector(context: &Context<'_>, args: &mut Args<'_>) -> Result<Collector, Fa
     Ok(Collector { url, address: hosts_address(context, &word.text), span: args.span })
 }
 
-/// No error quotes the value.
+/// Parses `tracing-header`. The value is a secret, so no error quotes it.
 fn header(args: &mut Args<'_>) -> Result<Header, Fault> {
     let word = args.need("a header name and a value")?;
     let name = word.text.to_ascii_lowercase();
@@ -121,7 +121,7 @@ fn rate(text: &str) -> Option<u32> {
     digits.parse().ok().filter(|rate| is_valid && *rate <= Sampling::ALL)
 }
 
-/// Leaves `tracing-sample` only to frontends in `mode http`, and checks that these have a collector.
+/// Keeps `tracing-sample` only in frontends with `mode http`, and checks that a collector exists.
 pub(crate) fn resolve(proxy: &mut Proxy, context: &mut Context<'_>, global: &Global) {
     let Some(sampling) = proxy.tracing.take().filter(|_| proxy.kind.is_frontend()) else { return };
     let (what, name) = (kind(proxy.kind), &proxy.name);
@@ -140,7 +140,7 @@ pub(crate) fn resolve(proxy: &mut Proxy, context: &mut Context<'_>, global: &Glo
     context.findings.push(finding.at(sampling.span, ""));
 }
 
-/// Runs after all proxies: reports the lines of `global` that do nothing.
+/// Runs after all proxies: reports the tracing lines of `global` that have no effect.
 pub(crate) fn finish(context: &mut Context<'_>, config: &Config) {
     let tracing = &config.global.tracing;
     let Some(collector) = &tracing.collector else {

@@ -16,11 +16,9 @@ const MASK: &str = "***";
 /// A configuration after quotes, variables and `.if` are processed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outline {
-    /// The sections, in order.
     pub sections: Vec<Section>,
 }
 
-/// One section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Section {
     /// Its first line.
@@ -29,14 +27,13 @@ pub struct Section {
     pub lines: Vec<Line>,
 }
 
-/// A line that can be shown. Lines are equal if their words are, wherever they were written.
+/// A line without secrets. Lines are equal if their words are, regardless of their location.
 #[derive(Clone, Debug)]
 pub struct Line {
     /// The words, with one space between them and without secrets.
     pub text: String,
     /// A short digest of the line with its secret, if it has one.
     pub secret: Option<u32>,
-    /// Its location.
     pub span: Span,
 }
 
@@ -51,7 +48,7 @@ impl Line {
         Self { text, secret, span }
     }
 
-    /// What identifies the line.
+    /// The parts that are compared: the text and the digest of the secret.
     pub fn content(&self) -> (&str, Option<u32>) {
         (&self.text, self.secret)
     }
@@ -129,7 +126,7 @@ mod tests {
     fn lines(text: &str, password: &str) -> Vec<super::Line> {
         let files = Memory::new().with("h", text).with_variable("PASSWORD", password);
         let options = Options { local_peer: Some("lb1".into()), ..Options::default() };
-        let config = crate::load(&["h".into()], &options, &files).config.expect("it is valid");
+        let config = crate::load(&["h".into()], &options, &files).config.expect("a valid file");
         config.outline().sections.into_iter().flat_map(|it| it.lines).collect()
     }
 

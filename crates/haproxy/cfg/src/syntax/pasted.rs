@@ -1,4 +1,4 @@
-//! The rule of [`findings::pasted`] for lines of haproxy.cfg: which arguments are text, and which are passwords.
+//! Applies [`findings::pasted`] to lines of haproxy.cfg: determines which arguments are text, and which are passwords.
 
 use std::borrow::Cow;
 
@@ -67,7 +67,7 @@ fn roles(words: &Words<'_>) -> Roles {
     roles
 }
 
-/// An argument that may be typographic.
+/// An argument that may contain typographic characters.
 #[derive(Clone, Copy)]
 enum Argument {
     /// The body of a response.

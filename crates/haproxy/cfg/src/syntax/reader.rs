@@ -29,7 +29,6 @@ const MAX_LINE: usize = 1 << 20;
 /// Whether a line starts with `no` or `default`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Prefix {
-    /// No prefix.
     #[default]
     None,
     /// `no`
@@ -47,7 +46,6 @@ pub(crate) struct Line {
     pub(crate) prefix: Prefix,
 }
 
-/// One section.
 #[derive(Clone, Debug)]
 pub(crate) struct Section {
     /// The section header: the type, the name and any arguments.
@@ -72,7 +70,6 @@ pub(crate) fn is_active(branches: &[Branch]) -> bool {
     branches.last().is_none_or(|branch| branch.active)
 }
 
-/// The state of reading.
 struct Reader<'a> {
     sources: SourceMap,
     findings: Findings,

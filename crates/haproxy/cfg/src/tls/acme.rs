@@ -168,7 +168,6 @@ fn account_key(path: &Path, bytes: &[u8]) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Reads a section.
 pub(crate) fn section(section: &Section, context: &mut Context<'_>, config: &mut Config) {
     let [head, name, ..] = &section.head.words[..] else { return };
     let span = head.span.to(name.span);

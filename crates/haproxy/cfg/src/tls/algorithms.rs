@@ -1,5 +1,5 @@
 //! Maps OpenSSL's names of ciphers, curves and signature schemes to those that rustls supports: AES-GCM and ChaCha20
-//! with ephemeral keys. The other names are left to OpenSSL, which serves old peers.
+//! with ephemeral keys. The other names are passed to OpenSSL, which serves old peers.
 
 use findings::source::Span;
 use rustls::{CipherSuite, NamedGroup, SignatureScheme as Scheme};
@@ -11,11 +11,11 @@ use crate::keyword::arguments::{Args, Fault, no_effect, unenforced};
 /// Whether the program has OpenSSL.
 pub const HAS_OPENSSL: bool = cfg!(feature = "openssl");
 
-/// OpenSSL's security level that rustls and certificate checks always have, and the default for old peers: 112 bits, so
+/// The security level, in OpenSSL's terms, of rustls and certificate checks, and the default for old peers: 112 bits, so
 /// no RSA key below 2048 bits and no SHA-1 in a chain.
 pub const SECURITY_LEVEL: u8 = 2;
 
-/// Why old peers cannot be served, if they cannot.
+/// The reason why a build without OpenSSL cannot serve old peers.
 pub const NO_OPENSSL: &str = "this program was built without OpenSSL (feature 'openssl')";
 
 /// The TLS 1.2 suites, each with its OpenSSL name and the aliases that select it in addition to

@@ -118,7 +118,6 @@ static OPTIONS: &[Keyword<Load>] = &[
 const NO_SCT_EXTENSION: &str =
     "signed certificate timestamps are sent only if the CA has embedded them in the certificate";
 
-/// Reads a section.
 pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     let name = section.head.words.get(1).map_or("", |word| word.text.as_str()).to_owned();
     let (crt_base, key_base) = (context.crt_base.clone(), context.key_base.clone());
@@ -181,7 +180,7 @@ fn load(context: &mut Context<'_>, store: &mut Draft, args: &mut Args<'_>) -> Re
     Ok(())
 }
 
-/// `generate-dummy`: a new key with a self-signed certificate. As in HAProxy it is expired, so nobody relies on it.
+/// `generate-dummy`: a new key with a self-signed certificate. As in HAProxy it is expired, so clients reject it.
 fn dummy(
     context: &Context<'_>,
     word: &Word,

@@ -86,7 +86,7 @@ impl Passphrases {
     }
 
     /// Decrypts the private key in the PEM text of the file `path`, if it is encrypted. `run` runs the command, and
-    /// is called only if no known passphrase fits.
+    /// is called only if no known passphrase decrypts the key.
     ///
     /// # Errors
     /// A message that names the file and the cause.

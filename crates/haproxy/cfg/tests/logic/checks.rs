@@ -14,13 +14,13 @@ fn steps(option: &str) -> Vec<Step> {
         &Options::default(),
         &Memory::new().with("a.cfg", text.as_str()),
     );
-    match &loaded.config.expect("a good file").proxies[0].checks.kind {
+    match &loaded.config.expect("a valid file").proxies[0].checks.kind {
         CheckKind::Protocol(conversation) => conversation.steps.clone(),
         other => panic!("{other:?}"),
     }
 }
 
-/// What a check sends.
+/// The messages that a check sends.
 fn sent(option: &str) -> Vec<Vec<u8>> {
     let sent = steps(option).into_iter().filter_map(|step| match step {
         Step::Send(bytes) => Some(bytes),
@@ -40,7 +40,7 @@ fn judge(
         Step::Expect(expectation) => Some(expectation),
         _ => None,
     });
-    let verdict = steps.nth(index).expect("so many answers").evaluate(input, ended)?;
+    let verdict = steps.nth(index).expect("the check has this many expect steps").evaluate(input, ended)?;
     let verdict = verdict.unwrap_or_else(|verdict| verdict);
     Some((verdict.status, verdict.code, verdict.info))
 }
@@ -94,7 +94,7 @@ const LDAP: (&str, usize) = ("ldap-check", 0);
 const SPOP: (&str, usize) = ("spop-check", 0);
 
 fn packet(number: u8, payload: &[u8]) -> Vec<u8> {
-    let length = u8::try_from(payload.len()).expect("short");
+    let length = u8::try_from(payload.len()).expect("the length fits in one byte");
     [&[length, 0, 0, number], payload].concat()
 }
 
@@ -203,7 +203,7 @@ fn a_lone_expect_keeps_the_uri_of_defaults() {
         let text = format!("defaults\n {lines}\nbackend b\n http-check expect status 200\n");
         let files = Memory::new().with("a.cfg", text.as_str());
         let config = load(&[PathBuf::from("a.cfg")], &Options::default(), &files).config;
-        let kind = &config.expect("a good file").proxies[0].checks.kind;
+        let kind = &config.expect("a valid file").proxies[0].checks.kind;
         let CheckKind::Http(steps) = kind else { panic!("{kind:?}") };
         let StepAction::Request(request) = &steps[0].action else { panic!("{steps:?}") };
         assert_eq!((&*request.method, request.uri.text()), ("HEAD", "/up"));

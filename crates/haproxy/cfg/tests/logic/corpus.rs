@@ -62,8 +62,8 @@ impl Environment for Machine {
 const DIFFERENT: &[(&str, u8, &str)] = &[
     ("068.cfg", 0, "the cipher list PROFILE=SYSTEM"),
     ("069.cfg", 0, "the cipher list PROFILE=SYSTEM"),
-    ("144.cfg", 0, "words of HAProxy 3.x"),
-    ("156.cfg", 0, "words of HAProxy 3.x"),
+    ("144.cfg", 0, "keywords of HAProxy 3.x"),
+    ("156.cfg", 0, "keywords of HAProxy 3.x"),
     ("085.cfg", 0, "the cipher list PROFILE=SYSTEM"),
 ];
 
@@ -76,7 +76,7 @@ fn verdicts_agree_or_differ_for_a_reason() {
     for row in table.lines().skip(1) {
         let cells: Vec<&str> = row.split('\t').collect();
         let [file, raw, neutral, ended, class, alerts, ..] = cells[..] else { panic!("{row}") };
-        let mut text = std::fs::read(folder.join(file)).expect("a file of the table");
+        let mut text = std::fs::read(folder.join(file)).expect("a file listed in verdicts.tsv");
         text.push(b'\n');
         let machine = Machine(Memory::new().with(file, text));
         let loaded = load(&[PathBuf::from(file)], &Options::default(), &machine);
@@ -91,7 +91,7 @@ fn verdicts_agree_or_differ_for_a_reason() {
             let messages = loaded.findings.iter().filter(|it| it.class == HaproxyLevel::Alert);
             let messages: Vec<&str> = messages.map(|it| it.message.as_str()).collect();
             wrong.push(format!(
-                "{file}: {own}, HAProxy {theirs} ({class})\n  we: {}\n  HAProxy: {alerts}",
+                "{file}: {own}, HAProxy {theirs} ({class})\n  Standfast: {}\n  HAProxy: {alerts}",
                 messages.join(" | ")
             ));
         }

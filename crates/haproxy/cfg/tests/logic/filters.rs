@@ -52,11 +52,11 @@ fn invalid_caches_are_rejected() {
     assert_eq!(loaded.verdict(), Verdict::Valid);
 }
 
-const ENGINE: &str = "[one]\nspoe-agent teller\n messages hello\n groups more\n option var-prefix t\n \
-     option set-on-error wrong\n no option send-frag-payload\n timeout processing 10ms\n \
+const ENGINE: &str = "[one]\nspoe-agent reporter\n messages hello\n groups more\n option var-prefix t\n \
+     option set-on-error failed\n no option send-frag-payload\n timeout processing 10ms\n \
      use-backend agents\nspoe-message hello\n acl local src 127.0.0.0/8\n args from=src path\n \
      event on-frontend-http-request unless local\nspoe-message long\n args body=req.body\n\
-     spoe-group more\n messages long\n[two]\nthis is nothing\n";
+     spoe-group more\n messages long\n[two]\nunknown keyword\n";
 
 #[test]
 fn an_engine_reads_only_its_scope_of_the_file() {
@@ -65,9 +65,9 @@ fn an_engine_reads_only_its_scope_of_the_file() {
     assert_eq!((loaded.lines(1).as_str(), loaded.verdict()), ("", Verdict::Valid));
     let config = loaded.config.unwrap();
     let engine = &config.proxies[1].engines[0];
-    assert_eq!((&*engine.name, &*engine.agent, &*engine.backend), ("one", "teller", "agents"));
+    assert_eq!((&*engine.name, &*engine.agent, &*engine.backend), ("one", "reporter", "agents"));
     assert_eq!(engine.timeouts, [None, None, Some(Duration::from_millis(10))]);
-    assert_eq!(engine.error.as_ref().unwrap().to_string(), "txn.t.wrong");
+    assert_eq!(engine.error.as_ref().unwrap().to_string(), "txn.t.failed");
     assert!(!engine.fragments);
     let hello = &engine.messages[0];
     let names: Vec<_> = hello.arguments.iter().map(|(name, _)| name.as_str()).collect();
@@ -101,11 +101,11 @@ fn engine_errors_are_reported_with_their_line() {
     let filter = " filter spoe engine one config engine";
     let changed = |from: &str, to: &str| read(filter, "", &ENGINE.replace(from, to)).lines(1);
     for (from, to, expected) in [
-        ("use-backend agents", "use-backend nobody", "unknown backend 'nobody'"),
+        ("use-backend agents", "use-backend missing", "unknown backend 'missing'"),
         ("use-backend agents", "use-backend be", "must not be in mode http"),
-        ("messages hello", "messages nothing", "message 'nothing' is not defined"),
+        ("messages hello", "messages missing", "message 'missing' is not defined"),
         ("from=src", "from=sorc", "[engine:12]"),
-        ("timeout processing", "timeout nothing", "[engine:8]"),
+        ("timeout processing", "timeout unknown", "[engine:8]"),
         ("[one]", "[other]", "no 'spoe-agent' section found"),
     ] {
         assert!(changed(from, to).contains(expected), "{expected}: {}", changed(from, to));

@@ -130,7 +130,7 @@ fn addresses_see_the_variables_that_the_file_sets() {
     let config = loaded.config.as_ref().unwrap_or_else(|| panic!("{}", loaded.lines(1)));
     let binds = config.proxies[0].binds.iter().flat_map(|bind| &bind.endpoints);
     let addresses: Vec<_> = binds.map(port).collect();
-    assert_eq!(addresses, [8080, 8081], "presetenv changes nothing that is set");
+    assert_eq!(addresses, [8080, 8081], "presetenv does not override a set variable");
     let host = &config.proxies[0].servers[0].address.host;
     assert_eq!(format!("{host:?}"), "Ip(198.51.100.7)");
 }
@@ -628,8 +628,8 @@ fn the_address_of_an_agent_has_no_port() {
 #[test]
 fn the_status_of_a_check_may_be_in_lower_case() {
     let proxy = listen("option tcp-check\n tcp-check expect ok-status l7okc string a");
-    let CheckKind::Tcp(steps) = &proxy.checks.kind else { panic!("another check") };
-    let StepAction::Expect(expect) = &steps[0].action else { panic!("another step") };
+    let CheckKind::Tcp(steps) = &proxy.checks.kind else { panic!("not a TCP check") };
+    let StepAction::Expect(expect) = &steps[0].action else { panic!("not an expect step") };
     assert_eq!(expect.statuses.0.as_deref(), Some("L7OKC"));
 }
 

@@ -13,7 +13,7 @@ fn found(text: &str) -> Vec<(&'static str, String)> {
         .with("a.cfg", format!("{DEFAULTS}{text}"))
         .with("/proc/sys/fs/nr_open", "1048576\n");
     let loaded = load(&[PathBuf::from("a.cfg")], &Options::default(), &environment);
-    assert_eq!(loaded.lines(1), "", "what HAProxy says");
+    assert_eq!(loaded.lines(1), "", "haproxy -c reports nothing");
     let findings = outages::find(&loaded.config.unwrap(), &environment);
     findings.into_iter().map(|it| (it.code.name(), it.message)).collect()
 }
@@ -149,7 +149,7 @@ fn connections_that_fit_into_memory() {
             format!("{DEFAULTS}listen a\n bind :80{front}\n server s 198.51.100.1:80{back}\n");
         let environment = Memory::new().with("a.cfg", text.as_str()).with("pem", pem);
         let config = load(&[PathBuf::from("a.cfg")], &Options::default(), &environment).config;
-        outages::connections_within(megabytes, &config.expect("a good one"))
+        outages::connections_within(megabytes, &config.expect("a valid file"))
     };
     assert_eq!([1024, 384, 256].map(|all| within(all, "", "")), [29000, 11000, 7300]);
     let (front, back) = (" ssl crt pem", " ssl verify none");

@@ -202,7 +202,7 @@ fn the_values_of_a_map_are_compared_with_the_backends() {
     for (name, expected) in [
         ("be_%[path,map_beg(side,web)]", &["side:2 undefined"][..]),
         ("be_%[path,map_beg(side,app)]", &["a.cfg:6 undefined", "side:2 undefined"]),
-        // These do not produce the values as they are.
+        // These formats do not use the map's values unchanged.
         ("%[path,map(side),upper]", &[]),
         ("%[path,map_regm(side)]", &[]),
         ("%[path,map_str_key(side)]", &[]),

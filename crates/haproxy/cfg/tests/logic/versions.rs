@@ -185,7 +185,7 @@ fn defaults_are_those_of_the_named_version() {
         let text = format!(
             "global\n setenv STANDFAST_HAPROXY_VERSION {version}\ndefaults\n{lines}\n{PROXY} bind :80\n"
         );
-        let config = read(&text, &Options::default()).config.expect("a good file");
+        let config = read(&text, &Options::default()).config.expect("a valid file");
         let proxy = &config.proxies[0];
         let hides = proxy.stats.as_ref().is_some_and(|it| it.hide_version);
         (proxy.balance.name, proxy.options.abort_on_close, hides)

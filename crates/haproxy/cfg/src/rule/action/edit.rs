@@ -75,10 +75,7 @@ impl fmt::Debug for Edit {
 }
 
 impl Edit {
-    /// Applies the action to a message.
-    ///
-    /// # Errors
-    /// The action failed, and the request must end with the returned status.
+    /// Applies the action to a message. On failure, the request must end with the returned status.
     pub fn apply(&self, message: &mut dyn Message) -> Result<(), Refused> {
         (self.0)(message)
     }

@@ -1,5 +1,5 @@
-//! Actions on lists of headers in the binary format of `req.hdrs_bin`: each text follows its length, and an empty name
-//! ends the list.
+//! Actions on lists of headers in the binary format of `req.hdrs_bin`: each string is prefixed with its length, and an
+//! empty name ends the list.
 
 use sample::Expression;
 
@@ -89,7 +89,7 @@ fn is_protected(name: &[u8]) -> bool {
     PROTECTED.iter().any(|it| http::spelling::is_same(it, name))
 }
 
-/// The entries of a list, each of `N` texts. `None`: the list is truncated, or its last entry is not empty.
+/// The entries of a list, each of `N` strings. `None`: the list is truncated, or its last entry is not empty.
 fn decode<const N: usize>(mut list: &[u8]) -> Option<Vec<[&[u8]; N]>> {
     let mut entries = Vec::new();
     loop {

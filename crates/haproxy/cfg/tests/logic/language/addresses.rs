@@ -1,4 +1,4 @@
-//! Addresses that take a system call are looked up only for a configuration that reads them.
+//! Addresses whose lookup needs a system call are requested only by a configuration that reads them.
 
 use sample::Needs;
 

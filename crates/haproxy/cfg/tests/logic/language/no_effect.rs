@@ -1,4 +1,4 @@
-//! A restriction is enforced or an error; every other line without effect is a warning.
+//! A restriction that cannot be enforced is an error; any other line without effect is a warning.
 
 use haproxy_cfg::algorithms::HAS_OPENSSL;
 use haproxy_cfg::diagnostics::Usage;
@@ -13,7 +13,7 @@ pub(super) fn named(loaded: &Loaded) -> Vec<(u32, &str)> {
     let all = loaded.findings.iter().filter(|it| it.code == Usage::NotActedOn.into());
     all.map(|it| {
         assert_eq!(it.class, HaproxyLevel::Warning);
-        let line = loaded.sources.location(it.primary.as_ref().expect("a place").span).line;
+        let line = loaded.sources.location(it.primary.as_ref().expect("a location").span).line;
         (line, it.message.trim_start_matches('\'').trim_end_matches("' has no effect here"))
     })
     .collect()

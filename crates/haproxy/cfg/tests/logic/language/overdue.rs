@@ -1,4 +1,4 @@
-//! When a certificate should have been replaced.
+//! The period in which the renewal of a certificate is overdue.
 
 use super::*;
 
