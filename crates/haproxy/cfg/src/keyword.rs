@@ -297,7 +297,7 @@ pub(crate) fn apply<T>(
         Handling::Field(field, value) => {
             let field = field(target);
             let result = field.set(context, &mut args, value);
-            let result = result.and_then(|()| end(&mut args, info, || field.form(value)));
+            let result = result.and_then(|()| end(&mut args, info, || field.usage(value)));
             context.report(args, result);
         }
         Handling::Read(read) => {
@@ -402,17 +402,17 @@ const LENIENT: &[&str] = &[
 /// The sections in which HAProxy ignores the extra arguments of every keyword.
 const LENIENT_SECTIONS: &[&str] = &["mailers", "resolvers", "ring"];
 
-/// Reports extra arguments. `form` returns the usage text.
+/// Reports extra arguments. `usage` returns the usage text.
 fn end(
     args: &mut Args<'_>,
     info: SectionInfo<'_>,
-    form: impl FnOnce() -> String,
+    usage: impl FnOnce() -> String,
 ) -> Result<(), Fault> {
     // An empty word ends the line, unless that would drop a rule's condition.
     if !args.has_condition() && !args.has_more() {
         return Ok(());
     }
-    match args.end(form) {
+    match args.end(usage) {
         Err(fault)
             if LENIENT.contains(&args.keyword.as_str())
                 || LENIENT_SECTIONS.contains(&info.section) =>

@@ -169,9 +169,9 @@ impl Loaded {
     pub fn refused_warnings(&self) -> Option<Finding> {
         let strict = self.config.as_ref()?.global.zero_warning || self.zero_warning;
         // HAProxy does not have this warning, and starts.
-        let own = diagnostics::Usage::NotActedOn.into();
-        let counts = |it: &&Finding| it.class == HaproxyLevel::Warning && it.code != own;
-        let first = self.findings.iter().find(counts).filter(|_| strict)?;
+        let no_effect = diagnostics::Usage::NotActedOn.into();
+        let is_counted = |it: &&Finding| it.class == HaproxyLevel::Warning && it.code != no_effect;
+        let first = self.findings.iter().find(is_counted).filter(|_| strict)?;
         let message = "Some warnings were found and 'zero-warning' is set";
         let mut finding = Finding::error(diagnostics::Consistency::Warned, message);
         finding.primary.clone_from(&first.primary);
@@ -239,9 +239,10 @@ impl Loaded {
 
     /// The files that have syntax or usage errors, which do not depend on other files.
     fn invalid_files(&self) -> BTreeSet<FileId> {
-        let alone = |it: &&Finding| matches!(it.code, Code::Syntax(_) | Code::Usage(_));
-        let wrong = self.findings.iter().filter(|it| it.class == HaproxyLevel::Alert).filter(alone);
-        wrong.filter_map(|it| Some(it.primary.as_ref()?.span.file)).collect()
+        let is_local = |it: &&Finding| matches!(it.code, Code::Syntax(_) | Code::Usage(_));
+        let errors =
+            self.findings.iter().filter(|it| it.class == HaproxyLevel::Alert).filter(is_local);
+        errors.filter_map(|it| Some(it.primary.as_ref()?.span.file)).collect()
     }
 
     /// The description of each finding code.
@@ -277,13 +278,13 @@ pub fn invalid_character(name: &str) -> Option<char> {
 pub fn evaluate_condition(condition: &str, environment: &dyn Environment) -> Result<bool, String> {
     let environment = overlay::Overlay::new(environment, Default::default());
     let variable = |name: &str| environment.variable(name);
-    let wrong = |(at, message): lexer::SyntaxError| {
+    let describe = |(at, message): lexer::SyntaxError| {
         format!("{message} '{condition}' at position {}", at + 1)
     };
     // Quotes and variables work as on an `.if` line.
-    let words = lexer::split(condition, Span::NOWHERE, &variable).map_err(wrong)?;
+    let words = lexer::split(condition, Span::NOWHERE, &variable).map_err(describe)?;
     let text = words.iter().map(|word| word.text.as_str()).collect::<Vec<_>>().join(" ");
-    conditional::evaluate(&text, &variable).map_err(wrong)
+    conditional::evaluate(&text, &variable).map_err(describe)
 }
 
 /// Loads files and directories, in this order, as one configuration.

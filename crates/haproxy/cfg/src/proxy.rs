@@ -156,18 +156,18 @@ macro_rules! rules {
 }
 
 macro_rules! removed {
-    ($name:literal, $now:literal) => {
+    ($name:literal, $replacement:literal) => {
         key($name, "", ALL, |_, _: &mut Draft, args| {
             args.rest();
             let message = concat!(
                 "The '",
                 $name,
                 "' directive is not supported anymore since HAProxy 2.1. Use ",
-                $now
+                $replacement
             );
             Err(Box::new(Finding::error(Usage::Removed, message).at(args.span, "")))
         })
-        .with_support(Support::Refused(concat!("HAProxy 2.1 removed it; use ", $now)))
+        .with_support(Support::Refused(concat!("HAProxy 2.1 removed it; use ", $replacement)))
     };
 }
 
@@ -208,7 +208,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     })
     .note("rhttp@ is refused"),
     key("ssl-f-use", "crt <file> [<option>…]", FRONT & OWN, |context, _, args| {
-        crate::tls::of_frontend(context, args)
+        crate::tls::ssl_f_use(context, args)
     }),
     key("server", "<name> <address>[:<port>] [<option>…]", BACK & OWN, |context, draft, args| {
         context.saved.file = draft.state_path(context);
@@ -244,7 +244,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     rules!("http-response", "", list::RESPONSE, |it| it.response_rules),
     rules!("http-after-response", "", list::AFTER, |it| it.after_rules),
     key("quic-initial", "<action> [if|unless <condition>]", FRONT, |context, draft, args| {
-        draft.proxy.initial_rules.push(rule::admission(context, args)?);
+        draft.proxy.initial_rules.push(rule::quic_initial(context, args)?);
         Ok(())
     }),
     rules!("tcp-request connection", "tcp-request", list::CONNECTION, |it| it.connection_rules),
@@ -273,24 +273,24 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     key("use-server", "<server> if|unless <condition>", BACK & OWN, |context, draft, args| {
         draft.phase("use-server", args);
         let word = args.need("a server name")?.clone();
-        draft.use_servers.push((word, needed(context, args)?));
+        draft.use_servers.push((word, required_when(context, args)?));
         Ok(())
     }),
     key("force-persist", "if|unless <condition>", BACK & OWN, |context, draft, args| {
-        draft.proxy.persistence.push((true, needed(context, args)?));
+        draft.proxy.persistence.push((true, required_when(context, args)?));
         Ok(())
     }),
     key("ignore-persist", "if|unless <condition>", BACK & OWN, |context, draft, args| {
-        draft.proxy.persistence.push((false, needed(context, args)?));
+        draft.proxy.persistence.push((false, required_when(context, args)?));
         Ok(())
     }),
     field_in("be-unpublished", BACK & OWN, ON, |it| &mut it.proxy.is_unpublished),
     key("force-be-switch", "if|unless <condition>", FRONT & OWN, |context, draft, args| {
-        push(&mut draft.proxy.forced_switches, needed(context, args))
+        push(&mut draft.proxy.forced_switches, required_when(context, args))
     }),
     field_in("monitor-uri", FRONT, text("<path>", "an URI"), |it| &mut it.monitor.0),
     key("monitor fail", "if|unless <condition>", FRONT & OWN, |context, draft, args| {
-        push(&mut draft.monitor.1, needed_condition(context, args))
+        push(&mut draft.monitor.1, required_condition(context, args))
     }),
     key("stick-table", stick_table::ARGUMENTS, OWN, |context, draft: &mut Draft, args| {
         if draft.proxy.stick_table.is_some() {
@@ -416,12 +416,12 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     field_in("log-format-sd", FRONT, text("<format>", "an argument"), |it| &mut it.structured_log),
     field_in("log-tag", ALL, text("<tag>", "a tag for use in syslog"), |it| &mut it.proxy.logs.tag),
     key("capture request", "header <name> len <length>", FRONT & OWN, |context, _, args| {
-        let capture = captured(args)?;
+        let capture = header_capture(args)?;
         context.captures[0].push(capture);
         Ok(())
     }),
     key("capture response", "header <name> len <length>", FRONT & OWN, |context, _, args| {
-        let capture = captured(args)?;
+        let capture = header_capture(args)?;
         context.captures[1].push(capture);
         Ok(())
     }),
@@ -499,13 +499,13 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     }),
     // ---- removed ------------------------------------------------------------------------------
     key("reqadd", "<header> [if|unless <condition>]", ALL, |context, draft: &mut Draft, args| {
-        let rule = added(context, args, "http-request add-header")?;
+        let rule = legacy_add_header(context, args, "http-request add-header")?;
         draft.proxy.request_rules.push(rule);
         Ok(())
     })
     .with_support(Support::Deprecated("http-request add-header")),
     key("rspadd", "<header> [if|unless <condition>]", ALL, |context, draft: &mut Draft, args| {
-        let rule = added(context, args, "http-response add-header")?;
+        let rule = legacy_add_header(context, args, "http-response add-header")?;
         draft.proxy.response_rules.push(rule);
         Ok(())
     })
@@ -517,9 +517,9 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
                 .suggest(args.span, "http-request deny"),
         );
         let mut none = Args::new("block", args.span, &[], args.prefix);
-        let reply = reply::words(context, &mut none, 403)?;
+        let reply = reply::parse(context, &mut none, 403)?;
         let action = crate::model::action::Action::Deny(Box::new(reply));
-        let condition = Some(needed_condition(context, args)?);
+        let condition = Some(required_condition(context, args)?);
         draft.proxy.request_rules.push(crate::model::action::Rule {
             span: args.span,
             action,
@@ -585,7 +585,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
     }),
     key("filter fcgi-app", "<name>", OWN, |context, draft, args| {
         draft.sequence.declare("fcgi-app");
-        fcgi::used(context, draft, args)
+        fcgi::use_app(context, draft, args)
     }),
     // The first matching row wins, so this one must follow all other filters.
     key("filter", "lua.<name> …", OWN, |context, draft: &mut Draft, args| {
@@ -606,7 +606,7 @@ pub(crate) static KEYWORDS: &[Keyword<Draft>] = &[
         draft.sequence.line(args)
     })
     .note("it orders Lua filters and disables the filters that it omits; compression cannot precede a Lua filter"),
-    key("use-fcgi-app", "<name>", ALL, |context, draft, args| fcgi::used(context, draft, args)),
+    key("use-fcgi-app", "<name>", ALL, |context, draft, args| fcgi::use_app(context, draft, args)),
     // ---- accepted, but without effect ---------------------------------------------------------
     ignored(&["bind-process"], ALL).because(reason::ONE_PROCESS),
     ignored(&["crt"], ALL).because("use ssl-f-use, or crt on the bind line"),
@@ -647,18 +647,18 @@ impl Draft {
     }
 }
 
-fn needed(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<When, Fault> {
-    Ok(When { span: args.span, condition: Some(needed_condition(context, args)?) })
+fn required_when(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<When, Fault> {
+    Ok(When { span: args.span, condition: Some(required_condition(context, args)?) })
 }
 
-fn needed_condition(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Condition, Fault> {
+fn required_condition(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Condition, Fault> {
     context.list = list::REQUEST;
     context
         .condition(args)?
         .ok_or_else(|| args.missing("either 'if' or 'unless' followed by a condition"))
 }
 
-fn captured(args: &mut Args<'_>) -> Result<Capture, Fault> {
+fn header_capture(args: &mut Args<'_>) -> Result<Capture, Fault> {
     args.choice(&[("header", ())])?;
     let header = args.text("'header' <header_name> 'len' <len>")?.to_lowercase();
     args.choice(&[("len", ())])?;
@@ -681,13 +681,13 @@ fn email(draft: &mut Draft) -> &mut EmailAlert {
 }
 
 /// `reqadd` and `rspadd`: `Name:\ value`.
-fn added(
+fn legacy_add_header(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
-    now: &str,
+    replacement: &str,
 ) -> Result<crate::model::action::Rule, Fault> {
     let message = format!(
-        "The '{}' directive is not supported anymore since HAProxy 2.1. Use '{now}' instead",
+        "The '{}' directive is not supported anymore since HAProxy 2.1. Use '{replacement}' instead",
         args.keyword
     );
     args.warnings.push(Finding::deprecated(Usage::Removed, message).at(args.span, ""));

@@ -82,8 +82,8 @@ impl<'a> Names<'a> {
         Self { config, proxies, servers: OnceCell::new() }
     }
 
-    fn has_proxy(&self, name: &str, fits: fn(&Proxy) -> bool) -> bool {
-        self.proxies.get(name).into_iter().flatten().any(|it| fits(it))
+    fn has_proxy(&self, name: &str, predicate: fn(&Proxy) -> bool) -> bool {
+        self.proxies.get(name).into_iter().flatten().any(|it| predicate(it))
     }
 
     fn servers(&self) -> &HashMap<[&str; 2], (&'a Proxy, &'a Server)> {
@@ -336,7 +336,7 @@ fn resolve_proxy(
     if !http && !switches {
         // The backend decides whether the request body is buffered.
         proxy.options.buffer_request = false;
-        without_http(proxy, backends, context);
+        drop_http_settings(proxy, backends, context);
     }
     check_captures(proxy, context);
     check_auth_backends(proxy, backends, context);
@@ -360,13 +360,13 @@ fn resolve_proxy(
         );
         warn(context, Consistency::Undefined, span, message);
     }
-    let serves = proxy.kind.is_backend() && !proxy.servers.is_empty() && !proxy.is_log_backend;
+    let has_servers = proxy.kind.is_backend() && !proxy.servers.is_empty() && !proxy.is_log_backend;
     let mut times = proxy.timeouts.clone();
     if !http && times.tunnel.is_some() {
         times.server = times.server.or(times.tunnel);
     }
-    let lacks = option::missing_timeouts(&times, proxy.kind.is_frontend(), serves);
-    if !lacks.is_empty() {
+    let missing = option::missing_timeouts(&times, proxy.kind.is_frontend(), has_servers);
+    if !missing.is_empty() {
         let message = format!("missing timeouts for {what} '{name}'");
         let lines = [
             "While not properly invalid, you will certainly encounter various problems",
@@ -380,15 +380,15 @@ fn resolve_proxy(
 }
 
 /// Reports and drops the settings that need `mode http` in a proxy with another mode.
-fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_>) {
+fn drop_http_settings(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_>) {
     let (what, name) = (kind(proxy.kind), Arc::clone(&proxy.name));
-    let firsts = [
+    let first_rules = [
         ("http-request", proxy.request_rules.first().map(|it| it.span)),
         ("http-response", proxy.response_rules.first().map(|it| it.span)),
         ("http-after-response", proxy.after_rules.first().map(|it| it.span)),
         ("redirect", proxy.redirects.first().map(|(_, when)| when.span)),
     ];
-    let has_rules = firsts.iter().any(|(_, first)| first.is_some());
+    let has_rules = first_rules.iter().any(|(_, first)| first.is_some());
     let has_options = proxy.options.forwarded_for.is_some()
         || proxy.options.original_to.is_some()
         || proxy.options.accept_invalid_request;
@@ -424,7 +424,7 @@ fn without_http(proxy: &mut Proxy, backends: &Backends, context: &mut Context<'_
         }
         context.findings.push(finding);
     }
-    for (keyword, first) in firsts {
+    for (keyword, first) in first_rules {
         let Some(first) = first else { continue };
         // The file may be for HAProxy 3.0, so `zero-warning` must not count rules that do run.
         let (message, class) = if reaches_http {
@@ -637,7 +637,7 @@ fn resolve_filters(draft: &mut Draft, backends: &Backends, context: &mut Context
             report_error(context, Consistency::Undefined, rule.span, message);
         }
     }
-    context.keep(draft.sequence.apply(proxy, &draft.caches));
+    context.ok_or_report(draft.sequence.apply(proxy, &draft.caches));
 }
 
 /// `default_backend` and `use_backend`.
@@ -736,13 +736,13 @@ fn check_mapped_backends(
 /// Compiles a format that is not a log format.
 fn format_of(context: &mut Context<'_>, word: &Word) -> Option<Format> {
     let format = context.format(word);
-    context.keep(format)
+    context.ok_or_report(format)
 }
 
 /// Compiles a log format.
 fn log_format_of(context: &mut Context<'_>, word: &Word, makes: Makes) -> Option<Format> {
     let format = context.log_format(word, makes);
-    context.keep(format)
+    context.ok_or_report(format)
 }
 
 /// Resolves a proxy's log targets and formats.
@@ -858,11 +858,11 @@ fn check_ports(proxy: &Proxy, context: &mut Context<'_>) {
     for server in &proxy.servers {
         let checks = proxy.checks_of(server);
         // A host name may be a service name, whose SRV records supply the port.
-        let lacks = matches!(server.address.host, Host::Ip(_))
+        let missing = matches!(server.address.host, Host::Ip(_))
             && matches!(server.address.port, Port::Offset(_))
             && server.check.port.is_none()
             && !checks.specify_all_ports();
-        if lacks && server.check.enabled && server.track.is_none() {
+        if missing && server.check.enabled && server.track.is_none() {
             let message = format!(
                 "'server {}/{}' : has neither service port nor check port{}",
                 proxy.name,
@@ -965,14 +965,15 @@ fn check_tracking(context: &mut Context<'_>, names: &Names<'_>) {
         for server in &proxy.servers {
             let Some((backend, name)) = &server.track else { continue };
             let other = names.server(backend, name).map(|(other, _)| other);
-            let like = |other: &Proxy| other.checks.disable_on_404 == proxy.checks.disable_on_404;
+            let has_same_404_setting =
+                |other: &Proxy| other.checks.disable_on_404 == proxy.checks.disable_on_404;
             let problem = if other.is_none() {
                 format!("unable to find required server '{backend}/{name}' for tracking")
             } else if server.check.enabled {
                 "unable to enable checks and tracking at the same time!".to_owned()
             } else if let Some(problem) = tracking_problem(names, server) {
                 format!("unable to track {backend}/{name} as {problem}")
-            } else if !other.is_some_and(like) {
+            } else if !other.is_some_and(has_same_404_setting) {
                 format!(
                     "unable to use {backend}/{name} for tracking: only one of the two proxies has \
                      'http-check disable-on-404'"
@@ -1111,10 +1112,10 @@ pub(crate) fn check_mentions(context: &mut Context<'_>, names: &Names<'_>) {
                 context.findings.push(finding.help("if this is intended, end the line with '--'"));
                 continue;
             }
-            Mention::WeakKey(doubt) => {
+            Mention::WeakKey(warning_text) => {
                 // HAProxy has no such warning, so `zero-warning` must not count it.
-                let finding =
-                    Finding::warning(Usage::Value, doubt.clone()).class(HaproxyLevel::Notice);
+                let finding = Finding::warning(Usage::Value, warning_text.clone())
+                    .class(HaproxyLevel::Notice);
                 context.findings.push(finding.at(span, ""));
                 continue;
             }
@@ -1161,8 +1162,8 @@ pub(crate) fn check_proxy_references(context: &mut Context<'_>, names: &Names<'_
     let config = names.config;
     let lacks_resolvers =
         |name: &str| name != "default" && config.resolvers.iter().all(|it| it.name != name);
-    let without = proxy.stick_table.is_none();
-    if without && proxy.stick_rules.iter().any(|rule| rule.table.is_none()) {
+    let has_no_table = proxy.stick_table.is_none();
+    if has_no_table && proxy.stick_rules.iter().any(|rule| rule.table.is_none()) {
         let message =
             format!("Proxy '{}': unable to find stick-table '{}'.", proxy.name, proxy.name);
         report_error(context, Consistency::Undefined, proxy.span, message);

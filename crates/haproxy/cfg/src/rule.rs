@@ -131,7 +131,7 @@ fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result
 }
 
 /// Parses the arguments of `quic-initial`.
-pub(crate) fn admission(
+pub(crate) fn quic_initial(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
 ) -> Result<(QuicInitialRule, When)> {
@@ -142,7 +142,7 @@ pub(crate) fn admission(
         ("send-retry", Some(QuicInitialAction::Retry)),
         ("do-log", None),
     ])?;
-    let admission = match action {
+    let rule = match action {
         Some(action) => QuicInitialRule::Decide(action),
         None => QuicInitialRule::Log(crate::sections::log_profile::action(
             context,
@@ -151,7 +151,7 @@ pub(crate) fn admission(
         )?),
     };
     context.list = CONNECTION;
-    Ok((admission, context.when(args)?))
+    Ok((rule, context.when(args)?))
 }
 
 /// The text in the action's parentheses.
@@ -173,8 +173,11 @@ pub(crate) fn conditional_variable(
 ) -> Result<(Name, Conditions)> {
     let mut parts = word.text.split(',').map(str::trim);
     let name = parts.next().unwrap_or_default();
-    let when = Conditions::parse(parts).map_err(|odd| {
-        bad(word, format!("'{}' : unknown condition '{odd}': {}", args.keyword, Conditions::WORDS))
+    let when = Conditions::parse(parts).map_err(|unknown| {
+        bad(
+            word,
+            format!("'{}' : unknown condition '{unknown}': {}", args.keyword, Conditions::WORDS),
+        )
     })?;
     Ok((context.variable(&word.with_text(name), scopes)?, when))
 }

@@ -411,7 +411,7 @@ fn parse_proxy(
     let found = found.filter(|_| kind.is_some() || from.is_some());
     let header_span = name.map_or(word.span, |name| word.span.to(name.span));
     let inherited = found.map(|found| {
-        if found.users == 0 && !found.is_idle {
+        if found.users == 0 && !found.is_unused {
             context.findings.extend(found.lacks_table());
         }
         context.findings.extend(found.used_by(kind, from.is_some(), header_span));
@@ -445,7 +445,7 @@ fn parse_proxy(
             .push(finding.help("an address on the section header is read as a 'bind' line"));
         let mut args = Args::new("bind", first.span, addresses, Prefix::None);
         let bind = bind::line(context, &mut args);
-        draft.proxy.binds.extend(context.keep(bind));
+        draft.proxy.binds.extend(context.ok_or_report(bind));
     } else if let Some(first) = addresses.first() {
         let message = format!("'{}' cannot handle unexpected argument '{}'", word.text, first.text);
         // HAProxy ignores words after the name of a backend or `defaults`.
@@ -453,7 +453,7 @@ fn parse_proxy(
     }
     let info = SectionInfo { bit, section: &word.text, name: text };
     let mentioned = context.mentions.len();
-    let is_idle = kind.is_none() && is_unused(text, section, later);
+    let is_unused = kind.is_none() && is_unused(text, section, later);
     let mut lines = acls::grouped(&section.lines, context);
     lines.arrange_by_key(|line| !READ_FIRST.contains(&line.words[0].text.as_str()));
     let apply_lines = |context: &mut Context<'_>, draft: &mut Draft, is_lenient: bool| {
@@ -472,7 +472,7 @@ fn parse_proxy(
         }
     };
     let mut deferred = Deferred::default();
-    if is_idle && name.is_some() {
+    if is_unused && name.is_some() {
         // `add backend` may still use the section, so collect its unresolved references.
         let (mut strict, tables) = (draft.clone(), context.tables.len());
         let findings = context.isolate_findings(|context| apply_lines(context, &mut strict, false));
@@ -489,7 +489,7 @@ fn parse_proxy(
             apply_lines(context, &mut draft, true);
         }
     } else {
-        apply_lines(context, &mut draft, is_idle);
+        apply_lines(context, &mut draft, is_unused);
     }
     acls::unused(section, context);
     context.certificates.clear();
@@ -504,7 +504,7 @@ fn parse_proxy(
     let mode = section.lines.iter().rfind(|line| line.words[0].text == "mode");
     let mode = mode.and_then(|line| Some(line.words.get(1)?.text.clone()));
     let name = name.map(|name| name.text.clone());
-    let mut parsed = Defaults { name, span, draft, users: 0, is_idle, mode, deferred };
+    let mut parsed = Defaults { name, span, draft, users: 0, is_unused, mode, deferred };
     parsed.record_groups(&context.mentions[mentioned..]);
     defaults.push(parsed);
     None
@@ -536,9 +536,9 @@ fn rules_need_a_name(line: &Line) -> bool {
 
 /// Checks the characters of a name.
 pub(crate) fn check_name(name: &Word, section: &str, context: &mut Context<'_>) {
-    if let Some(wrong) = crate::invalid_character(&name.text) {
+    if let Some(character) = crate::invalid_character(&name.text) {
         let message =
-            format!("character '{wrong}' is not permitted in '{section}' name '{}'", name.text);
+            format!("character '{character}' is not permitted in '{section}' name '{}'", name.text);
         let finding = Finding::error(Usage::Value, message).at(name.span, "").naming(&name.text);
         context.findings.push(finding.class(HaproxyLevel::Alert));
     }

@@ -18,7 +18,7 @@ use x509::{ocsp, tidy_pem};
 
 use self::acme::AcmeOptions;
 use self::algorithms::List;
-use self::pem::{first_certificate, lacks_root, readable_certificates, without_damage};
+use self::pem::{first_certificate, lacks_root, readable_certificates, without_damaged_blocks};
 use crate::Environment;
 use crate::diagnostics::{Consistency, Finding, HaproxyLevel, Usage};
 use crate::files::inputs;
@@ -347,9 +347,9 @@ pub(crate) fn certificates(
     let _kind = context.overlay.reading(inputs::Kind::Certificate);
     let mut found = all_certificates(context, word, names, acme)?;
     if context.extras.issuers {
-        let beside = found.iter().map(|it| context.extras.extra_file(&it.path, "issuer"));
-        let beside: Vec<_> = beside.collect();
-        let issuers = pem::found_files(context, word, beside)?;
+        let extra = found.iter().map(|it| context.extras.extra_file(&it.path, "issuer"));
+        let extra: Vec<_> = extra.collect();
+        let issuers = pem::found_files(context, word, extra)?;
         context.issuers.extend(issuers.into_iter().map(Arc::from));
     }
     if !context.extras.responses {
@@ -358,13 +358,13 @@ pub(crate) fn certificates(
     let _kind = context.overlay.reading(inputs::Kind::Ocsp);
     // A `crt-store` may have named another file.
     for certificate in found.iter_mut().filter(|it| it.ocsp_response.is_none()) {
-        let beside = context.extras.extra_file(&certificate.path, "ocsp");
-        let response = context.environment.read(&beside).ok().filter(|der| !der.is_empty());
+        let extra = context.extras.extra_file(&certificate.path, "ocsp");
+        let response = context.environment.read(&extra).ok().filter(|der| !der.is_empty());
         let problem =
             response.as_ref().and_then(|der| ocsp_problem(context, &certificate.pem, der));
         if let Some(problem) = problem {
             let message =
-                format!("OCSP response '{}' {problem}, so it is not stapled", beside.display());
+                format!("OCSP response '{}' {problem}, so it is not stapled", extra.display());
             let finding = Finding::warning(Consistency::Certificate, message);
             context.findings.push(finding.at(word.span, ""));
         }
@@ -381,8 +381,8 @@ fn ocsp_problem(context: &Context<'_>, pem: &[u8], response: &[u8]) -> Option<&'
         return Some("is for another certificate");
     }
     let now = context.environment.seconds()?;
-    let counts = response.staple_period().is_some_and(|counts| counts.contains(&now));
-    (!counts).then_some("is expired or not valid yet")
+    let is_current = response.staple_period().is_some_and(|period| period.contains(&now));
+    (!is_current).then_some("is expired or not valid yet")
 }
 
 fn all_certificates(
@@ -528,7 +528,7 @@ pub(crate) fn certificate(
         pem.push(b'\n');
         pem.extend(separate_key(context, word, path, key)?);
     }
-    if let Some(rest) = without_damage(&pem) {
+    if let Some(rest) = without_damaged_blocks(&pem) {
         let path = path.display();
         let message = format!("a block in '{path}' cannot be read: the chain may be incomplete");
         let mut finding = Finding::warning(Consistency::Certificate, message).at(word.span, "");
@@ -570,10 +570,10 @@ fn separate_key(
     key: KeyFile<'_>,
 ) -> Result<Vec<u8>, Fault> {
     let _kind = context.overlay.reading(inputs::Kind::Key);
-    let beside = context.extras.extra_file(path, "key");
+    let extra = context.extras.extra_file(path, "key");
     let named = path.with_extension("key");
     let based = context.key_base.as_ref().and_then(|base| Some(base.join(named.file_name()?)));
-    let defaults = [Some(&*beside), based.as_deref()].into_iter().flatten();
+    let defaults = [Some(&*extra), based.as_deref()].into_iter().flatten();
     let mut message = format!("no private key in '{}'", path.display());
     let given = if let KeyFile::Named(file) = key { Some(file) } else { None };
     let uses_defaults = context.extras.keys;
@@ -623,7 +623,7 @@ fn validity_warning(
 }
 
 /// Loads a `crt-list`. Each line has a file, options in brackets, and SNI filters.
-pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certificate>, Fault> {
+pub(crate) fn crt_list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certificate>, Fault> {
     let _kind = context.overlay.reading(inputs::Kind::CertificateList);
     let text = context.environment.lines(word.text.as_ref());
     let text =
@@ -677,7 +677,7 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
         }
         let words: Vec<_> = options.split_whitespace().map(|part| word.with_text(part)).collect();
         let names: Vec<String> = rest.split_whitespace().map(str::to_lowercase).collect();
-        let found = listed(context, (word, number), &word.with_text(path), &words, &names);
+        let found = list_line(context, (word, number), &word.with_text(path), &words, &names);
         list.extend(found.map_err(|mut fault| {
             fault.message = with_location(&fault.message);
             fault
@@ -688,7 +688,7 @@ pub(crate) fn list(context: &mut Context<'_>, word: &Word) -> Result<Vec<Certifi
 
 /// `ssl-f-use crt <file> [<option>…]`: adds a line to the implicit `crt-list` of all `bind … ssl`
 /// lines of the frontend.
-pub(crate) fn of_frontend(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(), Fault> {
+pub(crate) fn ssl_f_use(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<(), Fault> {
     let (mut file, mut options) = (None, Vec::new());
     while let Some(word) = args.word() {
         match word.text.as_str() {
@@ -700,7 +700,7 @@ pub(crate) fn of_frontend(context: &mut Context<'_>, args: &mut Args<'_>) -> Res
     let list = file.with_text(format!("@{}", context.name));
     let last = context.certificates.first().and_then(|it| it.list_entry.as_ref());
     let line = last.map_or(1, |last| last.line + 1);
-    let found = listed(context, (&list, line), file, &options, &[])?;
+    let found = list_line(context, (&list, line), file, &options, &[])?;
     // As in HAProxy 3.2, the last line provides the default certificate.
     context.certificates.splice(..0, found);
     Ok(())
@@ -726,7 +726,7 @@ fn load_parts(context: &mut Context<'_>, file: &Word, words: &[Word]) -> Result<
 }
 
 /// The certificates of one line of a list, each with the line's options.
-fn listed(
+fn list_line(
     context: &mut Context<'_>,
     (list, line): (&Word, u32),
     file: &Word,

@@ -242,8 +242,8 @@ impl fmt::Display for Version {
     }
 }
 
-/// The version in [`RECORD`], without comments. A file that cannot be read yields the error's text, which is not a valid
-/// version: the configuration is then refused, instead of changing its meaning.
+/// The version in [`RECORD`], without comments. A file that cannot be read yields the error's text, which is not a
+/// valid version: the configuration is then refused, instead of changing its meaning.
 pub(crate) fn recorded(environment: &dyn Environment) -> Option<String> {
     let text = match environment.text(Path::new(RECORD)) {
         Ok(text) => text,

@@ -48,7 +48,7 @@ fn http_step(
             it.http.push(step);
         }
         _ => {
-            let step = common(context, args, word, true)?;
+            let step = shared_step(context, args, word, true)?;
             it.http.extend(step);
         }
     }
@@ -71,7 +71,7 @@ pub(crate) fn tcp_check(
             StepAction::SendFormat(context.value_format(args.need("a format")?)?, true)
         }
         _ => {
-            let step = common(context, args, word, false)?;
+            let step = shared_step(context, args, word, false)?;
             it.tcp.extend(step);
             return Ok(());
         }
@@ -104,7 +104,7 @@ fn binary(word: &Word) -> Result<Vec<u8>, Fault> {
 }
 
 /// Parses the steps that `http-check` and `tcp-check` share.
-fn common(
+fn shared_step(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
     word: &Word,
@@ -119,7 +119,7 @@ fn common(
             return Ok(None);
         }
         None if word.text == "connect" => return connect(context, args).map(Some),
-        None if word.text == "expect" => return expected(context, args, http).map(Some),
+        None if word.text == "expect" => return expect_step(context, args, http).map(Some),
         Some((name, inside)) => {
             let inside = word.with_text(inside.trim_end_matches(')'));
             let (variable, when) = conditional_variable(context, args, &inside, &scopes)?;
@@ -272,7 +272,7 @@ fn options(
 }
 
 /// `expect [<option>…] [!] <match> <pattern> [<option>…]`
-fn expected(context: &mut Context<'_>, args: &mut Args<'_>, http: bool) -> Result<Step, Fault> {
+fn expect_step(context: &mut Context<'_>, args: &mut Args<'_>, http: bool) -> Result<Step, Fault> {
     let (mut parsed, mut comment) = (expect(Expected::Status(Vec::new())), None);
     options(context, args, &mut parsed, &mut comment)?;
     parsed.negated = args.flag("!");

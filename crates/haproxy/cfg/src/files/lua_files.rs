@@ -174,16 +174,16 @@ impl lua::Host for LoadHost<'_, '_> {
     }
 }
 
-/// Finds the registered function for `lua.name` that has this kind and satisfies `fits`.
+/// Finds the registered function for `lua.name` that has this kind and satisfies `is_allowed_here`.
 fn function<'g>(
     global: &'g Global,
     word: &Word,
     name: &str,
     kind: Kind,
-    fits: impl Fn(&Function) -> bool,
+    is_allowed_here: impl Fn(&Function) -> bool,
 ) -> Result<&'g Function, Fault> {
     let known = global.scripts.iter().flat_map(|scripts| scripts.functions());
-    let mut known = known.filter(|function| function.kind == kind && fits(function));
+    let mut known = known.filter(|function| function.kind == kind && is_allowed_here(function));
     if let Some(found) = known.clone().find(|function| *function.name == *name) {
         return Ok(found);
     }
@@ -228,8 +228,8 @@ pub(crate) fn filter(
     let given: Vec<String> = args.rest().iter().map(|word| word.text.clone()).collect();
     let scripts = context.global.scripts.clone();
     let scripts = scripts.ok_or_else(|| bad(word, "no script is loaded"))?;
-    let made = scripts.configure(name, &given, &mut LoadHost { context, config: None });
-    made.map_err(|why| bad(word, format!("Lua filter '{name}' : {why}")))
+    let configured = scripts.configure(name, &given, &mut LoadHost { context, config: None });
+    configured.map_err(|why| bad(word, format!("Lua filter '{name}' : {why}")))
 }
 
 /// `use-service lua.name`

@@ -58,10 +58,10 @@ pub(crate) struct Overlay<'a> {
 }
 
 impl<'a> Overlay<'a> {
-    /// `own` are the variables that the program sets itself.
-    pub(crate) fn new(outer: &'a dyn Environment, own: BTreeMap<&'static str, String>) -> Self {
+    /// `builtin` are the variables that the program sets itself.
+    pub(crate) fn new(outer: &'a dyn Environment, builtin: BTreeMap<&'static str, String>) -> Self {
         let mut variables = Variables::default();
-        variables.own = own;
+        variables.builtin = builtin;
         let mut overlay = Self {
             outer,
             variables: RefCell::new(variables),
@@ -95,9 +95,9 @@ impl<'a> Overlay<'a> {
     /// Sets the variables in which HAProxy provides its version.
     fn export_version(&self) {
         let version = self.version();
-        let own = &mut self.variables.borrow_mut().own;
-        own.insert("HAPROXY_BRANCH", version.branch());
-        own.insert("HAPROXY_STARTUP_VERSION", version.to_string());
+        let builtin = &mut self.variables.borrow_mut().builtin;
+        builtin.insert("HAPROXY_BRANCH", version.branch());
+        builtin.insert("HAPROXY_STARTUP_VERSION", version.to_string());
     }
 
     /// The value of a variable that the process has inherited or the file has set.
@@ -111,13 +111,13 @@ impl<'a> Overlay<'a> {
         let text = |at: usize| words.get(at).map(|word| word.text.as_str());
         match (text(0), text(1), text(2)) {
             (Some("localpeer"), Some(name), _) if !self.has_local_peer => {
-                self.variables.get_mut().own.insert("HAPROXY_LOCALPEER", name.to_owned());
+                self.variables.get_mut().builtin.insert("HAPROXY_LOCALPEER", name.to_owned());
             }
             (Some("stats"), Some("socket"), Some(address)) => {
                 self.list_socket("HAPROXY_CLI", address);
             }
             (Some("master-worker"), ..) => {
-                self.variables.get_mut().own.insert("HAPROXY_MWORKER", "1".to_owned());
+                self.variables.get_mut().builtin.insert("HAPROXY_MWORKER", "1".to_owned());
             }
             _ => self.set(words),
         }
@@ -154,7 +154,7 @@ impl<'a> Overlay<'a> {
             0 | 1 => "ipv4@",
             _ => "ipv6@",
         };
-        let all = self.variables.get_mut().own.entry(name).or_default();
+        let all = self.variables.get_mut().builtin.entry(name).or_default();
         let separator = if all.is_empty() { "" } else { ";" };
         all.extend([separator, family, address]);
     }
@@ -220,7 +220,7 @@ impl<'a> Overlay<'a> {
         content.ok()
     }
 
-    fn named<'n>(&self, name: &'n str) -> &'n str {
+    fn record_name<'n>(&self, name: &'n str) -> &'n str {
         self.names.borrow_mut().push(name.to_owned());
         name
     }
@@ -239,7 +239,7 @@ impl<'a> Overlay<'a> {
 impl Environment for Overlay<'_> {
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
         let path = self.resolve(path);
-        self.named(&path.to_string_lossy());
+        self.record_name(&path.to_string_lossy());
         let content = self.outer.read(&path);
         self.inputs.file(&path, &content);
         content
@@ -247,7 +247,7 @@ impl Environment for Overlay<'_> {
 
     /// The returned paths start with `path` as it was given.
     fn folder(&self, path: &Path) -> Option<Vec<PathBuf>> {
-        self.named(&path.to_string_lossy());
+        self.record_name(&path.to_string_lossy());
         let base = self.base();
         let found = self.outer.folder(&base.join(path))?;
         self.inputs.directory(&base.join(path), &found);
@@ -261,11 +261,11 @@ impl Environment for Overlay<'_> {
     }
 
     fn user(&self, name: &str) -> Option<u32> {
-        self.outer.user(self.named(name))
+        self.outer.user(self.record_name(name))
     }
 
     fn group(&self, name: &str) -> Option<u32> {
-        self.outer.group(self.named(name))
+        self.outer.group(self.record_name(name))
     }
 
     fn addresses(&self, host: &str) -> Vec<IpAddr> {
@@ -289,7 +289,7 @@ impl Environment for Overlay<'_> {
     }
 
     fn has_namespace(&self, name: &str) -> bool {
-        self.outer.has_namespace(self.named(name))
+        self.outer.has_namespace(self.record_name(name))
     }
 
     fn seconds(&self) -> Option<i64> {

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn another_kind_of_file_is_one_error() {
+    fn a_file_of_another_format_yields_one_error() {
         assert_eq!(parse("\nglobal\n#fe guid,a,\nf,1,\n"), ["line 2"]);
         assert_eq!(parse(""), [""; 0]);
     }

@@ -36,7 +36,7 @@ pub(crate) struct Address {
     pub(crate) host: Host,
     pub(crate) port: Port,
     /// A protocol other than TCP, such as `udp@` or `quic4@`.
-    pub(crate) foreign: Option<String>,
+    pub(crate) other_protocol: Option<String>,
     /// `mptcp@`
     pub(crate) is_multipath: bool,
 }
@@ -82,7 +82,8 @@ fn parse_plain(text: &str) -> Result<Address, String> {
     {
         (prefix, rest) = (before, after);
     }
-    let local = |host| Ok(Address { host, port: Port::None, foreign: None, is_multipath: false });
+    let local =
+        |host| Ok(Address { host, port: Port::None, other_protocol: None, is_multipath: false });
     let path = || PathBuf::from(rest);
     let family = match prefix {
         "" if rest.starts_with('/') => "unix",
@@ -91,7 +92,7 @@ fn parse_plain(text: &str) -> Result<Address, String> {
         "ipv6" if datagrams.is_some() => "udp6",
         family => family,
     };
-    let (v6, foreign) = match family {
+    let (v6, other_protocol) = match family {
         "" | "ip" | "tcp" | "mptcp" => (None, None),
         "ipv4" | "tcp4" | "mptcp4" => (Some(false), None),
         "ipv6" | "tcp6" | "mptcp6" => (Some(true), None),
@@ -111,11 +112,11 @@ fn parse_plain(text: &str) -> Result<Address, String> {
         "udp4" | "quic4" => (Some(false), Some(family.to_owned())),
         "udp6" | "quic6" => (Some(true), Some(family.to_owned())),
         "sockpair" => {
-            let foreign = Some(prefix.to_owned());
+            let other_protocol = Some(prefix.to_owned());
             return Ok(Address {
                 host: Host::Any(false),
                 port: Port::None,
-                foreign,
+                other_protocol,
                 is_multipath: false,
             });
         }
@@ -132,7 +133,7 @@ fn parse_plain(text: &str) -> Result<Address, String> {
     Ok(Address {
         host: self::host(host, v6)?,
         port: self::port(port, text)?,
-        foreign,
+        other_protocol,
         is_multipath,
     })
 }
@@ -160,10 +161,10 @@ fn port(text: &str, whole: &str) -> Result<Port, String> {
         Ok(number) if number <= 65535 => Ok(number as u16),
         Ok(_) => Err(format!("invalid port '{text}' in '{whole}'")),
         Err(_) => {
-            let wrong = text.chars().find(|it| !it.is_ascii_digit());
-            Err(match wrong {
-                Some(wrong) => {
-                    format!("invalid character '{wrong}' in port number '{text}' in '{whole}'")
+            let character = text.chars().find(|it| !it.is_ascii_digit());
+            Err(match character {
+                Some(character) => {
+                    format!("invalid character '{character}' in port number '{text}' in '{whole}'")
                 }
                 None => format!("invalid port '{text}' in '{whole}'"),
             })
@@ -265,7 +266,7 @@ mod tests {
         for text in ["*:x", ":70000", ":9-8", "fd@x", "foo@:80", "a:b:c:80"] {
             assert!(parse_plain(text).is_err(), "{text}");
         }
-        assert_eq!(parse_plain("quic4@:443").unwrap().foreign.as_deref(), Some("quic4"));
+        assert_eq!(parse_plain("quic4@:443").unwrap().other_protocol.as_deref(), Some("quic4"));
     }
 
     #[test]

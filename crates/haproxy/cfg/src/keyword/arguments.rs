@@ -214,7 +214,7 @@ impl<'l> Args<'l> {
     /// Consumes the next word if it is empty, as an unset variable is, and warns that it is read as
     /// `value`. Such a word has already been removed from the end of a line, so a missing word
     /// counts as empty.
-    pub(crate) fn blank(&mut self, value: &str) -> bool {
+    pub(crate) fn take_empty(&mut self, value: &str) -> bool {
         if self.peek().is_some_and(|text| !text.is_empty()) {
             return false;
         }
@@ -260,9 +260,9 @@ impl<'l> Args<'l> {
 
     fn time_in(&mut self, unit: u64) -> Result<Duration, Fault> {
         let word = self.need("an integer value (in milliseconds), or one with a unit")?;
-        let wrong = |message: String| bad(word, message);
+        let invalid = |message: String| bad(word, message);
         let (time, rest) = time(&word.text, unit).map_err(|character| {
-            wrong(match character {
+            invalid(match character {
                 Some(it) => format!("unexpected character '{it}' in '{}'", self.keyword),
                 None => format!(
                     "timer overflow in argument '{}' to '{}' (maximum value is 2147483647 ms or ~24.8 days)",
@@ -301,16 +301,18 @@ impl<'l> Args<'l> {
         })
     }
 
-    /// Fails if arguments remain. `form` returns the usage text.
-    pub(crate) fn end(&self, form: impl FnOnce() -> String) -> Result<(), Fault> {
+    /// Fails if arguments remain. `usage` returns the usage text.
+    pub(crate) fn end(&self, usage: impl FnOnce() -> String) -> Result<(), Fault> {
         let Some(word) = self.words.get(self.at) else { return Ok(()) };
         let text = &word.text;
         let message = format!("'{}' cannot handle unexpected argument '{text}'", self.keyword);
         let finding = Finding::error(Usage::Arguments, message).at(word.span, "");
-        Err(Box::new(match form().as_str() {
+        Err(Box::new(match usage().as_str() {
             "" => finding.help("it takes no argument"),
-            form if form.starts_with('(') => finding.help(format!("usage: {}{form}", self.keyword)),
-            form => finding.help(format!("usage: {} {form}", self.keyword)),
+            usage if usage.starts_with('(') => {
+                finding.help(format!("usage: {}{usage}", self.keyword))
+            }
+            usage => finding.help(format!("usage: {} {usage}", self.keyword)),
         }))
     }
 
@@ -395,7 +397,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_and_sizes() {
+    fn times_and_sizes_are_parsed_with_their_units() {
         assert_eq!(time("3", 1_000), Ok((Duration::from_millis(3), "")));
         assert_eq!(time("3", 1_000_000), Ok((Duration::from_secs(3), "")));
         assert_eq!(time("15min", 1_000), Ok((Duration::from_secs(900), "in")));

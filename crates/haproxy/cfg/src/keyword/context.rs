@@ -252,7 +252,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the value, or records the error as a finding.
-    pub(crate) fn keep<T>(&mut self, read: Result<T, Fault>) -> Option<T> {
+    pub(crate) fn ok_or_report<T>(&mut self, read: Result<T, Fault>) -> Option<T> {
         read.map_err(|fault| self.findings.push(*fault)).ok()
     }
 
@@ -529,10 +529,10 @@ impl<'a> Context<'a> {
 
     /// Adds a line to a named ACL.
     pub(crate) fn acl(&mut self, name: &Word, words: &[Word]) -> Result<(), Fault> {
-        let fits = |it: &char| it.is_ascii_alphanumeric() || "-_.:".contains(*it);
-        if let Some(wrong) = name.text.chars().find(|it| !fits(it)) {
+        let is_allowed = |it: &char| it.is_ascii_alphanumeric() || "-_.:".contains(*it);
+        if let Some(character) = name.text.chars().find(|it| !is_allowed(it)) {
             let message =
-                format!("character '{wrong}' is not permitted in acl name '{}'.", name.text);
+                format!("character '{character}' is not permitted in acl name '{}'.", name.text);
             return Err(bad_name(name, message));
         }
         self.compiler.acl(&name.text, words).map_err(|error| {

@@ -111,8 +111,8 @@ pub(crate) fn entries<T>(table: Table<T>, mut model: Option<T>, contexts: Contex
     let mut entries = Vec::new();
     for row in table.iter().copied().flatten() {
         let arguments = match (&row.with, &mut model) {
-            (Handling::Field(field, value), Some(model)) => field(model).form(*value),
-            (Handling::Field(_, value), None) => value.form(),
+            (Handling::Field(field, value), Some(model)) => field(model).usage(*value),
+            (Handling::Field(_, value), None) => value.usage(),
             _ => row.arguments.to_owned(),
         };
         let allowed = contexts.iter().filter(|(bit, _)| row.allowed_in & bit != 0);

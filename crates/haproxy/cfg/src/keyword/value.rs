@@ -38,7 +38,7 @@ enum Kind {
     Seconds,
     /// The usage text, and the description for the error if the argument is missing.
     Text(&'static str, &'static str),
-    Own(&'static str),
+    Custom(&'static str),
 }
 
 /// No argument: the keyword alone sets a `bool`.
@@ -71,21 +71,21 @@ pub(crate) const DELAY: Value = Value::new(Kind::Delay);
 pub(crate) const SECONDS: Value = Value::new(Kind::Seconds);
 pub(crate) const NAME: Value = text("<name>", "a name");
 /// The path of a file.
-pub(crate) const FILE: Value = Value::new(Kind::Own("<file>"));
+pub(crate) const FILE: Value = Value::new(Kind::Custom("<file>"));
 /// The path of a directory.
-pub(crate) const FOLDER: Value = Value::new(Kind::Own("<folder>"));
+pub(crate) const FOLDER: Value = Value::new(Kind::Custom("<folder>"));
 /// An address, with a port if the field's type has one.
-pub(crate) const ADDRESS: Value = Value::new(Kind::Own("<address>"));
+pub(crate) const ADDRESS: Value = Value::new(Kind::Custom("<address>"));
 /// A sample expression.
-pub(crate) const EXPRESSION: Value = Value::new(Kind::Own("<expression>"));
+pub(crate) const EXPRESSION: Value = Value::new(Kind::Custom("<expression>"));
 /// Names of protocols for ALPN.
-pub(crate) const PROTOCOLS: Value = Value::new(Kind::Own("<protocols>"));
+pub(crate) const PROTOCOLS: Value = Value::new(Kind::Custom("<protocols>"));
 /// One of the words in the [`Choice`] of the field's type.
-pub(crate) const CHOICE: Value = Value::new(Kind::Own("<choice>"));
+pub(crate) const CHOICE: Value = Value::new(Kind::Custom("<choice>"));
 
 /// A text argument, with its usage text and the description for the error if it is missing.
-pub(crate) const fn text(form: &'static str, what: &'static str) -> Value {
-    Value::new(Kind::Text(form, what))
+pub(crate) const fn text(usage: &'static str, what: &'static str) -> Value {
+    Value::new(Kind::Text(usage, what))
 }
 
 /// A number from `min` to `max`.
@@ -115,7 +115,7 @@ impl Value {
     }
 
     /// The usage text.
-    pub(crate) fn form(self) -> String {
+    pub(crate) fn usage(self) -> String {
         match self.kind {
             Kind::Flag(_) | Kind::Switch => String::new(),
             Kind::Words(words) => words.iter().map(|it| it.0).collect::<Vec<_>>().join("|"),
@@ -123,7 +123,7 @@ impl Value {
             Kind::Number(min, max) => format!("<{min}..{max}>"),
             Kind::Size => "<size>".to_owned(),
             Kind::Time | Kind::Delay | Kind::Seconds => "<time>".to_owned(),
-            Kind::Text(form, _) | Kind::Own(form) => form.to_owned(),
+            Kind::Text(usage, _) | Kind::Custom(usage) => usage.to_owned(),
         }
     }
 }
@@ -139,7 +139,7 @@ pub(crate) trait Field {
     ) -> Result<(), Fault>;
 
     /// The usage text of the value.
-    fn form(&self, value: Value) -> String;
+    fn usage(&self, value: Value) -> String;
 }
 
 /// A type that a simple keyword's argument can be parsed into.
@@ -150,8 +150,8 @@ pub(crate) trait Read: Sized {
         false
     }
 
-    fn form(value: Value) -> String {
-        value.form()
+    fn usage(value: Value) -> String {
+        value.usage()
     }
 }
 
@@ -166,8 +166,8 @@ impl<T: Read> Field for T {
         Ok(())
     }
 
-    fn form(&self, value: Value) -> String {
-        T::form(value)
+    fn usage(&self, value: Value) -> String {
+        T::usage(value)
     }
 }
 
@@ -183,8 +183,8 @@ impl<T: Read> Field for Option<T> {
         Ok(())
     }
 
-    fn form(&self, value: Value) -> String {
-        T::form(value)
+    fn usage(&self, value: Value) -> String {
+        T::usage(value)
     }
 }
 
@@ -198,7 +198,7 @@ impl<T: Choice> Read for T {
         args.choice(T::WORDS)
     }
 
-    fn form(_: Value) -> String {
+    fn usage(_: Value) -> String {
         T::WORDS.iter().map(|(word, _)| *word).collect::<Vec<_>>().join("|")
     }
 }
@@ -211,7 +211,7 @@ macro_rules! numbers {
                     Kind::Size => {
                         return args.size().map(|size| size.try_into().unwrap_or(Self::MAX));
                     }
-                    Kind::Unsigned if args.blank("0") => return Ok(0),
+                    Kind::Unsigned if args.take_empty("0") => return Ok(0),
                     Kind::Amount | Kind::Unsigned => {
                         let max = Self::MAX.try_into().unwrap_or(u64::MAX);
                         let negative = if matches!(value.kind, Kind::Amount) { 0 } else { max };

@@ -143,8 +143,8 @@ pub enum Origin {
     Line,
     /// One slot of a `server-template` with a count.
     Slot,
-    /// A `server-template` without a count, named `PREFIX-*`. It is validated like any server; the running proxy replaces
-    /// it with its instances.
+    /// A `server-template` without a count, named `PREFIX-*`. It is validated like any server; the running proxy
+    /// replaces it with its instances.
     Template,
     /// A DNS record of such a template.
     Instance(Box<Instance>),

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_have_ports_and_addresses() {
+    fn urls_are_split_into_scheme_host_port_and_target() {
         let parts = |text| {
             let Url { is_https, host, port, target, .. } = Url::parse(text)?;
             Some(format!("{is_https} {host} {port} {target}"))

@@ -7,7 +7,7 @@ use std::ffi::{OsStr, OsString};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Variables {
     /// Set by the program.
-    pub(crate) own: BTreeMap<&'static str, String>,
+    pub(crate) builtin: BTreeMap<&'static str, String>,
     /// Set by the file. `None`: removed.
     changes: BTreeMap<String, Option<String>>,
     /// The inherited variables that `resetenv` kept; `None`: all.
@@ -17,9 +17,9 @@ pub struct Variables {
 impl Variables {
     /// The value of a variable, given the value that the process has `inherited`.
     pub fn value(&self, name: &str, inherited: impl FnOnce() -> Option<String>) -> Option<String> {
-        match (self.changes.get(name), self.own.get(name)) {
+        match (self.changes.get(name), self.builtin.get(name)) {
             (Some(changed), _) => changed.clone(),
-            (None, Some(own)) => Some(own.clone()),
+            (None, Some(builtin)) => Some(builtin.clone()),
             (None, None) => self.keeps(name).then(inherited).flatten(),
         }
     }
@@ -31,7 +31,7 @@ impl Variables {
     ) -> BTreeMap<OsString, OsString> {
         let mut all: BTreeMap<_, _> = inherited.collect();
         all.retain(|name, _| self.keeps(&name.to_string_lossy()));
-        for name in self.own.keys().copied().chain(self.changes.keys().map(String::as_str)) {
+        for name in self.builtin.keys().copied().chain(self.changes.keys().map(String::as_str)) {
             match self.value(name, || None) {
                 Some(value) => all.insert(name.into(), value.into()),
                 None => all.remove(OsStr::new(name)),

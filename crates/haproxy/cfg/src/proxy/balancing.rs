@@ -235,12 +235,13 @@ pub(crate) fn balance(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<
         Some((name, inside)) => (name, Some(inside.trim_end_matches(')'))),
         None => (word.text.as_str(), None),
     };
-    let fits = |wanted: Parentheses| match inside {
+    let accepts_arguments = |wanted: Parentheses| match inside {
         None => wanted != Parentheses::Required,
         Some("") => wanted == Parentheses::Optional,
         Some(_) => wanted != Parentheses::None,
     };
-    let row = ALGORITHMS.iter().find(|(known, wanted, _)| *known == name && fits(*wanted));
+    let row =
+        ALGORITHMS.iter().find(|(known, wanted, _)| *known == name && accepts_arguments(*wanted));
     let Some((name, _, read)) = row else {
         let names: Vec<&str> = ALGORITHMS.iter().map(|row| row.0).collect();
         let message = format!("balance only supports {} options", listed(&names));

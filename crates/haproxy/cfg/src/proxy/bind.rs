@@ -136,7 +136,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     }),
     option("crt-list", "<file>", |context, it, args| {
         let word = args.need("a certificate list")?;
-        it.tls.certificates.extend(tls::list(context, word)?.into_iter().map(Arc::new));
+        it.tls.certificates.extend(tls::crt_list(context, word)?.into_iter().map(Arc::new));
         it.tls.lists.push(word.text.as_str().into());
         Ok(())
     }),
@@ -413,19 +413,19 @@ fn endpoints(
     bind: &mut Bind,
 ) -> Result<(), Fault> {
     let list = &mut bind.endpoints;
-    let wrong = |message: String| bad_name(word, format!("'{keyword}' : {message}"));
-    let address = address::parse(text, context.environment).map_err(wrong)?;
-    if address.foreign.as_deref() == Some("rhttp") {
+    let invalid = |message: String| bad_name(word, format!("'{keyword}' : {message}"));
+    let address = address::parse(text, context.environment).map_err(invalid)?;
+    if address.other_protocol.as_deref() == Some("rhttp") {
         return Err(unsupported(keyword, word.span, reason::REVERSE_HTTP));
     }
     let is_quic = keyword == "bind"
-        && address.foreign.as_deref().is_some_and(|protocol| protocol.starts_with("quic"));
+        && address.other_protocol.as_deref().is_some_and(|protocol| protocol.starts_with("quic"));
     let is_dgram_bind = keyword == "dgram-bind";
     if is_dgram_bind && matches!(address.host, Host::Unix(_) | Host::Abstract(_)) {
         context.warn_no_effect("dgram-bind to a unix socket", word.span);
         return Ok(());
     }
-    if let Some(protocol) = &address.foreign
+    if let Some(protocol) = &address.other_protocol
         && !is_quic
         && !(is_dgram_bind && protocol.starts_with("udp"))
     {
@@ -441,19 +441,19 @@ fn endpoints(
         (Host::Descriptor(number), _) => list.push(Endpoint::Descriptor(*number)),
         (host, Port::Range(first, last)) => {
             if first == 0 && last == 0 {
-                return Err(wrong(format!("missing port specification in '{text}'")));
+                return Err(invalid(format!("missing port specification in '{text}'")));
             }
             let Some(ip) = host.ip(context.environment) else {
-                return Err(wrong(format!("invalid address: '{text}'")));
+                return Err(invalid(format!("invalid address: '{text}'")));
             };
             let kind = if is_quic { Endpoint::Datagram } else { Endpoint::Ip };
             let addresses = (first..=last).map(|port| SocketAddr::new(ip, port));
             bind.multipath.extend(addresses.clone().filter(|_| address.is_multipath));
             list.extend(addresses.map(kind));
         }
-        (_, Port::None) => return Err(wrong(format!("missing port specification in '{text}'"))),
+        (_, Port::None) => return Err(invalid(format!("missing port specification in '{text}'"))),
         (_, Port::Offset(_)) => {
-            return Err(wrong(format!("port offset not allowed here in '{text}'")));
+            return Err(invalid(format!("port offset not allowed here in '{text}'")));
         }
     }
     Ok(())
@@ -468,8 +468,9 @@ fn ticket_keys(text: &[u8]) -> Result<Vec<Vec<u8>>, String> {
         }
         let key = sample::base64(line.trim_ascii())
             .ok_or_else(|| format!("unable to decode base64 key on line {number}"))?;
-        let fits = keys.first().map_or(matches!(key.len(), 48 | 80), |it| it.len() == key.len());
-        if !fits {
+        let has_valid_length =
+            keys.first().map_or(matches!(key.len(), 48 | 80), |it| it.len() == key.len());
+        if !has_valid_length {
             return Err(format!("wrong sized key on line {number}"));
         }
         keys.push(key);

@@ -20,7 +20,7 @@ pub(crate) struct Defaults {
     /// The types of sections that have inherited from this one, as bits.
     pub(crate) users: u8,
     /// Whether no enabled proxy inherits from this section: see [`is_unused`].
-    pub(crate) is_idle: bool,
+    pub(crate) is_unused: bool,
     /// The argument of its own `mode` line.
     pub(crate) mode: Option<String>,
     pub(crate) deferred: Deferred,

@@ -42,21 +42,21 @@ macro_rules! timeout {
 }
 
 macro_rules! removed {
-    ($name:literal, $allowed_in:expr, $now:literal, $field:ident) => {
+    ($name:literal, $allowed_in:expr, $replacement:literal, $field:ident) => {
         key($name, "<time>", $allowed_in, |_, draft: &mut Draft, args| {
             let message = concat!(
                 "the '",
                 $name,
                 "' directive is not supported anymore since HAProxy 2.1. Use '",
-                $now,
+                $replacement,
                 "'"
             );
             let finding = Finding::deprecated(Usage::Removed, message).at(args.span, "");
-            args.warnings.push(finding.suggest(args.span, $now));
+            args.warnings.push(finding.suggest(args.span, $replacement));
             draft.proxy.timeouts.$field = args.time_or_never()?;
             Ok(())
         })
-        .with_support(Support::Deprecated($now))
+        .with_support(Support::Deprecated($replacement))
     };
 }
 
@@ -251,7 +251,7 @@ fn forwarded_parameters(
 }
 
 /// Parses the network of `except`, whose address may be a host name that resolves to IPv4.
-fn excepted(
+fn except_network(
     context: &mut crate::keyword::context::Context<'_>,
     word: &crate::syntax::lexer::Word,
 ) -> Result<sample::pattern::Net, Fault> {
@@ -273,7 +273,9 @@ fn forwarded(
     let mut parsed = ForwardedFor { except: Vec::new(), header: header.to_owned(), if_none: false };
     while let Some(word) = args.word_of_list() {
         match word.text.as_str() {
-            "except" => parsed.except = vec![excepted(context, args.need("<address>[/mask]")?)?],
+            "except" => {
+                parsed.except = vec![except_network(context, args.need("<address>[/mask]")?)?];
+            }
             "header" => parsed.header = args.text("a header name")?.to_lowercase(),
             "if-none" => parsed.if_none = true,
             _ => {

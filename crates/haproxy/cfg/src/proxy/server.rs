@@ -128,7 +128,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
     field("agent-inter", DELAY, |it| &mut it.agent_interval),
     field("agent-send", text("<text>", "a string"), |it| &mut it.agent_send),
     option("weight", "<0..256>", |_, it, args| {
-        if args.blank("0") {
+        if args.take_empty("0") {
             return put(&mut it.server.weight, 0);
         }
         let word = args.need("an integer argument")?;
@@ -198,7 +198,9 @@ static OPTIONS: &[Keyword<Draft>] = &[
         let word = args.need("a list of options")?;
         it.proxy_options.extend(word.text.split(',').map(str::to_owned));
         match it.proxy_options.iter().find(|it| !PROXY_OPTIONS.contains(&it.as_str())) {
-            Some(odd) => Err(bad(word, format!("'{odd}' : proxy v2 option not implemented"))),
+            Some(unknown) => {
+                Err(bad(word, format!("'{unknown}' : proxy v2 option not implemented")))
+            }
             None => Ok(()),
         }
     }),
@@ -271,7 +273,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     option("resolve-opts", "allow-dup-ip|ignore-weight|prevent-dup-ip[,…]", |_, it, args| {
-        if args.blank("the default") {
+        if args.take_empty("the default") {
             return Ok(());
         }
         let word = args.need("a list of options")?;
@@ -290,7 +292,7 @@ static OPTIONS: &[Keyword<Draft>] = &[
         Ok(())
     }),
     option("init-addr", "last|libc|none|<ip>[,…]", |_, it, args| {
-        if args.blank("the default") {
+        if args.take_empty("the default") {
             return put(&mut it.init_addr, Vec::new());
         }
         let word = args.need("'last', 'libc', 'none' or an address")?;
@@ -397,17 +399,18 @@ impl Draft {
         word: &Word,
     ) -> Result<Option<bool>, Fault> {
         let what = format!("'server {}/{}'", context.name, self.server.name);
-        let wrong = |message: String| bad_name(word, format!("{what} : {message}"));
-        let address = address::parse(&word.text, context.environment).map_err(wrong)?;
+        let invalid = |message: String| bad_name(word, format!("{what} : {message}"));
+        let address = address::parse(&word.text, context.environment).map_err(invalid)?;
         self.server.is_multipath = address.is_multipath;
-        self.server.is_udp = address.foreign.as_ref().is_some_and(|it| it.starts_with("udp"));
-        if let Some(protocol) = address.foreign.filter(|_| !self.server.is_udp) {
+        self.server.is_udp =
+            address.other_protocol.as_ref().is_some_and(|it| it.starts_with("udp"));
+        if let Some(protocol) = address.other_protocol.filter(|_| !self.server.is_udp) {
             return Err(match protocol.as_str() {
                 "rhttp" => unsupported("server", word.span, reason::REVERSE_HTTP),
                 "quic" | "quic4" | "quic6" => {
                     unsupported("server", word.span, reason::QUIC_TO_SERVERS)
                 }
-                _ => wrong(format!("'{protocol}@' is not supported here")),
+                _ => invalid(format!("'{protocol}@' is not supported here")),
             });
         }
         self.server.address.port = match address.port {
@@ -416,7 +419,7 @@ impl Draft {
             Port::Range(0, 0) => model::Port::Offset(0),
             Port::Range(first, last) if first == last => model::Port::Fixed(first),
             Port::Range(..) => {
-                return Err(wrong(format!("port range not permitted here in '{}'", word.text)));
+                return Err(invalid(format!("port range not permitted here in '{}'", word.text)));
             }
         };
         options(TABLES, &what, context, self, args).map_err(|mut fault| {
@@ -432,7 +435,7 @@ impl Draft {
             Host::Unix(path) => model::Host::Unix(path),
             Host::Abstract(name) => model::Host::Abstract(name),
             Host::Descriptor(_) => {
-                return Err(wrong("'fd@' is valid only on 'bind' lines".to_owned()));
+                return Err(invalid("'fd@' is valid only on 'bind' lines".to_owned()));
             }
             Host::Name(name, v6) => {
                 family = v6;
@@ -444,7 +447,7 @@ impl Draft {
     }
 
     /// The address in the state file, if no `init-addr` method that could resolve the name precedes `last`.
-    fn last(&self, context: &mut Context<'_>, host: &str) -> Option<IpAddr> {
+    fn saved_address(&self, context: &mut Context<'_>, host: &str) -> Option<IpAddr> {
         let key = [&*context.name, &*self.server.name, host];
         let methods = if host.starts_with('_') { self.init_addr() } else { &self.init_addr()[..1] };
         methods
@@ -456,7 +459,7 @@ impl Draft {
     /// Combines and validates the options.
     fn finish(mut self, context: &mut Context<'_>, word: &Word) -> Result<Server, Fault> {
         let server = &mut self.server;
-        let wrong = |message: &str| Err(bad(word, format!("server {} : {message}", word.text)));
+        let invalid = |message: &str| Err(bad(word, format!("server {} : {message}", word.text)));
         server.send_proxy = match self.proxy_versions {
             [_, true] => Some(ProxyProtocol {
                 version: 2,
@@ -476,7 +479,7 @@ impl Draft {
         server.check.send_proxy |= server.send_proxy.is_some() && !has_own_address;
         if self.agent {
             let Some(port) = self.agent_port.or(server.check.port) else {
-                return wrong("does not have agent port. Agent check has been disabled");
+                return invalid("does not have agent port. Agent check has been disabled");
             };
             server.check.agent = Some(Agent {
                 port,
@@ -568,7 +571,7 @@ impl Draft {
         // Only a `resolvers` section can look up SRV records.
         if name.starts_with('_') {
             if self.server.resolvers.is_some() {
-                return Ok(self.last(context, name));
+                return Ok(self.saved_address(context, name));
             }
             let finding = Finding::error(Consistency::Unresolved, message).at(word.span, "");
             let help =
@@ -637,7 +640,7 @@ pub(crate) fn line(
 /// `server <name> [<option>…]` of a `peers` section, without an address. On that peer's own node
 /// the address is on the `bind` line. The other nodes, which may have the same file, wait for it to
 /// connect.
-pub(crate) fn named(
+pub(crate) fn line_without_address(
     defaults: &Draft,
     context: &mut Context<'_>,
     args: &mut Args<'_>,
@@ -706,7 +709,7 @@ pub(crate) fn template(
     let model = draft.clone().finish(context, prefix)?;
     // The address of the servers that are not in the state file, once it has been resolved.
     let mut common = match &model.address.host {
-        model::Host::Name(host, ip) if draft.last(context, host).is_none() => Some(*ip),
+        model::Host::Name(host, ip) if draft.saved_address(context, host).is_none() => Some(*ip),
         _ => None,
     };
     let mut servers = Vec::new();
@@ -718,7 +721,7 @@ pub(crate) fn template(
             (server.id, server.guid) = (0, None);
         }
         if let model::Host::Name(host, ip) = &mut server.address.host {
-            *ip = match (draft.last(context, host), common) {
+            *ip = match (draft.saved_address(context, host), common) {
                 (Some(last), _) => Some(last),
                 (None, Some(common)) => common,
                 (None, None) => *common.insert(draft.address(context, host, family, address)?),
@@ -766,7 +769,7 @@ fn template_without_count(
     }
     // Options inherited from `default-server` may be meant for other lines, so they get no warning.
     let (is_srv, inherited) = (name.starts_with('_'), &defaults.server);
-    for (is_idle, what) in [
+    for (is_ignored, what) in [
         (draft.init_addr != defaults.init_addr, "init-addr"),
         (server.shares_address && !inherited.shares_address, "resolve-opts allow-dup-ip"),
         (
@@ -775,7 +778,7 @@ fn template_without_count(
         ),
         (is_srv && server.address.port != model::Port::Offset(0), "a port for SRV records"),
     ] {
-        if is_idle {
+        if is_ignored {
             let what = format!("{what} on a server-template without a number");
             context.warn_no_effect(&what, server.span);
         }

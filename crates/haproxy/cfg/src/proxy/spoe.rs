@@ -163,7 +163,7 @@ pub(crate) fn engine(
             return None;
         }
     };
-    let wrong = |context: &mut Context<'_>, message: String| {
+    let error = |context: &mut Context<'_>, message: String| {
         let message = format!("[{}] {message}", filter.file.text);
         context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));
     };
@@ -178,7 +178,7 @@ pub(crate) fn engine(
         context.start_section(kind, &proxy);
         match kind.as_str() {
             "spoe-agent" if agent.is_some() => {
-                wrong(context, "only one 'spoe-agent' section is allowed per scope".to_owned());
+                error(context, "only one 'spoe-agent' section is allowed per scope".to_owned());
             }
             "spoe-agent" => {
                 let mut draft = new_agent(filter, name);
@@ -207,7 +207,7 @@ pub(crate) fn engine(
         }
     }
     let Some(Agent { mut engine, messages: sent, groups: used, log_global }) = agent else {
-        wrong(context, "no 'spoe-agent' section found".to_owned());
+        error(context, "no 'spoe-agent' section found".to_owned());
         return None;
     };
     if context.global.version.has(crate::Change::SpoeBackend) {
@@ -225,7 +225,7 @@ pub(crate) fn engine(
         for name in names {
             match messages.iter().find(|message| *message.name == *name.text) {
                 Some(message) => found.push(message.clone()),
-                None => wrong(context, format!("message '{}' is not defined", name.text)),
+                None => error(context, format!("message '{}' is not defined", name.text)),
             }
         }
         found
@@ -236,7 +236,7 @@ pub(crate) fn engine(
             Some((group, names)) => {
                 engine.groups.push((Arc::clone(group), named(context, names)));
             }
-            None => wrong(context, format!("group '{}' is not defined", name.text)),
+            None => error(context, format!("group '{}' is not defined", name.text)),
         }
     }
     let options = [&mut engine.error, &mut engine.time, &mut engine.total_time];
@@ -274,10 +274,10 @@ fn sections(context: &mut Context<'_>, filter: &Filter) -> Result<Vec<Section>, 
         if !is_directive && !is_active(&branches) {
             continue;
         }
-        let wrong = |message: &str| bad(file, format!("[{}:{}] {message}", file.text, at + 1));
+        let error = |message: &str| bad(file, format!("[{}:{}] {message}", file.text, at + 1));
         let variable = |name: &str| context.environment.variable(name);
         let mut words: Vec<Word> = lexer::split(line, Span::NOWHERE, &variable)
-            .map_err(|(_, message)| wrong(&message))?
+            .map_err(|(_, message)| error(&message))?
             .iter()
             .map(|word| file.with_text(&*word.text))
             .collect();
@@ -286,7 +286,7 @@ fn sections(context: &mut Context<'_>, filter: &Filter) -> Result<Vec<Section>, 
             let rest: Vec<&str> = words[1..].iter().map(|word| word.text.as_str()).collect();
             match directive(&first.text, &rest.join(" "), file.span, &mut branches, &variable) {
                 Some(finding) if finding.class == HaproxyLevel::Alert => {
-                    return Err(wrong(&finding.message));
+                    return Err(error(&finding.message));
                 }
                 Some(finding) if finding.code == Syntax::Version.into() => {
                     context.findings.push(finding.at(file.span, ""));
@@ -311,12 +311,12 @@ fn sections(context: &mut Context<'_>, filter: &Filter) -> Result<Vec<Section>, 
         let line = (at + 1, Line { words, prefix });
         if starts_section {
             if line.1.words.len() < 2 {
-                return Err(wrong("a section without a name"));
+                return Err(error("a section without a name"));
             }
             sections.push(Section { head: line, lines: Vec::new() });
         } else {
             let section =
-                sections.last_mut().ok_or_else(|| wrong("a line before the first section"))?;
+                sections.last_mut().ok_or_else(|| error("a line before the first section"))?;
             section.lines.push(line);
         }
     }

@@ -52,9 +52,9 @@ pub fn connections_within(megabytes: u64, config: &Config) -> u32 {
     let back = servers.any(|server| server.tls.as_ref().is_some_and(|tls| tls.traffic));
     let sides = u64::from(front) + u64::from(back);
     let tls = if sides > 0 { HANDSHAKE + sides * TLS } else { 0 };
-    let kept = u64::from(config.global.tls.sessions.unwrap_or(20_000)) * 200;
-    let room = (megabytes << 20).saturating_sub(kept) * 97 / 100;
-    let max = room / (SESSION + 2 * config.global.tune.buffer as u64 + tls);
+    let session_cache = u64::from(config.global.tls.sessions.unwrap_or(20_000)) * 200;
+    let available = (megabytes << 20).saturating_sub(session_cache) * 97 / 100;
+    let max = available / (SESSION + 2 * config.global.tune.buffer as u64 + tls);
     // Round down to two significant digits.
     let unit = 10_u64.pow(max.max(1).ilog10().saturating_sub(1));
     u32::try_from(max / unit * unit).unwrap_or(u32::MAX).max(1)
@@ -115,7 +115,7 @@ fn open_statistics(proxy: &Proxy) -> Option<Finding> {
 /// Finds a statistics page on which anyone can disable servers.
 fn open_administration(proxy: &Proxy) -> Option<Finding> {
     let page = proxy.stats.as_ref().filter(|_| !proxy.disabled && proxy.mode == Mode::Http)?;
-    let admits_all = page.admin.iter().flatten().any(|it| it.text() == "if TRUE");
+    let is_admin_for_all = page.admin.iter().flatten().any(|it| it.text() == "if TRUE");
     let lists = [
         &proxy.connection_rules,
         &proxy.session_rules,
@@ -124,9 +124,10 @@ fn open_administration(proxy: &Proxy) -> Option<Finding> {
         &page.rules,
     ];
     // Any other rule may be meant to restrict access.
-    let lets_pass = |action: &Action| matches!(action, Action::Edit(_) | Action::Prometheus);
-    let has_no_guard = lists.into_iter().flatten().all(|rule| lets_pass(&rule.action));
-    let is_open = admits_all && page.users.is_empty() && has_no_guard && proxy.redirects.is_empty();
+    let is_unrestrictive = |action: &Action| matches!(action, Action::Edit(_) | Action::Prometheus);
+    let has_no_guard = lists.into_iter().flatten().all(|rule| is_unrestrictive(&rule.action));
+    let is_open =
+        is_admin_for_all && page.users.is_empty() && has_no_guard && proxy.redirects.is_empty();
     let bind = proxy.binds.iter().find(|bind| is_open && is_public(bind))?;
     let message =
         format!("anyone who can reach the statistics page of '{}' can disable servers", proxy.name);

@@ -187,13 +187,13 @@ static FINAL: &[Row] = &[
     action!("close", "", TCP_RESPONSE, |_, _| Ok(Action::Close)),
     action!("deny", CONTENT, BOTH, |context, args| {
         let status = if context.list == RESPONSE { 502 } else { 403 };
-        Ok(Action::Deny(Box::new(reply::words(context, args, status)?)))
+        Ok(Action::Deny(Box::new(reply::parse(context, args, status)?)))
     }),
     action!("tarpit", CONTENT, REQUEST, |context, args| {
-        Ok(Action::Tarpit(Box::new(reply::words(context, args, 500)?)))
+        Ok(Action::Tarpit(Box::new(reply::parse(context, args, 500)?)))
     }),
     action!("return", CONTENT, BOTH, |context, args| {
-        Ok(Action::Return(Box::new(reply::words(context, args, 200)?)))
+        Ok(Action::Return(Box::new(reply::parse(context, args, 200)?)))
     }),
     action!("redirect", REDIRECT, BOTH, |context, args| {
         Ok(Action::Redirect(Box::new(redirect(context, args, true)?)))

@@ -26,7 +26,7 @@ const STATUSES: &[u16] = &[
 ];
 
 /// Parses the arguments that define a response. `status` is the default status.
-pub(crate) fn words(
+pub(crate) fn parse(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
     status: u16,
@@ -100,17 +100,17 @@ pub(crate) fn words(
     if has_page {
         reply.content = Content::Default;
     }
-    let full = match &reply.content {
+    let has_body = match &reply.content {
         Content::Body(body) => !body.is_empty(),
         Content::Format(_) => true,
         _ => false,
     };
-    if full && matches!(reply.status, 204 | 304) {
+    if has_body && matches!(reply.status, 204 | 304) {
         let message =
             format!("'{}' : no body expected for {} responses", args.keyword, reply.status);
         return Err(Box::new(Finding::error(Usage::Arguments, message).at(span, "")));
     }
-    if full && reply.content_type.is_none() {
+    if has_body && reply.content_type.is_none() {
         let message = format!(
             "'{}' : a content type must be defined when non-empty payload is configured",
             args.keyword
@@ -229,7 +229,7 @@ pub(crate) fn http_error(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
 ) -> Result<ErrorPage, Fault> {
-    let reply = words(context, args, 0)?;
+    let reply = parse(context, args, 0)?;
     if reply.status == 0 {
         return Err(args.missing("a status: 'status <code>'"));
     }

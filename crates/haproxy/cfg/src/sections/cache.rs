@@ -20,7 +20,7 @@ static KEYWORDS: Table<Cache> = &[&[
     field("total-max-size", range(0, 4095), |it| &mut it.size),
     field("max-object-size", NUMBER, |it| &mut it.max_object_size),
     key("max-age", "<seconds>", ANY, |_, it, args| {
-        if args.blank("0") {
+        if args.take_empty("0") {
             return put(&mut it.max_age, Duration::ZERO);
         }
         // As in HAProxy, an invalid number is not an error.
@@ -65,28 +65,28 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     };
     let before = errors(context);
     lines(KEYWORDS, section, context, &mut cache);
-    let whole = cache.size << 20;
+    let total = cache.size << 20;
     let span = head.span.to(name.span);
-    let wrong = if context.caches.iter().any(|it| *it.name == *name.text) {
+    let error = if context.caches.iter().any(|it| *it.name == *name.text) {
         Some((Consistency::Duplicate.into(), format!("Duplicate cache name '{}'.", name.text)))
-    } else if whole == 0 && errors(context) == before {
+    } else if total == 0 && errors(context) == before {
         let message = format!("Size not specified for cache '{}'", name.text);
         Some((Usage::Arguments.into(), message))
-    } else if cache.max_object_size > whole / 2 && whole > 0 {
-        let half = whole / 2;
+    } else if cache.max_object_size > total / 2 && total > 0 {
+        let half = total / 2;
         let message =
             format!("\"max-object-size\" is limited to an half of \"total-max-size\" => {half}");
         Some((Usage::Value.into(), message))
     } else {
         None
     };
-    if let Some((code, message)) = wrong {
+    if let Some((code, message)) = error {
         let code: crate::Code = code;
         context.findings.push(Finding::error(code, message).at(span, ""));
     }
-    cache.size = whole;
+    cache.size = total;
     if cache.max_object_size == 0 {
-        cache.max_object_size = whole / 256;
+        cache.max_object_size = total / 256;
     }
     context.caches.push(Arc::new(cache));
 }

@@ -78,7 +78,7 @@ impl CpuMap {
 
 /// `all`, `odd`, `even`, `3`, `1-4`, `2-`
 fn numbers(word: &Word, text: &str) -> Result<BTreeSet<u32>, Fault> {
-    let wrong = || {
+    let invalid = || {
         let message = format!(
             "cpu-map : '{text}' is not a valid number/range. It supports numbers from 1 to {MAX_THREAD}."
         );
@@ -89,23 +89,23 @@ fn numbers(word: &Word, text: &str) -> Result<BTreeSet<u32>, Fault> {
         "odd" => return Ok((1..=MAX_THREAD).step_by(2).collect()),
         "even" => return Ok((2..=MAX_THREAD).step_by(2).collect()),
         _ => match text.split_once('-') {
-            Some((first, "")) => (first.parse().map_err(|_| wrong())?, MAX_THREAD),
+            Some((first, "")) => (first.parse().map_err(|_| invalid())?, MAX_THREAD),
             Some((first, last)) => {
-                (first.parse().map_err(|_| wrong())?, last.parse().map_err(|_| wrong())?)
+                (first.parse().map_err(|_| invalid())?, last.parse().map_err(|_| invalid())?)
             }
-            None => text.parse().map(|number| (number, number)).map_err(|_| wrong())?,
+            None => text.parse().map(|number| (number, number)).map_err(|_| invalid())?,
         },
     };
     let (first, last): (u32, u32) = (first.min(last), last.max(first));
-    if first == 0 || last > MAX_THREAD { Err(wrong()) } else { Ok((first..=last).collect()) }
+    if first == 0 || last > MAX_THREAD { Err(invalid()) } else { Ok((first..=last).collect()) }
 }
 
 /// `3`, `0-7`, `2-`
 fn range(word: &Word, text: &str) -> Result<std::ops::RangeInclusive<usize>, Fault> {
-    let wrong = |_| bad(word, format!("cpu-map : '{text}' is not a CPU range."));
+    let invalid = |_| bad(word, format!("cpu-map : '{text}' is not a CPU range."));
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let last = if last.is_empty() { Ok(MAX_THREAD - 1) } else { last.parse() };
-    let (first, last): (u32, u32) = (first.parse().map_err(wrong)?, last.map_err(wrong)?);
+    let (first, last): (u32, u32) = (first.parse().map_err(invalid)?, last.map_err(invalid)?);
     if first.max(last) > MAX_CPU {
         let message = format!("cpu-map : supports CPU numbers from 0 to {MAX_CPU}.");
         return Err(bad(word, message));
@@ -123,7 +123,8 @@ mod tests {
     fn read(lines: &[&str]) -> Result<CpuMap, String> {
         let mut map = CpuMap::default();
         for line in lines {
-            let words = crate::syntax::lexer::split(line, Span::NOWHERE, &|_| None).expect("a valid line");
+            let words =
+                crate::syntax::lexer::split(line, Span::NOWHERE, &|_| None).expect("a valid line");
             let mut args = Args::new("cpu-map", Span::NOWHERE, &words, Prefix::None);
             map.line(&mut args).map_err(|fault| fault.message.clone())?;
         }
@@ -131,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_gets_the_intersection_of_its_cpus_and_the_groups() {
+    fn a_thread_gets_the_intersection_of_thread_and_group_cpus() {
         let map = read(&["1 0-3", "auto:1/1-2 2-3", "1/3 7", "1/odd 0"]).unwrap();
         let of = |thread| map.of(thread);
         assert_eq!((of(1), of(2)), (Some(vec![0]), Some(vec![3])));
@@ -142,8 +143,8 @@ mod tests {
 
     #[test]
     fn invalid_ranges_are_rejected() {
-        for wrong in ["x 0", "1/65 0", "0 0", "1/ 0", "1 odd", "1 1024", "1", "auto:1/1-4 0-1"] {
-            assert!(read(&[wrong]).is_err(), "{wrong}");
+        for line in ["x 0", "1/65 0", "0 0", "1/ 0", "1 odd", "1 1024", "1", "auto:1/1-4 0-1"] {
+            assert!(read(&[line]).is_err(), "{line}");
         }
         assert!(read(&["1/2- 0,3", "auto:1/1-2 0 1", "auto:1/all 0-"]).is_ok());
     }

@@ -110,9 +110,9 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     if log_global {
         application.logs.targets.extend(context.global.logs.iter().cloned());
     }
-    let read =
+    let is_valid =
         context.findings[before..].iter().all(|finding| finding.class != HaproxyLevel::Alert);
-    if application.root.is_empty() && read {
+    if application.root.is_empty() && is_valid {
         let message = format!("fcgi-app '{}': no docroot configured.", name.text);
         context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));
     }
@@ -127,7 +127,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
 }
 
 /// `use-fcgi-app <name>` and `filter fcgi-app <name>`.
-pub(crate) fn used(
+pub(crate) fn use_app(
     context: &Context<'_>,
     draft: &mut Draft,
     args: &mut Args<'_>,

@@ -279,9 +279,9 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
             let words = args.rest();
             let has = |name: &str| words.iter().any(|word| word.text == name || word.text == "all");
             let known = ["none", "all", "bundle", "sctl", "ocsp", "issuer", "key"];
-            if let Some(odd) = words.iter().find(|word| !known.contains(&word.text.as_str())) {
+            if let Some(unknown) = words.iter().find(|word| !known.contains(&word.text.as_str())) {
                 let message = format!("'ssl-load-extra-files' expects one of {}", listed(&known));
-                return Err(bad(odd, message));
+                return Err(bad(unknown, message));
             }
             let extras = &mut context.extras;
             if words.is_empty() || (words.len() > 1 && (has("none") || has("all"))) {
@@ -444,9 +444,9 @@ pub(crate) static KEYWORDS: &[Keyword<Global>] = &[
     .also(&["tune.ssl.capture-cipherlist-size"]),
     field("tune.ssl.keylog", ON_OFF, |it| &mut it.tls.key_log),
     field("tune.ssl.lifetime", SECONDS.or_none(), |it| &mut it.tls.lifetime),
-    key("ocsp-update.mode", "on|off", ANY, |_, it, args| lenient(&mut it.tls.ocsp.on_by_default, args)),
+    key("ocsp-update.mode", "on|off", ANY, |_, it, args| lenient_on_off(&mut it.tls.ocsp.on_by_default, args)),
     key("ocsp-update.disable", "on|off", ANY, |_, it, args| {
-        lenient(&mut it.tls.ocsp.disabled, args)
+        lenient_on_off(&mut it.tls.ocsp.disabled, args)
     }),
     key("ocsp-update.httpproxy", "<address>[:<port>]", ANY, |context, it, args| {
         set(&mut it.tls.ocsp.proxy, socket(context, args, Some(80)))
@@ -896,7 +896,7 @@ pub(crate) fn socket(
 }
 
 /// Parses `on` or `off`. Any other value is only a warning, because HAProxy starts with it.
-fn lenient(field: &mut bool, args: &mut Args<'_>) -> Result<(), Fault> {
+fn lenient_on_off(field: &mut bool, args: &mut Args<'_>) -> Result<(), Fault> {
     match args.rest().first().map(|word| word.text.as_str()) {
         Some("on") => put(field, true),
         Some("off") => put(field, false),

@@ -79,7 +79,7 @@ pub(crate) fn line(
 /// A `log` line that names a target.
 pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<Target, Fault> {
     let word = args.need("<address> and <facility> as arguments")?;
-    let wrong = |message: String| bad_name(word, format!("log : {message}"));
+    let invalid = |message: String| bad_name(word, format!("log : {message}"));
     let sink = match word.text.split_once('@') {
         _ if word.text == "stdout" => Sink::Descriptor(1),
         _ if word.text == "stderr" => Sink::Descriptor(2),
@@ -90,7 +90,7 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
             Sink::Ring(name.to_owned())
         }
         Some(("tcp" | "tcp4" | "tcp6", address)) => Sink::Tcp(
-            address::socket(address, Some(514), context.environment).map_err(wrong)?,
+            address::socket(address, Some(514), context.environment).map_err(invalid)?,
             false,
             None,
         ),
@@ -100,7 +100,7 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
         }
         _ => {
             let text = word.text.strip_prefix("udp@").unwrap_or(&word.text);
-            let address = address::parse(text, context.environment).map_err(wrong)?;
+            let address = address::parse(text, context.environment).map_err(invalid)?;
             match (&address.host, address.host.path().filter(|_| address::is_stream(text))) {
                 (_, Some(path)) => Sink::UnixStream(path, false),
                 (Host::Unix(path), _) => Sink::Unix(path.clone()),
@@ -110,10 +110,10 @@ pub(crate) fn target(context: &mut Context<'_>, args: &mut Args<'_>) -> Result<T
                     let port = match address.port {
                         Port::None => 514,
                         Port::Range(first, last) if first == last => first,
-                        _ => return Err(wrong(format!("expected a single port in '{text}'"))),
+                        _ => return Err(invalid(format!("expected a single port in '{text}'"))),
                     };
                     let ip = host.ip(context.environment);
-                    let ip = ip.ok_or_else(|| wrong(format!("invalid address: '{text}'")))?;
+                    let ip = ip.ok_or_else(|| invalid(format!("invalid address: '{text}'")))?;
                     match address::is_stream(text) {
                         true => Sink::Tcp((ip, port).into(), false, None),
                         false => Sink::Udp((ip, port).into()),

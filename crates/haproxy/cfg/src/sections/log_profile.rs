@@ -31,7 +31,7 @@ pub(crate) fn section(section: &Section, context: &mut Context<'_>) {
     let [head, name, rest @ ..] = &section.head.words[..] else { return };
     sections::check_name(name, &head.text, context);
     let end = Args::new(&head.text, head.span, rest, Prefix::None).end(|| "<name>".to_owned());
-    context.keep(end);
+    context.ok_or_report(end);
     // As in `defaults`, expressions belong to whichever proxy uses them.
     context.start_section(&head.text, "");
     let mut profile = Profile::default();

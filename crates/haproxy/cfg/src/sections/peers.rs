@@ -81,7 +81,7 @@ pub(crate) fn section(section: &Section, name: &str, context: &mut Context<'_>) 
     for (span, address, mut words) in binds {
         words.insert(0, address);
         let bind = bind::line(context, &mut Args::new("bind", span, &words, Prefix::None));
-        peers.binds.extend(context.keep(bind));
+        peers.binds.extend(context.ok_or_report(bind));
     }
     if peers.local.is_none() {
         let message = format!("Removing incomplete section 'peers {name}' (no peer named '{own}')");
@@ -101,7 +101,7 @@ fn peer(context: &mut Context<'_>, it: &mut Draft, args: &mut Args<'_>) -> Resul
     if own {
         it.address = address.map(|address| (address.clone(), span));
     }
-    let read = if address.is_some() { server::line } else { server::named };
+    let read = if address.is_some() { server::line } else { server::line_without_address };
     let mut line = Args::new(&args.keyword, span, words, args.prefix);
     let server = read(&it.defaults, context, &mut line)?;
     args.warnings.append(&mut line.warnings);

@@ -261,13 +261,13 @@ fn ring_server(
     Ok(())
 }
 
-/// Parses a `server` line of which only the TLS options and possibly `source` apply. `whose` names
+/// Parses a `server` line of which only the TLS options and possibly `source` apply. `subject` names
 /// the server in warnings.
 fn plain_server(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
     words: &[Word],
-    whose: &str,
+    subject: &str,
 ) -> Result<Server, Fault> {
     let mut line = Args::new("server", args.span, words, Prefix::None);
     let mut server = server::line(&server::Draft::new(), context, &mut line)?;
@@ -284,7 +284,7 @@ fn plain_server(
         ("socks4", server.socks4.is_some()),
     ];
     for (what, _) in others.iter().filter(|(_, is_set)| *is_set) {
-        context.warn_no_effect(&format!("{what} of {whose}"), args.span);
+        context.warn_no_effect(&format!("{what} of {subject}"), args.span);
     }
     Ok(server)
 }

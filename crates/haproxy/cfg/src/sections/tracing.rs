@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_without_a_path_gets_that_of_otlp() {
+    fn a_url_without_a_path_gets_the_default_otlp_path() {
         for (url, target) in [("http://otel:4318", "/v1/traces"), ("http://otel/a?b", "/a?b")] {
             let config = load(&format!("tracing-collector {url}"), "tracing-sample 1%").config;
             let collector = config.unwrap().global.tracing.collector.unwrap();
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_are_wrong_or_do_nothing_are_reported_without_secrets() {
+    fn invalid_or_ineffective_lines_are_reported_without_secrets() {
         for (global, frontend, expected) in [
             ("", "tracing-sample 1%", "of frontend 'f' has no collector"),
             (COLLECTOR, "", "gets no spans"),

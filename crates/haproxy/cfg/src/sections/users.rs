@@ -121,15 +121,15 @@ pub(crate) fn list(section: &Section, later: &[Section], context: &mut Context<'
     let list = &draft.list;
     let groups =
         list.users.iter().flat_map(|user| user.groups.iter().map(move |it| (&user.name, it)));
-    let lost = groups
+    let unknown_groups = groups
         .filter(|(_, group)| !draft.group_names.contains(*group))
         .map(|(user, group)| format!("no such group '{group}' specified in user '{user}'"));
     let users =
         draft.groups.iter().flat_map(|(group, users)| users.iter().map(move |it| (group, it)));
-    let unknown = users
+    let unknown_users = users
         .filter(|(_, user)| !draft.users.contains_key(*user))
         .map(|(group, user)| format!("no such user '{user}' specified in group '{group}'"));
-    for what in lost.chain(unknown) {
+    for what in unknown_groups.chain(unknown_users) {
         let message = format!("userlist '{}': {what}", list.name);
         let span = section.head.words[0].span;
         context.findings.push(Finding::error(Consistency::Undefined, message).at(span, ""));

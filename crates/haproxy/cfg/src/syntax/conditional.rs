@@ -53,8 +53,8 @@ pub(crate) fn evaluate(
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<bool, lexer::SyntaxError> {
     let mut parser = Parser { text, at: 0, depth: 0, variable };
-    let value = parser.any()?;
-    parser.spaces();
+    let value = parser.or_expression()?;
+    parser.skip_spaces();
     if parser.at < text.len() {
         Err(parser.error("unparsable conditional expression"))
     } else {
@@ -85,12 +85,12 @@ impl Parser<'_> {
         &self.text[self.at..]
     }
 
-    fn spaces(&mut self) {
+    fn skip_spaces(&mut self) {
         self.at += self.rest().len() - self.rest().trim_start().len();
     }
 
     fn take(&mut self, token: &str) -> bool {
-        self.spaces();
+        self.skip_spaces();
         let found = self.rest().starts_with(token);
         if found {
             self.at += token.len();
@@ -98,15 +98,15 @@ impl Parser<'_> {
         found
     }
 
-    fn any(&mut self) -> Result<bool, lexer::SyntaxError> {
-        let mut value = self.all()?;
+    fn or_expression(&mut self) -> Result<bool, lexer::SyntaxError> {
+        let mut value = self.and_expression()?;
         while self.take("||") {
-            value |= self.all()?;
+            value |= self.and_expression()?;
         }
         Ok(value)
     }
 
-    fn all(&mut self) -> Result<bool, lexer::SyntaxError> {
+    fn and_expression(&mut self) -> Result<bool, lexer::SyntaxError> {
         let mut value = self.term()?;
         while self.take("&&") {
             value &= self.term()?;
@@ -129,7 +129,7 @@ impl Parser<'_> {
             return Ok(!self.term()?);
         }
         if self.take("(") {
-            let value = self.any()?;
+            let value = self.or_expression()?;
             return if self.take(")") { Ok(value) } else { Err(self.error("missing closing ')'")) };
         }
         let start = self.at;

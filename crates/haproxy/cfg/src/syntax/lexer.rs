@@ -53,7 +53,7 @@ pub(crate) struct Unset {
     /// How many words precede it.
     pub(crate) index: usize,
     /// The word is empty, and the variable is not set at all.
-    pub(crate) is_nothing: bool,
+    pub(crate) expands_to_nothing: bool,
 }
 
 /// Splits a line into words. `whole` is the line's location; `variable` looks up environment variables.
@@ -201,7 +201,7 @@ impl Splitter<'_> {
 
     fn end_word(&mut self, at: usize) {
         let Some(start) = self.start.take() else { return };
-        let is_nothing = std::mem::take(&mut self.unset) && self.text.is_empty();
+        let expands_to_nothing = std::mem::take(&mut self.unset) && self.text.is_empty();
         // The line's non-UTF-8 bytes are already escaped, but those from `\x` sequences are not.
         let text = sample::raw::hide(&sample::raw::show(&std::mem::take(&mut self.text)));
         let offset = self.line.get(start..at).and_then(|raw| raw.find(&text));
@@ -211,12 +211,12 @@ impl Splitter<'_> {
                 name,
                 word: word.clone(),
                 index: self.words.len(),
-                is_nothing,
+                expands_to_nothing,
             });
         }
         let version = || Version::named((self.variable)(VARIABLE).as_deref());
         // An empty word ends the line.
-        if !(is_nothing && version().has(Change::UnsetVariable)) {
+        if !(expands_to_nothing && version().has(Change::UnsetVariable)) {
             self.words.push(word);
         }
     }

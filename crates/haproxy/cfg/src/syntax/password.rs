@@ -81,7 +81,7 @@ mod tests {
     use crate::HaProxy;
 
     #[test]
-    fn a_terminal_shows_stars_for_passwords() {
+    fn passwords_are_masked_in_terminal_output() {
         for line in [
             " user a insecure-password  XX groups b\n",
             "user password groups b password \"XX XX\"",
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_has_names_and_our_own_words() {
+    fn the_log_quotes_names_and_keywords() {
         let mut masked = String::new();
         for line in [
             "errorfile 503 /etc/sorry.http",
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_not_logged_even_if_it_is_one_of_our_words() {
+    fn a_password_is_not_logged_even_if_it_equals_a_keyword() {
         let files = crate::Memory::new().with("/h.cfg", "global\n cluster-secret lower lower\n");
         let loaded = crate::load(&["/h.cfg".into()], &crate::Options::default(), &files);
         let logged = loaded.public_lines(1);

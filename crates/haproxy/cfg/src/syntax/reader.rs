@@ -119,9 +119,9 @@ pub(crate) fn read(paths: &[PathBuf], options: &Options, environment: &dyn Envir
     findings.dedup_by(|next, last| next.code == Usage::NotActedOn.into() && next == last);
     limit_per_line(&mut findings, &sources);
     findings::declare_names(&mut findings, &environment.names.borrow());
-    let wrong = findings.iter().any(|it| it.class == HaproxyLevel::Alert);
+    let has_errors = findings.iter().any(|it| it.class == HaproxyLevel::Alert);
     Loaded {
-        config: (!wrong).then_some(config),
+        config: (!has_errors).then_some(config),
         findings,
         sources,
         changed,
@@ -244,22 +244,22 @@ fn where_set(finding: Finding, variable: [&str; 2], sections: &[Section]) -> Fin
 
 impl<'a> Reader<'a> {
     fn new(paths: &[PathBuf], options: &Options, environment: &'a dyn Environment) -> Self {
-        let mut own = BTreeMap::new();
+        let mut builtin = BTreeMap::new();
         let names: Vec<String> = paths.iter().map(|path| path.display().to_string()).collect();
-        own.insert("HAPROXY_CFGFILES", names.join(";"));
+        builtin.insert("HAPROXY_CFGFILES", names.join(";"));
         let peer = options.local_peer.clone().unwrap_or_else(|| environment.host_name());
-        own.insert("HAPROXY_LOCALPEER", peer.clone());
+        builtin.insert("HAPROXY_LOCALPEER", peer.clone());
         if options.master_worker {
-            own.insert("HAPROXY_MWORKER", "1".to_owned());
+            builtin.insert("HAPROXY_MWORKER", "1".to_owned());
         }
         for (name, format) in small_sections::LOG_FORMATS {
-            own.insert(name, (*format).to_owned());
+            builtin.insert(name, (*format).to_owned());
         }
         let mut reader = Self {
             sources: SourceMap::new(),
             findings: Findings::default(),
             size: Size::default(),
-            environment: Overlay::new(environment, own),
+            environment: Overlay::new(environment, builtin),
             sections: Vec::new(),
             changed: Vec::new(),
             is_masked: false,
@@ -362,7 +362,8 @@ impl<'a> Reader<'a> {
                     let empty =
                         unset.iter().filter_map(|it| crate::syntax::unset::secret(&words, it));
                     self.findings.extend(empty);
-                    let dropped = unset.iter().find(|it| it.is_nothing && it.index < words.len());
+                    let dropped =
+                        unset.iter().find(|it| it.expands_to_nothing && it.index < words.len());
                     if let Some(dropped) = dropped.filter(|_| !environment.version().is_named()) {
                         self.changed.push((Change::UnsetVariable, dropped.word.span));
                     }
@@ -458,7 +459,7 @@ pub(crate) fn directive(
     branches: &mut Vec<Branch>,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Finding> {
-    let wrong = |message: String| Some(Finding::error(Syntax::Conditional, message));
+    let invalid = |message: String| Some(Finding::error(Syntax::Conditional, message));
     let active = is_active(branches);
     let evaluate = |keyword: &str| {
         conditional::evaluate(rest, variable).map_err(|(at, message)| {
@@ -483,10 +484,10 @@ pub(crate) fn directive(
         }
         ".elif" | ".else" => {
             let Some(branch) = branches.last_mut() else {
-                return wrong(format!("lone '{keyword}' with no matching '.if'"));
+                return invalid(format!("lone '{keyword}' with no matching '.if'"));
             };
             if std::mem::replace(&mut branch.last, keyword == ".else") {
-                return wrong(format!("'{keyword}' after '.else' is not permitted"));
+                return invalid(format!("'{keyword}' after '.else' is not permitted"));
             }
             let value = !branch.decided
                 && (keyword == ".else"
@@ -500,7 +501,7 @@ pub(crate) fn directive(
         }
         ".endif" => match branches.pop() {
             Some(_) => None,
-            None => wrong("lone '.endif' with no matching '.if'".to_owned()),
+            None => invalid("lone '.endif' with no matching '.if'".to_owned()),
         },
         _ if !active => None,
         ".diag" => None,
@@ -510,6 +511,6 @@ pub(crate) fn directive(
         ),
         ".warning" => Some(Finding::warning(Syntax::Message, format!("'{rest}'"))),
         ".alert" => Some(Finding::error(Syntax::Message, format!("'{rest}'"))),
-        _ => wrong(format!("unknown directive '{keyword}'")),
+        _ => invalid(format!("unknown directive '{keyword}'")),
     }
 }

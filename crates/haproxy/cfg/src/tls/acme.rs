@@ -335,8 +335,8 @@ pub(crate) const fn acme_options<T: HasAcmeOptions>() -> [Keyword<T>; 3] {
             let names = names.map(|name| name.strip_suffix('.').unwrap_or(name));
             for name in names.filter(|name| !name.is_empty()) {
                 let plain = name.strip_prefix("*.").unwrap_or(name);
-                let fits = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
-                if !plain.chars().all(fits) || name.len() > 253 {
+                let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-._".contains(it);
+                if !plain.chars().all(is_allowed) || name.len() > 253 {
                     return Err(bad_name(
                         word,
                         format!("'domains' : '{name}' is not a valid host name"),

@@ -11,8 +11,8 @@ use crate::keyword::arguments::{Args, Fault, no_effect, unenforced};
 /// Whether the program has OpenSSL.
 pub const HAS_OPENSSL: bool = cfg!(feature = "openssl");
 
-/// The security level, in OpenSSL's terms, of rustls and certificate checks, and the default for old peers: 112 bits, so
-/// no RSA key below 2048 bits and no SHA-1 in a chain.
+/// The security level, in OpenSSL's terms, of rustls and certificate checks, and the default for old peers: 112 bits,
+/// so no RSA key below 2048 bits and no SHA-1 in a chain.
 pub const SECURITY_LEVEL: u8 = 2;
 
 /// The reason why a build without OpenSSL cannot serve old peers.
@@ -177,9 +177,9 @@ pub fn ciphers(text: &str) -> (Vec<CipherSuite>, Vec<&str>) {
     let (mut banned, mut missing) = (Vec::new(), Vec::new());
     for word in words(text).filter(|word| !word.starts_with('@')) {
         let name = word.trim_start_matches(['!', '-', '+']);
-        let fits =
+        let is_selected =
             |suite: &&(CipherSuite, &str, &str)| name.split('+').all(|part| has_name(suite, part));
-        let found: Vec<_> = SUITES.iter().filter(fits).map(|(suite, ..)| *suite).collect();
+        let found: Vec<_> = SUITES.iter().filter(is_selected).map(|(suite, ..)| *suite).collect();
         match word.as_bytes().first() {
             Some(b'!') => banned.extend(found),
             Some(b'-') => chosen.retain(|suite| !found.contains(suite)),

@@ -79,7 +79,7 @@ impl ExtraFiles {
         let Ok(mut text) = String::from_utf8(pem.clone()) else { return pem };
         let own = certificates(&text);
         if let [(_, der)] = &own[..]
-            && let Some((path, chain)) = self.chains.iter().find(|(_, chain)| issued(chain, der))
+            && let Some((path, chain)) = self.chains.iter().find(|(_, chain)| is_issuer(chain, der))
         {
             text.extend(["\n", CHAIN_FILE, &path.to_string_lossy(), "\n"]);
             text.push_str(&String::from_utf8_lossy(chain));
@@ -119,13 +119,13 @@ impl ExtraFiles {
         let all = certificates(&text);
         let Some(((_, own), others)) = all.split_first() else { return Vec::new() };
         let chains =
-            self.chains.iter().map(|(_, chain)| &chain[..]).filter(|chain| issued(chain, own));
+            self.chains.iter().map(|(_, chain)| &chain[..]).filter(|chain| is_issuer(chain, own));
         others.iter().map(|(text, _)| text.as_bytes()).chain(chains).map(Arc::from).collect()
     }
 }
 
 /// Whether the first certificate of `chain` is the issuer of `der`.
-fn issued(chain: &[u8], der: &[u8]) -> bool {
+fn is_issuer(chain: &[u8], der: &[u8]) -> bool {
     let ca = x509::from_pem(chain);
     let ca = ca.as_deref().and_then(Certificate::parse);
     let own = Certificate::parse(der);

@@ -273,7 +273,7 @@ pub(crate) fn finish(context: &mut Context<'_>) -> BTreeMap<Name, StoredCertific
     }
     for (word, decrypts) in std::mem::take(&mut context.jwt_certificates) {
         let result = use_for_jwt(context, &mut all, &word, decrypts);
-        context.keep(result);
+        context.ok_or_report(result);
     }
     all
 }

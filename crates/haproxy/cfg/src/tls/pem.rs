@@ -92,7 +92,7 @@ pub(crate) fn lacks_root(pem: &[u8]) -> bool {
 }
 
 /// The readable blocks of a partly damaged file, if they include a certificate and a key.
-pub(crate) fn without_damage(pem: &[u8]) -> Option<String> {
+pub(crate) fn without_damaged_blocks(pem: &[u8]) -> Option<String> {
     const BEGIN: &str = "\n-----BEGIN ";
     let text = format!("\n{}", String::from_utf8_lossy(pem));
     let (whole, damaged): (Vec<&str>, Vec<&str>) =
@@ -117,8 +117,9 @@ fn is_readable(block: &str) -> bool {
     let Some((label, rest)) = block.split_once("-----") else { return false };
     let end = format!("-----END {label}-----");
     let Some((body, _)) = rest.split_once(end.as_str()) else { return false };
-    let fits = |it: char| it.is_ascii_alphanumeric() || it.is_whitespace() || "+/=".contains(it);
+    let is_base64 =
+        |it: char| it.is_ascii_alphanumeric() || it.is_whitespace() || "+/=".contains(it);
     body.trim_start_matches(' ').starts_with(['\r', '\n'])
         && !body.trim().is_empty()
-        && body.chars().all(fits)
+        && body.chars().all(is_base64)
 }

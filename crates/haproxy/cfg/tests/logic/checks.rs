@@ -31,7 +31,7 @@ fn sent(option: &str) -> Vec<Vec<u8>> {
 }
 
 /// The status, code and info that a check's expectation at `index` gives for a response. `None`: more input is needed.
-fn judge(
+fn verdict_for(
     (option, index): (&str, usize),
     input: &[u8],
     ended: bool,
@@ -40,7 +40,8 @@ fn judge(
         Step::Expect(expectation) => Some(expectation),
         _ => None,
     });
-    let verdict = steps.nth(index).expect("the check has this many expect steps").evaluate(input, ended)?;
+    let verdict =
+        steps.nth(index).expect("the check has this many expect steps").evaluate(input, ended)?;
     let verdict = verdict.unwrap_or_else(|verdict| verdict);
     Some((verdict.status, verdict.code, verdict.info))
 }
@@ -169,7 +170,7 @@ fn responses_get_the_same_verdicts_as_in_haproxy() {
     for (expectation, input, expected) in cases {
         let expected = expected.map(|(status, code, info)| (status, code, info.to_owned()));
         assert_eq!(
-            judge(*expectation, input, false),
+            verdict_for(*expectation, input, false),
             expected,
             "{expectation:?} {}",
             input.escape_ascii()
@@ -191,7 +192,11 @@ fn no_response_panics_and_every_close_gives_a_verdict() {
     for expectation in expectations {
         for seed in seeds {
             for length in 0..=seed.len() {
-                assert_ne!(judge(expectation, &seed[..length], true), None, "{expectation:?}");
+                assert_ne!(
+                    verdict_for(expectation, &seed[..length], true),
+                    None,
+                    "{expectation:?}"
+                );
             }
         }
     }

@@ -72,7 +72,7 @@ const DIFFERENT: &[(&str, u8, &str)] = &[
 fn verdicts_agree_or_differ_for_a_reason() {
     let folder = testkit::corpus("haproxy");
     let table = std::fs::read_to_string(folder.join("verdicts.tsv")).expect("verdicts.tsv");
-    let mut wrong = Vec::new();
+    let mut differences = Vec::new();
     for row in table.lines().skip(1) {
         let cells: Vec<&str> = row.split('\t').collect();
         let [file, raw, neutral, ended, class, alerts, ..] = cells[..] else { panic!("{row}") };
@@ -90,13 +90,18 @@ fn verdicts_agree_or_differ_for_a_reason() {
         if own != expected && !works {
             let messages = loaded.findings.iter().filter(|it| it.class == HaproxyLevel::Alert);
             let messages: Vec<&str> = messages.map(|it| it.message.as_str()).collect();
-            wrong.push(format!(
+            differences.push(format!(
                 "{file}: {own}, HAProxy {theirs} ({class})\n  Standfast: {}\n  HAProxy: {alerts}",
                 messages.join(" | ")
             ));
         }
     }
-    assert!(wrong.is_empty(), "{} verdicts differ:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(
+        differences.is_empty(),
+        "{} verdicts differ:\n{}",
+        differences.len(),
+        differences.join("\n")
+    );
 }
 
 /// Runs the fuzz target `haproxy_cfg` over its seeds.

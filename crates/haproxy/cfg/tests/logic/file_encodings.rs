@@ -118,7 +118,7 @@ fn a_state_file_without_its_last_newline_gets_a_warning() {
 }
 
 #[test]
-fn a_file_of_a_ca_folder_in_another_format_is_skipped_with_a_warning() {
+fn a_non_pem_file_in_a_ca_directory_is_skipped_with_a_warning() {
     let files = Memory::new()
         .with("a.cfg", "backend a\n server s 198.51.100.1:443 ssl ca-file cas\n")
         .with("cas/a.pem", utf16("\u{feff}a\n"))

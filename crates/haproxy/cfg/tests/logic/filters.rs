@@ -20,7 +20,7 @@ fn read(lines: &str, sections: &str, engine: &str) -> Loaded {
 }
 
 #[test]
-fn caches_have_the_sizes_of_haproxy() {
+fn cache_defaults_match_haproxy() {
     let uses = " http-request cache-use small\n http-response cache-store small if TRUE";
     let loaded = read(uses, "cache small\n total-max-size 4\n max-age 240", "");
     assert_eq!((loaded.lines(1).as_str(), loaded.verdict()), ("", Verdict::Valid));
@@ -85,7 +85,7 @@ fn an_argument_name_may_contain_any_character() {
 }
 
 #[test]
-fn the_file_of_an_engine_has_conditional_blocks() {
+fn an_spoe_file_supports_conditional_blocks() {
     let filter = " filter spoe engine one config engine";
     let block =
         ".if defined(SLOW)\n timeout processing 5s\n.else\n timeout processing 20ms\n.endif";

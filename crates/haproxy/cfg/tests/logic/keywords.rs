@@ -103,7 +103,7 @@ fn choices_are_listed_with_their_words() {
 }
 
 #[test]
-fn the_parser_warns_or_refuses_as_the_reference_says() {
+fn the_parser_agrees_with_the_status_in_the_reference() {
     for (group, before, after) in [
         ("sections", "", " x"),
         ("global", "global\n ", " 1"),
@@ -134,7 +134,7 @@ fn the_parser_warns_or_refuses_as_the_reference_says() {
 }
 
 #[test]
-fn a_warning_names_what_has_no_effect_and_why() {
+fn a_no_effect_warning_names_the_keyword_and_the_reason() {
     for (line, expected) in [
         ("http-request deny if { ssl_fc_npn spdy/3 }", "'ssl_fc_npn' has no effect"),
         ("http-request ot-group a", "has no effect here\n   | OpenTracing is not supported"),

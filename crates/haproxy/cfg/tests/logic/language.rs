@@ -63,7 +63,7 @@ fn empty_compression_lists_are_rejected() {
 }
 
 #[test]
-fn setcap_ends_at_a_blank() {
+fn setcap_list_ends_at_a_space() {
     let config = read("global\n setcap cap_net_raw, cap_sys_admin").config.unwrap();
     assert_eq!(config.global.capabilities.len(), 1);
 }
@@ -121,7 +121,7 @@ fn a_typical_file_is_parsed_into_the_model() {
 }
 
 #[test]
-fn addresses_see_the_variables_that_the_file_sets() {
+fn addresses_expand_variables_that_the_file_sets() {
     let loaded = read(
         "global\n setenv DB 198.51.100.7\n presetenv PORT 9999\n presetenv OTHER 8081\n\
          defaults\n timeout client 1m\n timeout connect 5s\n timeout server 1m\n\
@@ -143,7 +143,7 @@ fn port(endpoint: &Endpoint) -> u16 {
 }
 
 #[test]
-fn messages_have_the_form_that_tools_look_for() {
+fn messages_have_the_format_that_tools_parse() {
     let loaded = read(
         "global\n chrot /x\n 51degrees-data-file x\nfrontend a\n bind :80\n mode http\n timeout client 1s\n http-request deny if foo\n default_backend b\n",
     );
@@ -224,7 +224,7 @@ fn buffer_size_0_means_the_system_default() {
 }
 
 #[test]
-fn odd_arguments_that_haproxy_accepts_are_valid() {
+fn unusual_arguments_that_haproxy_accepts_are_valid() {
     for line in [
         "capture request header Host len 0",
         "capture response header Server len 0",
@@ -283,7 +283,7 @@ fn a_truncated_file_is_rejected() {
 }
 
 #[test]
-fn conditional_lines_and_variables_of_the_file() {
+fn conditions_use_variables_that_the_file_sets() {
     let loaded = read(
         "global\n setenv NAME x\n.if defined(NAME) && !streq(\"$NAME\",y)\n node \"$NAME\"\n.else\n \
          nonsense\n.endif\nlisten l\n bind :1\n timeout client 1s\n no option dontlognull\n no option httplog\n",
@@ -360,7 +360,7 @@ fn a_checked_server_needs_a_port_if_it_is_an_address() {
 }
 
 #[test]
-fn rules_on_new_connections_see_no_payload() {
+fn connection_and_session_rules_cannot_read_the_payload() {
     let rule = |rule: &str| {
         let start = "listen l\n mode http\n bind :1\n timeout client 1s\n timeout server 1s\n \
                      timeout connect 1s\n";
@@ -468,15 +468,15 @@ fn quic_needs_mode_http_and_its_own_bind_line() {
 }
 
 #[test]
-fn a_counter_is_not_stored_under_two_names() {
+fn storing_a_counter_and_its_alias_is_rejected() {
     let table = |store| {
         let loaded = read(&format!("backend b\n stick-table type ip size 1k store {store}\n"));
         loaded.lines(1)
     };
     let expected = "'gpc0' is an alias for an element of 'gpc'";
-    for (store, wrong) in [("gpc(2),gpt0", false), ("gpc0,gpc(2)", true)] {
+    for (store, is_rejected) in [("gpc(2),gpt0", false), ("gpc0,gpc(2)", true)] {
         let lines = table(store);
-        assert_eq!(lines.contains(expected), wrong, "{lines}");
+        assert_eq!(lines.contains(expected), is_rejected, "{lines}");
     }
 }
 
@@ -518,7 +518,7 @@ fn a_capture_may_be_longer_than_any_message() {
 }
 
 #[test]
-fn old_and_short_spellings_are_known() {
+fn legacy_and_short_spellings_are_accepted() {
     for line in [
         "tcp-request content accept if { req_rdp_cookie_cnt gt 0 } { req_rdp_cookie(mstshash) a }",
         "stick store src",
@@ -559,7 +559,7 @@ fn unsupported_options_of_peers_are_reported() {
 }
 
 #[test]
-fn mode_udp_refuses_what_needs_a_connection() {
+fn mode_udp_rejects_settings_that_need_a_connection() {
     for line in [
         "bind :54 accept-netscaler-cip 1",
         "tcp-request connection expect-proxy layer4",
@@ -573,7 +573,7 @@ fn mode_udp_refuses_what_needs_a_connection() {
 }
 
 #[test]
-fn an_or_needs_no_acl_before_it() {
+fn or_operator_needs_no_preceding_acl() {
     listen("http-request deny if or FALSE || || FALSE or");
     assert_eq!(read("backend a\n http-request deny if or or").verdict(), Verdict::Invalid);
 }
@@ -608,7 +608,7 @@ fn references_of_a_disabled_proxy_need_not_exist() {
 }
 
 #[test]
-fn lines_of_tcp_check_are_inherited_only_with_their_option() {
+fn tcp_check_lines_are_inherited_only_with_their_option() {
     for (option, count) in [("option tcp-check", 1), ("option httpchk", 0), ("", 0)] {
         let text = format!("defaults\n {option}\n tcp-check send a\nbackend b\n option tcp-check");
         let config = read(&text).config.unwrap();

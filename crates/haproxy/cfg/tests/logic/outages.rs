@@ -27,7 +27,7 @@ fn assert_finding(name: &str, words: &str, text: &str, from: &str, to: &str) {
 }
 
 #[test]
-fn two_proxies_on_one_address() {
+fn two_proxies_on_one_address_are_reported() {
     let text = "listen a\n bind :80\n bind :80\n server s 198.51.100.1:80\n\
                 listen b\n bind :81\n bind :80 name x\n server s 198.51.100.1:80\n";
     assert_finding("same-address", "'b' listens on 0.0.0.0:80", text, ":80 name", ":82 name");
@@ -35,7 +35,7 @@ fn two_proxies_on_one_address() {
 }
 
 #[test]
-fn a_stats_page_that_drops_inherited_auth() {
+fn a_stats_page_that_drops_inherited_auth_is_reported() {
     let text = " mode http\n stats auth u:p\nlisten a\n bind :80\n stats uri /\n";
     assert_finding("open-statistics", "'a'", text, "uri /", "uri /\n stats auth u:p");
     assert_finding("open-statistics", "'a'", text, " stats uri /\n", "");
@@ -43,7 +43,7 @@ fn a_stats_page_that_drops_inherited_auth() {
 }
 
 #[test]
-fn a_stats_page_with_open_admin_access() {
+fn open_admin_access_is_reported() {
     let text = "listen a\n mode http\n bind :80\n stats uri /\n stats admin if TRUE\n";
     for (from, to) in [
         ("TRUE", "LOCALHOST"),
@@ -59,7 +59,7 @@ fn a_stats_page_with_open_admin_access() {
 }
 
 #[test]
-fn unchecked_servers() {
+fn unchecked_servers_are_reported() {
     let text = "listen a\n bind :80\n server s 198.51.100.1:80 check\n server t 198.51.100.2:80\n";
     assert_finding("unchecked-server", "'t'", text, "2:80", "2:80 check");
     assert_finding("unchecked-server", "'t'", text, "2:80", "2:80 track a/s");
@@ -68,7 +68,7 @@ fn unchecked_servers() {
 }
 
 #[test]
-fn more_connections_than_descriptors() {
+fn an_unreachable_maxconn_is_reported() {
     let rest = "listen a\n bind :80\n server s 198.51.100.1:80\n";
     let text = format!("global\n maxconn 1000000\n{rest}");
     assert_finding("descriptors", "2000200", &text, "1000000", "500000");
@@ -79,13 +79,13 @@ fn more_connections_than_descriptors() {
 }
 
 #[test]
-fn mysql_checks_without_a_user() {
+fn a_mysql_check_without_a_user_is_reported() {
     let text = "listen a\n bind :3030\n option mysql-check\n server s 198.51.100.1:3306 check\n";
     assert_finding("blocked-checks", "'a'", text, "mysql-check", "mysql-check user haproxy");
 }
 
 #[test]
-fn fastcgi_processes_held_by_idle_connections() {
+fn fastcgi_without_a_connection_limit_is_reported() {
     let text = "listen a\n bind :80\n mode http\n use-fcgi-app php\n http-reuse always\n \
                 server s 198.51.100.1:9000 proto fcgi maxconn 5\nfcgi-app php\n docroot /srv\n";
     assert_eq!(found(text), []);
@@ -102,7 +102,7 @@ fn fastcgi_processes_held_by_idle_connections() {
 }
 
 #[test]
-fn a_primary_database_that_recovers() {
+fn automatic_failback_to_a_primary_database_is_reported() {
     let text = "listen a\n bind :3030\n server s 198.51.100.1:3306 check\n \
                 server t 198.51.100.2:3306 check backup\n";
     assert_finding("returning-writer", "'s' recovers", text, " backup", "");
@@ -113,7 +113,7 @@ fn a_primary_database_that_recovers() {
 }
 
 #[test]
-fn an_unused_backend() {
+fn an_unused_backend_is_reported() {
     let text = "frontend f\n bind :80\n default_backend a\n\
                 backend a\n server s 198.51.100.1:80\nbackend b\n server s 198.51.100.2:80\n";
     let rule = "use_backend b if { src 198.51.100.7 }\n default_";
@@ -122,7 +122,7 @@ fn an_unused_backend() {
 }
 
 #[test]
-fn a_bind_address_that_the_host_lacks() {
+fn a_nonlocal_bind_address_is_reported() {
     let text =
         format!("{DEFAULTS}listen a\n bind :80,198.51.100.9:80\n server s 198.51.100.1:80\n");
     let environment = Memory::new().with("a.cfg", text.as_str());
@@ -142,7 +142,7 @@ fn a_low_descriptor_limit_has_a_small_reserve() {
 }
 
 #[test]
-fn connections_that_fit_into_memory() {
+fn a_memory_limit_determines_the_number_of_connections() {
     let pem = "-----BEGIN CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\n";
     let within = |megabytes: u64, front: &str, back: &str| {
         let text =

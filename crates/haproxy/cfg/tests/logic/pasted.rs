@@ -96,7 +96,7 @@ fn a_replacement_that_breaks_the_quoting_is_only_a_guess() {
 }
 
 #[test]
-fn text_may_be_typographic() {
+fn free_text_may_contain_typographic_characters() {
     for line in [
         "description \u{201c}Shop\u{201d} \u{2013} 10\u{a0}GB",
         "http-request return content-type text/plain string \"it\u{2019}s\u{a0}down \u{2014} sorry\"",
@@ -119,7 +119,7 @@ fn header_values_are_kept_with_a_warning() {
 }
 
 #[test]
-fn the_spelling_of_other_scripts_is_kept() {
+fn non_latin_text_is_kept() {
     let persian = "\u{634}\u{631}\u{637}\u{200c}\u{628}\u{646}\u{62f}\u{6cc}";
     assert_eq!(patterns(&read(WHOLE, format!("{persian}\n"))), [[persian]]);
     let shift_jis = read(WHOLE, *b"\x93\x8c\x8b\x9e\n");
@@ -129,7 +129,7 @@ fn the_spelling_of_other_scripts_is_kept() {
 }
 
 #[test]
-fn a_body_does_not_swallow_the_condition() {
+fn a_response_body_ends_before_the_condition() {
     let line = "http-request return content-type text/plain string ok if { path /a }";
     assert_eq!(patterns(&read(&line.replace(' ', "\u{a0}"), "")), [["/a"]]);
 }

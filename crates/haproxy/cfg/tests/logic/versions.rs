@@ -45,7 +45,7 @@ fn a_condition_follows_the_version_in_effect() {
 }
 
 #[test]
-fn the_file_precedes_the_environment_and_that_the_record() {
+fn setenv_overrides_the_environment_which_overrides_the_version_file() {
     let version = |record: Option<&str>, variable: Option<&str>, line: &str| {
         let mut machine =
             Memory::new().with("a.cfg", format!("global\n{line}\n{PROXY} bind :80\n"));
@@ -150,7 +150,7 @@ fn write_to_needs_a_table_with_the_same_keys() {
 }
 
 #[test]
-fn options_of_the_command_line_are_settings() {
+fn command_line_options_change_settings() {
     let text = format!(
         "resolvers dns\n nameserver a 198.51.100.2:53\n{PROXY} bind :80\n server a 198.51.100.1:443 ssl\n"
     );
@@ -169,7 +169,7 @@ fn options_of_the_command_line_are_settings() {
 }
 
 #[test]
-fn settings_are_known_by_the_names_of_3_3_and_3_4() {
+fn keyword_names_of_3_3_and_3_4_are_accepted() {
     let text = format!(
         "global\n tune.quic.listen off\n tune.quic.fe.tx.udp-gso off\n tune.quic.fe.max-idle-timeout 9s\n \
          tune.quic.fe.cc.hystart on\n tune.idle-pool.shared full\n\
@@ -180,7 +180,7 @@ fn settings_are_known_by_the_names_of_3_3_and_3_4() {
 }
 
 #[test]
-fn defaults_are_those_of_the_named_version() {
+fn defaults_follow_the_named_version() {
     let settings = |version: &str, lines: &str| {
         let text = format!(
             "global\n setenv STANDFAST_HAPROXY_VERSION {version}\ndefaults\n{lines}\n{PROXY} bind :80\n"
@@ -199,7 +199,7 @@ fn defaults_are_those_of_the_named_version() {
 }
 
 #[test]
-fn lines_that_depend_on_acme_are_read() {
+fn the_acme_feature_condition_is_true() {
     let text = format!("{PROXY} bind :80\n.if feature(ACME)\n retries 7\n.endif\n");
     assert_eq!(read(&text, &Options::default()).config.unwrap().proxies[0].retries, 7);
 }

@@ -93,7 +93,7 @@ fn endless_challenges_fail_the_check() {
 
 /// The expected bytes are those of HAProxy 2.6.12.
 #[test]
-fn without_plugins_the_login_is_haproxys() {
+fn a_login_without_plugins_matches_haproxy() {
     let (mut login, sent) = greeted(MYSQL_8, true);
     assert_eq!(sent, b"\n\0\0\x01\0\x80\0\0\x01hap\0\0\x01\0\0\0\x01");
     assert_eq!(receive(&mut login, &encode(2, b"\0\0\0")), Some(passed("8.4.2", b"")));

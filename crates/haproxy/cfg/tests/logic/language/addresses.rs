@@ -13,14 +13,14 @@ fn needs(lines: &str) -> Needs {
 }
 
 #[test]
-fn a_usual_proxy_reads_neither() {
+fn a_typical_proxy_needs_no_address_lookup() {
     let lines = "log stdout local0\n option httplog\n option forwardfor\n server u unix@/run/u\n \
                  http-request deny if { src 192.0.2.2 }";
     assert_eq!(needs(lines), Needs::empty());
 }
 
 #[test]
-fn each_reader_of_the_destination_is_known() {
+fn every_use_of_the_destination_address_is_detected() {
     for lines in [
         "http-request deny if { dst 192.0.2.2 }",
         "http-request set-header a %[dst_port]",
@@ -44,7 +44,7 @@ fn each_reader_of_the_destination_is_known() {
 }
 
 #[test]
-fn each_reader_of_the_source_towards_servers_is_known() {
+fn every_use_of_the_server_side_source_address_is_detected() {
     for format in ["%bi", "%bp", "%[bc_src]", "%[bc_src_port]"] {
         let lines = format!("log stdout local0\n log-format {format}");
         assert_eq!(needs(&lines), Needs::SERVER_SOURCE, "{format}");

@@ -73,7 +73,7 @@ fn each_line_without_effect_is_a_warning_that_zero_warning_does_not_count() {
 }
 
 #[test]
-fn a_default_list_is_reported_once_and_only_if_a_line_uses_it() {
+fn a_default_cipher_list_is_reported_once_and_only_if_used() {
     let with = |option: &str| {
         read(&format!(
             "global\n ssl-default-server-ciphers HIGH:DHE-RSA-AES128-SHA\n\
@@ -112,7 +112,7 @@ fn external_checks_need_insecure_fork_wanted() {
 }
 
 #[test]
-fn openlibs_closes_the_libraries_that_it_does_not_name() {
+fn openlibs_disables_unlisted_libraries() {
     let closed = |list: &str| {
         let config = read(&format!("global\n tune.lua.openlibs {list}")).config?;
         Some(config.global.lua.closed.join(" "))

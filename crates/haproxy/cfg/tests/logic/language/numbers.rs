@@ -16,7 +16,7 @@ fn text_after_the_digits_of_a_number_is_ignored() {
 }
 
 #[test]
-fn a_negative_limit_is_none_and_a_negative_user_is_not_root() {
+fn negative_limits_mean_unlimited_and_a_negative_uid_is_rejected() {
     let loaded = read(
         "global\n maxconn -1\n ulimit-n -1\n maxsessrate -1\n tune.ssl.maxrecord 32768\nlisten a\n bind :81\n \
          maxconn -1\n default-server maxconn 5\n server s 198.51.100.1:80 maxconn \"\" maxqueue -1 weight 7\n \

@@ -20,7 +20,7 @@ fn relative_paths_use_the_default_path_of_their_line() {
 }
 
 #[test]
-fn a_line_of_global_sees_a_variable_that_a_later_one_removes() {
+fn a_global_line_expands_a_variable_that_a_later_line_removes() {
     for removal in ["unsetenv PORT", "resetenv", "setenv PORT 9"] {
         let config = read(&format!("global\n stats socket :$PORT\n {removal}")).config.unwrap();
         assert_eq!(port(&config.global.api[0].endpoints[0]), 8080);
@@ -64,7 +64,7 @@ fn a_lone_expect_keeps_the_request_of_defaults() {
 }
 
 #[test]
-fn defaults_add_to_the_statistics_page_of_other_defaults() {
+fn derived_defaults_extend_the_inherited_statistics_page() {
     let text =
         "defaults a\n mode http\n stats auth u:p\ndefaults b from a\n stats uri /s\nbackend c";
     let config = read(text).config.unwrap();
@@ -83,7 +83,7 @@ fn the_first_nonzero_user_or_limit_wins() {
 }
 
 #[test]
-fn a_later_default_option_of_tls_undoes_an_earlier_one() {
+fn a_later_default_tls_option_overrides_an_earlier_one() {
     let text = "global\n ssl-default-bind-options strict-sni no-tls-tickets\n\
                 ssl-default-bind-options no-strict-sni tls-tickets\n\
                 frontend f\n bind :443 ssl crt /a.pem\n";

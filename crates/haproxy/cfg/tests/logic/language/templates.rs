@@ -19,7 +19,7 @@ fn any_dns_name_is_accepted_without_a_lookup() {
 }
 
 #[test]
-fn mistakes_are_named() {
+fn invalid_templates_are_rejected_with_a_reason() {
     for (rest, expected) in [
         ("a.example:80", "needs 'resolvers'"),
         ("192.0.2.2:80 resolvers dns", "needs a DNS name"),
@@ -38,7 +38,7 @@ fn mistakes_are_named() {
 }
 
 #[test]
-fn options_that_choose_among_addresses_get_a_warning() {
+fn address_selection_options_get_a_warning() {
     for option in ["init-addr none", "resolve-opts allow-dup-ip", "resolve-net 192.0.2.0/24"] {
         let (is_valid, text) =
             findings(&format!("server-template web a:80 resolvers dns {option}"));
