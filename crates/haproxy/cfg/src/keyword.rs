@@ -1,7 +1,12 @@
 //! Keyword tables. A row defines a keyword completely: its name, the sections that allow it, its arguments, and the
 //! function that stores it in the model.
 
+pub(crate) mod address;
+pub(crate) mod arguments;
+pub(crate) mod context;
 pub(crate) mod reason;
+pub mod reference;
+pub(crate) mod value;
 
 use std::cell::RefCell;
 
@@ -9,13 +14,13 @@ use findings::source::Span;
 use findings::{Severity, meant};
 use rustc_hash::FxHashMap;
 
-use crate::arguments::{Args, Fault, no_effect};
-use crate::context::Context;
+use self::arguments::{Args, Fault, no_effect};
+use self::context::Context;
+use self::reference::Support;
+use self::value::{Field, Value};
 use crate::diagnostics::{Finding, Usage};
-use crate::lexer::Word;
-use crate::reader::{Line, Prefix};
-use crate::reference::Support;
-use crate::value::{Field, Value};
+use crate::syntax::lexer::Word;
+use crate::syntax::reader::{Line, Prefix};
 
 /// The sections that allow a keyword, as bits.
 pub(crate) mod allowed_in {
@@ -53,7 +58,6 @@ pub(crate) enum Handling<T: 'static> {
     Done,
 }
 
-/// One row.
 pub(crate) struct Keyword<T: 'static> {
     /// The keyword: one or two words.
     pub(crate) name: &'static str,
@@ -65,7 +69,6 @@ pub(crate) struct Keyword<T: 'static> {
     pub(crate) allowed_in: u8,
     /// Whether `no` or `default` may precede the keyword.
     pub(crate) negatable: bool,
-    /// How the keyword is handled.
     pub(crate) with: Handling<T>,
     /// The keyword's status in the reference.
     pub(crate) support: Support,
@@ -157,7 +160,7 @@ pub(crate) const fn key<T>(
     }
 }
 
-/// The reason of a keyword without effect whose row gives none.
+/// The default reason for a keyword that has no effect.
 const UNIMPLEMENTED: Support = Support::NoEffect("Standfast does not implement it");
 
 /// Keywords that are accepted but have no effect.
@@ -205,7 +208,6 @@ pub(crate) struct SectionInfo<'a> {
     pub(crate) bit: u8,
     /// `global`, `frontend`, …
     pub(crate) section: &'a str,
-    /// The section's name.
     pub(crate) name: &'a str,
 }
 
@@ -295,7 +297,7 @@ pub(crate) fn apply<T>(
         Handling::Field(field, value) => {
             let field = field(target);
             let result = field.set(context, &mut args, value);
-            let result = result.and_then(|()| end(&mut args, info, || field.form(value)));
+            let result = result.and_then(|()| end(&mut args, info, || field.usage(value)));
             context.report(args, result);
         }
         Handling::Read(read) => {
@@ -400,17 +402,17 @@ const LENIENT: &[&str] = &[
 /// The sections in which HAProxy ignores the extra arguments of every keyword.
 const LENIENT_SECTIONS: &[&str] = &["mailers", "resolvers", "ring"];
 
-/// Reports extra arguments. `form` returns the usage text.
+/// Reports extra arguments. `usage` returns the usage text.
 fn end(
     args: &mut Args<'_>,
     info: SectionInfo<'_>,
-    form: impl FnOnce() -> String,
+    usage: impl FnOnce() -> String,
 ) -> Result<(), Fault> {
     // An empty word ends the line, unless that would drop a rule's condition.
     if !args.has_condition() && !args.has_more() {
         return Ok(());
     }
-    match args.end(form) {
+    match args.end(usage) {
         Err(fault)
             if LENIENT.contains(&args.keyword.as_str())
                 || LENIENT_SECTIONS.contains(&info.section) =>
@@ -477,8 +479,8 @@ fn unknown<T>(table: Table<T>, info: SectionInfo<'_>, words: &[Word]) -> Finding
     }
 }
 
-/// The error for an unknown word, with a suggestion if a known word is similar. Then the word is a misspelt name, and
-/// no value.
+/// The error for an unknown word, with a suggestion if a known word is similar. The word then counts as a misspelt
+/// name rather than a value, so logs may quote it.
 pub(crate) fn similar<'a>(
     message: String,
     word: &Word,

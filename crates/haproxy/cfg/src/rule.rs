@@ -1,19 +1,25 @@
 //! The actions of `http-request`, `http-response`, `http-after-response`, `tcp-request` and
 //! `tcp-response`.
 
+pub(crate) mod acls;
+pub(crate) mod action;
+pub(crate) mod bandwidth;
+pub(crate) mod reply;
+
 use sample::variables::{Conditions, Name, Scope};
 use sample::{Expression, Format, Needs};
 
-use crate::action::{ACTIONS, Row};
-use crate::arguments::{Args, Fault, bad};
-use crate::context::Context;
+use self::action::{ACTIONS, Row};
+use crate::files::lua_files;
+use crate::keyword::arguments::{Args, Fault, bad};
+use crate::keyword::context::Context;
 use crate::keyword::{Handling, Keyword, similar};
-use crate::lexer::{self, Word};
-use crate::lua_files;
 use crate::model::When;
 use crate::model::action::{
     Action, QuicInitialAction, QuicInitialRule, Redirect, RedirectTo, Reply, Rule,
 };
+use crate::syntax::lexer;
+use crate::syntax::lexer::Word;
 
 /// The rule sets, as bits.
 pub(crate) mod list {
@@ -125,7 +131,7 @@ fn complete(context: &mut Context<'_>, args: &mut Args<'_>, row: &Row) -> Result
 }
 
 /// Parses the arguments of `quic-initial`.
-pub(crate) fn admission(
+pub(crate) fn quic_initial(
     context: &mut Context<'_>,
     args: &mut Args<'_>,
 ) -> Result<(QuicInitialRule, When)> {
@@ -136,16 +142,16 @@ pub(crate) fn admission(
         ("send-retry", Some(QuicInitialAction::Retry)),
         ("do-log", None),
     ])?;
-    let admission = match action {
+    let rule = match action {
         Some(action) => QuicInitialRule::Decide(action),
-        None => QuicInitialRule::Log(crate::log_profile::action(
+        None => QuicInitialRule::Log(crate::sections::log_profile::action(
             context,
             args,
             sample::Origin::QuicInitial,
         )?),
     };
     context.list = CONNECTION;
-    Ok((admission, context.when(args)?))
+    Ok((rule, context.when(args)?))
 }
 
 /// The text in the action's parentheses.
@@ -167,8 +173,11 @@ pub(crate) fn conditional_variable(
 ) -> Result<(Name, Conditions)> {
     let mut parts = word.text.split(',').map(str::trim);
     let name = parts.next().unwrap_or_default();
-    let when = Conditions::parse(parts).map_err(|odd| {
-        bad(word, format!("'{}' : unknown condition '{odd}': {}", args.keyword, Conditions::WORDS))
+    let when = Conditions::parse(parts).map_err(|unknown| {
+        bad(
+            word,
+            format!("'{}' : unknown condition '{unknown}': {}", args.keyword, Conditions::WORDS),
+        )
     })?;
     Ok((context.variable(&word.with_text(name), scopes)?, when))
 }

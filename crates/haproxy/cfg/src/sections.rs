@@ -1,6 +1,17 @@
 //! Builds a configuration from sections: first `global`, then the sections that others refer to, then the proxies
 //! in order.
 
+pub(crate) mod cache;
+pub mod cpus;
+pub(crate) mod fcgi;
+pub(crate) mod global;
+pub(crate) mod log;
+pub(crate) mod log_profile;
+pub(crate) mod peers;
+pub(crate) mod small_sections;
+pub(crate) mod tracing;
+pub(crate) mod users;
+
 use std::collections::HashMap;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
@@ -8,32 +19,32 @@ use std::sync::Arc;
 use findings::source::{SourceMap, Span};
 use sorting::Arrange as _;
 
-use crate::arguments::Args;
-use crate::context::{Context, ExpressionFiles};
-use crate::defaults::{Defaults, Deferred, is_unused};
 use crate::diagnostics::{Consistency, Finding, Findings, HaproxyLevel, Usage};
+use crate::files::lua_files;
+use crate::files::overlay::Overlay;
+use crate::keyword::arguments::Args;
+use crate::keyword::context::{Context, ExpressionFiles};
 use crate::keyword::{SectionInfo, allowed_in, apply};
-use crate::lexer::Word;
 use crate::model::proxy::Kind;
 use crate::model::section::{LogForward, Mailers, Program, Ring};
 use crate::model::{Config, Global, Proxy};
-use crate::overlay::Overlay;
-use crate::proxy::Draft;
-use crate::reader::{Line, Prefix, Section};
-use crate::{
-    Change, Options, acls, acme, bind, cache, crt_store, fcgi, global, log_profile, lua_files,
-    option, peers, proxy, resolve, small_sections, stats, users,
-};
+use crate::proxy::defaults::{Defaults, Deferred, is_unused};
+use crate::proxy::{Draft, bind, option, stats};
+use crate::rule::acls;
+use crate::syntax::lexer::Word;
+use crate::syntax::reader::{Line, Prefix, Section};
+use crate::tls::{acme, crt_store};
+use crate::{Change, Options, proxy, resolve};
 
 pub(crate) static GLOBAL: &[&[crate::keyword::Keyword<Global>]] =
-    &[global::KEYWORDS, crate::tracing::GLOBAL, global::WITHOUT_EFFECT];
+    &[global::KEYWORDS, tracing::GLOBAL, global::WITHOUT_EFFECT];
 pub(crate) static PROXY: &[&[crate::keyword::Keyword<Draft>]] = &[
     proxy::KEYWORDS,
     option::OPTIONS,
     crate::check::OPTIONS,
     stats::KEYWORDS,
-    crate::compression::KEYWORDS,
-    crate::tracing::PROXY,
+    crate::proxy::compression::KEYWORDS,
+    tracing::PROXY,
 ];
 
 /// The keywords that are parsed first, because earlier lines depend on them: `init-addr last` on
@@ -134,10 +145,10 @@ pub(crate) fn configuration(
             drafts.push(draft);
         }
     }
-    crate::log::add_default_ring(&mut config.rings);
-    crate::log::apply_rings(&mut config.global.logs, &config.rings);
+    log::add_default_ring(&mut config.rings);
+    log::apply_rings(&mut config.global.logs, &config.rings);
     for forward in &mut config.forwards {
-        crate::log::apply_rings(&mut forward.targets, &config.rings);
+        log::apply_rings(&mut forward.targets, &config.rings);
     }
     small_sections::add_default_resolvers(&context, &mut config);
     let is_default = config.global.version.has(Change::DnsFamily);
@@ -147,10 +158,10 @@ pub(crate) fn configuration(
     }
     defaults.retain(|_| !config.global.purges_defaults);
     resolve::resolve_proxies(drafts, &defaults, &mut context, &mut config);
-    crate::stats_file::load(&mut context, &mut config.global);
+    crate::files::stats_file::load(&mut context, &mut config.global);
     config.stored_certificates = Arc::new(crt_store::finish(&mut context));
     acme::finish(&mut context, &mut config);
-    crate::tracing::finish(&mut context, &config);
+    tracing::finish(&mut context, &config);
     crate::tls::check_ocsp_updates(&mut context, &config);
     config.global.tls.passphrases = std::mem::take(&mut context.passphrases);
     config.global.tls.ocsp.issuers.extend(std::mem::take(&mut context.issuers));
@@ -158,7 +169,7 @@ pub(crate) fn configuration(
     // up. Without them, not all maps are known.
     if !options.check_only || config.global.scripts.is_none() {
         lua_files::initialize(&mut context, &config);
-        crate::action::patterns::find_lists(&mut context);
+        crate::rule::action::patterns::find_lists(&mut context);
     }
     context.compiler.number_lists();
     config.public_keys = context.compiler.keys().clone();
@@ -400,7 +411,7 @@ fn parse_proxy(
     let found = found.filter(|_| kind.is_some() || from.is_some());
     let header_span = name.map_or(word.span, |name| word.span.to(name.span));
     let inherited = found.map(|found| {
-        if found.users == 0 && !found.is_idle {
+        if found.users == 0 && !found.is_unused {
             context.findings.extend(found.lacks_table());
         }
         context.findings.extend(found.used_by(kind, from.is_some(), header_span));
@@ -409,7 +420,7 @@ fn parse_proxy(
     let mut draft = inherited.unwrap_or_else(|| {
         let mut draft = Box::new(Draft::new());
         draft.proxy.maxconn = context.options.proxy_maxconn.filter(|max| *max > 0);
-        draft.proxy.balance = crate::balancing::Balance::default_for(context);
+        draft.proxy.balance = crate::proxy::balancing::Balance::default_for(context);
         draft.hides_version = context.global.version.has(Change::HideVersion);
         draft
     });
@@ -434,7 +445,7 @@ fn parse_proxy(
             .push(finding.help("an address on the section header is read as a 'bind' line"));
         let mut args = Args::new("bind", first.span, addresses, Prefix::None);
         let bind = bind::line(context, &mut args);
-        draft.proxy.binds.extend(context.keep(bind));
+        draft.proxy.binds.extend(context.ok_or_report(bind));
     } else if let Some(first) = addresses.first() {
         let message = format!("'{}' cannot handle unexpected argument '{}'", word.text, first.text);
         // HAProxy ignores words after the name of a backend or `defaults`.
@@ -442,7 +453,7 @@ fn parse_proxy(
     }
     let info = SectionInfo { bit, section: &word.text, name: text };
     let mentioned = context.mentions.len();
-    let is_idle = kind.is_none() && is_unused(text, section, later);
+    let is_unused = kind.is_none() && is_unused(text, section, later);
     let mut lines = acls::grouped(&section.lines, context);
     lines.arrange_by_key(|line| !READ_FIRST.contains(&line.words[0].text.as_str()));
     let apply_lines = |context: &mut Context<'_>, draft: &mut Draft, is_lenient: bool| {
@@ -461,8 +472,8 @@ fn parse_proxy(
         }
     };
     let mut deferred = Deferred::default();
-    if is_idle && name.is_some() {
-        // `add backend` may still use the section, so find out what it lacks.
+    if is_unused && name.is_some() {
+        // `add backend` may still use the section, so collect its unresolved references.
         let (mut strict, tables) = (draft.clone(), context.tables.len());
         let findings = context.isolate_findings(|context| apply_lines(context, &mut strict, false));
         deferred.mentions = context.mentions.split_off(mentioned);
@@ -478,7 +489,7 @@ fn parse_proxy(
             apply_lines(context, &mut draft, true);
         }
     } else {
-        apply_lines(context, &mut draft, is_idle);
+        apply_lines(context, &mut draft, is_unused);
     }
     acls::unused(section, context);
     context.certificates.clear();
@@ -493,13 +504,13 @@ fn parse_proxy(
     let mode = section.lines.iter().rfind(|line| line.words[0].text == "mode");
     let mode = mode.and_then(|line| Some(line.words.get(1)?.text.clone()));
     let name = name.map(|name| name.text.clone());
-    let mut parsed = Defaults { name, span, draft, users: 0, is_idle, mode, deferred };
+    let mut parsed = Defaults { name, span, draft, users: 0, is_unused, mode, deferred };
     parsed.record_groups(&context.mentions[mentioned..]);
     defaults.push(parsed);
     None
 }
 
-/// Records the changes since HAProxy 2.6 that a line's words show. Some matter only in HTTP mode, which may be set later.
+/// Records the changes since HAProxy 2.6 that affect a line. Some matter only in HTTP mode, which may be set later.
 fn record_changes(line: &Line, draft: &mut Draft, context: &mut Context<'_>) {
     if context.global.version.is_named() {
         return;
@@ -525,9 +536,9 @@ fn rules_need_a_name(line: &Line) -> bool {
 
 /// Checks the characters of a name.
 pub(crate) fn check_name(name: &Word, section: &str, context: &mut Context<'_>) {
-    if let Some(wrong) = crate::invalid_character(&name.text) {
+    if let Some(character) = crate::invalid_character(&name.text) {
         let message =
-            format!("character '{wrong}' is not permitted in '{section}' name '{}'", name.text);
+            format!("character '{character}' is not permitted in '{section}' name '{}'", name.text);
         let finding = Finding::error(Usage::Value, message).at(name.span, "").naming(&name.text);
         context.findings.push(finding.class(HaproxyLevel::Alert));
     }

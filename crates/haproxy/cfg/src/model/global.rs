@@ -11,7 +11,7 @@ use sample::variables::{Conditions, Name};
 use super::bind::Bind;
 use super::log::Target;
 use crate::Version;
-use crate::value::Choice;
+use crate::keyword::value::Choice;
 
 /// The process-wide settings. `None`: not configured, so the default applies.
 #[derive(Clone, Debug, Default)]
@@ -165,7 +165,7 @@ pub struct Global {
     pub lua_booleans: bool,
     /// `tune.lua.log.loggers off`: messages of scripts do not go to `log` targets.
     pub lua_skips_loggers: bool,
-    /// `tune.lua.log.stderr`: whether they go to standard error. `None`: only if they go to no `log` target.
+    /// `tune.lua.log.stderr`: whether script messages go to standard error. `None`: only without a `log` target.
     pub lua_stderr: Option<bool>,
     /// `lua-load` and `lua-load-per-thread`: the file, its arguments, and whether all threads share its state.
     pub lua_files: Vec<(PathBuf, Vec<String>, bool, Span)>,
@@ -175,7 +175,7 @@ pub struct Global {
     /// [`Duration::MAX`]: do not close them.
     pub close_spread: Option<Duration>,
     /// `cpu-map`
-    pub cpu_map: crate::cpus::CpuMap,
+    pub cpu_map: crate::sections::cpus::CpuMap,
     /// `fd-hard-limit`
     pub fd_hard_limit: Option<u64>,
     /// `pp2-never-send-local`: health checks send a PROXY header with addresses, as client traffic does.
@@ -301,7 +301,6 @@ impl Default for Tune {
 /// The HTTP/2 errors that are logged. Each level includes the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LoggedErrors {
-    /// No errors.
     None,
     /// Errors that end a connection.
     Connection,
@@ -309,7 +308,7 @@ pub enum LoggedErrors {
     Stream,
 }
 
-impl crate::value::Choice for LoggedErrors {
+impl crate::keyword::value::Choice for LoggedErrors {
     const WORDS: &'static [(&'static str, Self)] =
         &[("none", Self::None), ("connection", Self::Connection), ("stream", Self::Stream)];
 }

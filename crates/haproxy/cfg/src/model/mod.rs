@@ -53,7 +53,6 @@ pub use list::SharedList;
 pub use proxy::Proxy;
 pub use variables::Variables;
 
-/// A shared name.
 pub type Name = Arc<str>;
 
 /// Identifies a proxy until the next reload: its index in [`Config::proxies`] when the files were loaded, or a higher
@@ -63,7 +62,6 @@ pub type ProxySerial = usize;
 /// The condition of a line, and the line's location.
 #[derive(Clone, Debug)]
 pub struct When {
-    /// The line's location in the configuration.
     pub span: Span,
     /// The `if` or `unless` condition; `None`: the line always applies.
     pub condition: Option<Condition>,
@@ -93,7 +91,7 @@ pub struct Config {
     pub guids: guid::Guids,
     /// `userlist`
     pub users: Vec<Arc<sample::users::UserList>>,
-    /// A request's password is hashed before anything reads the request, because it may be needed where nothing can wait.
+    /// Whether a request's password is hashed before any rule runs, because an expression that cannot wait may need it.
     /// Otherwise it is hashed when the condition of a rule needs it.
     pub checks_passwords_early: bool,
     /// `resolvers`
@@ -134,7 +132,7 @@ pub struct Config {
     /// The source text, for reporting the location of a rule.
     pub sources: Arc<findings::source::SourceMap>,
     /// The files that were read.
-    pub inputs: Arc<crate::inputs::Inputs>,
+    pub inputs: Arc<crate::files::inputs::Inputs>,
     /// The environment, as changed by the program and by `setenv` and related keywords.
     pub environment: Arc<Variables>,
     /// Whether something needs the capability `CAP_NET_ADMIN` while the proxy runs.
@@ -181,7 +179,7 @@ impl Config {
 
     /// Like [`Self::http_client_resolvers`], with a section without name servers if there is none.
     pub fn service_resolvers(&self) -> section::Resolvers {
-        let empty = || crate::small_sections::resolvers("default");
+        let empty = || crate::sections::small_sections::resolvers("default");
         self.http_client_resolvers().cloned().unwrap_or_else(empty)
     }
 

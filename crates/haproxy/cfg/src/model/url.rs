@@ -1,9 +1,8 @@
-//! The URL of a service that the proxy calls itself.
+//! The URL of a service to which the proxy sends its own requests.
 
 /// The parts of an HTTP or HTTPS URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Url {
-    /// Whether the scheme is `https`.
     pub is_https: bool,
     /// The host, with the port if the URL has one.
     pub authority: String,
@@ -46,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_have_ports_and_addresses() {
+    fn urls_are_split_into_scheme_host_port_and_target() {
         let parts = |text| {
             let Url { is_https, host, port, target, .. } = Url::parse(text)?;
             Some(format!("{is_https} {host} {port} {target}"))

@@ -14,13 +14,13 @@ fn steps(option: &str) -> Vec<Step> {
         &Options::default(),
         &Memory::new().with("a.cfg", text.as_str()),
     );
-    match &loaded.config.expect("a good file").proxies[0].checks.kind {
+    match &loaded.config.expect("a valid file").proxies[0].checks.kind {
         CheckKind::Protocol(conversation) => conversation.steps.clone(),
         other => panic!("{other:?}"),
     }
 }
 
-/// What a check sends.
+/// The messages that a check sends.
 fn sent(option: &str) -> Vec<Vec<u8>> {
     let sent = steps(option).into_iter().filter_map(|step| match step {
         Step::Send(bytes) => Some(bytes),
@@ -31,7 +31,7 @@ fn sent(option: &str) -> Vec<Vec<u8>> {
 }
 
 /// The status, code and info that a check's expectation at `index` gives for a response. `None`: more input is needed.
-fn judge(
+fn verdict_for(
     (option, index): (&str, usize),
     input: &[u8],
     ended: bool,
@@ -40,7 +40,8 @@ fn judge(
         Step::Expect(expectation) => Some(expectation),
         _ => None,
     });
-    let verdict = steps.nth(index).expect("so many answers").evaluate(input, ended)?;
+    let verdict =
+        steps.nth(index).expect("the check has this many expect steps").evaluate(input, ended)?;
     let verdict = verdict.unwrap_or_else(|verdict| verdict);
     Some((verdict.status, verdict.code, verdict.info))
 }
@@ -94,7 +95,7 @@ const LDAP: (&str, usize) = ("ldap-check", 0);
 const SPOP: (&str, usize) = ("spop-check", 0);
 
 fn packet(number: u8, payload: &[u8]) -> Vec<u8> {
-    let length = u8::try_from(payload.len()).expect("short");
+    let length = u8::try_from(payload.len()).expect("the length fits in one byte");
     [&[length, 0, 0, number], payload].concat()
 }
 
@@ -169,7 +170,7 @@ fn responses_get_the_same_verdicts_as_in_haproxy() {
     for (expectation, input, expected) in cases {
         let expected = expected.map(|(status, code, info)| (status, code, info.to_owned()));
         assert_eq!(
-            judge(*expectation, input, false),
+            verdict_for(*expectation, input, false),
             expected,
             "{expectation:?} {}",
             input.escape_ascii()
@@ -191,7 +192,11 @@ fn no_response_panics_and_every_close_gives_a_verdict() {
     for expectation in expectations {
         for seed in seeds {
             for length in 0..=seed.len() {
-                assert_ne!(judge(expectation, &seed[..length], true), None, "{expectation:?}");
+                assert_ne!(
+                    verdict_for(expectation, &seed[..length], true),
+                    None,
+                    "{expectation:?}"
+                );
             }
         }
     }
@@ -203,7 +208,7 @@ fn a_lone_expect_keeps_the_uri_of_defaults() {
         let text = format!("defaults\n {lines}\nbackend b\n http-check expect status 200\n");
         let files = Memory::new().with("a.cfg", text.as_str());
         let config = load(&[PathBuf::from("a.cfg")], &Options::default(), &files).config;
-        let kind = &config.expect("a good file").proxies[0].checks.kind;
+        let kind = &config.expect("a valid file").proxies[0].checks.kind;
         let CheckKind::Http(steps) = kind else { panic!("{kind:?}") };
         let StepAction::Request(request) = &steps[0].action else { panic!("{steps:?}") };
         assert_eq!((&*request.method, request.uri.text()), ("HEAD", "/up"));

@@ -1,4 +1,4 @@
-//! A restriction is enforced or an error; every other line without effect is a warning.
+//! A restriction that cannot be enforced is an error; any other line without effect is a warning.
 
 use haproxy_cfg::algorithms::HAS_OPENSSL;
 use haproxy_cfg::diagnostics::Usage;
@@ -13,7 +13,7 @@ pub(super) fn named(loaded: &Loaded) -> Vec<(u32, &str)> {
     let all = loaded.findings.iter().filter(|it| it.code == Usage::NotActedOn.into());
     all.map(|it| {
         assert_eq!(it.class, HaproxyLevel::Warning);
-        let line = loaded.sources.location(it.primary.as_ref().expect("a place").span).line;
+        let line = loaded.sources.location(it.primary.as_ref().expect("a location").span).line;
         (line, it.message.trim_start_matches('\'').trim_end_matches("' has no effect here"))
     })
     .collect()
@@ -73,7 +73,7 @@ fn each_line_without_effect_is_a_warning_that_zero_warning_does_not_count() {
 }
 
 #[test]
-fn a_default_list_is_reported_once_and_only_if_a_line_uses_it() {
+fn a_default_cipher_list_is_reported_once_and_only_if_used() {
     let with = |option: &str| {
         read(&format!(
             "global\n ssl-default-server-ciphers HIGH:DHE-RSA-AES128-SHA\n\
@@ -112,7 +112,7 @@ fn external_checks_need_insecure_fork_wanted() {
 }
 
 #[test]
-fn openlibs_closes_the_libraries_that_it_does_not_name() {
+fn openlibs_disables_unlisted_libraries() {
     let closed = |list: &str| {
         let config = read(&format!("global\n tune.lua.openlibs {list}")).config?;
         Some(config.global.lua.closed.join(" "))
