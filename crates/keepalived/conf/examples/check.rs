@@ -1,5 +1,5 @@
-//! Checks files as `standfast check` does, without looking at this machine, and tells how long it
-//! took: `cargo run -p standfast-keepalived-conf --example check FILE…`.
+//! Checks files as `standfast check` does, without the host checks, and prints the elapsed time: `cargo run -p
+//! standfast-keepalived-conf --example check FILE…`.
 
 use std::path::PathBuf;
 use std::time::Instant;

@@ -10,21 +10,20 @@ use crate::model::{Family, Instance, Model};
 
 /// The protocol number of VRRP.
 const VRRP: u8 = 112;
-/// That of the authentication header, behind which an advert may be.
+/// The protocol number of the IPsec authentication header, which may precede an advert.
 const AH: u8 = 51;
 
-/// A firewall that drops adverts. `Display` says so in one sentence, without a full stop.
+/// A firewall rule that drops adverts. `Display` describes it in one sentence, without a full stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Barrier {
-    /// The virtual routers whose adverts they are.
+    /// The virtual routers whose adverts are dropped.
     pub instances: Vec<String>,
-    /// Where they arrive or leave.
     pub interface: String,
-    /// They are sent from here.
+    /// The adverts are outgoing.
     pub leaves: bool,
-    /// Their protocol number.
+    /// The IP protocol number.
     pub protocol: u8,
-    /// Where they are dropped.
+    /// The rule or policy that drops them.
     pub place: RuleLocation,
 }
 
@@ -37,23 +36,22 @@ pub struct Adverts(Vec<AdvertPacket>);
 struct AdvertPacket {
     instance: String,
     interface: String,
-    /// The kernel's number of the interface.
     index: u32,
     family: Family,
-    /// It is sent from here.
+    /// The advert is outgoing.
     leaves: bool,
     protocol: u8,
-    /// It is no answer to an advert of ours.
+    /// Connection tracking does not see it as a reply to one of our adverts.
     is_new: bool,
-    /// The header of IP. `None`: that differs from advert to advert, or only its sender knows.
+    /// The IP header. `None`: the byte varies between adverts, or is known only to the sender.
     network: Vec<Option<u8>>,
     /// The first bytes of the advert.
     transport: Vec<Option<u8>>,
 }
 
 impl Adverts {
-    /// One that arrives and one that leaves, for each virtual router. `index`: that of an interface, 0 if
-    /// there is none. `source`: from where this node sends the adverts of a router, if that is known.
+    /// Builds one incoming and one outgoing advert per virtual router. `index` returns an interface's index, or 0 if it
+    /// does not exist. `source` returns this node's source address for a router, if known.
     pub fn of(
         model: &Model,
         index: impl Fn(&str) -> u32,
@@ -69,7 +67,7 @@ impl Adverts {
             let version = if instance.version == Version::V2 { 0x21 } else { 0x31 };
             for leaves in [false, true] {
                 let (from, to, is_new) = match &instance.transport {
-                    // Any other node may have sent what arrives.
+                    // Incoming adverts may come from any other node.
                     Transport::Multicast { group } => (own.filter(|_| leaves), Some(*group), true),
                     Transport::Unicast { peers } => {
                         let Some(peer) = peers.first().map(|peer| peer.address) else { continue };
@@ -96,7 +94,7 @@ impl Adverts {
         Self(packets)
     }
 
-    /// Which of these rules drop them, whatever else they look at.
+    /// Finds the rules that drop the adverts regardless of the unknown bytes.
     pub fn barriers(self, rules: &Ruleset) -> Vec<Barrier> {
         let mut found: Vec<Barrier> = Vec::new();
         for advert in self.0 {
@@ -140,7 +138,7 @@ impl fmt::Display for Barrier {
 }
 
 impl Barrier {
-    /// What comes of it, in a sentence that may follow a colon.
+    /// The effect on failover, as a clause that may follow a colon.
     #[must_use]
     pub fn consequence(&self) -> &'static str {
         if self.leaves {
@@ -150,17 +148,17 @@ impl Barrier {
         }
     }
 
-    /// The command that lets them pass.
+    /// The command that allows the adverts.
     #[must_use]
     pub fn remedy(&self) -> String {
         let RuleLocation { family, table, chain, .. } = &self.place;
-        // Its table is written anew at each of its reloads, and may be its own alone.
+        // firewalld rewrites its table on every reload, and may own it exclusively.
         if table == "firewalld" && !self.leaves {
             let zone = chain.strip_prefix("filter_IN_").map(|it| format!(" --zone={it}"));
             let zone = zone.unwrap_or_default();
             return firewalld(format!("{zone} --add-protocol={}", self.protocol).trim_start());
         }
-        // The tables of `iptables` are written by itself.
+        // Tables of `iptables` must be changed with `iptables`.
         let is_known = ["filter", "raw", "mangle", "nat", "security"].contains(&table.as_str());
         if is_known && *family != "inet" && chain.chars().all(|c| c.is_ascii_uppercase()) {
             let program = if *family == "ip6" { "ip6tables" } else { "iptables" };
@@ -175,14 +173,14 @@ impl Barrier {
     }
 }
 
-/// The command that makes this change to firewalld, now and for good. `--reload` would take away what was allowed
-/// without `--permanent`, such as the port of SSH.
+/// The command that applies a change to firewalld, both at run time and permanently. `--reload` would discard rules
+/// that were added without `--permanent`, such as the SSH port.
 #[must_use]
 pub fn firewalld(change: &str) -> String {
     format!("firewall-cmd {change} && firewall-cmd --permanent {change}")
 }
 
-/// Where connections to this address are dropped, from whomever they come by this interface (name and index).
+/// The rule that drops connections from any client to this address on an interface (name and index).
 #[must_use]
 pub fn drops_clients(
     rules: &Ruleset,
@@ -193,7 +191,7 @@ pub fn drops_clients(
     drops_new(rules, interface, (family, Some(to.ip())), (TCP, to.port()))
 }
 
-/// Where datagrams to this port are dropped that are no answers, whatever their addresses are.
+/// The rule that drops new UDP flows to this port, regardless of their addresses.
 #[must_use]
 pub fn drops_datagrams(
     rules: &Ruleset,
@@ -223,7 +221,7 @@ fn drops_new(
     if let Fate::Dropped(place) = fate { Some(place) } else { None }
 }
 
-/// A header of IP, as far as it is the same in all adverts.
+/// An IP header in which only the addresses and the protocol are known.
 fn header(
     family: Family,
     (from, to): (Option<IpAddr>, Option<IpAddr>),
@@ -275,7 +273,7 @@ vrrp_instance WEB {
         let (own, peer, group) =
             (own.map(Some), [192, 0, 2, 2].map(Some), [224, 0, 0, 18].map(Some));
         assert_eq!(ends(&unicast), [(false, [peer, own].concat()), (true, [own, peer].concat())]);
-        // Who sends what arrives is not known.
+        // The source of incoming multicast adverts is unknown.
         assert_eq!(
             ends(VRRP),
             [(false, [[None; 4], group].concat()), (true, [own, group].concat())]

@@ -1,12 +1,12 @@
 //! Non-UTF-8 bytes (Latin-1, GBK). Each is mapped to a private-use character, so that a password keeps the same bytes
 //! as in Keepalived.
 
-/// The stand-in of a byte is this plus the byte: U+F780 to U+F7FF.
+/// The substitute for a byte is this value plus the byte: U+F780 to U+F7FF.
 const BASE: u32 = 0xf700;
-/// Bytes of a stand-in in the text.
+/// The length of a substitute in UTF-8.
 pub(crate) const STAND_IN_LENGTH: usize = 3;
 
-/// The text of a file.
+/// Decodes a file, substituting each invalid byte.
 pub(crate) fn to_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -17,7 +17,7 @@ pub(crate) fn to_text(bytes: &[u8]) -> String {
     text
 }
 
-/// A word as it stands in its file.
+/// Restores the bytes that a word has in its file.
 pub fn of_text(text: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(text.len());
     for c in text.chars() {

@@ -7,11 +7,11 @@ use findings::files::{FileSystem, ReadError, RealFiles};
 
 use crate::preprocess::include;
 
-/// The running system, but for executable files: Keepalived reads none.
+/// The real file system, except that executable files are refused, as in Keepalived.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct PlainFiles;
 
-/// Why a file is not read, whatever is in it.
+/// The error for a file that is refused because of its type or mode.
 #[must_use]
 pub fn refusal(path: &Path) -> Option<ReadError> {
     let refused = std::fs::metadata(path).is_ok_and(|found| {
@@ -21,11 +21,10 @@ pub fn refusal(path: &Path) -> Option<ReadError> {
     refused.then(|| ReadError::Other(reason.to_owned()))
 }
 
-/// Reads the main file. As in Keepalived it may be a pattern: then it reads like a file that includes
-/// what the pattern matches.
+/// Reads the main file. As in Keepalived, the path may be a pattern, which is treated as an include of its matches.
 ///
 /// # Errors
-/// It cannot be read, and matches nothing.
+/// The file cannot be read, and the path matches nothing as a pattern.
 pub fn read_main(files: &dyn FileSystem, path: &Path) -> Result<Vec<u8>, ReadError> {
     match files.read(path) {
         Err(ReadError::Missing) if matches_files(files, path) => {

@@ -10,7 +10,7 @@ use crate::preprocess::{is_space, is_space_byte};
 /// A piece of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Piece {
-    /// A word: the text that counts, and all of it with its quotes.
+    /// `text` is the content of the word; `written` includes its quotes.
     Word {
         text: Range<usize>,
         written: Range<usize>,
@@ -20,7 +20,7 @@ pub(crate) enum Piece {
     Close(usize),
 }
 
-/// Reads one piece at or after byte `at`; with it comes the place to go on from.
+/// Reads one piece at or after byte `at`. Also returns the offset to continue from.
 pub(crate) fn piece(line: &str, at: usize) -> Option<(Piece, usize)> {
     let start = at + line.as_bytes()[at..].iter().position(|b| !is_space_byte(*b))?;
     let rest = &line[start..];
@@ -34,7 +34,7 @@ pub(crate) fn piece(line: &str, at: usize) -> Option<(Piece, usize)> {
         b'{' => Some((Piece::Open(start), start + 1)),
         b'}' => Some((Piece::Close(start), start + 1)),
         b'"' => {
-            // An open quote has been reported with the comments; it reaches to the end.
+            // Comment stripping has already reported an unclosed quote. It extends to the end of the line.
             let (end, next) = match rest[1..].find('"') {
                 Some(i) => (start + 1 + i, start + i + 2),
                 None => (line.len(), line.len()),
@@ -48,7 +48,7 @@ pub(crate) fn piece(line: &str, at: usize) -> Option<(Piece, usize)> {
     }
 }
 
-/// How long the unquoted word at the start of `text` is.
+/// The length of the unquoted word at the start of `text`.
 fn word_length(text: &str) -> usize {
     let bytes = text.as_bytes();
     let mut i = 0;
@@ -82,8 +82,8 @@ const TELLING: [bool; 256] = {
 /// The search for the end of a template stops after this many bytes, so that a line of braces costs linear time.
 const MAX_TEMPLATE: usize = 512;
 
-/// How long the `{{ … }}` or `{% … %}` of a template at the start of `text` is: nobody filled it
-/// in, and it is one word so that it is reported as one.
+/// The length of an unrendered `{{ … }}` or `{% … %}` template tag at the start of `text`. It is lexed as one word, so
+/// that it causes one finding.
 fn template_length(text: &str) -> Option<usize> {
     let close = match text.as_bytes() {
         [b'{', b'{', ..] => "}}",
@@ -104,13 +104,12 @@ pub(crate) struct ScriptWord {
     pub(crate) quoted: bool,
 }
 
-/// Splits as the keywords that take a command do: `'…'` and `"…"` group and may be glued to other
-/// text, and a backslash, within quotes too, makes the next character literal or is one of
+/// Splits the line of a keyword that takes a command. `'…'` and `"…"` group words and may adjoin other text. A
+/// backslash, also within quotes, makes the next character literal or starts one of
 /// `\a \b \E \f \n \r \t \v \ooo \xHH \cC`.
 ///
 /// # Errors
-/// Where a quote opens that is never closed. As in Keepalived, that is no error for the last
-/// character of the line.
+/// The offset of an unclosed quote. As in Keepalived, a quote that is the last character of the line is not an error.
 pub(crate) fn script_words(line: &str, range: Range<usize>) -> Result<Vec<ScriptWord>, usize> {
     let mut words = Vec::new();
     let mut word: Option<ScriptWord> = None;

@@ -9,31 +9,28 @@ use crate::diagnostic::Diagnostic;
 use crate::preprocess::Preprocessor;
 use crate::tree::Tree;
 
-/// What decides, beside the files, how a configuration reads.
+/// Options that affect how a configuration is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// What `@ID` is compared with, and `${_INSTANCE}`: option `-i`, by default the first label
-    /// of the host's name.
+    /// The id that `@ID` is compared with, and the value of `${_INSTANCE}`: option `-i`, by default the first label of
+    /// the host name.
     pub config_id: String,
-    /// Option `-e`: every include insists that its files are there.
+    /// Option `-e`: a missing file is an error in every include.
     pub all_checks: bool,
-    /// Where `${_RANDOM}` starts from.
+    /// The seed of `${_RANDOM}`.
     pub seed: u64,
 }
 
-/// A loaded configuration.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// What the text says.
     pub tree: Tree,
-    /// Where it says it.
     pub sources: SourceMap,
-    /// What is wrong with it so far: files, preprocessor, braces, quotes.
+    /// Findings about files, preprocessing, braces and quotes.
     pub diagnostics: Vec<Diagnostic>,
 }
 
-/// Loads the configuration at `path`. Whatever is wrong is told in the diagnostics, an unreadable
-/// file among it; the tree holds what could be read.
+/// Loads the configuration at `path`. All errors, including an unreadable file, become diagnostics; the tree holds what
+/// could be read.
 #[must_use]
 pub fn load(files: &dyn FileSystem, path: &Path, options: &Options) -> Loaded {
     let mut source = Preprocessor::open(files, options, path);
@@ -42,7 +39,7 @@ pub fn load(files: &dyn FileSystem, path: &Path, options: &Options) -> Loaded {
     Loaded { tree, sources: source.sources, diagnostics: source.diagnostics.into_vec() }
 }
 
-/// Loads text that is in no file; includes find nothing.
+/// Loads a configuration from a string. Includes match nothing.
 #[must_use]
 pub fn load_text(text: &str, options: &Options) -> Loaded {
     let path = Path::new("keepalived.conf");

@@ -13,10 +13,10 @@ use crate::keywords::{self, BlockId, Role, Value};
 use crate::preprocess::Preprocessor;
 use crate::tree::{Block, Item, Token, Tree};
 
-/// Blocks within blocks; the language needs five.
+/// The maximum nesting depth; the language needs five.
 const MOST_DEEP: usize = 32;
 
-/// The tree while it grows.
+/// The tree under construction.
 pub(crate) struct Nesting {
     root: Vec<Item>,
     readers: [Reader; 3],
@@ -31,19 +31,19 @@ enum Process {
     Checker,
 }
 
-/// Where one of Keepalived's processes is in the file.
+/// The parsing state of one of Keepalived's processes.
 #[derive(Default)]
 struct Reader {
     process: Process,
     open: Vec<Open>,
-    /// The items of the open blocks: a block that ends takes its own from the end.
+    /// A stack of the items of all open blocks. A block takes its items off the end when it closes.
     items: Vec<Item>,
     last: Last,
-    /// Open braces of another reader's block.
+    /// The number of open braces in another reader's block, which this reader skips.
     skipped: usize,
-    /// The first of its own blocks that it has skipped with that.
+    /// The first of this reader's own blocks that was skipped along with it.
     missed: Option<Token>,
-    /// Ignored `{`: as many `}` at the top level are no further errors.
+    /// The number of ignored `{`. That many `}` at the top level are not reported.
     ignored: usize,
     /// A block whose `}` is indented less than its keyword, and that `}`.
     suspect: Option<(Span, Span)>,
@@ -62,7 +62,7 @@ enum Last {
 struct Open {
     item: Item,
     brace: Span,
-    /// `None`: an unknown block at the top level, or within one. Its lines count for nothing, so it is one error.
+    /// `None`: an unknown top-level block, or a block within one. Its lines are ignored, so it causes only one error.
     kind: Option<BlockId>,
     /// Where its items begin in [`Reader::items`].
     first: usize,
@@ -75,7 +75,7 @@ impl Nesting {
         Self { root: Vec::new(), readers }
     }
 
-    /// The block that the next line stands in.
+    /// The block that contains the next line.
     pub(crate) fn kind(&self) -> Option<BlockId> {
         self.readers.iter().find(|it| it.skipped == 0)?.kind()
     }
@@ -108,7 +108,7 @@ impl Reader {
         self.open.last().map_or(Some(BlockId::Root), |open| open.kind)
     }
 
-    /// Whether the tree gets this block of the top level from this reader.
+    /// Whether this reader adds the top-level block with this keyword to the tree.
     fn owns(&self, keyword: &str) -> bool {
         let known = keywords::block(BlockId::Root).find(keyword).filter(|it| it.opens_block());
         let owner = match known.map(|it| it.role) {
@@ -119,7 +119,7 @@ impl Reader {
         owner == self.process
     }
 
-    /// Whether what it reads now goes into the tree, and its errors are reported.
+    /// Whether the current line goes into the tree, and its errors are reported.
     fn counts(&self) -> bool {
         self.open
             .first()
@@ -158,7 +158,7 @@ impl Reader {
         self.open.push(Open { item, brace, kind, first: self.items.len() });
     }
 
-    /// Something other than a `{` comes.
+    /// Called when the next token is not `{`. Reports it if a block keyword needed one.
     fn expect_brace(&mut self, source: &mut Preprocessor<'_>) {
         if std::mem::take(&mut self.last) == Last::Head
             && let Some(Open { item, brace, .. }) = self.open.last().filter(|_| self.counts())
@@ -200,7 +200,7 @@ impl Reader {
         }
     }
 
-    /// The error for a `{` that is ignored, behind a line with this keyword.
+    /// The error for an ignored `{` after a line with this keyword.
     fn unexpected(&mut self, brace: Span, keyword: Option<Token>) -> Diagnostic {
         let mut around = self.open.iter().map(|open| open.kind).chain([Some(BlockId::Root)]);
         match keyword.filter(|keyword| around.any(|kind| child(kind, keyword).is_some())) {
@@ -292,7 +292,7 @@ impl Reader {
     }
 }
 
-/// How far `span` is from the margin, if it begins its line. A tab counts as eight.
+/// The indentation of `span`, if it begins its line. A tab counts as eight.
 fn indentation(span: Span, source: &Preprocessor<'_>) -> Option<usize> {
     if span.trail != TrailId::NONE {
         return None;

@@ -18,24 +18,19 @@ use crate::tree::Tree;
 /// The configuration of one node.
 #[derive(Clone, Copy, Debug)]
 pub struct Node<'a> {
-    /// Its text.
     pub sources: &'a SourceMap,
-    /// What the text says.
     pub tree: &'a Tree,
-    /// What it means.
     pub model: &'a Model,
 }
 
-/// The findings, and the text of all nodes that they point into.
+/// The findings, and the merged sources that they refer to.
 #[derive(Clone, Debug, Default)]
 pub struct Paired {
-    /// All files of all nodes.
     pub sources: SourceMap,
-    /// What does not fit together.
     pub diagnostics: Vec<Diagnostic>,
 }
 
-/// Compares the nodes. What is wrong with each by itself is not repeated.
+/// Compares the nodes. Findings about a single node are not repeated.
 #[must_use]
 pub fn check(nodes: &[Node<'_>]) -> Paired {
     let mut sources = SourceMap::new();
@@ -53,7 +48,7 @@ pub fn check(nodes: &[Node<'_>]) -> Paired {
     Paired { sources, diagnostics: found }
 }
 
-/// Each announced address needs a second node. Not all need have it: a node may serve some of them only.
+/// Reports announced addresses that only one node has. A node need not have all of them.
 fn announcements(sides: &[Side<'_>], found: &mut Vec<Diagnostic>) {
     if sides.len() < 2 {
         return;
@@ -91,7 +86,7 @@ struct Member<'a> {
 }
 
 impl Member<'_> {
-    /// The place of a keyword's value, or the instance's name if nobody wrote it.
+    /// The span of a keyword's value, or of the instance's name if the keyword is absent.
     fn at(&self, keyword: &str) -> Span {
         self.span(self.instance.place(keyword))
     }
@@ -115,7 +110,7 @@ impl Member<'_> {
         }
     }
 
-    /// The block of that keyword in the instance, or its name.
+    /// The span of a keyword within the instance, or else of the instance's name.
     fn block(&self, keyword: &str) -> Span {
         let item = self.tree.instance(&self.instance.name);
         let block = item.and_then(|item| first(item.items(), keyword));
@@ -123,8 +118,8 @@ impl Member<'_> {
     }
 }
 
-/// Puts together what belongs together: the same addresses, else the same router id, else the
-/// same name. At most one router of each node.
+/// Matches routers across nodes: by addresses, else by router id, else by name. A group has at most one router of each
+/// node.
 fn groups<'a>(sides: &[Side<'a>]) -> Vec<Vec<Member<'a>>> {
     let mut groups: Vec<Vec<Member<'a>>> = Vec::new();
     for (index, side) in sides.iter().enumerate() {
@@ -181,7 +176,7 @@ fn compare(group: &[Member<'_>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>
         return;
     }
     for other in others {
-        // Different addresses under one id are two routers, and nothing else needs to agree.
+        // Different addresses under one id are separate routers, so nothing else needs to match.
         if !identity(one, other, found) {
             continue;
         }
@@ -211,7 +206,7 @@ fn compare(group: &[Member<'_>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>
     }
 }
 
-/// Router id and addresses. Whether the two are one virtual router at all.
+/// Compares router ids and addresses. Returns whether both are the same virtual router.
 fn identity(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) -> bool {
     let (a, b) = (one.instance, other.instance);
     let (ours, theirs) = (one.addresses(), other.addresses());
@@ -272,7 +267,7 @@ fn excluded(has: &Member<'_>, lacks: &Member<'_>, found: &mut Vec<Diagnostic>) {
     }
 }
 
-/// Points at what both nodes say about a keyword.
+/// Adds labels for both nodes' values of a keyword.
 fn both(
     diagnostic: Diagnostic,
     one: &Member<'_>,
@@ -382,7 +377,7 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
                 break;
             }
         }
-        // Who has no `auth_hmac` drops signed adverts: they are too long.
+        // A node without `auth_hmac` drops signed adverts because they are too long.
         (Auth::Hmac(hmac), Auth::None) | (Auth::None, Auth::Hmac(hmac)) => {
             if hmac.mode != HmacMode::ReceiveOnly {
                 let message = "one node signs its adverts, and the other has no `auth_hmac`";
@@ -451,7 +446,7 @@ fn transport(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) 
     }
 }
 
-/// Whether `to` is told about by `from`.
+/// Checks that `from` lists `to` as a unicast peer, and accepts its TTL.
 fn peers(from: &Member<'_>, to: &Member<'_>, found: &mut Vec<Diagnostic>) {
     let (Transport::Unicast { peers }, Transport::Unicast { .. }) =
         (&from.instance.transport, &to.instance.transport)
@@ -479,7 +474,7 @@ fn peers(from: &Member<'_>, to: &Member<'_>, found: &mut Vec<Diagnostic>) {
         .report_to(found);
 }
 
-/// Whether two nodes may read differently what is the same here, where both have one `@ID` and one file for a path.
+/// Whether the files may read differently on the real nodes. This check uses one `@ID` and one file per path for both.
 fn may_differ(one: &SourceMap, other: &SourceMap) -> bool {
     let is_chosen = |line: &str| line.starts_with('@') && !line.starts_with("@standfast");
     one.files().any(|(_, file)| {
@@ -489,7 +484,8 @@ fn may_differ(one: &SourceMap, other: &SourceMap) -> bool {
     })
 }
 
-/// Addresses that were copied with the file, and cannot be right on both nodes. `nodes`: how many the group has.
+/// Reports addresses that were copied with the file and cannot be right on both nodes. `nodes` is the size of the
+/// group.
 fn copied(one: &Member<'_>, other: &Member<'_>, nodes: usize, found: &mut Vec<Diagnostic>) {
     let (a, b) = (one.instance, other.instance);
     if let Some(source) = a.source.filter(|_| a.source == b.source) {
@@ -501,7 +497,7 @@ fn copied(one: &Member<'_>, other: &Member<'_>, nodes: usize, found: &mut Vec<Di
             .report_to(found);
         return;
     }
-    // One list does for all nodes if it has them all. Where both addresses are known, `peers` tells which it lacks.
+    // A shared list is fine if it names all nodes. If both source addresses are known, `peers` reports the missing one.
     let (listed, are_known) = (one.peers(), a.source.is_some() && b.source.is_some());
     if !are_known && (1..nodes).contains(&listed.len()) && listed == other.peers() {
         Pair::Peers
@@ -547,7 +543,7 @@ fn priorities(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>)
     both(diagnostic, one, other, "priority", text).report_to(found);
 }
 
-/// Whether the weights of the node that wins when all is well can make another win.
+/// Reports weights that are too small to make the preferred node lose the election.
 fn weights(group: &[Member<'_>], found: &mut Vec<Diagnostic>) {
     let Some(winner) = group.iter().max_by_key(|m| reach(m.instance, m.model).most) else { return };
     let own = reach(winner.instance, winner.model);
@@ -585,7 +581,7 @@ fn weights(group: &[Member<'_>], found: &mut Vec<Diagnostic>) {
         )).report_to(found);
 }
 
-/// Whether a node is in FAULT just when it is needed: it tracks the only other one by BFD.
+/// Reports a node that tracks its only peer by BFD, and so is in FAULT exactly when it is needed.
 fn tracked_peer(member: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) {
     let mut theirs = member.peers();
     theirs.extend(other.instance.source);
@@ -603,7 +599,7 @@ fn tracked_peer(member: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnos
     }
 }
 
-/// Pairs of routers that move together on one node must do so on all.
+/// Checks that routers in one sync group on one node are grouped on all nodes.
 fn sync_groups(groups: &[Vec<Member<'_>>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>) {
     for (index, side) in sides.iter().enumerate() {
         for sync in &side.node.model.sync_groups {

@@ -16,11 +16,10 @@ pub(crate) struct Parser<'p, 'f> {
     nesting: Nesting,
     /// The first word of the item that is being read, if there is one.
     keyword: Option<Token>,
-    /// The words after it; kept for the room.
+    /// The arguments of that item. The buffer is reused.
     args: Vec<Token>,
 }
 
-/// Reads everything.
 pub(crate) fn parse(source: &mut Preprocessor<'_>) -> Tree {
     let mut parser = Parser { source, nesting: Nesting::new(), keyword: None, args: Vec::new() };
     let (mut line, mut pieces) = (Line::default(), Vec::new());
@@ -46,7 +45,7 @@ pub(crate) fn parse(source: &mut Preprocessor<'_>) -> Tree {
 }
 
 impl Parser<'_, '_> {
-    /// A line that stands in its file as it counts.
+    /// Parses a line that needs no preprocessing.
     fn plain(&mut self, file: FileId, text: &str, pieces: &[Plain]) {
         let mut words = Span::new(file, 0, 0);
         for (i, piece) in pieces.iter().enumerate() {
@@ -79,7 +78,7 @@ impl Parser<'_, '_> {
         self.finish_item(words, None);
     }
 
-    /// Any line.
+    /// Parses a preprocessed line.
     fn line(&mut self, line: &Line) {
         let text = line.text();
         let mut at = 0;
@@ -141,14 +140,14 @@ impl Parser<'_, '_> {
         self.finish_item(words, script);
     }
 
-    /// Makes an item of the words that were read, if there are any.
+    /// Builds an item from the pending words, if there are any.
     fn finish_item(&mut self, line_span: Span, script: Option<Box<Script>>) {
         let Some(keyword) = self.keyword.take() else { return };
         self.source.count_words(1 + self.args.len(), line_span);
         let args = match self.args.len() {
             0 => Words::None,
             1 => self.args.pop().map_or(Words::None, Words::One),
-            // Just as much room as they need: a large file has hundreds of thousands of items.
+            // Allocate the exact size: a large file has hundreds of thousands of items.
             count => {
                 let mut args = Vec::with_capacity(count);
                 args.append(&mut self.args);
@@ -174,9 +173,9 @@ impl Parser<'_, '_> {
         }
     }
 
-    /// Whether a brace that is glued to the words read last is part of a value (`auth_pass 12{4`), and
-    /// not the start of a block. `closed`: whether the line has its `}` as well. What follows is no line
-    /// of its own, and may be half a password.
+    /// Whether a brace directly after the last word is part of a value (`auth_pass 12{4`) rather than the start of a
+    /// block. `closed` returns whether the line also has its `}`. The rest of the line may be half a password, so it
+    /// must not be parsed as a new line.
     fn is_stray(&self, closed: impl Fn() -> bool) -> bool {
         let Some(keyword) = self.keyword.as_ref().filter(|_| !self.args.is_empty()) else {
             return false;

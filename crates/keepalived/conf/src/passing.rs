@@ -23,20 +23,19 @@ use crate::model::vrrp::Auth;
 use crate::model::webhook::Webhooks;
 use crate::model::{Model, Outside, Secret};
 
-/// What of a model is passed on.
+/// The part of a model that a role receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
-    /// All of it.
     Whole,
     /// All but the virtual servers, their groups and `SSL`.
     Failover,
     /// `global_defs`, the virtual servers and what their checks refer to.
     Balancer,
-    /// What a role without privileges may show: all but secrets.
+    /// Everything except secrets, for unprivileged roles.
     Shown,
 }
 
-/// Bytes that are no model.
+/// The bytes are not a valid encoded model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PassingError(postcard::Error);
 
@@ -51,7 +50,7 @@ impl std::error::Error for PassingError {}
 /// Writes a share of the model.
 ///
 /// # Errors
-/// When writing fails, or a path of the model is no text.
+/// Writing fails, or a path in the model is not valid UTF-8.
 pub fn encode(model: &Model, share: Share, mut to: impl io::Write) -> io::Result<()> {
     write_model(model, share, &mut to)
 }
@@ -73,10 +72,10 @@ fn write_model(model: &Model, share: Share, to: &mut dyn io::Write) -> io::Resul
     Ok(())
 }
 
-/// Writes what was encoded before, with new answers of the machine.
+/// Copies an encoded model, replacing its host snapshot.
 ///
 /// # Errors
-/// When writing fails, or the bytes are no encoded model.
+/// Writing fails, or the bytes are not an encoded model.
 pub fn encode_anew(
     bytes: &[u8],
     outside: &Outside,
@@ -88,7 +87,7 @@ pub fn encode_anew(
     to.write_all(rest)
 }
 
-/// Keys are for the failover role.
+/// Writes the host snapshot. Only the failover role and the whole model get the keys.
 fn write_outside(
     to: &mut dyn io::Write,
     frame: &mut Vec<u8>,
@@ -104,7 +103,7 @@ fn write_outside(
     }
 }
 
-/// The length goes first. `frame` is memory to be used again.
+/// Writes a length-prefixed record. `frame` is a reusable buffer.
 fn write_frame(
     to: &mut dyn io::Write,
     frame: &mut Vec<u8>,
@@ -118,17 +117,17 @@ fn write_frame(
     to.write_all(frame)
 }
 
-/// Bytes that say how long a frame is, or how many there are.
+/// The size of a length or count field.
 const LENGTH: usize = size_of::<u32>();
 
 fn length(length: usize) -> io::Result<[u8; LENGTH]> {
     Ok(u32::try_from(length).map_err(io::Error::other)?.to_le_bytes())
 }
 
-/// The model that was encoded; what was not in the share is empty.
+/// Decodes a model. Parts that were not in the share are empty.
 ///
 /// # Errors
-/// When the bytes are not the whole of an encoded model.
+/// The bytes are not exactly one encoded model.
 pub fn decode(bytes: &[u8]) -> Result<Model, PassingError> {
     let passed = Passed::open(bytes)?;
     let mut model = passed.model()?;
@@ -139,14 +138,12 @@ pub fn decode(bytes: &[u8]) -> Result<Model, PassingError> {
     Ok(model)
 }
 
-/// An encoded model. Its virtual servers are decoded one by one, so that many thousands need never
-/// be in memory together; and since those of two models are equal if their bytes are, a reload need
-/// not decode what did not change.
+/// An encoded model. Its virtual servers are decoded individually, so they never all have to be in memory. They can be
+/// compared as bytes, so a reload need not decode the unchanged ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Passed<'a> {
-    /// Everything but the virtual servers.
     pub head: EncodedHead<'a>,
-    /// The virtual servers, in the order of the file.
+    /// In file order.
     pub virtual_servers: Vec<EncodedServer<'a>>,
     outside: &'a [u8],
 }
@@ -160,16 +157,13 @@ pub struct EncodedHead<'a>(&'a [u8]);
 pub struct EncodedServer<'a>(&'a [u8]);
 
 impl<'a> Passed<'a> {
-    /// Finds the parts.
-    ///
-    /// # Errors
-    /// When the bytes are no encoded model.
+    /// Splits the bytes into records, without decoding them.
     pub fn open(bytes: &'a [u8]) -> Result<Self, PassingError> {
         let (outside, rest) = frame(bytes).ok_or(CUT)?;
         let (count, rest) = rest.split_first_chunk().ok_or(CUT)?;
         let count = u32::from_le_bytes(*count) as usize;
         let (head, mut rest) = frame(rest).ok_or(CUT)?;
-        // A false count must not ask for much memory.
+        // A corrupt count must not cause a large allocation.
         let mut virtual_servers = Vec::with_capacity(count.min(rest.len() / LENGTH));
         for _ in 0..count {
             let (server, after) = frame(rest).ok_or(CUT)?;
@@ -182,26 +176,18 @@ impl<'a> Passed<'a> {
         Ok(Self { head: EncodedHead(head), virtual_servers, outside })
     }
 
-    /// The model without its virtual servers.
-    ///
-    /// # Errors
-    /// When the bytes are no encoded model.
+    /// Decodes the model without its virtual servers.
     pub fn model(&self) -> Result<Model, PassingError> {
         Ok(Model { outside: whole(self.outside)?, ..whole(self.head.0)? })
     }
 }
 
 impl EncodedServer<'_> {
-    /// The virtual server.
-    ///
-    /// # Errors
-    /// When the bytes are no virtual server.
     pub fn decode(&self) -> Result<VirtualServer, PassingError> {
         whole(self.0)
     }
 }
 
-/// Something is cut short.
 const CUT: PassingError = PassingError(postcard::Error::DeserializeUnexpectedEnd);
 
 /// The first frame, and what follows it.
@@ -210,7 +196,7 @@ fn frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(u32::from_le_bytes(*length) as usize)
 }
 
-/// A value that takes all of the bytes.
+/// Decodes a value that must span all of the bytes.
 fn whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, PassingError> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
@@ -254,7 +240,7 @@ fn part(model: &Model, share: Share) -> Cow<'_, Model> {
     }
 }
 
-/// What of a model has no secrets, or had.
+/// The model for [`Share::Shown`], with secrets removed.
 fn shown(model: &Model) -> Model {
     let mut shown = Model {
         global: model.global.clone(),
@@ -279,7 +265,7 @@ fn shown(model: &Model) -> Model {
     shown
 }
 
-/// A virtual server without the password of the block `SSL`, of which each `SSL_GET` has a copy.
+/// A copy of a virtual server without the `SSL` block's password, which each `SSL_GET` contains.
 fn shown_server(server: &VirtualServer) -> VirtualServer {
     let mut shown = server.clone();
     for checker in shown.real_servers.iter_mut().flat_map(|real| real.checkers.iter_mut()) {

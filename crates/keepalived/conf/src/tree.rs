@@ -19,7 +19,7 @@ use smol_str::SmolStr;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
     /// The word as Keepalived sees it: expanded, without its quotes and escapes.
-    /// Nearly all words are short enough to need no memory of their own.
+    /// Nearly all words are short enough to be stored inline.
     pub text: SmolStr,
     /// The word as it is written, quotes included.
     pub span: Span,
@@ -28,7 +28,6 @@ pub struct Token {
 }
 
 impl Token {
-    /// The word.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
@@ -43,14 +42,11 @@ impl std::ops::Deref for Token {
     }
 }
 
-/// The words after a keyword. A single one, as most keywords have, needs no memory of its own.
+/// The words after a keyword. Most keywords have a single one, which needs no allocation.
 #[derive(Clone, Debug)]
 pub enum Words {
-    /// There are none.
     None,
-    /// There is one.
     One(Token),
-    /// There are more.
     Many(Box<[Token]>),
 }
 
@@ -83,7 +79,7 @@ impl PartialEq for Words {
 
 impl Eq for Words {}
 
-/// The words after a keyword as one that takes a command reads them, or a quote that is not closed.
+/// The words after a keyword when split as a command, or the span of an unclosed quote.
 pub(crate) type Script = Result<Vec<Token>, Span>;
 
 /// A line with its words, and the block that it opens.
@@ -93,11 +89,10 @@ pub struct Item {
     pub keyword: Token,
     /// The words after it, braces excluded.
     pub args: Words,
-    /// What stands between its braces.
     pub block: Option<Box<Block>>,
     /// From the first word to the last one.
     pub line_span: Span,
-    /// The words as keywords that take a command read them, where that makes a difference.
+    /// The words when split as a command, if the line has quotes or backslashes.
     pub(crate) script: Option<Box<Script>>,
 }
 
@@ -123,12 +118,11 @@ impl Item {
         std::iter::once(&self.keyword).chain(&self.args)
     }
 
-    /// The words after the keyword as the keywords that take a command read them: `'…'` and `"…"`
-    /// group words and may be glued to other text, and backslash escapes count. The first one is
-    /// the command, which is split the same way once more when it is run.
+    /// The words after the keyword, split as a command: `'…'` and `"…"` group words and may adjoin other text, and
+    /// backslash escapes apply. The first word is the command, which is split the same way again before it is run.
     ///
     /// # Errors
-    /// The place of a quote that is not closed.
+    /// The span of an unclosed quote.
     pub fn script_args(&self) -> Result<&[Token], Span> {
         match self.script.as_deref() {
             None => Ok(&self.args),
@@ -137,7 +131,7 @@ impl Item {
         }
     }
 
-    /// The place behind the last word, to point at something that is missing there.
+    /// The empty span after the last word, for pointing at something missing.
     #[must_use]
     pub fn end(&self) -> Span {
         let last = self.args.last().unwrap_or(&self.keyword).span;
@@ -145,7 +139,7 @@ impl Item {
     }
 }
 
-/// What stands between two braces.
+/// A pair of braces and its content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Block {
     /// The opening brace.
@@ -158,8 +152,8 @@ pub struct Block {
 
 /// A whole configuration.
 ///
-/// Its `Display` writes it out again, one item a line. That text, loaded, gives the same tree, save
-/// for spans, as long as no word holds a backslash.
+/// Its `Display` writes one item per line. Loading that text gives the same tree, except for spans, provided that no
+/// word contains a backslash.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tree {
     /// The root level.

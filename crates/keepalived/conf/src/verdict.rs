@@ -5,11 +5,11 @@
 
 use crate::diagnostic::{Class, Diagnostic};
 
-/// Nothing to complain about.
+/// No findings that Keepalived would report.
 pub const CLEAN: u8 = 0;
-/// It stops at once: a missing argument.
+/// Keepalived exits immediately, as for a missing argument.
 pub const FATAL: u8 = 2;
-/// It could not run like this.
+/// The configuration cannot run.
 pub const CANNOT_RUN: u8 = 4;
 /// Any error, warning or deprecation.
 pub const COMPLAINT: u8 = 5;

@@ -9,14 +9,13 @@ use crate::lower::context::Context;
 use crate::lower::track::Kind;
 use crate::tree::Item;
 
-/// A `FILE_CHECK`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct File {
-    /// `track_file`: the name of one that exists.
+    /// `track_file`: the name of an existing tracked file.
     pub file: Box<str>,
     /// `weight`, by default the file's: multiplier of its value; 0: any value but 0 is down.
     pub weight: i32,
-    /// `reverse`: turns the sign of the product. With weight 0 the value 0 is down.
+    /// `reverse`: negates the product. With weight 0 the value 0 is down.
     pub reverse: bool,
 }
 

@@ -12,7 +12,7 @@ use crate::lower::slot::Read;
 use crate::model::Ssl;
 use crate::tree::Item;
 
-/// What a web check says, with the page that all of its pages begin as copies of.
+/// The settings of an HTTP check. `page` is the template for each `url`.
 struct Web {
     http: Http,
     tls: tls::Settings,
@@ -127,10 +127,10 @@ impl Context<'_> {
     }
 }
 
-/// The settings of an `SSL_GET`, with what the block `SSL` says.
+/// Merges the TLS settings of an `SSL_GET` with those of the `SSL` block.
 fn settle_tls(own: tls::Settings, verify: Option<bool>, ssl: Option<&Ssl>) -> tls::Settings {
-    // Keepalived loads the `ca` of `SSL` and verifies nothing: its servers stay. A `ca` of the check
-    // itself is ours, and can mean one thing only.
+    // Keepalived loads the `ca` of `SSL` but verifies nothing, so that must not take servers down. A `ca` in the check
+    // itself is a Standfast extension, and implies verification.
     let general = ssl.and_then(|ssl| ssl.verify);
     let verify = verify.or(general).unwrap_or(own.ca.is_some());
     tls::Settings {

@@ -14,12 +14,11 @@ use crate::lower::context::Context;
 use crate::model::Command;
 use crate::tree::Item;
 
-/// `MISC_CHECK`
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Misc {
     /// `misc_path`.
     pub command: Command,
-    /// The same as it is run: whoever runs it looks up the program and the user.
+    /// The command with its program and user resolved by the process that runs it.
     #[serde(skip)]
     pub script: Option<ScriptCommand>,
     /// `misc_timeout`; default: the virtual server's `delay_loop`.
@@ -81,7 +80,7 @@ impl Context<'_> {
         });
         let Some(mut command) = command else { return self.void_check(block, "`misc_path`") };
         command.user = user;
-        // It connects to nothing; this is the time that it may take.
+        // The check has no connection, so this field holds the script's timeout.
         common.check.connect_timeout = run.timeout;
         let timeout = run.timeout.map_or(common.check.script_timeout, |(timeout, _)| timeout);
         let dynamic = run.dynamic;

@@ -51,8 +51,8 @@ pub enum Check {
     Bfd,
 }
 
-/// What a check does, in the terms of [`probe`], which does it. Targets have what the configuration
-/// says: [`Target::complete`] fills in the rest.
+/// The probe of a check, as [`probe`] types. Targets hold only the configured values: [`Target::complete`] fills in the
+/// rest.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum CheckerKind {
     /// `TCP_CHECK`
@@ -71,12 +71,12 @@ pub enum CheckerKind {
     Ping(Target),
     /// `FILE_CHECK`
     File(Box<File>),
-    /// `BFD_CHECK`: the name of a BFD instance that exists.
+    /// `BFD_CHECK`: the name of an existing BFD instance.
     Bfd(Box<str>),
 }
 
 impl CheckerKind {
-    /// The keyword that asks for it.
+    /// The keyword of the check's block.
     pub const fn keyword(&self) -> &'static str {
         match self {
             Self::Tcp(_) => "TCP_CHECK",
@@ -92,7 +92,7 @@ impl CheckerKind {
         }
     }
 
-    /// What it looks at, as text.
+    /// The target of the check, as text.
     pub fn target(&self) -> String {
         match self {
             Self::Tcp(target) | Self::Ping(target) => target.to_string(),
@@ -139,7 +139,7 @@ impl CheckerKind {
         targets.iter().filter_map(|target| target.interface.as_deref())
     }
 
-    /// Where it connects, if it does; only an `SMTP_CHECK` has several places.
+    /// The addresses that the check connects to. Only an `SMTP_CHECK` can have several.
     pub fn targets(&mut self) -> &mut [Target] {
         match self {
             Self::Tcp(target) | Self::Ping(target) => std::slice::from_mut(target),
@@ -166,7 +166,7 @@ pub(crate) const CHECKS: &[Keyword] = &[
     kw("BFD_CHECK", Blk(BlockId::Check(Check::Bfd)), "", "Track a BFD session."),
 ];
 
-/// What stands in each, in the order of the reference page.
+/// The keywords of each check, in the order of the reference page.
 pub(crate) const BLOCKS: &[Block] = &[
     checker(
         Check::Tcp,
@@ -224,9 +224,8 @@ pub(crate) const BLOCKS: &[Block] = &[
 ];
 
 impl Context<'_> {
-    /// A check's block, with the time-out that is written for it; `None` if the check is void.
-    /// `settings`: what the real server says of its checks. `port`: where to look, if that is not
-    /// the port that clients come to; else 0.
+    /// Lowers a check's block, and returns its explicit timeout; `None` if the check is unusable. `settings` are
+    /// inherited from the real server. `port` is the port to probe if it differs from the clients' port, else 0.
     pub(crate) fn checker(
         &mut self,
         block: &Item,
@@ -247,11 +246,11 @@ impl Context<'_> {
             Check::Udp => self.udp(block, c)?,
             Check::File => self.file_check(block, c)?,
             Check::Bfd => self.bfd_check(block, c)?,
-            // They stand inside others.
+            // These are nested in other checks.
             Check::Url | Check::SmtpHost => return None,
         };
-        // In Keepalived such a check never has a result, unless it is one of mail. Sent to the server, it
-        // might take out what has always served. With `alpha` the server has never been in.
+        // In Keepalived such a check never has a result, except for SMTP. Probing the real server instead might take a
+        // working server down. With `alpha` the server has never been up.
         if common.is_astray && check != Check::Smtp && !common.check.alpha {
             self.void_check(block, "usable `connect_ip`");
             return None;
@@ -291,8 +290,8 @@ impl Context<'_> {
             smtp.targets.push(cx.without_words(item, Check::SmtpHost, &mut host));
             true
         });
-        // A check with `host` blocks has no place of its own, unless it says something about it, if only
-        // `connect_timeout`. This was seen with 2.2.7.
+        // A check with `host` blocks has its own target only if it has a connection setting, even just
+        // `connect_timeout`. Observed with 2.2.7.
         let unspoken = Target { timeout: common.target.timeout, ..outer.target };
         if smtp.targets.is_empty()
             || common.target != unspoken
@@ -320,7 +319,7 @@ impl Context<'_> {
         Some(CheckerKind::Bfd(session))
     }
 
-    /// Reports a check that lacks what it cannot do without.
+    /// Reports a check that lacks a required setting.
     fn void_check(&mut self, block: &Item, what: &str) -> Option<CheckerKind> {
         Language::Incomplete
             .error(format!("`{}` has no {what}", &*block.keyword))

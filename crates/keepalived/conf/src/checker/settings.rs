@@ -21,22 +21,20 @@ use crate::lower::context::Context;
 use crate::model::{Global, Host};
 use crate::tree::Item;
 
-/// A check of a real server. As there may be tens of thousands of them, what is rare is boxed.
+/// A check of a real server. Rarely used data is boxed, because there may be tens of thousands.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Checker {
-    /// What it does.
     pub kind: CheckerKind,
-    /// When and how often.
     pub schedule: Timing,
     /// `log_all_failures`: log each failed attempt.
     pub log_all_failures: bool,
-    /// Whose weight it changes, if its server is written once for each port: 0 is the first block.
+    /// If the real server has one block per port: the index of the block whose weight this check changes.
     pub block: usize,
 }
 
 impl Checker {
-    /// The check of one real server. `script`: the command of a `MISC_CHECK` as it is run; without one
-    /// there is no such check.
+    /// Instantiates the check for one real server. `script` is the resolved command of a `MISC_CHECK`; returns `None`
+    /// if such a check has none.
     pub fn of_server(&self, server: SocketAddr, script: Option<&ScriptCommand>) -> Option<Self> {
         let mut checker = self.clone();
         checker.kind.targets().iter_mut().for_each(|target| target.complete(server));
@@ -72,14 +70,14 @@ pub struct Timing {
     pub fast_recovery: bool,
 }
 
-/// What virtual servers, real servers and checks say of checks. Each of them begins as a copy of
-/// what the block round it says.
+/// Check settings that a virtual server, a real server or a check can set. Each level inherits from the enclosing
+/// block.
 #[derive(Clone)]
 pub(crate) struct CheckSettings {
     pub(crate) delay_loop: Duration,
     /// The virtual server's `delay_loop`: how long a script may run without `misc_timeout`.
     pub(crate) script_timeout: Duration,
-    /// `None`, here and in the next two: it depends on the check.
+    /// `None`, here and in the next two fields: the default depends on the kind of check.
     pub(crate) retry: Option<u32>,
     pub(crate) delay_before_retry: Option<Duration>,
     pub(crate) warmup: Option<Duration>,
@@ -135,7 +133,6 @@ impl CheckSettings {
     }
 }
 
-/// A keyword of a check.
 pub(super) const fn kw(
     name: &'static str,
     value: Value,
@@ -145,7 +142,6 @@ pub(super) const fn kw(
     Keyword::new(name, value, default, Balancer, doc)
 }
 
-/// The block of a check.
 pub(super) const fn checker(
     id: Check,
     title: &'static str,
@@ -158,7 +154,7 @@ pub(super) const fn checker(
 const PERIOD: Value = micros(1, LONG * 1_000_000);
 const PORT: Value = int(1, 65_535);
 
-/// Of all that connect.
+/// Keywords of all checks that open a connection.
 pub(super) const CONNECTION: &[Keyword] = &[
     kw("connect_ip", IP, "the server's", "Address to connect to."),
     kw("connect_port", PORT, "the server's", "Address to connect to.").zero(Zero::Ignored),
@@ -180,7 +176,7 @@ pub(super) const CONNECTION: &[Keyword] = &[
         .fills(&Field(|target: &mut Target| &mut target.mark)),
 ];
 
-/// Of all that look for themselves.
+/// Keywords of all checks that probe periodically.
 pub(super) const SCHEDULE: &[Keyword] = &[
     kw(
         "delay_loop",
@@ -209,12 +205,11 @@ pub(super) const ALPHA: Keyword =
     kw("alpha", Bool, "the server's", "Start as down until the first success.")
         .fills(&Field(|check: &mut CheckSettings| &mut check.alpha));
 
-/// What the lines of a check's block say that other checks may say too.
+/// The settings that all kinds of check share.
 pub(super) struct Common {
     pub(super) check: CheckSettings,
-    /// Where it connects.
     pub(super) target: Target,
-    /// The last `connect_ip` has no address.
+    /// The last `connect_ip` is not a valid address.
     pub(super) is_astray: bool,
 }
 
@@ -225,8 +220,8 @@ impl Common {
 }
 
 impl Context<'_> {
-    /// Reads the lines of a check. `own`: the settings of this kind of check; `special` takes the
-    /// keywords that are more than a value in a place, and says whether it did.
+    /// Reads the lines of a check. `own` holds the settings of this kind of check. `special` handles keywords that do
+    /// not map to a field, and returns whether it handled the line.
     pub(super) fn lines<T: Any>(
         &mut self,
         block: &Item,
@@ -261,7 +256,7 @@ impl Context<'_> {
         common.target.mark = common.target.mark.filter(|mark| *mark != 0);
     }
 
-    /// Advises against a time-out that is longer than the time between two checks.
+    /// Advises against a timeout that is longer than the check interval.
     pub(crate) fn check_timeout(
         &mut self,
         checker: &Checker,
@@ -288,8 +283,8 @@ impl Context<'_> {
     }
 }
 
-/// Where a connection to this address leads: the kernel takes 0.0.0.0 for this machine. In a [`Target`]
-/// it would stand for the server.
+/// Maps the unspecified address to loopback, as the kernel does on connect. In a [`Target`] it would mean the real
+/// server.
 fn reached(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),

@@ -71,7 +71,7 @@ impl Context<'_> {
                 }
                 "require_reply" => match cx.hex(item, keyword, true) {
                     Some(pattern) if !pattern.is_empty() => reply = Some(pattern),
-                    // Without a usable pattern it still asks for a reply, and takes nothing back.
+                    // Without a usable pattern, the line still requires a reply and keeps an earlier pattern.
                     _ => {
                         reply.get_or_insert_default();
                     }
@@ -95,20 +95,19 @@ impl Context<'_> {
         Some(CheckerKind::Udp(Box::new(Udp { payload, reply, target })))
     }
 
-    /// Lengths of a reply that has no pattern: Keepalived does not look at them, whatever its manual
-    /// page says.
+    /// Reports reply lengths without a pattern. Keepalived ignores them, contrary to its manual page.
     fn idle_lengths(&mut self, block: &Item, crossed: bool) {
         let text = "the reply length is checked only if `require_reply` has a pattern";
         let diagnostic = Language::NoEffect
             .warning(text)
             .at(block.keyword.span, "any length is accepted")
             .help("`require_reply XX` is a pattern that every reply matches");
-        // It minds a least length above the greatest.
+        // Keepalived warns only if the minimum exceeds the maximum.
         if crossed { diagnostic } else { diagnostic.unnoticed() }.report_to(self);
     }
 
-    /// Groups of hexadecimal digits. A group of odd length begins with a lone digit as its last
-    /// byte would: `f` is 0f, `12f` is 12 0f.
+    /// Parses groups of hexadecimal digits. In a group of odd length the last digit is a byte of its own: `f` is 0f,
+    /// `12f` is 12 0f.
     fn hex(&mut self, item: &Item, keyword: &Keyword, wildcards: bool) -> Option<Vec<(u8, u8)>> {
         let mut bytes = Vec::new();
         for token in &item.args {

@@ -89,7 +89,7 @@ const OPTIONS: [&str; 25] = [
 ];
 
 impl Context<'_> {
-    /// A `url` block. `page`: what the check says of all pages.
+    /// Lowers a `url` block. `page` holds the defaults of the enclosing check.
     pub(super) fn url(&mut self, block: &Item, mut page: Page) -> Option<Page> {
         let mut regex = Pattern::default();
         let mut digest: Option<Span> = None;
@@ -155,7 +155,7 @@ impl Context<'_> {
         }
         page.negate &= text.is_some();
         page.regex = text.map(|text| Box::new(Pattern { text, ..regex }));
-        // `/` in its place might take out what has always served.
+        // Defaulting to `/` might take a working server down.
         if !has_path {
             Language::Incomplete
                 .error("`url` has no `path`")
@@ -165,7 +165,7 @@ impl Context<'_> {
         has_path.then_some(page)
     }
 
-    /// The expression: one word, in which quotes and backslashes count as in commands.
+    /// Parses the regular expression: one word, with quotes and backslashes as in commands.
     fn pattern(&mut self, item: &Item, keyword: &Keyword) -> Option<String> {
         let written = self.argument(item, keyword)?;
         let told = match item.script_args() {
@@ -186,7 +186,7 @@ impl Context<'_> {
         None
     }
 
-    /// `\d` in the file is the letter d in the expression.
+    /// Warns that `\d` in the file becomes the letter d in the expression.
     fn tell_lost_backslash(&mut self, written: &Token) {
         let mut chars = written.chars();
         while let Some(c) = chars.next() {
@@ -246,7 +246,7 @@ impl Context<'_> {
         }
     }
 
-    /// Expressions need no stack here; what is wrong is told still.
+    /// Validates `regex_stack`, although the regex engine does not use it.
     fn stack(&mut self, item: &Item, keyword: &Keyword) {
         let Some(first) = self.argument(item, keyword) else { return };
         let Some(second) = item.args.get(1) else { return self.missing(item, keyword) };

@@ -33,7 +33,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     }
 }
 
-/// What shows without knowing the interface.
+/// Checks of an address that do not depend on its interface.
 fn alone(address: &Address, found: &mut Diagnostics) {
     let ip = address.ip();
     let special = match ip {
@@ -92,7 +92,7 @@ fn against_interface(
         return;
     }
     let same: Vec<&Network> = own.iter().filter(|own| own.family() == address.family()).collect();
-    // An interface without addresses of the family says nothing about subnets.
+    // Subnets cannot be compared if the interface has no address of the family.
     if same.is_empty() || is_link_local(ip) {
         return;
     }
@@ -156,7 +156,7 @@ fn no_masks(sources: &SourceMap, instance: &Instance, found: &mut Diagnostics) {
             first.ip()
         ));
     for address in bare {
-        // The span is that of the line, which the address begins.
+        // The span covers the whole line, which starts with the address.
         let written = sources.text(address.span).split_whitespace().next().unwrap_or_default();
         if written.parse() == Ok(address.ip()) {
             let end = address.span.part(written.len(), 0);
@@ -168,7 +168,7 @@ fn no_masks(sources: &SourceMap, instance: &Instance, found: &mut Diagnostics) {
 
 fn included_twice(sources: &SourceMap, instance: &Instance, found: &mut Diagnostics) {
     let includes = |span| sources.includes(sources.outermost(span));
-    // Of a whole instance that is read twice only the first counts.
+    // If a whole instance is read twice, the second copy is ignored.
     let around: Vec<Span> = includes(instance.name.span).collect();
     let is_doubled = |include: &Span| {
         let before = &sources.file(include.file).text()[..include.start as usize];
@@ -188,7 +188,7 @@ fn first_link_local(instance: &Instance, found: &mut Diagnostics) {
     let Some(first) = instance.vips.first() else { return };
     if instance.family == Family::V6 && !is_link_local(first.ip()) {
         let message = format!("the first address of `{}` is not link-local", instance.name);
-        // In strict mode Keepalived says so too.
+        // Keepalived also warns in strict mode.
         let finding = if instance.strict {
             Addresses::LinkLocalFirst.warning(message).class(Class::Complaint)
         } else {
@@ -229,7 +229,7 @@ fn interfaces_of_route(route: &Route) -> impl Iterator<Item = (&str, Span)> {
     route.interfaces().map(|name| (name, route.span))
 }
 
-/// Interfaces that are missing, each where it is named first. VMACs come with the start.
+/// Reports each missing interface at its first mention. VMACs are exempt: the daemon creates them.
 fn missing_interfaces<'a>(
     subject: &Subject<'_>,
     names: impl Iterator<Item = (&'a str, Span)>,
@@ -298,7 +298,7 @@ fn peers(subject: &Subject<'_>, instance: &Instance, found: &mut Diagnostics) {
     }
 }
 
-/// Where a peer is written: the model does not keep it.
+/// Finds the span of a peer in the tree, because the model does not keep it.
 fn peer_span(tree: &Tree, instance: &str, peer: IpAddr) -> Option<findings::source::Span> {
     tree.instance(instance)?
         .items()

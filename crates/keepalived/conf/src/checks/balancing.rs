@@ -53,7 +53,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     });
 }
 
-/// Interfaces of `bind_if` that are missing, each at the first server that names it.
+/// Reports each missing `bind_if` interface at the first server that names it.
 fn missing_interfaces(subject: &Subject<'_>, found: &mut Diagnostics) {
     let mut seen = Vec::new();
     for server in subject.model.virtual_servers.iter().flat_map(|vs| &vs.real_servers) {
@@ -77,7 +77,7 @@ fn missing_interfaces(subject: &Subject<'_>, found: &mut Diagnostics) {
     }
 }
 
-/// The same remark about many servers is told once, at the first.
+/// Collects servers with the same finding, which is reported once, at the first of them.
 #[derive(Default)]
 struct Several {
     first: Option<Span>,
@@ -134,7 +134,7 @@ fn expressions(
     }
 }
 
-/// Web and mail checks of a service that balances UDP: usually the protocol was forgotten.
+/// Reports a UDP service whose checks all use TCP: usually `protocol` was forgotten.
 fn wrong_transport(vs: &VirtualServer, found: &mut Diagnostics) {
     if vs.protocol != Protocol::Udp || matches!(vs.service, Service::FwMark(_)) {
         return;

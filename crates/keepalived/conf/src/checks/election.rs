@@ -8,11 +8,11 @@ use super::Subject;
 use crate::diagnostic::{Diagnostics, Election, IntoDiagnostic};
 use crate::model::{Instance, Model, SyncGroup, Tracked, Tracks};
 
-/// What the base priority can become.
+/// The range of an instance's effective priority.
 pub(crate) struct PriorityRange {
-    /// Everything that can fail has failed, 1 at least.
+    /// The priority when every tracked item has failed; at least 1.
     pub(crate) least: i32,
-    /// Nothing has failed, 254 at most.
+    /// The priority when nothing has failed; at most 254.
     pub(crate) most: i32,
     /// The terms as text, as in `100 - 2 - 30`.
     pub(crate) least_terms: String,
@@ -29,16 +29,16 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     }
 }
 
-/// The weights that count for an instance: -w while down, +w while up; `reverse` turns the sign.
+/// The priority change when the item is (down, up). Negative weights apply while down, positive ones while up;
+/// `reverse` negates the change.
 fn swing(tracked: &Tracked) -> (i32, i32) {
     let weight = tracked.weight;
     let value = i32::from(weight.value);
     let adds = if weight.reverse { -value } else { value };
-    // (when it fails, when it is well)
     if value < 0 { (adds, 0) } else { (0, adds) }
 }
 
-/// What counts for the priority of an instance: also what its sync group tracks.
+/// The items that affect an instance's priority, including those of its sync group.
 pub(crate) fn tracks_of(instance: &Instance, model: &Model) -> Tracks {
     let group = model.sync_groups.iter().find(|group| group.members.contains(&instance.name));
     instance.tracks.clone().with_group(group.map(|group| group.tracks.clone()).unwrap_or_default())
@@ -52,7 +52,7 @@ pub(crate) fn reach(instance: &Instance, model: &Model) -> PriorityRange {
         return reach;
     }
     let tracks = tracks_of(instance, model);
-    // A file's value is multiplied by its weight: any priority can come of it.
+    // A file's value is multiplied by its weight, so any priority is possible.
     if tracks.files.iter().any(|t| t.weight.value != 0) {
         return PriorityRange { least: 1, most: 254, least_terms: "a file's value".to_owned() };
     }
@@ -70,7 +70,7 @@ pub(crate) fn reach(instance: &Instance, model: &Model) -> PriorityRange {
     reach
 }
 
-/// The place of a weight: where it was written, else the name that is tracked.
+/// The span of an explicit weight, or else of the tracked name.
 pub(crate) fn weight_span(tracked: &Tracked) -> Span {
     tracked.weight_at.0.unwrap_or(tracked.name.span)
 }
@@ -121,7 +121,7 @@ fn weights(instance: &Instance, tracks: &Tracks, found: &mut Diagnostics) {
 }
 
 fn owner(instance: &Instance, found: &mut Diagnostics) {
-    // Written as a number it is meant.
+    // An explicit priority of 255 is intentional.
     if instance.is_owner()
         && instance.state_master
         && instance.origin("priority").written_at().is_none()
@@ -188,7 +188,7 @@ fn sync_group(group: &SyncGroup, model: &Model, found: &mut Diagnostics) {
     }
 }
 
-/// A weight in one member, while another member has none. What the group tracks too counts in all.
+/// Reports a weight in one member while another member has none. Items that the group tracks apply to all members.
 fn weights_of_members(group: &SyncGroup, members: &[&Instance], found: &mut Diagnostics) {
     let is_weighted = |it: &&Tracked| {
         it.weight.value != 0 && group.tracks.all().all(|of_group| of_group.name != it.name)

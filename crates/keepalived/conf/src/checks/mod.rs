@@ -29,22 +29,20 @@ use crate::tree::Tree;
 
 pub use scripts::commands_of;
 
-/// What is known of an interface.
+/// The state of an interface on the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Interface {
-    /// Nothing: nobody looked.
+    /// The host was not examined.
     #[default]
     Unknown,
-    /// There is no such interface.
     Missing,
-    /// It exists.
     Present {
         /// Its own addresses: not those that a virtual router added.
         addresses: Vec<Network>,
     },
 }
 
-/// Why a script is not as it should be.
+/// A problem with a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScriptProblem {
     /// It does not exist or may not be executed: it is not run.
@@ -55,50 +53,46 @@ pub enum ScriptProblem {
     NoInterpreter,
     /// It is text without a `#!` line: `/bin/sh` runs it.
     NoFirstLine,
-    /// Somebody other than root may change what root runs.
+    /// A user other than root can modify a script that root runs.
     Insecure,
     /// Its path is relative.
     Relative,
-    /// It contains shell syntax that no shell reads.
+    /// It contains shell syntax, but is not run by a shell.
     ShellSyntax,
-    /// Worth mentioning, no more.
+    /// Informational only.
     Remark,
 }
 
 /// One finding about a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptFinding {
-    /// What kind.
     pub problem: ScriptProblem,
-    /// A sentence without a full stop: what was found.
+    /// The description, without a full stop.
     pub message: String,
-    /// What to do about it.
+    /// The suggested fix.
     pub remedy: String,
 }
 
-/// What is known of a script.
+/// The result of examining a script on the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Script {
     /// Whether it would be run as root.
     pub as_root: bool,
-    /// What is wrong with it.
     pub findings: Vec<ScriptFinding>,
 }
 
-/// Answers what a configuration does not say itself. Every answer may be "unknown": then the
-/// checks that need it are left out.
+/// Host information for the checks. Every method may return "unknown", which skips the checks that need it.
 pub trait Environment {
-    /// An interface.
     fn interface(&self, _name: &str) -> Interface {
         Interface::Unknown
     }
 
-    /// What a script line comes to, with the user and the security settings of `global`.
+    /// Examines a script, applying the user and the security settings of `global`.
     fn script(&self, _command: &Command, _global: &Global) -> Option<Script> {
         None
     }
 
-    /// The beginning of a program, if it is a text.
+    /// The start of a program, if it is a text file.
     fn script_text(&self, _program: &Path) -> Option<String> {
         None
     }
@@ -108,22 +102,22 @@ pub trait Environment {
         false
     }
 
-    /// Why a regular expression cannot be used, if it cannot.
+    /// The error, if a regular expression is unusable.
     fn regex(&self, _regex: &Pattern) -> Option<String> {
         None
     }
 
-    /// Why the files of a TLS client cannot be used, if they cannot.
+    /// The error, if the files of a TLS client are unusable.
     fn tls_files(&self, _tls: &tls::Settings) -> Option<tls::TlsFailure> {
         None
     }
 
-    /// Why a file holds no usable token of the API, if it does not.
+    /// The error, if a file holds no usable API token.
     fn token(&self, _path: &Path) -> Option<String> {
         None
     }
 
-    /// Whether it is known that nothing has this path.
+    /// Whether the path is known not to exist.
     fn is_missing(&self, _path: &Path) -> bool {
         false
     }
@@ -134,13 +128,13 @@ pub trait Environment {
     }
 }
 
-/// Knows nothing: for files that belong to another machine.
+/// An environment without host information, for the files of another machine.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Elsewhere;
 
 impl Environment for Elsewhere {}
 
-/// What the checks look at.
+/// The input of the checks.
 pub(crate) struct Subject<'a> {
     pub(crate) tree: &'a Tree,
     pub(crate) model: &'a Model,

@@ -17,8 +17,8 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     shared_addresses(subject, found);
 }
 
-/// Words that stand anywhere in a block of the given kinds: references that lowering dropped for
-/// another reason still count as uses.
+/// Collects the words in all tracking lists and groups, so that a reference still counts as a use if lowering dropped
+/// it.
 fn mentioned<'a>(items: &'a [Item], inside: bool, words: &mut HashSet<&'a str>) {
     const LISTS: [&str; 6] =
         ["track_script", "track_file", "track_process", "track_bfd", "track_interface", "group"];
@@ -54,7 +54,7 @@ fn unused(subject: &Subject<'_>, found: &mut Diagnostics) {
             .report_to(found);
     };
     let scripts = tracked(|t| &t.scripts);
-    // A misspelt reference was reported, with the name that was meant.
+    // A misspelt reference has already been reported, with a suggestion.
     let meant: HashSet<&str> = words
         .iter()
         .filter(|word| model.script(word).is_none())

@@ -10,19 +10,19 @@ use crate::lexer::script_words;
 use crate::model::checker::CheckerKind;
 use crate::model::{Command, Model, program_name};
 
-/// What becomes of Keepalived when a script cannot be run.
+/// The purpose of a script, which determines how Keepalived reacts if it cannot be run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Use {
-    /// Tracked: disabled, with a complaint.
+    /// A tracked script: disabled, with a configuration error.
     Track,
-    /// A checker: disabled, with a line in the log.
+    /// A health check: disabled, with a log message.
     Check,
-    /// A notification: dropped, with a line in the log.
+    /// A notify script: dropped, with a log message.
     Notify,
 }
 
 pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
-    // One that could not be used counts too: it was meant to.
+    // Invalid instances count too, so search the tree instead of the model.
     let any_router = subject
         .tree
         .items
@@ -78,7 +78,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
             "in global_defs, write `script_user USER`, or `script_user root` and \
              `enable_script_security`",
         );
-        // With security on, a script that others may change is not run any more.
+        // With script security on, a script that other users can modify would no longer run.
         let insecure = found.iter().any(|it| it.code == Code::Scripts(Scripts::Insecure));
         if let Some((place, lines)) = secured(subject, has_default_user).filter(|_| !insecure) {
             diagnostic = diagnostic.suggest(place, lines);
@@ -122,7 +122,7 @@ fn backslashes(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics
     if !written.contains('\\') {
         return;
     }
-    // 2.3 takes the outer quotes away and keeps each backslash with the character behind it.
+    // 2.3 removes the outer quotes and keeps each backslash with the following character.
     let (mut kept, mut escaped) = (String::new(), false);
     for c in written.chars() {
         let is_quoting = matches!(c, '"' | '\'' | ' ' | '\t');
@@ -143,8 +143,8 @@ fn backslashes(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics
     }
 }
 
-/// The lines with which scripts go on as the same users, checked, and where they belong. `has_default_user`:
-/// `keepalived_script` runs some.
+/// The lines that enable script security without changing any script's user, and where to insert them.
+/// `has_default_user`: some scripts run as `keepalived_script`.
 fn secured(subject: &Subject<'_>, has_default_user: bool) -> Option<(Span, String)> {
     let has_user = has_default_user || subject.model.global.script_user.is_some();
     let lines = |indent: &str| {
@@ -154,7 +154,7 @@ fn secured(subject: &Subject<'_>, has_default_user: bool) -> Option<(Span, Strin
     let items = &subject.tree.items;
     let Some(defs) = items.iter().find(|item| item.keyword.as_str() == "global_defs") else {
         let first = items.first()?.keyword.span;
-        // Before a condition such as `@lb1`, which belongs to the line that is there.
+        // Insert before a condition such as `@lb1`, which belongs to the existing line.
         let line = subject.sources.location(first).line;
         let start = u32::try_from(subject.sources.file(first.file).line_range(line)?.start).ok()?;
         let at = Span { start, end: start, ..first };
@@ -162,19 +162,19 @@ fn secured(subject: &Subject<'_>, has_default_user: bool) -> Option<(Span, Strin
     };
     let open = defs.block.as_ref()?.open;
     let at = Span { start: open.end, ..open };
-    // Written as the lines there are.
+    // Use the indentation of the existing lines.
     let before = subject.sources.file(open.file).text().get(open.end as usize..)?;
     let next = before.lines().skip(1).find(|line| !line.trim().is_empty()).unwrap_or("    ");
     let indent = &next[..next.len() - next.trim_start().len()];
     Some((at, lines(indent)))
 }
 
-/// Every command of a configuration, as often as it stands there.
+/// Every command of a configuration, including duplicates.
 pub fn commands_of(model: &Model) -> impl Iterator<Item = &Command> {
     commands(model, true).into_iter().map(|(command, _)| command)
 }
 
-/// `killall -0 PROGRAM` and its kind, run by somebody who may not signal the program.
+/// Reports `killall -0 PROGRAM` and similar commands whose user may not signal the program.
 fn signals(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
     let program = file_name(command.program());
     let asks = matches!(program, "killall" | "pkill" | "kill")
@@ -185,7 +185,7 @@ fn signals(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
     let user = match &command.user {
         Some(user) if matches!(user.user.as_str(), "root" | "0") => return,
         Some(user) => user.user.as_str(),
-        // Without a word about it, `keepalived_script` if there is such a user.
+        // The default user is `keepalived_script`, if it exists.
         None => match subject.environment.script(command, &subject.model.global) {
             Some(script) if !script.as_root && script.findings.is_empty() => "keepalived_script",
             _ => return,
@@ -203,7 +203,8 @@ fn signals(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
         .report_to(found);
 }
 
-/// `pidof /usr/sbin/haproxy` and its kind, in the command or its script, where that path is also the VRRP daemon's file.
+/// Reports `pidof /usr/sbin/haproxy` and the like, in a command or its script, if the path is also the VRRP daemon's
+/// executable.
 fn proxy_by_path(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
     let written = command.words.join(" ");
     let text = subject.environment.script_text(command.program().as_ref()).unwrap_or_default();
@@ -233,7 +234,7 @@ fn file_name(path: &str) -> &str {
 /// Every command that would be run.
 fn commands(model: &Model, any_router: bool) -> Vec<(&Command, Use)> {
     let mut commands = Vec::new();
-    // Keepalived looks at every script, tracked or not, once there is a virtual router.
+    // Keepalived validates every script, tracked or not, if there is a virtual router.
     let scripts = model.scripts.iter().filter(|_| any_router);
     commands.extend(scripts.map(|s| (&s.script, Use::Track)));
     let notify = model
@@ -266,7 +267,7 @@ fn commands(model: &Model, any_router: bool) -> Vec<(&Command, Use)> {
     commands
 }
 
-/// Reports what the surroundings say of a script; whether it is run at all.
+/// Reports the environment's findings about a script. Returns whether the script can run.
 fn report(
     model: &Model,
     command: &Command,
@@ -282,7 +283,7 @@ fn report(
             ScriptProblem::NotRunnable | ScriptProblem::NoUser => Scripts::NotRunnable,
             ScriptProblem::NoInterpreter | ScriptProblem::NoFirstLine => Scripts::NoInterpreter,
             ScriptProblem::Insecure => Scripts::Insecure,
-            // Said already, whatever machine the file is for.
+            // Already reported by the host-independent checks.
             ScriptProblem::Relative | ScriptProblem::ShellSyntax => continue,
             ScriptProblem::Remark => Scripts::Unknown,
         };
@@ -331,7 +332,7 @@ fn shell_syntax(subject: &Subject<'_>, command: &Command, found: &mut Diagnostic
         command.args().iter().map(String::as_str).find(|word| is_shell_syntax(word))
     };
     let Some(word) = word else { return };
-    // The word itself, where it stands as it is written.
+    // Point at the word itself if it appears verbatim in the source.
     let written = subject.sources.text(command.span);
     let span = match written.find(&format!(" {word}")) {
         Some(at) => command.span.part(at + 1, word.len()),

@@ -40,7 +40,7 @@ fn mail(subject: &Subject<'_>, found: &mut Diagnostics) {
         .chain(model.sync_groups.iter().map(|g| (g.smtp_alert, g.origins.of("smtp_alert"))))
         .chain(model.virtual_servers.iter().map(|v| (v.smtp_alert, v.origins.of("smtp_alert"))))
         .find(|(alert, _)| *alert);
-    // Real servers send mail by default, so only what somebody wrote asks for it.
+    // Real servers send mail by default, so they do not count as a request for alerts.
     let real = model.virtual_servers.iter().flat_map(|v| &v.real_servers).any(|r| r.smtp_alert);
     let missing = match (mail.recipients.is_empty(), mail.server.is_none()) {
         (true, true) => "no recipients and no server are configured",
@@ -69,7 +69,7 @@ fn mail(subject: &Subject<'_>, found: &mut Diagnostics) {
     }
 }
 
-/// Passwords of tutorials.
+/// Example passwords from tutorials.
 const COMMON: [&str; 16] = [
     "1111",
     "11111111",
@@ -91,7 +91,7 @@ const COMMON: [&str; 16] = [
 
 fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
     let mut holds: Option<Span> = None;
-    // There can be thousands of instances: each is looked up, not searched for.
+    // There can be thousands of instances, so index them by name.
     let items: HashMap<&str, &Item> = subject
         .tree
         .items
@@ -136,21 +136,21 @@ fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
     }
 }
 
-/// Files with tokens of the API that cannot be used.
+/// Reports unusable API token files.
 fn tokens(subject: &Subject<'_>, found: &mut Diagnostics) {
     for (keyword, path) in subject.model.global.api.token_files() {
         if let Some(why) = subject.environment.token(path)
             && let Some(item) = naming(&subject.tree.items, &[keyword], path)
         {
             let help = match path.is_absolute() {
-                // Writing over it would leave its mode as it is, and lock out whoever has the token.
+                // Overwriting the file would keep its mode, and lock out clients that have the token.
                 true if subject.environment.mode(path).is_some() => {
                     "it needs mode 600 or 640, and 32 to 64 characters, as `openssl rand -hex 32` prints".to_owned()
                 }
                 true => format!("(umask 077; openssl rand -hex 32 > {})", path.display()),
                 false => format!("put the token into a file: `{keyword} /etc/keepalived/FILE`"),
             };
-            // Any other word may be the token itself.
+            // A word that is not an absolute path may be the token itself.
             let name = path.to_str().filter(|_| path.is_absolute()).unwrap_or_default();
             Setup::UnusableToken
                 .warning(format!("{} contains no valid token: {why}", path.display()))
@@ -202,8 +202,8 @@ fn strict(subject: &Subject<'_>, found: &mut Diagnostics) {
     diagnostic.report_to(found);
 }
 
-/// Keepalived 2.2.7 does not look at what follows `vrrp_strict`. Strict mode has no authentication, and no
-/// `vmac_xmit_base`: the kernel hands adverts from the virtual MAC to our VMAC alone, where we would not listen.
+/// Keepalived 2.2.7 ignores the argument of `vrrp_strict`. Strict mode disables authentication and `vmac_xmit_base`:
+/// the kernel delivers adverts from the virtual MAC only to our VMAC, where we would not listen.
 fn strict_switched_off(subject: &Subject<'_>, found: &mut Diagnostics) {
     let globals = subject.tree.items.iter().filter(|it| it.keyword.as_str() == "global_defs");
     let mut lines = globals.flat_map(Item::items);
@@ -228,7 +228,7 @@ fn strict_switched_off(subject: &Subject<'_>, found: &mut Diagnostics) {
         .report_to(found);
 }
 
-/// Keepalived 2.2.7 passes over keywords of later versions, also over those that change the adverts.
+/// Keepalived 2.2.7 ignores keywords of later versions, including those that change the adverts.
 fn newer_adverts(subject: &Subject<'_>, found: &mut Diagnostics) {
     let affected = subject.model.vrrp.iter().find_map(|it| {
         let signs = matches!(&it.auth, Auth::Hmac(hmac) if hmac.mode != HmacMode::ReceiveOnly);
@@ -251,7 +251,7 @@ fn newer_adverts(subject: &Subject<'_>, found: &mut Diagnostics) {
         .report_to(found);
 }
 
-/// It passes over `multihop` too, and stays on the port of single hops.
+/// Keepalived 2.2.7 ignores `multihop`, and stays on the single-hop port.
 fn newer_bfd_port(subject: &Subject<'_>, found: &mut Diagnostics) {
     let Some(session) = subject.model.bfd_instances.iter().find(|it| it.multihop) else { return };
     Setup::NewerBfdPort
@@ -304,7 +304,7 @@ fn empty(subject: &Subject<'_>, found: &mut Diagnostics) {
         && m.static_addresses.is_empty()
         && m.static_routes.is_empty()
         && m.static_rules.is_empty();
-    // Blocks that could not be used were reported.
+    // Invalid blocks have already been reported.
     let tried = subject.tree.items.iter().any(|item| {
         matches!(
             item.keyword.as_str(),

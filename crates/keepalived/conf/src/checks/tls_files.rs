@@ -18,7 +18,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
             _ => None,
         });
     let message = |failure: &TlsFailure| format!("SSL_GET checks cannot run: {failure}");
-    // All checks show the certificate of the block `SSL`.
+    // All checks present the client certificate of the `SSL` block.
     if let Some(tls) = checks.clone().find(|tls| tls.certificate.is_some())
         && let own = (Settings { verify: false, ca: None, ..tls.clone() })
         && let Some(failure) = subject.environment.tls_files(&own)

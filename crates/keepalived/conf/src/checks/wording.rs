@@ -15,12 +15,12 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
 fn items(list: &[Item], at: Option<BlockId>, found: &mut Diagnostics) {
     let lines = at.is_some_and(|id| matches!(keywords::block(id).content, Content::Lines { .. }));
     for item in list {
-        // A finding for each word at most: one explains the others.
+        // Skip the later checks if a word has a finding: they would have the same cause.
         let before = found.len();
         for (i, word) in item.words().enumerate() {
             let value = i > 0 || lines;
             let signs = Signs::of(word);
-            // Keywords have underscores; as placeholders they have other signs too.
+            // A keyword can be a placeholder only if it has a bracket; underscores are normal there.
             if !value && !signs.has(Signs::BRACKET) {
                 continue;
             }
@@ -48,7 +48,7 @@ fn items(list: &[Item], at: Option<BlockId>, found: &mut Diagnostics) {
     }
 }
 
-/// Keywords whose value may hold any sign.
+/// Whether a keyword's value may contain any character.
 fn free_text(keyword: &str) -> bool {
     keyword.starts_with("notify")
         || matches!(
@@ -75,15 +75,14 @@ fn free_text(keyword: &str) -> bool {
         )
 }
 
-/// Which signs are in a word, found in one pass: nearly every word is a plain one, and needs no
-/// second look.
+/// The character classes in a word, computed in one pass so that most words can skip the slower tests.
 #[derive(Clone, Copy)]
 struct Signs(u8);
 
 impl Signs {
     /// `<`, `{`, `@` or `%`.
     const BRACKET: u8 = 1;
-    /// A sign that parts of a placeholder are joined by, or that surrounds it.
+    /// A character that joins or encloses the parts of a placeholder.
     const JOINT: u8 = 2;
     const DOT: u8 = 4;
     /// A letter, or `*` or `?`.
@@ -120,14 +119,14 @@ impl Signs {
         Self(word.bytes().fold(0, |signs, byte| signs | Self::TABLE[usize::from(byte)]))
     }
 
-    /// Any of these.
+    /// Whether the word has any of these classes.
     const fn has(self, signs: u8) -> bool {
         self.0 & signs != 0
     }
 }
 
-/// The part of a word that looks like a placeholder. Capitals alone are one only where a value
-/// stands: names of instances are often capitals.
+/// The part of a word that looks like a placeholder. An upper-case word counts only as a value, because instance names
+/// are often in upper case.
 fn placeholder_in(word: &str, signs: Signs, value: bool) -> Option<&str> {
     let bytes = word.as_bytes();
     let telling =
@@ -143,7 +142,7 @@ fn placeholder_in(word: &str, signs: Signs, value: bool) -> Option<&str> {
         {
             let inner = &word[start + open.len()..start + open.len() + length];
             let letters = inner.chars().any(char::is_alphabetic);
-            // `>` and `<` of a shell line stand apart from words; an address in mail is one.
+            // Exclude mail addresses and arrows. The `>` and `<` of a shell command are separate words.
             if letters && !inner.contains('@') && !word.contains("->") {
                 return Some(&word[start..start + open.len() + length + close.len()]);
             }
@@ -264,9 +263,9 @@ fn punctuation(item: &Item, found: &mut Diagnostics) {
     }
 }
 
-/// Keywords that take one word, followed by another keyword of the block.
+/// Reports a keyword of the block that follows another keyword's argument on the same line.
 fn several(item: &Item, at: BlockId, found: &mut Diagnostics) {
-    // A keyword is a word of some length in lower case.
+    // Quick test: keywords are in lower case and have more than three characters.
     let word = |word: &&Token| word.len() > 3 && word.as_bytes()[0].is_ascii_lowercase();
     if !item.args.iter().any(|arg| word(&arg)) {
         return;

@@ -1,7 +1,7 @@
 //! SF04xx to SF09xx, SF11xx: findings of the semantic checks and the checks against the host.
 
 findings::family! {
-    /// SF04xx: names that do not fit together.
+    /// SF04xx: unused names and shared addresses.
     Names {
         Unused = "SF0401" "unused-name":
             "A block is defined but never referenced. A script that no instance tracks never runs, and a group that no virtual server uses has no effect. The reference is often misspelt or missing.";
@@ -11,7 +11,7 @@ findings::family! {
 }
 
 findings::family! {
-    /// SF05xx: who becomes MASTER, and when.
+    /// SF05xx: the MASTER election and its timing.
     Election {
         WeightWithoutPreemption = "SF0501" "weight-with-nopreempt":
             "A weight only changes the priority, and with nopreempt a priority change never causes a failover: the MASTER stays MASTER when its priority falls, because the other nodes do not preempt. This is a common mistake. Use weight 0 (the default of a script): a failure then puts the node into FAULT, and another node takes over.";
@@ -91,7 +91,7 @@ findings::family! {
 }
 
 findings::family! {
-    /// SF08xx: words that look wrong.
+    /// SF08xx: placeholders, look-alike letters and stray punctuation.
     Wording {
         Placeholder = "SF0801" "placeholder":
             "A placeholder from a template or a tutorial was not replaced by a value.";
@@ -109,7 +109,7 @@ findings::family! {
 }
 
 findings::family! {
-    /// SF09xx: surroundings: mail, secrets, strict mode, timing.
+    /// SF09xx: general setup: mail, secrets, strict mode, timing.
     Setup {
         NoRecipients = "SF0901" "mail-without-recipients":
             "Mail alerts are enabled, but no recipient or no mail server is configured. No mail is sent.";

@@ -1,7 +1,7 @@
 //! SF03xx: keywords, their arguments, and conflicts between them.
 
 findings::family! {
-    /// Keywords, their arguments, and what they mean together.
+    /// Keywords, their arguments, and conflicts between them.
     Language {
         UnknownKeyword = "SF0301" "unknown-keyword":
             "The word is not a keyword of this block. The line is ignored, along with any block that it opens. (Keepalived treats the end of an unknown block as the end of the enclosing block, and so loses the lines after it.)";

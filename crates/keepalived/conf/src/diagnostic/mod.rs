@@ -27,7 +27,7 @@ use crate::keywords::{Block, Keyword};
 /// One finding about a keepalived.conf.
 pub type Diagnostic = findings::Finding<Keepalived>;
 
-/// The findings of a keepalived.conf while it is read.
+/// Collects the findings while a keepalived.conf is read.
 pub(crate) type Diagnostics = findings::limits::Findings<Keepalived>;
 
 impl findings::limits::Limited for Keepalived {
@@ -42,7 +42,7 @@ pub fn is_limit(diagnostic: &Diagnostic) -> bool {
     matches!(diagnostic.code, Code::Preprocess(Limit | IncludeLimit | ExpansionLimit))
 }
 
-/// Makes findings of a code: `Language::Conflict.error("…")`.
+/// Creates a finding from a code: `Language::Conflict.error("…")`.
 pub(crate) trait IntoDiagnostic: Into<Code> + Sized {
     fn error(self, message: impl Into<String>) -> Diagnostic {
         finding(Severity::Error, self.into(), message.into())
@@ -67,19 +67,18 @@ fn finding(severity: Severity, code: Code, message: String) -> Diagnostic {
     let finding = Diagnostic::new(severity, code, message);
     match code {
         Code::Syntax(_) | Code::Preprocess(_) | Code::Language(_) => finding,
-        // Keepalived looks at each line by itself.
+        // Keepalived has no cross-line checks, so it does not report these.
         _ => finding.unnoticed(),
     }
 }
 
-// A new family: a file beside this one with `findings::family! {…}`, `mod` and `pub use` above, and
-// its name here.
+// To add a family: create a submodule with `findings::family! {…}`, re-export it above, and list it here.
 findings::codes!(
     Syntax, Preprocess, Language, Names, Election, Addresses, Scripts, Wording, Setup, Pair,
     Balancing
 );
 
-/// The language of keepalived.conf, as its findings know it.
+/// The [`findings::Language`] of keepalived.conf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keepalived;
 
@@ -152,21 +151,21 @@ impl findings::Language for Keepalived {
     }
 }
 
-/// What Keepalived's `-t` makes of it ([`crate::verdict`] joins them); later ones win.
+/// How Keepalived's `-t` treats a finding, in increasing severity. [`crate::verdict`] computes the exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub enum Class {
-    /// Keepalived does not mention it: our own advice. Exit 0.
+    /// Keepalived does not report it. Exit 0.
     #[default]
     Unnoticed,
-    /// Any error, warning or deprecation that it goes on after. Exit 5.
+    /// An error, warning or deprecation after which Keepalived continues. Exit 5.
     Complaint,
     /// A script that would be run without script security. Exit 6.
     ScriptSecurity,
     /// A file is missing or unreadable, or a checked include failed. Exit 6.
     Unreadable,
-    /// It could not run like this. Exit 4.
+    /// The configuration cannot run. Exit 4.
     CannotRun,
-    /// It stops at once, as for a missing argument. Exit 2.
+    /// Keepalived exits immediately, as for a missing argument. Exit 2.
     Fatal,
 }
 

@@ -1,7 +1,7 @@
 //! SF10xx: settings that must match between the nodes of a group.
 
 findings::family! {
-    /// What must agree between the nodes of a group, and does not.
+    /// Settings that must match between the nodes of a group.
     Pair {
         RouterId = "SF1001" "pair-router-id":
             "Two nodes hold the same addresses under different virtual router ids. They ignore each other's adverts, so both become MASTER and both hold the addresses.";

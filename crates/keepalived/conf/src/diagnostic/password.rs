@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-/// The password of a line. The keyword may follow a condition, a brace or a comment sign.
+/// The byte range of the password in a line. The keyword may follow a condition, a brace or a comment character.
 pub(super) fn of(line: &str) -> Option<Range<usize>> {
     let position = |part: &str| part.as_ptr().addr() - line.as_ptr().addr();
     let mut words = line.split_ascii_whitespace();
@@ -13,7 +13,7 @@ pub(super) fn of(line: &str) -> Option<Range<usize>> {
             ("auth_pass" | "password", password, _) | ("smtp_login", _, Some(password)) => {
                 position(password)
             }
-            // In `SSL` it has no number, and names a file.
+            // In the `SSL` block, `key` has no id and names a file.
             ("key", id, Some(key)) if id.parse::<u8>().is_ok() && !key.starts_with("file:") => {
                 position(key)
             }
@@ -29,9 +29,8 @@ pub(super) fn of(line: &str) -> Option<Range<usize>> {
     Some(start..start + length(&line[start..]))
 }
 
-/// How far the password at the start of `rest` goes: to a comment that stands apart, or to the end of the
-/// block. A comment sign within or before the first word may be meant as part of the password, and so may
-/// further words.
+/// The length of the password at the start of `rest`. It ends at a comment or closing brace that follows white space.
+/// Further words, and a comment character in or before the first word, may be intended as part of it.
 fn length(rest: &str) -> usize {
     let (mut quoted, mut escaped, mut apart) = (false, false, false);
     let first = rest.len() - rest.trim_start().len();

@@ -30,7 +30,7 @@ const DELAY: Value = seconds(0, LONG);
 const PERIOD: Value = super::micros(1, LONG * 1_000_000);
 const RETRIES: Value = int(1, U32);
 
-/// What a virtual server sets for its real servers, a real server for its checkers.
+/// Settings that real servers inherit from their virtual server, and checks from their real server.
 const INHERITED: &[Keyword] = &[
     kw("delay_loop", PERIOD, "60", "Time from the end of one check to the start of the next.")
         .fills(&Field(|check: &mut CheckSettings| &mut check.delay_loop)),

@@ -10,7 +10,7 @@ const fn kw(name: &'static str, value: Value, default: &'static str, doc: &'stat
     Keyword::new(name, value, default, Bfd, doc)
 }
 
-/// From so many milliseconds to the greatest number whose microseconds fit the packet's field.
+/// A range from `min_ms` milliseconds to the largest interval that fits the packet's 32-bit microsecond field.
 const fn from(least: u64) -> Value {
     Value::Millis { min: least * 1000, max: (u32::MAX / 1000) as u64 * 1000 }
 }

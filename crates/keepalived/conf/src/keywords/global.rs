@@ -20,7 +20,7 @@ const fn kw(
     Keyword::new(name, value, default, role, doc)
 }
 
-/// A setting of VRRP as a whole.
+/// A global VRRP setting.
 const fn vrrp(
     name: &'static str,
     value: Value,
@@ -30,14 +30,13 @@ const fn vrrp(
     kw(name, value, default, Failover, doc)
 }
 
-/// What `global_defs` says for all instances: the row of the instance's own keyword, with another name
-/// and default.
+/// A global default for all instances: the row of the instance keyword, with another name and default.
 const fn for_all(name: &'static str, own: &'static str, default: &'static str) -> Keyword {
     let row = instance::row(own).also(&[]).formerly(&[]);
     Keyword { name, default, target: Target::DefaultOf(own), ..row }
 }
 
-/// The settings that each process has for itself.
+/// The per-process settings.
 macro_rules! process {
     ($prefix:literal, $role:ident, $name:literal, $work:literal, $process:ident) => {
         [
@@ -89,10 +88,10 @@ macro_rules! process {
     };
 }
 
-/// Why settings of Keepalived's third process change nothing.
+/// The reason why the settings of Keepalived's BFD process have no effect.
 const NO_BFD_PROCESS: &str = "BFD runs in the failover process; see `vrrp_…`";
 
-/// Setting by setting.
+/// The per-process settings of all processes, grouped by setting.
 const PROCESSES: &[Keyword] = &{
     let processes = [
         process!("vrrp", Failover, "failover", "failover", vrrp_process),
@@ -111,7 +110,7 @@ const PROCESSES: &[Keyword] = &{
     rows
 };
 
-/// A receive buffer: its size, and whether it may be greater than the kernel allows.
+/// The keywords of a receive buffer: its size, and whether it may exceed the kernel's limit.
 macro_rules! buffer {
     ($name:literal, $role:ident, $holds:literal, $buffer:ident) => {
         &[

@@ -32,7 +32,7 @@ pub(super) const fn row(name: &str) -> Keyword {
     panic!("vrrp_instance has no such keyword")
 }
 
-/// `==` is not for constants yet.
+/// Slice `==` is not yet available in const functions.
 const fn same(a: &[u8], b: &[u8]) -> bool {
     match (a, b) {
         ([], []) => true,
@@ -41,7 +41,7 @@ const fn same(a: &[u8], b: &[u8]) -> bool {
     }
 }
 
-/// What instances and sync groups depend on.
+/// The tracking keywords of instances and sync groups.
 const TRACKED: &[Keyword] = &[
     kw("track_interface", Blk(B::TrackInterfaceList), "", "Interfaces to track.")
         .fills(&Field(|tracks: &mut Tracks| &mut tracks.interfaces)),
@@ -86,7 +86,7 @@ const NOTIFIED: &[Keyword] = &[
     .fills(&Field(|n: &mut NotifyScripts| &mut n.any)),
 ];
 
-/// What a sync group says for itself instead of its members.
+/// Event settings that both instances and sync groups have.
 const EVENTS: &[Keyword] = &[
     kw(
         "notify_priority_changes",

@@ -22,7 +22,7 @@ const LOCKABLE: Value = special("[lock] NUMBER", "lock 1400", "lots");
 const ENCAP: Value = special("ip | ip6 | mpls | ila …", "mpls 100/200", "gre");
 const RANGE: Value = special("FIRST-LAST", "10-20", "20-10");
 
-/// Lines of `static_ipaddress` and its like.
+/// Lines of `static_ipaddress` and the other address blocks.
 pub(super) const ADDRESS_LINES: Content = Content::Lines {
     grammar: "IP[/PREFIX] [OPTION …]",
     options: Some(B::AddressOptions),

@@ -33,29 +33,25 @@ pub use reference::reference_page;
 pub(crate) use suggest::similar;
 pub use suggest::{Suggestion, suggest};
 
-/// Who acts on a keyword.
+/// The component that acts on a keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Role {
-    /// The supervisor and the surroundings of every role.
+    /// The supervisor, and settings common to all roles.
     Daemon,
-    /// VRRP and everything tracked.
+    /// VRRP and its trackers.
     Failover,
-    /// BFD sessions.
     Bfd,
     /// IPVS and the checkers.
     Balancer,
-    /// Mail.
     Mail,
-    /// SNMP.
     Snmp,
-    /// D-Bus.
     Dbus,
-    /// Nobody: accepted so that files go on working, without meaning here.
+    /// The keyword is accepted for compatibility, and has no effect.
     Nobody,
 }
 
 impl Role {
-    /// The word for people.
+    /// The name shown to users.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Daemon => "daemon",
@@ -70,72 +66,66 @@ impl Role {
     }
 }
 
-/// Whether a keyword has a life outside this table.
+/// The support status of a keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// In use.
     Current,
-    /// Works; another keyword says the same. Keepalived says nothing about it.
+    /// Another name for this keyword. Keepalived accepts it without a warning.
     Alias(&'static str),
-    /// Works, with a complaint: what to write instead (a keyword or advice).
+    /// Works, with a warning. Holds the replacement keyword, or advice.
     Deprecated(&'static str),
-    /// Accepted without any effect.
+    /// Accepted without any effect. Holds the reason.
     Ignored(&'static str),
-    /// Keepalived does not know it here any more, but many tutorials have it. It has no effect, and
-    /// the complaint is no reason to refuse a reload: what to do.
+    /// Removed from Keepalived, but common in tutorials. It has no effect, and its warning does not block a reload.
+    /// Holds advice.
     Obsolete(&'static str),
 }
 
-/// What [`Keyword::since`] says of a keyword that only Standfast knows.
+/// The value of [`Keyword::since`] for Standfast extensions.
 pub const OURS: &str = "Standfast only";
 
 /// The argument of a keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// None; further words are ignored.
+    /// No argument; further words are ignored.
     Flag,
     /// `on off true false yes no`; absent is on.
     Bool,
-    /// A whole number.
     Int {
-        /// Least.
         min: i64,
-        /// Greatest.
         max: i64,
-        /// What is counted; may be empty.
+        /// May be empty.
         unit: &'static str,
     },
     /// Seconds with up to six decimals.
     Seconds {
-        /// Least, microseconds.
+        /// In microseconds.
         min: u64,
-        /// Greatest, microseconds.
+        /// In microseconds.
         max: u64,
     },
     /// Milliseconds with up to three decimals.
     Millis {
-        /// Least, microseconds.
+        /// In microseconds.
         min: u64,
-        /// Greatest, microseconds.
+        /// In microseconds.
         max: u64,
     },
-    /// A weight, and whether its sign is turned: `NUMBER [reverse]`.
+    /// `NUMBER [reverse]`.
     Weight {
-        /// Greatest number; the least is its negative.
+        /// The range is `-max..=max`.
         most: i64,
     },
     /// One of these words.
     Choice(&'static [&'static str]),
-    /// A word or a quoted string of at most so many bytes.
+    /// A word or a quoted string.
     Text {
-        /// Greatest length in bytes.
+        /// In bytes.
         max: usize,
     },
-    /// A path.
     Path,
     /// The name of an interface, at most 15 bytes.
     Interface,
-    /// An IP address.
     Address {
         /// `[4]`, `[6]` or both families.
         families: &'static [u8],
@@ -146,43 +136,41 @@ pub enum Value {
     Block(BlockId),
     /// A block with a name.
     Named(BlockId),
-    /// Something of its own.
+    /// A keyword-specific syntax.
     Special {
-        /// How it is written.
         grammar: &'static str,
-        /// An example that is right, without the keyword.
+        /// A valid example, without the keyword.
         good: &'static str,
-        /// An example that is wrong; empty if nothing is.
+        /// An invalid example; empty if there is none.
         bad: &'static str,
     },
 }
 
-/// What 0 means to a keyword whose range begins above it. Templates and the sample file of Keepalived
-/// write it for "none" and "the least", which is no reason to refuse a reload.
+/// The meaning of 0 for a keyword whose range starts above it. Templates and Keepalived's sample file use it for "none"
+/// or "minimum", which must not block a reload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Zero {
-    /// An error.
     Wrong,
-    /// 1, with a warning.
+    /// Treated as 1, with a warning.
     One,
-    /// As if the line were not there, with a warning.
+    /// The line is ignored, with a warning.
     Ignored,
-    /// The same, and Keepalived says nothing.
+    /// Like `Ignored`, but Keepalived does not warn.
     Default,
 }
 
-/// Where the value of a keyword goes.
+/// Where a keyword's value is stored.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Target {
-    /// The keyword is more than a value in a place: the lowering of its block has code for it.
+    /// The keyword does not map to a field: the lowering of its block handles it.
     Lowering,
-    /// A place among the settings of the whole daemon.
+    /// A field of the global settings.
     Global(fn(&mut Global) -> &mut dyn Slot),
-    /// A place in the `vrrp_instance` that the keyword stands in.
+    /// A field of the enclosing `vrrp_instance`.
     Instance(fn(&mut Instance) -> &mut dyn Slot),
     /// A [`Field`] in the model of the keyword's block.
     Field(&'static (dyn Any + Send + Sync)),
-    /// The place of this keyword of `vrrp_instance`, in the instance that all others begin as copies of.
+    /// The field of this `vrrp_instance` keyword, in the template that all instances are copied from.
     DefaultOf(&'static str),
 }
 
@@ -192,42 +180,35 @@ pub(crate) struct Field<T>(pub(crate) fn(&mut T) -> &mut dyn Slot);
 /// A keyword, or an option of a line.
 #[derive(Clone, Copy, Debug)]
 pub struct Keyword {
-    /// As it is written.
     pub name: &'static str,
-    /// What follows it.
     pub value: Value,
     /// The default, in words; empty if there is none.
     pub default: &'static str,
-    /// Who acts on it.
     pub role: Role,
-    /// One line.
+    /// A one-line description.
     pub doc: &'static str,
     /// First version of Keepalived that has it, if later than 2.2.7; [`OURS`]; else empty.
     pub since: &'static str,
-    /// Whether it is current.
     pub standing: Standing,
-    /// It stands without its argument: Keepalived says so and goes on, instead of stopping.
+    /// A missing argument is not fatal: Keepalived warns and continues.
     pub lenient: bool,
-    /// Other names of it.
     pub(crate) aliases: &'static [&'static str],
-    /// Names that it had once: they work, with a complaint.
+    /// Former names, which work with a deprecation warning.
     pub(crate) old_names: &'static [&'static str],
-    /// What it means without its argument, if it may stand alone.
+    /// The implied argument, if it may be omitted.
     pub alone: Option<&'static str>,
     /// What 0 means, where it is below the range.
     pub(crate) zero: Zero,
-    /// A number out of range is read as the nearest within, with a complaint.
+    /// An out-of-range number is clamped, with an error message.
     pub(crate) nearest: bool,
-    /// A number with anything behind it is none.
+    /// A number with trailing characters is invalid.
     pub(crate) exact: bool,
-    /// Of several lines in a block the first counts.
+    /// If the keyword is repeated in a block, the first line applies.
     pub(crate) once: bool,
-    /// Where its value goes.
     pub(crate) target: Target,
 }
 
 impl Keyword {
-    /// A current keyword.
     pub const fn new(
         name: &'static str,
         value: Value,
@@ -255,37 +236,37 @@ impl Keyword {
         }
     }
 
-    /// First version that has it.
+    /// Sets the first Keepalived version that has the keyword.
     pub const fn since(mut self, version: &'static str) -> Self {
         self.since = version;
         self
     }
 
-    /// Beyond Keepalived, which ignores it with a complaint.
+    /// Marks a Standfast extension, which Keepalived ignores with a warning.
     pub const fn ours(mut self) -> Self {
         self.since = OURS;
         self
     }
 
-    /// In other words than the row that it is made from.
+    /// Replaces the description of the row that this one is derived from.
     pub(crate) const fn says(mut self, doc: &'static str) -> Self {
         self.doc = doc;
         self
     }
 
-    /// Other names say the same.
+    /// Sets the aliases.
     pub(crate) const fn also(mut self, aliases: &'static [&'static str]) -> Self {
         self.aliases = aliases;
         self
     }
 
-    /// Names that it had once say the same.
+    /// Sets the deprecated former names.
     pub(crate) const fn formerly(mut self, old_names: &'static [&'static str]) -> Self {
         self.old_names = old_names;
         self
     }
 
-    /// The keyword by each of its other names.
+    /// One copy of the keyword for each alias and former name.
     fn by_other_names(&self) -> impl Iterator<Item = Self> {
         let aliases = self.aliases.iter().map(|name| (name, Standing::Alias(self.name)));
         let old_names = self.old_names.iter().map(|name| (name, Standing::Deprecated(self.name)));
@@ -298,75 +279,77 @@ impl Keyword {
         self
     }
 
-    /// Without effect, and why.
+    /// Marks the keyword as having no effect.
     pub const fn ignored(mut self, why: &'static str) -> Self {
         self.standing = Standing::Ignored(why);
         self.role = Role::Nobody;
         self
     }
 
-    /// Of long ago, and what to do.
+    /// Marks the keyword as removed from Keepalived.
     pub(crate) const fn obsolete(mut self, advice: &'static str) -> Self {
         self.standing = Standing::Obsolete(advice);
         self.role = Role::Nobody;
         self
     }
 
-    /// A missing argument is a complaint only.
+    /// Makes a missing argument non-fatal.
     pub const fn lenient(mut self) -> Self {
         self.lenient = true;
         self
     }
 
-    /// It may stand alone, and means this then.
+    /// Makes the argument optional, with this implied value.
     pub(crate) const fn alone(mut self, meaning: &'static str) -> Self {
         self.alone = Some(meaning);
         self
     }
 
-    /// What 0 means.
+    /// Sets the meaning of an out-of-range 0.
     pub(crate) const fn zero(mut self, meaning: Zero) -> Self {
         self.zero = meaning;
         self
     }
 
-    /// A number out of range counts as the nearest within.
+    /// Clamps out-of-range numbers.
     pub(crate) const fn nearest(mut self) -> Self {
         self.nearest = true;
         self
     }
 
-    /// `5;` and `5s` are not read as 5. Keepalived does not, and the other nodes depend on the value.
+    /// Rejects `5;` and `5s` instead of reading them as 5. Keepalived rejects them, and all nodes must agree on the
+    /// value.
     pub(crate) const fn exact(mut self) -> Self {
         self.exact = true;
         self
     }
 
-    /// Of several lines the first counts, as in Keepalived: the nodes of a pair must track and group the same things.
+    /// Makes the first of repeated lines apply, as in Keepalived: the nodes of a pair must track and group the same
+    /// items.
     pub(crate) const fn once(mut self) -> Self {
         self.once = true;
         self
     }
 
-    /// A setting of the whole daemon.
+    /// Stores the value in a field of the global settings.
     pub(crate) const fn global(mut self, place: fn(&mut Global) -> &mut dyn Slot) -> Self {
         self.target = Target::Global(place);
         self
     }
 
-    /// A setting of a `vrrp_instance`.
+    /// Stores the value in a field of the `vrrp_instance`.
     pub(crate) const fn instance(mut self, place: fn(&mut Instance) -> &mut dyn Slot) -> Self {
         self.target = Target::Instance(place);
         self
     }
 
-    /// Its value goes to this place.
+    /// Stores the value in a field of the block's model.
     pub(crate) const fn fills<T: 'static>(mut self, place: &'static Field<T>) -> Self {
         self.target = Target::Field(place);
         self
     }
 
-    /// The name of the setting: its own, or that of the keyword that says the same.
+    /// The canonical name: for an alias, the name of the keyword that it refers to.
     pub(crate) const fn setting(&self) -> &'static str {
         match self.standing {
             Standing::Alias(of) => of,
@@ -383,7 +366,7 @@ impl Keyword {
         }
     }
 
-    /// How it is written, without its name.
+    /// The syntax of the arguments.
     pub fn grammar(&self) -> String {
         let grammar = match self.value {
             Value::Flag => String::new(),
@@ -409,7 +392,7 @@ impl Keyword {
         if self.alone.is_some() { format!("[{grammar}]") } else { grammar }
     }
 
-    /// Its range in words; empty if it has none.
+    /// The range as text; empty if there is none.
     pub fn range(&self) -> String {
         match self.value {
             Value::Int { min, max, unit } => {
@@ -494,34 +477,30 @@ pub enum BlockId {
 /// A block: its keywords, or the lines that it holds.
 #[derive(Clone, Copy, Debug)]
 pub struct Block {
-    /// Which.
     pub id: BlockId,
-    /// How it is called in the reference page and in diagnostics: its keyword, with those of the
-    /// blocks round it where it needs them to be told apart.
+    /// The name in the reference page and in diagnostics: the keyword, qualified by the enclosing blocks if it is
+    /// ambiguous.
     pub title: &'static str,
-    /// One line.
+    /// A one-line description.
     pub doc: &'static str,
-    /// What it holds.
     pub content: Content,
 }
 
-/// What a block holds.
 #[derive(Clone, Copy, Debug)]
 pub enum Content {
     /// Lines that begin with a keyword.
     Keywords(&'static [&'static [Keyword]]),
-    /// Lines of one shape.
+    /// Lines that all have the same syntax.
     Lines {
-        /// How a line is written.
         grammar: &'static str,
         /// The options of a line.
         options: Option<BlockId>,
-        /// A line that is right.
+        /// A valid example.
         good: &'static str,
-        /// A line that is wrong; empty if nothing is.
+        /// An invalid example; empty if there is none.
         bad: &'static str,
     },
-    /// Not a block of the file: the options of lines of other blocks.
+    /// A pseudo-block: the options of the lines of other blocks.
     Options(&'static [Keyword]),
 }
 
@@ -558,7 +537,6 @@ pub fn blocks() -> impl Iterator<Item = &'static Block> {
         .flatten()
 }
 
-/// The block of that kind.
 pub fn block(id: BlockId) -> &'static Block {
     INDEX.blocks[&id].0
 }
@@ -568,7 +546,7 @@ pub fn blocks_with(name: &str) -> &'static [BlockId] {
     INDEX.homes.get(name).map_or(&[], Vec::as_slice)
 }
 
-/// Hashed cheaply: there is a look-up for every line.
+/// Uses a fast hash, because every line needs a look-up.
 #[derive(Default)]
 struct Index {
     blocks: FxHashMap<BlockId, (&'static Block, Vec<&'static Keyword>)>,
@@ -623,11 +601,11 @@ pub(crate) const fn special(grammar: &'static str, good: &'static str, bad: &'st
     Value::Special { grammar, good, bad }
 }
 
-/// Greatest time that Keepalived holds in a timer of 32 bits of microseconds.
+/// The longest time that fits Keepalived's 32-bit microsecond timers.
 pub(crate) const U32_MICROS: u64 = u32::MAX as u64;
-/// The same in whole seconds. Keepalived ignores more: who writes `interval 5000` means milliseconds.
+/// That limit in whole seconds. Keepalived ignores larger values, such as an `interval 5000` meant as milliseconds.
 pub(crate) const U32_SECONDS: i64 = U32 / 1_000_000;
-/// Greatest time that is taken at all, seconds.
+/// The longest time that any keyword accepts, in seconds.
 pub(crate) const LONG: u64 = u32::MAX as u64;
 pub(crate) const U32: i64 = u32::MAX as i64;
 const I32: i64 = i32::MAX as i64;

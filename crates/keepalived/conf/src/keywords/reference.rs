@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::{Block, Content, Keyword, Standing, blocks};
 
-/// docs/keywords.md.
+/// Returns the content of docs/keywords.md.
 pub fn reference_page() -> String {
     let mut page = String::from(
         "# Keywords of keepalived.conf\n\n\
@@ -86,7 +86,7 @@ fn escape(text: &str) -> String {
     text.replace('|', "\\|")
 }
 
-/// The anchor that a heading gets.
+/// The Markdown anchor of a heading.
 fn anchor(title: &str) -> String {
     title.to_lowercase().replace(' ', "-")
 }

@@ -1,4 +1,4 @@
-//! Keywords outside every block, and the small blocks about interfaces and static configuration.
+//! Top-level keywords, and the small blocks for interfaces and static configuration.
 
 use super::BlockId as B;
 use super::Role::{Balancer, Bfd, Daemon, Failover};

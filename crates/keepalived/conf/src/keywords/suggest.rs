@@ -4,23 +4,23 @@ use findings::meant::{Guess, ascii_twin, guess};
 
 use super::{Block, BlockId, block, blocks_with};
 
-/// A guess at what was meant.
+/// A guess at the intended keyword.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Suggestion {
-    /// A keyword of this block that looks alike.
+    /// A keyword of this block with a similar spelling.
     Similar(Guess<'static>),
-    /// The same letters, some of them from another alphabet.
+    /// A keyword of this block, written with look-alike letters of another alphabet.
     Homoglyph(&'static str),
-    /// A word of another program, or of long ago: why it is not here.
+    /// A keyword of another program or of an old version, with an explanation.
     Foreign(&'static str),
-    /// The word is right, but belongs into these blocks.
+    /// A valid keyword that belongs in these other blocks.
     Elsewhere(Vec<BlockId>),
 }
 
 const DPVS: &str = "it belongs to DPVS, another program with a similar file";
 const REMOVED: &str = "Keepalived dropped it long ago; remove it";
 
-/// Words that are found in files, and belong to no version that is read here.
+/// Words that occur in real files, but belong to no supported version.
 const FOREIGN: &[(&str, &str)] = &[
     ("local_address_group", DPVS),
     ("laddr_group_name", DPVS),
@@ -47,7 +47,7 @@ const FOREIGN: &[(&str, &str)] = &[
     ("misc_script", "write misc_path"),
 ];
 
-/// Guesses what `word` should have been in `block`. Cheap enough for wrong words only.
+/// Guesses the intended keyword for `word` in block `at`. It is slow, so call it only for unknown words.
 pub fn suggest(at: BlockId, word: &str) -> Option<Suggestion> {
     let block = block(at);
     if !word.is_ascii()

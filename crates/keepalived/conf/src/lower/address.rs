@@ -14,7 +14,7 @@ use crate::model::held::ManagedAddress;
 use crate::model::{Address, Family, Name, Network};
 use crate::tree::{Item, Token};
 
-/// Options that are a flag of the kernel's.
+/// Options that map to a kernel address flag.
 const FLAGS: [(&str, AddressFlags); 4] = [
     ("home", AddressFlags::HOME),
     ("mngtmpaddr", AddressFlags::MNGTMPADDR),
@@ -23,16 +23,16 @@ const FLAGS: [(&str, AddressFlags); 4] = [
 ];
 
 impl Context<'_> {
-    /// One line. What is wrong with an option drops the option or the line, whichever Keepalived drops: nodes whose
-    /// lists of addresses differ reject each other's adverts.
+    /// Lowers one line. An invalid option drops the option or the whole line, exactly as in Keepalived: nodes whose
+    /// address lists differ reject each other's adverts.
     pub(super) fn address(&mut self, item: &Item, is_static: bool) -> Option<Address> {
         let mut words = Words::of(item);
         let first = words.next()?;
         let (network, prefix_written) = self.virtual_network(first)?;
         let mut kernel = netlink::Address::new(0, network.address, network.prefix);
         if network.family() == Family::V6 {
-            // Duplicate address detection is not needed: VRRP has just elected the owner, and a
-            // tentative address does not answer. `-nodad` enables it nevertheless.
+            // Duplicate address detection is not needed: VRRP has just elected the owner, and a tentative address does
+            // not respond. `-nodad` enables it nevertheless.
             kernel.flags |= AddressFlags::NODAD;
             if network.prefix == 128 {
                 // Never chosen as a source address.
@@ -70,7 +70,7 @@ impl Context<'_> {
         Some(address)
     }
 
-    /// The address at the head of a line.
+    /// Parses the address at the start of a line.
     fn virtual_network(&mut self, token: &Token) -> Option<(Network, bool)> {
         match parse_network(token) {
             Ok(found) => Some(found),
@@ -97,7 +97,7 @@ impl Context<'_> {
     ) -> Option<()> {
         let Some(keyword) = self.option(BlockId::AddressOptions, word) else {
             self.unknown_option(word, BlockId::AddressOptions, "an address");
-            // What follows is probably its value, and not worth another word.
+            // The next word is probably the option's value, so skip it without another finding.
             let options = block(BlockId::AddressOptions);
             let meant = similar(options, word).and_then(|guess| options.find(guess.word));
             let is_option = words.peek().is_some_and(|next| options.find(next).is_some());
@@ -200,7 +200,7 @@ impl Context<'_> {
         Some(())
     }
 
-    /// `peer`. The address is set without one that cannot be used.
+    /// Parses `peer`. If the peer is invalid, the address is set without it.
     fn other_end(&mut self, address: &mut Address, token: &Token) {
         let family = address.network.family();
         match parse_network(token) {
@@ -216,7 +216,7 @@ impl Context<'_> {
         }
     }
 
-    /// Seconds; the greatest number is the kernel's for "forever".
+    /// Parses a lifetime in seconds. The maximum is the kernel's value for "forever".
     fn lifetime(&mut self, token: &Token) -> Option<u32> {
         if &**token == "forever" {
             return Some(FOREVER);

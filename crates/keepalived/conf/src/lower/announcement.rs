@@ -10,7 +10,7 @@ use crate::keywords::{BlockId, Keyword};
 use crate::model::{Address, Announcement, Family, NotCompared};
 use crate::tree::Item;
 
-/// Every block adds one.
+/// Each block adds an announcement.
 impl Slot for Vec<Announcement> {
     fn fill(&mut self, cx: &mut Context<'_>, block: &Item, keyword: &Keyword) -> Option<Span> {
         let name = cx.unique_name(block, keyword, self.iter().map(|it| &it.name))?;
@@ -46,8 +46,8 @@ impl Slot for Vec<Announcement> {
 }
 
 impl Context<'_> {
-    /// Whether routers can be told of an address. Reports one that is a whole network, or is to be on an
-    /// interface of the machine's.
+    /// Whether an address can be announced. Reports a network prefix, and an address that is assigned to another
+    /// interface.
     fn is_host(&mut self, address: &Address) -> bool {
         let whole = match address.family() {
             Family::V4 => 32,
@@ -70,7 +70,7 @@ impl Context<'_> {
         false
     }
 
-    /// There is no priority that a weight could change: whatever fails, the node cannot serve.
+    /// Clears all weights. An announcement has no priority, so any failure withdraws it.
     fn ignore_weights(&mut self, of: &mut Announcement) {
         for tracked in of.tracks.lists().into_iter().flatten() {
             if let (Some(at), true) = (tracked.weight_at.0, tracked.weight.value != 0) {

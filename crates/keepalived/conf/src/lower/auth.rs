@@ -17,7 +17,7 @@ use crate::model::{Origins, Secret};
 use crate::tree::{Item, Token};
 
 impl Context<'_> {
-    /// An `authentication` block. What it does not say stays as an `earlier` one has it.
+    /// Lowers an `authentication` block. Omitted settings keep their values from an `earlier` block.
     pub(super) fn authentication(&mut self, block: &Item, earlier: Option<AuthDraft>) -> AuthDraft {
         let (ah, password) = earlier.map_or((None, None), |it| (it.ah, it.password));
         let mut auth = AuthDraft { ah, password, span: block.keyword.span };
@@ -30,7 +30,7 @@ impl Context<'_> {
                     let consequence = "authentication is disabled";
                     auth.ah = self.one_of(token, keyword.name, &known, consequence).or(auth.ah);
                 }
-                // An empty one is none: adverts carry no authentication.
+                // An empty password counts as missing, so adverts carry no authentication.
                 "auth_pass" => {
                     auth.password = (!token.is_empty()).then(|| self.password(token));
                 }
@@ -43,7 +43,7 @@ impl Context<'_> {
     fn password(&mut self, token: &Token) -> Secret {
         let bytes = bytes::of_text(self.before_comment_sign(token));
         if bytes.len() > 8 {
-            // It works, so it stops neither a start nor a reload.
+            // Only a warning: the password works, so it must not block a start or a reload.
             Language::PasswordTruncated
                 .warning(format!("only 8 of the {} bytes of `auth_pass` are used", bytes.len()))
                 .at(token.span, "truncated after the eighth byte")
@@ -53,8 +53,8 @@ impl Context<'_> {
         Secret::new(&bytes[..bytes.len().min(8)])
     }
 
-    /// Keepalived looks for comments again after it has resolved `\#` and `${_HASH}`, so that only quotes
-    /// protect such a sign. A node that sent more of the password would be a second MASTER.
+    /// Keepalived strips comments again after it has resolved `\#` and `${_HASH}`, so only quotes protect a comment
+    /// character. A node that sent more of the password would be a second MASTER.
     fn before_comment_sign<'t>(&mut self, token: &'t Token) -> &'t str {
         let Some(sign) = token.find(['#', '!']).filter(|at| *at > 0 && !token.quoted) else {
             return token;
@@ -68,7 +68,7 @@ impl Context<'_> {
         &token[..sign]
     }
 
-    /// An `auth_hmac` block. Keys that stand in files go to `files`, and are empty here.
+    /// Lowers an `auth_hmac` block. Keys that are stored in files are added to `files`, and have empty secrets here.
     pub(super) fn hmac(
         &mut self,
         block: &Item,

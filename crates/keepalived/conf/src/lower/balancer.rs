@@ -30,7 +30,7 @@ impl Context<'_> {
         ssl
     }
 
-    /// A port. Of a word such as `80,` the digits in front count, as in Keepalived.
+    /// Parses a port. Of a word such as `80,` the leading digits are used, as in Keepalived.
     pub(super) fn port(&mut self, token: &Token, least: i64) -> Option<u16> {
         let digits = literal::leading_digits(token);
         if digits.len() < token.len()
@@ -67,8 +67,8 @@ impl Context<'_> {
         u32::try_from(mark).ok()
     }
 
-    /// A `virtual_server` block. What is inside is read even if it is not used, so that all findings
-    /// are told.
+    /// Lowers a `virtual_server` block. Its content is read even if the block is unusable, so that all findings are
+    /// reported.
     pub(super) fn virtual_server(
         &mut self,
         block: &Item,
@@ -150,8 +150,8 @@ impl Context<'_> {
 
     fn useless(&mut self, vs: &VirtualServer, has: &str) {
         let title = Title(&vs.service);
-        // Generated files have such a service while all its servers are away: no reason to refuse the
-        // rest of the file in a reload.
+        // Only a warning: generated files contain such a service while it has no servers, and that must not block a
+        // reload.
         Language::Incomplete
             .warning(format!("{title} has {has}"))
             .at(vs.span.0, "not used")
@@ -169,7 +169,7 @@ impl Context<'_> {
                 };
                 let before = std::mem::take(&mut self.diagnostics);
                 let found = self.find(Kind::Group, name);
-                // Keepalived looks groups up at the end and says nothing about one it misses.
+                // Keepalived resolves groups at the end, and does not report a missing one.
                 let reported = std::mem::replace(&mut self.diagnostics, before).into_vec();
                 let later = self.names.later(Kind::Group, name);
                 if found.is_none() && !later {
@@ -189,7 +189,7 @@ impl Context<'_> {
         self.endpoint_at(ip, words)
     }
 
-    /// What follows the address.
+    /// Parses the port that follows the address.
     pub(super) fn endpoint_at(&mut self, ip: IpAddr, words: &[Token]) -> Option<SocketAddr> {
         let port = match words.get(1) {
             None => 0,
@@ -205,7 +205,7 @@ impl Context<'_> {
         Some(SocketAddr::new(ip, port))
     }
 
-    /// What a service asks of IPVS, where that is more than a value in a place.
+    /// Handles the IPVS service keywords that do not map to a field.
     fn scheduling(&mut self, vs: &mut VirtualServer, item: &Item, keyword: &Keyword) -> bool {
         match keyword.name {
             "lb_algo" | "lvs_sched" => {
@@ -237,12 +237,12 @@ impl Context<'_> {
             }
             _ => return false,
         }
-        // A wrong word has been reported, and is not missing as well.
+        // An invalid value has already been reported; do not also report it as missing.
         vs.origins.written(keyword.setting(), item.args.first().map(|word| word.span));
         true
     }
 
-    /// A flag that belongs to one scheduler, which must be chosen above.
+    /// Sets a scheduler-specific flag. The scheduler must be selected above it.
     fn scheduler_flag(&mut self, vs: &mut VirtualServer, item: &Item, keyword: &Keyword) {
         let chosen = &*vs.scheduler;
         let fits = match keyword.name {
@@ -292,7 +292,7 @@ impl Context<'_> {
                 if self.argument(item, keyword).is_some()
                     && let Some(address) = self.endpoint(&item.args)
                 {
-                    // What was said of one before it is forgotten with it.
+                    // This discards the settings of a previous sorry server.
                     let above = vs.origins.of("lb_kind").span();
                     vs.origins.set(
                         "sorry_server_lvs_method",
@@ -319,8 +319,8 @@ impl Context<'_> {
 
     // ── Rules across settings ─────────────────────────────────────────────────────────────────
 
-    /// What the lines of a virtual server say together. `family`: `ip_family`; `servers`: what its
-    /// real servers suggest.
+    /// Applies the rules that span several settings of a virtual server. `family` is `ip_family`; `servers` is the
+    /// family that its real servers imply.
     fn settle_service(
         &mut self,
         vs: &mut VirtualServer,
@@ -341,7 +341,7 @@ impl Context<'_> {
                 .report_to(self);
             vs.persistence_timeout = Some(PERSISTENCE_DEFAULT);
         }
-        // An engine needs something that persists.
+        // A persistence engine has no effect without persistence.
         if vs.persistence_timeout.is_none() {
             vs.persistence_engine = None;
         }
@@ -363,8 +363,8 @@ impl Context<'_> {
         }
     }
 
-    /// `mask`: where `persistence_granularity` is written as one. As a length of a prefix it would send all
-    /// IPv6 clients of a provider to one server.
+    /// Drops a `persistence_granularity` that is written as a mask (at `mask`) from an IPv6 service. As a prefix length
+    /// it would send all clients of a provider to one server.
     fn settle_granularity(&mut self, vs: &mut VirtualServer, mask: Option<Span>) {
         if let (Some(span), Family::V6) = (mask, vs.family)
             && vs.persistence_granularity.take().is_some()
@@ -399,7 +399,7 @@ impl Context<'_> {
         own.or(written).or(servers).unwrap_or(Family::V4)
     }
 
-    /// A mark has no protocol, anything else should say it.
+    /// A firewall-mark service has no protocol; any other service should specify one.
     fn check_protocol(&mut self, vs: &mut VirtualServer) {
         let marked = matches!(vs.service, Service::FwMark(_));
         if let (true, Some(span)) = (marked, vs.origins.of("protocol").span()) {
@@ -429,7 +429,7 @@ impl Context<'_> {
 
     /// The quorum cannot be above the weight of all real servers, the hysteresis must be below it.
     fn settle_quorum(&mut self, vs: &mut VirtualServer) {
-        // How many servers a name is, nobody knows yet.
+        // The number of servers behind a DNS name is not known yet.
         let named = vs.real_servers.iter().any(|server| server.address().is_none());
         let weights = vs.real_servers.iter().flat_map(|server| {
             server.further_weights().iter().copied().chain([server.weight.unwrap_or(1)])
@@ -459,12 +459,12 @@ impl Context<'_> {
     }
 }
 
-/// A `real_server` block, what stands in front of it if that can be used, and the `lb_kind` above it.
+/// A `real_server` block, its host and port if they are valid, and the `lb_kind` above it.
 type Placed<'i> = (&'i Item, Option<(Host, u16)>, Option<Forwarding>);
 
-/// The family of the first server that is not behind a tunnel. A tunnel may lead to either family: such
-/// servers count only if all agree, and not for a group. `persistence_granularity` comes before them if it fits
-/// one family only; `mask`: it is written as one.
+/// The family of the first server that is not tunnelled. A tunnel may lead to either family, so tunnelled servers
+/// decide only if all agree, and never for a group. `persistence_granularity` takes precedence over them if it fits
+/// only one family; `mask`: it is written as a mask.
 fn family_of_servers(vs: &VirtualServer, servers: &[Placed<'_>], mask: bool) -> Option<Family> {
     let is_tunnel = |(block, _, above): &Placed<'_>| {
         let own = block.items().iter().rfind(|it| &*it.keyword == "lvs_method");
@@ -486,7 +486,7 @@ fn family_of_servers(vs: &VirtualServer, servers: &[Placed<'_>], mask: bool) -> 
     all.all(|(_, family)| family == first).then_some(first)
 }
 
-/// How a service is called in findings.
+/// The name of a service in findings.
 #[derive(Clone, Copy)]
 pub(super) struct Title<'a>(pub(super) &'a Service);
 

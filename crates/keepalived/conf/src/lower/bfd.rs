@@ -7,11 +7,11 @@ use crate::keywords::BlockId;
 use crate::model::{BfdInstance, Name};
 use crate::tree::{Item, Token};
 
-/// Bytes of a name that Keepalived has room for.
+/// Keepalived's limit on the length of a name, in bytes.
 const NAME_MAX: usize = 31;
 
-/// Whether the neighbour may take both for one session, which each would bring down in turn. Without a source the
-/// kernel may choose that of the other one; `multihop` has another port.
+/// Whether the neighbour may treat both as one session, which they would then bring down in turn. Without a source
+/// address the kernel may choose the other session's. `multihop` uses another port.
 fn are_twins(a: &BfdInstance, b: &BfdInstance) -> bool {
     let may_meet = (a.source.is_none() || b.source.is_none()) && a.multihop == b.multihop;
     a.neighbor == b.neighbor && (a.source == b.source || may_meet)
@@ -77,7 +77,7 @@ impl Context<'_> {
         Some(bfd)
     }
 
-    /// Whether a `BFD_CHECK` can follow this session. Reports why not.
+    /// Whether a `BFD_CHECK` can track this session. Reports the reason if not.
     pub(crate) fn is_session_for_checkers(&mut self, token: &Token) -> bool {
         if self.find(Kind::Bfd, token).is_none() {
             return false;

@@ -17,7 +17,7 @@ use crate::model::vrrp::{ADVERT_MAX, Auth, HmacConfig, OwnDevice, Transport, Ver
 use crate::model::{Address, Family, Global, Instance, Origin, Origins};
 use crate::tree::Item;
 
-/// Greatest interval of v3, hundredths of a second.
+/// The maximum VRRPv3 interval, in centiseconds.
 const V3_MAX: u64 = 4095;
 
 impl Context<'_> {
@@ -64,7 +64,7 @@ impl Context<'_> {
         Some(instance)
     }
 
-    /// Nothing can replace a router id, and an interface only peers.
+    /// Checks the required settings: a router id, and an interface unless there are unicast peers.
     fn usable(&mut self, block: &Item, draft: &Draft) -> Option<()> {
         let Instance { name, interface, origins, .. } = &draft.instance;
         let (lacks, help) = if origins.of("virtual_router_id").is_default() {
@@ -94,7 +94,7 @@ impl Context<'_> {
                 self.strict_says(i, Some(span), "IPv6 needs version 3", "3 is used");
                 i.force("version", because).version = Version::V3;
             }
-            // As Keepalived does: what stands in the instance itself is done.
+            // As in Keepalived, a version that is set in the instance itself is honoured.
             Some(span) => {
                 Language::Conflict
                     .warning("VRRP version 2 does not support IPv6")
@@ -154,7 +154,7 @@ impl Context<'_> {
         Transport::Multicast { group }
     }
 
-    /// What has a meaning only with unicast, or only without.
+    /// Reports settings that apply only to unicast, or only to multicast.
     fn unicast_settings(&mut self, i: &mut Instance) {
         match &i.transport {
             Transport::Unicast { peers } if !peers.is_empty() => {
@@ -263,7 +263,7 @@ impl Context<'_> {
 
     fn device_of(&mut self, instance: &mut Instance, device: Option<(Device, Span)>) {
         let Some((device, span)) = device else { return };
-        // A name that was not written is settled when all instances are known.
+        // Default names are assigned when all instances are known.
         let name = device.name.unwrap_or_default();
         let own = if device.ipvlan {
             OwnDevice::Ipvlan {
@@ -299,7 +299,7 @@ impl Context<'_> {
         }
     }
 
-    /// An interface is in its own VRF, whatever is written.
+    /// Drops `vrf` if there is an interface, because the interface determines the VRF.
     fn vrf_of(&mut self, i: &mut Instance) {
         if let (Some(interface), Some(vrf)) = (&i.interface, &i.vrf) {
             self.conflict(
@@ -312,7 +312,7 @@ impl Context<'_> {
         }
     }
 
-    /// What `state MASTER`, priority 255, `nopreempt` and `preempt_delay` do to one another.
+    /// Resolves conflicts between `state MASTER`, priority 255, `nopreempt` and `preempt_delay`.
     fn preemption(&mut self, i: &mut Instance) {
         let (name, owner, master) = (i.name.clone(), i.is_owner(), i.state_master);
         let (state, priority) = (i.origin("state").span(), i.origin("priority").span());
@@ -345,7 +345,7 @@ impl Context<'_> {
         }
         let span = i.origin("preempt_delay").span();
         let because = if owner && !master {
-            // Nobody is above the owner; Keepalived says nothing about it either.
+            // The owner never waits to preempt. Keepalived does not warn here either.
             priority
         } else if master {
             self.conflict(
@@ -428,7 +428,7 @@ impl Context<'_> {
         diagnostic.report_to(self);
     }
 
-    /// Drops addresses that are listed twice, and returns them. Drops those that have no interface too.
+    /// Drops duplicate addresses and returns them. Also drops addresses without an interface.
     fn drop_repeated(
         &mut self,
         list: &mut Vec<Address>,
@@ -446,7 +446,7 @@ impl Context<'_> {
                     .report_to(self);
                 return false;
             };
-            // An interface can have an IPv4 address with several prefixes, and each brings its route.
+            // An interface can have an IPv4 address with several prefixes, and each adds its own route.
             let key = (ip, ip.is_ipv4().then_some(address.kernel.prefix_len), interface);
             let Some(first) = seen.get(&key) else {
                 seen.insert(key, address.span);

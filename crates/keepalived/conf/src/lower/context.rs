@@ -17,22 +17,22 @@ use crate::keywords::{Keyword, Value, Zero, decimal};
 use crate::model::ScriptUser;
 use crate::tree::{Item, Token};
 
-/// A value and where it was written.
+/// A value and its span.
 pub(crate) type Written<T> = Option<(T, Span)>;
 
-/// The value without its place.
+/// Discards the span.
 pub(crate) fn plain<T>(read: Written<T>) -> Option<T> {
     read.map(|(value, _)| value)
 }
 
-/// What the reading of a line depends on, and the findings.
+/// The state that lowering a line needs, and the findings.
 pub(crate) struct Context<'a> {
     pub(crate) diagnostics: Diagnostics,
-    /// What the blocks above define.
+    /// The names defined so far.
     pub(crate) names: Names,
-    /// Who runs commands that do not say so themselves.
+    /// The default user of commands.
     pub(crate) script_user: Option<ScriptUser>,
-    /// Of the next policy rule that says none: for IPv4, and for IPv6.
+    /// The priority for the next policy rule that has none: IPv4, IPv6.
     pub(super) rule_priorities: [u32; 2],
     tables: &'a dyn NameTables,
 }
@@ -44,7 +44,7 @@ impl Collector<Keepalived> for Context<'_> {
 }
 
 impl<'a> Context<'a> {
-    /// `items`: the whole configuration. `tables`: names that this machine has for numbers.
+    /// `items`: the whole configuration. `tables`: the host's names for routing tables, protocols and so on.
     pub(crate) fn new(items: &[Item], tables: &'a dyn NameTables) -> Self {
         Self {
             diagnostics: Diagnostics::default(),
@@ -55,7 +55,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The first argument; its absence is what Keepalived stops at.
+    /// Returns the first argument, or reports that it is missing, which is usually fatal in Keepalived.
     pub(crate) fn argument<'i>(&mut self, item: &'i Item, keyword: &Keyword) -> Option<&'i Token> {
         match item.args.first() {
             Some(token) => Some(token),
@@ -101,7 +101,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// A whole number in the keyword's range.
+    /// An integer in the keyword's range.
     pub(crate) fn integer(&mut self, item: &Item, keyword: &Keyword) -> Written<i64> {
         let Value::Int { min, max, .. } = keyword.value else { return None };
         if let (None, Some(alone)) = (item.args.first(), keyword.alone) {
@@ -124,9 +124,9 @@ impl<'a> Context<'a> {
         Some(self.without_tail(token, keyword))
     }
 
-    /// A whole number without what is glued to it, which Keepalived reads over: a `;`, a comment, a
-    /// word. Letters that may change the value (`500ms`, `10k`, `0x1f`) stay, but not behind a weight:
-    /// without one, a failure would be FAULT.
+    /// Strips trailing characters that Keepalived ignores from an integer: a `;`, a comment, a word. Suffixes that may
+    /// change the value (`500ms`, `10k`, `0x1f`) are kept, except on a weight: if the weight were rejected, a failure
+    /// would cause FAULT.
     pub(crate) fn without_tail<'t>(
         &mut self,
         token: &'t Token,
@@ -163,7 +163,7 @@ impl<'a> Context<'a> {
         Cow::Owned(Token { text: number.into(), ..*token })
     }
 
-    /// Whether the argument is a 0 that the keyword's row has a meaning for. Warns of it.
+    /// Whether the argument is a 0 that the keyword gives a special meaning. Warns if so.
     fn takes_zero(&mut self, token: &Token, keyword: &Keyword) -> bool {
         let (consequence, class) = match keyword.zero {
             Zero::Wrong => return false,
@@ -188,7 +188,7 @@ impl<'a> Context<'a> {
         T::try_from(value).ok().map(|value| (value, span))
     }
 
-    /// A whole number in a range.
+    /// An integer in a range.
     pub(crate) fn integer_token(
         &mut self,
         token: &Token,
@@ -215,7 +215,7 @@ impl<'a> Context<'a> {
             .at(token.span, "out of range")
             .help("the line is ignored")
             .naming(what)
-            // Longer rows of digits may be keys.
+            // Longer digit strings may be keys, and must not be logged.
             .naming(token.parse::<i32>().map(|it| it.to_string()).unwrap_or_default())
             .report_to(self);
     }
@@ -241,7 +241,7 @@ impl<'a> Context<'a> {
         diagnostic.report_to(self);
     }
 
-    /// A time in the keyword's range: decimal seconds or milliseconds, or a whole number of its unit.
+    /// A time in the keyword's range: decimal seconds or milliseconds, or an integer in the keyword's unit.
     pub(crate) fn seconds(&mut self, item: &Item, keyword: &Keyword) -> Written<Duration> {
         let (min, max) = match keyword.value {
             Value::Seconds { min, max } => (min, max),
@@ -274,7 +274,7 @@ impl<'a> Context<'a> {
         max: u64,
     ) -> Written<Duration> {
         let token = self.argument(item, keyword)?;
-        // A number of thousandths, whatever the unit.
+        // Milliseconds may have at most three decimals.
         let Some(parsed) = micros(token).filter(|it| !it.rounded && it.micros % 1000 == 0) else {
             self.bad_number(token, keyword.name);
             return None;
@@ -320,7 +320,7 @@ impl<'a> Context<'a> {
         Some((Duration::from_micros(parsed.micros), token.span))
     }
 
-    /// A word of at most so many bytes, or the name of an interface.
+    /// A word within the keyword's length limit, or the name of an interface.
     pub(crate) fn text(&mut self, item: &Item, keyword: &Keyword) -> Written<String> {
         if let (None, Some(alone)) = (item.args.first(), keyword.alone) {
             return Some((alone.to_owned(), item.keyword.span));
@@ -385,8 +385,7 @@ impl<'a> Context<'a> {
         None
     }
 
-    /// The address of a word that has a mask or the end of a range as well. Keepalived reads over
-    /// both.
+    /// The address in a word that also has a mask or the end of a range. Keepalived ignores both.
     fn first_address(&mut self, token: &Token, what: &str) -> Option<IpAddr> {
         let Some(ip) = literal::first_address(token) else {
             self.bad_address(token, what);
@@ -417,7 +416,7 @@ impl<'a> Context<'a> {
         diagnostic.help("the line is ignored").report_to(self);
     }
 
-    /// An address with an optional prefix length. `Err` if it was reported.
+    /// An address with an optional prefix length. Reports an invalid address and returns `None`.
     pub(crate) fn network(
         &mut self,
         token: &Token,
@@ -451,7 +450,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// A number, or a name that stands for one.
+    /// A number, or a symbolic name for one.
     pub(crate) fn named_number(&mut self, token: &Token, kind: NameKind, max: u32) -> Option<u32> {
         let read = if kind == NameKind::IpProtocol { unsigned } else { literal::unsigned_or_octal };
         if let Some(number) = read(token) {
@@ -474,7 +473,7 @@ impl<'a> Context<'a> {
         found
     }
 
-    /// Reports a word that is not among those that are known.
+    /// Reports a word that is not in `known`.
     pub(crate) fn unknown_word(
         &mut self,
         token: &Token,
@@ -495,7 +494,7 @@ impl<'a> Context<'a> {
         diagnostic.report_to(self);
     }
 
-    /// One of some words.
+    /// Looks up a word in `known`, and reports it if it is not there.
     pub(crate) fn one_of<T: Copy>(
         &mut self,
         token: &Token,
@@ -511,7 +510,7 @@ impl<'a> Context<'a> {
         found.map(|(_, value)| *value)
     }
 
-    /// The first argument as one of some words.
+    /// Looks up the first argument in `known`.
     pub(crate) fn choice<T: Copy>(
         &mut self,
         item: &Item,
@@ -524,7 +523,7 @@ impl<'a> Context<'a> {
         Some((value, token.span))
     }
 
-    /// The same, where Keepalived does not mind capitals.
+    /// Like [`Self::choice`], for values that are case-insensitive in Keepalived.
     pub(crate) fn choice_in_any_case<T: Copy>(
         &mut self,
         item: &Item,
@@ -559,9 +558,9 @@ impl<'a> Context<'a> {
         value
     }
 
-    /// A name that was given before.
+    /// Reports a name that is already defined.
     pub(crate) fn duplicate_name(&mut self, kind: &str, name: &Token, first: Span) {
-        // Templates repeat a script with each instance, and Keepalived does not mind.
+        // Templates repeat a script for each instance, and Keepalived accepts that silently.
         let class = if kind == "vrrp_script" { Class::Unnoticed } else { Class::Complaint };
         Language::DuplicateName
             .error(format!("`{kind} {}` is already defined", &**name))
@@ -572,7 +571,7 @@ impl<'a> Context<'a> {
             .report_to(self);
     }
 
-    /// A setting that is dropped because of another.
+    /// Reports a setting that is dropped because of another.
     pub(crate) fn conflict(
         &mut self,
         message: String,
@@ -594,7 +593,7 @@ impl<'a> Context<'a> {
     }
 }
 
-/// The words of a line, one after the other.
+/// A cursor over the words of a line.
 pub(crate) struct Words<'i> {
     words: Vec<&'i Token>,
     next: usize,
@@ -615,7 +614,7 @@ impl<'i> Words<'i> {
         self.words.get(self.next).copied()
     }
 
-    /// The next word if it is this one.
+    /// Consumes the next word if it equals `word`.
     pub(crate) fn take(&mut self, word: &str) -> Option<&'i Token> {
         self.peek().filter(|t| &***t == word).inspect(|_| self.next += 1)
     }

@@ -8,11 +8,11 @@ use crate::model::held::AddressVmac;
 use crate::model::vrrp::{OwnDevice, device_names};
 use crate::model::{Family, Instance};
 
-/// Gives each interface a name that no other has, and each address its VMAC, if it is to be on one. Returns the
-/// VMACs that only addresses need.
+/// Assigns a unique name to each interface, and a VMAC to each address that needs one. Returns the VMACs that are used
+/// only for addresses.
 ///
-/// `use_vmac_addr` asks for one where the address is not at home: on another interface than the instance, or of
-/// another family. `use_vmac` of an address asks for one in any case.
+/// `use_vmac_addr` requests a VMAC for addresses whose interface or family differs from the instance's. `use_vmac` on
+/// an address always requests one.
 pub(super) fn settle(
     cx: &mut Context<'_>,
     instances: &mut [Instance],
@@ -71,7 +71,7 @@ pub(super) fn settle(
     vmacs
 }
 
-/// The first instance has a name that several have written.
+/// If several instances configure the same interface name, only the first keeps it.
 fn drop_doubled_names(cx: &mut Context<'_>, instances: &mut [Instance]) {
     let mut owners: HashMap<String, String> = HashMap::new();
     for instance in instances {
@@ -96,7 +96,7 @@ fn drop_doubled_names(cx: &mut Context<'_>, instances: &mut [Instance]) {
     }
 }
 
-/// Names of interfaces that are taken.
+/// The interface names in use.
 struct Names(HashSet<String>);
 
 impl Names {

@@ -25,7 +25,7 @@ impl Context<'_> {
         Some((method, first.span))
     }
 
-    /// What follows `TUN`. Whatever is wrong there, it is a tunnel still.
+    /// Parses the options of `TUN`. If they are invalid, the caller uses an ipip tunnel.
     fn tunnel(&mut self, item: &Item) -> Option<Tunnel> {
         let mut words = Words::after(item);
         words.next();
@@ -45,7 +45,7 @@ impl Context<'_> {
                     }
                 },
                 "port" => {
-                    // One that is missing is told below.
+                    // A missing port is reported below.
                     if let Some(token) = words.next() {
                         port = Some(self.port(token, 1)?);
                     }

@@ -1,4 +1,4 @@
-//! `global_defs` and the plain keywords outside every block.
+//! `global_defs` and the simple top-level keywords.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,12 +15,11 @@ use crate::model::global::{
 use crate::model::{Command, Global, Instance, Name, NotCompared};
 use crate::tree::{Item, Token};
 
-/// What `global_defs` and the keywords outside every block say while they are being read.
+/// The global settings while they are being read.
 #[derive(Default)]
 pub(crate) struct GlobalDraft {
     pub(super) global: Global,
-    /// `notify_fifo_script`, `vrrp_notify_fifo_script`, `lvs_notify_fifo_script`: they may stand above
-    /// their FIFOs.
+    /// `notify_fifo_script`, `vrrp_notify_fifo_script`, `lvs_notify_fifo_script`: they may precede their FIFOs.
     pub(crate) fifo_scripts: [Option<Command>; 3],
     /// Whether `smtp_server` has a port.
     pub(super) mail_port_written: bool,
@@ -36,7 +35,7 @@ impl GlobalDraft {
         }
     }
 
-    /// A line of such a block, or outside every block.
+    /// Reads a line of `global_defs`, or a top-level line.
     pub(super) fn line(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) {
         if keyword.name == "script_user" && self.global.script_user.is_none() {
             self.tell_of_scripts_above(cx, item);
@@ -55,9 +54,9 @@ impl GlobalDraft {
         }
     }
 
-    /// The first `script_user` line: in Keepalived it does not count for the scripts that were read so far.
+    /// Warns about scripts above the first `script_user` line, to which Keepalived does not apply it.
     fn tell_of_scripts_above(&self, cx: &mut Context<'_>, line: &Item) {
-        // These two take nothing away from a script.
+        // With these two users a script loses no privileges.
         let restricts = |user: &&Token| !matches!(user.as_str(), "root" | "keepalived_script");
         let Some(user) = line.args.first().filter(restricts) else { return };
         let once = [&self.global.startup_script, &self.global.shutdown_script];
@@ -75,7 +74,7 @@ impl GlobalDraft {
         }
     }
 
-    /// Keywords that are more than a value in a place.
+    /// Handles the keywords that do not map to a field.
     fn special(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> bool {
         let g = &mut self.global;
         let word = |at: usize| item.args.get(at).map(|t| t.to_string());
@@ -92,14 +91,14 @@ impl GlobalDraft {
             }
             "enable_snmp_rfc" => (g.snmp.rfc_v2, g.snmp.rfc_v3) = (true, true),
             "enable_snmp_keepalived" => (g.snmp.vrrp, g.snmp.checker) = (true, true),
-            // The preprocessor has seen to it.
+            // The preprocessor has handled it.
             "include_check" => {}
             _ => return false,
         }
         true
     }
 
-    /// Joins what came in two keywords, and applies defaults that depend on other values.
+    /// Merges settings that span two keywords, and applies defaults that depend on other values.
     pub(super) fn finish(mut self) -> Global {
         let g = &mut self.global;
         let fifos = [&mut g.notify_fifo, &mut g.vrrp_notify_fifo, &mut g.lvs_notify_fifo];
@@ -148,7 +147,7 @@ impl GlobalDraft {
     }
 }
 
-/// What `global_defs` says for all instances.
+/// Stores a global default in the template of all instances.
 fn default_of_instances(
     instances: &mut Instance,
     cx: &mut Context<'_>,
@@ -218,7 +217,7 @@ impl Read for Fifo {
     }
 }
 
-/// 31 days, which is all that IPVS can count.
+/// 31 days in seconds, the maximum IPVS timeout.
 const LVS_MAX: i64 = 31 * 24 * 3600;
 
 fn lvs_timeouts(cx: &mut Context<'_>, item: &Item, keyword: &Keyword, global: &mut Global) {
@@ -259,7 +258,7 @@ impl Read for LvsSyncDaemon {
     }
 }
 
-/// The words after the interface.
+/// Parses the options after the interface.
 fn sync_daemon(
     cx: &mut Context<'_>,
     item: &Item,

@@ -26,7 +26,7 @@ impl Slot for Vec<TrackGroup> {
 }
 
 impl Context<'_> {
-    /// A `vrrp_sync_group` block; its members are looked at when all instances are known.
+    /// Lowers a `vrrp_sync_group` block. Its members are resolved when all instances are known.
     pub(super) fn sync_group(
         &mut self,
         block: &Item,
@@ -34,7 +34,7 @@ impl Context<'_> {
         global: &Global,
         groups: &[SyncGroup],
     ) -> Option<SyncGroup> {
-        // Keepalived passes over such a block. Its members would begin to fail together on this node alone.
+        // Keepalived ignores such a block. If we used it, its members would fail together on this node only.
         if let Some(extra) = block.args.get(1) {
             Language::ExtraWords
                 .error("`vrrp_sync_group` takes one name")
@@ -133,7 +133,7 @@ impl Context<'_> {
             }
             self.settle_weights(&mut group, instances);
             for member in instances.iter_mut().filter(|i| group.members.contains(&i.name)) {
-                // A member that says something itself does that.
+                // A member's own setting takes precedence.
                 if member.origin("notify_priority_changes").written_at().is_none() {
                     member.notify_priority_changes = group.notify_priority_changes;
                 }
@@ -173,7 +173,8 @@ impl Context<'_> {
         false
     }
 
-    /// Most weights of members count only if the group says so; an owner's priority never changes.
+    /// Drops ineffective weights: most weights of members need `sync_group_tracking_weight`, and an owner's priority
+    /// never changes.
     fn settle_weights(&mut self, group: &mut SyncGroup, instances: &mut [Instance]) {
         let members: Vec<usize> =
             (0..instances.len()).filter(|i| group.members.contains(&instances[*i].name)).collect();
@@ -184,7 +185,7 @@ impl Context<'_> {
                 let because = Some(group.name.span);
                 let why = "weights of sync group members are ignored";
                 let Tracks { interfaces, scripts, files, bfds, .. } = &mut instance.tracks;
-                // Keepalived lets those of interfaces and processes count all the same.
+                // Keepalived applies the weights of interfaces and processes regardless.
                 for interface in interfaces {
                     self.tell_of_weight(interface, group);
                 }
@@ -216,7 +217,7 @@ impl Context<'_> {
         }
     }
 
-    /// Keepalived says of an interface that a member tracks that it ignores the weight, and does not.
+    /// Warns about a weighted interface in a member. Keepalived claims to ignore the weight, but applies it.
     fn tell_of_weight(&mut self, interface: &Tracked, group: &SyncGroup) {
         if interface.weight.value != 0 {
             Language::Conflict
@@ -241,7 +242,7 @@ impl Context<'_> {
         }
     }
 
-    /// A `track_group` that a static line names must exist.
+    /// Checks that the `track_group` of a static entry exists.
     pub(super) fn check_track_group(&mut self, name: &mut Option<Name>, groups: &[TrackGroup]) {
         let Some(wanted) = name else { return };
         if groups.iter().any(|g| g.name == *wanted) {
@@ -260,7 +261,7 @@ impl Context<'_> {
         *name = None;
     }
 
-    /// Two routers of one family with one id on one interface cannot be told apart.
+    /// Reports routers with the same family, id and interface: their adverts are indistinguishable.
     pub(super) fn duplicate_vrids(&mut self, instances: &mut [Instance]) {
         let mut seen: HashMap<(Option<String>, u8, Family), Vec<usize>> = HashMap::new();
         for index in 0..instances.len() {

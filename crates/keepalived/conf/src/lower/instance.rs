@@ -17,21 +17,20 @@ use crate::model::vrrp::{
 use crate::model::{Family, Instance, Name, Network, Origin, Origins, Secret};
 use crate::tree::{Item, Token};
 
-/// An instance while it is read, and what is written about it that means something only together
-/// with other lines.
+/// An instance while it is being read, with the settings that can be resolved only together with others.
 pub(super) struct Draft {
     pub(super) instance: Instance,
     pub(super) device: Option<(Device, Span)>,
-    /// The family and what decided it.
+    /// The family, and the span that determined it.
     pub(super) family: Written<Family>,
-    /// `native_ipv6`, which decides the family where no address does.
+    /// `native_ipv6`, which determines the family if no address does.
     pub(super) native_ipv6: Option<Span>,
     pub(super) peers: Vec<UnicastPeer>,
     /// The first keyword that only makes sense with unicast.
     pub(super) unicast_word: Option<Span>,
     pub(super) group: Option<IpAddr>,
     pub(super) auth: Option<AuthDraft>,
-    /// `auth_hmac`, where its settings came from, and its keyword.
+    /// `auth_hmac`, the origins of its settings, and the span of its keyword.
     pub(super) hmac: Option<(HmacConfig, Origins, Span)>,
     pub(super) sync_daemon: Option<Name>,
 }
@@ -98,8 +97,8 @@ impl Context<'_> {
         draft
     }
 
-    /// Whether lines above this `version` have decided on another one. Keepalived stays with theirs, and nodes of
-    /// two versions do not hear each other.
+    /// Whether earlier lines have fixed a version that differs from this `version` line. Keepalived keeps the earlier
+    /// one, and nodes with different versions ignore each other's adverts.
     fn version_is_decided(&mut self, d: &Draft, item: &Item) -> bool {
         let i = &d.instance;
         let ipv6 = d.family.map_or(d.native_ipv6, |(it, span)| (it == Family::V6).then_some(span));
@@ -122,13 +121,13 @@ impl Context<'_> {
         true
     }
 
-    /// Who becomes MASTER, and what it may do then.
+    /// Handles the keywords for election, preemption and accept mode.
     fn election(&mut self, i: &mut Instance, item: &Item, keyword: &Keyword) -> bool {
         let here = Origin::Written(item.keyword.span);
         match keyword.name {
             "state" => {
                 if let Some(token) = self.argument(item, keyword) {
-                    // As in Keepalived: `@main state MASTER` may stand above `state BACKUP`.
+                    // As in Keepalived: `@main state MASTER` may precede `state BACKUP`.
                     if i.state_master && &**token == "BACKUP" {
                         let first = i.origin("state").span().map(|span| (span, "this one is used"));
                         let message =
@@ -140,7 +139,7 @@ impl Context<'_> {
                     if !i.state_master && &**token != "BACKUP" {
                         let known = ["MASTER", "BACKUP"];
                         self.unknown_word(token, "state", &known, "BACKUP is used");
-                        // `SLAVE` and `backup` are common, and priorities decide in any case.
+                        // Only a warning: `SLAVE` and `backup` are common, and priorities decide the election anyway.
                         if let Some(last) = self.diagnostics.last_mut() {
                             last.severity = Severity::Warning;
                         }
@@ -177,7 +176,7 @@ impl Context<'_> {
         true
     }
 
-    /// Whether an address fits the family of those before it; the first one decides.
+    /// Whether an address has the instance's family, which the first address determines.
     fn same_family(&mut self, d: &mut Draft, family: Family, span: Span, what: &str) -> bool {
         let (first, decided) = *d.family.get_or_insert((family, span));
         if first == family {
@@ -192,7 +191,7 @@ impl Context<'_> {
         false
     }
 
-    /// Addresses, and how other routers are spoken to.
+    /// Handles the keywords for addresses and the transport of adverts.
     fn transport(&mut self, d: &mut Draft, item: &Item, keyword: &Keyword) -> bool {
         match keyword.name {
             "virtual_ipaddress" => {
@@ -211,7 +210,7 @@ impl Context<'_> {
             "unicast_src_ip" | "mcast_src_ip" => {
                 if let Some((ip, span)) = self.ip(item, keyword)
                     && self.same_family(d, Family::of(&ip), span, "the source address")
-                    // As for `bind`, 0.0.0.0 leaves the choice open.
+                    // As for `bind`, 0.0.0.0 lets the kernel choose.
                     && !ip.is_unspecified()
                 {
                     d.instance.source = Some(ip);
@@ -307,7 +306,7 @@ impl Context<'_> {
         true
     }
 
-    /// The words after `use_vmac` or `use_ipvlan`.
+    /// Parses the options of `use_vmac` or `use_ipvlan`.
     fn device(&mut self, item: &Item, ipvlan: bool) -> Option<(Device, Span)> {
         let mut device = Device { ipvlan, ..Device::default() };
         let mut words = Words::after(item);
@@ -362,7 +361,8 @@ impl Context<'_> {
             .report_to(self);
     }
 
-    /// The kernel gives no interface a multicast MAC. Fewer than five octets leave the first one as it is.
+    /// Sets the MAC unless it is multicast, which the kernel rejects. Fewer than five octets leave the first one
+    /// unchanged.
     fn device_mac(&mut self, device: &mut Device, mac: Vec<u8>, token: &Token) {
         if mac.len() >= 5 && mac[0] & 1 == 1 {
             Language::BadAddress
@@ -404,7 +404,7 @@ impl Read for OldUnicastChecksum {
     }
 }
 
-/// `a:b:…`, two to six octets. A colon at the end stands for the router id, as five octets do.
+/// Parses `a:b:…`, two to six octets. Five octets, with or without a trailing colon, are completed by the router id.
 fn mac_octets(text: &str) -> Option<Vec<u8>> {
     let octets: Option<Vec<u8>> = text
         .split_terminator(':')

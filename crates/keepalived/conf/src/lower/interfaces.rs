@@ -1,5 +1,4 @@
-//! `linkbeat_interfaces`, `interface_up_down_delays`, `garp_group`, and arguments that concern
-//! announcements.
+//! `linkbeat_interfaces`, `interface_up_down_delays`, `garp_group`, and multicast address arguments.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -49,7 +48,7 @@ impl Context<'_> {
         None
     }
 
-    /// A keyword that the table declares and nobody reads: a mistake of ours that the tests find.
+    /// Reports a keyword that the table declares but no code handles. That is a bug, which the tests catch.
     pub(crate) fn unhandled(&mut self, keyword: &Keyword, item: &Item) {
         debug_assert!(false, "keyword {} is declared and not read", keyword.name);
         Language::NoEffect

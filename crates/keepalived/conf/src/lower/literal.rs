@@ -19,13 +19,13 @@ pub(crate) enum NotWhole {
     TooLarge,
 }
 
-/// What follows the blanks and the sign that a number may begin with.
+/// Strips the leading blanks and sign of a number.
 pub(crate) fn after_sign(text: &str) -> &str {
     let text = text.trim_start_matches(is_space);
     text.strip_prefix(['+', '-']).unwrap_or(text)
 }
 
-/// A decimal integer with an optional sign. Blanks may stand in front (`" 5"`), nothing behind.
+/// A decimal integer with an optional sign. Leading blanks are allowed (`" 5"`), trailing characters are not.
 pub(crate) fn whole(text: &str) -> Result<i64, NotWhole> {
     let text = text.trim_start_matches(is_space);
     let (negative, digits) = match text.as_bytes() {
@@ -36,7 +36,7 @@ pub(crate) fn whole(text: &str) -> Result<i64, NotWhole> {
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
         return Err(NotWhole::NotANumber);
     }
-    // So many digits cannot overflow.
+    // Up to 18 digits cannot overflow.
     if digits.len() <= 18 {
         let value = digits.iter().fold(0, |n, digit| n * 10 + i64::from(digit - b'0'));
         return Ok(if negative { -value } else { value });
@@ -56,7 +56,8 @@ pub(crate) fn unsigned(text: &str) -> Option<u64> {
     }
 }
 
-/// As [`unsigned`], but octal after a `0`: so Keepalived and `ip` read tables, marks and priorities of rules.
+/// Like [`unsigned`], but a leading `0` means octal. Keepalived and `ip` read tables, marks and rule priorities this
+/// way.
 pub(crate) fn unsigned_or_octal(text: &str) -> Option<u64> {
     match text.as_bytes() {
         [b'0', b'0'..=b'9', ..] => u64::from_str_radix(text, 8).ok(),
@@ -92,7 +93,7 @@ pub(crate) fn micros(text: &str) -> Option<Micros> {
     Some(Micros { micros: seconds.saturating_mul(1_000_000).saturating_add(micros), rounded })
 }
 
-/// An IP address. Nearly all are dotted quads, which are read here in a tenth of the time.
+/// An IP address. Nearly all are dotted quads, for which the fast path is ten times faster.
 pub(crate) fn address(text: &str) -> Option<IpAddr> {
     match dotted_quad(text.as_bytes()) {
         Some(octets) => Some(IpAddr::from(octets)),
@@ -100,18 +101,17 @@ pub(crate) fn address(text: &str) -> Option<IpAddr> {
     }
 }
 
-/// The address in front of a mask or the end of a range (`192.0.2.1/24`, `192.0.2.1-5`).
+/// The address before a mask or the end of a range (`192.0.2.1/24`, `192.0.2.1-5`).
 pub(crate) fn first_address(text: &str) -> Option<IpAddr> {
     text.split_once(['/', '-']).and_then(|(first, _)| address(first))
 }
 
-/// The digits that a word begins with.
 pub(crate) fn leading_digits(text: &str) -> &str {
     let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     &text[..end]
 }
 
-/// Four numbers below 256, without zeros in front.
+/// Four numbers below 256, without leading zeros.
 fn dotted_quad(text: &[u8]) -> Option<[u8; 4]> {
     let (mut octets, mut at) = ([0; 4], 0);
     let mut number: Option<u8> = None;
@@ -158,7 +158,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Every number that the library's parser reads, and "too large" for the others.
+        /// Digit strings that the standard parser rejects must be "too large".
         #[test]
         fn whole_numbers_read_as_ever(text in "[+-]{0,2}[0-9]{0,20}[.a ]?") {
             let plain = text.strip_prefix(['+', '-']).unwrap_or(&text);
@@ -170,7 +170,7 @@ mod tests {
             }
         }
 
-        /// The short way reads what the library's parser reads, and nothing else.
+        /// The fast path accepts exactly what the standard parser accepts.
         #[test]
         fn addresses_read_as_ever(text in "[0-9]{0,4}(\\.[0-9]{0,4}){0,4}[.:a]?") {
             prop_assert_eq!(address(&text), text.parse().ok());

@@ -30,7 +30,7 @@ impl Context<'_> {
     }
 
     fn extra_words(&mut self, id: BlockId, item: &Item, first: &Token) {
-        // Keepalived minds them only before a list.
+        // Keepalived reports extra words only before a list.
         let is_list = matches!(block(id).content, Content::Lines { .. });
         let last = item.args.last().unwrap_or(first);
         Language::ExtraWords
@@ -124,7 +124,7 @@ impl Context<'_> {
         diagnostic.report_to(self);
     }
 
-    /// Reports a word of a line that is no option of such lines.
+    /// Reports a word that is not a valid option of the line.
     pub(crate) fn unknown_option(&mut self, token: &Token, options: BlockId, of: &str) {
         let mut diagnostic = Language::UnknownOption
             .error(format!("unknown option `{}` of {of}", &**token))

@@ -1,4 +1,4 @@
-//! The keywords of `global_defs` about mail.
+//! The mail keywords of `global_defs`.
 
 use super::context::{Context, Written};
 use super::global::GlobalDraft;
@@ -9,11 +9,11 @@ use crate::model::Secret;
 use crate::model::global::MailSecurity;
 use crate::tree::Item;
 
-/// The port of a mail server that speaks TLS from the first byte (RFC 8314 §3.3).
+/// The port for implicit TLS (RFC 8314 §3.3).
 pub(super) const SMTPS: u16 = 465;
 
 impl GlobalDraft {
-    /// A keyword; false if it is not about mail.
+    /// Handles a mail keyword. Returns false for any other keyword.
     pub(super) fn mail(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> bool {
         let mail = &mut self.global.mail;
         match keyword.name {
@@ -51,7 +51,7 @@ impl Read for MailSecurity {
     }
 }
 
-/// Whether there is a port behind the host.
+/// Parses `smtp_server`. Returns whether the line has a port.
 fn smtp_server(
     cx: &mut Context<'_>,
     item: &Item,

@@ -46,16 +46,16 @@ use context::Context;
 use global::GlobalDraft;
 use track::Kind;
 
-/// What a tree means, and what is to be said about it.
+/// The result of lowering a tree.
 #[derive(Clone, Debug, Default)]
 pub struct Lowered {
-    /// The model: what is wrong is left out of it, or replaced by a default.
+    /// Invalid settings are omitted, or replaced by their defaults.
     pub model: Model,
-    /// Findings, in the order of the reading.
+    /// In the order in which they were found.
     pub diagnostics: Vec<Diagnostic>,
 }
 
-/// Makes a model of a tree.
+/// Builds the model from a tree.
 pub fn lower(tree: &Tree, tables: &dyn NameTables) -> Lowered {
     let (mut lowering, blocks) = Lowering::start(&tree.items, tables);
     for (place, keyword) in blocks {
@@ -64,8 +64,7 @@ pub fn lower(tree: &Tree, tables: &dyn NameTables) -> Lowered {
     lowering.finish()
 }
 
-/// Makes a model of a tree that nobody needs any more: the memory of what has been read is used
-/// again.
+/// Like [`lower`], but frees each block after reading it, to reduce peak memory.
 pub fn consume(tree: Tree, tables: &dyn NameTables) -> Lowered {
     let (mut lowering, blocks) = Lowering::start(&tree.items, tables);
     let mut blocks = blocks.into_iter().peekable();
@@ -77,7 +76,7 @@ pub fn consume(tree: Tree, tables: &dyn NameTables) -> Lowered {
     lowering.finish()
 }
 
-/// The model while it grows.
+/// The model under construction.
 struct Lowering<'a> {
     cx: Context<'a>,
     model: Model,
@@ -86,11 +85,11 @@ struct Lowering<'a> {
     void: Vec<Name>,
 }
 
-/// Blocks that are left to read: their places and keywords, in the order of the file.
+/// The blocks that remain to be read: their indices and keywords, in file order.
 type Blocks = Vec<(usize, &'static Keyword)>;
 
 impl<'a> Lowering<'a> {
-    /// Reads the settings of the whole daemon, which count wherever they stand.
+    /// Reads the global settings first, because they apply regardless of their position.
     fn start(items: &[Item], tables: &'a dyn NameTables) -> (Self, Blocks) {
         let mut cx = Context::new(items, tables);
         let mut model = Model::default();
@@ -164,8 +163,8 @@ impl<'a> Lowering<'a> {
         }
     }
 
-    /// A block that others refer to by its name. `read` returns the weight that they inherit, or
-    /// nothing if the block cannot be used.
+    /// Lowers a block that others refer to by name. `read` returns the weight that they inherit, or `None` if the block
+    /// is unusable.
     fn named(
         &mut self,
         item: &Item,
@@ -189,7 +188,7 @@ impl<'a> Lowering<'a> {
         instance.name = name.clone();
         let mut draft = cx.instance(item, instance);
         if let (Some(interface), None) = (draft.sync_daemon.take(), &vrrp.lvs_sync_daemon) {
-            // Keepalived 2.2.7 sends the id 0 then, which a backup with the VRID as its id would drop.
+            // Keepalived 2.2.7 uses sync id 0 here, and a backup with the VRID as its id would drop those messages.
             let daemon = LvsSyncDaemon::new(interface, Some(name.clone()));
             vrrp.lvs_sync_daemon = Some(LvsSyncDaemon { id: Some(0), ..daemon });
         }
@@ -200,7 +199,7 @@ impl<'a> Lowering<'a> {
         }
     }
 
-    /// What needs all blocks.
+    /// Runs the steps that need all blocks.
     fn finish(self) -> Lowered {
         let Self { mut cx, mut model, groups, void } = self;
         server_group::settle_services(&mut cx, &mut model);

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-/// Kinds of names that stand for numbers.
+/// Kinds of symbolic names for numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum NameKind {
     /// Routing tables (`rt_tables`).
     Table,
-    /// Who installed a route (`rt_protos`).
+    /// Routing protocols (`rt_protos`).
     Protocol,
     /// Scopes (`rt_scopes`).
     Scope,
@@ -22,7 +22,7 @@ pub enum NameKind {
 }
 
 impl NameKind {
-    /// The word for people.
+    /// The name shown to users.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Table => "routing table",
@@ -36,17 +36,16 @@ impl NameKind {
     }
 }
 
-/// Looks up names that the administrator of the machine has given (`/etc/iproute2/rt_tables` and
-/// its kind). Numbers and the names that every machine knows never get here.
+/// Looks up names that are defined on the host (`/etc/iproute2/rt_tables` and similar files). They take precedence over
+/// the built-in names.
 pub trait NameTables {
-    /// The configuration has other directories for these files: `iproute_usr_dir`, `iproute_etc_dir`.
+    /// Sets the configured directories of these files: `iproute_usr_dir`, `iproute_etc_dir`.
     fn look_in(&self, _usr: Option<&Path>, _etc: Option<&Path>) {}
 
-    /// The number behind a name.
     fn lookup(&self, kind: NameKind, name: &str) -> Option<u32>;
 }
 
-/// Only the names that every machine knows.
+/// Has no host-specific names, so only the built-in ones resolve.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BuiltinNames;
 
@@ -56,7 +55,7 @@ impl NameTables for BuiltinNames {
     }
 }
 
-/// The names that every machine knows, whatever its files say.
+/// Looks up a standard name, which needs no entry in the host's files.
 pub(super) fn builtin(kind: NameKind, name: &str) -> Option<u32> {
     let known: &[(&str, u32)] = match kind {
         NameKind::Table => &[("unspec", 0), ("default", 253), ("main", 254), ("local", 255)],

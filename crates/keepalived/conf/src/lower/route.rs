@@ -14,17 +14,17 @@ use crate::keywords::{BlockId, Keyword, Value, block};
 use crate::model::{Family, Name, Network, Route};
 use crate::tree::{Item, Token};
 
-/// Options of one way out of a route.
+/// The options of a next hop.
 const HOP: [&str; 7] = ["via", "dev", "oif", "weight", "onlink", "encap", "realms"];
 
 const U32: i64 = u32::MAX as i64;
 const IGNORED: &str = "the line is ignored";
 
-/// What a metric is.
+/// The unit and range of a metric.
 enum Unit {
-    /// A number up to this.
+    /// A number with this maximum.
     UpTo(i64),
-    /// A time, with so many of the kernel's units in a millisecond.
+    /// A time, with this many kernel units per millisecond.
     Millisecond(u32),
 }
 
@@ -46,18 +46,18 @@ const METRICS: [(&str, Metric, Unit); 14] = [
     ("fastopen_no_cookie", Metric::FastOpenNoCookie, Unit::UpTo(1)),
 ];
 
-/// A route while its line is read.
+/// A route while its line is being parsed.
 struct Draft {
     route: Route,
     destination: Option<Network>,
     default: bool,
     family: Option<Family>,
-    /// The way that stands in the line itself, not after `nexthop`.
+    /// The next hop that is given without `nexthop`.
     way: NextHop,
 }
 
 impl Context<'_> {
-    /// One line; anything wrong drops it, because half a route is worse than none.
+    /// Lowers one line. Any error drops it, because a partial route is worse than none.
     fn route(&mut self, item: &Item, is_static: bool) -> Option<Route> {
         let empty = netlink::Route::new(Network::everything(Family::V4), Vec::new());
         let mut draft = Draft {
@@ -106,7 +106,7 @@ impl Context<'_> {
         if family == Family::V4 && !self.is_taken_for_ipv4(&route) {
             return None;
         }
-        // With several ways, each has its own interface.
+        // In a multipath route, each hop needs its own interface.
         for hop in &mut route.hops {
             hop.interface = hop.interface.take().or_else(|| way.interface.clone());
         }
@@ -117,8 +117,8 @@ impl Context<'_> {
         Some(route)
     }
 
-    /// Whether Keepalived gets this IPv4 route into the kernel. A line that has never had an effect must not get one
-    /// here: `192.0.2.9/24 via 192.0.2.1` would send all that is for the neighbours to the router.
+    /// Whether Keepalived succeeds in installing this IPv4 route. A line that has never had an effect must not get one
+    /// here: `192.0.2.9/24 via 192.0.2.1` would send all local traffic to the router.
     fn is_taken_for_ipv4(&mut self, route: &Route) -> bool {
         let (written, network) = (route.destination, route.destination.masked());
         let diagnostic = if route.source.is_some() {
@@ -140,7 +140,8 @@ impl Context<'_> {
         false
     }
 
-    /// A gateway or a source. With a mask Keepalived leaves the route out, though it reads over one elsewhere.
+    /// Parses a gateway or source address. Keepalived drops the route if it has a mask, though it ignores masks
+    /// elsewhere.
     fn route_address(&mut self, token: &Token, what: &str) -> Option<IpAddr> {
         let address = literal::address(token);
         if address.is_none() {
@@ -297,7 +298,7 @@ impl Context<'_> {
     }
 
     fn route_destination(&mut self, draft: &mut Draft, word: &Token) -> Option<()> {
-        // `default 0.0.0.0/0` says the same twice.
+        // `default 0.0.0.0/0` is redundant, but valid.
         let is_everything = parse_network(word).is_ok_and(|(network, _)| network.prefix == 0);
         if draft.destination.is_some() || draft.default && !is_everything {
             self.unknown_option(word, BlockId::RouteOptions, "a route");
@@ -311,7 +312,7 @@ impl Context<'_> {
         Some(())
     }
 
-    /// A network; a missing prefix is a host.
+    /// Parses a network. Without a prefix length it is a host.
     fn route_network(&mut self, token: &Token) -> Option<Network> {
         match parse_network(token) {
             Ok((network, _)) => Some(network),
@@ -388,7 +389,7 @@ impl Context<'_> {
         (!wrong).then_some(hop)
     }
 
-    /// As in Keepalived, nothing but further hops counts behind a hop.
+    /// As in Keepalived, only further hops may follow a hop.
     fn skip_trailing(&mut self, words: &mut Words<'_>) {
         let Some(word) = words.peek().filter(|it| it.as_str() != "nexthop") else { return };
         words.for_each(drop);
@@ -400,7 +401,7 @@ impl Context<'_> {
             .report_to(self);
     }
 
-    /// An option of a way: the route's only one, or a `nexthop`.
+    /// Parses an option of the route's only hop, or of a `nexthop`.
     fn hop_option(
         &mut self,
         hop: &mut NextHop,
@@ -412,7 +413,7 @@ impl Context<'_> {
             "onlink" => hop.onlink = true,
             "encap" => hop.encap = Some(self.encap(words, word)?),
             "via" | "gw" | "or" => {
-                // The address says it too.
+                // The address implies the family.
                 let _ = words.take("inet6").or_else(|| words.take("inet"));
                 let value = self.option_value(words, keyword, word)?;
                 hop.gateway = Some(self.route_address(value, keyword.name)?);

@@ -14,14 +14,14 @@ use crate::keywords::{BlockId, Keyword, Value};
 use crate::model::{Family, Name, Network, Rule};
 use crate::tree::{Item, Token};
 
-/// A rule while its line is read.
+/// A rule while its line is being parsed.
 struct Draft {
     rule: Rule,
     family: Option<Family>,
     action: Option<RuleAction>,
 }
 
-/// Options that say what happens to packets, without a value.
+/// Options without a value that set the rule's action.
 const ACTIONS: [(&str, RuleAction); 4] = [
     ("nop", RuleAction::Nop),
     ("blackhole", RuleAction::Blackhole),
@@ -30,7 +30,7 @@ const ACTIONS: [(&str, RuleAction); 4] = [
 ];
 
 impl Context<'_> {
-    /// One line; anything wrong drops it, because half a rule is worse than none.
+    /// Lowers one line. Any error drops it, because a partial rule is worse than none.
     fn rule(&mut self, item: &Item, is_static: bool) -> Option<Rule> {
         let empty = netlink::Rule::new(Family::V4, RuleAction::Nop);
         let mut draft =
@@ -182,14 +182,14 @@ impl Context<'_> {
         Some(())
     }
 
-    /// `all`, `any`, `default`, or a network. The inner `None` is everything.
+    /// `all`, `any`, `default`, or a network. The inner `None` matches all addresses.
     fn rule_network(&mut self, token: &Token) -> Option<Option<Network>> {
         if matches!(&**token, "all" | "any" | "default") {
             return Some(None);
         }
         match parse_network(token) {
             Ok((network, _)) => Some(Some(network)),
-            // As for addresses and routes: Keepalived sets the rule.
+            // Keepalived installs a rule with an invalid prefix length, as it does addresses and routes.
             Err(NetworkError::Prefix { .. }) => {
                 self.network(token, "the rule").map(|(network, _)| Some(network))
             }
@@ -207,7 +207,7 @@ impl Context<'_> {
 
     /// `N[/MASK]`, decimal, hexadecimal or octal.
     fn mark(&mut self, token: &Token) -> Option<(u32, u32)> {
-        // As the kernel has it: without a mask, 0 fits every packet.
+        // As in the kernel, mark 0 without a mask matches every packet.
         let implied = if unsigned_or_octal(token) == Some(0) { "0" } else { "0xffffffff" };
         let (mark, mask) = token.split_once('/').unwrap_or((token, implied));
         let number = |text| unsigned_or_octal(text).and_then(|n| u32::try_from(n).ok());

@@ -12,7 +12,7 @@ use crate::model::{Command, ScriptUser};
 use crate::tree::{Item, Token};
 
 impl Context<'_> {
-    /// `CMD [USER [GROUP]]`: the command is one word; with arguments it stands in quotes.
+    /// `CMD [USER [GROUP]]`. The command is one word, so it must be quoted if it has arguments.
     pub(super) fn command(&mut self, item: &Item, keyword: &Keyword) -> Option<Command> {
         let words = self.command_line(item, keyword)?;
         let token = words.first()?;
@@ -36,7 +36,7 @@ impl Context<'_> {
         self.command_words(token, user)
     }
 
-    /// A notify script, of which the first counts.
+    /// Reads a notify script. If the keyword is repeated, the first line applies.
     pub(super) fn first_command<C: Borrow<Command> + From<Command>>(
         &mut self,
         place: &mut Option<C>,
@@ -52,7 +52,7 @@ impl Context<'_> {
         }
     }
 
-    /// Reports a line of which the first counts.
+    /// Reports a repeated line that is ignored.
     pub(crate) fn repeated(&mut self, item: &Item, keyword: &Keyword, first: Span) {
         Language::DuplicateEntry
             .error(format!("`{}` is already set", keyword.name))
@@ -126,8 +126,8 @@ impl Context<'_> {
         Some(ScriptUser { user: user.to_owned(), group, span: first.span })
     }
 
-    /// What Keepalived has never run would begin to run unnoticed: a check that fails, or a command whose
-    /// argument was taken for the user.
+    /// Warns about a user or group that is not a plain name. Keepalived never runs such a script, so it would start to
+    /// run unnoticed: a failing check, or a command whose argument was taken for the user.
     fn tell_if_no_name(&mut self, words: &[Token]) {
         let is_no_name = |word: &&Token| word.contains(':') || word.parse::<u32>().is_ok();
         let Some(word) = words.iter().find(is_no_name) else { return };

@@ -19,34 +19,34 @@ use crate::model::checker::Checker;
 use crate::model::{NotCompared, Ssl, VirtualServer};
 use crate::tree::{Item, Token};
 
-/// What the real servers of a virtual server, and their checks, begin as copies of.
+/// The settings that the real servers of a virtual server, and their checks, inherit.
 pub(super) struct ServerDefaults<'a> {
     pub(super) server: RealServer,
     pub(super) checks: CheckSettings,
     pub(super) ssl: Option<&'a Ssl>,
 }
 
-/// The real servers of a virtual server so far.
+/// The real servers of a virtual server that have been read so far.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// With the ports that are written.
+    /// By configured port.
     written: FxHashSet<(Host, u16)>,
-    /// With the ports that clients come to: their places in [`VirtualServer::real_servers`].
+    /// The index in [`VirtualServer::real_servers`], by effective port.
     places: FxHashMap<(Host, u16), usize>,
 }
 
-/// What is used of a `real_server` block.
+/// How much of a `real_server` block is used.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Use {
     Whole,
-    /// It is the server at this place with another port, which only NAT tells apart: that needs the checks of both.
+    /// The block repeats the server at this index with another port, which only NAT distinguishes. That server gets its
+    /// checks.
     ChecksFor(usize),
     Nothing,
 }
 
 impl Context<'_> {
-    /// A `real_server` block. `place`: what stands in front of it, if that can be used; `seen`: the
-    /// servers above it.
+    /// Lowers a `real_server` block. `endpoint`: its host and port, if valid; `seen`: the servers above it.
     pub(super) fn real_server(
         &mut self,
         block: &Item,
@@ -79,7 +79,7 @@ impl Context<'_> {
                 (self.settle_server(&mut server, vs, seen), port)
             }
         };
-        // Checks go where the line says, also if clients come to another port.
+        // Checks use the configured port, even if clients use another.
         let looked_at = if written == server.port { 0 } else { written };
         if looked_at != 0 {
             server.other_ports.get_or_insert_default().written = [looked_at].into();
@@ -110,8 +110,7 @@ impl Context<'_> {
         (used == Use::Whole).then_some(server)
     }
 
-    /// Whether a check goes to a link-local address and names no interface. It could only fail, and Keepalived
-    /// leaves it out.
+    /// Whether a check targets a link-local address without an interface. It could only fail, and Keepalived drops it.
     fn lacks_link(&mut self, targets: &[Target], host: &Host, at: Span) -> bool {
         let is_on_link = |to| matches!(to, IpAddr::V6(ip) if ip.is_unicast_link_local());
         let unbound = targets.iter().filter(|target| target.interface.is_none());
@@ -126,7 +125,7 @@ impl Context<'_> {
         true
     }
 
-    /// Tells of a `bindto` from which nothing can be sent to where a check goes.
+    /// Reports a `bindto` address whose family differs from that of the check's target.
     fn bind_family(&mut self, targets: &[Target], host: &Host, at: Span) {
         for target in targets {
             let Some(to) = destination(target, host) else { continue };
@@ -156,8 +155,8 @@ impl Context<'_> {
         Some((Host::Name(first.trim_end_matches('.').to_ascii_lowercase().into()), port))
     }
 
-    /// Of a word that is no number the digits in front count, as in Keepalived: `abc` is 0. Who
-    /// wrote it did not mean the default.
+    /// Parses a weight. As in Keepalived, a word that is not a number yields its leading digits, not the default: `abc`
+    /// is 0.
     fn server_weight(&mut self, item: &Item, keyword: &Keyword) -> Option<u32> {
         let read = plain(self.number(item, keyword));
         let word = item.args.first().filter(|word| read.is_none() && !word.starts_with('-'));
@@ -171,7 +170,7 @@ impl Context<'_> {
 
     // ── Rules across settings ─────────────────────────────────────────────────────────────────
 
-    /// What a real server and its virtual server say together.
+    /// Applies the rules that span a real server and its virtual server.
     fn settle_server(
         &mut self,
         server: &mut RealServer,
@@ -222,7 +221,7 @@ impl Context<'_> {
             Service::FwMark(_) if !nat => 0,
             Service::FwMark(_) | Service::Group(_) => return server.port,
         };
-        // The SRV records of a name that begins with an underscore say the port.
+        // A name that starts with an underscore gets its port from SRV records.
         let srv = matches!(&server.host, Host::Name(name) if name.starts_with('_'));
         if server.port == port || server.port == 0 {
             return if srv && nat { 0 } else { port };
@@ -244,7 +243,7 @@ impl Context<'_> {
     }
 }
 
-/// Where a check of this server goes, unless that depends on a name.
+/// The address that a check of this server connects to, unless it depends on a DNS name.
 fn destination(target: &Target, host: &Host) -> Option<IpAddr> {
     match (target.to.ip(), host) {
         (to, _) if !to.is_unspecified() => Some(to),
@@ -253,8 +252,8 @@ fn destination(target: &Target, host: &Host) -> Option<IpAddr> {
     }
 }
 
-/// Whether a word is a DNS name, and not an address with a slip in it: RFC 1123 §2.1, with an
-/// underscore in front of the labels of SRV records (RFC 2782), and inside labels, as Docker makes them.
+/// Whether a word is a DNS name rather than a mistyped address. Follows RFC 1123 §2.1, but allows underscores at the
+/// start of SRV labels (RFC 2782), and inside labels, as in Docker's names.
 fn is_host_name(word: &str) -> bool {
     let name = word.strip_suffix('.').unwrap_or(word);
     let label = |label: &str| {

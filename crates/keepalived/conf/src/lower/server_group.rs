@@ -28,7 +28,7 @@ impl Context<'_> {
             entries.push(entry);
         }
         if entries.is_empty() {
-            // A generated file may have one for a while: no reason to refuse a reload.
+            // Only a warning: a generated file may briefly have an empty group, and that must not block a reload.
             Language::Incomplete
                 .warning(format!("`virtual_server_group {name}` has no members"))
                 .at(name.span, "not used, nor is a virtual server that has only this group")
@@ -91,7 +91,7 @@ impl Context<'_> {
             return wrong(self, "it does not start with an address");
         };
         let end = match last.parse::<IpAddr>() {
-            // Keepalived takes a range of one address in this form only.
+            // Keepalived accepts a single-address range only in this form.
             Ok(end) if end == start => return Some((start, end)),
             Ok(end) if end.is_ipv4() == start.is_ipv4() => end,
             Ok(_) => return wrong(self, "IPv4 and IPv6 are mixed"),
@@ -121,7 +121,7 @@ fn as_number(ip: IpAddr) -> u128 {
     }
 }
 
-/// The number as an address of the same family.
+/// Converts a number to an address of the family of `ip`.
 fn like(ip: IpAddr, number: u128) -> IpAddr {
     match ip {
         IpAddr::V4(_) => IpAddr::V4(((number & u128::from(u32::MAX)) as u32).into()),
@@ -129,7 +129,7 @@ fn like(ip: IpAddr, number: u128) -> IpAddr {
     }
 }
 
-/// The family that a group says it is of.
+/// The family of the first entry that has one.
 pub(super) fn family(group: &VirtualServerGroup) -> Option<Family> {
     group.entries.iter().find_map(family_of_entry)
 }
@@ -141,7 +141,7 @@ fn family_of_entry(entry: &GroupEntry) -> Option<Family> {
     }
 }
 
-/// Members of a group that no server of this service can serve.
+/// Reports members of a group that no server of this service can serve.
 fn check_families(cx: &mut Context<'_>, vs: &VirtualServer, group: &VirtualServerGroup) {
     let mut families = group.entries.iter().filter_map(family_of_entry);
     if let Some(other) = families.find(|it| *it != vs.family)
@@ -159,7 +159,7 @@ fn check_families(cx: &mut Context<'_>, vs: &VirtualServer, group: &VirtualServe
     }
 }
 
-/// A service has the family of its group, also of one below it, unless its servers can serve only the other.
+/// Gives a service the family of its group, even if the group is defined later, unless its servers fix the family.
 fn inherit_family(vs: &mut VirtualServer, groups: &FxHashMap<&str, &VirtualServerGroup>) {
     let Service::Group(name) = &vs.service else { return };
     let is_fixed = vs.real_servers.iter().any(|it| it.host.family().is_some() && !is_tunnel(it));
@@ -172,7 +172,7 @@ const fn is_tunnel(server: &RealServer) -> bool {
     matches!(server.forwarding, Forwarding::Tunnel(_))
 }
 
-/// A sorry server that a service, or a member of its group, cannot reach.
+/// Reports a sorry server that a service, or a member of its group, cannot reach.
 fn check_sorry_server(
     cx: &mut Context<'_>,
     vs: &VirtualServer,
@@ -198,8 +198,7 @@ fn check_sorry_server(
     }
 }
 
-/// What a group and the services that name it do not agree on: groups may stand below them. Services of a
-/// group without members are left out.
+/// Checks services against their groups, which may be defined after them. Removes the services of empty groups.
 pub(super) fn settle_services(cx: &mut Context<'_>, model: &mut Model) {
     let groups = model.virtual_server_groups.iter();
     let groups: FxHashMap<&str, _> = groups.map(|group| (&*group.name, group)).collect();

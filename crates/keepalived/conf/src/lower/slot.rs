@@ -18,20 +18,19 @@ use crate::model::vrrp::{GarpExtra, Version};
 use crate::model::{Command, Name, Origins, ScriptUser, Secret, Weight};
 use crate::tree::{Item, Token};
 
-/// A place for the value of a keyword.
+/// A field that stores the value of a keyword.
 pub(crate) trait Slot {
-    /// Takes the value of a line, and says where it stands. A wrong one is reported, and leaves the
-    /// place as it was.
+    /// Stores the value of a line and returns its span. An invalid value is reported, and leaves the field unchanged.
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span>;
 }
 
 impl Context<'_> {
-    /// Takes the value of a line, if the keyword's row says that it goes to a place in `block`.
+    /// Stores the value of a line if the keyword maps to a field of `block`. Returns whether it does.
     pub(crate) fn fill<T: Any>(&mut self, block: &mut T, item: &Item, keyword: &Keyword) -> bool {
         self.take(block, item, keyword).is_some()
     }
 
-    /// The same. Returns where the value stands; within that, nothing if the value was wrong.
+    /// Like [`Self::fill`], but returns the span of the value. The inner option is `None` if the value is invalid.
     pub(crate) fn take<T: Any>(
         &mut self,
         block: &mut T,
@@ -47,8 +46,7 @@ impl Context<'_> {
         Some(slot.fill(self, item, keyword))
     }
 
-    /// Reads a block into `into`. Lines whose keyword is more than a value in a place go to `rest`.
-    /// Returns where the values came from.
+    /// Reads a block into `into`, and returns the origins of the values. Lines that do not map to a field go to `rest`.
     pub(crate) fn block<T: Any>(
         &mut self,
         at: BlockId,
@@ -67,8 +65,8 @@ impl Context<'_> {
         origins
     }
 
-    /// The keyword of a line of `block`, unless an earlier line counts in its place. One that is empty, or says the
-    /// default, does not.
+    /// The keyword of a line of `block`, or `None` if an earlier line takes precedence. Earlier lines that are empty or
+    /// set the default do not.
     pub(super) fn keyword_in(
         &mut self,
         at: BlockId,
@@ -88,13 +86,12 @@ impl Context<'_> {
         Some(keyword)
     }
 
-    /// For [`Self::block`]: every keyword has a place.
+    /// The `rest` argument of [`Self::block`] for blocks whose keywords all map to fields.
     pub(crate) fn nothing_else<T>(&mut self, _: &mut T, item: &Item, keyword: &'static Keyword) {
         self.unhandled(keyword, item);
     }
 
-    /// The lines of a block with their keywords: those that are blocks themselves come last, because
-    /// they begin as copies of what the others say.
+    /// The lines of a block with their keywords. Nested blocks come last, because they inherit from the other lines.
     pub(crate) fn lines_before_blocks<'i>(
         &mut self,
         at: BlockId,
@@ -108,9 +105,9 @@ impl Context<'_> {
     }
 }
 
-/// A type of values that can be read from a line.
+/// A value that can be parsed from a line.
 pub(crate) trait Read: Sized {
-    /// The value, within the bounds that the keyword's row gives.
+    /// Parses the value, and checks it against the keyword's range.
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self>;
 }
 
@@ -128,14 +125,13 @@ impl<T: Read> Read for Option<T> {
     }
 }
 
-/// A value with the place where it stands.
 impl<T: Read> Read for (T, Span) {
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
         T::read(cx, item, keyword).map(|(value, span)| ((value, span), span))
     }
 }
 
-/// Names in a block, one or more per line, or a single one behind the keyword.
+/// Names in a block, one or more per line, or a single name after the keyword.
 impl Slot for Vec<Name> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let words: Vec<&Token> = match &item.block {
@@ -154,7 +150,7 @@ impl Slot for Vec<Name> {
     }
 }
 
-/// Every line adds to it.
+/// Each line appends a string.
 impl Slot for Vec<String> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let (text, span) = cx.text(item, keyword)?;
@@ -163,7 +159,7 @@ impl Slot for Vec<String> {
     }
 }
 
-/// Every line adds one: `[IP] PORT`, by default on 127.0.0.1.
+/// Each line appends an address: `[IP] PORT`, by default on 127.0.0.1.
 impl Slot for Vec<SocketAddr> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let first = cx.argument(item, keyword)?;
@@ -177,7 +173,7 @@ impl Slot for Vec<SocketAddr> {
     }
 }
 
-/// Every line adds one.
+/// Each line appends an address.
 impl Slot for Vec<IpAddr> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let token = cx.argument(item, keyword)?;
@@ -187,7 +183,7 @@ impl Slot for Vec<IpAddr> {
     }
 }
 
-/// Every line adds one.
+/// Each line appends a token file.
 impl Slot for Vec<BackendToken> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let file = cx.argument(item, keyword)?;
@@ -204,7 +200,7 @@ impl Slot for Vec<BackendToken> {
     }
 }
 
-/// Of two scripts the first counts.
+/// If the keyword is repeated, the first script applies.
 impl Slot for Option<Box<Command>> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         cx.first_command(self, item, keyword);
@@ -212,7 +208,7 @@ impl Slot for Option<Box<Command>> {
     }
 }
 
-/// Of two scripts the first counts.
+/// If the keyword is repeated, the first script applies.
 impl Slot for Option<Command> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         cx.first_command(self, item, keyword);
@@ -220,7 +216,7 @@ impl Slot for Option<Command> {
     }
 }
 
-/// A script that is run again and again: its user has a line of its own.
+/// A periodic script, whose user is set on a separate line.
 impl Slot for Command {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let command = cx.bare_command(item, keyword)?;
@@ -343,7 +339,7 @@ impl Read for Weight {
         let Value::Weight { most } = keyword.value else { return None };
         let token = &*cx.numeric_argument(item, keyword)?;
         let (value, span) = match whole(token) {
-            // Keepalived adds such a weight.
+            // Keepalived applies an out-of-range weight here.
             Ok(value) if keyword.nearest => cx.weight_within((value, token.span), most),
             _ => cx.weight_token(token, most)?,
         };
@@ -367,7 +363,7 @@ impl Read for ScriptUser {
     }
 }
 
-/// Numbers of CPUs.
+/// CPU numbers.
 impl Read for Vec<u16> {
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
         let first = cx.argument(item, keyword)?;

@@ -18,7 +18,7 @@ use crate::model::{
 };
 use crate::tree::{Item, Token};
 
-/// What can be referred to by name.
+/// The kinds of block that can be referred to by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Kind {
     Script,
@@ -42,7 +42,7 @@ impl Kind {
     }
 }
 
-/// A name that is defined, with the weight that its users inherit.
+/// A defined name, with the weight that references to it inherit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Definition {
     pub(super) span: Span,
@@ -54,16 +54,16 @@ pub(crate) struct Definition {
 pub(crate) struct Names {
     seen: FxHashMap<(Kind, SmolStr), Definition>,
     anywhere: FxHashMap<(Kind, SmolStr), Span>,
-    /// Blocks that were named, and turned out to be void.
+    /// Named blocks that are invalid.
     void: FxHashMap<(Kind, SmolStr), Span>,
-    /// The families of groups of virtual servers that say theirs.
+    /// The family of each virtual server group that has one.
     families: FxHashMap<SmolStr, Family>,
-    /// BFD sessions of which checkers hear nothing.
+    /// BFD sessions that report to VRRP only, not to checkers.
     pub(super) sessions_of_vrrp: FxHashMap<SmolStr, Span>,
 }
 
 impl Names {
-    /// Looks through the root level for every definition.
+    /// Collects all top-level definitions.
     pub(super) fn scan(items: &[Item]) -> Self {
         let mut names = Self::default();
         for item in items {
@@ -92,7 +92,7 @@ impl Names {
         self.anywhere.contains_key(&(kind, name.into()))
     }
 
-    /// Where a block of this name stands, whether it was read already or not.
+    /// The span of a block with this name, even if it has not been read yet.
     pub(super) fn named_anywhere(&self, kind: Kind, name: &str) -> Option<Span> {
         self.anywhere.get(&(kind, name.into())).copied()
     }
@@ -118,7 +118,7 @@ impl Names {
 }
 
 impl Context<'_> {
-    /// The definition behind a reference. Reports one that is missing or comes later.
+    /// Resolves a reference. Reports a definition that is missing or comes later.
     pub(crate) fn find(&mut self, kind: Kind, token: &Token) -> Option<Definition> {
         let names = &self.names;
         if let Some(definition) = names.defined(kind, token) {
@@ -205,7 +205,7 @@ impl Context<'_> {
         self.needs(block, &script.name, &script.origins, "script").then_some(script)
     }
 
-    /// Whether a block has the line without which it is void.
+    /// Whether a block has a required line. Reports it if not.
     fn needs(&mut self, block: &Item, name: &Name, origins: &Origins, line: &str) -> bool {
         let there = !origins.of(line).is_default();
         if !there {
@@ -241,11 +241,11 @@ impl Context<'_> {
             self.needs(block, &process.name, &Origins::default(), "process");
             return None;
         }
-        // Arguments that are written are compared.
+        // Arguments are compared by default if any are given.
         if !process.params.is_empty() {
             process.param_match.get_or_insert(ParamMatch::Exact);
         }
-        // "None may run" needs no least number.
+        // `quorum_max 0` implies a minimum of 0.
         if process.quorum_max == Some(0) && origins.of("quorum").is_default() {
             process.quorum = 0;
         }
@@ -298,7 +298,7 @@ impl Context<'_> {
                 .begins_with_weight(words)
                 .then(|| self.reference_weight(words, kind, inherited));
             let Some((weight, weight_at)) = read.flatten() else {
-                // Keepalived passes over such a line. To track it would be something new on this node.
+                // Keepalived ignores such a line, so tracking the item would change this node's behaviour.
                 if let Some(told) = self.diagnostics.last_mut() {
                     told.help.push(format!(
                         "until then `{}` is not tracked, as in Keepalived",
@@ -311,7 +311,7 @@ impl Context<'_> {
         }
     }
 
-    /// Whether `weight` stands before `reverse` and its opposite, as Keepalived demands.
+    /// Whether `weight` precedes `reverse` or `noreverse`, as Keepalived requires.
     fn begins_with_weight(&mut self, words: &Words<'_>) -> bool {
         let is_direction =
             |word: &&Token| matches!(&***word, "reverse" | "noreverse" | "no_reverse");
@@ -323,8 +323,8 @@ impl Context<'_> {
         false
     }
 
-    /// `track_proxy [frontend NAME | backend NAME] …`: a line, because Keepalived would take the rest of
-    /// the instance for a part of a block that it does not know.
+    /// `track_proxy [frontend NAME | backend NAME] …`. It is a line rather than a block, because Keepalived would lose
+    /// the rest of the instance after an unknown block.
     fn track_proxy(&mut self, item: &Item, list: &mut Vec<Tracked>) {
         let words = &mut Words::after(item);
         let mut name = Name::new("haproxy", item.keyword.span);
@@ -340,7 +340,7 @@ impl Context<'_> {
         self.track(list, name, weight, weight_at, "track_proxy");
     }
 
-    /// Adds something tracked, unless it is there already.
+    /// Adds a tracked item, unless it is already listed.
     fn track(
         &mut self,
         list: &mut Vec<Tracked>,
@@ -361,15 +361,15 @@ impl Context<'_> {
         list.push(Tracked { name, weight, weight_at: NotCompared(weight_at) });
     }
 
-    /// The weight in force, and where this line changes it. `None` if the first option is wrong, or the
-    /// word behind the weight of a file.
+    /// The effective weight, and its span if this line sets it. `None` if the first option is invalid, or the word
+    /// after a file's weight.
     fn reference_weight(
         &mut self,
         words: &mut Words<'_>,
         kind: Option<Kind>,
         inherited: Weight,
     ) -> Option<(Weight, Option<Span>)> {
-        // Scripts and interfaces once had weights up to 254, and Keepalived still takes those.
+        // Scripts and interfaces once had weights up to 254, and Keepalived still accepts those.
         let (most, most_written) = match kind {
             Some(Kind::File | Kind::Process) => (254, 254),
             Some(Kind::Script) | None => (253, 254),
@@ -409,8 +409,8 @@ impl Context<'_> {
         Some((weight, span))
     }
 
-    /// A weight. A word that does not begin like a number (`- 20`) is 0, as in Keepalived: with the weight that
-    /// held before, a failure that has always been FAULT might move nothing.
+    /// Parses a weight. A word that does not start like a number (`- 20`) is 0, as in Keepalived: with the previous
+    /// weight, a failure that has always caused FAULT might not cause a failover.
     pub(super) fn weight_token(&mut self, token: &Token, most: i64) -> Written<i64> {
         if after_sign(token).starts_with(|c: char| c.is_ascii_digit()) {
             return self.integer_token(token, "weight", -most, most);
@@ -422,7 +422,7 @@ impl Context<'_> {
         Some((0, token.span))
     }
 
-    /// The nearest weight in the range: without any, a failure would be FAULT.
+    /// Clamps a weight to the range. If it were dropped, a failure would cause FAULT.
     pub(super) fn weight_within(&mut self, (value, span): (i64, Span), most: i64) -> (i64, Span) {
         let nearest = value.clamp(-most, most);
         if nearest != value {
@@ -434,7 +434,7 @@ impl Context<'_> {
         (nearest, span)
     }
 
-    /// What an instance tracks in vain: its own interface, and weights when it is the owner.
+    /// Drops ineffective tracking: the instance's own interface, and weights if it is the address owner.
     pub(super) fn own_tracks(&mut self, i: &mut Instance) {
         let own = i.interface.as_ref().map(|n| n.text.clone());
         let name = i.name.clone();
@@ -460,7 +460,7 @@ impl Context<'_> {
         }
     }
 
-    /// Drops tracked things with a weight.
+    /// Drops tracked items that have a weight.
     pub(super) fn drop_weighted(
         &mut self,
         list: &mut Vec<Tracked>,
@@ -478,8 +478,7 @@ impl Context<'_> {
         });
     }
 
-    /// Takes the weight 1 from tracked files, which they have by default. Keepalived does so where it drops what has
-    /// another weight.
+    /// Clears the default weight 1 of tracked files. Keepalived does this where it drops items with other weights.
     pub(super) fn clear_default_weights(
         &mut self,
         files: &mut [Tracked],
@@ -492,7 +491,7 @@ impl Context<'_> {
         }
     }
 
-    /// Takes the weight from something tracked, so that its failure is a FAULT.
+    /// Clears the weight of a tracked item, so that its failure causes FAULT.
     pub(super) fn clear_weight(
         &mut self,
         tracked: &mut Tracked,
@@ -508,7 +507,7 @@ impl Context<'_> {
         (tracked.weight.value, tracked.weight_at) = (0, NotCompared(None));
     }
 
-    /// Reports a weight that does not count, and what becomes of the tracked thing.
+    /// Reports an ignored weight, and the effect on the tracked item.
     fn report_unused_weight(
         &mut self,
         tracked: &Tracked,

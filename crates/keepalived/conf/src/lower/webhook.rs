@@ -9,7 +9,7 @@ use crate::keywords::Keyword;
 use crate::model::webhook::Url;
 use crate::tree::Item;
 
-/// Every line adds one.
+/// Each line appends a URL.
 impl Slot for Vec<Url> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let token = cx.argument(item, keyword)?;

@@ -7,28 +7,26 @@ use serde::{Deserialize, Serialize};
 use super::setting::Name;
 use super::{Address, Tracks};
 
-/// The interface that has the addresses, whether they are announced or not: a check may ask them.
+/// The interface that always has the addresses, announced or not, so that checks can reach them.
 pub const SERVICE: &str = "sf-service";
-/// The interface that has the announced ones. A routing daemon redistributes them.
+/// The interface that has the addresses while they are announced. A routing daemon redistributes them.
 pub const ANNOUNCED: &str = "sf-announced";
 
 /// `announce_instance`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Announcement {
-    /// Its name.
     pub name: Name,
-    /// The addresses, of either family, all with the prefix of a host.
+    /// Host addresses of either family.
     pub addresses: Vec<Address>,
-    /// What has to work. Weights do not count.
+    /// The items that must be up. Weights are ignored.
     pub tracks: Tracks,
-    /// How long the node goes on serving after a planned withdrawal; default 2 s.
+    /// How long the node keeps serving after a planned withdrawal; default 2 s.
     pub drain_time: Duration,
-    /// Name of the program that speaks with the routers; default `bgpd`, which is FRR's.
+    /// The process name of the routing daemon; default `bgpd` (FRR).
     pub routing_daemon: String,
 }
 
 impl Announcement {
-    /// One of which only the name is known.
     pub(crate) fn new(name: Name) -> Self {
         Self {
             name,

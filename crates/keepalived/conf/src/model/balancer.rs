@@ -15,7 +15,7 @@ use super::checker::Checker;
 use super::command::Command;
 use super::setting::{Name, NotCompared, Origins};
 
-/// `persistence_timeout` where nothing says how long.
+/// The default `persistence_timeout`.
 pub const PERSISTENCE_DEFAULT: Duration = Duration::from_secs(360);
 
 /// `SSL`: the client side of TLS checks.
@@ -23,23 +23,20 @@ pub const PERSISTENCE_DEFAULT: Duration = Duration::from_secs(360);
 pub struct Ssl {
     /// `password` of the key.
     pub password: Option<Secret>,
-    /// `ca`: file of certificate authorities.
+    /// `ca`: the CA certificate file.
     pub ca: Option<PathBuf>,
-    /// `certificate`: file of our own.
+    /// The client certificate file.
     pub certificate: Option<PathBuf>,
-    /// `key`: file of its key.
+    /// The private key file of the client certificate.
     pub key: Option<PathBuf>,
-    /// `verify`, beyond Keepalived: whether certificates of servers are verified where a check does
-    /// not say; default: no.
+    /// `verify` (Standfast extension): whether checks verify server certificates, unless they override it; default: no.
     pub verify: Option<bool>,
 }
 
 /// `virtual_server_group`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct VirtualServerGroup {
-    /// Its name.
     pub name: Name,
-    /// Its lines.
     pub entries: Vec<GroupEntry>,
 }
 
@@ -48,39 +45,37 @@ pub struct VirtualServerGroup {
 pub enum GroupEntry {
     /// `IP [PORT]`, or a range of addresses that differ in their last part.
     Addresses {
-        /// The first.
         first: IpAddr,
-        /// The last; the same for a single address.
+        /// Equals `first` for a single address.
         last: IpAddr,
-        /// The port; 0 is every port.
+        /// 0 is every port.
         port: u16,
     },
     /// `fwmark N [inet|inet6]`.
     FwMark {
-        /// The mark, not 0.
+        /// Never 0.
         mark: u32,
-        /// Its family, if written.
+        /// `None` if it is not specified.
         family: Option<Family>,
     },
 }
 
-/// What a `virtual_server` serves.
+/// The traffic that a `virtual_server` matches.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Service {
     /// `IP [PORT]`; port 0 is every port (persistent services only).
     Address(SocketAddr),
     /// `fwmark N`
     FwMark(u32),
-    /// `group NAME`: a group that exists.
+    /// `group NAME`: an existing group.
     Group(Name),
 }
 
 /// `virtual_server`, with every default resolved.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct VirtualServer {
-    /// What it serves.
     pub service: Service,
-    /// Its family: by address, group, `ip_family` or real servers.
+    /// Derived from the address, the group, `ip_family` or the real servers.
     pub family: Family,
     /// `delay_loop`; default 60 s.
     pub delay_loop: Duration,
@@ -92,37 +87,30 @@ pub struct VirtualServer {
     pub forwarding: Forwarding,
     /// `ops`: one-packet scheduling.
     pub one_packet: bool,
-    /// `persistence_engine`.
     pub persistence_engine: Option<String>,
     /// `persistence_timeout`, 1 s..=31 days.
     pub persistence_timeout: Option<Duration>,
     /// `persistence_granularity`: prefix length.
     pub persistence_granularity: Option<u8>,
-    /// `protocol`; default UDP. Without meaning for firewall marks.
+    /// `protocol`; default UDP. Ignored for firewall marks.
     pub protocol: Protocol,
     /// `ha_suspend`: check only while the address is on this host.
     pub ha_suspend: bool,
-    /// `smtp_alert`.
     pub smtp_alert: bool,
-    /// `virtualhost`.
     pub virtualhost: Option<Box<str>>,
-    /// `snmp_name`.
     pub snmp_name: Option<Box<str>>,
     /// `alpha`: real servers start down.
     pub alpha: bool,
     /// `omega`: notifiers run at shutdown.
     pub omega: bool,
-    /// `quorum`, at least 1; default 1. Reduced to the total weight where it is above.
+    /// `quorum`, at least 1; default 1. Capped at the total weight.
     pub quorum: u32,
     /// `hysteresis`, below `quorum`.
     pub hysteresis: u32,
-    /// `quorum_up`.
     pub quorum_up: Option<Box<Command>>,
-    /// `quorum_down`.
     pub quorum_down: Option<Box<Command>>,
-    /// `sorry_server`.
     pub sorry_server: Option<Box<SorryServer>>,
-    /// `real_server`s, addresses unique.
+    /// The real servers, with unique addresses.
     pub real_servers: Vec<RealServer>,
     /// Where the settings came from.
     #[serde(skip)]
@@ -132,7 +120,7 @@ pub struct VirtualServer {
 }
 
 impl VirtualServer {
-    /// A virtual server that says nothing yet.
+    /// A virtual server with default settings.
     pub(crate) fn new(service: Service, span: Span) -> Self {
         Self {
             service,
@@ -167,9 +155,8 @@ impl VirtualServer {
 /// `sorry_server`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SorryServer {
-    /// Where.
     pub address: SocketAddr,
-    /// `sorry_server_inhibit`: while it does not answer it stays in the table, with weight 0.
+    /// `sorry_server_inhibit`: while unused, it stays in the table with weight 0.
     pub inhibit: bool,
     /// `sorry_server_lvs_method`; default: the virtual server's.
     pub forwarding: Forwarding,
@@ -177,49 +164,41 @@ pub struct SorryServer {
 
 /// `real_server`, with every default resolved.
 ///
-/// There are tens of thousands of them: what is rare is boxed.
+/// Rarely used data is boxed, because there may be tens of thousands.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RealServer {
-    /// Its address, or its name.
     pub host: Host,
-    /// Its port: the service's unless forwarding is NAT. 0: every port, or by an SRV record.
+    /// The service's port unless forwarding is NAT. 0: every port, or the port of an SRV record.
     pub port: u16,
-    /// `weight`, 0..=2³¹−1, here or in the virtual server. `None`: what an SRV record says, or 1.
+    /// `weight`, 0..=2³¹−1, set here or in the virtual server. `None`: the weight of the SRV record, or 1.
     pub weight: Option<u32>,
-    /// What its blocks say of other ports, if anything.
+    /// Set if its blocks name ports that differ from `port`.
     pub other_ports: Option<Box<OtherPorts>>,
     /// `lvs_method`.
     pub forwarding: Forwarding,
-    /// `uthreshold`: connections above which it gets no more; 0: none.
+    /// `uthreshold`: the server gets no new connections above this count; 0: none.
     pub upper_threshold: u32,
-    /// `lthreshold`: connections below which it gets some again; 0: none.
+    /// `lthreshold`: the server gets connections again below this count; 0: none.
     pub lower_threshold: u32,
-    /// `inhibit_on_failure`.
     pub inhibit_on_failure: bool,
-    /// `notify_up`.
     pub notify_up: Option<Box<Command>>,
-    /// `notify_down`.
     pub notify_down: Option<Box<Command>>,
-    /// `alpha`.
     pub alpha: bool,
-    /// `smtp_alert`: on unless anything says otherwise.
+    /// On by default.
     pub smtp_alert: bool,
-    /// `virtualhost`.
     pub virtualhost: Option<Box<str>>,
-    /// `snmp_name`.
     pub snmp_name: Option<Box<str>>,
-    /// Its checkers.
     pub checkers: Box<[Checker]>,
     /// The words after `real_server`.
     pub span: NotCompared<Span>,
 }
 
-/// The ports of a real server that only NAT could tell apart, and send clients to.
+/// Configured ports of a real server that clients cannot be sent to without NAT.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct OtherPorts {
-    /// Those that its blocks name, but for the one that clients come to.
+    /// The ports in its blocks, except the one that clients use.
     pub written: Box<[u16]>,
-    /// The weights of its blocks behind the first.
+    /// The weights of its blocks after the first.
     pub weights: Box<[u32]>,
 }
 
@@ -236,7 +215,7 @@ impl RealServer {
         self.other_ports.as_ref().map_or(&[], |it| &it.weights)
     }
 
-    /// What the real servers of a virtual server begin as, before it says anything.
+    /// A real server with default settings.
     pub(crate) fn template() -> Self {
         Self {
             host: Host::Address(Ipv4Addr::UNSPECIFIED.into()),
@@ -258,7 +237,7 @@ impl RealServer {
         }
     }
 
-    /// Where it is, unless it goes by a name.
+    /// The socket address, unless the host is a DNS name.
     #[must_use]
     pub fn address(&self) -> Option<SocketAddr> {
         match self.host {
@@ -268,18 +247,17 @@ impl RealServer {
     }
 }
 
-/// What a `real_server` goes by.
+/// The host of a `real_server`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Host {
-    /// An address.
     Address(IpAddr),
-    /// A DNS name, beyond Keepalived: each address that it has is a server. A name that begins with
-    /// an underscore is asked for its SRV records.
+    /// A DNS name (Standfast extension): each of its addresses is a server. A name that starts with an underscore is
+    /// resolved through SRV records.
     Name(Box<str>),
 }
 
 impl Host {
-    /// Its family, unless it is a name.
+    /// The address family, unless the host is a DNS name.
     #[must_use]
     pub fn family(&self) -> Option<Family> {
         match self {

@@ -12,7 +12,7 @@ use super::track::Weight;
 /// A BFD session (RFC 5880, version 1, asynchronous mode).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BfdInstance {
-    /// Its name, under 32 bytes.
+    /// At most 31 bytes.
     pub name: Name,
     /// `neighbor_ip`.
     pub neighbor: IpAddr,
@@ -26,7 +26,6 @@ pub struct BfdInstance {
     pub idle_tx: Duration,
     /// `multiplier`, 1..=255; default 5.
     pub multiplier: NonZeroU8,
-    /// `passive`.
     pub passive: bool,
     /// `ttl` (`hoplimit`), 1..=255; default 255 for IPv4, 64 for IPv6.
     pub ttl: u8,
@@ -43,7 +42,7 @@ pub struct BfdInstance {
 }
 
 impl BfdInstance {
-    /// A session of which only the name is known.
+    /// A session with default settings.
     pub(crate) fn new(name: Name) -> Self {
         Self {
             name,

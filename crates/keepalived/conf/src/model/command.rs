@@ -12,36 +12,33 @@ use super::setting::NotCompared;
 pub struct Command {
     /// The program and its arguments; never empty.
     pub words: Vec<String>,
-    /// Who runs it: as written here, or `script_user`. `None`: the user `keepalived_script` if it
-    /// exists, otherwise the daemon's own.
+    /// The user on this line, or `script_user`. `None`: `keepalived_script` if it exists, otherwise the daemon's user.
     pub user: Option<ScriptUser>,
     /// The words of the command.
     pub span: Span,
 }
 
 impl Command {
-    /// The program.
     pub fn program(&self) -> &str {
         self.words.first().map_or("", String::as_str)
     }
 
-    /// Its arguments.
     pub fn args(&self) -> &[String] {
         self.words.get(1..).unwrap_or_default()
     }
 
-    /// What is published of it: see [`program_name`].
+    /// The name for logs and status output: see [`program_name`].
     pub fn name(&self) -> &str {
         program_name(self.program())
     }
 }
 
-/// The first word of a command as it is published. What follows a space or `=` in it is an argument or a value.
+/// The first word of a command, safe to publish: it is cut at a space or `=`, after which an argument or value follows.
 pub fn program_name(word: &str) -> &str {
     word.split(|c: char| c == '=' || c.is_whitespace()).next().unwrap_or_default()
 }
 
-/// The place does not count.
+/// Ignores the span.
 impl PartialEq for Command {
     fn eq(&self, other: &Self) -> bool {
         (&self.words, &self.user) == (&other.words, &other.user)
@@ -51,15 +48,13 @@ impl PartialEq for Command {
 /// `USER [GROUP]`: names or numbers, as written.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ScriptUser {
-    /// The user.
     pub user: String,
-    /// The group; `None` is the user's own.
+    /// `None` is the user's primary group.
     pub group: Option<String>,
-    /// Where it was written.
     pub span: Span,
 }
 
-/// The place does not count.
+/// Ignores the span.
 impl PartialEq for ScriptUser {
     fn eq(&self, other: &Self) -> bool {
         (&self.user, &self.group) == (&other.user, &other.group)
@@ -75,6 +70,6 @@ pub struct Fifo {
     pub user: Option<ScriptUser>,
     /// The reader that is started with the path as its last argument.
     pub script: Option<Command>,
-    /// Where the path was written.
+    /// The span of the path.
     pub span: NotCompared<Span>,
 }

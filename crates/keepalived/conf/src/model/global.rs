@@ -1,4 +1,4 @@
-//! `global_defs` and the keywords outside every block.
+//! `global_defs` and the top-level keywords.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -13,21 +13,17 @@ use super::vrrp::Instance;
 use super::webhook::Webhooks;
 use super::{Linkbeat, Secret};
 
-/// Process-wide settings. `Option` means: nothing was written and the default is the reader's.
+/// Process-wide settings. `None` means that the setting is absent, and its consumer chooses the default.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Global {
     /// Where the settings came from.
     #[serde(skip)]
     pub origins: Origins,
-    /// `net_namespace`.
     pub net_namespace: Option<Name>,
     /// `net_namespace_ipvs`; an empty name is the default namespace.
     pub net_namespace_ipvs: Option<Name>,
-    /// `namespace_with_ipsets`.
     pub namespace_with_ipsets: bool,
-    /// `use_pid_dir`.
     pub use_pid_dir: bool,
-    /// `instance`.
     pub instance: Option<Name>,
     /// `child_wait_time`; default 5 s.
     pub child_wait_time: Duration,
@@ -38,27 +34,21 @@ pub struct Global {
 
     /// `router_id`; `None`: the host's name.
     pub router_id: Option<String>,
-    /// `random_seed`.
     pub random_seed: Option<u32>,
     /// `umask`; default 0o177.
     pub umask: u32,
-    /// `startup_script`.
     pub startup_script: Option<Command>,
     /// `startup_script_timeout`; default 10 s.
     pub startup_timeout: Duration,
-    /// `shutdown_script`.
     pub shutdown_script: Option<Command>,
     /// `shutdown_script_timeout`; default 10 s.
     pub shutdown_timeout: Duration,
-    /// `script_user`.
     pub script_user: Option<ScriptUser>,
     /// `enable_script_security`.
     pub script_security: bool,
-    /// `use_symlink_paths`.
     pub use_symlink_paths: bool,
     /// `set_supplementary_groups`.
     pub supplementary_groups: bool,
-    /// Names of the processes.
     pub process_names: ProcessNames,
     /// Scheduling of the failover role.
     pub vrrp_process: ProcessTuning,
@@ -69,65 +59,48 @@ pub struct Global {
     /// `max_auto_priority`, −1..=99: real-time priority that may be taken when timers run late;
     /// 0: never.
     pub max_auto_priority: i8,
-    /// `min_auto_priority_delay`: lateness that triggers it; default 1 s.
+    /// `min_auto_priority_delay`: the timer delay that triggers `max_auto_priority`; default 1 s.
     pub min_auto_priority_delay: Duration,
 
-    /// `dynamic_interfaces`.
     pub dynamic_interfaces: Option<DynamicInterfaces>,
     /// `default_interface`; default eth0. For static addresses without `dev`.
     pub default_interface: String,
-    /// `disable_local_igmp`.
     pub disable_local_igmp: bool,
 
-    /// What concerns VRRP as a whole.
     pub vrrp: GlobalVrrp,
     /// `notify_fifo`: events of every role.
     pub notify_fifo: Option<Fifo>,
-    /// `vrrp_notify_fifo`.
     pub vrrp_notify_fifo: Option<Fifo>,
-    /// `lvs_notify_fifo`.
     pub lvs_notify_fifo: Option<Fifo>,
     /// `fifo_write_vrrp_states_on_reload`.
     pub fifo_write_states_on_reload: bool,
 
-    /// Mail.
     pub mail: Mail,
-    /// Webhooks.
     pub webhooks: Webhooks,
-    /// IPVS.
     pub lvs: GlobalLvs,
-    /// Packet filter.
     pub firewall: Firewall,
     /// Netlink and process monitor buffers.
     pub buffers: Buffers,
-    /// SNMP.
     pub snmp: Snmp,
-    /// D-Bus.
     pub dbus: Dbus,
-    /// Reload and its surroundings.
     pub reload: Reload,
-    /// Dump files.
     pub dumps: Dumps,
-    /// `iproute_usr_dir`: where tables of names are read, besides /etc.
+    /// `iproute_usr_dir`: the directory of iproute2's name tables, besides the one in /etc.
     pub iproute_usr_dir: Option<PathBuf>,
-    /// `iproute_etc_dir`.
     pub iproute_etc_dir: Option<PathBuf>,
-    /// `tmp_config_directory`.
     pub tmp_config_directory: Option<PathBuf>,
-    /// `config_save_dir`.
     pub config_save_dir: Option<PathBuf>,
-    /// The API.
     pub api: Api,
 }
 
 impl Global {
-    /// Where IPVS is, if not in the daemon's network namespace: a name of `ip netns`, or a path.
+    /// The network namespace of IPVS, if it is not the daemon's: an `ip netns` name, or a path.
     pub fn ipvs_namespace(&self) -> Option<&str> {
         let name = self.net_namespace_ipvs.as_deref()?;
         Some(if name.is_empty() { "/proc/1/ns/net" } else { name })
     }
 
-    /// What the keyword for a part of the program says about mail, or else `smtp_alert`, and where.
+    /// The value and span of a component's own mail alert keyword, or else of `smtp_alert`.
     pub(crate) fn smtp_alert(&self, part: (&str, Option<bool>)) -> Option<(bool, Span)> {
         let all = ("smtp_alert", self.mail.alert);
         let mut said = [part, all].into_iter();
@@ -135,18 +108,18 @@ impl Global {
     }
 }
 
-/// Who reaches the API, beside root on its unix socket.
+/// Access to the API. Root always has access through the Unix socket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Api {
     /// `api_listen`: TCP ports.
     pub listen: Vec<SocketAddr>,
     /// `api_node`: other nodes.
     pub nodes: Vec<IpAddr>,
-    /// `api_group`: its members may read on the unix socket.
+    /// `api_group`: its members have read access on the Unix socket.
     pub group: Option<String>,
     /// `api_read_token`: file with the token for reading over TCP.
     pub read_token: Option<PathBuf>,
-    /// `api_token`: file with the token for reading and changing over TCP.
+    /// `api_token`: file with the token for reading and writing over TCP.
     pub token: Option<PathBuf>,
     /// `api_backend_token`: tokens that are limited to backends.
     pub backend_tokens: Vec<BackendToken>,
@@ -185,7 +158,7 @@ pub struct BackendToken {
 /// Names of the processes (at most 15 bytes).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProcessNames {
-    /// `process_names`: give each its own.
+    /// `process_names`: give each process its own name.
     pub distinct: bool,
     /// `process_name`: of the parent.
     pub parent: Option<String>,
@@ -215,16 +188,16 @@ pub struct ProcessTuning {
 /// `dynamic_interfaces`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DynamicInterfaces {
-    /// They may appear and vanish.
+    /// Interfaces may appear and disappear.
     Allow,
-    /// `allow_if_changes`: also of another type.
+    /// `allow_if_changes`: they may also change their type.
     AllowTypeChanges,
 }
 
-/// What concerns VRRP as a whole.
+/// Global VRRP settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct GlobalVrrp {
-    /// Every instance begins as a copy of this one, which holds what `global_defs` says for all.
+    /// The template that every instance is copied from. It holds the defaults of `global_defs`.
     pub instances: Box<Instance>,
     /// `vrrp_mcast_group4`; default 224.0.0.18.
     pub mcast_group4: Ipv4Addr,
@@ -240,9 +213,8 @@ pub struct GlobalVrrp {
     pub proxy_grace: Duration,
     /// `vrrp_startup_delay`.
     pub startup_delay: Duration,
-    /// `vrrp_delay_after_boot`: the longer of the two counts.
+    /// `vrrp_delay_after_boot`. The longer of this and `startup_delay` applies.
     pub delay_after_boot: Duration,
-    /// `log_unknown_vrids`.
     pub log_unknown_vrids: bool,
     /// `vrrp_rx_bufs_policy`.
     pub rx_bufs_policy: Option<RxBufsPolicy>,
@@ -252,7 +224,6 @@ pub struct GlobalVrrp {
     pub vmac_prefix: String,
     /// `vmac_addr_prefix`; default: `vmac_prefix`.
     pub vmac_addr_prefix: String,
-    /// `lvs_sync_daemon`.
     pub lvs_sync_daemon: Option<LvsSyncDaemon>,
 }
 
@@ -263,14 +234,12 @@ pub enum RxBufsPolicy {
     Mtu,
     /// `ADVERT`: by the size of adverts.
     Advert,
-    /// So many bytes.
     Bytes(u32),
 }
 
 /// `lvs_sync_daemon`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LvsSyncDaemon {
-    /// The interface.
     pub interface: Name,
     /// The instance whose state it follows; `None`: both daemons run.
     pub instance: Option<Name>,
@@ -278,7 +247,6 @@ pub struct LvsSyncDaemon {
     pub id: Option<u8>,
     /// `maxlen`, 1..=65507.
     pub max_len: Option<u16>,
-    /// `port`.
     pub port: Option<u16>,
     /// `ttl`, 1..=255.
     pub ttl: Option<u8>,
@@ -287,13 +255,12 @@ pub struct LvsSyncDaemon {
 }
 
 impl LvsSyncDaemon {
-    /// Daemons with the kernel's own settings.
+    /// Uses the kernel's defaults for all other settings.
     pub(crate) fn new(interface: Name, instance: Option<Name>) -> Self {
         Self { interface, instance, id: None, max_len: None, port: None, ttl: None, group: None }
     }
 }
 
-/// Mail.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Mail {
     /// `notification_email`.
@@ -316,18 +283,17 @@ pub struct Mail {
     pub no_faults: bool,
     /// `no_checker_emails`.
     pub no_checker: bool,
-    /// `smtp_security`, beyond Keepalived; default: none, as Keepalived.
+    /// `smtp_security` (Standfast extension); default: none, as in Keepalived.
     pub security: MailSecurity,
-    /// `smtp_login USER PASSWORD`, beyond Keepalived.
+    /// `smtp_login USER PASSWORD` (Standfast extension).
     pub login: Option<(String, Secret)>,
-    /// `smtp_ca`, beyond Keepalived: file of certificate authorities; `None`: the system's.
+    /// `smtp_ca` (Standfast extension): the CA certificate file; `None`: the system's.
     pub ca: Option<PathBuf>,
 }
 
-/// How mail is protected on its way to the server.
+/// Encryption of the connection to the mail server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MailSecurity {
-    /// `none`
     #[default]
     None,
     /// `starttls`: no mail is sent if the server does not offer it.
@@ -356,7 +322,7 @@ impl Default for Mail {
     }
 }
 
-/// IPVS as a whole.
+/// Global IPVS settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GlobalLvs {
     /// `lvs_timeouts`: tcp.
@@ -371,7 +337,6 @@ pub struct GlobalLvs {
     pub flush_on_stop: Option<FlushOnStop>,
     /// `checker_log_all_failures`.
     pub log_all_failures: bool,
-    /// `rs_init_notifies`.
     pub rs_init_notifies: bool,
 }
 
@@ -436,11 +401,10 @@ pub struct Buffers {
 pub struct Buffer {
     /// Bytes; `None`: the kernel's default.
     pub size: Option<u32>,
-    /// `…_force`: beyond the kernel's limit.
+    /// `…_force`: allow the size to exceed the kernel's limit.
     pub force: bool,
 }
 
-/// SNMP.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Snmp {
     /// `snmp_socket`.
@@ -468,7 +432,6 @@ impl Snmp {
     }
 }
 
-/// D-Bus.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Dbus {
     /// `enable_dbus`.
@@ -479,7 +442,7 @@ pub struct Dbus {
     pub no_interface_name: Option<String>,
 }
 
-/// Reload and its surroundings.
+/// Reload settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Reload {
     /// `reload_check_config`: log file of the check.

@@ -10,12 +10,11 @@ use wire::Family;
 use super::setting::Name;
 use netlink::Network;
 
-/// A line. Two are equal if they say the same, wherever they stand.
+/// An entry with its tracking options. Equality ignores the span.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Line<T> {
-    /// What is to be held.
     pub entry: T,
-    /// `no_track`: its deletion or its interface going down is no concern.
+    /// `no_track`: do not react if the entry is deleted or its interface goes down.
     pub no_track: bool,
     /// `track_group` (static lines only).
     pub track_group: Option<Name>,
@@ -23,11 +22,8 @@ pub struct Line<T> {
     pub span: Span,
 }
 
-/// A line of an address.
 pub type Address = Line<ManagedAddress>;
-/// A line of a route.
 pub type Route = Line<netlink::Route>;
-/// A line of a policy rule.
 pub type Rule = Line<netlink::Rule>;
 
 impl<T> Line<T> {
@@ -72,45 +68,41 @@ pub struct ManagedAddress {
     pub dev: Option<Name>,
     /// `use_vmac`: on a VMAC of the interface.
     pub use_vmac: bool,
-    /// The VMAC on top of the interface that holds it. It has a name when all instances are known.
+    /// The VMAC that holds the address. It is assigned when all instances are known.
     pub vmac: Option<String>,
-    /// What the kernel gets, without the interface's index.
+    /// The address for the kernel, without the interface index.
     pub kernel: netlink::Address,
 }
 
-/// A VMAC for addresses (`use_vmac_addr`, or `use_vmac` on one of them). An interface has one for each MAC,
-/// whoever needs it: the kernel refuses a second.
+/// A VMAC for addresses (`use_vmac_addr`, or `use_vmac` on an address). Routers share one per interface and MAC,
+/// because the kernel refuses a second.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AddressVmac {
-    /// Its name.
     pub name: String,
-    /// The interface that it sits on.
+    /// The parent interface.
     pub parent: String,
-    /// Its MAC.
     pub mac: [u8; 6],
-    /// The virtual router that needs it first.
+    /// The id of the first virtual router that uses it.
     pub vrid: u8,
 }
 
 impl Address {
-    /// The address itself.
     pub const fn ip(&self) -> IpAddr {
         self.entry.network.address
     }
 
-    /// The family.
     pub const fn family(&self) -> Family {
         self.entry.network.family()
     }
 
-    /// What holds it: a VMAC, or its interface.
+    /// The device that holds the address: its VMAC, or else its interface.
     pub fn device(&self) -> Option<&str> {
         self.vmac.as_deref().or(self.interface.as_deref())
     }
 }
 
 impl Route {
-    /// Interfaces that it names.
+    /// The interfaces that the route refers to.
     pub fn interfaces(&self) -> impl Iterator<Item = &str> {
         let hops = self.entry.hops.iter().filter_map(|hop| hop.interface.as_deref());
         hops.chain(self.entry.vrf.as_deref())
@@ -118,7 +110,7 @@ impl Route {
 }
 
 impl Rule {
-    /// Interfaces that it names.
+    /// The interfaces that the rule refers to.
     pub fn interfaces(&self) -> impl Iterator<Item = &str> {
         self.entry.iif.as_deref().into_iter().chain(self.entry.oif.as_deref())
     }

@@ -9,9 +9,8 @@ use super::setting::Name;
 /// One line of `linkbeat_interfaces`: an interface whose link is polled.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Linkbeat {
-    /// The interface.
     pub interface: Name,
-    /// How; `None` tries MII, ETHTOOL, IOCTL in that order.
+    /// `None` tries MII, ETHTOOL and IOCTL, in that order.
     pub method: Option<LinkbeatMethod>,
 }
 
@@ -26,24 +25,22 @@ pub enum LinkbeatMethod {
     Ioctl,
 }
 
-/// One line of `interface_up_down_delays`: how long a change of an interface must last to count.
+/// One line of `interface_up_down_delays`: how long a state change must last before it takes effect.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct InterfaceDelay {
-    /// The interface.
     pub interface: Name,
-    /// Before it counts as down, 0..=255 s.
+    /// The delay before the interface counts as down, 0..=255 s.
     pub down: Duration,
-    /// Before it counts as up, 0..=255 s; zero if not written.
+    /// The delay before the interface counts as up, 0..=255 s; default 0.
     pub up: Duration,
 }
 
-/// `garp_group`: interfaces that share one pacing of announcements.
+/// `garp_group`: interfaces that share one rate limit for announcements.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GarpGroup {
     /// Gap between gratuitous ARPs; zero: none.
     pub garp_interval: Duration,
     /// Gap between unsolicited neighbour advertisements; zero: none.
     pub gna_interval: Duration,
-    /// The interfaces.
     pub interfaces: Vec<Name>,
 }

@@ -3,15 +3,15 @@
 
 use super::command::Command;
 
-/// Names up to this length are the same everywhere in the system; the kernel shortens longer ones.
+/// Process names up to this length are never truncated by the kernel.
 const LONGEST_NAME: usize = 14;
 
-/// What such a command asks.
+/// A command that only tests whether a process is running.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LivenessCheck {
-    /// The process: letters, digits, `-` and `_`.
+    /// The process name: letters, digits, `-` and `_`.
     pub process: String,
-    /// Which program asks. Each has its own idea of a process's name.
+    /// The program of the command. Each one matches process names differently.
     pub program: Program,
 }
 
@@ -24,18 +24,17 @@ pub enum Program {
     Pidof,
     /// `pgrep`: searches for a part of the kernel's name.
     Pgrep {
-        /// `-x`: the whole name.
+        /// `-x`: match the whole name.
         exact: bool,
     },
     /// `pkill -0`: as `pgrep`, and fails for processes that it may not signal.
     Pkill {
-        /// `-x`: the whole name.
+        /// `-x`: match the whole name.
         exact: bool,
     },
 }
 
 impl Program {
-    /// The program's name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Killall => "killall",
@@ -45,22 +44,22 @@ impl Program {
         }
     }
 
-    /// Whether only processes count that the command's user may signal.
+    /// Whether it finds only processes that the command's user may signal.
     pub const fn signals(self) -> bool {
         matches!(self, Self::Killall | Self::Pkill { .. })
     }
 }
 
 impl Command {
-    /// What it asks, if it does nothing but ask whether a process runs. A shell may stand before it,
-    /// and its output may go to /dev/null.
+    /// The equivalent check, if the command only tests whether a process runs. The command may be wrapped in `sh -c`,
+    /// and may redirect its output to /dev/null.
     pub fn liveness_check(&self) -> Option<LivenessCheck> {
         let words: Vec<&str> = self.words.iter().map(String::as_str).collect();
         let [shell, "-c", line] = words[..] else { return check(&words) };
         let line: Vec<&str> = line.split_ascii_whitespace().collect();
         match system_program(shell)? {
             "bash" => check(&without_redirections(&line, true)),
-            // There `&>` means: in the background, so that it always succeeds.
+            // In these shells `&>` runs the command in the background, so it always succeeds.
             "sh" | "dash" => check(&without_redirections(&line, false)),
             _ => None,
         }
@@ -70,8 +69,8 @@ impl Command {
 fn check(words: &[&str]) -> Option<LivenessCheck> {
     let (program, args) = words.split_first()?;
     let program = system_program(program)?;
-    // Without a shell, `> /dev/null` are more names. For `pidof` one of them is enough, and no process
-    // has these; all others fail.
+    // Without a shell, `>` and `/dev/null` are further process names. That is harmless for `pidof`, which needs only
+    // one name to match; the other programs fail.
     let quiet = if program == "pidof" { without_redirections(args, true) } else { args.to_vec() };
     let (process, options) = quiet.split_last()?;
     let has = |option| options.contains(&option);
@@ -91,7 +90,7 @@ fn check(words: &[&str]) -> Option<LivenessCheck> {
     is_name.then(|| LivenessCheck { process: (*process).to_owned(), program })
 }
 
-/// The name of a program that the system brings; `None` for a path where others put theirs.
+/// The name of a system program; `None` for a path outside the system directories.
 fn system_program(path: &str) -> Option<&str> {
     match path.rsplit_once('/') {
         None => Some(path),
@@ -100,7 +99,7 @@ fn system_program(path: &str) -> Option<&str> {
     }
 }
 
-/// Leaves out what sends output to /dev/null. `bash`: `&>` does too.
+/// Removes redirections to /dev/null. If `bash` is set, that includes `&>`.
 fn without_redirections<'a>(words: &[&'a str], bash: bool) -> Vec<&'a str> {
     let silences = |operator: &str| {
         matches!(operator, ">" | "1>" | "2>" | ">>") || bash && matches!(operator, "&>" | ">&")

@@ -47,7 +47,7 @@ pub use track::{TrackFile, TrackGroup, TrackProcess, TrackScript, Tracked, Track
 pub use vrrp::{Instance, OwnDevice};
 pub use wire::Family;
 
-/// Everything that a configuration says.
+/// A complete configuration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Model {
     /// `global_defs` and the root-level keywords.
@@ -58,9 +58,7 @@ pub struct Model {
     pub garp_groups: Vec<GarpGroup>,
     /// `static_ipaddress`: held from start to stop.
     pub static_addresses: Vec<Address>,
-    /// `static_routes`.
     pub static_routes: Vec<Route>,
-    /// `static_rules`.
     pub static_rules: Vec<Rule>,
     /// `track_group`.
     pub track_groups: Vec<TrackGroup>,
@@ -72,27 +70,26 @@ pub struct Model {
     pub track_processes: Vec<TrackProcess>,
     /// `bfd_instance`.
     pub bfd_instances: Vec<BfdInstance>,
-    /// `vrrp_instance`, in the order of the file. One that misses what nothing can replace (an
-    /// interface, a virtual router id) is not here: a fatal diagnostic is.
+    /// `vrrp_instance`, in file order. An instance without a required setting (interface, virtual router id) is omitted
+    /// and reported as an error.
     pub vrrp: Vec<Instance>,
-    /// VMACs for addresses of virtual routers, beside those that the routers speak by.
+    /// VMACs for virtual addresses, apart from those that routers send adverts on.
     pub address_vmacs: Vec<AddressVmac>,
     /// `announce_instance`.
     pub announcements: Vec<Announcement>,
     /// `vrrp_sync_group`.
     pub sync_groups: Vec<SyncGroup>,
-    /// `SSL`.
     pub ssl: Option<Ssl>,
     /// `virtual_server_group`.
     pub virtual_server_groups: Vec<VirtualServerGroup>,
-    /// `virtual_server`. They are passed on one by one ([`crate::passing`]).
+    /// `virtual_server`. They are serialised individually ([`crate::passing`]).
     #[serde(skip)]
     pub virtual_servers: Vec<VirtualServer>,
-    /// A `virtual_server` is not among them, mostly because it has no real server.
+    /// A `virtual_server` was dropped, usually because it has no real server.
     pub has_unused_virtual_server: bool,
-    /// Only in the failover role's share, which leaves the virtual servers out: there are some.
+    /// Whether there are virtual servers. Set only in the failover role's share, which omits them.
     pub needs_ipvs: bool,
-    /// What the machine says about all of that; empty until it was asked.
+    /// The host snapshot; empty until the supervisor has collected it.
     #[serde(skip)]
     pub outside: Outside,
 }
@@ -108,14 +105,14 @@ impl Model {
         self.sync_groups.iter().find(|g| g.members.iter().any(|m| *m == *instance))
     }
 
-    /// What virtual routers, sync groups and announcements depend on.
+    /// The tracked items of all virtual routers, sync groups and announcements.
     pub fn tracks(&self) -> impl Iterator<Item = &Tracks> {
         let instances = self.vrrp.iter().map(|it| &it.tracks);
         let groups = self.sync_groups.iter().map(|it| &it.tracks);
         instances.chain(groups).chain(self.announcements.iter().map(|it| &it.tracks))
     }
 
-    /// The addresses that come and go: of virtual routers, and announced ones.
+    /// The addresses of all virtual routers and announcements.
     pub fn virtual_addresses(&self) -> impl Iterator<Item = &Address> {
         let routers = self.vrrp.iter().flat_map(Instance::all_addresses);
         routers.chain(self.announcements.iter().flat_map(|it| &it.addresses))
@@ -141,7 +138,7 @@ impl Model {
         self.bfd_instances.iter().find(|b| b.name == *name)
     }
 
-    /// Names of the interfaces that virtual routers make for themselves.
+    /// The names of the VMAC and ipvlan interfaces that virtual routers create.
     pub fn own_devices(&self) -> impl Iterator<Item = &str> {
         let routers = self.vrrp.iter().filter_map(|it| it.own_device.as_ref()).map(OwnDevice::name);
         routers.chain(self.address_vmacs.iter().map(|it| &*it.name))

@@ -10,26 +10,26 @@ use serde::{Deserialize, Serialize};
 
 use super::Secret;
 
-/// All answers.
+/// The host snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outside {
     /// Files, directories and links on the way to scripts.
     pub files: BTreeMap<PathBuf, Result<Metadata, Absence>>,
-    /// Users by name or number; `None`: there is none.
+    /// Users by name or number; `None` if the user does not exist.
     pub users: BTreeMap<String, Option<UserEntry>>,
-    /// Groups by name or number; `None`: there is none.
+    /// Groups by name or number; `None` if the group does not exist.
     pub groups: BTreeMap<String, Option<u32>>,
     /// The user and group that the daemon runs as.
     pub own_ids: (u32, u32),
-    /// It lacks the capabilities to become another user.
+    /// The daemon lacks the capabilities to switch to another user.
     #[serde(default)]
     pub keeps_user: bool,
     /// The daemon's working directory.
     pub current_dir: PathBuf,
     /// The daemon's `$PATH`.
     pub search_path: Vec<PathBuf>,
-    /// Keys of `auth_hmac` and tokens of the API by their files, or why there is none. The entry of the API's TLS key
-    /// has its certificates too. Not for the balancer.
+    /// Keys of `auth_hmac` and API tokens by file, or the read error. The entry of the API's TLS key also has its
+    /// certificates. The balancer does not get this field.
     pub keys: BTreeMap<PathBuf, Result<Secret, String>>,
     /// Files that held a token of the API and no longer do. Their last content stays in `keys`, because `auth_hmac` may
     /// use the same file.
@@ -47,7 +47,7 @@ impl Outside {
     /// The key in a file.
     ///
     /// # Errors
-    /// Why there is none.
+    /// The file could not be read in time, or holds no valid key.
     pub fn key(&self, path: &Path) -> Result<&Secret, &str> {
         match self.keys.get(path) {
             Some(found) => found.as_ref().map_err(String::as_str),
@@ -56,23 +56,20 @@ impl Outside {
     }
 }
 
-/// What a path is, links not followed.
+/// The type of a file, without following links.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
-    /// A regular file.
     File,
-    /// A directory.
     Directory,
-    /// A symbolic link and where it points.
+    /// A symbolic link and its target.
     Link(PathBuf),
     /// Device, socket, FIFO.
     Other,
 }
 
-/// What the rules for scripts need to know of a path.
+/// The metadata that the script security rules need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Metadata {
-    /// What it is.
     pub kind: Kind,
     /// Owner's user id.
     pub uid: u32,
@@ -80,39 +77,35 @@ pub struct Metadata {
     pub gid: u32,
     /// Permission bits, `0o7777`.
     pub mode: u32,
-    /// Who else may enter a directory. Of a file only the mode counts, as in Keepalived.
+    /// Access that a directory's ACL grants. For a file only the mode counts, as in Keepalived.
     #[serde(default)]
     pub listed: Listed,
-    /// It is an executable text that does not begin with `#!`.
+    /// The file is executable text that does not begin with `#!`.
     #[serde(default)]
     pub is_bare_text: bool,
 }
 
-/// Those that an access control list names (`setfacl`).
+/// The users and groups in an access control list (`setfacl`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
-    /// User ids.
     pub users: Vec<u32>,
-    /// Group ids.
     pub groups: Vec<u32>,
 }
 
-/// Why nothing is known of a path.
+/// The reason why a path has no metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Absence {
-    /// There is no such file.
     Missing,
-    /// It cannot be looked at, for this reason.
+    /// The path cannot be examined, for this reason.
     Unreadable(String),
 }
 
-/// A user as the rules for scripts need it.
+/// The user data that the script security rules need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserEntry {
-    /// User id.
     pub uid: u32,
     /// Primary group id.
     pub gid: u32,
-    /// All groups that the user is a member of, if they matter (`set_supplementary_groups`).
+    /// All groups of the user; collected only with `set_supplementary_groups`.
     pub groups: Vec<u32>,
 }

@@ -7,23 +7,20 @@ use std::ops::Deref;
 use findings::source::Span;
 use serde::{Deserialize, Serialize};
 
-/// A name that the user wrote, with its place. Two names are equal if their text is.
+/// A name from the configuration, with its span. Equality ignores the span.
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 pub struct Name {
-    /// The name.
     pub text: String,
-    /// Where it was written.
     pub span: Span,
 }
 
 impl Name {
-    /// A name at a place.
     pub fn new(text: impl Into<String>, span: Span) -> Self {
         Self { text: text.into(), span }
     }
 }
 
-/// A name that no file has.
+/// Creates a name without a source location.
 impl From<&str> for Name {
     fn from(text: &str) -> Self {
         Self::new(text, Span::NOWHERE)
@@ -77,25 +74,25 @@ impl fmt::Display for Name {
 /// How a setting got its value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Origin {
-    /// Nobody wrote it.
+    /// Not configured.
     #[default]
     Default,
     /// Written in an outer block (`global_defs`, the virtual server of a real server).
     Inherited(Span),
     /// Written in this block.
     Written(Span),
-    /// Changed because something else demands it (`state MASTER` clears `nopreempt`, strict mode
-    /// clears authentication); a diagnostic tells why. The place is that of the demand.
+    /// Overridden by another setting (`state MASTER` clears `nopreempt`, strict mode clears authentication); a
+    /// diagnostic explains why. The span is that of the other setting.
     Forced(Span),
 }
 
 impl Origin {
-    /// Whether nobody wrote it, here or in an outer block.
+    /// Whether the setting is configured neither here nor in an outer block.
     pub const fn is_default(self) -> bool {
         matches!(self, Self::Default)
     }
 
-    /// Where it was written in this very block, if it was.
+    /// The span, if the setting is written in this block.
     pub const fn written_at(self) -> Option<Span> {
         match self {
             Self::Written(span) => Some(span),
@@ -103,7 +100,7 @@ impl Origin {
         }
     }
 
-    /// Any place that explains the value.
+    /// The span that explains the value, if any.
     pub const fn span(self) -> Option<Span> {
         match self {
             Self::Default => None,
@@ -112,8 +109,8 @@ impl Origin {
     }
 }
 
-/// Where the settings of a block came from, by keyword. Tables are always equal: a comment that moves
-/// lines changes nothing at reload.
+/// The origins of a block's settings, by keyword. All values compare equal, so that moving a line is not a change on
+/// reload.
 #[derive(Clone, Default)]
 pub struct Origins(Vec<(&'static str, Origin)>);
 
@@ -124,7 +121,7 @@ impl Origins {
         found.map_or(Origin::Default, |(_, origin)| *origin)
     }
 
-    /// Notes that a line with the keyword says its value at this place; nothing if its value was wrong.
+    /// Records that the keyword was set at this span. `None` stands for an invalid value, and records nothing.
     pub(crate) fn written(&mut self, keyword: &'static str, at: Option<Span>) {
         if let Some(span) = at {
             self.set(keyword, Origin::Written(span));
@@ -139,7 +136,7 @@ impl Origins {
     }
 }
 
-/// Without the places: a model looks the same where it was read and where it was passed to.
+/// Omits the spans, so that a model prints the same before and after serialisation.
 impl fmt::Debug for Origins {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Origins")
@@ -152,7 +149,7 @@ impl PartialEq for Origins {
     }
 }
 
-/// Where something stands: it does not count when two models are compared.
+/// A source location that is ignored when two models are compared.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct NotCompared<T>(pub T);
 

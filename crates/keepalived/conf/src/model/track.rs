@@ -9,33 +9,31 @@ use serde::{Deserialize, Serialize};
 use super::command::Command;
 use super::setting::{Name, NotCompared, Origins};
 
-/// How a tracked thing weighs. Zero: its failure is a FAULT.
+/// The weight of a tracked item. With zero, its failure causes FAULT.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Weight {
     /// -254..=254. Positive adds to the priority while it is up, negative subtracts while it is
     /// down; a file's value is multiplied by it.
     pub value: i16,
-    /// Turns the sign of what it adds: positive is subtracted while it is up, negative added while
-    /// it is down. With 0, being up is the failure.
+    /// Negates the effect: a positive weight is subtracted while the item is up, a negative one is added while it is
+    /// down. With 0, being up is the failure.
     pub reverse: bool,
 }
 
 /// `vrrp_script`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TrackScript {
-    /// Its name.
     pub name: Name,
-    /// What to run.
     pub script: Command,
-    /// From start to start; default 1 s.
+    /// From the start of one run to the start of the next; default 1 s.
     pub interval: Duration,
-    /// After which it is terminated; default: the interval, at least a second.
+    /// The script is terminated after this time; default: the interval, at least a second.
     pub timeout: Duration,
     /// Default 0.
     pub weight: Weight,
-    /// Successes in a row that make it up, at least 1; default 1.
+    /// Consecutive successes before it is up, at least 1; default 1.
     pub rise: u32,
-    /// Failures in a row that make it down, at least 1; default 1.
+    /// Consecutive failures before it is down, at least 1; default 1.
     pub fall: u32,
     /// Starts as failed.
     pub init_fail: bool,
@@ -45,7 +43,7 @@ pub struct TrackScript {
 }
 
 impl TrackScript {
-    /// A script of which only the name is known.
+    /// A script with default settings.
     pub(crate) fn new(name: Name) -> Self {
         Self {
             name,
@@ -64,9 +62,7 @@ impl TrackScript {
 /// `track_file`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TrackFile {
-    /// Its name.
     pub name: Name,
-    /// The file with a number.
     pub path: PathBuf,
     /// Default 1.
     pub weight: Weight,
@@ -75,7 +71,7 @@ pub struct TrackFile {
 }
 
 impl TrackFile {
-    /// A file of which only the name is known.
+    /// A tracked file with default settings.
     pub fn new(name: Name) -> Self {
         let weight = Weight { value: 1, reverse: false };
         Self { name, path: PathBuf::new(), weight, init: None }
@@ -85,39 +81,38 @@ impl TrackFile {
 /// `init_file [VALUE] [overwrite]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitFile {
-    /// What to write; default 0.
+    /// The number to write; default 0.
     pub value: i64,
-    /// Also when the file exists.
+    /// Write it even if the file exists.
     pub overwrite: bool,
 }
 
 /// `vrrp_track_process`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TrackProcess {
-    /// Its name.
     pub name: Name,
     /// The program's name, or path with `full_command`.
     pub process: String,
-    /// Its arguments, compared as [`Self::param_match`] says.
+    /// The arguments, compared according to [`Self::param_match`].
     pub params: Vec<String>,
-    /// How arguments are compared; `Exact` if there are any. `None`: not at all.
+    /// Defaults to `Exact` if there are arguments. `None`: arguments are not compared.
     pub param_match: Option<ParamMatch>,
     /// Default 0.
     pub weight: Weight,
-    /// Least number of processes, default 1.
+    /// Minimum number of processes; default 1.
     pub quorum: u32,
-    /// Greatest number of processes; `None`: no limit; 0: it must not run.
+    /// Maximum number of processes; `None`: no limit; 0: none may run.
     pub quorum_max: Option<u32>,
-    /// How long a loss must last.
+    /// The delay before a lost quorum takes effect.
     pub terminate_delay: Duration,
-    /// How long a gain must last.
+    /// The delay before a regained quorum takes effect.
     pub fork_delay: Duration,
     /// Compare the whole path instead of the last component.
     pub full_command: bool,
 }
 
 impl TrackProcess {
-    /// Processes of which only the name of the block is known.
+    /// A tracked process with default settings.
     pub fn new(name: Name) -> Self {
         Self {
             name,
@@ -139,7 +134,7 @@ impl TrackProcess {
 pub enum ParamMatch {
     /// All of them, exactly.
     Exact,
-    /// `initial`: the leading ones, the last of which may be cut short.
+    /// `initial`: the leading ones, the last of which may be a prefix.
     Initial,
     /// `partial`: the leading ones.
     Partial,
@@ -148,24 +143,23 @@ pub enum ParamMatch {
 /// `track_group`: instances that own static addresses, routes and rules together.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TrackGroup {
-    /// Its name.
     pub name: Name,
     /// Names of instances. Unknown ones were reported and left out.
     pub members: Vec<Name>,
 }
 
-/// A reference to something tracked.
+/// A reference to a tracked item.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Tracked {
-    /// What: name of an interface, script, file, process or BFD instance that exists.
+    /// The name of an interface, or of a defined script, file, process or BFD instance.
     pub name: Name,
-    /// The weight in force here: the one of this line, else the object's own.
+    /// The effective weight: that of this line, or else that of the definition.
     pub weight: Weight,
-    /// Where this line has a weight.
+    /// The span of the weight, if this line sets one.
     pub weight_at: NotCompared<Option<Span>>,
 }
 
-/// All that an instance or a sync group depends on.
+/// The items that an instance or a sync group tracks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Tracks {
     /// `track_interface`.
@@ -183,7 +177,6 @@ pub struct Tracks {
 }
 
 impl Tracks {
-    /// Every reference.
     pub fn all(&self) -> impl Iterator<Item = &Tracked> {
         self.interfaces
             .iter()
@@ -194,14 +187,13 @@ impl Tracks {
             .chain(&self.bfds)
     }
 
-    /// Every list.
     pub(crate) fn lists(&mut self) -> [&mut Vec<Tracked>; 6] {
         let Self { interfaces, scripts, files, processes, proxies, bfds } = self;
         [interfaces, scripts, files, processes, proxies, bfds]
     }
 
-    /// Those of a member, together with those of its sync group. What both track counts once: with the group's
-    /// weight, unless the member tracks it without any.
+    /// Merges a member's tracked items with those of its sync group. An item in both counts once, with the group's
+    /// weight, unless the member tracks it without a weight.
     pub(crate) fn with_group(mut self, mut of_group: Self) -> Self {
         for (own, of_group) in self.lists().into_iter().zip(of_group.lists()) {
             for tracked in of_group.drain(..) {
@@ -215,7 +207,6 @@ impl Tracks {
         self
     }
 
-    /// Whether nothing is tracked.
     pub fn is_empty(&self) -> bool {
         self.all().next().is_none()
     }

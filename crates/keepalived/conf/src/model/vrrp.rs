@@ -20,30 +20,28 @@ use super::held::{Address, Route, Rule};
 use super::setting::{Name, Origin, Origins};
 use super::track::Tracks;
 
-/// Addresses that an advert can list.
+/// The maximum number of addresses in an advert.
 pub(crate) const ADVERT_MAX: usize = 255;
-/// Bytes in the name of an interface.
+/// The maximum length of an interface name, in bytes.
 const LONGEST_NAME: usize = 15;
 
-/// One virtual router, with every default resolved. Its [`Settings`] read as if they stood here.
+/// One virtual router, with every default resolved. It dereferences to its [`Settings`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Instance {
-    /// Its name.
     pub name: Name,
-    /// What the engine takes as it is. The interval can be sent, strict mode has had its say, and an
-    /// error that keeps the instance in FAULT is there.
+    /// The final settings for the VRRP engine: the interval is rounded, strict mode is applied, and any error that
+    /// keeps the instance in FAULT is recorded.
     pub settings: Settings,
     /// Where the settings of this block came from.
     #[serde(skip)]
     pub origins: Origins,
-    /// Where it speaks. Only a unicast instance may go without one.
+    /// The interface for adverts. Only a unicast instance may have none.
     pub interface: Option<Name>,
     /// `vrf`: the l3mdev.
     pub vrf: Option<Name>,
-    /// `virtual_ipaddress`: advertised, all of one family, at most 255. (What the MTU does not allow
-    /// is for the engine to leave out.)
+    /// `virtual_ipaddress`: advertised, all of one family, at most 255. The engine omits those that exceed the MTU.
     pub vips: Vec<Address>,
-    /// Lines of `virtual_ipaddress` that repeat an earlier one. They hold nothing, but adverts list them.
+    /// Duplicate lines of `virtual_ipaddress`. They are not added to an interface again, but adverts list them.
     pub repeated: Vec<IpAddr>,
     /// `virtual_ipaddress_excluded`, and VIPs that could not be advertised.
     pub excluded: Vec<Address>,
@@ -53,11 +51,10 @@ pub struct Instance {
     pub routes: Vec<Route>,
     /// `virtual_rules`.
     pub rules: Vec<Rule>,
-    /// `promote_secondaries`.
     pub promote_secondaries: bool,
     /// `use_vmac` or `use_ipvlan`.
     pub own_device: Option<OwnDevice>,
-    /// Whether its name is written there.
+    /// Whether the name of `own_device` is configured explicitly.
     pub names_its_device: bool,
     /// `use_vmac_addr`: VMACs for VIPs on other interfaces.
     pub vmac_for_addresses: bool,
@@ -67,32 +64,30 @@ pub struct Instance {
     pub source: Option<IpAddr>,
     /// `track_src_ip`: FAULT while the configured source is missing.
     pub track_source: bool,
-    /// `dont_track_primary`: ignore the state of the own interface.
+    /// `dont_track_primary`: ignore the state of the instance's interface.
     pub dont_track_primary: bool,
-    /// What it depends on, except the own interface.
+    /// The tracked items, except the instance's interface.
     pub tracks: Tracks,
     /// `accept`: traffic to the VIPs is let through although we are not their owner.
     pub accept: bool,
     /// `drain_deadline`: how long connections are served after a planned move; zero: not at all.
     pub drain_deadline: Duration,
-    /// Keys of `auth_hmac` that stand in files: in the settings they are empty.
+    /// Keys of `auth_hmac` that are stored in files. Their secrets in `settings` are empty.
     pub key_files: Vec<(NonZeroU8, PathBuf)>,
     /// `garp_extra_if`.
     pub garp_extra: GarpExtra,
-    /// Scripts.
     pub notify: NotifyScripts,
-    /// `smtp_alert`.
     pub smtp_alert: bool,
     /// `kernel_rx_buf_size`, bytes.
     pub rx_buffer: Option<u32>,
     /// `debug`, 0..=4.
     pub debug: u8,
-    /// `linkbeat_use_polling` (deprecated here): poll the link of the own interface.
+    /// `linkbeat_use_polling` (deprecated here): poll the link of the instance's interface.
     pub linkbeat_polling: bool,
 }
 
 impl Instance {
-    /// An instance of which nothing is written, with Keepalived's defaults.
+    /// An instance with Keepalived's defaults.
     pub(crate) fn new() -> Self {
         Self {
             name: Name::new("", Span::NOWHERE),
@@ -132,18 +127,18 @@ impl Instance {
         self.origins.of(keyword)
     }
 
-    /// A place that explains the value of a keyword: where it was written, or else the name.
+    /// The span that explains a keyword's value, or else that of the instance's name.
     pub fn place(&self, keyword: &str) -> Span {
         self.origin(keyword).span().unwrap_or(self.name.span)
     }
 
-    /// For changing what a keyword says because of what is written at `span`.
+    /// Records that the setting at `span` overrides a keyword. The caller then sets the value.
     pub(crate) fn force(&mut self, keyword: &'static str, span: Span) -> &mut Self {
         self.origins.set(keyword, Origin::Forced(span));
         self
     }
 
-    /// For changing what a keyword says because `global_defs` says so at `span`.
+    /// Records that a keyword is inherited from `global_defs` at `span`. The caller then sets the value.
     pub(crate) fn inherit(&mut self, keyword: &'static str, span: Span) -> &mut Self {
         self.origins.set(keyword, Origin::Inherited(span));
         self
@@ -154,12 +149,12 @@ impl Instance {
         self.vips.iter().chain(&self.excluded)
     }
 
-    /// What adverts list: one address for each line. Keepalived 2.2.7 rejects an advert that has another number.
+    /// The addresses in adverts, one per line. Keepalived 2.2.7 rejects an advert with a different count.
     pub fn advertised(&self) -> impl Iterator<Item = IpAddr> {
         self.vips.iter().map(Address::ip).chain(self.repeated.iter().copied()).take(ADVERT_MAX)
     }
 
-    /// Whether it is the owner of this address, which comes with it.
+    /// Whether the instance has this address and is its owner (priority 255).
     pub fn brings(&self, address: IpAddr) -> bool {
         self.is_owner() && self.all_addresses().any(|it| it.ip() == address)
     }
@@ -189,12 +184,12 @@ pub struct GarpExtra {
     pub period: Duration,
 }
 
-/// A device of the instance's own on top of its interface.
+/// A device that the instance creates on top of its interface.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum OwnDevice {
     /// `use_vmac`: a macvlan with the virtual router's MAC.
     Vmac {
-        /// Its name: written, or the default (`vrrp.VRID`, `vrrp6.VRID`).
+        /// Configured, or the default (`vrrp.VRID`, `vrrp6.VRID`).
         name: String,
         /// A MAC other than 00:00:5e:00:01:VRID (02 for IPv6).
         mac: Option<[u8; 6]>,
@@ -203,11 +198,9 @@ pub enum OwnDevice {
     },
     /// `use_ipvlan`.
     Ipvlan {
-        /// Its name: written, or the default.
+        /// Configured, or the default.
         name: String,
-        /// An address for it.
         address: Option<netlink::Network>,
-        /// Its mode flags.
         mode: IpvlanMode,
         /// `group`: interface group.
         group: Option<u32>,
@@ -215,14 +208,12 @@ pub enum OwnDevice {
 }
 
 impl OwnDevice {
-    /// Its name.
     pub fn name(&self) -> &str {
         match self {
             Self::Vmac { name, .. } | Self::Ipvlan { name, .. } => name,
         }
     }
 
-    /// Its name, to change it.
     pub const fn name_mut(&mut self) -> &mut String {
         match self {
             Self::Vmac { name, .. } | Self::Ipvlan { name, .. } => name,
@@ -230,8 +221,8 @@ impl OwnDevice {
     }
 }
 
-/// Names for an interface of a virtual router, the best first: `PREFIX.VRID`, for IPv6 then `PREFIX6.VRID`, then
-/// with the numbers from 1. A long prefix is cut to what the kernel takes.
+/// Candidate names for a virtual router's interface, in order of preference: `PREFIX.VRID`, for IPv6 then
+/// `PREFIX6.VRID`, then numbered from 1. A long prefix is truncated to the kernel's limit.
 pub fn device_names(prefix: &str, vrid: u8, family: Family) -> impl Iterator<Item = String> {
     let plain = [Some(String::new()), (family == Family::V6).then(|| "6".to_owned())];
     let numbers = (1..=u32::MAX).map(|number| number.to_string());
@@ -256,16 +247,13 @@ pub fn is_device_name(name: &str, prefix: &str, vrid: u8) -> bool {
 /// Isolation of an ipvlan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IpvlanMode {
-    /// `bridge`
     #[default]
     Bridge,
-    /// `private`
     Private,
-    /// `vepa`
     Vepa,
 }
 
-/// Scripts to run at changes.
+/// Scripts to run on state changes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NotifyScripts {
     /// `notify`: gets type, name, state and priority appended.
@@ -285,7 +273,7 @@ pub struct NotifyScripts {
 }
 
 impl NotifyScripts {
-    /// Those that are there.
+    /// The scripts that are configured.
     pub fn all(&self) -> impl Iterator<Item = &Command> {
         [
             &self.any,

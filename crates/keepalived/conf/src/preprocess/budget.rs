@@ -10,36 +10,35 @@ use crate::diagnostic::{Class, IntoDiagnostic, Preprocess};
 /// Enough for a sequence of more than 60,000 real servers with a check each.
 const MOST_WORK: usize = 256 << 20;
 
-/// A variable of a sequence gets its next value.
+/// Assigning the next value to a sequence variable.
 pub(super) const VARIABLE: usize = 256;
-/// A pattern is looked up, or a file is opened.
+/// Matching a pattern, or opening a file.
 pub(super) const PATH: usize = 4096;
-/// A byte of a file that was read before.
+/// Each byte of a file that is read again.
 pub(super) const BYTE_AGAIN: usize = 4;
-/// Something is reported.
+/// Reporting a finding.
 pub(super) const FINDING: usize = 1024;
 /// An item of the tree.
 pub(crate) const ITEM: usize = 128;
-/// One of its arguments.
+/// Each argument of an item.
 pub(crate) const ARGUMENT: usize = 32;
-/// An item whose keyword is unknown: it is compared with all that are known.
+/// An item with an unknown keyword, which is compared with all known ones.
 pub(crate) const UNKNOWN_ITEM: usize = 16 << 10;
 
-/// What has been spent.
 #[derive(Default)]
 pub(super) struct Budget {
     pub(super) spent: usize,
-    /// The line at hand is not just the next one of a file that is read for the first time.
+    /// The current line comes from an expansion or from a file that is read again.
     pub(super) applies: bool,
 }
 
 impl Preprocessor<'_> {
-    /// Whether the work for the line at hand counts.
+    /// Whether the work for the current line is charged to the budget.
     pub(crate) const fn is_counting(&self) -> bool {
         self.budget.applies
     }
 
-    /// Takes from the budget; at its end stops everything and returns `false`.
+    /// Charges work to the budget. If it is exhausted, stops reading and returns `false`.
     pub(crate) fn spend(&mut self, work: usize) -> bool {
         self.budget.applies = true;
         self.budget.spent = self.budget.spent.saturating_add(work);
@@ -61,7 +60,7 @@ impl Preprocessor<'_> {
         self.diagnostics.push(limit.finding().at(self.sources.outermost(at), ""));
     }
 
-    /// Reports that too much is produced, and reads no further.
+    /// Reports that the budget is exhausted, and stops reading.
     pub(super) fn stop(&mut self) {
         let at = self.frames.iter().find_map(|frame| match frame {
             Frame::Lines { trail, .. } => self.sources.expansion(*trail).map(|step| step.used_at),

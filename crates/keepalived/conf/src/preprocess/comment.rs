@@ -2,16 +2,16 @@
 
 use std::ops::Range;
 
-/// What is left of a line.
+/// A line without its comment.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Stripped {
-    /// The text before the comment, white space at both ends taken off.
+    /// The text before the comment, trimmed.
     pub(super) text: Range<usize>,
-    /// Backslashes in it that made a comment sign literal and are to be left out.
+    /// Offsets of backslashes that escape a comment character and must be removed.
     pub(super) escapes: Vec<usize>,
-    /// Where a double quote opens that is not closed.
+    /// The offset of an unclosed double quote.
     pub(super) open_quote: Option<usize>,
-    /// Where a comment starts directly behind a word.
+    /// The offset of a comment that directly follows a word.
     pub(super) glued: Option<usize>,
     /// The text or its comment ends with a backslash: within a definition the next line belongs to it.
     pub(super) continued: bool,
@@ -85,7 +85,6 @@ pub(crate) const fn is_space_byte(b: u8) -> bool {
     matches!(b, b' ' | b'\t' | b'\n' | b'\r' | b'\x0b' | b'\x0c')
 }
 
-/// Likewise, of a character.
 pub(crate) fn is_space(c: char) -> bool {
     u8::try_from(c).is_ok_and(is_space_byte)
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::comment::is_space;
 
-/// How long the name at the start of `text` is: letters, digits and underscores, no digit first.
+/// The length of the name at the start of `text`: letters, digits and underscores, not starting with a digit.
 pub(super) fn name_length(text: &str) -> usize {
     if text.starts_with(|c: char| c.is_ascii_digit()) {
         return 0;
@@ -16,7 +16,7 @@ pub(super) fn name_length(text: &str) -> usize {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Definition {
     pub(super) name: Range<usize>,
-    /// White space at its ends taken off.
+    /// Trimmed.
     pub(super) value: Range<usize>,
 }
 
@@ -42,10 +42,10 @@ pub(super) fn near_definition(text: &str) -> Option<Range<usize>> {
 /// A `$NAME`, `${NAME}` or `${_NAME ARGUMENTS}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Reference {
-    /// All of it.
+    /// The whole reference.
     pub(super) range: Range<usize>,
     pub(super) name: Range<usize>,
-    /// What stands between name and brace.
+    /// The text between the name and the closing brace.
     pub(super) arguments: Range<usize>,
     pub(super) braces: bool,
     /// In braces, or followed by white space, `,`, `)` or the end: such references are expanded.

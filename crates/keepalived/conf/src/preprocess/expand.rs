@@ -13,9 +13,9 @@ use crate::diagnostic::{IntoDiagnostic, Preprocess};
 pub(super) enum Expanded {
     /// Nothing is left to expand.
     Done,
-    /// The line starts differently now: perhaps it is a condition, a sequence or an include.
+    /// The start of the line has changed, so it may now be a condition, a sequence or an include.
     HeadChanged,
-    /// The budget is spent.
+    /// The budget is exhausted.
     Stopped,
 }
 
@@ -24,7 +24,7 @@ impl Preprocessor<'_> {
         self.expand_from(line, 0)
     }
 
-    /// Replaces every `$NAME` and `${NAME}` from byte `from` on, what they expand to included.
+    /// Recursively replaces every `$NAME` and `${NAME}` from byte `from` on.
     pub(super) fn expand_from(&mut self, line: &mut Line, from: usize) -> Expanded {
         let mut at = from;
         while let Some(found) = line.text().get(at..).and_then(|rest| rest.find('$')) {
@@ -90,7 +90,7 @@ impl Preprocessor<'_> {
                         self.stop();
                         return Expanded::Stopped;
                     }
-                    // What a line starts with decides what it is.
+                    // The start of a line determines its kind.
                     let head = &line.text()[..at.min(line.text().len())];
                     if from == 0 && head.trim_start_matches(is_space).is_empty() {
                         return Expanded::HeadChanged;
@@ -102,7 +102,7 @@ impl Preprocessor<'_> {
         Expanded::Done
     }
 
-    /// Whether `trail` goes through the definition `name`, or is too deep to go on.
+    /// Whether `trail` passes through the definition `name`, or exceeds the depth limit.
     fn recursive(&self, trail: TrailId, name: &str) -> bool {
         let mut next = trail;
         let mut deep = 0;
@@ -149,7 +149,7 @@ impl Preprocessor<'_> {
         })
     }
 
-    /// The next number of splitmix64: chance comes from the seed in the options alone.
+    /// The next number of splitmix64. The sequence depends only on the seed in the options.
     fn random(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.random;
@@ -159,8 +159,8 @@ impl Preprocessor<'_> {
     }
 }
 
-/// Where a reference starts whose name reaches to the end of `before`, and goes on with what has just been
-/// put there: `${ADDRESS_${i}}`.
+/// The start of an enclosing reference whose name extends to the end of `before` and continues with the text just
+/// substituted, as in `${ADDRESS_${i}}`.
 fn outer_reference(line: &Line, before: Range<usize>) -> Option<usize> {
     let (front, name) = line.text()[before.clone()].rsplit_once('$')?;
     let name = name.strip_prefix('{').unwrap_or(name);

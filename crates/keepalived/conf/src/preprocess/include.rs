@@ -6,14 +6,14 @@ use findings::files::{FileSystem, ReadError};
 
 use super::comment::is_space;
 
-/// What an include insists on.
+/// The conditions that an include enforces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Checks {
     /// Every file can be read.
     pub(super) read: bool,
-    /// At least one file is there, or the directory of a wildcard.
+    /// At least one file matches, or the directory of a wildcard exists.
     pub(super) any: bool,
-    /// At least one file is there, also with a wildcard.
+    /// At least one file matches, even for a wildcard.
     pub(super) wildcard: bool,
     /// Every alternative in braces has its file, or the directory of its wildcard.
     pub(super) brace: bool,
@@ -32,7 +32,7 @@ impl Checks {
         }
     }
 
-    /// Changes what a word of `include_check` says; `false` when it says nothing known.
+    /// Applies an argument of `include_check`. Returns `false` if it is unknown.
     pub(super) fn set(&mut self, word: &str) -> bool {
         let (on, word) = match word.strip_prefix('-') {
             Some(rest) => (false, rest),
@@ -49,7 +49,7 @@ impl Checks {
     }
 }
 
-/// An include line: the checks that its keyword asks for, and where its pattern starts.
+/// Recognises an include line. Returns the checks that its keyword requires, and the offset of its pattern.
 pub(super) fn recognise(text: &str) -> Option<(Checks, usize)> {
     let rest = text.strip_prefix("include")?;
     let (checks, length) = match rest.bytes().next()? {
@@ -71,7 +71,7 @@ const MOST_ALTERNATIVES: usize = 1024;
 
 const WILDCARDS: [char; 3] = ['*', '?', '['];
 
-/// What the C library takes in a pattern, and how [`FileSystem::glob`] wants it.
+/// Translations from the C library's glob syntax to that of [`FileSystem::glob`].
 const SPELLINGS: [(&str, &str); 7] = [
     ("[^", "[!"),
     ("[:alnum:]", "0-9A-Za-z"),
@@ -82,7 +82,7 @@ const SPELLINGS: [(&str, &str); 7] = [
     ("\\ ", " "),
 ];
 
-/// What a pattern came to.
+/// The result of matching a pattern.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Found {
     /// The files, in the order of the alternatives, each sorted.
@@ -91,7 +91,7 @@ pub(crate) struct Found {
     pub(super) empty: Vec<String>,
     /// Whether one of the empty alternatives has a wildcard.
     pub(super) empty_wildcard: bool,
-    /// Whether one of them names a file or a directory that is not there.
+    /// Whether one of them names a file or a directory that does not exist.
     pub(super) missing: bool,
     /// Whether there were several alternatives.
     pub(super) braces: bool,
@@ -126,7 +126,7 @@ fn alternatives(pattern: &str) -> Vec<String> {
     while let Some(next) = pending.pop() {
         match first_group(&next) {
             Some((open, close, parts)) if done.len() + pending.len() < MOST_ALTERNATIVES => {
-                // Pushed last first, so that they are popped in the order they are written.
+                // Push in reverse, so that they are popped in the order in which they are written.
                 for part in parts.into_iter().rev() {
                     pending.push(format!("{}{}{}", &next[..open], part, &next[close + 1..]));
                 }

@@ -66,7 +66,7 @@ impl Preprocessor<'_> {
         let mut opened = Vec::new();
         for path in found.paths {
             match self.files.read(&path) {
-                // Even one that turns out to include itself has been read.
+                // Charge for every file that is read, even one that is then rejected as an include loop.
                 Ok(bytes) if !self.spend(bytes.len() / 16) => return,
                 Ok(bytes) => match self.size.add_bytes(bytes.len()) {
                     Ok(()) => opened.push((path, bytes)),
@@ -75,7 +75,7 @@ impl Preprocessor<'_> {
                 Err(error) => self.unreadable(&path, &error, checks.read, span),
             }
         }
-        // The last is pushed first: the first file is read first.
+        // Push in reverse, so that the first file is read first.
         for (path, bytes) in opened.into_iter().rev() {
             self.push_include(&path, bytes, span, whole);
         }

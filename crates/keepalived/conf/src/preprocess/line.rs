@@ -5,12 +5,12 @@ use findings::source::{FileId, SourceMap, Span, TrailId, offset};
 /// A run of bytes of a [`Line`] with one origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Segment {
-    /// Where in the line it starts; it ends where the next one starts.
+    /// Its offset in the line. It ends where the next segment starts.
     start: u32,
     /// The characters that the user wrote.
     origin: Span,
-    /// Whether the run is those very characters; otherwise it was computed from them, as a
-    /// random number is, and only the whole origin can be pointed at.
+    /// Whether the segment is a copy of those characters. Otherwise it was computed from them, like a random number,
+    /// and only the whole origin can be pointed at.
     verbatim: bool,
 }
 
@@ -30,8 +30,8 @@ impl Line {
         self.text.is_empty()
     }
 
-    /// What it costs to copy it and to look through it, for the [budget](super::budget). Some searches begin
-    /// anew at each word.
+    /// The cost of copying and scanning the line, for the [budget](super::budget). It is partly quadratic, because some
+    /// searches restart at each word.
     pub(super) fn work(&self) -> usize {
         let length = self.text.len();
         length + length.saturating_mul(length) / 512 + 64 * self.segments.len()
@@ -124,7 +124,7 @@ impl Line {
         *self = kept;
     }
 
-    /// Puts `with`, as the result of `trail`, in place of `range`.
+    /// Replaces `range` with `with`, the result of the expansion `trail`.
     pub(crate) fn replace(&mut self, range: std::ops::Range<usize>, with: &Self, trail: TrailId) {
         let mut result = Self::default();
         result.push_part(self, 0..range.start);
@@ -133,7 +133,7 @@ impl Line {
         *self = result;
     }
 
-    /// Puts computed text in place of `range`.
+    /// Replaces `range` with computed text.
     pub(crate) fn replace_computed(
         &mut self,
         range: std::ops::Range<usize>,
@@ -152,13 +152,13 @@ impl Line {
         self.runs(&(position..position + 1)).next().map_or(TrailId::NONE, |(_, s)| s.origin.trail)
     }
 
-    /// The user's characters behind `range`.
+    /// The source span of `range`.
     ///
-    /// Text from one place gives that place. Text composed from several gives the characters, at
-    /// the level where it was composed, that cover them all.
+    /// For text that is composed from several origins, this is the span that covers them all, at the level where it was
+    /// composed.
     #[inline]
     pub(crate) fn span(&self, range: std::ops::Range<usize>, sources: &SourceMap) -> Span {
-        // Nearly always the whole line was taken from a file as it stands there.
+        // Nearly always the whole line is verbatim text of one file.
         if let [Segment { origin, verbatim: true, .. }] = &self.segments[..]
             && range.start < range.end
             && range.end <= self.text.len()
@@ -170,7 +170,7 @@ impl Line {
     }
 
     fn composed_span(&self, range: std::ops::Range<usize>, sources: &SourceMap) -> Span {
-        // An empty range points between characters: behind the byte before it, if there is one.
+        // An empty range points between characters: after the preceding byte, if there is one.
         if range.is_empty() {
             let Some(last) = self.segments.last() else {
                 return Span::NOWHERE;
@@ -197,10 +197,10 @@ impl Line {
     }
 }
 
-/// The narrowest characters that stand behind both spans.
+/// The narrowest span that covers both spans.
 fn cover(mut a: Span, mut b: Span, sources: &SourceMap) -> Span {
-    // An expansion is recorded after the one that it happened in: the greater trail is the
-    // inner one, so climbing it first meets at the innermost common level.
+    // An expansion is recorded after its parent, so the greater trail is the inner one. Ascending from it first finds
+    // the innermost common level.
     while a.trail != b.trail {
         let inner = if a.trail > b.trail { &mut a } else { &mut b };
         match sources.expansion(inner.trail) {

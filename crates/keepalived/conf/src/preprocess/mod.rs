@@ -54,18 +54,16 @@ use undefined::Leftover;
 const LONGEST_LINE: usize = 1022;
 /// Longer lines are refused.
 const MAX_LINE: usize = 64 << 10;
-/// The id that is always ours: `@standfast` lines.
+/// The id that always matches: `@standfast` lines.
 const OURS: &str = "standfast";
-/// Files within files.
 const MOST_INCLUDES_DEEP: usize = 64;
-/// Files altogether.
+/// The total number of files.
 const MOST_FILES: usize = 16_384;
-/// Definitions within definitions.
 const MOST_EXPANSIONS_DEEP: usize = 200;
-/// How long a line may become: eight times what Keepalived allows.
+/// The maximum length of an expanded line: eight times Keepalived's limit.
 const LONGEST_EXPANDED: usize = 8 << 10;
 
-/// What a name stands for.
+/// The value of a definition.
 #[derive(Clone, Debug)]
 enum Body {
     /// The lines of a definition.
@@ -77,14 +75,14 @@ enum Body {
 #[derive(Clone, Debug)]
 struct Definition {
     body: Body,
-    /// The name where it is defined.
+    /// The span of the name in the definition.
     at: Span,
     used: bool,
-    /// The variable of a sequence.
+    /// Whether it is the variable of a sequence.
     variable: bool,
 }
 
-/// Something that lines come from.
+/// A source of lines.
 enum Frame {
     File {
         id: FileId,
@@ -109,14 +107,13 @@ enum Frame {
     },
 }
 
-/// See the module.
 pub(crate) struct Preprocessor<'a> {
     files: &'a dyn FileSystem,
     options: &'a Options,
     pub(crate) sources: SourceMap,
     pub(crate) diagnostics: Diagnostics,
     size: Size,
-    /// What was said already: a line in a sequence says it once.
+    /// The findings reported so far, so that a line in a sequence is reported only once.
     said: HashSet<(Code, FileId, u32)>,
     frames: Vec<Frame>,
     definitions: HashMap<Rc<str>, Definition>,
@@ -131,7 +128,7 @@ pub(crate) struct Preprocessor<'a> {
 }
 
 impl Collector<Keepalived> for Preprocessor<'_> {
-    /// Once per place and code.
+    /// Reports each code only once per source position.
     fn report(&mut self, diagnostic: Diagnostic) {
         if self.budget.applies {
             self.budget.spent += budget::FINDING;
@@ -147,7 +144,7 @@ impl Collector<Keepalived> for Preprocessor<'_> {
 }
 
 impl<'a> Preprocessor<'a> {
-    /// Opens the main file. When that fails, the diagnostics say so and there are no lines.
+    /// Opens the main file. A failure is reported as a diagnostic, and yields no lines.
     pub(crate) fn open(files: &'a dyn FileSystem, options: &'a Options, path: &Path) -> Self {
         let mut this = Self {
             files,
@@ -177,7 +174,7 @@ impl<'a> Preprocessor<'a> {
                 let message = format!("cannot read {}: {error}", path.display());
                 this.diagnostics
                     .push(Preprocess::Unreadable.error(message).class(Class::Unreadable));
-                // So that spans of this file exist, whatever else refers to it.
+                // Register the file anyway, so that spans can refer to it.
                 this.sources.add_file(path, "", None);
             }
         }
@@ -201,7 +198,7 @@ impl<'a> Preprocessor<'a> {
         false
     }
 
-    /// Says at the end what could only be known then: names that were never defined or used.
+    /// Reports names that were never defined or never used, which is known only at the end.
     pub(crate) fn finish(&mut self) {
         let leftovers = std::mem::take(&mut self.leftovers);
         for diagnostic in undefined::diagnose(&leftovers, &self.definitions, &self.sources) {
@@ -209,7 +206,7 @@ impl<'a> Preprocessor<'a> {
         }
     }
 
-    /// Takes a raw line through all stages. `false`: nothing of it remains.
+    /// Runs a raw line through all stages. Returns `false` if nothing of it remains.
     fn process(&mut self, line: &mut Line) -> bool {
         let mut condition_seen = false;
         loop {
@@ -277,8 +274,8 @@ impl<'a> Preprocessor<'a> {
         }
     }
 
-    /// What follows a brace is a line of its own. If it begins with a condition, a sequence or an include, it
-    /// is cut off, and comes next.
+    /// The text after a brace counts as a new line. If it begins with a condition, a sequence or an include, it is
+    /// split off and processed next.
     fn put_back_rest(&mut self, line: &mut Line) {
         let text = line.text();
         let mut at = 0;
@@ -300,8 +297,8 @@ impl<'a> Preprocessor<'a> {
         }
     }
 
-    /// `@ID …` and `@^ID …`: whether the line counts. What remains is in `line`. `@standfast` is always
-    /// true, so that a file which Keepalived reads too can have lines for either.
+    /// Evaluates `@ID …` or `@^ID …`, and leaves the rest in `line`. `@standfast` is always true, so that a file that
+    /// is shared with Keepalived can have lines for either program.
     fn condition(&mut self, line: &mut Line) -> bool {
         let text = line.text();
         let end = text.find(is_space).unwrap_or(text.len());
@@ -333,7 +330,7 @@ impl<'a> Preprocessor<'a> {
         let mut first = Line::default();
         first.push_part(line, found.value);
         let mut lines = vec![first];
-        // Only a line that stands in a file can go on on the next one.
+        // Only a line that comes directly from a file can be continued.
         while matches!(self.frames.last(), Some(Frame::File { .. })) && self.continues() {
             let mut next = Line::default();
             if self.diagnostics.is_stopped() || self.fetch_from_file(&mut next).is_none() {
@@ -365,7 +362,7 @@ impl<'a> Preprocessor<'a> {
     }
 }
 
-/// A path without `.` and `..`, as far as that can be told without asking the file system.
+/// Resolves `.` and `..` lexically, without accessing the file system.
 fn tidy(path: &Path) -> PathBuf {
     let mut tidied = PathBuf::new();
     for component in path.components() {

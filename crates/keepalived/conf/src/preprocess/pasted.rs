@@ -1,4 +1,4 @@
-//! The rule of [`findings::pasted`] for lines of keepalived.conf: which values are text, and which keep their bytes.
+//! Applies [`findings::pasted`] to keepalived.conf: decides which values are free text, and which keep their bytes.
 
 use std::borrow::Cow;
 use std::ops::Range;

@@ -16,7 +16,7 @@ use super::{
 use crate::bytes;
 use crate::diagnostic::{self, IntoDiagnostic, Preprocess, Syntax};
 
-/// What a byte is in a line that the preprocessor leaves alone, but for its comment.
+/// The class of a byte in the fast path, which handles lines that only need their comment removed.
 #[derive(Clone, Copy)]
 enum Class {
     Word,
@@ -25,7 +25,7 @@ enum Class {
     Close,
     Newline,
     Comment,
-    /// It means something to the preprocessor or the lexer, or is not ASCII.
+    /// Significant to the preprocessor or the lexer, or not ASCII.
     Sign,
 }
 
@@ -47,7 +47,6 @@ const CLASSES: [Class; 256] = {
     classes
 };
 
-/// What a piece of a plain line is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Is {
     Word,
@@ -55,7 +54,7 @@ pub(crate) enum Is {
     Close,
 }
 
-/// A piece of a line that stands in its file as it counts.
+/// A word or brace of a line that needs no preprocessing.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plain {
     pub(crate) is: Is,
@@ -113,9 +112,8 @@ impl Preprocessor<'_> {
             .report_to(self);
     }
 
-    /// Takes the next line of a file, cut into pieces, if it is one that no stage does anything with,
-    /// as nearly all lines of a large file are. `None`: nothing was taken, and the stages have to
-    /// look.
+    /// The fast path: consumes and splits the next line of a file if it needs no preprocessing, like nearly all lines
+    /// of a large file. `None`: nothing was consumed, and the line needs the full preprocessor.
     pub(crate) fn plain_line(&mut self, pieces: &mut Vec<Plain>) -> Option<FileId> {
         let Some(Frame::File { id, text, at, is_again: false, .. }) = self.frames.last_mut() else {
             return None;
@@ -125,7 +123,7 @@ impl Preprocessor<'_> {
         loop {
             pieces.clear();
             let mut end = *at;
-            // A last line without a newline is for the others as well.
+            // A last line without a newline also takes the slow path.
             loop {
                 let byte = *bytes.get(end)?;
                 let start = end;
@@ -164,7 +162,7 @@ impl Preprocessor<'_> {
             if end - 1 - *at > LONGEST_LINE {
                 return None;
             }
-            // Behind a brace a line begins anew.
+            // The text after a brace counts as a new line.
             let mut leads = true;
             for piece in &*pieces {
                 if std::mem::replace(&mut leads, piece.is != Is::Word) {
@@ -182,7 +180,7 @@ impl Preprocessor<'_> {
         }
     }
 
-    /// Takes the next raw line, comments off, from the innermost frame.
+    /// Takes the next raw line, without its comment, from the innermost frame.
     pub(super) fn fetch(&mut self, out: &mut Line) -> bool {
         out.clear();
         loop {
@@ -193,7 +191,7 @@ impl Preprocessor<'_> {
                     if self.fetch_from_file(out).is_some() {
                         return true;
                     }
-                    // `include_check` counts to the end of its file.
+                    // `include_check` applies until the end of its file.
                     self.checks = checks_before;
                     self.frames.pop();
                 }
@@ -220,7 +218,7 @@ impl Preprocessor<'_> {
         }
     }
 
-    /// Reads a line of a file: `None` at its end, else whether a definition goes on after it.
+    /// Reads a line of a file. Returns whether the line is continued, or `None` at the end of the file.
     pub(super) fn fetch_from_file(&mut self, out: &mut Line) -> Option<bool> {
         let Some(Frame::File { id, text, at, .. }) = self.frames.last_mut() else { return None };
         let (id, start) = (*id, *at);
@@ -269,7 +267,7 @@ impl Preprocessor<'_> {
         }
         let continued = stripped.continued;
         if raw[range.clone()].ends_with('\\') {
-            // Whether it is a continuation is for the caller to know; a word it never is.
+            // Drop the backslash. The caller decides whether it continues the line.
             range = comment::trim(raw, range.start..range.end - 1);
         }
         let mut from = range.start;
@@ -281,22 +279,22 @@ impl Preprocessor<'_> {
         Some(continued)
     }
 
-    /// A backslash at the end of a line of a file counts within definitions only, and as the end of a password: a node
-    /// that sent less than Keepalived would be a second MASTER.
+    /// Handles a trailing backslash outside a definition. It is kept at the end of a password: a node that sent less
+    /// than Keepalived would be a second MASTER.
     pub(super) fn stray_backslash(&mut self, line: &mut Line) {
         let Some(Frame::File { id, text, at, .. }) = self.frames.last() else { return };
         if line.is_empty() || !self.continues() || define::definition(line.text()).is_some() {
             return;
         }
         let Some(backslash) = text[..at - 1].rfind('\\') else { return };
-        // The backslash of a comment is nobody's.
+        // Ignore a backslash in a comment.
         let last = line.span(line.text().len()..line.text().len(), &self.sources).start;
         let between = text.get(last as usize..backslash).unwrap_or("#");
         if between.is_empty() && ends_with_password(line.text()) {
             line.push_source("\\", *id, backslash);
         } else if between.trim_matches(is_space).is_empty() && !line.text().starts_with('@') {
             let span = Span::new(*id, offset(backslash), offset(backslash + 1));
-            // Without it a keyword would lack its argument, and that stops a start.
+            // Without the backslash a lone keyword would lack its argument, which is fatal.
             let stays = line.text().bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
             let consequence = if stays {
                 line.push_source("\\", *id, backslash);
@@ -316,13 +314,13 @@ impl Preprocessor<'_> {
     /// Whether the line of the file that was read last is continued by a backslash.
     pub(super) fn continues(&self) -> bool {
         let Some(Frame::File { text, at, .. }) = self.frames.last() else { return false };
-        // A last line without a newline has nothing to go on with.
+        // A last line without a newline cannot be continued.
         let line = text.get(..*at).and_then(|read| read.lines().next_back());
         line.is_some_and(|line| line.contains('\\') && comment::strip(line).continued)
     }
 }
 
-/// Whether a line is `auth_pass` and one word, also behind a condition.
+/// Whether a line is `auth_pass` and one word, optionally after a condition.
 fn ends_with_password(text: &str) -> bool {
     let mut words = text.split_ascii_whitespace().skip_while(|word| word.starts_with('@'));
     words.next() == Some("auth_pass") && words.count() == 1

@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use super::comment::trim;
 
-/// Which values the variables take.
+/// The values that the variables take.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Values {
-    /// One variable counts.
+    /// `~SEQ` or `~SEQx`: one counting variable.
     Count {
         /// The next value; `None` after the last.
         next: Option<i64>,
@@ -15,9 +15,8 @@ pub(super) enum Values {
         end: i64,
         hexadecimal: bool,
     },
-    /// One entry per round, one range of the line per variable.
+    /// `~LST`: one entry per iteration, with one range of the line per variable.
     List {
-        /// The rounds.
         rounds: Vec<Vec<Range<usize>>>,
     },
 }
@@ -27,11 +26,11 @@ pub(super) enum Values {
 pub(super) struct Repeat {
     pub(super) variables: Vec<Range<usize>>,
     pub(super) values: Values,
-    /// A tuple with too few or too many values, the first such.
+    /// The first tuple with too few or too many values.
     pub(super) uneven: Option<Range<usize>>,
 }
 
-/// What is wrong with a specification.
+/// An error in a specification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wrong {
     NoClose,
@@ -61,18 +60,18 @@ impl Wrong {
     }
 }
 
-/// Whether a line starts with a repetition, and how long the word before the parenthesis is.
+/// If a line starts with a repetition, the length of its keyword.
 pub(super) fn starts(text: &str) -> Option<usize> {
     let word = ["~SEQx", "~SEQ", "~LST"].into_iter().find(|word| text.starts_with(word))?;
     text[word.len()..].trim_ascii_start().starts_with('(').then_some(word.len())
 }
 
-/// Where the specification ends: behind its closing parenthesis.
+/// The offset after the specification's closing parenthesis.
 pub(super) fn specification_end(text: &str) -> Option<usize> {
     text.find(')').map(|i| i + 1)
 }
 
-/// Reads a specification: `text` up to and including the parenthesis, `word` bytes of keyword.
+/// Parses a specification. `text` includes the closing parenthesis, and `word` is the length of the keyword.
 pub(super) fn parse(text: &str, word: usize) -> Result<Repeat, (Wrong, Range<usize>)> {
     let whole = 0..text.len();
     let open = text.find('(').ok_or((Wrong::Form, whole.clone()))?;
@@ -162,7 +161,7 @@ fn members(text: &str, field: &Range<usize>) -> Vec<Range<usize>> {
     }
 }
 
-/// Splits at commas outside braces; white space around a field does not count.
+/// Splits at commas outside braces, and trims the fields.
 fn split(text: &str, range: Range<usize>) -> Vec<Range<usize>> {
     let mut fields = Vec::new();
     let mut start = range.start;
@@ -212,7 +211,7 @@ fn number(text: &str) -> Option<i64> {
 }
 
 impl Values {
-    /// The next value of a count; `None` when it is over or this is a list.
+    /// The next value of a count; `None` after the last one, or for a list.
     pub(super) fn next_count(&mut self) -> Option<String> {
         let Self::Count { next, step, end, hexadecimal } = self else { return None };
         let value = next.take()?;

@@ -71,7 +71,7 @@ impl Preprocessor<'_> {
             .report_to(self);
     }
 
-    /// Sets the variables of the next round and puts its text on the stack; `false` at the end.
+    /// Sets the variables for the next iteration and pushes its text. Returns `false` after the last one.
     pub(super) fn next_round(&mut self) -> bool {
         let Some(Frame::Loop { repeat, round, specification, body, used_at }) =
             self.frames.last_mut()
@@ -90,7 +90,7 @@ impl Preprocessor<'_> {
             assigned.push((name, Body::Number(value.into()), at));
         } else if let Values::List { rounds } = &repeat.values {
             let Some(values) = rounds.get(*round) else { return false };
-            // Not its values: one may be a password.
+            // Omit the values from the label: one may be a password.
             told = format!("{} of {}", *round + 1, rounds.len());
             for (variable, value) in repeat.variables.iter().zip(values) {
                 let name: Rc<str> = Rc::from(&text[variable.clone()]);

@@ -17,17 +17,16 @@ pub(super) struct Leftover {
     span: Span,
     braces: bool,
     quoted: bool,
-    /// It was defined when it was met, only not expanded for want of braces.
+    /// The name was defined, but needed braces to be expanded.
     defined: bool,
 }
 
-/// As many are remembered; more say nothing new.
 const MOST_LEFTOVERS: usize = 10_000;
-/// So many pairs of names are compared to find what was meant.
+/// Limits the comparisons of names for "did you mean" suggestions.
 const MOST_COMPARISONS: usize = 100_000;
 
 impl Preprocessor<'_> {
-    /// Remembers what is left of references in a finished line.
+    /// Records the unexpanded references in a finished line.
     pub(super) fn note_leftovers(&mut self, line: &Line) {
         let text = line.text();
         let mut at = 0;
@@ -39,8 +38,7 @@ impl Preprocessor<'_> {
             };
             let name = &text[reference.name.clone()];
             let defined = self.definitions.contains_key(name);
-            // A complete reference to something defined was left on purpose, and reported; so was
-            // a range of chance.
+            // A complete reference to a defined name has already been reported, and so has an invalid `_RANDOM` range.
             let told = (defined && reference.complete) || name == "_RANDOM";
             if !told && self.leftovers.len() < MOST_LEFTOVERS {
                 let quoted = text[..at].matches('"').count() % 2 == 1;
@@ -57,14 +55,14 @@ impl Preprocessor<'_> {
     }
 }
 
-/// What to say about them, now that all definitions are known.
+/// Diagnoses unexpanded references and unused definitions, once all definitions are known.
 pub(super) fn diagnose(
     leftovers: &[Leftover],
     definitions: &HashMap<Rc<str>, Definition>,
     sources: &SourceMap,
 ) -> Vec<Diagnostic> {
     let mut said = Vec::new();
-    // A definition that is used after all, only wrongly, is not unused as well.
+    // A definition that is referenced incorrectly is not also reported as unused.
     let mut meant: HashSet<&str> = HashSet::new();
     for (index, leftover) in leftovers.iter().enumerate() {
         let Leftover { name, span, braces, quoted, defined } = leftover;
@@ -83,14 +81,14 @@ pub(super) fn diagnose(
         let late = definitions.get_key_value(&**name);
         let may_guess = index * definitions.len() < MOST_COMPARISONS;
         let near = late.or_else(|| may_guess.then(|| nearest(name, definitions))?);
-        // `$1` and `$HOME` in a script belong to the shell; Keepalived says nothing either.
+        // `$1` and `$HOME` in a script belong to the shell; Keepalived does not warn either.
         let is_variable = *braces && &**name == "_ENV";
         let ours = near.is_some() || !*quoted || is_variable;
         if !ours || (name.starts_with('_') && !*braces) {
             continue;
         }
         if is_variable {
-            // As a password, the text itself would be known to everybody.
+            // An error, because the unexpanded text would be a publicly known password.
             let variable = sources.text(*span).trim_start_matches("${_ENV").trim_end_matches('}');
             let message = format!("the environment has no variable {}", variable.trim());
             said.push(Preprocess::UndefinedName.error(message).at(*span, "left unexpanded"));
@@ -141,12 +139,12 @@ pub(super) fn diagnose(
     said
 }
 
-/// The defined name that is most like `name`, if one is.
+/// The defined name that is closest to `name`, if any is close.
 fn nearest<'a>(
     name: &str,
     definitions: &'a HashMap<Rc<str>, Definition>,
 ) -> Option<(&'a Rc<str>, &'a Definition)> {
-    // Of one or two letters, any other name is one letter away.
+    // Names of one or two letters are too similar to each other for a useful guess.
     if name.len() < 3 {
         return None;
     }

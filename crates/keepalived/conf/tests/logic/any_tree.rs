@@ -1,5 +1,4 @@
-//! Whatever stands in a file, lowering ends, never panics, and what it gives holds what the model
-//! promises.
+//! Property tests: for any input, lowering terminates without a panic, and the model's invariants hold.
 
 use keepalived_conf::keywords::{BlockId, Content, Value, block, blocks};
 use keepalived_conf::lower::{BuiltinNames, consume, lower};
@@ -8,7 +7,7 @@ use keepalived_conf::model::{Family, Model};
 use keepalived_conf::{Options, load_text};
 use proptest::prelude::*;
 
-/// Arguments that are right for something, and wrong for most.
+/// Arguments that are valid for some keywords and invalid for most.
 fn argument() -> impl Strategy<Value = String> {
     let known = prop::sample::select(vec![
         "1",
@@ -82,7 +81,7 @@ fn argument() -> impl Strategy<Value = String> {
     prop_oneof![8 => known.prop_map(str::to_owned), 1 => "[a-z0-9./:_-]{1,20}"]
 }
 
-/// The inside of a block: its keywords and others, with arguments, two levels deep at most.
+/// The content of a block: keywords with random arguments, and nested blocks up to `depth` levels.
 fn inside(id: BlockId, depth: u32) -> BoxedStrategy<String> {
     let names: Vec<&'static str> = block(id).keywords().map(|k| k.name).collect();
     let line: BoxedStrategy<String> = match block(id).content {
@@ -129,7 +128,7 @@ fn inside(id: BlockId, depth: u32) -> BoxedStrategy<String> {
     prop::collection::vec(line, 0..8).prop_map(|lines| lines.join("\n")).boxed()
 }
 
-/// What the documentation of the model says.
+/// Asserts the invariants that the model documents.
 fn promises(model: &Model) {
     for i in &model.vrrp {
         assert!(i.family == Family::V4 || i.version == Version::V3);
@@ -168,7 +167,7 @@ proptest! {
         let lowered = lower(&loaded.tree, &BuiltinNames);
         promises(&lowered.model);
         let _ = lowered.model.interfaces();
-        // The same text means the same, also when its tree vanishes meanwhile.
+        // Lowering is deterministic, and `consume` gives the same result as `lower`.
         let again = load_text(&text, &Options::default());
         let again = consume(again.tree, &BuiltinNames);
         prop_assert!(again.model == lowered.model);

@@ -1,4 +1,4 @@
-//! What virtual servers, checkers and BFD sessions mean.
+//! Lowering of virtual servers, checkers and BFD sessions.
 
 mod checks;
 
@@ -21,7 +21,7 @@ fn read(text: &str) -> Lowered {
     lower(&loaded.tree, &BuiltinNames)
 }
 
-/// What was said, advice left out.
+/// The codes of the findings that Keepalived also reports.
 fn codes(lowered: &Lowered) -> Vec<Language> {
     let told = lowered.diagnostics.iter().filter(|d| d.class != Class::Unnoticed);
     told.filter_map(|d| match d.code {
@@ -80,14 +80,14 @@ fn quorum_and_hysteresis() {
     assert_eq!((vs.quorum, said), (4, vec![Language::Conflict]));
     let (vs, said) = service("quorum 3\nhysteresis 3", "weight 4");
     assert_eq!((vs.hysteresis, said), (2, vec![Language::OutOfRange]));
-    // Neither makes a reload refused: what is used instead is safe, as Keepalived does.
+    // Neither blocks a reload: the substituted values are safe, and match Keepalived's.
     let lowered = read(
         "virtual_server 192.0.2.1 80 {\n lb_algo rr\n lb_kind NAT\n protocol TCP\n quorum 3\n \
          hysteresis 1\n real_server 203.0.113.9 80 {\n weight 1\n }\n}\n",
     );
     assert_eq!(codes(&lowered), [Language::Conflict, Language::OutOfRange]);
     assert!(lowered.diagnostics.iter().all(|d| d.severity != Severity::Error));
-    // Keepalived reduces the quorum to 0 here, and its hysteresis wraps round.
+    // Keepalived reduces the quorum to 0 here, and its hysteresis underflows.
     let (vs, _) = service("", "weight 0");
     assert_eq!((vs.quorum, vs.hysteresis), (1, 0));
 }
@@ -252,9 +252,9 @@ fn real_servers_may_go_by_names() {
     };
     assert_eq!(server("Web.example.net. 8080"), ("web.example.net".into(), 8080, None));
     assert_eq!(server("web1"), ("web1".into(), 80, None));
-    // The records say the port.
+    // The port comes from the SRV records.
     assert_eq!(server("_http._tcp.example.net").1, 0);
-    // Addresses with a slip are no names.
+    // Mistyped addresses are not host names.
     for slip in ["192.0.2.l 80", "192.0.2.999 80", "192.0.2 80", "web+1.example.net 80", "-a 80"] {
         let lowered = read(&text(slip));
         assert!(codes(&lowered).contains(&Language::BadAddress), "{slip}");
@@ -313,7 +313,7 @@ fn a_service_by_a_group_above_it_has_the_family_of_the_group() {
         let wrong = codes(&read(&(group(member) + &server(other))));
         assert!(wrong.contains(&Language::FamilyMismatch), "{member}: {wrong:?}");
     }
-    // One that does not say, or comes later, leaves it to the servers.
+    // If the group has no family or is defined later, the servers determine the family.
     for text in [group("fwmark 7") + &server(v6), server(v6) + &group("198.51.100.10 80")] {
         assert_eq!(read(&text).model.virtual_servers[0].family, Family::V6, "{text}");
     }
@@ -393,7 +393,7 @@ fn a_quorum_over_names_is_not_reduced() {
     assert_eq!((codes(&lowered), lowered.model.virtual_servers[0].quorum), (vec![], 5));
 }
 
-/// Of all other words the last one counts; a second sorry server begins anew.
+/// For other keywords the last line applies, but a second sorry server resets its settings.
 #[test]
 fn a_second_sorry_server_has_its_own_settings() {
     let (vs, said) = service(
@@ -406,7 +406,7 @@ fn a_second_sorry_server_has_its_own_settings() {
     assert_eq!((sorry.inhibit, sorry.forwarding, said), (false, Forwarding::Nat, vec![]));
 }
 
-/// Keepalived reads over both, and serves what stands there.
+/// Keepalived ignores both, and uses the address.
 #[test]
 fn a_mask_or_a_range_after_an_address_costs_nothing() {
     let lowered = read(
@@ -437,8 +437,7 @@ fn digits_in_front_are_a_port() {
     assert_eq!(vs.real_servers[0].port, 81);
 }
 
-/// A generated file has such things while servers come and go. A reload refuses errors, and with them
-/// all other changes.
+/// Generated files contain these while servers are added and removed. An error would block the whole reload.
 #[test]
 fn a_service_without_servers_and_a_server_that_is_there_twice_are_no_errors() {
     let service = |servers| {
@@ -454,7 +453,7 @@ fn a_service_without_servers_and_a_server_that_is_there_twice_are_no_errors() {
     }
 }
 
-/// A reload that brings an error is refused.
+/// An error would block a reload.
 #[test]
 fn idle_words_of_tutorials_are_no_errors() {
     let text = "virtual_server 192.0.2.1 80 {\n lb_algo rr\n lb_kind DR\n protocol TCP\n nat_mask \
@@ -464,7 +463,7 @@ fn idle_words_of_tutorials_are_no_errors() {
     assert_eq!(said, [(Severity::Warning, Class::Complaint); 2]);
 }
 
-/// A reload that brings an error is refused.
+/// An error would block a reload.
 #[test]
 fn what_runs_as_it_was_meant_is_no_error() {
     let lowered = read(
@@ -498,7 +497,7 @@ fn milliseconds_in_place_of_seconds_are_ignored() {
 #[test]
 fn switches_take_the_words_that_they_take_in_keepalived() {
     assert!(!read("global_defs {\n no_checker_emails false\n}\n").model.global.mail.no_checker);
-    // As a template of Ansible writes it. Only that of a real server has an argument.
+    // An Ansible template writes this. The keyword takes an argument only in a real server.
     assert!(service("inhibit_on_failure True", "").0.real_servers[0].inhibit_on_failure);
     assert!(
         !service("inhibit_on_failure", "inhibit_on_failure off").0.real_servers[0]

@@ -1,4 +1,4 @@
-//! The semantic checks: each mistake is found, and named at the right place.
+//! The semantic checks: each mistake is reported, with the right span.
 
 use std::path::Path;
 
@@ -19,12 +19,12 @@ fn check(input: &str, environment: &dyn Environment) -> (Vec<Diagnostic>, Source
     let loaded = load(&MemoryFiles::new().with(path, input), path, &Options::default());
     let lowered = lower(&loaded.tree, &BuiltinNames);
     let mut found = checks::check(&loaded.tree, &lowered.model, &loaded.sources, environment);
-    // Some advice is given where the lines are read.
+    // Some advice is produced during lowering.
     found.extend(lowered.diagnostics.into_iter().filter(|d| matches!(d.code, Code::Balancing(_))));
     (found, loaded.sources)
 }
 
-/// Names of the findings of the checks, with the characters that each points at.
+/// The name of each finding, with the text that it points at.
 fn found_with(input: &str, environment: &dyn Environment) -> Vec<String> {
     let (found, sources) = check(input, environment);
     found
@@ -40,7 +40,7 @@ fn found(input: &str) -> Vec<String> {
     found_with(input, &Elsewhere)
 }
 
-/// An instance that nothing is wrong with, and more lines in it.
+/// A valid instance with additional lines.
 fn instance(lines: &str) -> String {
     format!(
         "vrrp_instance V {{\n interface eth0\n virtual_router_id 7\n \
@@ -114,7 +114,7 @@ fn names_that_nobody_uses() {
     let misspelt = "vrrp_script check_web {\n script /bin/s\n}\n".to_owned()
         + &instance("track_script {\n chk_web\n }");
     assert_eq!(found(&misspelt), Vec::<String>::new());
-    // The reference was wrong for another reason, and is reported there.
+    // The reference is invalid for another reason, and is reported there.
     let late = format!("{}{SCRIPT}", instance("track_script {\n s\n }"));
     assert_eq!(found(&late), Vec::<String>::new());
 }
@@ -137,7 +137,7 @@ fn weights_that_change_nothing() {
         ["weight-without-effect: 5"]
     );
     assert_eq!(with("priority 10\n track_script {\n s\n }"), ["weight-without-effect: s"]);
-    // Reversed, 20 is subtracted while all is well.
+    // With `reverse`, 20 is subtracted while the script succeeds.
     assert_eq!(
         with("priority 10\n track_script {\n s weight 20 reverse\n }"),
         ["weight-without-effect: 20"]
@@ -242,7 +242,7 @@ fn addresses_and_the_interface() {
     );
     assert_eq!(at_home("2001:db8::9/64"), ["first-not-link-local: 2001:db8::9/64"]);
     assert_eq!(at_home("fe80::9/64\n 2001:db8::9/64"), Vec::<String>::new());
-    // Keepalived says so in strict mode: there it counts for the status of -t.
+    // Keepalived warns in strict mode, so the finding then affects the status of -t.
     let noticed = |lines: &str| {
         let text = with_vip("2001:db8::9/64", lines);
         let (findings, _) = check(&text, &Machine::new());
@@ -252,7 +252,7 @@ fn addresses_and_the_interface() {
     assert!(!noticed("strict_mode off"));
     let owner = with_vip("192.0.2.1/24", "priority 255");
     assert_eq!(found_with(&owner, &Machine::new()), Vec::<String>::new());
-    // Nobody looked: nothing is known.
+    // Without host information, subnets are not checked.
     assert_eq!(found(&with_vip("198.51.100.9/24", "")), Vec::<String>::new());
 }
 
@@ -279,7 +279,7 @@ fn missing_interfaces_of_groups_announcements_and_vrfs() {
     ] {
         let found = found_with(&input, &Machine::new());
         assert!(found.iter().any(|it| it == "no-such-interface: eth7"), "{input}: {found:?}");
-        // A reload is judged by this list.
+        // A reload is validated against this list.
         let loaded = keepalived_conf::load_text(&input, &Options::default());
         assert!(lower(&loaded.tree, &BuiltinNames).model.interfaces().contains(&"eth7"), "{input}");
     }
@@ -305,7 +305,7 @@ fn interfaces_that_do_not_exist() {
     let rule = |more| instance(&format!("virtual_rules {{\n iif eth9 table 7{more}\n }}"));
     assert_eq!(found_with(&rule(""), &Machine::new()), ["no-such-interface: iif eth9 table 7"]);
     assert_eq!(found_with(&rule(" no_track"), &Machine::new()).len(), 1);
-    // The virtual router makes it.
+    // The virtual router creates this interface.
     let own = route("vrrp.7").replace("interface eth0", "interface eth0\n use_vmac vrrp.7");
     assert_eq!(found_with(&own, &Machine::new()), Vec::<String>::new());
 }
@@ -325,7 +325,7 @@ fn unicast_peers() {
         peers("unicast_src_ip 192.0.2.77\n unicast_peer {\n 192.0.2.2\n }"),
         ["source-not-present: 192.0.2.77"]
     );
-    // The source needs no look at the machine.
+    // The comparison with the source address needs no host information.
     let lines = "unicast_src_ip 192.0.2.5\n unicast_peer {\n 192.0.2.5\n }";
     assert_eq!(found(&instance(lines)), ["own-address-among-peers: 192.0.2.5"]);
 }
@@ -339,7 +339,7 @@ fn a_missing_script_of_an_announcement_is_found() {
     assert_eq!(found, ["script-not-runnable: /bin/s"]);
 }
 
-/// `--fix` would write what is proposed.
+/// `--fix` would apply the suggestion and change the secret.
 #[test]
 fn signs_in_a_secret_are_no_mistake() {
     for line in ["smtp_login me abc;", "smtp_login me \u{440}ass", "webhook https://a.example/b,"] {
@@ -578,7 +578,7 @@ fn expressions_that_cannot_be_used() {
     );
 }
 
-/// As Keepalived 2.2.7 advertises them.
+/// Keepalived 2.2.7 advertises such addresses twice.
 #[test]
 fn addresses_that_an_older_keepalived_includes_twice_are_named() {
     let said = |main: &str| -> Vec<String> {
@@ -601,7 +601,7 @@ fn addresses_that_an_older_keepalived_includes_twice_are_named() {
     assert_eq!(said(&instance("@^other include block")), ["include block"]);
     assert!(listing("\n\t include indirect").is_empty());
     assert!(listing("\n@standfast include lines").is_empty());
-    // The second instance of a name is passed over, and these addresses are not advertised.
+    // A second instance with the same name is ignored, and excluded addresses are not advertised.
     assert!(said("@^other include whole\n").is_empty());
     assert!(said(&instance("virtual_ipaddress_excluded {\n@^other include lines\n}")).is_empty());
 }

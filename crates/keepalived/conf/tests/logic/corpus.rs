@@ -1,5 +1,5 @@
-//! Configurations from the wild: nothing panics, and our `-t` agrees with Keepalived's, or the
-//! difference is listed here with its reason.
+//! Real-world configurations: nothing panics, and our `-t` agrees with Keepalived's, or the difference is listed here
+//! with its reason.
 //!
 //! The files are third-party data outside the repository: `STANDFAST_CONFIGS` names their folder.
 
@@ -14,8 +14,8 @@ use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::model::{Command, Global};
 use keepalived_conf::{Options, checks, diagnostic::Diagnostic, load, verdict};
 
-/// The machine that the verdicts were taken on: every interface exists, and of scripts and users
-/// either all or none.
+/// Simulates the machine on which the verdicts were recorded: every interface exists, and scripts and users either all
+/// exist or are all missing.
 struct Machine {
     scripts: bool,
     users: Vec<String>,
@@ -23,7 +23,7 @@ struct Machine {
     asked: RefCell<Vec<String>>,
 }
 
-/// Programs that were there anyway.
+/// Programs that were installed on that machine.
 const INSTALLED: [&str; 17] = [
     "/bin/sh",
     "/bin/bash",

@@ -1,4 +1,4 @@
-//! The table of keywords: everything in it is read, checked and documented.
+//! The keyword table: every entry is parsed, validated and documented.
 
 mod effect;
 
@@ -47,7 +47,7 @@ fn wrap(at: BlockId, line: &str) -> String {
         )
     };
     let inside = |name: &str, inner: &str| format!("{name} {{\n {inner}\n }}");
-    // The block needs this keyword, and a second one would not count.
+    // The block requires this keyword, and a second line with it would be ignored.
     let with_one = |keyword: &str, value: &str| {
         let is_there = line.split(' ').next() == Some(keyword);
         if is_there { line.to_owned() } else { format!("{keyword} {value}\n{line}") }
@@ -211,14 +211,14 @@ fn wrap(at: BlockId, line: &str) -> String {
     format!("{defined}{body}\n")
 }
 
-/// What of the reading has to do with the line: findings that are there only because of it.
+/// The findings that appear only when the line is present.
 fn because_of(with: &Lowered, without: &Lowered) -> Vec<Diagnostic> {
     let key = |d: &Diagnostic| (d.code, d.message.clone());
     let before: HashSet<(Code, String)> = without.diagnostics.iter().map(key).collect();
     with.diagnostics.iter().filter(|d| !before.contains(&key(d))).cloned().collect()
 }
 
-/// Examples that the kind of argument alone does not give.
+/// Examples that cannot be derived from the type of the argument.
 fn special_case(at: BlockId, name: &str) -> Option<&'static str> {
     Some(match (at, name) {
         (_, "vrrp_mcast_group4") => "224.0.0.99",
@@ -230,7 +230,7 @@ fn special_case(at: BlockId, name: &str) -> Option<&'static str> {
         (BlockId::AddressOptions | BlockId::RouteOptions | BlockId::RuleOptions, "track_group") => {
             "x"
         }
-        // There are no weights.
+        // Announcements take no weights.
         (BlockId::AnnounceInstance, "track_interface") => "{\neth1\n}",
         (BlockId::AnnounceInstance, "track_script") => "{\nchk\n}",
         (BlockId::AnnounceInstance, "track_file") => "{\nfile\n}",
@@ -284,7 +284,7 @@ fn special_case(at: BlockId, name: &str) -> Option<&'static str> {
     })
 }
 
-/// A right argument that is not the default.
+/// A valid argument that is not the default.
 fn good(at: BlockId, keyword: &Keyword) -> String {
     if let Some(example) = special_case(at, keyword.name) {
         return example.to_owned();
@@ -325,7 +325,7 @@ fn good_content(id: BlockId) -> &'static str {
     }
 }
 
-/// Wrong arguments.
+/// Invalid arguments.
 fn bad(keyword: &Keyword) -> Vec<String> {
     let words = |list: &[&str]| list.iter().map(|s| (*s).to_owned()).collect();
     match keyword.value {
@@ -333,7 +333,7 @@ fn bad(keyword: &Keyword) -> Vec<String> {
         Value::Bool => words(&["TRUE", "1"]),
         Value::Int { min, max, .. } => {
             let mut bad: Vec<String> = words(&["x", "1x", "99999999999999999999"]);
-            // Some may stand alone.
+            // Some keywords are valid without an argument.
             bad.extend(keyword.alone.is_none().then(String::new));
             bad.extend(min.checked_sub(1).map(|n| n.to_string()));
             bad.extend(max.checked_add(1).map(|n| n.to_string()));
@@ -372,7 +372,7 @@ fn every_keyword() -> impl Iterator<Item = (&'static Block, &'static Keyword)> {
     blocks().flat_map(|block| block.keywords().map(move |keyword| (block, keyword)))
 }
 
-/// A good example of a real value does not have to pass where one of these excludes another.
+/// Whether a finding is expected even for a valid example of the keyword.
 fn allowed(keyword: &Keyword, d: &Diagnostic) -> bool {
     let language = |code| d.code == Code::Language(code);
     match keyword.standing {
@@ -380,7 +380,7 @@ fn allowed(keyword: &Keyword, d: &Diagnostic) -> bool {
         Standing::Ignored(_) if language(Language::NoEffect) => true,
         Standing::Obsolete(_) if language(Language::UnknownKeyword) => true,
         _ => match keyword.name {
-            // These want other words beside them; what they say is right.
+            // These need other keywords beside them, so the finding is correct.
             "unicast_src_ip"
             | "old_unicast_checksum"
             | "unicast_ttl"
@@ -417,7 +417,7 @@ fn every_good_example_is_accepted() {
 fn every_bad_example_is_reported() {
     let mut failures = Vec::new();
     for (block, keyword) in every_keyword() {
-        // An option without its value takes the next word for it, or ends the line.
+        // An option without its value consumes the next word, or ends the line.
         for example in bad(keyword) {
             let head = if matches!(keyword.value, Value::Named(_)) { " N" } else { "" };
             let line = format!("{}{head} {example}", keyword.name);
@@ -438,7 +438,7 @@ fn lines_are_checked() {
         let empty = read(&wrap(block.id, ""));
         let with = read(&wrap(block.id, good));
         let mut wrong: Vec<_> = because_of(&with, &empty);
-        // A sync group of one is told to be one.
+        // A sync group with one member gets a warning.
         wrong.retain(|d| d.code != Code::Language(Language::NoEffect));
         assert!(wrong.is_empty(), "{} / {good}: {wrong:?}", block.title);
         assert!(with.model != empty.model, "{} / {good} changes nothing", block.title);
@@ -449,7 +449,7 @@ fn lines_are_checked() {
     }
 }
 
-/// Keywords whose meaning is the default, or that are for the preprocessor.
+/// Keywords that only restate the default, or that the preprocessor handles.
 const SILENT: &[&str] = &[
     "preempt",
     "accept",
@@ -463,7 +463,7 @@ const SILENT: &[&str] = &[
     "prepend",
     "noreverse",
     "no_reverse",
-    // Only together with others.
+    // Effective only together with other keywords.
     "startup_script_timeout",
     "shutdown_script_timeout",
     "notify_fifo_script",
@@ -484,13 +484,13 @@ fn every_keyword_reaches_the_model() {
             || (block.id, keyword.name) == (BlockId::RouteOptions, "weight")
             || (block.id, keyword.name) == (BlockId::RuleOptions, "type")
             || matches!(keyword.standing, Standing::Obsolete(_))
-            // The interface has one.
+            // The instance has an interface, which determines the VRF.
             || (block.id, keyword.name) == (BlockId::VrrpInstance, "vrf")
-            // Without TLS there is nobody to tell a name.
+            // SNI has no effect without TLS.
             || (block.id, keyword.name) == (BlockId::Check(Check::Http), "enable_sni")
-            // A place that says nothing is the server's.
+            // An empty `host` block equals the default target.
             || (block.id, keyword.name) == (BlockId::Check(Check::Smtp), "host")
-            // Of several names of one thing the address is enough to change.
+            // The address already determines the family.
             || keyword.name == "default6"
             // IPv6 only.
             || keyword.name == "-nodad";
@@ -505,8 +505,8 @@ fn every_keyword_reaches_the_model() {
     assert!(failures.is_empty(), "nothing changes by {failures:#?}");
 }
 
-/// Keywords that say nothing by themselves: blocks that may be empty, what is the default, and words for the
-/// reading of the file itself.
+/// Keywords that have no effect on their own: blocks that may be empty, defaults, and keywords that only affect how the
+/// file is read.
 fn allowed_alone(at: BlockId, name: &str) -> bool {
     ["global_defs", "SSL", "prepend", "inet", "unicast"].contains(&name)
         || ["include_check", "iproute_usr_dir", "iproute_etc_dir"].contains(&name)

@@ -1,4 +1,4 @@
-//! The front half of the language: what the text comes to, and what is said about it.
+//! Preprocessing and parsing: the resulting tree and its findings.
 
 use std::path::Path;
 
@@ -30,7 +30,7 @@ fn shape(input: &str) -> String {
     flat(&text(input).tree.items)
 }
 
-/// Codes with the characters that each points at.
+/// The code of each finding, with the text that it points at.
 fn findings(loaded: &Loaded) -> Vec<String> {
     let one = |d: &keepalived_conf::diagnostic::Diagnostic| match &d.primary {
         Some(label) => format!("{} {}", d.code.name(), loaded.sources.text(label.span)),
@@ -361,11 +361,11 @@ fn words_know_where_they_were_written() {
     let loaded = text(input);
     let args = &loaded.tree.items[0].args;
     let at = |i: usize| loaded.sources.text(args[i].span);
-    // Wholly from a definition: the definition's own characters, used here.
+    // A word that comes wholly from a definition points into the definition, and its trail leads to the use.
     assert_eq!(at(0), "10.0.0.300");
     let used = loaded.sources.outermost(args[0].span);
     assert_eq!(loaded.sources.text(used), "${VIP}");
-    // Composed: the characters that compose it.
+    // A composed word points at the text that composes it.
     assert_eq!(at(1), "${PRE}.1");
     assert_eq!(at(2), "plain");
     assert_eq!(loaded.sources.location(args[2].span).line, 3);

@@ -1,4 +1,4 @@
-//! What a configuration means: defaults, what settings demand of one another, and what is said.
+//! Lowering: defaults, constraints between settings, and findings.
 
 mod addresses;
 mod order;
@@ -36,7 +36,7 @@ fn instance(lines: &str) -> (Instance, Vec<Language>) {
     (lowered.model.vrrp.into_iter().next().expect("an instance"), codes)
 }
 
-/// What was said, advice left out.
+/// The codes of the findings that Keepalived also reports.
 fn codes(lowered: &Lowered) -> Vec<Language> {
     lowered
         .diagnostics
@@ -110,7 +110,7 @@ fn a_missing_argument_is_fatal() {
     let fatal: Vec<_> = lowered.diagnostics.iter().filter(|d| d.class == Class::Fatal).collect();
     assert_eq!(fatal.len(), 1);
     assert_eq!(fatal[0].code, Code::Language(Language::MissingArgument));
-    // Some keywords only complain.
+    // For some keywords it is not fatal.
     let lowered = read("global_defs {\n router_id\n}\n");
     assert!(lowered.diagnostics.iter().all(|d| d.class == Class::Complaint));
 }
@@ -159,7 +159,7 @@ fn global_settings_are_inherited_wherever_they_stand() {
     assert!(matches!(i.origin("version"), Origin::Inherited(_)));
     assert_eq!((i.garp.delay, i.garp.repeat), (ms(7000), 3));
     assert_eq!((i.garp.lower_prio_delay, i.garp.lower_prio_repeat), (ms(4000), 3));
-    // What follows a lower priority does not follow the instance's own settings.
+    // The `lower_prio` settings default to the global ones, not to the instance's.
     let own = instance("garp_master_delay 2\ngarp_master_repeat 9").0;
     assert_eq!((own.garp.lower_prio_delay, own.garp.lower_prio_repeat), (ms(5000), 5));
     assert_eq!(i.transport, Transport::Multicast { group: "224.0.0.99".parse().unwrap() });
@@ -183,7 +183,7 @@ fn the_first_address_decides_the_family() {
     assert_eq!((i.family, i.version, i.vips.len()), (Family::V6, Version::V3, 1));
     assert_eq!(i.excluded[0].ip(), "192.0.2.2".parse::<IpAddr>().unwrap());
     assert_eq!(i.transport, Transport::Multicast { group: "ff02::12".parse().unwrap() });
-    // The source address was there before the addresses.
+    // The source address comes before the virtual addresses.
     let (i, said) = instance("unicast_src_ip 2001:db8::9");
     assert_eq!(i.family, Family::V6);
     assert!(said.contains(&Language::FamilyMismatch) && i.vips.is_empty() && i.broken.is_some());
@@ -206,7 +206,7 @@ fn ipv6_is_version_2_only_in_so_many_words() {
                 virtual_ipaddress {\n fe80::5\n }\n}\n";
     let lowered = read(text);
     assert_eq!(lowered.model.vrrp[0].version, Version::V2);
-    // Keepalived has nothing to say about it, we have.
+    // We warn about it, but Keepalived does not.
     assert_eq!(codes(&lowered), []);
     assert_eq!(lowered.diagnostics[0].code, Language::Conflict.into());
     let lowered = read(&text.replace(" version 2\n", ""));
@@ -450,7 +450,7 @@ fn each_path_of_global_defs_has_its_own_place() {
     assert_eq!(places, keywords.map(|keyword| Some(path(keyword).into())));
 }
 
-/// As Keepalived 2.2.7 does, seen by its FIFO.
+/// Matches Keepalived 2.2.7, as observed through its FIFO.
 #[test]
 fn a_sync_group_says_for_its_members_whether_changes_of_priority_are_told() {
     let told = |global: &str, group: &str, member: &str| {
@@ -543,7 +543,7 @@ fn a_word_for_seconds_may_follow_a_time() {
     assert_eq!(lowered.model.scripts[0].timeout, Duration::from_secs(5));
 }
 
-/// As Keepalived 2.2.7 sends them.
+/// Matches the passwords that Keepalived 2.2.7 sends.
 #[test]
 fn only_quotes_protect_a_comment_sign_in_a_password() {
     let sent = |password: &str| {
@@ -557,7 +557,7 @@ fn only_quotes_protect_a_comment_sign_in_a_password() {
     assert_eq!(sent("\"ab${_HASH}cd\""), sent("\"ab#cd\""));
 }
 
-/// As Keepalived 2.2.7 sends them.
+/// Matches the passwords that Keepalived 2.2.7 sends.
 #[test]
 fn a_backslash_at_the_end_of_a_password_belongs_to_it() {
     let sent = |line: &str| {
@@ -572,7 +572,7 @@ fn a_backslash_at_the_end_of_a_password_belongs_to_it() {
     assert_ne!(sent("auth_pass 1234567"), whole);
 }
 
-/// Keepalived does not know the keyword then, and runs.
+/// Keepalived treats the word as an unknown keyword, and starts.
 #[test]
 fn a_backslash_behind_a_keyword_does_not_stop_the_start() {
     let loaded = load_text(&router("notify_fault \\\n /bin/n"), &Options::default());

@@ -1,4 +1,4 @@
-//! How keepalived.conf is read and checked.
+//! Tests of parsing, lowering and checking keepalived.conf.
 
 mod common;
 

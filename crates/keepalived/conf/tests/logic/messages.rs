@@ -1,4 +1,4 @@
-//! How findings look.
+//! The rendering of findings.
 
 use findings::Public;
 use findings::render::{Style, json, summary, text, whole};
@@ -17,7 +17,7 @@ fn shown(input: &str) -> String {
         .join("\n\n")
 }
 
-/// What `shown` gives must be `expected`, both without the white space at line ends.
+/// Asserts that the rendered findings equal `expected`, ignoring trailing white space.
 fn check(input: &str, expected: &str) {
     let tidy = |text: &str| {
         let lines: Vec<&str> = text.trim_matches('\n').lines().map(str::trim_end).collect();
@@ -111,7 +111,7 @@ advice[SF0110]: a comment starts directly after a value
     );
 }
 
-/// All of a password, in whatever letters, and nothing of a comment that stands apart from it.
+/// The whole password is masked, in any alphabet, but a comment after white space is not.
 #[test]
 fn comments_behind_secrets_stay() {
     let shown = |line: &str| {

@@ -1,4 +1,4 @@
-//! `check --pair`: what does not fit together is found, in both files.
+//! `check --pair`: mismatches are reported, with spans in both files.
 
 use std::path::Path;
 
@@ -43,7 +43,7 @@ fn found(inputs: &[&str]) -> Vec<String> {
         .collect()
 }
 
-/// One instance; `lines` beside id, interface and addresses.
+/// An instance with an id, an interface, addresses and additional `lines`.
 fn instance(vrid: u8, vips: &str, lines: &str) -> String {
     format!(
         "vrrp_instance V {{\n interface eth0\n virtual_router_id {vrid}\n \
@@ -53,7 +53,7 @@ fn instance(vrid: u8, vips: &str, lines: &str) -> String {
 
 const VIP: &str = "192.0.2.9/24";
 
-/// Two nodes that differ in their lines only.
+/// The findings for two nodes that differ only in their priority and these lines.
 fn lines(a: &str, b: &str) -> Vec<String> {
     let a = format!("priority 150\n{a}");
     let b = format!("priority 100\n{b}");
@@ -64,7 +64,7 @@ fn lines(a: &str, b: &str) -> Vec<String> {
 fn a_good_pair() {
     assert_eq!(lines("", ""), Vec::<String>::new());
     assert_eq!(lines("state MASTER", "state BACKUP"), Vec::<String>::new());
-    // Names and interfaces are each node's own business.
+    // Names and interfaces may differ between nodes.
     let other = instance(7, VIP, "priority 100").replace("eth0", "ens3").replace('V', "W");
     assert_eq!(found(&[&instance(7, VIP, "priority 150"), &other]), Vec::<String>::new());
     let both = "unicast_src_ip 192.0.2.1\n unicast_peer {\n 192.0.2.2\n }";
@@ -152,7 +152,7 @@ fn weights_that_cannot_decide() {
     };
     assert_eq!(with(-2), ["weight-cannot-decide /a.conf: -2"]);
     assert_eq!(with(-49), ["weight-cannot-decide /a.conf: -49"]);
-    // Equal: addresses decide between two masters only.
+    // The priorities are equal, and addresses break the tie only between two masters.
     assert_eq!(with(-50), ["weight-cannot-decide /a.conf: -50"]);
     assert_eq!(with(-51), Vec::<String>::new());
     assert_eq!(with(20), ["weight-cannot-decide /a.conf: 20"]);

@@ -1,4 +1,4 @@
-//! A model that is passed on comes through unharmed, in shares, and a damaged one is refused.
+//! Serialisation of the model: round trips, shares, and rejection of corrupt data.
 
 use keepalived_conf::Options;
 use keepalived_conf::lower::{BuiltinNames, lower};
@@ -123,7 +123,7 @@ fn what_the_machine_says_goes_with_it_and_keys_to_the_failover_role_alone() {
     assert!(!format!("{outside:?}").contains("48, 49"), "{outside:?}");
     assert!(!balancer.windows(32).any(|bytes| bytes == key.bytes()));
     assert_eq!(decode(&balancer).unwrap().outside.users, whole.outside.users);
-    // The same by way of what was encoded before.
+    // Replacing the snapshot in an existing encoding gives the same bytes.
     for (share, (before, after)) in
         [(Share::Failover, (&before[0], failover)), (Share::Balancer, (&before[1], balancer))]
     {
@@ -177,7 +177,7 @@ proptest! {
         for (byte, wrong) in bytes[at..].iter_mut().zip(&wrong) {
             *byte = *wrong;
         }
-        // Either is right, but for a panic.
+        // Any result is fine, as long as there is no panic.
         let _ = decode(&bytes);
         let _ = decode(&bytes[..cut.index(bytes.len())]);
         let _ = decode(&wrong);

@@ -1,5 +1,5 @@
-//! Lines without signs take a short way past the preprocessor: they read as they do on the long one,
-//! which a comment behind them makes them take that is not ASCII.
+//! Lines without special characters bypass the preprocessor, and must parse the same as on the slow path. A non-ASCII
+//! comment forces the slow path.
 
 use findings::source::{Location, SourceMap, Span};
 use keepalived_conf::tree::{Item, Tree};
@@ -45,7 +45,7 @@ fn piece() -> impl Strategy<Value = &'static str> {
     ])
 }
 
-/// Words, where they stand, and how the line is cut.
+/// The words with their locations and nesting depths, and the extent of each line.
 fn told(tree: &Tree, sources: &SourceMap) -> Vec<(String, Location, Location, usize)> {
     fn walk(
         items: &[Item],
@@ -67,7 +67,7 @@ fn told(tree: &Tree, sources: &SourceMap) -> Vec<(String, Location, Location, us
             walk(item.items(), deep + 1, place, out);
         }
     }
-    // Not its length: a word made of two lines (`y$A`) has the comment of the first within it.
+    // Compare locations, not lengths: a word composed from two lines (`y$A`) spans the comment of the first.
     let place =
         |span: Span| (sources.location(span), sources.location(Span { start: span.end, ..span }));
     let mut out = Vec::new();

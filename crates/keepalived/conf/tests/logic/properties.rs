@@ -1,4 +1,4 @@
-//! Whatever the text, loading ends, never panics, and what is written out reads the same.
+//! Property tests: for any text, loading terminates without a panic, and a printed tree parses back to itself.
 
 use findings::render::{Style, json, text};
 use keepalived_conf::lower::{BuiltinNames, lower};
@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 use crate::common;
 
-/// Pieces that mean something to the language, so that chance meets its corners.
+/// Fragments that are significant in the language, so that random input reaches its edge cases.
 fn piece() -> impl Strategy<Value = String> {
     let words = prop::sample::select(vec![
         "vrrp_instance",
@@ -56,7 +56,7 @@ fn piece() -> impl Strategy<Value = String> {
     prop_oneof![4 => words.prop_map(str::to_owned), 1 => any::<String>()]
 }
 
-/// Lines of a failover configuration, so that chance builds routers that nearly fit together.
+/// Lines of a failover configuration, so that random input yields routers that nearly match.
 fn line() -> impl Strategy<Value = String> {
     let lines = prop::sample::select(vec![
         "vrrp_instance V {",
@@ -114,8 +114,8 @@ fn load(input: &str) -> Loaded {
     load_text(input, &Options { config_id: "x".to_owned(), ..Options::default() })
 }
 
-/// A backslash has no way to be written at every place, and a block that lacks its brace is not
-/// what it was once it has one.
+/// Whether a tree can survive a round trip. Backslashes cannot be printed in every position, and a block that lacks its
+/// brace changes when it gets one.
 fn writable(items: &[Item]) -> bool {
     let block = |item: &Item| {
         matches!(item.keyword.as_str(), "vrrp_instance" | "virtual_ipaddress" | "global_defs")

@@ -1,5 +1,4 @@
-//! Configurations from the wild: the keywords that Keepalived does not know are those that we do
-//! not know.
+//! Real-world configurations: Standfast and Keepalived report the same keywords as unknown.
 //!
 //! The files are third-party data outside the repository: `STANDFAST_CONFIGS` names their folder.
 
@@ -39,8 +38,8 @@ fn ours(path: &Path) -> BTreeSet<(u32, String)> {
         .collect()
 }
 
-/// Keepalived stops reading at a missing argument, and reads on in the wrong block after an
-/// unknown block or a brace too many or too few: there only the first word can be compared.
+/// Keepalived stops at a missing argument, and continues in the wrong block after an unknown block or an unbalanced
+/// brace. In those cases only the first unknown word can be compared.
 fn derailed(messages: &str) -> bool {
     ["Unexpected '{'", "Extra '}'", "missing '}'", "Missing '{'", "is missing a parameter"]
         .iter()
@@ -58,7 +57,7 @@ fn the_same_words_are_unknown() {
         let (file, messages) = (columns[0], columns[7]);
         let (theirs, ours) = (theirs(messages), ours(&folder.join(file)));
         let same = if derailed(messages) {
-            // Of an unknown block we tell the head, and nothing of what follows from it.
+            // For an unknown block we report only its keyword, not the follow-up errors.
             theirs
                 .iter()
                 .find(|(_, word)| word != "}")

@@ -1,4 +1,4 @@
-//! What the checks of real servers mean.
+//! Lowering of the health checks of real servers.
 
 use super::*;
 
@@ -61,7 +61,7 @@ fn bindto_of_an_echo_is_told_to_have_no_effect() {
         ));
         let idle = Code::Language(Language::NoEffect);
         assert_eq!(lowered.diagnostics.iter().filter(|it| it.code == idle).count(), wanted);
-        // Nothing that `-t` minds.
+        // The finding does not affect `-t`.
         assert_eq!(codes(&lowered), []);
     }
 }
@@ -120,7 +120,7 @@ fn certificates_are_verified_where_something_says_so() {
     };
     assert_eq!(verify("", ""), (false, None));
     assert_eq!(verify("", "verify"), (true, None));
-    // Keepalived runs with this file, and verifies nothing.
+    // Keepalived accepts this file, and verifies nothing.
     assert_eq!(verify("SSL {\n ca /etc/ca\n}", ""), (false, None));
     assert!(verify("SSL {\n ca /etc/ca\n}", "verify").0);
     assert!(verify("SSL {\n ca /etc/ca\n verify\n}", "").0);
@@ -128,7 +128,7 @@ fn certificates_are_verified_where_something_says_so() {
     assert_eq!(verify("SSL {\n ca /etc/ca\n}", "ca /b"), (true, Some("/b".into())));
 }
 
-/// Only NAT can bring clients to another port; checks go to the one that is written, as in Keepalived.
+/// Only NAT can send clients to another port. Checks use the configured port, as in Keepalived.
 #[test]
 fn checks_go_to_the_port_that_is_written() {
     let looked_at = |head: &str, kind: &str, server: &str, check: &str| {
@@ -152,14 +152,14 @@ fn checks_go_to_the_port_that_is_written() {
     assert_eq!(looked_at("fwmark 5", "DR", at, other), (0, vec![81]));
     assert_eq!(looked_at("192.0.2.1 80", "DR", "203.0.113.9", tcp), (80, vec![80]));
     assert_eq!(looked_at("192.0.2.1 80", "NAT", at, tcp), (8080, vec![8080]));
-    // Its own place is not looked at.
+    // With `host` blocks, the check's own target is not probed.
     let hosts =
         "SMTP_CHECK {\n host {\n connect_ip 203.0.113.10\n }\n host {\n connect_port 26\n }\n }";
     assert_eq!(looked_at("fwmark 5", "DR", at, hosts), (0, vec![8080, 26]));
-    // Unless something is said about it, as 2.2.7.
+    // It is probed if the check has a connection setting, as in 2.2.7.
     let timed = hosts.replacen('{', "{\n connect_timeout 3", 1);
     assert_eq!(looked_at("fwmark 5", "DR", at, &timed), (0, vec![8080, 8080, 26]));
-    // What the server says of all its checks is not said about that place.
+    // A setting that is inherited from the server does not count.
     let inherited = format!("connect_timeout 3\n {hosts}");
     assert_eq!(looked_at("fwmark 5", "DR", at, &inherited), (0, vec![8080, 26]));
 }
@@ -233,7 +233,7 @@ fn offsets_that_exclude_each_other_are_ignored() {
     assert_eq!(offsets(5, 4), (0, None));
 }
 
-/// The kernel takes 0.0.0.0 for this machine, and so does Keepalived's check.
+/// The kernel treats 0.0.0.0 as the local host, and so does Keepalived's check.
 #[test]
 fn a_check_of_the_unspecified_address_is_one_of_this_machine() {
     let target = |ip: &str| {
@@ -287,7 +287,7 @@ fn a_check_whose_connect_ip_is_no_address_takes_no_server_out() {
     };
     assert_eq!(checks("", "TCP_CHECK"), 0);
     assert_eq!(checks("", "SMTP_CHECK"), 1);
-    // Nor does it let one in unchecked.
+    // With `alpha` the check is kept, so the server does not come up unchecked.
     assert_eq!(checks("alpha", "TCP_CHECK"), 1);
 }
 
@@ -302,7 +302,7 @@ fn a_check_of_a_link_local_address_without_an_interface_takes_no_server_out() {
     assert_eq!(["", "bind_if eth0", "connect_ip 2001:db8::2"].map(checks), [0, 1, 1]);
 }
 
-/// `/` may well be forbidden on servers that work.
+/// A default of `/` may be forbidden on a working server.
 #[test]
 fn a_url_without_a_path_is_left_out() {
     let pages = |urls: &str| {

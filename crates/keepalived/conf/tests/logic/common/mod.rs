@@ -1,18 +1,16 @@
-//! What several test files look for: that a model comes through unharmed when it is passed on.
+//! Shared helpers that check that a model survives serialisation.
 
 use keepalived_conf::model::Model;
 use keepalived_conf::passing::{Share, decode, encode};
 
-/// The bytes of a model.
 pub(crate) fn encoded(model: &Model, share: Share) -> Vec<u8> {
     let mut bytes = Vec::new();
     encode(model, share, &mut bytes).unwrap();
     bytes
 }
 
-/// Encodes and decodes the model, and looks for a difference. Equality does not see everything that
-/// a model holds, so that its debug output is compared as well, but for the places, which are not
-/// passed on.
+/// Asserts that a model is unchanged after encoding and decoding. Equality ignores some fields, so the debug output is
+/// compared too, without the spans, which are not serialised.
 pub(crate) fn assert_passes(model: &Model) {
     let passed = decode(&encoded(model, Share::Whole)).unwrap();
     assert_eq!(passed, *model);

@@ -1,4 +1,4 @@
-//! No keyword is lost: a file with it gives another model than the same file without it.
+//! Every keyword has an effect: adding it to a file changes the model.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use keepalived_conf::{Options, load_text};
 
 use super::{allowed_alone, every_keyword, good, wrap};
 
-/// These decide what counts of other blocks when the file is read.
+/// These only affect how other blocks are lowered.
 const AT_READING: &[&str] = &["sync_group_tracking_weight", "global_tracking"];
 
 #[test]
@@ -37,7 +37,7 @@ fn model(text: &str) -> Model {
     lower(&load_text(text, &Options::default()).tree, &BuiltinNames).model
 }
 
-/// Why a keyword need not have an effect, if so.
+/// Whether a keyword is allowed to have no effect.
 fn is_excused(block: &Block, keyword: &Keyword) -> bool {
     matches!(keyword.standing, Standing::Ignored(_))
         || keyword.role == Role::Nobody
@@ -45,7 +45,7 @@ fn is_excused(block: &Block, keyword: &Keyword) -> bool {
         || allowed_alone(block.id, keyword.name)
 }
 
-/// What must stand beside a keyword so that it makes a difference.
+/// The line that a keyword needs beside it to have an effect.
 fn beside(at: BlockId, name: &str) -> &'static str {
     match name {
         "preempt" => "nopreempt",
@@ -70,7 +70,7 @@ fn values(model: &Model) -> BTreeMap<(Vec<String>, String), usize> {
     counts
 }
 
-/// The paths and values in pretty debug output. Places in files are left out.
+/// The paths and values in pretty debug output, without source locations.
 fn parts(text: &str) -> Vec<(Vec<String>, String)> {
     let mut out = Vec::new();
     let mut open: Vec<(usize, Option<String>)> = Vec::new();

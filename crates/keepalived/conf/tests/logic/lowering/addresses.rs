@@ -113,7 +113,7 @@ fn vmac_names_and_macs() {
     assert!(matches!(device(2), OwnDevice::Vmac { mac: Some([2, 0, 0, 0, 1, 6]), .. }));
 }
 
-/// As Keepalived does it.
+/// The names match Keepalived's.
 #[test]
 fn each_vmac_has_a_name_of_its_own() {
     let names = |globals: &str, lines: [&str; 2]| {
@@ -137,7 +137,7 @@ fn each_vmac_has_a_name_of_its_own() {
     assert_eq!(long, "external-vips.1 external-vip1.1 external-vips.2 external-vip1.2");
 }
 
-/// As Keepalived names them, and shares them out.
+/// The names and their assignment to addresses match Keepalived's.
 #[test]
 fn vmacs_of_addresses() {
     let globals = "global_defs {\n vmac_prefix own\n vmac_addr_prefix oth\n}\n";
@@ -178,7 +178,7 @@ fn an_address_may_name_the_vmac_of_its_instance() {
     assert_eq!(vmacs, [Some("vip"); 2]);
 }
 
-/// The kernel takes a MAC once on each interface.
+/// The kernel allows each MAC only once per parent interface.
 #[test]
 fn routers_share_a_vmac_with_the_same_mac() {
     let router = |name: &str, interface: &str, lines: &str| {
@@ -365,12 +365,12 @@ fn times_of_routes_have_a_unit_and_limits() {
     for (time, units) in [("300ms", 2400), ("0.5s", 4000), ("2SECS", 16_000), ("2400", 2400)] {
         assert_eq!(rtt(time), (units, vec![]), "{time}");
     }
-    // As Keepalived: what is too short becomes 200 ms, which is more than a bare number says.
+    // As in Keepalived, the minimum is 200 ms. A bare 200 is in kernel units, and so below it.
     assert_eq!(rtt("200"), (1600, vec![Language::OutOfRange]));
     assert_eq!(rtt("200s"), (960_000, vec![Language::OutOfRange]));
 }
 
-/// As in Keepalived: the instance would stay in FAULT.
+/// As in Keepalived. With such a name or MAC the instance would stay in FAULT.
 #[test]
 fn a_name_or_a_mac_that_the_kernel_refuses_is_not_used() {
     let usual = instance("use_vmac").0.own_device;

@@ -1,4 +1,4 @@
-//! What depends on the order of lines, as Keepalived 2.2.7 has it.
+//! Behaviour that depends on the order of lines, as in Keepalived 2.2.7.
 
 use super::*;
 
@@ -28,7 +28,7 @@ fn a_server_has_the_method_above_it_or_else_the_last() {
     assert_eq!(vs.sorry_server.as_ref().unwrap().forwarding, Nat);
 }
 
-/// Beside a Keepalived whose group is smaller, a member that fails there would have no master.
+/// If a Keepalived peer had a smaller group, a member that fails there would have no master.
 #[test]
 fn of_two_group_blocks_the_first_counts() {
     let with = |blocks: &str| {
@@ -61,7 +61,7 @@ fn service_of_group(method: &str, server: &str) -> String {
     format!("virtual_server group G {{\n lb_kind {method}\n real_server {server} 80 {{\n }}\n}}\n")
 }
 
-/// Names are looked up in this family, and a mark without one gets it.
+/// The family is used to resolve DNS names, and for marks that have none.
 #[test]
 fn a_service_has_the_family_of_a_group_below_it() {
     let group = "virtual_server_group G {\n 2001:db8::1 80\n fwmark 1\n}\n";

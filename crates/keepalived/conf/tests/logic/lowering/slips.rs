@@ -1,11 +1,11 @@
-//! Slips in numbers and quotes that Keepalived reads over.
+//! Typos in numbers and quotes that Keepalived tolerates.
 
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::{Options, load_text};
 
 use super::router;
 
-/// Asserts that `text` means the same with `slip` and with `right` in the place of its `%`.
+/// Asserts that `text` gives the same model with `typo` and with `right` substituted for `%`.
 fn reads_as(text: &str, slip: &str, right: &str) {
     let model = |words: &str| {
         let loaded = load_text(&text.replace('%', words), &Options::default());
@@ -41,7 +41,7 @@ fn what_is_glued_to_a_number_is_read_over() {
     reads_as(&router("track_interface {\n eth1 weight %\n }"), "-20m", "-20");
     reads_as(&router("garp_extra_if %"), "30s", "30");
     reads_as("global_defs {\n smtp_server 192.0.2.25 %\n}\n", "2525;", "2525");
-    // Another unit, and a line that Keepalived ignores.
+    // A different unit, and a line that Keepalived ignores.
     reads_as(SCRIPT, "timeout 500ms", "timeout never");
     reads_as(&router("unicast_ttl %\n unicast_peer {\n 192.0.2.2\n }"), "64;", "many");
 }

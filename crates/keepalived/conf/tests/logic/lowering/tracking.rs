@@ -98,7 +98,7 @@ fn an_owner_and_a_sync_group_ignore_weights() {
     assert_eq!(plain.sync_groups[0].members.len(), 2);
     let tracks = &plain.vrrp[0].tracks;
     assert_eq!((tracks.scripts.len(), weights(&tracks.files)), (0, vec![0]));
-    // As in Keepalived, whatever it says.
+    // Keepalived applies these weights too, despite its warning.
     assert_eq!((weights(&tracks.interfaces), weights(&tracks.processes)), (vec![5], vec![4]));
     let weighted = group("sync_group_tracking_weight");
     assert_eq!(weighted.vrrp[0].tracks.scripts.len(), 1);
@@ -118,7 +118,7 @@ fn scripts_and_their_users() {
     assert!(i.notify.master.is_none());
 }
 
-/// Weight 0 would make a failure of the script FAULT, on all nodes at once perhaps.
+/// With weight 0 a failure of the script would cause FAULT, possibly on all nodes at once.
 #[test]
 fn a_script_keeps_a_weight_that_is_too_large() {
     for (written, read_as) in [(300, 253), (-255, -253)] {
@@ -129,8 +129,8 @@ fn a_script_keeps_a_weight_that_is_too_large() {
     }
 }
 
-/// Keepalived passes over the line. With the script's own weight, 0 perhaps, a failure would be FAULT on
-/// nodes that never looked at the script.
+/// Keepalived ignores the line. With the script's own weight, which may be 0, a failure would cause FAULT on nodes that
+/// never tracked the script.
 #[test]
 fn a_reference_whose_first_option_is_wrong_is_not_tracked() {
     let script = "vrrp_script chk {\n script /bin/true\n}\n";
@@ -154,7 +154,7 @@ fn a_script_has_a_second_unless_its_timeout_is_written() {
     }
 }
 
-/// How often it is said that Keepalived does not run a script as its user.
+/// Counts the findings that Keepalived runs a script as a different user.
 fn users_that_differ(text: &str) -> usize {
     read(text).diagnostics.iter().filter(|it| it.code.name() == "script-user-differs").count()
 }
