@@ -10,7 +10,7 @@ use super::names::NameKind;
 use super::slot::Slot;
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword, Value, block, similar};
-use crate::model::held::ManagedAddress;
+use crate::model::managed::ManagedAddress;
 use crate::model::{Address, Family, Name, Network};
 use crate::tree::{Item, Token};
 

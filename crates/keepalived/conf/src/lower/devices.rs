@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::context::Context;
 use crate::model::global::GlobalVrrp;
-use crate::model::held::AddressVmac;
+use crate::model::managed::AddressVmac;
 use crate::model::vrrp::{OwnDevice, device_names};
 use crate::model::{Family, Instance};
 

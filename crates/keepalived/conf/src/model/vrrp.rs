@@ -16,7 +16,7 @@ pub use ::vrrp::{
 
 use super::Family;
 use super::command::Command;
-use super::held::{Address, Route, Rule};
+use super::managed::{Address, Route, Rule};
 use super::setting::{Name, Origin, Origins};
 use super::track::Tracks;
 

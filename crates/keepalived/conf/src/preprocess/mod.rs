@@ -17,12 +17,12 @@ mod comment;
 mod define;
 mod expand;
 pub(crate) mod include;
-mod insert;
+mod include_line;
+mod iteration;
 mod line;
 mod pasted;
 mod read;
 mod repeat;
-mod rounds;
 mod undefined;
 
 use std::collections::{HashMap, HashSet};

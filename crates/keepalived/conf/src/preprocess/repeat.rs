@@ -16,9 +16,7 @@ pub(super) enum Values {
         hexadecimal: bool,
     },
     /// `~LST`: one entry per iteration, with one range of the line per variable.
-    List {
-        rounds: Vec<Vec<Range<usize>>>,
-    },
+    List { rounds: Vec<Vec<Range<usize>>> },
 }
 
 /// A parsed `~SEQ(…)` or `~LST(…)`.

@@ -2,8 +2,8 @@
 
 mod addresses;
 mod order;
-mod slips;
 mod tracking;
+mod typos;
 
 use std::net::IpAddr;
 use std::time::Duration;
