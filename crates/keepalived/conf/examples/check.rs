@@ -9,14 +9,14 @@ use keepalived_conf::files::PlainFiles;
 use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::{Options, checks, load, verdict};
 
-#[expect(clippy::disallowed_methods, reason = "the example takes the time, the crate does not")]
+#[expect(clippy::disallowed_methods, reason = "the example measures time; the crate must not")]
 fn main() {
     for path in std::env::args_os().skip(1).map(PathBuf::from) {
         let start = Instant::now();
         let loaded = load(&PlainFiles, &path, &Options::default());
-        let read = start.elapsed();
+        let loading = start.elapsed();
         let lowered = lower(&loaded.tree, &BuiltinNames);
-        let made = start.elapsed() - read;
+        let lowering = start.elapsed() - loading;
         let mut found = loaded.diagnostics;
         found.extend(lowered.diagnostics);
         found.extend(checks::check(
@@ -25,13 +25,13 @@ fn main() {
             &loaded.sources,
             &checks::Elsewhere,
         ));
-        let all = start.elapsed();
+        let total = start.elapsed();
         render::sort(&mut found, &loaded.sources);
         for diagnostic in &found {
             println!("{}\n", render::text(diagnostic, &loaded.sources, Style::default()));
         }
         println!(
-            "{}: {}; -t returns {}; read in {read:?}, understood in {made:?}, all in {all:?}",
+            "{}: {}; -t returns {}; read in {loading:?}, understood in {lowering:?}, all in {total:?}",
             path.display(),
             render::summary(&found),
             verdict::exit_status(&found)

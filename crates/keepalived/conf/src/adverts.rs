@@ -100,11 +100,11 @@ impl Adverts {
         for advert in self.0 {
             let Fate::Dropped(place) = advert.fate(rules) else { continue };
             let AdvertPacket { instance, interface, leaves, protocol, .. } = advert;
-            let is_it = |it: &&mut Barrier| {
+            let is_same = |it: &&mut Barrier| {
                 (&it.place, &it.interface, it.leaves, it.protocol)
                     == (&place, &interface, leaves, protocol)
             };
-            match found.iter_mut().find(is_it) {
+            match found.iter_mut().find(is_same) {
                 Some(known) => known.instances.push(instance),
                 None => {
                     let instances = vec![instance];
@@ -132,8 +132,8 @@ impl AdvertPacket {
 
 impl fmt::Display for Barrier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let way = if self.leaves { "outgoing" } else { "incoming" };
-        write!(f, "the firewall drops {way} adverts on {}: {}", self.interface, self.place)
+        let direction = if self.leaves { "outgoing" } else { "incoming" };
+        write!(f, "the firewall drops {direction} adverts on {}: {}", self.interface, self.place)
     }
 }
 
@@ -159,8 +159,8 @@ impl Barrier {
             return firewalld(format!("{zone} --add-protocol={}", self.protocol).trim_start());
         }
         // Tables of `iptables` must be changed with `iptables`.
-        let is_known = ["filter", "raw", "mangle", "nat", "security"].contains(&table.as_str());
-        if is_known && *family != "inet" && chain.chars().all(|c| c.is_ascii_uppercase()) {
+        let is_iptables = ["filter", "raw", "mangle", "nat", "security"].contains(&table.as_str());
+        if is_iptables && *family != "inet" && chain.chars().all(|c| c.is_ascii_uppercase()) {
             let program = if *family == "ip6" { "ip6tables" } else { "iptables" };
             let table = if table == "filter" { String::new() } else { format!(" -t {table}") };
             format!("{program}{table} -I {chain} -p {} -j ACCEPT", self.protocol)
@@ -218,7 +218,7 @@ fn drops_new(
         network: &header(family, (None, to), protocol),
         transport: &[None, None, high, low],
     });
-    if let Fate::Dropped(place) = fate { Some(place) } else { None }
+    if let Fate::Dropped(rule) = fate { Some(rule) } else { None }
 }
 
 /// An IP header in which only the addresses and the protocol are known.
@@ -258,13 +258,13 @@ vrrp_instance WEB {
 ";
 
     #[test]
-    fn adverts_are_looked_for_as_they_are_sent() {
+    fn packets_have_the_addresses_of_real_adverts() {
         let unicast = VRRP.replace(
             "    virtual_router_id 51\n",
             "    virtual_router_id 51\n    unicast_peer {\n        192.0.2.2\n    }\n",
         );
         let own = [192, 0, 2, 1];
-        let ends = |text: &str| {
+        let endpoints = |text: &str| {
             let loaded = crate::load_text(text, &crate::Options::default());
             let model = crate::lower::lower(&loaded.tree, &crate::lower::BuiltinNames).model;
             let all = Adverts::of(&model, |_| 2, |_| Some(own.into())).0;
@@ -272,16 +272,19 @@ vrrp_instance WEB {
         };
         let (own, peer, group) =
             (own.map(Some), [192, 0, 2, 2].map(Some), [224, 0, 0, 18].map(Some));
-        assert_eq!(ends(&unicast), [(false, [peer, own].concat()), (true, [own, peer].concat())]);
+        assert_eq!(
+            endpoints(&unicast),
+            [(false, [peer, own].concat()), (true, [own, peer].concat())]
+        );
         // The source of incoming multicast adverts is unknown.
         assert_eq!(
-            ends(VRRP),
+            endpoints(VRRP),
             [(false, [[None; 4], group].concat()), (true, [own, group].concat())]
         );
     }
 
     #[test]
-    fn the_remedy_is_in_the_language_of_who_wrote_the_rules() {
+    fn remedy_uses_the_tool_that_owns_the_table() {
         let barrier = |family, chain: &str| Barrier {
             instances: vec!["WEB".into()],
             interface: "eth0".into(),
@@ -289,12 +292,12 @@ vrrp_instance WEB {
             protocol: 112,
             place: RuleLocation { family, table: "filter".into(), chain: chain.into(), rule: None },
         };
-        let ours = barrier("inet", "input");
+        let nft = barrier("inet", "input");
         assert_eq!(
-            ours.to_string(),
+            nft.to_string(),
             "the firewall drops incoming adverts on eth0: the policy of chain input in table inet filter"
         );
-        assert_eq!(ours.remedy(), "nft insert rule inet filter input meta l4proto 112 accept");
+        assert_eq!(nft.remedy(), "nft insert rule inet filter input meta l4proto 112 accept");
         assert_eq!(barrier("ip", "INPUT").remedy(), "iptables -I INPUT -p 112 -j ACCEPT");
         let mut zone = barrier("inet", "filter_IN_public");
         zone.place.table = "firewalld".into();

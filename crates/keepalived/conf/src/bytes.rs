@@ -4,7 +4,7 @@
 /// The substitute for a byte is this value plus the byte: U+F780 to U+F7FF.
 const BASE: u32 = 0xf700;
 /// The length of a substitute in UTF-8.
-pub(crate) const STAND_IN_LENGTH: usize = 3;
+pub(crate) const SUBSTITUTE_LENGTH: usize = 3;
 
 /// Decodes a file, substituting each invalid byte.
 pub(crate) fn to_text(bytes: &[u8]) -> String {

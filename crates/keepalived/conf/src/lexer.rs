@@ -52,7 +52,7 @@ pub(crate) fn piece(line: &str, at: usize) -> Option<(Piece, usize)> {
 fn word_length(text: &str) -> usize {
     let bytes = text.as_bytes();
     let mut i = 0;
-    while let Some(length) = bytes[i..].iter().position(|b| TELLING[usize::from(*b)]) {
+    while let Some(length) = bytes[i..].iter().position(|b| DELIMITERS[usize::from(*b)]) {
         i += length;
         match bytes[i] {
             b'{' if template_length(&text[i..]).is_some() => {
@@ -68,15 +68,15 @@ fn word_length(text: &str) -> usize {
 }
 
 /// Bytes that may end an unquoted word.
-const TELLING: [bool; 256] = {
-    let mut telling = [false; 256];
+const DELIMITERS: [bool; 256] = {
+    let mut delimiters = [false; 256];
     let mut byte = 0;
     while byte < 256 {
         let b = byte as u8;
-        telling[byte] = is_space_byte(b) || matches!(b, b'{' | b'}' | b'"');
+        delimiters[byte] = is_space_byte(b) || matches!(b, b'{' | b'}' | b'"');
         byte += 1;
     }
-    telling
+    delimiters
 };
 
 /// The search for the end of a template stops after this many bytes, so that a line of braces costs linear time.
@@ -151,16 +151,16 @@ fn escape(chars: &mut std::iter::Peekable<std::str::CharIndices<'_>>, text: &mut
         return;
     };
     let hex = chars.peek().is_some_and(|(_, c)| c.is_ascii_hexdigit());
-    let mut digits = |first: u32, radix: u32, most: usize| {
+    let mut digits = |first: u32, radix: u32, max: usize| {
         let mut value = first;
-        for _ in 0..most {
+        for _ in 0..max {
             let Some(digit) = chars.peek().and_then(|(_, c)| c.to_digit(radix)) else { break };
             value = value * radix + digit;
             chars.next();
         }
         char::from(u8::try_from(value & 0xff).unwrap_or(0))
     };
-    let meant = match c {
+    let unescaped = match c {
         'a' => '\x07',
         'b' => '\x08',
         'E' => '\x1b',
@@ -180,7 +180,7 @@ fn escape(chars: &mut std::iter::Peekable<std::str::CharIndices<'_>>, text: &mut
         },
         other => other,
     };
-    text.push(meant);
+    text.push(unescaped);
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::preprocess::Preprocessor;
 use crate::tree::{Block, Item, Token, Tree};
 
 /// The maximum nesting depth; the language needs five.
-const MOST_DEEP: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 /// The tree under construction.
 pub(crate) struct Nesting {
@@ -188,7 +188,7 @@ impl Reader {
             let is_unknown =
                 |it: &mut Item| keywords::block(BlockId::Root).find(&it.keyword).is_none();
             if last == Last::Line
-                && (depth == 0 || kind.is_none() && depth < MOST_DEEP)
+                && (depth == 0 || kind.is_none() && depth < MAX_DEPTH)
                 && let Some(item) = items.pop_if(is_unknown)
             {
                 return self.push(brace, item, None);
@@ -202,8 +202,8 @@ impl Reader {
 
     /// The error for an ignored `{` after a line with this keyword.
     fn unexpected(&mut self, brace: Span, keyword: Option<Token>) -> Diagnostic {
-        let mut around = self.open.iter().map(|open| open.kind).chain([Some(BlockId::Root)]);
-        match keyword.filter(|keyword| around.any(|kind| child(kind, keyword).is_some())) {
+        let mut enclosing = self.open.iter().map(|open| open.kind).chain([Some(BlockId::Root)]);
+        match keyword.filter(|keyword| enclosing.any(|kind| child(kind, keyword).is_some())) {
             Some(keyword) => {
                 self.unclosed().also(keyword.span, "this block is not allowed inside it").help(
                     "its lines become part of the open block, which its `}` closes, as in Keepalived",

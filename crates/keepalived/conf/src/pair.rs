@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use findings::source::{Shift, SourceMap, Span};
 
-use crate::checks::election::{reach, tracks_of, weight_span};
+use crate::checks::election::{priority_range, tracks_of, weight_span};
 use crate::checks::setup::{first, password_item};
 use crate::diagnostic::{Diagnostic, Election, IntoDiagnostic, Pair};
 use crate::model::vrrp::{Auth, HmacMode, OldUnicastChecksum, Transport, Version};
@@ -61,7 +61,7 @@ fn announcements(sides: &[Side<'_>], found: &mut Vec<Diagnostic>) {
     for (index, address) in announced {
         let ip = address.ip();
         if !(0..sides.len()).any(|other| other != index && known.contains(&(other, ip))) {
-            Pair::OnlyHere
+            Pair::SingleNode
                 .warning(format!("{ip} is announced by one node only"))
                 .at(sides[index].shift.span(address.span), "no other node announces it")
                 .help("no node serves it while this node is withdrawn")
@@ -88,7 +88,7 @@ struct Member<'a> {
 impl Member<'_> {
     /// The span of a keyword's value, or of the instance's name if the keyword is absent.
     fn at(&self, keyword: &str) -> Span {
-        self.span(self.instance.place(keyword))
+        self.span(self.instance.span_of(keyword))
     }
 
     fn name(&self) -> Span {
@@ -123,7 +123,7 @@ impl Member<'_> {
 fn groups<'a>(sides: &[Side<'a>]) -> Vec<Vec<Member<'a>>> {
     let mut groups: Vec<Vec<Member<'a>>> = Vec::new();
     for (index, side) in sides.iter().enumerate() {
-        let mut waiting: Vec<Member<'a>> = side
+        let mut unmatched: Vec<Member<'a>> = side
             .node
             .model
             .vrrp
@@ -136,20 +136,20 @@ fn groups<'a>(sides: &[Side<'a>]) -> Vec<Vec<Member<'a>>> {
                 tree: side.node.tree,
             })
             .collect();
-        type Alike = fn(&Member<'_>, &Member<'_>) -> bool;
-        let overlap: Alike = |a, b| !a.addresses().is_disjoint(&b.addresses());
-        let router: Alike = |a, b| a.instance.vrid == b.instance.vrid;
-        let both: Alike =
+        type Matcher = fn(&Member<'_>, &Member<'_>) -> bool;
+        let overlap: Matcher = |a, b| !a.addresses().is_disjoint(&b.addresses());
+        let router: Matcher = |a, b| a.instance.vrid == b.instance.vrid;
+        let both: Matcher =
             |a, b| a.instance.vrid == b.instance.vrid && !a.addresses().is_disjoint(&b.addresses());
-        let named: Alike = |a, b| a.instance.name == b.instance.name;
-        for alike in [both, overlap, router, named] {
-            waiting.retain(|member| {
+        let named: Matcher = |a, b| a.instance.name == b.instance.name;
+        for matches in [both, overlap, router, named] {
+            unmatched.retain(|member| {
                 let family = member.instance.family;
-                let home = groups.iter_mut().find(|group| {
+                let matching = groups.iter_mut().find(|group| {
                     group.iter().all(|other| other.side != index)
-                        && group.iter().any(|o| o.instance.family == family && alike(o, member))
+                        && group.iter().any(|o| o.instance.family == family && matches(o, member))
                 });
-                match home {
+                match matching {
                     Some(group) => {
                         group.push(*member);
                         false
@@ -158,7 +158,7 @@ fn groups<'a>(sides: &[Side<'a>]) -> Vec<Vec<Member<'a>>> {
                 }
             });
         }
-        groups.extend(waiting.into_iter().map(|member| vec![member]));
+        groups.extend(unmatched.into_iter().map(|member| vec![member]));
     }
     groups
 }
@@ -167,7 +167,7 @@ fn compare(group: &[Member<'_>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>
     let Some((one, others)) = group.split_first() else { return };
     if others.is_empty() {
         if sides.len() > 1 {
-            Pair::OnlyHere
+            Pair::SingleNode
                 .warning(format!("`{}` exists on one node only", one.instance.name))
                 .at(one.name(), "no other node has its addresses or its router id")
                 .help("no other node can take over")
@@ -210,8 +210,8 @@ fn compare(group: &[Member<'_>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>
 fn identity(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) -> bool {
     let (a, b) = (one.instance, other.instance);
     let (ours, theirs) = (one.addresses(), other.addresses());
-    let apart = ours.is_disjoint(&theirs) && !ours.is_empty() && !theirs.is_empty();
-    if apart && a.vrid == b.vrid && a.name != b.name {
+    let differs = ours.is_disjoint(&theirs) && !ours.is_empty() && !theirs.is_empty();
+    if differs && a.vrid == b.vrid && a.name != b.name {
         Pair::SameRouterId
             .warning(format!("router id {} is used for different addresses", a.vrid))
             .at(other.at("virtual_router_id"), format!("`{}`", b.name))
@@ -242,11 +242,13 @@ fn identity(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) -
         diagnostic.help("list the same addresses on all nodes").report_to(found);
     }
     for vip in &a.vips {
-        let twin = b.vips.iter().find(|t| t.ip() == vip.ip());
-        if let Some(twin) = twin.filter(|_| b.vips.iter().all(|t| t.network != vip.network)) {
+        let counterpart = b.vips.iter().find(|t| t.ip() == vip.ip());
+        if let Some(counterpart) =
+            counterpart.filter(|_| b.vips.iter().all(|t| t.network != vip.network))
+        {
             Pair::AddressList
                 .warning(format!("{} has different prefix lengths", vip.ip()))
-                .at(other.span(twin.span), format!("/{}", twin.network.prefix))
+                .at(other.span(counterpart.span), format!("/{}", counterpart.network.prefix))
                 .also(one.span(vip.span), format!("/{}", vip.network.prefix))
                 .report_to(found);
         }
@@ -324,7 +326,7 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
         Auth::Ah(_) => "AH",
         Auth::Hmac(_) => "auth_hmac",
     };
-    let place = |m: &Member<'_>| match &m.instance.auth {
+    let span_of = |m: &Member<'_>| match &m.instance.auth {
         Auth::Hmac(_) => m.block("auth_hmac"),
         Auth::None => m.name(),
         _ => password_item(m.tree, &m.instance.name)
@@ -332,11 +334,11 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
             .map_or_else(|| m.block("authentication"), |word| m.span(word.span)),
     };
     let (a, b) = (&one.instance.auth, &other.instance.auth);
-    let say = |message: &str, b_text: String, a_text: String| {
+    let mismatch = |message: &str, b_text: String, a_text: String| {
         Pair::Authentication
             .error(message)
-            .at(place(other), b_text)
-            .also(place(one), a_text)
+            .at(span_of(other), b_text)
+            .also(span_of(one), a_text)
             .help("they drop each other's adverts, and both become MASTER")
             .help("set the same authentication on both nodes")
     };
@@ -344,7 +346,11 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
         (Auth::None, Auth::None) => {}
         (Auth::Pass(x), Auth::Pass(y)) | (Auth::Ah(x), Auth::Ah(y)) => {
             if x != y {
-                found.push(say("the passwords differ", "this one".into(), "and this one".into()));
+                found.push(mismatch(
+                    "the passwords differ",
+                    "this one".into(),
+                    "and this one".into(),
+                ));
             }
         }
         (Auth::Hmac(x), Auth::Hmac(y)) => {
@@ -352,18 +358,18 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
                 let mut files = m.instance.key_files.iter();
                 files.find(|(key, _)| *key == id).map(|(_, path)| path.clone())
             };
-            for (signs, checks) in [(x, y), (y, x)] {
-                if signs.mode == HmacMode::ReceiveOnly {
-                    if checks.mode == HmacMode::Enforce {
+            for (signer, verifier) in [(x, y), (y, x)] {
+                if signer.mode == HmacMode::ReceiveOnly {
+                    if verifier.mode == HmacMode::Enforce {
                         let message =
                             "one node does not sign adverts, but the other requires signatures";
-                        found.push(say(message, String::new(), String::new()).help(STEPS));
+                        found.push(mismatch(message, String::new(), String::new()).help(STEPS));
                     }
                     continue;
                 }
-                let active = signs.keys.iter().find(|key| key.id == signs.active_key);
-                let known = checks.keys.iter().find(|key| key.id == signs.active_key);
-                let id = signs.active_key;
+                let active = signer.keys.iter().find(|key| key.id == signer.active_key);
+                let known = verifier.keys.iter().find(|key| key.id == signer.active_key);
+                let id = signer.active_key;
                 let message = match (active, known) {
                     (_, None) => format!("key {id} is active on one node and unknown on the other"),
                     (Some(a), Some(b))
@@ -373,7 +379,7 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
                     }
                     _ => continue,
                 };
-                found.push(say(&message, String::new(), String::new()));
+                found.push(mismatch(&message, String::new(), String::new()));
                 break;
             }
         }
@@ -381,10 +387,10 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
         (Auth::Hmac(hmac), Auth::None) | (Auth::None, Auth::Hmac(hmac)) => {
             if hmac.mode != HmacMode::ReceiveOnly {
                 let message = "one node signs its adverts, and the other has no `auth_hmac`";
-                found.push(say(message, kind(b).to_owned(), kind(a).to_owned()).help(STEPS));
+                found.push(mismatch(message, kind(b).to_owned(), kind(a).to_owned()).help(STEPS));
             }
         }
-        _ => found.push(say(
+        _ => found.push(mismatch(
             "the nodes authenticate in different ways",
             kind(b).to_owned(),
             kind(a).to_owned(),
@@ -455,10 +461,10 @@ fn peers(from: &Member<'_>, to: &Member<'_>, found: &mut Vec<Diagnostic>) {
     };
     let Some(source) = to.instance.source else { return };
     let (entry, ttl) = (peers.iter().find(|peer| peer.address == source), to.instance.ttl);
-    if let Some(least) = entry.and_then(|peer| peer.min_ttl).filter(|least| ttl < *least) {
+    if let Some(min) = entry.and_then(|peer| peer.min_ttl).filter(|min| ttl < *min) {
         Pair::Peers
             .error(format!("the adverts of {source} have too low a TTL for the other node"))
-            .at(from.block("unicast_peer"), format!("needs {least}"))
+            .at(from.block("unicast_peer"), format!("needs {min}"))
             .also(to.block("unicast_ttl"), format!("sends {ttl}"))
             .help("they are dropped, and both become MASTER")
             .report_to(found);
@@ -476,11 +482,11 @@ fn peers(from: &Member<'_>, to: &Member<'_>, found: &mut Vec<Diagnostic>) {
 
 /// Whether the files may read differently on the real nodes. This check uses one `@ID` and one file per path for both.
 fn may_differ(one: &SourceMap, other: &SourceMap) -> bool {
-    let is_chosen = |line: &str| line.starts_with('@') && !line.starts_with("@standfast");
+    let is_conditional = |line: &str| line.starts_with('@') && !line.starts_with("@standfast");
     one.files().any(|(_, file)| {
         let is_shared =
             file.included_from().is_some() && other.files().any(|(_, it)| it.path() == file.path());
-        is_shared || file.text().lines().map(str::trim_start).any(is_chosen)
+        is_shared || file.text().lines().map(str::trim_start).any(is_conditional)
     })
 }
 
@@ -545,28 +551,30 @@ fn priorities(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>)
 
 /// Reports weights that are too small to make the preferred node lose the election.
 fn weights(group: &[Member<'_>], found: &mut Vec<Diagnostic>) {
-    let Some(winner) = group.iter().max_by_key(|m| reach(m.instance, m.model).most) else { return };
-    let own = reach(winner.instance, winner.model);
+    let Some(winner) = group.iter().max_by_key(|m| priority_range(m.instance, m.model).max) else {
+        return;
+    };
+    let own = priority_range(winner.instance, winner.model);
     let tracks = tracks_of(winner.instance, winner.model);
     let weighted: Vec<_> = tracks.all().filter(|t| t.weight.value != 0).collect();
     let Some(track) = weighted.first() else { return };
     let next = group
         .iter()
         .filter(|m| m.side != winner.side)
-        .max_by_key(|m| reach(m.instance, m.model).most);
+        .max_by_key(|m| priority_range(m.instance, m.model).max);
     let Some(next) = next else { return };
-    let rival = reach(next.instance, next.model);
+    let runner_up = priority_range(next.instance, next.model);
     // A BACKUP does not preempt a master of its own priority, whatever the addresses are.
-    if own.least < rival.most || winner.instance.is_owner() {
+    if own.min < runner_up.max || winner.instance.is_owner() {
         return;
     }
     let base = winner.instance.priority;
-    let sum = if own.least_terms == base.to_string() {
+    let sum = if own.min_terms == base.to_string() {
         format!("{base}")
     } else {
-        format!("{} = {}", own.least_terms, own.least)
+        format!("{} = {}", own.min_terms, own.min)
     };
-    let need = own.least - rival.most + 1;
+    let need = own.min - runner_up.max + 1;
     Election::WeightCannotDecide.warning(format!("the weights of `{}` can never cause a failover", winner.instance.name))
         .at(
             winner.span(weight_span(track)),
@@ -574,7 +582,7 @@ fn weights(group: &[Member<'_>], found: &mut Vec<Diagnostic>) {
         )
         .also(
             next.at("priority"),
-            format!("the other node reaches {} at most", rival.most),
+            format!("the other node reaches {} at most", runner_up.max),
         )
         .help(format!(
             "subtract at least {need} more, reduce the priority difference, or remove the weight so that a failure causes FAULT"
@@ -617,7 +625,7 @@ fn sync_groups(groups: &[Vec<Member<'_>>], sides: &[Side<'_>], found: &mut Vec<D
                 if other_index == index {
                     continue;
                 }
-                let there = |group: &[Member<'_>]| {
+                let on_other_node = |group: &[Member<'_>]| {
                     group.iter().find(|m| m.side == other_index).map(|m| {
                         let model = other_side.node.model;
                         (
@@ -626,12 +634,12 @@ fn sync_groups(groups: &[Vec<Member<'_>>], sides: &[Side<'_>], found: &mut Vec<D
                         )
                     })
                 };
-                let Some((first_name, first_group)) = there(first) else { continue };
-                let apart = rest
+                let Some((first_name, first_group)) = on_other_node(first) else { continue };
+                let differs = rest
                     .iter()
-                    .filter_map(|(group, _)| there(group))
+                    .filter_map(|(group, _)| on_other_node(group))
                     .find(|(_, other)| other.is_none() || *other != first_group);
-                let Some((name, _)) = apart else { continue };
+                let Some((name, _)) = differs else { continue };
                 Pair::SyncGroup
                     .warning(format!("`{}` groups these instances on only one node", sync.name))
                     .at(side.shift.span(sync.name.span), "grouped here")

@@ -8,7 +8,7 @@ use smol_str::SmolStr;
 use crate::keywords::{self, Content};
 use crate::lexer::{self, Piece};
 use crate::nesting::{Nesting, child};
-use crate::preprocess::{Is, Line, Plain, Preprocessor, budget};
+use crate::preprocess::{Line, PieceKind, PlainPiece, Preprocessor, budget};
 use crate::tree::{Item, Script, Token, Tree, Words};
 
 pub(crate) struct Parser<'p, 'f> {
@@ -46,12 +46,12 @@ pub(crate) fn parse(source: &mut Preprocessor<'_>) -> Tree {
 
 impl Parser<'_, '_> {
     /// Parses a line that needs no preprocessing.
-    fn plain(&mut self, file: FileId, text: &str, pieces: &[Plain]) {
+    fn plain(&mut self, file: FileId, text: &str, pieces: &[PlainPiece]) {
         let mut words = Span::new(file, 0, 0);
         for (i, piece) in pieces.iter().enumerate() {
             let span = Span::new(file, piece.start, piece.end);
-            match piece.is {
-                Is::Word => {
+            match piece.kind {
+                PieceKind::Word => {
                     words.end = span.end;
                     if self.keyword.is_none() {
                         words.start = span.start;
@@ -60,8 +60,8 @@ impl Parser<'_, '_> {
                     self.word(Token { text: SmolStr::new(text), span, quoted: false });
                     continue;
                 }
-                Is::Open => {
-                    let closed = || pieces[i..].iter().any(|piece| piece.is == Is::Close);
+                PieceKind::Open => {
+                    let closed = || pieces[i..].iter().any(|piece| piece.kind == PieceKind::Close);
                     let stray = words.end == span.start && self.is_stray(closed);
                     self.finish_item(words, None);
                     self.nesting.open(span, self.source);
@@ -69,7 +69,7 @@ impl Parser<'_, '_> {
                         return;
                     }
                 }
-                Is::Close => {
+                PieceKind::Close => {
                     self.finish_item(words, None);
                     self.nesting.close(span, self.source);
                 }

@@ -37,15 +37,15 @@ pub enum Share {
 
 /// The bytes are not a valid encoded model.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PassingError(postcard::Error);
+pub struct DecodeError(postcard::Error);
 
-impl fmt::Display for PassingError {
+impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the received configuration is invalid: {}", self.0)
     }
 }
 
-impl std::error::Error for PassingError {}
+impl std::error::Error for DecodeError {}
 
 /// Writes a share of the model.
 ///
@@ -64,7 +64,7 @@ fn write_model(model: &Model, share: Share, to: &mut dyn io::Write) -> io::Resul
     write_frame(to, &mut frame, &part(model, share))?;
     for server in servers {
         if share == Share::Shown {
-            write_frame(to, &mut frame, &shown_server(server))?;
+            write_frame(to, &mut frame, &server_without_secrets(server))?;
         } else {
             write_frame(to, &mut frame, server)?;
         }
@@ -82,7 +82,7 @@ pub fn encode_anew(
     share: Share,
     mut to: impl io::Write,
 ) -> io::Result<()> {
-    let (_, rest) = frame(bytes).ok_or_else(|| io::Error::other(CUT))?;
+    let (_, rest) = frame(bytes).ok_or_else(|| io::Error::other(TRUNCATED))?;
     write_outside(&mut to, &mut Vec::new(), outside, share)?;
     to.write_all(rest)
 }
@@ -128,7 +128,7 @@ fn length(length: usize) -> io::Result<[u8; LENGTH]> {
 ///
 /// # Errors
 /// The bytes are not exactly one encoded model.
-pub fn decode(bytes: &[u8]) -> Result<Model, PassingError> {
+pub fn decode(bytes: &[u8]) -> Result<Model, DecodeError> {
     let passed = Passed::open(bytes)?;
     let mut model = passed.model()?;
     model.virtual_servers.reserve(passed.virtual_servers.len());
@@ -158,37 +158,37 @@ pub struct EncodedServer<'a>(&'a [u8]);
 
 impl<'a> Passed<'a> {
     /// Splits the bytes into records, without decoding them.
-    pub fn open(bytes: &'a [u8]) -> Result<Self, PassingError> {
-        let (outside, rest) = frame(bytes).ok_or(CUT)?;
-        let (count, rest) = rest.split_first_chunk().ok_or(CUT)?;
+    pub fn open(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+        let (outside, rest) = frame(bytes).ok_or(TRUNCATED)?;
+        let (count, rest) = rest.split_first_chunk().ok_or(TRUNCATED)?;
         let count = u32::from_le_bytes(*count) as usize;
-        let (head, mut rest) = frame(rest).ok_or(CUT)?;
+        let (head, mut rest) = frame(rest).ok_or(TRUNCATED)?;
         // A corrupt count must not cause a large allocation.
         let mut virtual_servers = Vec::with_capacity(count.min(rest.len() / LENGTH));
         for _ in 0..count {
-            let (server, after) = frame(rest).ok_or(CUT)?;
+            let (server, after) = frame(rest).ok_or(TRUNCATED)?;
             virtual_servers.push(EncodedServer(server));
             rest = after;
         }
         if !rest.is_empty() {
-            return Err(PassingError(postcard::Error::DeserializeBadEncoding));
+            return Err(DecodeError(postcard::Error::DeserializeBadEncoding));
         }
         Ok(Self { head: EncodedHead(head), virtual_servers, outside })
     }
 
     /// Decodes the model without its virtual servers.
-    pub fn model(&self) -> Result<Model, PassingError> {
-        Ok(Model { outside: whole(self.outside)?, ..whole(self.head.0)? })
+    pub fn model(&self) -> Result<Model, DecodeError> {
+        Ok(Model { outside: decode_exact(self.outside)?, ..decode_exact(self.head.0)? })
     }
 }
 
 impl EncodedServer<'_> {
-    pub fn decode(&self) -> Result<VirtualServer, PassingError> {
-        whole(self.0)
+    pub fn decode(&self) -> Result<VirtualServer, DecodeError> {
+        decode_exact(self.0)
     }
 }
 
-const CUT: PassingError = PassingError(postcard::Error::DeserializeUnexpectedEnd);
+const TRUNCATED: DecodeError = DecodeError(postcard::Error::DeserializeUnexpectedEnd);
 
 /// The first frame, and what follows it.
 fn frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
@@ -197,11 +197,11 @@ fn frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// Decodes a value that must span all of the bytes.
-fn whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, PassingError> {
+fn decode_exact<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        Ok(_) => Err(PassingError(postcard::Error::DeserializeBadEncoding)),
-        Err(error) => Err(PassingError(error)),
+        Ok(_) => Err(DecodeError(postcard::Error::DeserializeBadEncoding)),
+        Err(error) => Err(DecodeError(error)),
     }
 }
 
@@ -236,13 +236,13 @@ fn part(model: &Model, share: Share) -> Cow<'_, Model> {
             virtual_server_groups: model.virtual_server_groups.clone(),
             ..Model::default()
         }),
-        Share::Shown => Cow::Owned(shown(model)),
+        Share::Shown => Cow::Owned(without_secrets(model)),
     }
 }
 
 /// The model for [`Share::Shown`], with secrets removed.
-fn shown(model: &Model) -> Model {
-    let mut shown = Model {
+fn without_secrets(model: &Model) -> Model {
+    let mut redacted = Model {
         global: model.global.clone(),
         scripts: model.scripts.clone(),
         track_files: model.track_files.clone(),
@@ -253,27 +253,27 @@ fn shown(model: &Model) -> Model {
         virtual_server_groups: model.virtual_server_groups.clone(),
         ..Model::default()
     };
-    shown.global.mail.login = None;
-    shown.global.webhooks = Webhooks::default();
-    for instance in shown.vrrp.iter_mut().chain([&mut *shown.global.vrrp.instances]) {
+    redacted.global.mail.login = None;
+    redacted.global.webhooks = Webhooks::default();
+    for instance in redacted.vrrp.iter_mut().chain([&mut *redacted.global.vrrp.instances]) {
         match &mut instance.settings.auth {
             Auth::None => {}
             Auth::Pass(secret) | Auth::Ah(secret) => *secret = Secret::default(),
             Auth::Hmac(hmac) => hmac.keys.clear(),
         }
     }
-    shown
+    redacted
 }
 
 /// A copy of a virtual server without the `SSL` block's password, which each `SSL_GET` contains.
-fn shown_server(server: &VirtualServer) -> VirtualServer {
-    let mut shown = server.clone();
-    for checker in shown.real_servers.iter_mut().flat_map(|real| real.checkers.iter_mut()) {
+fn server_without_secrets(server: &VirtualServer) -> VirtualServer {
+    let mut redacted = server.clone();
+    for checker in redacted.real_servers.iter_mut().flat_map(|real| real.checkers.iter_mut()) {
         if let CheckerKind::Http(http) = &mut checker.kind
             && let Some(tls) = &mut http.tls
         {
             tls.password = None;
         }
     }
-    shown
+    redacted
 }

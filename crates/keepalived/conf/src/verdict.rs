@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn strictness_minds_all_but_advice() {
+    fn strict_status_counts_all_but_advice() {
         assert_eq!(strict_status(&[Syntax::GluedComment.advice("")]), 0);
         assert_eq!(strict_status(&[Syntax::GluedComment.deprecated("")]), 1);
     }

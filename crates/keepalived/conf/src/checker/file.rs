@@ -53,17 +53,17 @@ impl Context<'_> {
             }
             true
         });
-        let Some((file, its_weight, its_reverse)) = file else {
-            return self.void_check(block, "usable `track_file`");
+        let Some((file, file_weight, file_reverse)) = file else {
+            return self.incomplete_check(block, "usable `track_file`");
         };
-        let (weight, reverse) = weight.unwrap_or((its_weight, its_reverse));
+        let (weight, reverse) = weight.unwrap_or((file_weight, file_reverse));
         Some(CheckerKind::File(Box::new(File { file, weight, reverse })))
     }
 
     fn file_weight(&mut self, item: &Item, keyword: &Keyword) -> Option<(i32, bool)> {
         let token = &*self.numeric_argument(item, keyword)?;
-        let most = i64::from(i32::MAX);
-        let (value, _) = self.integer_token(token, "weight", -most, most)?;
+        let max = i64::from(i32::MAX);
+        let (value, _) = self.integer_token(token, "weight", -max, max)?;
         let mut reverse = false;
         for word in item.args.iter().skip(1) {
             match &**word {

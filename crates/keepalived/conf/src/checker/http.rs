@@ -13,7 +13,7 @@ use crate::model::Ssl;
 use crate::tree::Item;
 
 /// The settings of an HTTP check. `page` is the template for each `url`.
-struct Web {
+struct HttpSettings {
     http: Http,
     tls: tls::Settings,
     verify: Option<bool>,
@@ -25,7 +25,7 @@ const HTTP: &[Keyword] = &[
         .fills(&Field(|check: &mut CheckSettings| &mut check.retry))
         .deprecated("retry"),
     kw("virtualhost", TEXT, "the server's", "Value of the Host header.")
-        .fills(&Field(|web: &mut Web| &mut web.page.host))
+        .fills(&Field(|settings: &mut HttpSettings| &mut settings.page.host))
         .lenient(),
     kw(
         "http_protocol",
@@ -33,7 +33,7 @@ const HTTP: &[Keyword] = &[
         "1.0",
         "HTTP version; 1.0C adds `Connection: close`.",
     )
-    .fills(&Field(|web: &mut Web| &mut web.http.version))
+    .fills(&Field(|settings: &mut HttpSettings| &mut settings.http.version))
     .lenient(),
     kw("fast_recovery", Bool, "off", "No delay between URLs while the server is recovering.")
         .fills(&Field(|check: &mut CheckSettings| &mut check.fast_recovery)),
@@ -42,7 +42,7 @@ const HTTP: &[Keyword] = &[
 
 const TLS: &[Keyword] = &[
     kw("enable_sni", Bool, "off", "Send the server name (SNI) in the TLS handshake.")
-        .fills(&Field(|web: &mut Web| &mut web.tls.sni)),
+        .fills(&Field(|settings: &mut HttpSettings| &mut settings.tls.sni)),
     kw(
         "sni_name",
         special("[NAME]", "example.net", ""),
@@ -51,16 +51,16 @@ const TLS: &[Keyword] = &[
     )
     .since("2.4.4"),
     kw("tls_compliant", Bool, "off", "Require a clean TLS shutdown.")
-        .fills(&Field(|web: &mut Web| &mut web.page.orderly))
+        .fills(&Field(|settings: &mut HttpSettings| &mut settings.page.orderly))
         .since("2.3"),
 ];
 
 const VERIFICATION: &[Keyword] = &[
     kw("verify", Bool, "as in `SSL`; on if `ca` is set here", "Verify the server's certificate.")
-        .fills(&Field(|web: &mut Web| &mut web.verify))
+        .fills(&Field(|settings: &mut HttpSettings| &mut settings.verify))
         .ours(),
     kw("ca", Path, "as in `SSL`", "CA certificate file.")
-        .fills(&Field(|web: &mut Web| &mut web.tls.ca))
+        .fills(&Field(|settings: &mut HttpSettings| &mut settings.tls.ca))
         .ours(),
 ];
 
@@ -79,14 +79,14 @@ pub(super) const SSL_GET: Block = checker(
 );
 
 impl Context<'_> {
-    pub(super) fn web(
+    pub(super) fn http_check(
         &mut self,
         block: &Item,
         check: Check,
         common: &mut Common,
         ssl: Option<&Ssl>,
     ) -> Option<CheckerKind> {
-        let mut web = Web {
+        let mut settings = HttpSettings {
             http: Http {
                 target: common.target.clone(),
                 tls: None,
@@ -102,33 +102,33 @@ impl Context<'_> {
                 ..Page::default()
             },
         };
-        self.lines(block, check, common, &mut web, |cx, web, _, item, keyword| {
+        self.lines(block, check, common, &mut settings, |cx, settings, _, item, keyword| {
             match keyword.name {
                 "sni_name" => {
-                    web.tls.sni = true;
-                    web.http.tls_name = item.args.first().map(|name| name.to_string());
+                    settings.tls.sni = true;
+                    settings.http.tls_name = item.args.first().map(|name| name.to_string());
                 }
                 "url" => {
                     // Most checks have one.
-                    web.http.pages.reserve_exact(1);
-                    web.http.pages.extend(cx.url(item, web.page.clone()));
+                    settings.http.pages.reserve_exact(1);
+                    settings.http.pages.extend(cx.url(item, settings.page.clone()));
                 }
                 _ => return false,
             }
             true
         });
-        let Web { mut http, tls, verify, .. } = web;
+        let HttpSettings { mut http, tls, verify, .. } = settings;
         if http.pages.is_empty() {
-            return self.void_check(block, "`url`");
+            return self.incomplete_check(block, "`url`");
         }
         http.target = common.target.clone();
-        http.tls = (check == Check::Ssl).then(|| settle_tls(tls, verify, ssl));
+        http.tls = (check == Check::Ssl).then(|| merge_tls(tls, verify, ssl));
         Some(CheckerKind::Http(Box::new(http)))
     }
 }
 
 /// Merges the TLS settings of an `SSL_GET` with those of the `SSL` block.
-fn settle_tls(own: tls::Settings, verify: Option<bool>, ssl: Option<&Ssl>) -> tls::Settings {
+fn merge_tls(own: tls::Settings, verify: Option<bool>, ssl: Option<&Ssl>) -> tls::Settings {
     // Keepalived loads the `ca` of `SSL` but verifies nothing, so that must not take servers down. A `ca` in the check
     // itself is a Standfast extension, and implies verification.
     let general = ssl.and_then(|ssl| ssl.verify);

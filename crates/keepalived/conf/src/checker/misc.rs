@@ -78,7 +78,7 @@ impl Context<'_> {
             }
             true
         });
-        let Some(mut command) = command else { return self.void_check(block, "`misc_path`") };
+        let Some(mut command) = command else { return self.incomplete_check(block, "`misc_path`") };
         command.user = user;
         // The check has no connection, so this field holds the script's timeout.
         common.check.connect_timeout = run.timeout;

@@ -237,9 +237,9 @@ impl Context<'_> {
         let mut common = Common::new(settings.clone(), Target::of_server(port));
         let c = &mut common;
         let kind = match check {
-            Check::Tcp => CheckerKind::Tcp(self.without_words(block, check, c)),
+            Check::Tcp => CheckerKind::Tcp(self.target_only(block, check, c)),
             Check::Ping => self.ping(block, c),
-            Check::Http | Check::Ssl => self.web(block, check, c, ssl)?,
+            Check::Http | Check::Ssl => self.http_check(block, check, c, ssl)?,
             Check::Smtp => self.smtp(block, c),
             Check::Dns => self.dns(block, c),
             Check::Misc => self.misc(block, c)?,
@@ -251,8 +251,8 @@ impl Context<'_> {
         };
         // In Keepalived such a check never has a result, except for SMTP. Probing the real server instead might take a
         // working server down. With `alpha` the server has never been up.
-        if common.is_astray && check != Check::Smtp && !common.check.alpha {
-            self.void_check(block, "usable `connect_ip`");
+        if common.has_invalid_ip && check != Check::Smtp && !common.check.alpha {
+            self.incomplete_check(block, "usable `connect_ip`");
             return None;
         }
         let schedule = common.check.schedule(&kind);
@@ -262,7 +262,7 @@ impl Context<'_> {
     }
 
     /// A check without keywords of its own.
-    fn without_words(&mut self, block: &Item, check: Check, common: &mut Common) -> Target {
+    fn target_only(&mut self, block: &Item, check: Check, common: &mut Common) -> Target {
         self.lines(block, check, common, &mut (), |_, (), _, _, _| false);
         common.target.clone()
     }
@@ -275,7 +275,7 @@ impl Context<'_> {
                 .at(item.keyword.span, "the kernel chooses the source address")
                 .report_to(self);
         }
-        CheckerKind::Ping(self.without_words(block, Check::Ping, common))
+        CheckerKind::Ping(self.target_only(block, Check::Ping, common))
     }
 
     fn smtp(&mut self, block: &Item, common: &mut Common) -> CheckerKind {
@@ -287,14 +287,14 @@ impl Context<'_> {
                 return false;
             }
             let mut host = Common::new(outer.check.clone(), outer.target.clone());
-            smtp.targets.push(cx.without_words(item, Check::SmtpHost, &mut host));
+            smtp.targets.push(cx.target_only(item, Check::SmtpHost, &mut host));
             true
         });
         // A check with `host` blocks has its own target only if it has a connection setting, even just
         // `connect_timeout`. Observed with 2.2.7.
-        let unspoken = Target { timeout: common.target.timeout, ..outer.target };
+        let default_target = Target { timeout: common.target.timeout, ..outer.target };
         if smtp.targets.is_empty()
-            || common.target != unspoken
+            || common.target != default_target
             || common.check.connect_timeout != outer.check.connect_timeout
         {
             smtp.targets.insert(0, common.target.clone());
@@ -315,12 +315,12 @@ impl Context<'_> {
             }
             true
         });
-        let Some(session) = session else { return self.void_check(block, "usable `name`") };
+        let Some(session) = session else { return self.incomplete_check(block, "usable `name`") };
         Some(CheckerKind::Bfd(session))
     }
 
     /// Reports a check that lacks a required setting.
-    fn void_check(&mut self, block: &Item, what: &str) -> Option<CheckerKind> {
+    fn incomplete_check(&mut self, block: &Item, what: &str) -> Option<CheckerKind> {
         Language::Incomplete
             .error(format!("`{}` has no {what}", &*block.keyword))
             .at(block.keyword.span, "this checker is not used")

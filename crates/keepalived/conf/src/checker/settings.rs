@@ -210,12 +210,12 @@ pub(super) struct Common {
     pub(super) check: CheckSettings,
     pub(super) target: Target,
     /// The last `connect_ip` is not a valid address.
-    pub(super) is_astray: bool,
+    pub(super) has_invalid_ip: bool,
 }
 
 impl Common {
     pub(super) const fn new(check: CheckSettings, target: Target) -> Self {
-        Self { check, target, is_astray: false }
+        Self { check, target, has_invalid_ip: false }
     }
 }
 
@@ -242,8 +242,8 @@ impl Context<'_> {
             match keyword.name {
                 "connect_ip" => {
                     let read = self.ip(item, keyword);
-                    to.set_ip(read.map_or(to.ip(), |(ip, _)| reached(ip)));
-                    common.is_astray = read.is_none();
+                    to.set_ip(read.map_or(to.ip(), |(ip, _)| unspecified_to_loopback(ip)));
+                    common.has_invalid_ip = read.is_none();
                 }
                 "connect_port" => {
                     to.set_port(self.number(item, keyword).map_or(to.port(), |(port, _)| port));
@@ -285,7 +285,7 @@ impl Context<'_> {
 
 /// Maps the unspecified address to loopback, as the kernel does on connect. In a [`Target`] it would mean the real
 /// server.
-fn reached(ip: IpAddr) -> IpAddr {
+fn unspecified_to_loopback(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),

@@ -85,10 +85,11 @@ impl Context<'_> {
         let crossed = min_length > max_length;
         if reply.as_ref().is_none_or(Vec::is_empty) {
             if written && (reply.is_some() || crossed) {
-                self.idle_lengths(block, crossed);
+                self.warn_of_ignored_lengths(block, crossed);
             }
         } else if crossed {
-            return self.void_check(block, "valid range from min_reply_length to max_reply_length");
+            return self
+                .incomplete_check(block, "valid range from min_reply_length to max_reply_length");
         }
         let reply = reply.map(|pattern| Reply { pattern, min_length, max_length });
         let target = common.target.clone();
@@ -96,7 +97,7 @@ impl Context<'_> {
     }
 
     /// Reports reply lengths without a pattern. Keepalived ignores them, contrary to its manual page.
-    fn idle_lengths(&mut self, block: &Item, crossed: bool) {
+    fn warn_of_ignored_lengths(&mut self, block: &Item, crossed: bool) {
         let text = "the reply length is checked only if `require_reply` has a pattern";
         let diagnostic = Language::NoEffect
             .warning(text)

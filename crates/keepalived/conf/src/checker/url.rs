@@ -9,7 +9,7 @@ use super::settings::{checker, kw};
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::Value::{Bool, Flag};
 use crate::keywords::{Block, BlockId, Field, Keyword, TEXT, U32, int, special};
-use crate::lower::context::{Context, unsigned, whole};
+use crate::lower::context::{Context, parse_integer, unsigned};
 use crate::tree::{Item, Token};
 
 pub(super) const URL: Block = checker(
@@ -122,12 +122,12 @@ impl Context<'_> {
                 _ => self.unhandled(keyword, item),
             }
         }
-        if let Some(most) = regex.max_offset
-            && most < regex.min_offset
+        if let Some(max) = regex.max_offset
+            && max < regex.min_offset
         {
             Language::Conflict
                 .warning(format!(
-                    "no match can start between offsets {} and {most}",
+                    "no match can start between offsets {} and {max}",
                     regex.min_offset
                 ))
                 .at(option.unwrap_or(block.keyword.span), "both offsets are ignored")
@@ -168,9 +168,9 @@ impl Context<'_> {
     /// Parses the regular expression: one word, with quotes and backslashes as in commands.
     fn pattern(&mut self, item: &Item, keyword: &Keyword) -> Option<String> {
         let written = self.argument(item, keyword)?;
-        let told = match item.script_args() {
+        let diagnostic = match item.script_args() {
             Ok([pattern]) => {
-                self.tell_lost_backslash(written);
+                self.warn_of_lost_backslash(written);
                 return Some(pattern.to_string());
             }
             Ok(words) => Language::ExtraWords
@@ -182,12 +182,12 @@ impl Context<'_> {
                 .error("a quote in the expression is never closed")
                 .at(quote, "opened here; the expression is ignored"),
         };
-        told.report_to(self);
+        diagnostic.report_to(self);
         None
     }
 
     /// Warns that `\d` in the file becomes the letter d in the expression.
-    fn tell_lost_backslash(&mut self, written: &Token) {
+    fn warn_of_lost_backslash(&mut self, written: &Token) {
         let mut chars = written.chars();
         while let Some(c) = chars.next() {
             let Some(escaped) = (c == '\\').then(|| chars.next()).flatten() else { continue };
@@ -263,7 +263,7 @@ impl Context<'_> {
 /// `N` or `N-M`, within 100 to 599.
 fn status_range(text: &str) -> Option<(u16, u16)> {
     let number = |text| {
-        let code = whole(text).ok()?;
+        let code = parse_integer(text).ok()?;
         u16::try_from(code).ok().filter(|code| (100..=599).contains(code))
     };
     let (first, last) = text.split_once('-').unwrap_or((text, text));

@@ -14,7 +14,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
     missing_interfaces(subject, static_interfaces(subject.model), found);
     for instance in &subject.model.vrrp {
         for address in instance.all_addresses() {
-            alone(address, found);
+            address_kind(address, found);
             against_interface(subject, instance, address, found);
         }
         no_masks(subject.sources, instance, found);
@@ -29,12 +29,12 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
         missing_interfaces(subject, names, found);
     }
     for address in subject.model.announcements.iter().flat_map(|it| &it.addresses) {
-        alone(address, found);
+        address_kind(address, found);
     }
 }
 
 /// Checks of an address that do not depend on its interface.
-fn alone(address: &Address, found: &mut Diagnostics) {
+fn address_kind(address: &Address, found: &mut Diagnostics) {
     let ip = address.ip();
     let special = match ip {
         IpAddr::V4(ip) if ip.is_multicast() => "a multicast address",
@@ -169,14 +169,14 @@ fn no_masks(sources: &SourceMap, instance: &Instance, found: &mut Diagnostics) {
 fn included_twice(sources: &SourceMap, instance: &Instance, found: &mut Diagnostics) {
     let includes = |span| sources.includes(sources.outermost(span));
     // If a whole instance is read twice, the second copy is ignored.
-    let around: Vec<Span> = includes(instance.name.span).collect();
-    let is_doubled = |include: &Span| {
+    let enclosing: Vec<Span> = includes(instance.name.span).collect();
+    let is_read_twice = |include: &Span| {
         let before = &sources.file(include.file).text()[..include.start as usize];
         let before = before.rsplit('\n').next().unwrap_or_default().trim();
-        !around.contains(include) && !matches!(before, "" | "@standfast")
+        !enclosing.contains(include) && !matches!(before, "" | "@standfast")
     };
     let mut all = instance.vips.iter().flat_map(|address| includes(address.span));
-    let Some(include) = all.find(is_doubled) else { return };
+    let Some(include) = all.find(is_read_twice) else { return };
     Addresses::IncludedTwice
         .warning(format!("a node with Keepalived 2.2.7 rejects this node's adverts for `{}`", instance.name))
         .at(include, "it reads these addresses twice, and expects them twice")

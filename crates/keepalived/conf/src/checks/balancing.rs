@@ -14,8 +14,8 @@ use crate::model::checker::{Checker, CheckerKind};
 use crate::model::{Family, Name, VirtualServer};
 
 pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
-    let mut unverified = Several::default();
-    let mut unchecked = Several::default();
+    let mut unverified = AffectedServers::default();
+    let mut unchecked = AffectedServers::default();
     for vs in &subject.model.virtual_servers {
         for server in &vs.real_servers {
             thresholds(server, found);
@@ -32,12 +32,12 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
         }
         wrong_transport(vs, found);
     }
-    twice(&subject.model.virtual_servers, found);
+    duplicate_services(&subject.model.virtual_servers, found);
     missing_interfaces(subject, found);
     let has_ca = subject.model.ssl.as_ref().is_some_and(|ssl| ssl.ca.is_some());
-    unverified.tell(found, |several| {
+    unverified.report(found, |servers| {
         let advice = Balancing::Unverified
-            .advice(format!("SSL_GET checks of {several} accept any certificate"));
+            .advice(format!("SSL_GET checks of {servers} accept any certificate"));
         if has_ca {
             advice
                 .help("`ca` in the `SSL` block does not enable verification by itself, as in Keepalived")
@@ -46,9 +46,9 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
             advice.help("to verify, add `verify` to SSL_GET or to the `SSL` block, and a `ca FILE`")
         }
     });
-    unchecked.tell(found, |several| {
+    unchecked.report(found, |servers| {
         Balancing::Unchecked
-            .advice(format!("no health check for {several}"))
+            .advice(format!("no health check for {servers}"))
             .help("add a check, at least `TCP_CHECK { }`; without one a dead server keeps getting traffic")
     });
 }
@@ -79,13 +79,13 @@ fn missing_interfaces(subject: &Subject<'_>, found: &mut Diagnostics) {
 
 /// Collects servers with the same finding, which is reported once, at the first of them.
 #[derive(Default)]
-struct Several {
+struct AffectedServers {
     first: Option<Span>,
     count: usize,
     last: Option<Span>,
 }
 
-impl Several {
+impl AffectedServers {
     fn add(&mut self, span: Span) {
         if self.last.replace(span) != Some(span) {
             self.first.get_or_insert(span);
@@ -93,13 +93,13 @@ impl Several {
         }
     }
 
-    fn tell(self, found: &mut Diagnostics, what: impl FnOnce(&str) -> Diagnostic) {
+    fn report(self, found: &mut Diagnostics, finding: impl FnOnce(&str) -> Diagnostic) {
         let Some(span) = self.first else { return };
-        let (several, label) = match self.count {
+        let (servers, label) = match self.count {
             1 => ("a real server".to_owned(), ""),
             n => (format!("{n} real servers"), "the first of them"),
         };
-        what(&several).at(span, label).report_to(found);
+        finding(&servers).at(span, label).report_to(found);
     }
 }
 
@@ -152,7 +152,7 @@ fn wrong_transport(vs: &VirtualServer, found: &mut Diagnostics) {
     }
 }
 
-fn twice(servers: &[VirtualServer], found: &mut Diagnostics) {
+fn duplicate_services(servers: &[VirtualServer], found: &mut Diagnostics) {
     #[derive(PartialEq, Eq, Hash)]
     enum Key<'a> {
         Address(SocketAddr, Protocol),
@@ -171,7 +171,7 @@ fn twice(servers: &[VirtualServer], found: &mut Diagnostics) {
             Entry::Vacant(vacant) => {
                 vacant.insert(vs.span.0);
             }
-            Entry::Occupied(other) => Balancing::Twice
+            Entry::Occupied(other) => Balancing::DuplicateService
                 .warning("duplicate virtual server")
                 .at(vs.span.0, "")
                 .also(*other.get(), "here")

@@ -11,11 +11,11 @@ use crate::model::{Instance, Model, SyncGroup, Tracked, Tracks};
 /// The range of an instance's effective priority.
 pub(crate) struct PriorityRange {
     /// The priority when every tracked item has failed; at least 1.
-    pub(crate) least: i32,
+    pub(crate) min: i32,
     /// The priority when nothing has failed; at most 254.
-    pub(crate) most: i32,
+    pub(crate) max: i32,
     /// The terms as text, as in `100 - 2 - 30`.
-    pub(crate) least_terms: String,
+    pub(crate) min_terms: String,
 }
 
 pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
@@ -31,7 +31,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
 
 /// The priority change when the item is (down, up). Negative weights apply while down, positive ones while up;
 /// `reverse` negates the change.
-fn swing(tracked: &Tracked) -> (i32, i32) {
+fn priority_change(tracked: &Tracked) -> (i32, i32) {
     let weight = tracked.weight;
     let value = i32::from(weight.value);
     let adds = if weight.reverse { -value } else { value };
@@ -45,29 +45,29 @@ pub(crate) fn tracks_of(instance: &Instance, model: &Model) -> Tracks {
 }
 
 /// How far weights can move the priority of an instance.
-pub(crate) fn reach(instance: &Instance, model: &Model) -> PriorityRange {
+pub(crate) fn priority_range(instance: &Instance, model: &Model) -> PriorityRange {
     let base = i32::from(instance.priority.get());
-    let mut reach = PriorityRange { least: base, most: base, least_terms: base.to_string() };
+    let mut range = PriorityRange { min: base, max: base, min_terms: base.to_string() };
     if instance.is_owner() {
-        return reach;
+        return range;
     }
     let tracks = tracks_of(instance, model);
     // A file's value is multiplied by its weight, so any priority is possible.
     if tracks.files.iter().any(|t| t.weight.value != 0) {
-        return PriorityRange { least: 1, most: 254, least_terms: "a file's value".to_owned() };
+        return PriorityRange { min: 1, max: 254, min_terms: "a file's value".to_owned() };
     }
     for tracked in tracks.all() {
-        let (failed, well) = swing(tracked);
-        let least = failed.min(well);
-        reach.least += least;
-        reach.most += failed.max(well);
-        if least < 0 {
-            reach.least_terms.push_str(&format!(" - {}", -least));
+        let (failed, healthy) = priority_change(tracked);
+        let min = failed.min(healthy);
+        range.min += min;
+        range.max += failed.max(healthy);
+        if min < 0 {
+            range.min_terms.push_str(&format!(" - {}", -min));
         }
     }
-    reach.least = reach.least.clamp(1, 254);
-    reach.most = reach.most.clamp(1, 254);
-    reach
+    range.min = range.min.clamp(1, 254);
+    range.max = range.max.clamp(1, 254);
+    range
 }
 
 /// The span of an explicit weight, or else of the tracked name.
@@ -94,8 +94,8 @@ fn weights(instance: &Instance, tracks: &Tracks, found: &mut Diagnostics) {
         return;
     }
     for tracked in weighted {
-        let (failed, well) = swing(tracked);
-        let unclamped = base + failed + well;
+        let (failed, healthy) = priority_change(tracked);
+        let unclamped = base + failed + healthy;
         if (1..=254).contains(&unclamped) {
             continue;
         }
@@ -103,7 +103,7 @@ fn weights(instance: &Instance, tracks: &Tracks, found: &mut Diagnostics) {
         let mut diagnostic = Election::WeightClamped
             .warning(format!(
                 "priority {base} and weight {:+} give {unclamped}, which becomes {limit}",
-                failed + well
+                failed + healthy
             ))
             .at(
                 weight_span(tracked),
@@ -158,8 +158,8 @@ fn sync_group(group: &SyncGroup, model: &Model, found: &mut Diagnostics) {
     let Some((first, others)) = members.split_first() else { return };
     for other in others {
         if other.advert_interval != first.advert_interval {
-            let at = other.place("advert_int");
-            let also = first.place("advert_int");
+            let at = other.span_of("advert_int");
+            let also = first.span_of("advert_int");
             Election::SyncGroupTiming
                 .warning(format!(
                     "`{}` and `{}` are in one sync group and advertise at different intervals",
@@ -172,8 +172,8 @@ fn sync_group(group: &SyncGroup, model: &Model, found: &mut Diagnostics) {
                 .report_to(found);
         }
         if other.preempt != first.preempt {
-            let at = other.place("preempt");
-            let also = first.place("preempt");
+            let at = other.span_of("preempt");
+            let also = first.span_of("preempt");
             let word = |i: &Instance| if i.preempt { "preempts" } else { "does not preempt" };
             Election::SyncGroupTiming
                 .warning(format!(

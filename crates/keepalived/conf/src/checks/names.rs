@@ -47,23 +47,23 @@ fn unused(subject: &Subject<'_>, found: &mut Diagnostics) {
     };
     let checkers =
         || model.virtual_servers.iter().flat_map(|vs| &vs.real_servers).flat_map(|rs| &rs.checkers);
-    let mut say = |name: &Name, keyword: &str, what: &str| {
+    let mut report = |name: &Name, keyword: &str, label: &str| {
         Names::Unused
             .warning(format!("`{keyword} {name}` is never used"))
-            .at(name.span, what.to_owned())
+            .at(name.span, label.to_owned())
             .report_to(found);
     };
     let scripts = tracked(|t| &t.scripts);
     // A misspelt reference has already been reported, with a suggestion.
-    let meant: HashSet<&str> = words
+    let suggested: HashSet<&str> = words
         .iter()
         .filter(|word| model.script(word).is_none())
         .filter_map(|word| closest(word, model.scripts.iter().map(|s| &*s.name)))
         .collect();
     for script in &model.scripts {
         let name = &*script.name;
-        if !scripts.contains(name) && !words.contains(name) && !meant.contains(name) {
-            say(&script.name, "vrrp_script", "no track_script refers to it, so it never runs");
+        if !scripts.contains(name) && !words.contains(name) && !suggested.contains(name) {
+            report(&script.name, "vrrp_script", "no track_script refers to it, so it never runs");
         }
     }
     let mut files = tracked(|t| &t.files);
@@ -73,13 +73,13 @@ fn unused(subject: &Subject<'_>, found: &mut Diagnostics) {
     }));
     for file in &model.track_files {
         if !files.contains(&*file.name) && !words.contains(&*file.name) {
-            say(&file.name, "track_file", "nothing tracks it");
+            report(&file.name, "track_file", "nothing tracks it");
         }
     }
     let processes = tracked(|t| &t.processes);
     for process in &model.track_processes {
         if !processes.contains(&*process.name) && !words.contains(&*process.name) {
-            say(&process.name, "vrrp_track_process", "no track_process refers to it");
+            report(&process.name, "vrrp_track_process", "no track_process refers to it");
         }
     }
     let served: HashSet<&str> = model
@@ -92,7 +92,7 @@ fn unused(subject: &Subject<'_>, found: &mut Diagnostics) {
         .collect();
     for group in &model.virtual_server_groups {
         if !served.contains(&*group.name) {
-            say(&group.name, "virtual_server_group", "no virtual_server refers to it");
+            report(&group.name, "virtual_server_group", "no virtual_server refers to it");
         }
     }
 }

@@ -80,8 +80,8 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
         );
         // With script security on, a script that other users can modify would no longer run.
         let insecure = found.iter().any(|it| it.code == Code::Scripts(Scripts::Insecure));
-        if let Some((place, lines)) = secured(subject, has_default_user).filter(|_| !insecure) {
-            diagnostic = diagnostic.suggest(place, lines);
+        if let Some((at, lines)) = security_lines(subject, has_default_user).filter(|_| !insecure) {
+            diagnostic = diagnostic.suggest(at, lines);
         }
         diagnostic.report_to(found);
     }
@@ -89,7 +89,7 @@ pub(super) fn check(subject: &Subject<'_>, found: &mut Diagnostics) {
         let runs = !not_run.contains(&script.script.span);
         if let Some(check) = script.script.liveness_check().filter(|_| runs) {
             let (program, process) = (check.program.name(), &check.process);
-            Scripts::Answered
+            Scripts::BuiltinCheck
                 .advice(format!("`{program}` is replaced by a built-in process check"))
                 .at(
                     script.script.span,
@@ -145,7 +145,7 @@ fn backslashes(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics
 
 /// The lines that enable script security without changing any script's user, and where to insert them.
 /// `has_default_user`: some scripts run as `keepalived_script`.
-fn secured(subject: &Subject<'_>, has_default_user: bool) -> Option<(Span, String)> {
+fn security_lines(subject: &Subject<'_>, has_default_user: bool) -> Option<(Span, String)> {
     let has_user = has_default_user || subject.model.global.script_user.is_some();
     let lines = |indent: &str| {
         let user = if has_user { String::new() } else { format!("\n{indent}script_user root") };
@@ -177,9 +177,9 @@ pub fn commands_of(model: &Model) -> impl Iterator<Item = &Command> {
 /// Reports `killall -0 PROGRAM` and similar commands whose user may not signal the program.
 fn signals(subject: &Subject<'_>, command: &Command, found: &mut Diagnostics) {
     let program = file_name(command.program());
-    let asks = matches!(program, "killall" | "pkill" | "kill")
+    let sends_signal_0 = matches!(program, "killall" | "pkill" | "kill")
         && command.args().iter().any(|arg| arg == "-0");
-    if !asks {
+    if !sends_signal_0 {
         return;
     }
     let user = match &command.user {
@@ -285,9 +285,9 @@ fn report(
             ScriptProblem::Insecure => Scripts::Insecure,
             // Already reported by the host-independent checks.
             ScriptProblem::Relative | ScriptProblem::ShellSyntax => continue,
-            ScriptProblem::Remark => Scripts::Unknown,
+            ScriptProblem::Remark => Scripts::Remark,
         };
-        let complaint =
+        let affects_status =
             stops && (used == Use::Track || finding.problem != ScriptProblem::NotRunnable);
         let mut diagnostic = if stops && used != Use::Notify {
             code.error(finding.message.clone())
@@ -306,7 +306,7 @@ fn report(
         } else {
             code.advice(finding.message.clone()).at(command.span, "")
         };
-        if complaint {
+        if affects_status {
             diagnostic = diagnostic.class(Class::Complaint);
         }
         if !finding.remedy.is_empty() {
@@ -350,9 +350,9 @@ fn shell_syntax(subject: &Subject<'_>, command: &Command, found: &mut Diagnostic
 }
 
 fn is_shell_syntax(word: &str) -> bool {
-    const SIGNS: [&str; 13] =
+    const OPERATORS: [&str; 13] =
         ["|", "||", "&", "&&", ";", ">", ">>", "<", "<<", "2>&1", "&>", "2>", "then"];
-    SIGNS.contains(&word)
+    OPERATORS.contains(&word)
         || word.starts_with(">/")
         || word.starts_with("2>/")
         || word.starts_with("&>/")

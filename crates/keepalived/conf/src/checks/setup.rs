@@ -33,7 +33,7 @@ pub(crate) fn first<'a>(items: &'a [Item], keyword: &str) -> Option<&'a Item> {
 
 fn mail(subject: &Subject<'_>, found: &mut Diagnostics) {
     let (model, mail) = (subject.model, &subject.model.global.mail);
-    let asked = model
+    let requested = model
         .vrrp
         .iter()
         .map(|i| (i.smtp_alert, i.origin("smtp_alert")))
@@ -48,7 +48,7 @@ fn mail(subject: &Subject<'_>, found: &mut Diagnostics) {
         (false, true) => "no server is configured",
         (false, false) => "",
     };
-    if let (Some((_, origin)), false) = (asked, missing.is_empty())
+    if let (Some((_, origin)), false) = (requested, missing.is_empty())
         && let Some(span) = origin.span()
     {
         Setup::NoRecipients
@@ -57,7 +57,7 @@ fn mail(subject: &Subject<'_>, found: &mut Diagnostics) {
             .help("in global_defs: `notification_email { ADDRESS }` and `smtp_server HOST`")
             .report_to(found);
     }
-    if asked.is_none()
+    if requested.is_none()
         && !real
         && !mail.recipients.is_empty()
         && (!model.vrrp.is_empty() || !model.virtual_servers.is_empty())
@@ -90,7 +90,7 @@ const COMMON: [&str; 16] = [
 ];
 
 fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
-    let mut holds: Option<Span> = None;
+    let mut secret_span: Option<Span> = None;
     // There can be thousands of instances, so index them by name.
     let items: HashMap<&str, &Item> = subject
         .tree
@@ -105,7 +105,7 @@ fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
             Auth::Pass(secret) | Auth::Ah(secret) => secret,
             Auth::Hmac(hmac) => {
                 if hmac.keys.len() > instance.key_files.len() {
-                    holds = holds.or(Some(instance.name.span));
+                    secret_span = secret_span.or(Some(instance.name.span));
                 }
                 continue;
             }
@@ -113,7 +113,7 @@ fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
         let block = items.get(&*instance.name);
         let Some(item) = block.and_then(|item| first(item.items(), "auth_pass")) else { continue };
         let span = item.arg(0).map_or(item.keyword.span, |word| word.span);
-        holds = holds.or(Some(span));
+        secret_span = secret_span.or(Some(span));
         if COMMON.iter().any(|common| common.as_bytes() == secret.bytes()) {
             Setup::WeakPassword
                 .advice(format!("the password of `{}` is a well-known example", instance.name))
@@ -125,7 +125,7 @@ fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
                 .report_to(found);
         }
     }
-    let Some(at) = holds else { return };
+    let Some(at) = secret_span else { return };
     let path = subject.sources.file(at.file).path();
     if let Some(mode) = subject.environment.mode(path).filter(|mode| mode & 0o004 != 0) {
         Setup::ReadableSecret
@@ -217,12 +217,12 @@ fn strict_switched_off(subject: &Subject<'_>, found: &mut Diagnostics) {
         let by_base = it.vmac_xmit_base && it.own_device.is_some() && !it.transport.is_unicast();
         by_base.then_some((it, "sends adverts that this node does not receive", "`vmac_xmit_base`"))
     });
-    let Some((instance, what, left_out)) = affected else { return };
+    let Some((instance, what, dropped)) = affected else { return };
     Setup::StrictInKeepalived
         .warning(format!("a node with Keepalived 2.2.7 {what} for `{}`", instance.name))
         .at(
             line.line_span,
-            format!("2.2.7 treats this as on and drops {left_out}; Standfast does not"),
+            format!("2.2.7 treats this as on and drops {dropped}; Standfast does not"),
         )
         .help("both become MASTER; first remove the line on all nodes at once")
         .report_to(found);
@@ -267,7 +267,7 @@ fn hop_limit(subject: &Subject<'_>, found: &mut Diagnostics) {
         let Transport::Unicast { peers } = &instance.transport else { continue };
         if instance.family == Family::V6
             && instance.origin("unicast_ttl").is_default()
-            && peers.iter().any(|peer| peer.max_ttl.is_some_and(|most| most <= 64))
+            && peers.iter().any(|peer| peer.max_ttl.is_some_and(|max| max <= 64))
         {
             Setup::HopLimitTooHigh
                 .warning("a peer with the same `max_ttl` rejects this node's adverts")
@@ -297,7 +297,7 @@ fn tracked_directories(subject: &Subject<'_>, found: &mut Diagnostics) {
 
 fn empty(subject: &Subject<'_>, found: &mut Diagnostics) {
     let m = subject.model;
-    let runs = m.vrrp.is_empty()
+    let is_empty = m.vrrp.is_empty()
         && m.announcements.is_empty()
         && m.virtual_servers.is_empty()
         && m.bfd_instances.is_empty()
@@ -305,13 +305,13 @@ fn empty(subject: &Subject<'_>, found: &mut Diagnostics) {
         && m.static_routes.is_empty()
         && m.static_rules.is_empty();
     // Invalid blocks have already been reported.
-    let tried = subject.tree.items.iter().any(|item| {
+    let has_blocks = subject.tree.items.iter().any(|item| {
         matches!(
             item.keyword.as_str(),
             "vrrp_instance" | "announce_instance" | "virtual_server" | "bfd_instance"
         )
     });
-    if runs && !tried {
+    if is_empty && !has_blocks {
         Setup::NothingToRun.advice("the configuration defines nothing to run").report_to(found);
     }
 }

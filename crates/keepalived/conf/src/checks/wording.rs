@@ -19,19 +19,19 @@ fn items(list: &[Item], at: Option<BlockId>, found: &mut Diagnostics) {
         let before = found.len();
         for (i, word) in item.words().enumerate() {
             let value = i > 0 || lines;
-            let signs = Signs::of(word);
+            let classes = CharClasses::of(word);
             // A keyword can be a placeholder only if it has a bracket; underscores are normal there.
-            if !value && !signs.has(Signs::BRACKET) {
+            if !value && !classes.has(CharClasses::BRACKET) {
                 continue;
             }
-            if let Some(what) = placeholder_in(word, signs, value && item.block.is_none()) {
+            if let Some(what) = placeholder_in(word, classes, value && item.block.is_none()) {
                 Wording::Placeholder
                     .warning(format!("`{what}` looks like a placeholder"))
                     .at(word.span, "not replaced by a value")
                     .report_to(found);
             }
-            if value && signs.has(Signs::FOREIGN) && !free_text(&item.keyword) {
-                foreign(word, found);
+            if value && classes.has(CharClasses::NON_ASCII) && !free_text(&item.keyword) {
+                non_ascii(word, found);
             }
         }
         if found.len() == before {
@@ -40,7 +40,7 @@ fn items(list: &[Item], at: Option<BlockId>, found: &mut Diagnostics) {
         if found.len() == before
             && let Some(id) = at
         {
-            several(item, id, found);
+            several_keywords(item, id, found);
         }
         if item.block.is_some() {
             items(item.items(), child(at, &item.keyword), found);
@@ -77,28 +77,28 @@ fn free_text(keyword: &str) -> bool {
 
 /// The character classes in a word, computed in one pass so that most words can skip the slower tests.
 #[derive(Clone, Copy)]
-struct Signs(u8);
+struct CharClasses(u8);
 
-impl Signs {
+impl CharClasses {
     /// `<`, `{`, `@` or `%`.
     const BRACKET: u8 = 1;
     /// A character that joins or encloses the parts of a placeholder.
-    const JOINT: u8 = 2;
+    const SEPARATOR: u8 = 2;
     const DOT: u8 = 4;
     /// A letter, or `*` or `?`.
     const LETTER: u8 = 8;
     /// Part of a character that is not ASCII.
-    const FOREIGN: u8 = 16;
+    const NON_ASCII: u8 = 16;
 
     const fn of_byte(byte: u8) -> u8 {
         match byte {
-            b'<' | b'{' | b'@' => Self::BRACKET | Self::JOINT,
+            b'<' | b'{' | b'@' => Self::BRACKET | Self::SEPARATOR,
             b'%' => Self::BRACKET,
-            b'_' | b'-' => Self::JOINT,
+            b'_' | b'-' => Self::SEPARATOR,
             b'.' => Self::DOT,
             b'*' | b'?' => Self::LETTER,
             _ if byte.is_ascii_alphabetic() => Self::LETTER,
-            _ if !byte.is_ascii() => Self::FOREIGN,
+            _ if !byte.is_ascii() => Self::NON_ASCII,
             _ => 0,
         }
     }
@@ -116,24 +116,24 @@ impl Signs {
     };
 
     fn of(word: &str) -> Self {
-        Self(word.bytes().fold(0, |signs, byte| signs | Self::TABLE[usize::from(byte)]))
+        Self(word.bytes().fold(0, |classes, byte| classes | Self::TABLE[usize::from(byte)]))
     }
 
     /// Whether the word has any of these classes.
-    const fn has(self, signs: u8) -> bool {
-        self.0 & signs != 0
+    const fn has(self, classes: u8) -> bool {
+        self.0 & classes != 0
     }
 }
 
 /// The part of a word that looks like a placeholder. An upper-case word counts only as a value, because instance names
 /// are often in upper case.
-fn placeholder_in(word: &str, signs: Signs, value: bool) -> Option<&str> {
+fn placeholder_in(word: &str, classes: CharClasses, value: bool) -> Option<&str> {
     let bytes = word.as_bytes();
-    let telling =
+    let may_be_marker =
         matches!(bytes.first(), Some(b'c' | b'C' | b'r' | b'R' | b'p' | b'P' | b'f' | b'F'))
             && bytes.len() >= 5;
-    let dotted = signs.has(Signs::DOT) && signs.has(Signs::LETTER);
-    if !signs.has(Signs::JOINT) && !telling && !dotted {
+    let dotted = classes.has(CharClasses::DOT) && classes.has(CharClasses::LETTER);
+    if !classes.has(CharClasses::SEPARATOR) && !may_be_marker && !dotted {
         return None;
     }
     for (open, close) in [("<", ">"), ("{{", "}}"), ("{%", "%}"), ("__", "__"), ("@@", "@@")] {
@@ -149,7 +149,7 @@ fn placeholder_in(word: &str, signs: Signs, value: bool) -> Option<&str> {
         }
     }
     let lower = word.to_lowercase();
-    const TELLING: [&str; 9] = [
+    const MARKERS: [&str; 9] = [
         "changeme",
         "change_me",
         "change-me",
@@ -160,7 +160,7 @@ fn placeholder_in(word: &str, signs: Signs, value: bool) -> Option<&str> {
         "placeholder",
         "fixme",
     ];
-    if TELLING.iter().any(|part| lower.contains(part)) {
+    if MARKERS.iter().any(|part| lower.contains(part)) {
         return Some(word);
     }
     let address = word.split('/').next().unwrap_or(word);
@@ -199,11 +199,11 @@ fn placeholder_in(word: &str, signs: Signs, value: bool) -> Option<&str> {
     (value && capitals).then_some(word)
 }
 
-fn foreign(word: &Token, found: &mut Diagnostics) {
-    const SIGNS: &str = "，：；（）＝。！、＃｛｝";
-    if let Some(sign) = word.chars().find(|c| SIGNS.contains(*c)) {
+fn non_ascii(word: &Token, found: &mut Diagnostics) {
+    const FULLWIDTH: &str = "，：；（）＝。！、＃｛｝";
+    if let Some(mark) = word.chars().find(|c| FULLWIDTH.contains(*c)) {
         Wording::Fullwidth
-            .warning(format!("`{sign}` is not an ASCII character"))
+            .warning(format!("`{mark}` is not an ASCII character"))
             .at(word.span, "it is part of the word")
             .help("retype it in ASCII, or remove it; a comment starts with `#`")
             .report_to(found);
@@ -264,7 +264,7 @@ fn punctuation(item: &Item, found: &mut Diagnostics) {
 }
 
 /// Reports a keyword of the block that follows another keyword's argument on the same line.
-fn several(item: &Item, at: BlockId, found: &mut Diagnostics) {
+fn several_keywords(item: &Item, at: BlockId, found: &mut Diagnostics) {
     // Quick test: keywords are in lower case and have more than three characters.
     let word = |word: &&Token| word.len() > 3 && word.as_bytes()[0].is_ascii_lowercase();
     if !item.args.iter().any(|arg| word(&arg)) {
@@ -293,11 +293,11 @@ fn several(item: &Item, at: BlockId, found: &mut Diagnostics) {
 #[cfg(test)]
 mod tests {
     fn placeholder_in(word: &str, value: bool) -> Option<&str> {
-        super::placeholder_in(word, super::Signs::of(word), value)
+        super::placeholder_in(word, super::CharClasses::of(word), value)
     }
 
     #[test]
-    fn placeholders_are_told_from_values() {
+    fn placeholders_are_distinguished_from_values() {
         for (word, found) in [
             ("<interface>", "<interface>"),
             ("<<MASTER/BACKUP>>", "<<MASTER/BACKUP>"),

@@ -71,17 +71,17 @@ findings::family! {
             "The path of the script is relative, so it depends on the daemon's working directory, which is / for a service.";
         ShellSyntax = "SF0705" "shell-syntax":
             "Scripts are started directly, without a shell. `|`, `&&`, `>` and `$HOME` are passed to the program as literal arguments. Put the command into a script file, or use /bin/sh -c '…'.";
-        Unknown = "SF0706" "script-remark":
+        Remark = "SF0706" "script-remark":
             "Information about how the script is found or run.";
         Timeout = "SF0707" "script-timeout":
             "The script may run longer than its interval. Runs do not overlap, as in Keepalived, so failures are detected later than the interval suggests.";
         Signal = "SF0708" "signal-as-other-user":
             "`killall -0`, `pkill -0` and `kill -0` test whether a process can be signalled, and only root can signal the processes of other users. As any other user, the script fails even though the process is running.";
-        Answered = "SF0709" "script-answered":
+        BuiltinCheck = "SF0709" "script-answered":
             "The command only tests whether a process is running. Standfast gets the same result from the kernel without starting the command, and checks again half a second after the process exits. `interval`, `rise`, `fall`, `weight` and `init_fail` work as usual.";
         NoInterpreter = "SF0710" "script-without-interpreter":
             "The interpreter in the script's `#!` line does not exist, often because of Windows line endings. Keepalived counts a check that cannot start as a success, so the problem may have gone unnoticed. Standfast counts it as failed, which causes FAULT if it has no weight. This finding also covers a script without `#!`: a Keepalived built without libmagic, such as Debian's, cannot start it. Standfast runs it with /bin/sh, which may not support bash syntax.";
-        OtherInKeepalived = "SF0711" "script-user-differs":
+        UserDiffers = "SF0711" "script-user-differs":
             "Standfast runs the script as the configured user, and Keepalived does not. Versions 2.2 and 2.3 never run a script whose user or group is numeric or is written as USER:GROUP. They also apply `script_user` only to the scripts below it in global_defs: those above it run as keepalived_script, or else as root. Test the script as its user before you migrate the first node.";
         Backslashes = "SF0712" "script-backslashes":
             "Keepalived 2.2.7 and Standfast resolve the backslashes in a command twice, Keepalived 2.3 once. A command that works with 2.2.7 works in Standfast. One that was written for 2.3 loses quotes or backslashes, so a check may fail on all nodes. Put it into a script file before you migrate the first node.";
@@ -155,7 +155,7 @@ findings::family! {
             "The regular expression cannot be used: it has a syntax error, or uses a feature that only PCRE supports. The check cannot run until it is fixed, and counts as failed unless the quorum needs its server.";
         Transport = "SF1106" "udp-service-checked-by-tcp":
             "Without `protocol`, a virtual server balances UDP. All checks of this one use TCP, so it probably needs `protocol TCP`.";
-        Twice = "SF1107" "virtual-server-twice":
+        DuplicateService = "SF1107" "virtual-server-twice":
             "Two blocks define the same IPVS service. A service can have only one scheduler, one quorum and one list of servers.";
         ClientKey = "SF1108" "unusable-client-certificate":
             "The client certificate of SSL_GET checks, or its key, cannot be used: a file is missing, or the `password` in the `SSL` block does not decrypt the key. These checks cannot run, and count as failed unless the quorum needs their servers.";

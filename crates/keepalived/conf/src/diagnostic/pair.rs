@@ -25,7 +25,7 @@ findings::family! {
             "Two nodes have priority 255. Only one machine can own an address; an owner never yields, so both hold it.";
         Preemption = "SF1011" "pair-preemption":
             "One node preempts and the other does not. Whether the addresses move back after a failure depends on which node recovers.";
-        OnlyHere = "SF1012" "pair-only-here":
+        SingleNode = "SF1012" "pair-only-here":
             "A virtual router or an announced address exists on only one node, so no other node can take over.";
         SyncGroup = "SF1013" "pair-sync-group":
             "Virtual routers are in one sync group on one node but not on the other, so they can end up on different nodes after a failover.";

@@ -32,15 +32,15 @@ pub(super) fn of(line: &str) -> Option<Range<usize>> {
 /// The length of the password at the start of `rest`. It ends at a comment or closing brace that follows white space.
 /// Further words, and a comment character in or before the first word, may be intended as part of it.
 fn length(rest: &str) -> usize {
-    let (mut quoted, mut escaped, mut apart) = (false, false, false);
+    let (mut quoted, mut escaped, mut after_space) = (false, false, false);
     let first = rest.len() - rest.trim_start().len();
     for (at, c) in rest.char_indices().skip_while(|(at, _)| *at < first) {
-        if !quoted && apart && matches!(c, '#' | '!' | '}') {
+        if !quoted && after_space && matches!(c, '#' | '!' | '}') {
             return at;
         }
         quoted ^= c == '"' && !escaped;
         escaped = c == '\\' && !escaped;
-        apart = c.is_whitespace();
+        after_space = c.is_whitespace();
     }
     rest.len()
 }

@@ -11,8 +11,8 @@ const fn kw(name: &'static str, value: Value, default: &'static str, doc: &'stat
 }
 
 /// A range from `min_ms` milliseconds to the largest interval that fits the packet's 32-bit microsecond field.
-const fn from(least: u64) -> Value {
-    Value::Millis { min: least * 1000, max: (u32::MAX / 1000) as u64 * 1000 }
+const fn millis_from(min_ms: u64) -> Value {
+    Value::Millis { min: min_ms * 1000, max: (u32::MAX / 1000) as u64 * 1000 }
 }
 
 pub(super) const BLOCKS: &[Block] = &[Block {
@@ -26,11 +26,11 @@ pub(super) const BLOCKS: &[Block] = &[Block {
             .also(&["neighbour_ip"]),
         kw("source_ip", IP, "the kernel's choice", "Source address.")
             .fills(&Field(|b: &mut BfdInstance| &mut b.source)),
-        kw("min_rx", from(1), "10", "Minimum receive interval.")
+        kw("min_rx", millis_from(1), "10", "Minimum receive interval.")
             .fills(&Field(|b: &mut BfdInstance| &mut b.min_rx)),
-        kw("min_tx", from(1), "10", "Minimum transmit interval.")
+        kw("min_tx", millis_from(1), "10", "Minimum transmit interval.")
             .fills(&Field(|b: &mut BfdInstance| &mut b.min_tx)),
-        kw("idle_tx", from(1000), "1000", "Interval while the session is down.")
+        kw("idle_tx", millis_from(1000), "1000", "Interval while the session is down.")
             .fills(&Field(|b: &mut BfdInstance| &mut b.idle_tx)),
         kw("multiplier", int(1, 255), "5", "Packets missed before the session is down.")
             .fills(&Field(|b: &mut BfdInstance| &mut b.multiplier)),
@@ -45,7 +45,7 @@ pub(super) const BLOCKS: &[Block] = &[Block {
         kw("multihop", Bool, "off", "Use port 4784 instead of 3784.")
             .fills(&Field(|b: &mut BfdInstance| &mut b.multihop))
             .since("2.3"),
-        kw("weight", Value::Weight { most: 253 }, "0", "−253 to 253, as for a script.")
+        kw("weight", Value::Weight { max: 253 }, "0", "−253 to 253, as for a script.")
             .fills(&Field(|b: &mut BfdInstance| &mut b.weight)),
         kw(
             "vrrp",

@@ -455,16 +455,17 @@ const VRRP: &[Keyword] = &[
         "Multicast group of IPv6 adverts.",
     )
     .global(|g| &mut g.vrrp.mcast_group6),
-    for_all("vrrp_version", "version", "2").says("VRRP version; the default for IPv6 is 3."),
-    for_all("vrrp_garp_master_delay", "garp_master_delay", "5")
-        .says("Delay from becoming MASTER to the second set of announcements; 0: no second set."),
+    for_all("vrrp_version", "version", "2").with_doc("VRRP version; the default for IPv6 is 3."),
+    for_all("vrrp_garp_master_delay", "garp_master_delay", "5").with_doc(
+        "Delay from becoming MASTER to the second set of announcements; 0: no second set.",
+    ),
     for_all("vrrp_garp_master_repeat", "garp_master_repeat", "5"),
     for_all("vrrp_garp_master_refresh", "garp_master_refresh", "0")
-        .says("Interval of announcements while MASTER; 0: none."),
+        .with_doc("Interval of announcements while MASTER; 0: none."),
     for_all("vrrp_garp_master_refresh_repeat", "garp_master_refresh_repeat", "1"),
     for_all("vrrp_garp_lower_prio_delay", "garp_lower_prio_delay", "vrrp_garp_master_delay"),
     for_all("vrrp_garp_lower_prio_repeat", "garp_lower_prio_repeat", "vrrp_garp_master_repeat")
-        .says("Announcements in each set after an advert of lower priority; 0: none."),
+        .with_doc("Announcements in each set after an advert of lower priority; 0: none."),
     vrrp(
         "vrrp_garp_interval",
         micros(1, U32_MICROS),
@@ -489,7 +490,7 @@ const VRRP: &[Keyword] = &[
     )
     .global(|g| &mut g.vrrp.min_garp),
     for_all("vrrp_garp_extra_if", "garp_extra_if", "none")
-        .says("Interval (1 to 86400 s) of announcements on other interfaces that have VIPs.")
+        .with_doc("Interval (1 to 86400 s) of announcements on other interfaces that have VIPs.")
         .formerly(&["vrrp_vmac_garp_intvl"]),
     for_all("vrrp_down_timer_adverts", "down_timer_adverts", "3"),
     for_all("vrrp_lower_prio_no_advert", "lower_prio_no_advert", "off"),

@@ -47,7 +47,7 @@ pub enum Role {
     Snmp,
     Dbus,
     /// The keyword is accepted for compatibility, and has no effect.
-    Nobody,
+    Unused,
 }
 
 impl Role {
@@ -61,7 +61,7 @@ impl Role {
             Self::Mail => "mail",
             Self::Snmp => "snmp",
             Self::Dbus => "dbus",
-            Self::Nobody => "nobody",
+            Self::Unused => "nobody",
         }
     }
 }
@@ -114,7 +114,7 @@ pub enum Value {
     /// `NUMBER [reverse]`.
     Weight {
         /// The range is `-max..=max`.
-        most: i64,
+        max: i64,
     },
     /// One of these words.
     Choice(&'static [&'static str]),
@@ -150,7 +150,7 @@ pub enum Value {
 /// or "minimum", which must not block a reload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Zero {
-    Wrong,
+    Invalid,
     /// Treated as 1, with a warning.
     One,
     /// The line is ignored, with a warning.
@@ -228,7 +228,7 @@ impl Keyword {
             aliases: &[],
             old_names: &[],
             alone: None,
-            zero: Zero::Wrong,
+            zero: Zero::Invalid,
             nearest: false,
             exact: false,
             once: false,
@@ -249,7 +249,7 @@ impl Keyword {
     }
 
     /// Replaces the description of the row that this one is derived from.
-    pub(crate) const fn says(mut self, doc: &'static str) -> Self {
+    pub(crate) const fn with_doc(mut self, doc: &'static str) -> Self {
         self.doc = doc;
         self
     }
@@ -267,7 +267,7 @@ impl Keyword {
     }
 
     /// One copy of the keyword for each alias and former name.
-    fn by_other_names(&self) -> impl Iterator<Item = Self> {
+    fn aliases_and_old_names(&self) -> impl Iterator<Item = Self> {
         let aliases = self.aliases.iter().map(|name| (name, Standing::Alias(self.name)));
         let old_names = self.old_names.iter().map(|name| (name, Standing::Deprecated(self.name)));
         aliases.chain(old_names).map(|(name, standing)| Self { name, standing, ..*self })
@@ -282,14 +282,14 @@ impl Keyword {
     /// Marks the keyword as having no effect.
     pub const fn ignored(mut self, why: &'static str) -> Self {
         self.standing = Standing::Ignored(why);
-        self.role = Role::Nobody;
+        self.role = Role::Unused;
         self
     }
 
     /// Marks the keyword as removed from Keepalived.
     pub(crate) const fn obsolete(mut self, advice: &'static str) -> Self {
         self.standing = Standing::Obsolete(advice);
-        self.role = Role::Nobody;
+        self.role = Role::Unused;
         self
     }
 
@@ -332,20 +332,20 @@ impl Keyword {
     }
 
     /// Stores the value in a field of the global settings.
-    pub(crate) const fn global(mut self, place: fn(&mut Global) -> &mut dyn Slot) -> Self {
-        self.target = Target::Global(place);
+    pub(crate) const fn global(mut self, field: fn(&mut Global) -> &mut dyn Slot) -> Self {
+        self.target = Target::Global(field);
         self
     }
 
     /// Stores the value in a field of the `vrrp_instance`.
-    pub(crate) const fn instance(mut self, place: fn(&mut Instance) -> &mut dyn Slot) -> Self {
-        self.target = Target::Instance(place);
+    pub(crate) const fn instance(mut self, field: fn(&mut Instance) -> &mut dyn Slot) -> Self {
+        self.target = Target::Instance(field);
         self
     }
 
     /// Stores the value in a field of the block's model.
-    pub(crate) const fn fills<T: 'static>(mut self, place: &'static Field<T>) -> Self {
-        self.target = Target::Field(place);
+    pub(crate) const fn fills<T: 'static>(mut self, field: &'static Field<T>) -> Self {
+        self.target = Target::Field(field);
         self
     }
 
@@ -543,7 +543,7 @@ pub fn block(id: BlockId) -> &'static Block {
 
 /// Blocks that have a keyword of this name.
 pub fn blocks_with(name: &str) -> &'static [BlockId] {
-    INDEX.homes.get(name).map_or(&[], Vec::as_slice)
+    INDEX.blocks_by_keyword.get(name).map_or(&[], Vec::as_slice)
 }
 
 /// Uses a fast hash, because every line needs a look-up.
@@ -551,7 +551,7 @@ pub fn blocks_with(name: &str) -> &'static [BlockId] {
 struct Index {
     blocks: FxHashMap<BlockId, (&'static Block, Vec<&'static Keyword>)>,
     keywords: FxHashMap<(BlockId, &'static str), &'static Keyword>,
-    homes: FxHashMap<&'static str, Vec<BlockId>>,
+    blocks_by_keyword: FxHashMap<&'static str, Vec<BlockId>>,
 }
 
 static INDEX: LazyLock<Index> = LazyLock::new(|| {
@@ -560,12 +560,12 @@ static INDEX: LazyLock<Index> = LazyLock::new(|| {
         let mut keywords = Vec::new();
         for row in block.rows() {
             keywords.push(row);
-            keywords.extend(row.by_other_names().map(|other| &*Box::leak(Box::new(other))));
+            keywords.extend(row.aliases_and_old_names().map(|other| &*Box::leak(Box::new(other))));
         }
         for keyword in &keywords {
             index.keywords.insert((block.id, keyword.name), keyword);
             if !matches!(block.content, Content::Options(_)) {
-                index.homes.entry(keyword.name).or_default().push(block.id);
+                index.blocks_by_keyword.entry(keyword.name).or_default().push(block.id);
             }
         }
         index.blocks.insert(block.id, (block, keywords));

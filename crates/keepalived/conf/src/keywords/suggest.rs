@@ -58,9 +58,9 @@ pub fn suggest(at: BlockId, word: &str) -> Option<Suggestion> {
     if let Some((_, why)) = FOREIGN.iter().find(|(foreign, _)| *foreign == word) {
         return Some(Suggestion::Foreign(why));
     }
-    let homes = blocks_with(word);
-    if !homes.is_empty() {
-        return Some(Suggestion::Elsewhere(homes.to_vec()));
+    let blocks = blocks_with(word);
+    if !blocks.is_empty() {
+        return Some(Suggestion::Elsewhere(blocks.to_vec()));
     }
     similar(block, word).map(Suggestion::Similar)
 }
@@ -75,15 +75,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_typing_error_finds_its_keyword() {
-        let meant = |word| Some(Suggestion::Similar(Guess { word, is_certain: true }));
-        assert_eq!(suggest(BlockId::VrrpInstance, "priorty"), meant("priority"));
-        assert_eq!(suggest(BlockId::Root, "vvrp_script"), meant("vrrp_script"));
+    fn typo_suggests_the_closest_keyword() {
+        let similar_to = |word| Some(Suggestion::Similar(Guess { word, is_certain: true }));
+        assert_eq!(suggest(BlockId::VrrpInstance, "priorty"), similar_to("priority"));
+        assert_eq!(suggest(BlockId::Root, "vvrp_script"), similar_to("vrrp_script"));
         assert_eq!(suggest(BlockId::VrrpInstance, "xyzzy"), None);
     }
 
     #[test]
-    fn a_foreign_letter_is_seen_through() {
+    fn homoglyph_suggests_the_ascii_keyword() {
         assert_eq!(
             suggest(BlockId::VrrpInstance, "prеempt"),
             Some(Suggestion::Homoglyph("preempt"))
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_of_another_block_is_sent_home() {
+    fn keyword_of_another_block_suggests_that_block() {
         assert_eq!(
             suggest(BlockId::Root, "delay_loop").map(|s| matches!(s, Suggestion::Elsewhere(_))),
             Some(true)

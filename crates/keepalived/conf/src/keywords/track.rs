@@ -43,7 +43,7 @@ pub(super) const BLOCKS: &[Block] = &[
             ).zero(Zero::One).fills(&Field(|s: &mut TrackScript| &mut s.timeout)),
             kw(
                 "weight",
-                Value::Weight { most: 253 },
+                Value::Weight { max: 253 },
                 "0", "−253 to 253. 0: failure is FAULT; positive: added while it succeeds; negative: subtracted while it fails.",
             ).fills(&Field(|s: &mut TrackScript| &mut s.weight)).nearest(),
             kw("rise", int(1, U32), "1", "Consecutive successes before the script counts as up.").fills(&Field(|s: &mut TrackScript| &mut s.rise)).zero(Zero::One),
@@ -73,7 +73,7 @@ pub(super) const BLOCKS: &[Block] = &[
             ).fills(&Field(|p: &mut TrackProcess| &mut p.param_match)),
             kw(
                 "weight",
-                Value::Weight { most: 254 },
+                Value::Weight { max: 254 },
                 "0", "−254 to 254, as for a script.",
             ).fills(&Field(|p: &mut TrackProcess| &mut p.weight)).lenient().once(),
             kw("quorum", int(1, 65_535), "1", "Minimum number of processes.").fills(&Field(|p: &mut TrackProcess| &mut p.quorum)),
@@ -96,7 +96,7 @@ pub(super) const BLOCKS: &[Block] = &[
             kw("file", Path, "", "Path of the file. Required.").fills(&Field(|f: &mut TrackFile| &mut f.path)).lenient().once(),
             kw(
                 "weight",
-                Value::Weight { most: 254 },
+                Value::Weight { max: 254 },
                 "1", "−254 to 254: multiplies the number; −254 or less is FAULT. 0: any number but 0 is FAULT.",
             ).fills(&Field(|f: &mut TrackFile| &mut f.weight)).lenient().once(),
             kw(

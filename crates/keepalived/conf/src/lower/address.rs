@@ -39,7 +39,7 @@ impl Context<'_> {
                 kernel.preferred_lft = 0;
             }
         }
-        let held = ManagedAddress {
+        let managed = ManagedAddress {
             network,
             prefix_written,
             interface: None,
@@ -48,14 +48,14 @@ impl Context<'_> {
             vmac: None,
             kernel,
         };
-        let mut address = Address::new(held, item.line_span);
-        let mut wrong = false;
+        let mut address = Address::new(managed, item.line_span);
+        let mut is_invalid = false;
         while let Some(word) = words.next() {
-            wrong |= self.address_option(&mut address, word, &mut words, is_static).is_none();
+            is_invalid |= self.address_option(&mut address, word, &mut words, is_static).is_none();
         }
-        if wrong {
-            if let Some(told) = self.diagnostics.last_mut() {
-                told.help.push(format!("until then {} is not set", network.address));
+        if is_invalid {
+            if let Some(last) = self.diagnostics.last_mut() {
+                last.help.push(format!("until then {} is not set", network.address));
             }
             return None;
         }
@@ -99,14 +99,14 @@ impl Context<'_> {
             self.unknown_option(word, BlockId::AddressOptions, "an address");
             // The next word is probably the option's value, so skip it without another finding.
             let options = block(BlockId::AddressOptions);
-            let meant = similar(options, word).and_then(|guess| options.find(guess.word));
+            let intended = similar(options, word).and_then(|guess| options.find(guess.word));
             let is_option = words.peek().is_some_and(|next| options.find(next).is_some());
-            if meant.is_some_and(|keyword| keyword.value != Value::Flag) && !is_option {
+            if intended.is_some_and(|keyword| keyword.value != Value::Flag) && !is_option {
                 words.next();
             }
             return Some(());
         };
-        let wrong_place = match (keyword.name, is_static) {
+        let valid_only_in = match (keyword.name, is_static) {
             ("use_vmac", true) => Some("an address of a vrrp_instance"),
             ("track_group", false) => Some("a static address"),
             _ => None,
@@ -148,20 +148,20 @@ impl Context<'_> {
                         }
                         address.kernel.label = (!value.is_empty()).then(|| value.to_string());
                     }
-                    "peer" => self.other_end(address, value),
+                    "peer" => self.peer_address(address, value),
                     "preferred_lft" => {
                         address.kernel.preferred_lft = self.lifetime(value).unwrap_or(FOREVER);
                     }
-                    "track_group" if wrong_place.is_none() => {
+                    "track_group" if valid_only_in.is_none() => {
                         address.track_group = Some(Name::new(&**value, value.span));
                     }
                     _ => {}
                 }
             }
         }
-        if let Some(right) = wrong_place {
+        if let Some(context) = valid_only_in {
             Language::UnknownOption
-                .error(format!("`{}` is an option of {right}", keyword.name))
+                .error(format!("`{}` is an option of {context}", keyword.name))
                 .at(word.span, "ignored")
                 .report_to(self);
         }
@@ -201,7 +201,7 @@ impl Context<'_> {
     }
 
     /// Parses `peer`. If the peer is invalid, the address is set without it.
-    fn other_end(&mut self, address: &mut Address, token: &Token) {
+    fn peer_address(&mut self, address: &mut Address, token: &Token) {
         let family = address.network.family();
         match parse_network(token) {
             Ok((peer, _)) if peer.family() == family => {

@@ -49,12 +49,12 @@ impl Context<'_> {
     /// Whether an address can be announced. Reports a network prefix, and an address that is assigned to another
     /// interface.
     fn is_host(&mut self, address: &Address) -> bool {
-        let whole = match address.family() {
+        let host_prefix = match address.family() {
             Family::V4 => 32,
             Family::V6 => 128,
         };
-        let (message, label) = if address.network.prefix != whole {
-            (format!("{} is announced as a host, /{whole}", address.network), "ignored")
+        let (message, label) = if address.network.prefix != host_prefix {
+            (format!("{} is announced as a host, /{host_prefix}", address.network), "ignored")
         } else if let Some(dev) = &address.dev {
             (format!("{} cannot be on {dev}", address.ip()), "it has a dedicated interface")
         } else if address.use_vmac {

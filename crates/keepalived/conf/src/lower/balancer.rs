@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use findings::source::Span;
 use netlink::ipvs::{Forwarding, Protocol, SCHEDULERS, SchedulerFlags};
 
-use super::context::{Context, plain, unsigned};
+use super::context::{Context, unsigned, value_of};
 use super::literal;
 use super::server::{Seen, ServerDefaults};
 use super::slot::Slot;
@@ -31,11 +31,11 @@ impl Context<'_> {
     }
 
     /// Parses a port. Of a word such as `80,` the leading digits are used, as in Keepalived.
-    pub(super) fn port(&mut self, token: &Token, least: i64) -> Option<u16> {
+    pub(super) fn port(&mut self, token: &Token, min: i64) -> Option<u16> {
         let digits = literal::leading_digits(token);
         if digits.len() < token.len()
             && let Ok(port) = digits.parse::<u16>()
-            && i64::from(port) >= least
+            && i64::from(port) >= min
         {
             Language::BadNumber
                 .error(format!("`port` needs a number, not `{}`", &**token))
@@ -45,7 +45,7 @@ impl Context<'_> {
                 .report_to(self);
             return Some(port);
         }
-        let (port, _) = self.integer_token(token, "port", least, 65_535)?;
+        let (port, _) = self.integer_token(token, "port", min, 65_535)?;
         u16::try_from(port).ok()
     }
 
@@ -76,7 +76,7 @@ impl Context<'_> {
         model: &Model,
     ) -> Option<VirtualServer> {
         let service = self.service(block, keyword);
-        let readable = service.is_some();
+        let has_service = service.is_some();
         let mut vs = VirtualServer::new(service.unwrap_or(Service::FwMark(0)), block.line_span);
         let global = &model.global;
         let alert = global.smtp_alert(("smtp_alert_checker", global.mail.alert_checker));
@@ -102,12 +102,12 @@ impl Context<'_> {
             if keyword.name == "real_server" {
                 if self.argument(item, keyword).is_some() {
                     let above = vs.origins.of("lb_kind").span().map(|_| vs.forwarding);
-                    servers.push((item, self.place(&item.args), above));
+                    servers.push((item, self.server_endpoint(&item.args), above));
                 }
             } else if keyword.name == "ip_family" {
                 let word = self.argument(item, keyword);
                 family = word.and_then(|word| self.family_word(word)).or(family);
-            } else if let Some(at) = self.take(&mut vs, item, keyword) {
+            } else if let Some(at) = self.store(&mut vs, item, keyword) {
                 vs.origins.written(keyword.setting(), at);
             } else if !self.fill(&mut defaults.server, item, keyword)
                 && !self.fill(&mut defaults.checks, item, keyword)
@@ -117,13 +117,13 @@ impl Context<'_> {
                 self.unhandled(keyword, item);
             }
         }
-        let usable = readable && servers.iter().any(|(_, place, _)| place.is_some());
+        let usable = has_service && servers.iter().any(|(_, endpoint, _)| endpoint.is_some());
         if usable {
-            let of_servers = family_of_servers(&vs, &servers, mask.is_some());
-            self.settle_service(&mut vs, family, of_servers);
-            self.settle_granularity(&mut vs, mask);
-        } else if readable {
-            self.useless(&vs, "no real servers");
+            let servers_family = family_of_servers(&vs, &servers, mask.is_some());
+            self.resolve_service(&mut vs, family, servers_family);
+            self.check_granularity(&mut vs, mask);
+        } else if has_service {
+            self.report_unused(&vs, "no real servers");
         }
         vs.delay_loop = defaults.checks.delay_loop;
         defaults.checks.script_timeout = vs.delay_loop;
@@ -131,24 +131,24 @@ impl Context<'_> {
         vs.alpha = defaults.checks.alpha;
         vs.real_servers.reserve_exact(servers.len());
         let mut seen = Seen::default();
-        for (item, place, above) in servers {
+        for (item, endpoint, above) in servers {
             defaults.server.forwarding = above.unwrap_or(vs.forwarding);
-            let place = place.filter(|_| usable);
-            let server = self.real_server(item, place, &mut vs, &defaults, &mut seen);
+            let endpoint = endpoint.filter(|_| usable);
+            let server = self.real_server(item, endpoint, &mut vs, &defaults, &mut seen);
             vs.real_servers.extend(server);
         }
         if !usable {
             return None;
         }
         if vs.real_servers.is_empty() {
-            self.useless(&vs, "no usable real server");
+            self.report_unused(&vs, "no usable real server");
             return None;
         }
-        self.settle_quorum(&mut vs);
+        self.limit_quorum(&mut vs);
         Some(vs)
     }
 
-    fn useless(&mut self, vs: &VirtualServer, has: &str) {
+    fn report_unused(&mut self, vs: &VirtualServer, has: &str) {
         let title = Title(&vs.service);
         // Only a warning: generated files contain such a service while it has no servers, and that must not block a
         // reload.
@@ -171,26 +171,26 @@ impl Context<'_> {
                 let found = self.find(Kind::Group, name);
                 // Keepalived resolves groups at the end, and does not report a missing one.
                 let reported = std::mem::replace(&mut self.diagnostics, before).into_vec();
-                let later = self.names.later(Kind::Group, name);
+                let later = self.names.is_defined_anywhere(Kind::Group, name);
                 if found.is_none() && !later {
                     self.diagnostics.extend(reported.into_iter().map(Diagnostic::unnoticed));
                     return None;
                 }
                 Some(Service::Group(Name::new(&**name, name.span)))
             }
-            _ => self.endpoint(&block.args).map(Service::Address),
+            _ => self.socket_address(&block.args).map(Service::Address),
         }
     }
 
     /// `IP [PORT]`; port 0 if it is not written.
-    pub(super) fn endpoint(&mut self, words: &[Token]) -> Option<SocketAddr> {
+    pub(super) fn socket_address(&mut self, words: &[Token]) -> Option<SocketAddr> {
         let token = words.first()?;
         let (ip, _) = self.ip_token(token, "the address", &[4, 6])?;
-        self.endpoint_at(ip, words)
+        self.socket_address_of(ip, words)
     }
 
     /// Parses the port that follows the address.
-    pub(super) fn endpoint_at(&mut self, ip: IpAddr, words: &[Token]) -> Option<SocketAddr> {
+    pub(super) fn socket_address_of(&mut self, ip: IpAddr, words: &[Token]) -> Option<SocketAddr> {
         let port = match words.get(1) {
             None => 0,
             Some(token) => self.port(token, 0)?,
@@ -215,13 +215,13 @@ impl Context<'_> {
                 }
             }
             "lb_kind" | "lvs_method" => {
-                vs.forwarding = plain(self.forwarding(item, keyword)).unwrap_or(vs.forwarding);
+                vs.forwarding = value_of(self.forwarding(item, keyword)).unwrap_or(vs.forwarding);
             }
             "protocol" => {
                 let known =
                     [("TCP", Protocol::Tcp), ("UDP", Protocol::Udp), ("SCTP", Protocol::Sctp)];
                 let read = self.choice_in_any_case(item, keyword, &known, "UDP is used");
-                vs.protocol = plain(read).unwrap_or(vs.protocol);
+                vs.protocol = value_of(read).unwrap_or(vs.protocol);
             }
             "hashed" | "sh-port" | "sh-fallback" | "mh-port" | "mh-fallback" => {
                 self.scheduler_flag(vs, item, keyword);
@@ -290,7 +290,7 @@ impl Context<'_> {
         match (keyword.name, &mut vs.sorry_server) {
             ("sorry_server", sorry) => {
                 if self.argument(item, keyword).is_some()
-                    && let Some(address) = self.endpoint(&item.args)
+                    && let Some(address) = self.socket_address(&item.args)
                 {
                     // This discards the settings of a previous sorry server.
                     let above = vs.origins.of("lb_kind").span();
@@ -321,7 +321,7 @@ impl Context<'_> {
 
     /// Applies the rules that span several settings of a virtual server. `family` is `ip_family`; `servers` is the
     /// family that its real servers imply.
-    fn settle_service(
+    fn resolve_service(
         &mut self,
         vs: &mut VirtualServer,
         family: Option<Family>,
@@ -329,8 +329,8 @@ impl Context<'_> {
     ) {
         vs.family = self.family_of(vs, family, servers);
         self.check_protocol(vs);
-        self.tell_default(vs, "lb_algo", "wlc");
-        self.tell_default(vs, "lb_kind", "NAT");
+        self.warn_of_default(vs, "lb_algo", "wlc");
+        self.warn_of_default(vs, "lb_kind", "NAT");
         // Port 0 is every port, and that needs persistence.
         let every_port = matches!(&vs.service, Service::Address(address) if address.port() == 0);
         if every_port && vs.persistence_timeout.is_none() {
@@ -365,7 +365,7 @@ impl Context<'_> {
 
     /// Drops a `persistence_granularity` that is written as a mask (at `mask`) from an IPv6 service. As a prefix length
     /// it would send all clients of a provider to one server.
-    fn settle_granularity(&mut self, vs: &mut VirtualServer, mask: Option<Span>) {
+    fn check_granularity(&mut self, vs: &mut VirtualServer, mask: Option<Span>) {
         if let (Some(span), Family::V6) = (mask, vs.family)
             && vs.persistence_granularity.take().is_some()
         {
@@ -418,7 +418,7 @@ impl Context<'_> {
         }
     }
 
-    fn tell_default(&mut self, vs: &VirtualServer, keyword: &str, default: &str) {
+    fn warn_of_default(&mut self, vs: &VirtualServer, keyword: &str, default: &str) {
         if vs.origins.of(keyword).is_default() {
             Language::DefaultUsed
                 .warning(format!("{} has no `{keyword}`", Title(&vs.service)))
@@ -428,7 +428,7 @@ impl Context<'_> {
     }
 
     /// The quorum cannot be above the weight of all real servers, the hysteresis must be below it.
-    fn settle_quorum(&mut self, vs: &mut VirtualServer) {
+    fn limit_quorum(&mut self, vs: &mut VirtualServer) {
         // The number of servers behind a DNS name is not known yet.
         let named = vs.real_servers.iter().any(|server| server.address().is_none());
         let weights = vs.real_servers.iter().flat_map(|server| {
@@ -448,25 +448,29 @@ impl Context<'_> {
             }
             diagnostic.report_to(self);
         }
-        let (value, most) = (vs.hysteresis, vs.quorum.saturating_sub(1));
-        if let (true, Some(span)) = (value > most, vs.origins.of("hysteresis").span()) {
+        let (value, max) = (vs.hysteresis, vs.quorum.saturating_sub(1));
+        if let (true, Some(span)) = (value > max, vs.origins.of("hysteresis").span()) {
             Language::OutOfRange
                 .warning(format!("the hysteresis of {title} must be below its quorum"))
-                .at(span, format!("{value} is not below {}; {most} is used", vs.quorum))
+                .at(span, format!("{value} is not below {}; {max} is used", vs.quorum))
                 .report_to(self);
-            vs.hysteresis = most;
+            vs.hysteresis = max;
         }
     }
 }
 
 /// A `real_server` block, its host and port if they are valid, and the `lb_kind` above it.
-type Placed<'i> = (&'i Item, Option<(Host, u16)>, Option<Forwarding>);
+type ServerBlock<'i> = (&'i Item, Option<(Host, u16)>, Option<Forwarding>);
 
 /// The family of the first server that is not tunnelled. A tunnel may lead to either family, so tunnelled servers
 /// decide only if all agree, and never for a group. `persistence_granularity` takes precedence over them if it fits
 /// only one family; `mask`: it is written as a mask.
-fn family_of_servers(vs: &VirtualServer, servers: &[Placed<'_>], mask: bool) -> Option<Family> {
-    let is_tunnel = |(block, _, above): &Placed<'_>| {
+fn family_of_servers(
+    vs: &VirtualServer,
+    servers: &[ServerBlock<'_>],
+    mask: bool,
+) -> Option<Family> {
+    let is_tunnel = |(block, _, above): &ServerBlock<'_>| {
         let own = block.items().iter().rfind(|it| &*it.keyword == "lvs_method");
         let inherited = matches!(above.unwrap_or(vs.forwarding), Forwarding::Tunnel(_));
         own.and_then(|it| it.args.first()).map_or(inherited, |word| &**word == "TUN")

@@ -12,9 +12,9 @@ const NAME_MAX: usize = 31;
 
 /// Whether the neighbour may treat both as one session, which they would then bring down in turn. Without a source
 /// address the kernel may choose the other session's. `multihop` uses another port.
-fn are_twins(a: &BfdInstance, b: &BfdInstance) -> bool {
-    let may_meet = (a.source.is_none() || b.source.is_none()) && a.multihop == b.multihop;
-    a.neighbor == b.neighbor && (a.source == b.source || may_meet)
+fn are_duplicates(a: &BfdInstance, b: &BfdInstance) -> bool {
+    let may_collide = (a.source.is_none() || b.source.is_none()) && a.multihop == b.multihop;
+    a.neighbor == b.neighbor && (a.source == b.source || may_collide)
 }
 
 impl Context<'_> {
@@ -32,7 +32,7 @@ impl Context<'_> {
             return None;
         }
         let mut bfd = BfdInstance::new(name);
-        let origins = self.block(BlockId::BfdInstance, block, &mut bfd, Self::nothing_else);
+        let origins = self.block(BlockId::BfdInstance, block, &mut bfd, Self::reject_unhandled);
         let name = &bfd.name;
         let Some(neighbor_span) = origins.of("neighbor_ip").span() else {
             Language::Incomplete
@@ -51,17 +51,17 @@ impl Context<'_> {
                 .report_to(self);
             return None;
         }
-        if let Some(twin) = others.iter().find(|other| are_twins(other, &bfd)) {
-            let used = match twin.source == bfd.source {
+        if let Some(duplicate) = others.iter().find(|other| are_duplicates(other, &bfd)) {
+            let used = match duplicate.source == bfd.source {
                 true => "this one is used",
                 false => {
                     "this one is used; without `source_ip` a session covers all local addresses"
                 }
             };
             Language::DuplicateEntry
-                .error(format!("`bfd_instance {}` has the same addresses", twin.name))
+                .error(format!("`bfd_instance {}` has the same addresses", duplicate.name))
                 .at(neighbor_span, "not used")
-                .also(twin.name.span, used)
+                .also(duplicate.name.span, used)
                 .report_to(self);
             return None;
         }
@@ -72,7 +72,7 @@ impl Context<'_> {
             (bfd.to_vrrp, bfd.to_checkers) = (true, true);
         }
         if !bfd.to_checkers {
-            self.names.sessions_of_vrrp.insert(bfd.name.text.as_str().into(), bfd.name.span);
+            self.names.vrrp_only_sessions.insert(bfd.name.text.as_str().into(), bfd.name.span);
         }
         Some(bfd)
     }
@@ -82,7 +82,7 @@ impl Context<'_> {
         if self.find(Kind::Bfd, token).is_none() {
             return false;
         }
-        let Some(&span) = self.names.sessions_of_vrrp.get(&token.text) else { return true };
+        let Some(&span) = self.names.vrrp_only_sessions.get(&token.text) else { return true };
         Language::UnknownName
             .error(format!("`bfd_instance {}` reports to VRRP only", &**token))
             .at(token.span, "ignored")

@@ -60,7 +60,7 @@ impl Context<'_> {
         self.ah_start(i);
         self.preemption(i);
         self.addresses(i);
-        self.own_tracks(i);
+        self.drop_ineffective_tracks(i);
         Some(instance)
     }
 
@@ -91,7 +91,7 @@ impl Context<'_> {
         };
         match i.origin("version").written_at() {
             Some(span) if i.strict => {
-                self.strict_says(i, Some(span), "IPv6 needs version 3", "3 is used");
+                self.report_strict(i, Some(span), "IPv6 needs version 3", "3 is used");
                 i.force("version", because).version = Version::V3;
             }
             // As in Keepalived, a version that is set in the instance itself is honoured.
@@ -111,11 +111,11 @@ impl Context<'_> {
     fn interval(&mut self, i: &mut Instance) {
         let Some(span) = i.origin("advert_int").written_at() else { return };
         let micros = u64::try_from(i.advert_interval.as_micros()).unwrap_or(u64::MAX);
-        let (unit, most) = match i.version {
+        let (unit, max) = match i.version {
             Version::V2 => (1_000_000, 255),
             Version::V3 => (10_000, V3_MAX),
         };
-        let count = (micros.saturating_add(unit / 2) / unit).clamp(1, most);
+        let count = (micros.saturating_add(unit / 2) / unit).clamp(1, max);
         let rounded = count * unit;
         if rounded != micros {
             let why = match i.version {
@@ -218,7 +218,7 @@ impl Context<'_> {
             return Auth::None;
         }
         if instance.strict {
-            self.strict_says(instance, Some(span), "there is no authentication", "dropped");
+            self.report_strict(instance, Some(span), "there is no authentication", "dropped");
             return Auth::None;
         }
         if ah { Auth::Ah(password) } else { Auth::Pass(password) }

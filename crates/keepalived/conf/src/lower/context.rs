@@ -4,12 +4,12 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 use std::time::Duration;
 
-pub(crate) use super::literal::{NetworkError, micros, parse_network, unsigned, whole};
+pub(crate) use super::literal::{NetworkError, micros, parse_integer, parse_network, unsigned};
 use findings::Collector;
 use findings::meant::guess;
 use findings::source::Span;
 
-use super::literal::{self, NotWhole, boolean};
+use super::literal::{self, IntegerError, boolean};
 use super::names::{NameKind, NameTables, builtin};
 use super::track::Names;
 use crate::diagnostic::{Class, Diagnostic, Diagnostics, IntoDiagnostic, Keepalived, Language};
@@ -21,7 +21,7 @@ use crate::tree::{Item, Token};
 pub(crate) type Written<T> = Option<(T, Span)>;
 
 /// Discards the span.
-pub(crate) fn plain<T>(read: Written<T>) -> Option<T> {
+pub(crate) fn value_of<T>(read: Written<T>) -> Option<T> {
     read.map(|(value, _)| value)
 }
 
@@ -105,7 +105,7 @@ impl<'a> Context<'a> {
     pub(crate) fn integer(&mut self, item: &Item, keyword: &Keyword) -> Written<i64> {
         let Value::Int { min, max, .. } = keyword.value else { return None };
         if let (None, Some(alone)) = (item.args.first(), keyword.alone) {
-            return whole(alone).ok().map(|number| (number, item.keyword.span));
+            return parse_integer(alone).ok().map(|number| (number, item.keyword.span));
         }
         let token = &*self.numeric_argument(item, keyword)?;
         if self.takes_zero(token, keyword) {
@@ -121,36 +121,39 @@ impl<'a> Context<'a> {
         keyword: &Keyword,
     ) -> Option<Cow<'i, Token>> {
         let token = self.argument(item, keyword)?;
-        Some(self.without_tail(token, keyword))
+        Some(self.without_suffix(token, keyword))
     }
 
     /// Strips trailing characters that Keepalived ignores from an integer: a `;`, a comment, a word. Suffixes that may
     /// change the value (`500ms`, `10k`, `0x1f`) are kept, except on a weight: if the weight were rejected, a failure
     /// would cause FAULT.
-    pub(crate) fn without_tail<'t>(
+    pub(crate) fn without_suffix<'t>(
         &mut self,
         token: &'t Token,
         keyword: &Keyword,
     ) -> Cow<'t, Token> {
         let sign = token.len() - literal::after_sign(token).len();
         let digits = literal::leading_digits(&token[sign..]).len();
-        let (number, tail) = token.split_at(sign + digits);
+        let (number, suffix) = token.split_at(sign + digits);
         let is_decimal = matches!(keyword.value, Value::Seconds { .. });
         let in_seconds = is_decimal || matches!(keyword.value, Value::Int { unit: "s", .. });
-        let says_seconds = ["s", "sec", "secs", "second", "seconds"]
+        let is_seconds_suffix = ["s", "sec", "secs", "second", "seconds"]
             .iter()
-            .any(|word| tail.eq_ignore_ascii_case(word));
-        let is_harmless = matches!(tail, ";" | ",") || says_seconds && in_seconds;
+            .any(|word| suffix.eq_ignore_ascii_case(word));
+        let is_harmless = matches!(suffix, ";" | ",") || is_seconds_suffix && in_seconds;
         let has_unit =
             is_decimal || matches!(keyword.value, Value::Int { unit, .. } if !unit.is_empty());
-        let goes_on = |c: char| match c.to_ascii_lowercase() {
+        let continues_number = |c: char| match c.to_ascii_lowercase() {
             _ if keyword.name == "weight" => false,
             '.' => is_decimal,
             'k' | 'm' | 'g' => true,
             'x' if number == "0" => true,
             other => has_unit && other.is_ascii_alphabetic(),
         };
-        if keyword.exact || digits == 0 || !is_harmless && !tail.starts_with(|c| !goes_on(c)) {
+        if keyword.exact
+            || digits == 0
+            || !is_harmless && !suffix.starts_with(|c| !continues_number(c))
+        {
             return Cow::Borrowed(token);
         }
         let message = format!("`{}` needs a number, not `{}`", keyword.name, &**token);
@@ -166,7 +169,7 @@ impl<'a> Context<'a> {
     /// Whether the argument is a 0 that the keyword gives a special meaning. Warns if so.
     fn takes_zero(&mut self, token: &Token, keyword: &Keyword) -> bool {
         let (consequence, class) = match keyword.zero {
-            Zero::Wrong => return false,
+            Zero::Invalid => return false,
             Zero::One => ("1 is used", Class::Complaint),
             Zero::Ignored => ("the line is ignored", Class::Complaint),
             Zero::Default => ("the line is ignored", Class::Unnoticed),
@@ -196,13 +199,13 @@ impl<'a> Context<'a> {
         min: i64,
         max: i64,
     ) -> Written<i64> {
-        match whole(token) {
+        match parse_integer(token) {
             Ok(value) if (min..=max).contains(&value) => Some((value, token.span)),
-            Ok(_) | Err(NotWhole::TooLarge) => {
+            Ok(_) | Err(IntegerError::TooLarge) => {
                 self.out_of_range(token, what, &min.to_string(), &max.to_string());
                 None
             }
-            Err(NotWhole::NotANumber) => {
+            Err(IntegerError::NotANumber) => {
                 self.bad_number(token, what);
                 None
             }
@@ -532,9 +535,9 @@ impl<'a> Context<'a> {
         consequence: &str,
     ) -> Written<T> {
         let written = item.args.first();
-        let twin =
+        let matching =
             known.iter().find(|(word, _)| written.is_some_and(|w| w.eq_ignore_ascii_case(word)));
-        match (written, twin) {
+        match (written, matching) {
             (Some(token), Some((_, value))) => Some((*value, token.span)),
             _ => self.choice(item, keyword, known, consequence),
         }

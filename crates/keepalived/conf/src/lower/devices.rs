@@ -13,15 +13,15 @@ use crate::model::{Family, Instance};
 ///
 /// `use_vmac_addr` requests a VMAC for addresses whose interface or family differs from the instance's. `use_vmac` on
 /// an address always requests one.
-pub(super) fn settle(
+pub(super) fn assign_devices(
     cx: &mut Context<'_>,
     instances: &mut [Instance],
     global: &GlobalVrrp,
 ) -> Vec<AddressVmac> {
-    drop_doubled_names(cx, instances);
+    drop_duplicate_names(cx, instances);
     let mut names = Names::written(instances);
     // An interface has one VMAC for each MAC.
-    let mut there: HashMap<(String, [u8; 6]), String> = HashMap::new();
+    let mut vmac_by_mac: HashMap<(String, [u8; 6]), String> = HashMap::new();
     for instance in &mut *instances {
         let (vrid, family) = (instance.vrid.get(), instance.family);
         let Some(device) = &mut instance.own_device else { continue };
@@ -32,7 +32,7 @@ pub(super) fn settle(
         }
         if let (OwnDevice::Vmac { name, mac, .. }, Some(parent)) = (device, &instance.interface) {
             let mac = mac.unwrap_or_else(|| wire::vrrp::virtual_mac(family, vrid));
-            there.insert((parent.text.clone(), mac), name.clone());
+            vmac_by_mac.insert((parent.text.clone(), mac), name.clone());
         }
     }
     let mut vmacs = Vec::new();
@@ -45,13 +45,13 @@ pub(super) fn settle(
         for address in instance.vips.iter_mut().chain(&mut instance.excluded) {
             let (family, use_vmac) = (address.family(), address.use_vmac);
             let Some(parent) = &address.interface else { continue };
-            let is_home =
+            let is_primary =
                 family == instance.settings.family && instance.interface.as_deref() == Some(parent);
-            let vmac = if let Some(own) = own.filter(|own| is_home || *own == parent) {
+            let vmac = if let Some(own) = own.filter(|own| is_primary || *own == parent) {
                 own.clone()
-            } else if use_vmac || (instance.vmac_for_addresses && !is_home) {
+            } else if use_vmac || (instance.vmac_for_addresses && !is_primary) {
                 let mac = mac.unwrap_or_else(|| wire::vrrp::virtual_mac(family, vrid));
-                let vmac = there.entry((parent.clone(), mac)).or_insert_with(|| {
+                let vmac = vmac_by_mac.entry((parent.clone(), mac)).or_insert_with(|| {
                     let name = names.free(prefix, vrid, family);
                     vmacs.push(AddressVmac {
                         name: name.clone(),
@@ -72,7 +72,7 @@ pub(super) fn settle(
 }
 
 /// If several instances configure the same interface name, only the first keeps it.
-fn drop_doubled_names(cx: &mut Context<'_>, instances: &mut [Instance]) {
+fn drop_duplicate_names(cx: &mut Context<'_>, instances: &mut [Instance]) {
     let mut owners: HashMap<String, String> = HashMap::new();
     for instance in instances {
         let spans = ["use_vmac", "use_ipvlan"].map(|keyword| instance.origin(keyword).span());

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::context::{Context, Words, Written, whole};
+use super::context::{Context, Words, Written, parse_integer};
 use super::mail::SMTPS;
 use super::slot::Read;
 use crate::diagnostic::{IntoDiagnostic, Language, Scripts};
@@ -38,10 +38,10 @@ impl GlobalDraft {
     /// Reads a line of `global_defs`, or a top-level line.
     pub(super) fn line(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) {
         if keyword.name == "script_user" && self.global.script_user.is_none() {
-            self.tell_of_scripts_above(cx, item);
+            self.warn_of_scripts_above(cx, item);
         }
         let g = &mut self.global;
-        if let Some(at) = cx.take(g, item, keyword) {
+        if let Some(at) = cx.store(g, item, keyword) {
             g.origins.written(keyword.setting(), at);
             return;
         }
@@ -55,14 +55,14 @@ impl GlobalDraft {
     }
 
     /// Warns about scripts above the first `script_user` line, to which Keepalived does not apply it.
-    fn tell_of_scripts_above(&self, cx: &mut Context<'_>, line: &Item) {
+    fn warn_of_scripts_above(&self, cx: &mut Context<'_>, line: &Item) {
         // With these two users a script loses no privileges.
         let restricts = |user: &&Token| !matches!(user.as_str(), "root" | "keepalived_script");
         let Some(user) = line.args.first().filter(restricts) else { return };
         let once = [&self.global.startup_script, &self.global.shutdown_script];
         let commands = once.into_iter().chain(&self.fifo_scripts).flatten();
         for command in commands.filter(|command| command.user.is_none()) {
-            Scripts::OtherInKeepalived
+            Scripts::UserDiffers
                 .warning(format!("this script runs as {}, unlike in Keepalived", user.as_str()))
                 .at(
                     command.span,
@@ -157,7 +157,7 @@ fn default_of_instances(
     let Target::DefaultOf(name) = keyword.target else { return false };
     let Some(own) = block(BlockId::VrrpInstance).find(name) else { return false };
     let row = Keyword { target: own.target, ..*keyword };
-    if let Some(Some(span)) = cx.take(instances, item, &row) {
+    if let Some(Some(span)) = cx.store(instances, item, &row) {
         instances.inherit(name, span);
     }
     true
@@ -188,7 +188,7 @@ impl Read for FlushOnStop {
 impl Read for RxBufsPolicy {
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
         let token = cx.argument(item, keyword)?;
-        let policy = match (&**token, whole(token)) {
+        let policy = match (&**token, parse_integer(token)) {
             ("MTU" | "mtu", _) => Self::Mtu,
             ("ADVERT" | "advert", _) => Self::Advert,
             (_, Ok(bytes)) if (1..=i64::from(i32::MAX)).contains(&bytes) => {
@@ -226,7 +226,7 @@ fn lvs_timeouts(cx: &mut Context<'_>, item: &Item, keyword: &Keyword, global: &m
     }
     let mut words = Words::after(item);
     while let Some(word) = words.next() {
-        let place = match &**word {
+        let field = match &**word {
             "tcp" => &mut global.lvs.timeout_tcp,
             "tcpfin" => &mut global.lvs.timeout_tcp_fin,
             "udp" => &mut global.lvs.timeout_udp,
@@ -245,7 +245,7 @@ fn lvs_timeouts(cx: &mut Context<'_>, item: &Item, keyword: &Keyword, global: &m
             return;
         };
         if let Some((seconds, _)) = cx.integer_token(value, keyword.name, 0, LVS_MAX) {
-            *place = Some(Duration::from_secs(seconds.unsigned_abs()));
+            *field = Some(Duration::from_secs(seconds.unsigned_abs()));
         }
     }
 }
@@ -349,19 +349,19 @@ pub fn permission_bits(text: &str) -> Option<u32> {
 
 fn mode_bit(name: &str) -> Option<u32> {
     let name = name.trim().strip_prefix("S_").unwrap_or(name.trim()).strip_prefix('I')?;
-    let (bits, who) = match name.strip_prefix("RWX") {
-        Some(who) => (7, who),
+    let (bits, class) = match name.strip_prefix("RWX") {
+        Some(class) => (7, class),
         None => {
-            let who = name.get(1..)?;
+            let class = name.get(1..)?;
             match name.as_bytes().first()? {
-                b'R' => (4, who),
-                b'W' => (2, who),
-                b'X' => (1, who),
+                b'R' => (4, class),
+                b'W' => (2, class),
+                b'X' => (1, class),
                 _ => return None,
             }
         }
     };
-    match who {
+    match class {
         "USR" | "U" => Some(bits << 6),
         "GRP" | "G" => Some(bits << 3),
         "OTH" | "O" => Some(bits),

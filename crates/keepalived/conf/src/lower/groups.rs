@@ -19,7 +19,7 @@ impl Slot for Vec<TrackGroup> {
     fn fill(&mut self, cx: &mut Context<'_>, block: &Item, keyword: &Keyword) -> Option<Span> {
         let name = cx.unique_name(block, keyword, self.iter().map(|group| &group.name))?;
         let mut group = TrackGroup { name, members: Vec::new() };
-        cx.block(BlockId::TrackGroup, block, &mut group, Context::nothing_else);
+        cx.block(BlockId::TrackGroup, block, &mut group, Context::reject_unhandled);
         self.push(group);
         Some(block.keyword.span)
     }
@@ -59,7 +59,7 @@ impl Context<'_> {
             let Some(keyword) = self.keyword_in(BlockId::VrrpSyncGroup, block, item) else {
                 continue;
             };
-            if let Some(at) = self.take(&mut group, item, keyword) {
+            if let Some(at) = self.store(&mut group, item, keyword) {
                 group.origins.written(keyword.name, at);
             } else if !self.fill(&mut group.tracks, item, keyword)
                 && !self.fill(&mut group.notify, item, keyword)
@@ -88,20 +88,20 @@ impl Context<'_> {
     }
 
     /// Drops members that do not exist, and those that belong to an earlier group.
-    pub(super) fn settle_groups(
+    pub(super) fn resolve_groups(
         &mut self,
         groups: Vec<SyncGroup>,
         instances: &mut [Instance],
-        void: &[Name],
+        invalid: &[Name],
     ) -> Vec<SyncGroup> {
         let mut taken: HashMap<String, (String, Span)> = HashMap::new();
-        let mut settled = Vec::new();
+        let mut resolved = Vec::new();
         for mut group in groups {
             let title = format!("vrrp_sync_group {}", group.name);
             let listed = std::mem::take(&mut group.members);
             let none = listed.is_empty();
             for member in listed {
-                if !self.member_exists(&title, &member, instances, void) {
+                if !self.member_exists(&title, &member, instances, invalid) {
                     continue;
                 }
                 if let Some((other, span)) = taken.get(&member.text) {
@@ -131,16 +131,16 @@ impl Context<'_> {
                     .help("a group with one member has no effect")
                     .report_to(self);
             }
-            self.settle_weights(&mut group, instances);
+            self.resolve_weights(&mut group, instances);
             for member in instances.iter_mut().filter(|i| group.members.contains(&i.name)) {
                 // A member's own setting takes precedence.
                 if member.origin("notify_priority_changes").written_at().is_none() {
                     member.notify_priority_changes = group.notify_priority_changes;
                 }
             }
-            settled.push(group);
+            resolved.push(group);
         }
-        settled
+        resolved
     }
 
     /// Whether a member is an instance; reports one that is not.
@@ -149,12 +149,12 @@ impl Context<'_> {
         title: &str,
         member: &Name,
         instances: &[Instance],
-        void: &[Name],
+        invalid: &[Name],
     ) -> bool {
         if instances.iter().any(|i| i.name == *member) {
             return true;
         }
-        let mut diagnostic = if let Some(name) = void.iter().find(|name| *name == member) {
+        let mut diagnostic = if let Some(name) = invalid.iter().find(|name| *name == member) {
             Language::UnknownName
                 .error(format!("`{title}` lists `{member}`, which is not usable"))
                 .also(name.span, "this instance is invalid")
@@ -175,7 +175,7 @@ impl Context<'_> {
 
     /// Drops ineffective weights: most weights of members need `sync_group_tracking_weight`, and an owner's priority
     /// never changes.
-    fn settle_weights(&mut self, group: &mut SyncGroup, instances: &mut [Instance]) {
+    fn resolve_weights(&mut self, group: &mut SyncGroup, instances: &mut [Instance]) {
         let members: Vec<usize> =
             (0..instances.len()).filter(|i| group.members.contains(&instances[*i].name)).collect();
         if !group.tracking_weight {
@@ -187,7 +187,7 @@ impl Context<'_> {
                 let Tracks { interfaces, scripts, files, bfds, .. } = &mut instance.tracks;
                 // Keepalived applies the weights of interfaces and processes regardless.
                 for interface in interfaces {
-                    self.tell_of_weight(interface, group);
+                    self.warn_of_interface_weight(interface, group);
                 }
                 self.clear_default_weights(files, &name, because, why);
                 for list in [scripts, files, bfds] {
@@ -198,7 +198,7 @@ impl Context<'_> {
         let Some(owner) = members.iter().map(|i| &instances[*i]).find(|i| i.is_owner()) else {
             return;
         };
-        let because = owner.place("priority");
+        let because = owner.span_of("priority");
         let name = group.name.clone();
         let why = "a member is an address owner, whose priority never changes";
         for tracked in group.tracks.lists().into_iter().flatten() {
@@ -210,7 +210,7 @@ impl Context<'_> {
                     "`vrrp_sync_group {name}` mixes address owners with other instances"
                 ))
                 .at(because, "priority 255")
-                .also(other.place("priority"), "not 255")
+                .also(other.span_of("priority"), "not 255")
                 .help("give all members priority 255, or none")
                 .unnoticed()
                 .report_to(self);
@@ -218,7 +218,7 @@ impl Context<'_> {
     }
 
     /// Warns about a weighted interface in a member. Keepalived claims to ignore the weight, but applies it.
-    fn tell_of_weight(&mut self, interface: &Tracked, group: &SyncGroup) {
+    fn warn_of_interface_weight(&mut self, interface: &Tracked, group: &SyncGroup) {
         if interface.weight.value != 0 {
             Language::Conflict
                 .warning(format!("`{}` has a weight in a member of a sync group", interface.name))
@@ -230,15 +230,15 @@ impl Context<'_> {
     }
 
     /// Drops members of track groups that do not exist.
-    pub(super) fn settle_track_groups(
+    pub(super) fn resolve_track_groups(
         &mut self,
         groups: &mut [TrackGroup],
         instances: &[Instance],
-        void: &[Name],
+        invalid: &[Name],
     ) {
         for group in groups {
             let title = format!("track_group {}", group.name);
-            group.members.retain(|member| self.member_exists(&title, member, instances, void));
+            group.members.retain(|member| self.member_exists(&title, member, instances, invalid));
         }
     }
 
@@ -276,7 +276,7 @@ impl Context<'_> {
             others.push(index);
             let Some(clash) = clash else { continue };
             let (vrid, family) = (instance.vrid, instance.family);
-            let (place, help) = match &instance.interface {
+            let (location, help) = match &instance.interface {
                 Some(name) => (
                     format!("on {}", name.text),
                     "give each instance on an interface its own virtual_router_id",
@@ -286,11 +286,11 @@ impl Context<'_> {
                     "give each its own virtual_router_id or `interface`, also in different VRFs",
                 ),
             };
-            let span = instance.place("virtual_router_id");
+            let span = instance.span_of("virtual_router_id");
             let other = &instances[clash];
-            let other_span = other.place("virtual_router_id");
+            let other_span = other.span_of("virtual_router_id");
             let message = format!(
-                "`{}` and `{}` are both {family} virtual router {vrid} {place}",
+                "`{}` and `{}` are both {family} virtual router {vrid} {location}",
                 other.name, instance.name
             );
             Language::DuplicateVrid

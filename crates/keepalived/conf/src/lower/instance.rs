@@ -81,7 +81,7 @@ impl Context<'_> {
                 continue;
             }
             let instance = &mut draft.instance;
-            if let Some(at) = self.take(instance, item, keyword) {
+            if let Some(at) = self.store(instance, item, keyword) {
                 instance.origins.written(keyword.setting(), at);
                 continue;
             }
@@ -89,7 +89,7 @@ impl Context<'_> {
                 || self.fill(&mut instance.tracks, item, keyword)
                 || self.fill(&mut instance.notify, item, keyword)
                 || self.transport(&mut draft, item, keyword)
-                || self.surroundings(&mut draft, item, keyword);
+                || self.other_keyword(&mut draft, item, keyword);
             if !handled {
                 self.unhandled(keyword, item);
             }
@@ -276,7 +276,7 @@ impl Context<'_> {
         d.peers.push(peer);
     }
 
-    fn surroundings(&mut self, d: &mut Draft, item: &Item, keyword: &Keyword) -> bool {
+    fn other_keyword(&mut self, d: &mut Draft, item: &Item, keyword: &Keyword) -> bool {
         match keyword.name {
             "interface" => {
                 let Some(token) = self.argument(item, keyword) else { return true };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use findings::source::Span;
 
-use super::context::{Context, Written, plain};
+use super::context::{Context, Written, value_of};
 use super::slot::Slot;
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword};
@@ -28,7 +28,7 @@ impl Context<'_> {
                 .report_to(self);
             return None;
         };
-        let mut delay = |word| plain(self.seconds_token(word, keyword.name, 0, DELAY_MAX));
+        let mut delay = |word| value_of(self.seconds_token(word, keyword.name, 0, DELAY_MAX));
         let down = delay(down)?;
         let up = line.args.get(1).map_or(Some(Duration::ZERO), delay)?;
         Some(InterfaceDelay { interface, down, up })
@@ -72,7 +72,7 @@ impl Slot for Vec<Linkbeat> {
             let method = written
                 .then(|| cx.choice_in_any_case(line, keyword, &known, "all three are tried"))
                 .flatten();
-            self.push(Linkbeat { interface, method: plain(method) });
+            self.push(Linkbeat { interface, method: value_of(method) });
         }
         Some(block.keyword.span)
     }
@@ -99,7 +99,7 @@ impl Slot for Vec<InterfaceDelay> {
 impl Slot for Vec<GarpGroup> {
     fn fill(&mut self, cx: &mut Context<'_>, block: &Item, _: &Keyword) -> Option<Span> {
         let mut group = GarpGroup::default();
-        cx.block(BlockId::GarpGroup, block, &mut group, Context::nothing_else);
+        cx.block(BlockId::GarpGroup, block, &mut group, Context::reject_unhandled);
         let what = if group.interfaces.is_empty() {
             "interface"
         } else if (group.garp_interval, group.gna_interval) == Default::default() {

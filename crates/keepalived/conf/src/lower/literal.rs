@@ -14,7 +14,7 @@ pub(crate) fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-pub(crate) enum NotWhole {
+pub(crate) enum IntegerError {
     NotANumber,
     TooLarge,
 }
@@ -26,7 +26,7 @@ pub(crate) fn after_sign(text: &str) -> &str {
 }
 
 /// A decimal integer with an optional sign. Leading blanks are allowed (`" 5"`), trailing characters are not.
-pub(crate) fn whole(text: &str) -> Result<i64, NotWhole> {
+pub(crate) fn parse_integer(text: &str) -> Result<i64, IntegerError> {
     let text = text.trim_start_matches(is_space);
     let (negative, digits) = match text.as_bytes() {
         [b'+', digits @ ..] => (false, digits),
@@ -34,14 +34,14 @@ pub(crate) fn whole(text: &str) -> Result<i64, NotWhole> {
         digits => (false, digits),
     };
     if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
-        return Err(NotWhole::NotANumber);
+        return Err(IntegerError::NotANumber);
     }
     // Up to 18 digits cannot overflow.
     if digits.len() <= 18 {
         let value = digits.iter().fold(0, |n, digit| n * 10 + i64::from(digit - b'0'));
         return Ok(if negative { -value } else { value });
     }
-    text.parse().map_err(|_| NotWhole::TooLarge)
+    text.parse().map_err(|_| IntegerError::TooLarge)
 }
 
 /// A number without sign, decimal or hexadecimal (`0x…`).
@@ -82,8 +82,8 @@ pub(crate) fn micros(text: &str) -> Option<Micros> {
     }
     let seconds: u64 = if whole.is_empty() { 0 } else { whole.parse().unwrap_or(u64::MAX) };
     let mut micros: u64 = 0;
-    for place in 0..6 {
-        let digit = fraction.as_bytes().get(place).map_or(0, |b| u64::from(b - b'0'));
+    for index in 0..6 {
+        let digit = fraction.as_bytes().get(index).map_or(0, |b| u64::from(b - b'0'));
         micros = micros * 10 + digit;
     }
     let rounded = fraction.len() > 6;
@@ -146,7 +146,7 @@ pub(crate) fn parse_network(text: &str) -> Result<(Network, bool), NetworkError>
     let address = self::address(address).ok_or(NetworkError::Address)?;
     let host = Network::host(address);
     let Some(prefix) = prefix else { return Ok((host, false)) };
-    match whole(prefix).ok().and_then(|n| u8::try_from(n).ok()) {
+    match parse_integer(prefix).ok().and_then(|n| u8::try_from(n).ok()) {
         Some(length) if length <= host.prefix => Ok((Network { address, prefix: length }, true)),
         _ => Err(NetworkError::Prefix { network: host, at: text.len() - prefix.len() }),
     }
@@ -160,24 +160,24 @@ mod tests {
     proptest! {
         /// Digit strings that the standard parser rejects must be "too large".
         #[test]
-        fn whole_numbers_read_as_ever(text in "[+-]{0,2}[0-9]{0,20}[.a ]?") {
+        fn integers_match_the_standard_parser(text in "[+-]{0,2}[0-9]{0,20}[.a ]?") {
             let plain = text.strip_prefix(['+', '-']).unwrap_or(&text);
             let digits = !plain.is_empty() && plain.bytes().all(|b| b.is_ascii_digit());
-            match whole(&text) {
+            match parse_integer(&text) {
                 Ok(value) => prop_assert_eq!(text.parse(), Ok(value)),
-                Err(NotWhole::TooLarge) => prop_assert!(digits && text.parse::<i64>().is_err()),
-                Err(NotWhole::NotANumber) => prop_assert!(!digits),
+                Err(IntegerError::TooLarge) => prop_assert!(digits && text.parse::<i64>().is_err()),
+                Err(IntegerError::NotANumber) => prop_assert!(!digits),
             }
         }
 
         /// The fast path accepts exactly what the standard parser accepts.
         #[test]
-        fn addresses_read_as_ever(text in "[0-9]{0,4}(\\.[0-9]{0,4}){0,4}[.:a]?") {
+        fn addresses_match_the_standard_parser(text in "[0-9]{0,4}(\\.[0-9]{0,4}){0,4}[.:a]?") {
             prop_assert_eq!(address(&text), text.parse().ok());
         }
 
         #[test]
-        fn every_address_is_read(octets: [u8; 4], ip: std::net::Ipv6Addr) {
+        fn every_address_round_trips(octets: [u8; 4], ip: std::net::Ipv6Addr) {
             let v4 = IpAddr::from(octets);
             prop_assert_eq!(address(&v4.to_string()), Some(v4));
             prop_assert_eq!(address(&ip.to_string()), Some(IpAddr::V6(ip)));

@@ -19,7 +19,7 @@ impl Context<'_> {
             self.unknown_keyword(at, item);
             return None;
         };
-        self.standing(keyword, item.keyword.span);
+        self.report_status(keyword, item.keyword.span);
         if let Standing::Obsolete(_) = keyword.standing {
             return None;
         }
@@ -40,7 +40,7 @@ impl Context<'_> {
             .report_to(self);
     }
 
-    pub(crate) fn standing(&mut self, keyword: &Keyword, span: Span) {
+    pub(crate) fn report_status(&mut self, keyword: &Keyword, span: Span) {
         match keyword.standing {
             Standing::Deprecated(instead) => {
                 let single = !instead.contains(' ');
@@ -69,11 +69,11 @@ impl Context<'_> {
 
     fn unknown_keyword(&mut self, at: BlockId, item: &Item) {
         let word = &*item.keyword;
-        let place = match at {
+        let location = match at {
             BlockId::Root => "at the top level".to_owned(),
             _ => format!("in `{}`", block(at).title),
         };
-        let message = format!("unknown keyword `{word}` {place}");
+        let message = format!("unknown keyword `{word}` {location}");
         let mut diagnostic = Language::UnknownKeyword.error(message).at(item.keyword.span, "");
         if word == "}" {
             diagnostic = diagnostic.help("extra closing brace");
@@ -102,8 +102,8 @@ impl Context<'_> {
             Some(Suggestion::Foreign(why)) => {
                 diagnostic = diagnostic.help(why.to_string());
             }
-            Some(Suggestion::Elsewhere(homes)) => {
-                let mut titles: Vec<_> = homes
+            Some(Suggestion::Elsewhere(blocks)) => {
+                let mut titles: Vec<_> = blocks
                     .iter()
                     .map(|id| match id {
                         BlockId::Root => "at the top level".to_owned(),
@@ -147,7 +147,7 @@ impl Context<'_> {
     /// An option of a line, looked up in the table.
     pub(crate) fn option(&mut self, options: BlockId, token: &Token) -> Option<&'static Keyword> {
         let keyword = block(options).find(token)?;
-        self.standing(keyword, token.span);
+        self.report_status(keyword, token.span);
         Some(keyword)
     }
 }

@@ -56,16 +56,16 @@ fn smtp_server(
     cx: &mut Context<'_>,
     item: &Item,
     keyword: &Keyword,
-    place: &mut Option<(String, u16)>,
+    server: &mut Option<(String, u16)>,
 ) -> bool {
     let Some(host) = cx.argument(item, keyword) else { return false };
-    let port = match item.args.get(1).map(|token| cx.without_tail(token, keyword)) {
+    let port = match item.args.get(1).map(|token| cx.without_suffix(token, keyword)) {
         None => 25,
         Some(token) => match cx.integer_token(&token, "port of smtp_server", 1, 65_535) {
             Some((port, _)) => u16::try_from(port).unwrap_or(25),
             None => return false,
         },
     };
-    *place = Some((host.to_string(), port));
+    *server = Some((host.to_string(), port));
     item.args.len() > 1
 }

@@ -58,8 +58,8 @@ pub struct Lowered {
 /// Builds the model from a tree.
 pub fn lower(tree: &Tree, tables: &dyn NameTables) -> Lowered {
     let (mut lowering, blocks) = Lowering::start(&tree.items, tables);
-    for (place, keyword) in blocks {
-        lowering.block(&tree.items[place], keyword);
+    for (index, keyword) in blocks {
+        lowering.block(&tree.items[index], keyword);
     }
     lowering.finish()
 }
@@ -68,8 +68,8 @@ pub fn lower(tree: &Tree, tables: &dyn NameTables) -> Lowered {
 pub fn consume(tree: Tree, tables: &dyn NameTables) -> Lowered {
     let (mut lowering, blocks) = Lowering::start(&tree.items, tables);
     let mut blocks = blocks.into_iter().peekable();
-    for (place, item) in tree.items.into_iter().enumerate() {
-        if let Some((_, keyword)) = blocks.next_if(|(next, _)| *next == place) {
+    for (index, item) in tree.items.into_iter().enumerate() {
+        if let Some((_, keyword)) = blocks.next_if(|(next, _)| *next == index) {
             lowering.block(&item, keyword);
         }
     }
@@ -82,7 +82,7 @@ struct Lowering<'a> {
     model: Model,
     groups: Vec<SyncGroup>,
     /// Instances that cannot be used.
-    void: Vec<Name>,
+    invalid: Vec<Name>,
 }
 
 /// The blocks that remain to be read: their indices and keywords, in file order.
@@ -100,12 +100,12 @@ impl<'a> Lowering<'a> {
             }
         }
         let mut blocks = Vec::with_capacity(items.len());
-        for (place, item) in items.iter().enumerate() {
+        for (index, item) in items.iter().enumerate() {
             let Some(keyword) = cx.keyword(BlockId::Root, item) else { continue };
             match (keyword.name, &item.block) {
                 ("global_defs", _) => {}
                 ("SSL", Some(_)) => model.ssl = Some(cx.ssl(item)),
-                (_, Some(_)) if keyword.opens_block() => blocks.push((place, keyword)),
+                (_, Some(_)) if keyword.opens_block() => blocks.push((index, keyword)),
                 _ => global.line(&mut cx, item, keyword),
             }
         }
@@ -115,7 +115,7 @@ impl<'a> Lowering<'a> {
         cx.script_user.clone_from(&model.global.script_user);
         let servers = blocks.iter().filter(|(_, keyword)| keyword.name == "virtual_server");
         model.virtual_servers.reserve_exact(servers.count());
-        (Self { cx, model, groups: Vec::new(), void: Vec::new() }, blocks)
+        (Self { cx, model, groups: Vec::new(), invalid: Vec::new() }, blocks)
     }
 
     fn block(&mut self, item: &Item, keyword: &'static Keyword) {
@@ -176,7 +176,7 @@ impl<'a> Lowering<'a> {
         let Some(name) = cx.block_name(item, keyword, kind) else { return };
         match read(cx, model, name.clone()) {
             Some(weight) => cx.names.define(kind, &name, weight),
-            None => cx.names.void(kind, &name),
+            None => cx.names.mark_invalid(kind, &name),
         }
     }
 
@@ -195,18 +195,18 @@ impl<'a> Lowering<'a> {
         cx.names.define(Kind::Instance, &name, Weight::default());
         match cx.complete(item, draft, &model.global) {
             Some(instance) => model.vrrp.push(instance),
-            None => self.void.push(name),
+            None => self.invalid.push(name),
         }
     }
 
     /// Runs the steps that need all blocks.
     fn finish(self) -> Lowered {
-        let Self { mut cx, mut model, groups, void } = self;
-        server_group::settle_services(&mut cx, &mut model);
+        let Self { mut cx, mut model, groups, invalid } = self;
+        server_group::resolve_services(&mut cx, &mut model);
         cx.duplicate_vrids(&mut model.vrrp);
-        model.address_vmacs = devices::settle(&mut cx, &mut model.vrrp, &model.global.vrrp);
-        model.sync_groups = cx.settle_groups(groups, &mut model.vrrp, &void);
-        cx.settle_track_groups(&mut model.track_groups, &model.vrrp, &void);
+        model.address_vmacs = devices::assign_devices(&mut cx, &mut model.vrrp, &model.global.vrrp);
+        model.sync_groups = cx.resolve_groups(groups, &mut model.vrrp, &invalid);
+        cx.resolve_track_groups(&mut model.track_groups, &model.vrrp, &invalid);
         for address in &mut model.static_addresses {
             let default = &model.global.default_interface;
             address.interface.get_or_insert_with(|| default.clone());

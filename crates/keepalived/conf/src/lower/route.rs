@@ -53,7 +53,7 @@ struct Draft {
     default: bool,
     family: Option<Family>,
     /// The next hop that is given without `nexthop`.
-    way: NextHop,
+    main_hop: NextHop,
 }
 
 impl Context<'_> {
@@ -65,19 +65,19 @@ impl Context<'_> {
             destination: None,
             default: false,
             family: None,
-            way: NextHop::default(),
+            main_hop: NextHop::default(),
         };
         let mut words = Words::of(item);
-        let mut wrong = false;
+        let mut is_invalid = false;
         while let Some(word) = words.next() {
-            wrong |= self.route_word(&mut draft, word, &mut words, is_static).is_none();
+            is_invalid |= self.route_word(&mut draft, word, &mut words, is_static).is_none();
         }
-        if wrong { None } else { self.finish_route(draft, item) }
+        if is_invalid { None } else { self.finish_route(draft, item) }
     }
 
     fn finish_route(&mut self, draft: Draft, item: &Item) -> Option<Route> {
-        let Draft { mut route, destination, default, family, way } = draft;
-        let gateways = [way.gateway, route.prefsrc].into_iter();
+        let Draft { mut route, destination, default, family, main_hop } = draft;
+        let gateways = [main_hop.gateway, route.prefsrc].into_iter();
         let mut hints = gateways.chain(route.hops.iter().map(|hop| hop.gateway)).flatten();
         let family = family
             .or(destination.or(route.source).map(|network| network.family()))
@@ -103,23 +103,24 @@ impl Context<'_> {
                 .report_to(self);
             return None;
         }
-        if family == Family::V4 && !self.is_taken_for_ipv4(&route) {
+        if family == Family::V4 && !self.is_valid_ipv4_route(&route) {
             return None;
         }
         // In a multipath route, each hop needs its own interface.
         for hop in &mut route.hops {
-            hop.interface = hop.interface.take().or_else(|| way.interface.clone());
+            hop.interface = hop.interface.take().or_else(|| main_hop.interface.clone());
         }
-        let leads = way.gateway.is_some() || way.interface.is_some() || way.encap.is_some();
-        if route.hops.is_empty() && leads {
-            route.hops.push(way);
+        let has_hop =
+            main_hop.gateway.is_some() || main_hop.interface.is_some() || main_hop.encap.is_some();
+        if route.hops.is_empty() && has_hop {
+            route.hops.push(main_hop);
         }
         Some(route)
     }
 
     /// Whether Keepalived succeeds in installing this IPv4 route. A line that has never had an effect must not get one
     /// here: `192.0.2.9/24 via 192.0.2.1` would send all local traffic to the router.
-    fn is_taken_for_ipv4(&mut self, route: &Route) -> bool {
+    fn is_valid_ipv4_route(&mut self, route: &Route) -> bool {
         let (written, network) = (route.destination, route.destination.masked());
         let diagnostic = if route.source.is_some() {
             Language::BadSyntax
@@ -182,7 +183,7 @@ impl Context<'_> {
                 let mut hop = NextHop { weight: 1, ..NextHop::default() };
                 self.hop_option(&mut hop, keyword, word, words)?;
                 if route.hops.is_empty() {
-                    let gateway = draft.way.gateway.take();
+                    let gateway = draft.main_hop.gateway.take();
                     route.hops.push(NextHop { gateway, weight: 1, ..NextHop::default() });
                 }
                 route.hops.push(hop);
@@ -193,7 +194,7 @@ impl Context<'_> {
                 return None;
             }
             name if HOP.contains(&name) || name == "gw" => {
-                self.hop_option(&mut draft.way, keyword, word, words)?;
+                self.hop_option(&mut draft.main_hop, keyword, word, words)?;
             }
             _ => return self.route_value(draft, keyword, word, words, is_static),
         }
@@ -344,10 +345,10 @@ impl Context<'_> {
             return None;
         };
         let value = number.micros.saturating_mul(factor) / 1_000_000;
-        let (least, most) = (200 * scale, 120_000 * scale);
-        let used = value.clamp(least, most);
+        let (min, max) = (200 * scale, 120_000 * scale);
+        let used = value.clamp(min, max);
         if used != value {
-            let means = if value < least { "less than 200ms" } else { "more than 120s" };
+            let means = if value < min { "less than 200ms" } else { "more than 120s" };
             Language::OutOfRange
                 .warning(format!("`{what} {}` is {means}", &**token))
                 .at(token.span, format!("{} ms is used", used / scale))
@@ -373,20 +374,20 @@ impl Context<'_> {
 
     fn nexthop(&mut self, words: &mut Words<'_>, line: Span) -> Option<NextHop> {
         let mut hop = NextHop { weight: 1, ..NextHop::default() };
-        let mut wrong = false;
+        let mut is_invalid = false;
         while let Some(word) = words.peek().filter(|word| HOP.contains(&&***word)) {
             words.next();
             let keyword = self.option(BlockId::RouteOptions, word)?;
-            wrong |= self.hop_option(&mut hop, keyword, word, words).is_none();
+            is_invalid |= self.hop_option(&mut hop, keyword, word, words).is_none();
         }
-        if hop.gateway.is_none() && hop.interface.is_none() && !wrong {
+        if hop.gateway.is_none() && hop.interface.is_none() && !is_invalid {
             Language::BadSyntax
                 .error("a nexthop needs `via` or `dev`")
                 .at(line, "ignored")
                 .report_to(self);
             return None;
         }
-        (!wrong).then_some(hop)
+        (!is_invalid).then_some(hop)
     }
 
     /// As in Keepalived, only further hops may follow a hop.

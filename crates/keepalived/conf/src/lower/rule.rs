@@ -36,12 +36,12 @@ impl Context<'_> {
         let mut draft =
             Draft { rule: Rule::new(empty, item.line_span), family: None, action: None };
         let mut words = Words::of(item);
-        let mut wrong = false;
+        let mut is_invalid = false;
         while let Some(word) = words.next() {
-            wrong |= self.rule_word(&mut draft, word, &mut words, is_static).is_none();
+            is_invalid |= self.rule_word(&mut draft, word, &mut words, is_static).is_none();
         }
         let Draft { mut rule, family, action } = draft;
-        if wrong {
+        if is_invalid {
             return None;
         }
         let mut nets = [rule.from, rule.to].into_iter().flatten();

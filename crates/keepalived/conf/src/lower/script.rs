@@ -39,16 +39,16 @@ impl Context<'_> {
     /// Reads a notify script. If the keyword is repeated, the first line applies.
     pub(super) fn first_command<C: Borrow<Command> + From<Command>>(
         &mut self,
-        place: &mut Option<C>,
+        field: &mut Option<C>,
         item: &Item,
         keyword: &Keyword,
     ) {
-        match place {
+        match field {
             Some(first) => {
                 let first: &Command = C::borrow(first);
                 self.repeated(item, keyword, first.span);
             }
-            None => *place = self.command(item, keyword).map(Into::into),
+            None => *field = self.command(item, keyword).map(Into::into),
         }
     }
 
@@ -122,16 +122,16 @@ impl Context<'_> {
         };
         let second = words.get(1).map(|t| t.strip_prefix(':').unwrap_or(t));
         let group = glued.or(second).filter(|g| !g.is_empty()).map(str::to_owned);
-        self.tell_if_no_name(&words[..words.len().min(2)]);
+        self.warn_unless_plain_name(&words[..words.len().min(2)]);
         Some(ScriptUser { user: user.to_owned(), group, span: first.span })
     }
 
     /// Warns about a user or group that is not a plain name. Keepalived never runs such a script, so it would start to
     /// run unnoticed: a failing check, or a command whose argument was taken for the user.
-    fn tell_if_no_name(&mut self, words: &[Token]) {
-        let is_no_name = |word: &&Token| word.contains(':') || word.parse::<u32>().is_ok();
-        let Some(word) = words.iter().find(is_no_name) else { return };
-        Scripts::OtherInKeepalived
+    fn warn_unless_plain_name(&mut self, words: &[Token]) {
+        let is_not_a_name = |word: &&Token| word.contains(':') || word.parse::<u32>().is_ok();
+        let Some(word) = words.iter().find(is_not_a_name) else { return };
+        Scripts::UserDiffers
             .warning("Keepalived 2.2 and 2.3 accept users and groups only by name")
             .at(word.span, "they ignore the script or FIFO; Standfast uses it")
             .help("test it before you migrate the first node; both programs accept `USER GROUP`")

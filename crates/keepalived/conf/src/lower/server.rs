@@ -9,7 +9,7 @@ use probe::Target;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::balancer::Title;
-use super::context::{Context, plain};
+use super::context::{Context, value_of};
 use super::literal;
 use crate::checker::CheckSettings;
 use crate::diagnostic::{IntoDiagnostic, Language};
@@ -32,7 +32,7 @@ pub(super) struct Seen {
     /// By configured port.
     written: FxHashSet<(Host, u16)>,
     /// The index in [`VirtualServer::real_servers`], by effective port.
-    places: FxHashMap<(Host, u16), usize>,
+    indices: FxHashMap<(Host, u16), usize>,
 }
 
 /// How much of a `real_server` block is used.
@@ -50,7 +50,7 @@ impl Context<'_> {
     pub(super) fn real_server(
         &mut self,
         block: &Item,
-        place: Option<(Host, u16)>,
+        endpoint: Option<(Host, u16)>,
         vs: &mut VirtualServer,
         defaults: &ServerDefaults<'_>,
         seen: &mut Seen,
@@ -72,23 +72,23 @@ impl Context<'_> {
         }
         server.alpha = settings.alpha;
         server.virtualhost.clone_from(&settings.virtualhost);
-        let (used, written) = match place {
+        let (used, written) = match endpoint {
             None => (Use::Nothing, 0),
             Some((host, port)) => {
                 (server.host, server.port) = (host, port);
-                (self.settle_server(&mut server, vs, seen), port)
+                (self.resolve_server(&mut server, vs, seen), port)
             }
         };
         // Checks use the configured port, even if clients use another.
-        let looked_at = if written == server.port { 0 } else { written };
-        if looked_at != 0 {
-            server.other_ports.get_or_insert_default().written = [looked_at].into();
+        let check_port = if written == server.port { 0 } else { written };
+        if check_port != 0 {
+            server.other_ports.get_or_insert_default().written = [check_port].into();
         }
         let mut checkers = Vec::with_capacity(checks.len());
         for (item, check) in checks {
-            let read = self.checker(item, check, &settings, looked_at, defaults.ssl);
+            let read = self.checker(item, check, &settings, check_port, defaults.ssl);
             let Some((mut checker, timeout)) = read else { continue };
-            if self.lacks_link(checker.kind.targets(), &server.host, item.line_span) {
+            if self.lacks_interface(checker.kind.targets(), &server.host, item.line_span) {
                 continue;
             }
             self.bind_family(checker.kind.targets(), &server.host, item.line_span);
@@ -111,7 +111,7 @@ impl Context<'_> {
     }
 
     /// Whether a check targets a link-local address without an interface. It could only fail, and Keepalived drops it.
-    fn lacks_link(&mut self, targets: &[Target], host: &Host, at: Span) -> bool {
+    fn lacks_interface(&mut self, targets: &[Target], host: &Host, at: Span) -> bool {
         let is_on_link = |to| matches!(to, IpAddr::V6(ip) if ip.is_unicast_link_local());
         let unbound = targets.iter().filter(|target| target.interface.is_none());
         let Some(to) = unbound.filter_map(|it| destination(it, host)).find(|to| is_on_link(*to))
@@ -129,9 +129,9 @@ impl Context<'_> {
     fn bind_family(&mut self, targets: &[Target], host: &Host, at: Span) {
         for target in targets {
             let Some(to) = destination(target, host) else { continue };
-            if let Some(ours) = target.bind_address.filter(|it| it.is_ipv4() != to.is_ipv4()) {
+            if let Some(source) = target.bind_address.filter(|it| it.is_ipv4() != to.is_ipv4()) {
                 Language::FamilyMismatch
-                    .error(format!("`bindto {ours}` and {to} have different address families"))
+                    .error(format!("`bindto {source}` and {to} have different address families"))
                     .at(at, "this check runs without it")
                     .report_to(self);
             }
@@ -139,14 +139,14 @@ impl Context<'_> {
     }
 
     /// `IP [PORT]` or `NAME [PORT]`.
-    pub(super) fn place(&mut self, words: &[Token]) -> Option<(Host, u16)> {
+    pub(super) fn server_endpoint(&mut self, words: &[Token]) -> Option<(Host, u16)> {
         let first = words.first()?;
         if let Some(ip) = literal::address(first) {
-            return self.endpoint_at(ip, words).map(|a| (Host::Address(a.ip()), a.port()));
+            return self.socket_address_of(ip, words).map(|a| (Host::Address(a.ip()), a.port()));
         }
         if !is_host_name(first) {
             let (ip, _) = self.ip_token(first, "the address", &[4, 6])?;
-            return self.endpoint_at(ip, words).map(|a| (Host::Address(a.ip()), a.port()));
+            return self.socket_address_of(ip, words).map(|a| (Host::Address(a.ip()), a.port()));
         }
         let port = match words.get(1) {
             None => 0,
@@ -158,7 +158,7 @@ impl Context<'_> {
     /// Parses a weight. As in Keepalived, a word that is not a number yields its leading digits, not the default: `abc`
     /// is 0.
     fn server_weight(&mut self, item: &Item, keyword: &Keyword) -> Option<u32> {
-        let read = plain(self.number(item, keyword));
+        let read = value_of(self.number(item, keyword));
         let word = item.args.first().filter(|word| read.is_none() && !word.starts_with('-'));
         let Some(word) = word else { return read };
         match literal::leading_digits(word) {
@@ -171,7 +171,7 @@ impl Context<'_> {
     // ── Rules across settings ─────────────────────────────────────────────────────────────────
 
     /// Applies the rules that span a real server and its virtual server.
-    fn settle_server(
+    fn resolve_server(
         &mut self,
         server: &mut RealServer,
         vs: &VirtualServer,
@@ -195,9 +195,9 @@ impl Context<'_> {
         }
         let is_new = seen.written.insert((server.host.clone(), server.port));
         server.port = self.server_port(server, &vs.service);
-        let first = match seen.places.entry((server.host.clone(), server.port)) {
-            Entry::Vacant(place) => {
-                place.insert(vs.real_servers.len());
+        let first = match seen.indices.entry((server.host.clone(), server.port)) {
+            Entry::Vacant(endpoint) => {
+                endpoint.insert(vs.real_servers.len());
                 return Use::Whole;
             }
             Entry::Occupied(first) => *first.get(),

@@ -60,7 +60,7 @@ impl Context<'_> {
 
     /// `IP`, `IP-LAST`, `IP-IP` or `IP/PREFIX`.
     fn address_range(&mut self, token: &Token) -> Option<(IpAddr, IpAddr)> {
-        let wrong = |cx: &mut Self, why: &str| {
+        let invalid = |cx: &mut Self, why: &str| {
             Language::BadAddress
                 .error(format!("`{}` is not an address range: {why}", &**token))
                 .naming(token.as_str())
@@ -73,42 +73,42 @@ impl Context<'_> {
         }
         if token.contains('/') {
             let Ok((net, _)) = parse_network(token) else {
-                return wrong(self, "expected IP/PREFIX");
+                return invalid(self, "expected IP/PREFIX");
             };
             let bits: u8 = if net.address.is_ipv4() { 32 } else { 128 };
             let host = u128::MAX.checked_shr(128 - u32::from(bits - net.prefix)).unwrap_or(0);
             let number = as_number(net.address);
             if number & host != 0 {
-                return wrong(self, "host bits are set");
+                return invalid(self, "host bits are set");
             }
-            return Some((net.address, like(net.address, number | host)));
+            return Some((net.address, with_family_of(net.address, number | host)));
         }
         let Some((first, last)) = token.split_once('-') else {
             self.bad_address(token, "virtual_server_group");
             return None;
         };
         let Ok(start) = first.parse::<IpAddr>() else {
-            return wrong(self, "it does not start with an address");
+            return invalid(self, "it does not start with an address");
         };
         let end = match last.parse::<IpAddr>() {
             // Keepalived accepts a single-address range only in this form.
             Ok(end) if end == start => return Some((start, end)),
             Ok(end) if end.is_ipv4() == start.is_ipv4() => end,
-            Ok(_) => return wrong(self, "IPv4 and IPv6 are mixed"),
+            Ok(_) => return invalid(self, "IPv4 and IPv6 are mixed"),
             // Only the last part: decimal for IPv4, hexadecimal for IPv6.
             Err(_) => {
-                let (part, most) = match start {
+                let (part, max) = match start {
                     IpAddr::V4(_) => (unsigned(last).map(u128::from), 0xff),
                     IpAddr::V6(_) => (u128::from_str_radix(last, 16).ok(), 0xffff),
                 };
-                let Some(part) = part.filter(|p| *p <= most) else {
-                    return wrong(self, "its end is too large or not a number");
+                let Some(part) = part.filter(|p| *p <= max) else {
+                    return invalid(self, "its end is too large or not a number");
                 };
-                like(start, as_number(start) & !most | part)
+                with_family_of(start, as_number(start) & !max | part)
             }
         };
         if as_number(end) <= as_number(start) {
-            return wrong(self, "its end is not above its start");
+            return invalid(self, "its end is not above its start");
         }
         Some((start, end))
     }
@@ -122,7 +122,7 @@ fn as_number(ip: IpAddr) -> u128 {
 }
 
 /// Converts a number to an address of the family of `ip`.
-fn like(ip: IpAddr, number: u128) -> IpAddr {
+fn with_family_of(ip: IpAddr, number: u128) -> IpAddr {
     match ip {
         IpAddr::V4(_) => IpAddr::V4(((number & u128::from(u32::MAX)) as u32).into()),
         IpAddr::V6(_) => IpAddr::V6(number.into()),
@@ -181,13 +181,13 @@ fn check_sorry_server(
     let Some(sorry) = &vs.sorry_server else { return };
     let family = Family::of(&sorry.address.ip());
     let differs = |entry: &GroupEntry| family_of_entry(entry).unwrap_or(vs.family) != family;
-    let apart = match &vs.service {
+    let is_unreachable = match &vs.service {
         Service::Group(name) => {
             groups.get(&**name).is_some_and(|group| group.entries.iter().any(differs))
         }
         _ => vs.family != family,
     };
-    if apart && !matches!(sorry.forwarding, Forwarding::Tunnel(_)) {
+    if is_unreachable && !matches!(sorry.forwarding, Forwarding::Tunnel(_)) {
         Language::FamilyMismatch
             .error(format!(
                 "the sorry server is {family}, but the service has the other address family"
@@ -199,7 +199,7 @@ fn check_sorry_server(
 }
 
 /// Checks services against their groups, which may be defined after them. Removes the services of empty groups.
-pub(super) fn settle_services(cx: &mut Context<'_>, model: &mut Model) {
+pub(super) fn resolve_services(cx: &mut Context<'_>, model: &mut Model) {
     let groups = model.virtual_server_groups.iter();
     let groups: FxHashMap<&str, _> = groups.map(|group| (&*group.name, group)).collect();
     model.virtual_servers.retain(|vs| match &vs.service {

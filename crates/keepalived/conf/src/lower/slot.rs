@@ -10,7 +10,7 @@ use std::time::Duration;
 use findings::source::Span;
 use sorting::Arrange as _;
 
-use super::context::{Context, Written, whole};
+use super::context::{Context, Written, parse_integer};
 use crate::diagnostic::{IntoDiagnostic as _, Language};
 use crate::keywords::{BlockId, Field, Keyword, Target, Value};
 use crate::model::global::BackendToken;
@@ -27,20 +27,20 @@ pub(crate) trait Slot {
 impl Context<'_> {
     /// Stores the value of a line if the keyword maps to a field of `block`. Returns whether it does.
     pub(crate) fn fill<T: Any>(&mut self, block: &mut T, item: &Item, keyword: &Keyword) -> bool {
-        self.take(block, item, keyword).is_some()
+        self.store(block, item, keyword).is_some()
     }
 
     /// Like [`Self::fill`], but returns the span of the value. The inner option is `None` if the value is invalid.
-    pub(crate) fn take<T: Any>(
+    pub(crate) fn store<T: Any>(
         &mut self,
         block: &mut T,
         item: &Item,
         keyword: &Keyword,
     ) -> Option<Option<Span>> {
         let slot = match keyword.target {
-            Target::Global(place) => place((block as &mut dyn Any).downcast_mut()?),
-            Target::Instance(place) => place((block as &mut dyn Any).downcast_mut()?),
-            Target::Field(place) => (place.downcast_ref::<Field<T>>()?.0)(block),
+            Target::Global(field) => field((block as &mut dyn Any).downcast_mut()?),
+            Target::Instance(field) => field((block as &mut dyn Any).downcast_mut()?),
+            Target::Field(field) => (field.downcast_ref::<Field<T>>()?.0)(block),
             Target::DefaultOf(_) | Target::Lowering => return None,
         };
         Some(slot.fill(self, item, keyword))
@@ -57,7 +57,7 @@ impl Context<'_> {
         let mut origins = Origins::default();
         for item in block.items() {
             let Some(keyword) = self.keyword_in(at, block, item) else { continue };
-            match self.take(into, item, keyword) {
+            match self.store(into, item, keyword) {
                 Some(at) => origins.written(keyword.setting(), at),
                 None => rest(self, into, item, keyword),
             }
@@ -87,7 +87,12 @@ impl Context<'_> {
     }
 
     /// The `rest` argument of [`Self::block`] for blocks whose keywords all map to fields.
-    pub(crate) fn nothing_else<T>(&mut self, _: &mut T, item: &Item, keyword: &'static Keyword) {
+    pub(crate) fn reject_unhandled<T>(
+        &mut self,
+        _: &mut T,
+        item: &Item,
+        keyword: &'static Keyword,
+    ) {
         self.unhandled(keyword, item);
     }
 
@@ -225,7 +230,7 @@ impl Slot for Command {
     }
 }
 
-macro_rules! whole_numbers {
+macro_rules! read_integers {
     ($($type:ty),*) => {$(
         impl Read for $type {
             fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
@@ -235,7 +240,7 @@ macro_rules! whole_numbers {
     )*};
 }
 
-whole_numbers!(i8, u8, i16, u16, i32, u32, u64);
+read_integers!(i8, u8, i16, u16, i32, u32, u64);
 
 impl Read for NonZeroU8 {
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
@@ -311,7 +316,7 @@ impl Read for GarpExtra {
             cx.missing(item, keyword);
             return None;
         };
-        let token = &*cx.without_tail(token, keyword);
+        let token = &*cx.without_suffix(token, keyword);
         let (seconds, span) = cx.integer_token(token, keyword.name, 0, 86_400)?;
         Some((Self { all, period: Duration::from_secs(seconds.unsigned_abs()) }, span))
     }
@@ -336,12 +341,12 @@ impl Read for Ipv6Addr {
 /// `NUMBER [reverse | noreverse]`.
 impl Read for Weight {
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
-        let Value::Weight { most } = keyword.value else { return None };
+        let Value::Weight { max } = keyword.value else { return None };
         let token = &*cx.numeric_argument(item, keyword)?;
-        let (value, span) = match whole(token) {
+        let (value, span) = match parse_integer(token) {
             // Keepalived applies an out-of-range weight here.
-            Ok(value) if keyword.nearest => cx.weight_within((value, token.span), most),
-            _ => cx.weight_token(token, most)?,
+            Ok(value) if keyword.nearest => cx.clamp_weight((value, token.span), max),
+            _ => cx.weight_token(token, max)?,
         };
         let mut weight = Self { value: i16::try_from(value).ok()?, reverse: false };
         for word in &item.args[1..] {

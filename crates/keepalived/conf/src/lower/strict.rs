@@ -10,7 +10,13 @@ use crate::model::Instance;
 use crate::model::vrrp::{OwnDevice, Version};
 
 impl Context<'_> {
-    pub(super) fn strict_says(&mut self, i: &Instance, at: Option<Span>, rule: &str, label: &str) {
+    pub(super) fn report_strict(
+        &mut self,
+        i: &Instance,
+        at: Option<Span>,
+        rule: &str,
+        label: &str,
+    ) {
         let mut diagnostic =
             Language::Strict.warning(format!("`vrrp_instance {}`: in strict mode {rule}", i.name));
         let strict = i.origin("strict_mode").span();
@@ -28,23 +34,28 @@ impl Context<'_> {
         let own = |i: &Instance, keyword: &str| i.origin(keyword).span().filter(|s| *s != because);
         if i.no_vips {
             let at = i.origin("no_virtual_ipaddress").span();
-            self.strict_says(i, at, "virtual addresses are required", "ignored");
+            self.report_strict(i, at, "virtual addresses are required", "ignored");
             i.no_vips = false;
         }
         let owner = i.is_owner();
         if i.state_master != owner {
             let rule = "the address owner (priority 255) must have `state MASTER`, and other nodes must not";
             let label = if owner { "MASTER is used" } else { "BACKUP is used" };
-            self.strict_says(i, own(i, "state"), rule, label);
+            self.report_strict(i, own(i, "state"), rule, label);
             i.force("state", because).state_master = owner;
         }
         if !i.preempt_delay.is_zero() {
-            self.strict_says(i, own(i, "preempt_delay"), "preempt_delay is not allowed", "dropped");
+            self.report_strict(
+                i,
+                own(i, "preempt_delay"),
+                "preempt_delay is not allowed",
+                "dropped",
+            );
             i.force("preempt_delay", because).preempt_delay = Duration::ZERO;
         }
         if i.down_timer_adverts != 3 {
             let at = own(i, "down_timer_adverts");
-            self.strict_says(i, at, "a master is down after 3 adverts", "3 is used");
+            self.report_strict(i, at, "a master is down after 3 adverts", "3 is used");
             i.force("down_timer_adverts", because).down_timer_adverts = 3;
         }
         let garp = i.garp;
@@ -54,7 +65,7 @@ impl Context<'_> {
         ] {
             let at = i.origin(keyword).written_at();
             if counts && at.is_some() {
-                self.strict_says(
+                self.report_strict(
                     i,
                     at,
                     "a lower-priority advert triggers no gratuitous ARP",
@@ -66,7 +77,7 @@ impl Context<'_> {
         i.force("garp_lower_prio_delay", because).garp.lower_prio_delay = Duration::ZERO;
         if i.higher_prio_send_advert {
             let at = own(i, "higher_prio_send_advert");
-            self.strict_says(
+            self.report_strict(
                 i,
                 at,
                 "no advert is sent in response to a higher priority",
@@ -77,7 +88,7 @@ impl Context<'_> {
         if !i.lower_prio_no_advert {
             if !i.origin("lower_prio_no_advert").is_default() {
                 let at = own(i, "lower_prio_no_advert");
-                self.strict_says(
+                self.report_strict(
                     i,
                     at,
                     "no advert is sent in response to a lower priority",
@@ -88,20 +99,20 @@ impl Context<'_> {
         }
         if i.vmac_xmit_base && !i.transport.is_unicast() {
             let at = own(i, "vmac_xmit_base");
-            self.strict_says(i, at, "adverts must be sent from the VMAC", "dropped");
+            self.report_strict(i, at, "adverts must be sent from the VMAC", "dropped");
             i.force("vmac_xmit_base", because).vmac_xmit_base = false;
         }
         if let Some(OwnDevice::Vmac { mac: mac @ Some(_), .. }) = &mut i.own_device {
             *mac = None;
             let at = i.origin("use_vmac").span();
-            self.strict_says(i, at, "the MAC must be the one that the RFC defines", "dropped");
+            self.report_strict(i, at, "the MAC must be the one that the RFC defines", "dropped");
         }
         if i.accept && !owner {
             let at = i.origin("accept").span();
             if at.is_none() {
                 i.force("accept", because).accept = false;
             } else if i.version == Version::V2 {
-                self.strict_says(i, at, "version 2 has no accept mode", "dropped");
+                self.report_strict(i, at, "version 2 has no accept mode", "dropped");
                 i.force("accept", because).accept = false;
             }
         }

@@ -5,7 +5,7 @@ use findings::source::Span;
 use rustc_hash::FxHashMap;
 use smol_str::SmolStr;
 
-use super::context::{Context, Words, Written, whole};
+use super::context::{Context, Words, Written, parse_integer};
 use super::literal::after_sign;
 use super::server_group;
 use super::slot::{Read, Slot};
@@ -55,11 +55,11 @@ pub(crate) struct Names {
     seen: FxHashMap<(Kind, SmolStr), Definition>,
     anywhere: FxHashMap<(Kind, SmolStr), Span>,
     /// Named blocks that are invalid.
-    void: FxHashMap<(Kind, SmolStr), Span>,
+    invalid: FxHashMap<(Kind, SmolStr), Span>,
     /// The family of each virtual server group that has one.
     families: FxHashMap<SmolStr, Family>,
     /// BFD sessions that report to VRRP only, not to checkers.
-    pub(super) sessions_of_vrrp: FxHashMap<SmolStr, Span>,
+    pub(super) vrrp_only_sessions: FxHashMap<SmolStr, Span>,
 }
 
 impl Names {
@@ -88,7 +88,7 @@ impl Names {
     }
 
     /// Whether the name is defined anywhere in the file.
-    pub(super) fn later(&self, kind: Kind, name: &str) -> bool {
+    pub(super) fn is_defined_anywhere(&self, kind: Kind, name: &str) -> bool {
         self.anywhere.contains_key(&(kind, name.into()))
     }
 
@@ -112,8 +112,8 @@ impl Names {
         self.families.get(name).copied()
     }
 
-    pub(super) fn void(&mut self, kind: Kind, name: &Name) {
-        self.void.insert((kind, name.text.as_str().into()), name.span);
+    pub(super) fn mark_invalid(&mut self, kind: Kind, name: &Name) {
+        self.invalid.insert((kind, name.text.as_str().into()), name.span);
     }
 }
 
@@ -126,7 +126,7 @@ impl Context<'_> {
         }
         let key = (kind, token.text.clone());
         let keyword = kind.keyword();
-        let diagnostic = if let Some(span) = names.void.get(&key) {
+        let diagnostic = if let Some(span) = names.invalid.get(&key) {
             Language::UnknownName
                 .error(format!("`{keyword} {}` is not usable", &**token))
                 .at(token.span, "ignored")
@@ -197,18 +197,19 @@ impl Context<'_> {
     pub(super) fn script(&mut self, block: &Item, name: Name) -> Option<TrackScript> {
         let mut script = TrackScript::new(name);
         script.script.user.clone_from(&self.script_user);
-        script.origins = self.block(BlockId::VrrpScript, block, &mut script, Self::nothing_else);
+        script.origins =
+            self.block(BlockId::VrrpScript, block, &mut script, Self::reject_unhandled);
         if script.origins.of("timeout").is_default() {
             // Keepalived up to 2.2 reads `interval 0.2` as a second: scripts that were written for it may need that long.
             script.timeout = script.interval.max(std::time::Duration::from_secs(1));
         }
-        self.needs(block, &script.name, &script.origins, "script").then_some(script)
+        self.has_required(block, &script.name, &script.origins, "script").then_some(script)
     }
 
     /// Whether a block has a required line. Reports it if not.
-    fn needs(&mut self, block: &Item, name: &Name, origins: &Origins, line: &str) -> bool {
-        let there = !origins.of(line).is_default();
-        if !there {
+    fn has_required(&mut self, block: &Item, name: &Name, origins: &Origins, line: &str) -> bool {
+        let is_present = !origins.of(line).is_default();
+        if !is_present {
             let kind = match &*block.keyword {
                 "vrrp_track_file" => "track_file",
                 kind => kind,
@@ -218,7 +219,7 @@ impl Context<'_> {
                 .at(block.line_span, "not used")
                 .report_to(self);
         }
-        there
+        is_present
     }
 
     pub(super) fn process(&mut self, block: &Item, name: Name) -> Option<TrackProcess> {
@@ -238,7 +239,7 @@ impl Context<'_> {
             },
         );
         if process.process.is_empty() {
-            self.needs(block, &process.name, &Origins::default(), "process");
+            self.has_required(block, &process.name, &Origins::default(), "process");
             return None;
         }
         // Arguments are compared by default if any are given.
@@ -249,9 +250,9 @@ impl Context<'_> {
         if process.quorum_max == Some(0) && origins.of("quorum").is_default() {
             process.quorum = 0;
         }
-        if let Some(most) = process.quorum_max.filter(|most| *most < process.quorum) {
+        if let Some(max) = process.quorum_max.filter(|max| *max < process.quorum) {
             Language::Conflict
-                .error(format!("`quorum` {} is above `quorum_max` {most}", process.quorum))
+                .error(format!("`quorum` {} is above `quorum_max` {max}", process.quorum))
                 .at(block.line_span, "not used")
                 .report_to(self);
             return None;
@@ -272,8 +273,8 @@ impl Context<'_> {
 
     pub(super) fn file(&mut self, block: &Item, name: Name) -> Option<TrackFile> {
         let mut file = TrackFile::new(name);
-        let origins = self.block(BlockId::TrackFile, block, &mut file, Self::nothing_else);
-        self.needs(block, &file.name, &origins, "file").then_some(file)
+        let origins = self.block(BlockId::TrackFile, block, &mut file, Self::reject_unhandled);
+        self.has_required(block, &file.name, &origins, "file").then_some(file)
     }
 
     /// One of the `track_…` lists.
@@ -299,8 +300,8 @@ impl Context<'_> {
                 .then(|| self.reference_weight(words, kind, inherited));
             let Some((weight, weight_at)) = read.flatten() else {
                 // Keepalived ignores such a line, so tracking the item would change this node's behaviour.
-                if let Some(told) = self.diagnostics.last_mut() {
-                    told.help.push(format!(
+                if let Some(last) = self.diagnostics.last_mut() {
+                    last.help.push(format!(
                         "until then `{}` is not tracked, as in Keepalived",
                         &**token
                     ));
@@ -370,16 +371,16 @@ impl Context<'_> {
         inherited: Weight,
     ) -> Option<(Weight, Option<Span>)> {
         // Scripts and interfaces once had weights up to 254, and Keepalived still accepts those.
-        let (most, most_written) = match kind {
+        let (max, max_accepted) = match kind {
             Some(Kind::File | Kind::Process) => (254, 254),
             Some(Kind::Script) | None => (253, 254),
             Some(_) => (253, 253),
         };
         let mut value: Written<i64> = None;
         let mut reverse: Written<bool> = None;
-        let mut leads = true;
+        let mut is_first = true;
         while let Some(word) = words.next() {
-            let first = std::mem::take(&mut leads);
+            let first = std::mem::take(&mut is_first);
             let Some(keyword) = self.option(BlockId::TrackOptions, word) else {
                 self.unknown_option(word, BlockId::TrackOptions, "a tracked thing");
                 if first || (kind == Some(Kind::File) && reverse.is_none()) {
@@ -390,9 +391,9 @@ impl Context<'_> {
             match (keyword.name, keyword.value) {
                 ("weight", Value::Int { .. }) => match self.option_value(words, keyword, word) {
                     Some(number) => {
-                        let number = self.without_tail(number, keyword);
-                        let read = self.weight_token(&number, most_written);
-                        value = read.map(|read| self.weight_within(read, most)).or(value);
+                        let number = self.without_suffix(number, keyword);
+                        let read = self.weight_token(&number, max_accepted);
+                        value = read.map(|read| self.clamp_weight(read, max)).or(value);
                     }
                     None if first => return None,
                     None => {}
@@ -411,9 +412,9 @@ impl Context<'_> {
 
     /// Parses a weight. A word that does not start like a number (`- 20`) is 0, as in Keepalived: with the previous
     /// weight, a failure that has always caused FAULT might not cause a failover.
-    pub(super) fn weight_token(&mut self, token: &Token, most: i64) -> Written<i64> {
+    pub(super) fn weight_token(&mut self, token: &Token, max: i64) -> Written<i64> {
         if after_sign(token).starts_with(|c: char| c.is_ascii_digit()) {
-            return self.integer_token(token, "weight", -most, most);
+            return self.integer_token(token, "weight", -max, max);
         }
         Language::BadNumber
             .error(format!("`weight` needs a number, not `{}`", &**token))
@@ -423,11 +424,11 @@ impl Context<'_> {
     }
 
     /// Clamps a weight to the range. If it were dropped, a failure would cause FAULT.
-    pub(super) fn weight_within(&mut self, (value, span): (i64, Span), most: i64) -> (i64, Span) {
-        let nearest = value.clamp(-most, most);
+    pub(super) fn clamp_weight(&mut self, (value, span): (i64, Span), max: i64) -> (i64, Span) {
+        let nearest = value.clamp(-max, max);
         if nearest != value {
             Language::OutOfRange
-                .error(format!("`weight` must be -{most} to {most}, not {value}"))
+                .error(format!("`weight` must be -{max} to {max}, not {value}"))
                 .at(span, format!("{nearest} is used"))
                 .report_to(self);
         }
@@ -435,7 +436,7 @@ impl Context<'_> {
     }
 
     /// Drops ineffective tracking: the instance's own interface, and weights if it is the address owner.
-    pub(super) fn own_tracks(&mut self, i: &mut Instance) {
+    pub(super) fn drop_ineffective_tracks(&mut self, i: &mut Instance) {
         let own = i.interface.as_ref().map(|n| n.text.clone());
         let name = i.name.clone();
         i.tracks.interfaces.retain(|t| {
@@ -502,8 +503,8 @@ impl Context<'_> {
         if tracked.weight.value == 0 {
             return;
         }
-        let becomes = format!("tracked without a weight in `{name}`");
-        self.report_unused_weight(tracked, (because, why), becomes, "its failure causes FAULT");
+        let effect = format!("tracked without a weight in `{name}`");
+        self.report_unused_weight(tracked, (because, why), effect, "its failure causes FAULT");
         (tracked.weight.value, tracked.weight_at) = (0, NotCompared(None));
     }
 
@@ -512,14 +513,14 @@ impl Context<'_> {
         &mut self,
         tracked: &Tracked,
         (because, why): (Option<Span>, &str),
-        becomes: String,
+        effect: String,
         help: &'static str,
     ) {
         let is_default = tracked.weight_at.0.is_none() && tracked.weight.value == 1;
         let weight = if is_default { "the default weight 1" } else { "a weight" };
         let mut diagnostic = Language::Conflict
             .warning(format!("`{}` has {weight}, but {why}", tracked.name))
-            .at(tracked.name.span, becomes)
+            .at(tracked.name.span, effect)
             .help(help);
         if let Some(span) = because {
             diagnostic = diagnostic.also(span, "because of this");
@@ -563,7 +564,7 @@ impl Read for InitFile {
     fn read(cx: &mut Context<'_>, item: &Item, _: &Keyword) -> Written<Self> {
         let mut init = Self { value: 0, overwrite: false };
         for word in &item.args {
-            match (&**word, whole(word)) {
+            match (&**word, parse_integer(word)) {
                 ("overwrite", _) => init.overwrite = true,
                 (_, Ok(value)) => init.value = value,
                 _ => Language::BadNumber

@@ -103,8 +103,8 @@ impl Global {
     /// The value and span of a component's own mail alert keyword, or else of `smtp_alert`.
     pub(crate) fn smtp_alert(&self, part: (&str, Option<bool>)) -> Option<(bool, Span)> {
         let all = ("smtp_alert", self.mail.alert);
-        let mut said = [part, all].into_iter();
-        said.find_map(|(keyword, on)| on.zip(self.origins.of(keyword).span()))
+        let mut settings = [part, all].into_iter();
+        settings.find_map(|(keyword, on)| on.zip(self.origins.of(keyword).span()))
     }
 }
 
@@ -349,7 +349,6 @@ pub enum FlushOnStop {
     Own,
 }
 
-/// Packet filter.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Firewall {
     /// `vrrp_iptables`: chains for input and output.
@@ -381,7 +380,6 @@ pub struct Iptables {
     pub output: Option<String>,
 }
 
-/// Receive buffers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Buffers {
     /// `vrrp_netlink_cmd_rcv_bufs`.
@@ -455,7 +453,6 @@ pub struct Reload {
     pub file: Option<PathBuf>,
 }
 
-/// Dump files.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Dumps {
     /// `data_use_instance`.

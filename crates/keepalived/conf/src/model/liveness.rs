@@ -4,7 +4,7 @@
 use super::command::Command;
 
 /// Process names up to this length are never truncated by the kernel.
-const LONGEST_NAME: usize = 14;
+const MAX_NAME_LEN: usize = 14;
 
 /// A command that only tests whether a process is running.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ fn check(words: &[&str]) -> Option<LivenessCheck> {
         _ => return None,
     };
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    let is_name = (1..=LONGEST_NAME).contains(&process.len())
+    let is_name = (1..=MAX_NAME_LEN).contains(&process.len())
         && !process.starts_with('-')
         && process.chars().all(plain);
     is_name.then(|| LivenessCheck { process: (*process).to_owned(), program })
@@ -101,16 +101,16 @@ fn system_program(path: &str) -> Option<&str> {
 
 /// Removes redirections to /dev/null. If `bash` is set, that includes `&>`.
 fn without_redirections<'a>(words: &[&'a str], bash: bool) -> Vec<&'a str> {
-    let silences = |operator: &str| {
+    let is_redirection = |operator: &str| {
         matches!(operator, ">" | "1>" | "2>" | ">>") || bash && matches!(operator, "&>" | ">&")
     };
     let mut left = Vec::new();
     let mut words = words.iter().copied().peekable();
     while let Some(word) = words.next() {
-        if silences(word) && words.next_if_eq(&"/dev/null").is_some() {
+        if is_redirection(word) && words.next_if_eq(&"/dev/null").is_some() {
             continue;
         }
-        if word != "2>&1" && !word.strip_suffix("/dev/null").is_some_and(silences) {
+        if word != "2>&1" && !word.strip_suffix("/dev/null").is_some_and(is_redirection) {
             left.push(word);
         }
     }
@@ -123,14 +123,14 @@ mod tests {
 
     use super::*;
 
-    fn asks(words: &[&str]) -> Option<String> {
+    fn recognised(words: &[&str]) -> Option<String> {
         let words = words.iter().map(|word| (*word).to_owned()).collect();
         let check = Command { words, user: None, span: Span::NOWHERE }.liveness_check()?;
         Some(format!("{:?} {}", check.program, check.process))
     }
 
     #[test]
-    fn commands_that_only_ask_are_known() {
+    fn pure_liveness_commands_are_recognised() {
         for (line, expected) in [
             ("killall -0 haproxy", "Killall haproxy"),
             ("/usr/bin/killall -q -0 haproxy", "Killall haproxy"),
@@ -140,19 +140,23 @@ mod tests {
             ("pkill -0 -x haproxy", "Pkill { exact: true } haproxy"),
         ] {
             let words: Vec<&str> = line.split(' ').collect();
-            assert_eq!(asks(&words).as_deref(), Some(expected), "{line}");
+            assert_eq!(recognised(&words).as_deref(), Some(expected), "{line}");
         }
         for (shell, line) in [
             ("/bin/sh", "killall -0 haproxy >/dev/null 2>&1"),
             ("/bin/bash", "killall -0 haproxy &> /dev/null"),
             ("bash", "/usr/bin/killall -0 haproxy 2>/dev/null"),
         ] {
-            assert_eq!(asks(&[shell, "-c", line]).as_deref(), Some("Killall haproxy"), "{line}");
+            assert_eq!(
+                recognised(&[shell, "-c", line]).as_deref(),
+                Some("Killall haproxy"),
+                "{line}"
+            );
         }
     }
 
     #[test]
-    fn whatever_does_more_is_run() {
+    fn other_commands_are_not_recognised() {
         for line in [
             "killall haproxy",
             "killall -9 haproxy",
@@ -173,7 +177,7 @@ mod tests {
             "sh killall -0 haproxy",
         ] {
             let words: Vec<&str> = line.split(' ').collect();
-            assert_eq!(asks(&words), None, "{line}");
+            assert_eq!(recognised(&words), None, "{line}");
         }
         for line in [
             "killall -0 haproxy &> /dev/null",
@@ -183,7 +187,7 @@ mod tests {
             "killall -0 $NAME",
             "! killall -0 haproxy",
         ] {
-            assert_eq!(asks(&["/bin/sh", "-c", line]), None, "{line}");
+            assert_eq!(recognised(&["/bin/sh", "-c", line]), None, "{line}");
         }
     }
 }

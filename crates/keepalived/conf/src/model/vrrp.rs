@@ -23,7 +23,7 @@ use super::track::Tracks;
 /// The maximum number of addresses in an advert.
 pub(crate) const ADVERT_MAX: usize = 255;
 /// The maximum length of an interface name, in bytes.
-const LONGEST_NAME: usize = 15;
+const MAX_NAME_LEN: usize = 15;
 
 /// One virtual router, with every default resolved. It dereferences to its [`Settings`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -128,7 +128,7 @@ impl Instance {
     }
 
     /// The span that explains a keyword's value, or else that of the instance's name.
-    pub fn place(&self, keyword: &str) -> Span {
+    pub fn span_of(&self, keyword: &str) -> Span {
         self.origin(keyword).span().unwrap_or(self.name.span)
     }
 
@@ -228,7 +228,7 @@ pub fn device_names(prefix: &str, vrid: u8, family: Family) -> impl Iterator<Ite
     let numbers = (1..=u32::MAX).map(|number| number.to_string());
     plain.into_iter().flatten().chain(numbers).map(move |number| {
         let end = format!("{number}.{vrid}");
-        let fits = |(at, it): &(usize, char)| at + it.len_utf8() + end.len() <= LONGEST_NAME;
+        let fits = |(at, it): &(usize, char)| at + it.len_utf8() + end.len() <= MAX_NAME_LEN;
         let start: String = prefix.char_indices().take_while(fits).map(|(_, it)| it).collect();
         start + &end
     })
@@ -240,7 +240,7 @@ pub fn is_device_name(name: &str, prefix: &str, vrid: u8) -> bool {
     let is_digit = |it: char| it.is_ascii_digit();
     match start.strip_prefix(prefix) {
         Some(number) => number.chars().all(is_digit),
-        None => name.len() == LONGEST_NAME && prefix.starts_with(start.trim_end_matches(is_digit)),
+        None => name.len() == MAX_NAME_LEN && prefix.starts_with(start.trim_end_matches(is_digit)),
     }
 }
 

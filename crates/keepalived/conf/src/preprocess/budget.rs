@@ -8,14 +8,14 @@ use super::{Frame, Preprocessor};
 use crate::diagnostic::{Class, IntoDiagnostic, Preprocess};
 
 /// Enough for a sequence of more than 60,000 real servers with a check each.
-const MOST_WORK: usize = 256 << 20;
+const MAX_WORK: usize = 256 << 20;
 
 /// Assigning the next value to a sequence variable.
 pub(super) const VARIABLE: usize = 256;
 /// Matching a pattern, or opening a file.
 pub(super) const PATH: usize = 4096;
 /// Each byte of a file that is read again.
-pub(super) const BYTE_AGAIN: usize = 4;
+pub(super) const REREAD_BYTE: usize = 4;
 /// Reporting a finding.
 pub(super) const FINDING: usize = 1024;
 /// An item of the tree.
@@ -42,7 +42,7 @@ impl Preprocessor<'_> {
     pub(crate) fn spend(&mut self, work: usize) -> bool {
         self.budget.applies = true;
         self.budget.spent = self.budget.spent.saturating_add(work);
-        if self.budget.spent > MOST_WORK {
+        if self.budget.spent > MAX_WORK {
             self.stop();
         }
         !self.diagnostics.is_stopped()

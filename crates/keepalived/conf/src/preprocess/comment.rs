@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn escaped_signs_are_literal() {
+    fn escaped_comment_characters_are_literal() {
         let stripped = strip(r"a\#b \! # c");
         assert_eq!(stripped.escapes, [1, 5]);
         assert_eq!(stripped.text, 0..7);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn glued_comments_and_continuations_are_seen() {
+    fn glued_comments_and_continuations_are_detected() {
         assert_eq!(strip("priority 100#x").glued, Some(12));
         assert_eq!(strip("priority 100 #x").glued, None);
         assert_eq!(strip("priority 100\x0b#x").glued, None);

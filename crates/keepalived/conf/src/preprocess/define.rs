@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn references_need_braces_or_white_space_behind_them() {
+    fn references_need_braces_or_trailing_white_space() {
         let complete = |text: &str| reference(text, 0).map(|r| r.complete);
         assert_eq!(complete("$A"), Some(true));
         assert_eq!(complete("$A b"), Some(true));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use findings::source::{Expander, TrailId};
 
 use super::line::Line;
-use super::{Body, Frame, LONGEST_EXPANDED, MOST_EXPANSIONS_DEEP, Preprocessor, define, is_space};
+use super::{Body, Frame, MAX_EXPANDED_LINE, MAX_EXPANSION_DEPTH, Preprocessor, define, is_space};
 use crate::diagnostic::{IntoDiagnostic, Preprocess};
 
 /// How expansion ended.
@@ -86,7 +86,7 @@ impl Preprocessor<'_> {
                     if lines.len() > 1 {
                         self.frames.push(Frame::Lines { lines, at: 1, trail });
                     }
-                    if line.text().len() > LONGEST_EXPANDED {
+                    if line.text().len() > MAX_EXPANDED_LINE {
                         self.stop();
                         return Expanded::Stopped;
                     }
@@ -105,16 +105,16 @@ impl Preprocessor<'_> {
     /// Whether `trail` passes through the definition `name`, or exceeds the depth limit.
     fn recursive(&self, trail: TrailId, name: &str) -> bool {
         let mut next = trail;
-        let mut deep = 0;
-        while let Some(step) = self.sources.expansion(next).filter(|_| deep <= MOST_EXPANSIONS_DEEP)
+        let mut depth = 0;
+        while let Some(step) = self.sources.expansion(next).filter(|_| depth <= MAX_EXPANSION_DEPTH)
         {
             if matches!(&step.expander, Expander::Definition(outer) if **outer == *name) {
                 return true;
             }
             next = step.used_at.trail;
-            deep += 1;
+            depth += 1;
         }
-        deep > MOST_EXPANSIONS_DEEP
+        depth > MAX_EXPANSION_DEPTH
     }
 
     /// The value of a predefined name; `None` when there is no such name.
@@ -130,10 +130,10 @@ impl Preprocessor<'_> {
             ("_ENV", [variable]) => self.files.variable(variable)?,
             ("_RANDOM", limits) => {
                 let parsed: Option<Vec<u32>> = limits.iter().map(|n| n.parse().ok()).collect();
-                let (least, most) = match parsed.as_deref() {
+                let (min, max) = match parsed.as_deref() {
                     Some([]) => (0, 32_767),
-                    Some(&[least]) if least <= 32_767 => (least, 32_767),
-                    Some(&[least, most]) if least <= most => (least, most),
+                    Some(&[min]) if min <= 32_767 => (min, 32_767),
+                    Some(&[min, max]) if min <= max => (min, max),
                     _ => {
                         let span = line.span(reference.range.clone(), &self.sources);
                         Preprocess::RandomRange.error("not a range of numbers")
@@ -142,8 +142,8 @@ impl Preprocessor<'_> {
                         return None;
                     }
                 };
-                let size = u64::from(most - least) + 1;
-                (u64::from(least) + self.random() % size).to_string()
+                let size = u64::from(max - min) + 1;
+                (u64::from(min) + self.random() % size).to_string()
             }
             _ => return None,
         })

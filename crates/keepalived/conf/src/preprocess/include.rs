@@ -67,7 +67,7 @@ pub(super) fn recognise(text: &str) -> Option<(Checks, usize)> {
 }
 
 /// How many alternatives braces may expand to.
-const MOST_ALTERNATIVES: usize = 1024;
+const MAX_ALTERNATIVES: usize = 1024;
 
 const WILDCARDS: [char; 3] = ['*', '?', '['];
 
@@ -125,7 +125,7 @@ fn alternatives(pattern: &str) -> Vec<String> {
     let mut pending = vec![pattern.to_owned()];
     while let Some(next) = pending.pop() {
         match first_group(&next) {
-            Some((open, close, parts)) if done.len() + pending.len() < MOST_ALTERNATIVES => {
+            Some((open, close, parts)) if done.len() + pending.len() < MAX_ALTERNATIVES => {
                 // Push in reverse, so that they are popped in the order in which they are written.
                 for part in parts.into_iter().rev() {
                     pending.push(format!("{}{}{}", &next[..open], part, &next[close + 1..]));
@@ -169,7 +169,7 @@ mod tests {
     use findings::files::MemoryFiles;
 
     #[test]
-    fn the_five_kinds() {
+    fn include_variants_select_their_checks() {
         assert_eq!(recognise("include a b"), Some((Checks::default(), 8)));
         assert_eq!(recognise("includea  x"), Some((Checks::ALL, 10)));
         assert!(recognise("includer x").is_some_and(|(c, _)| c.read && !c.any));
@@ -183,11 +183,11 @@ mod tests {
     }
 
     #[test]
-    fn braces_expand_in_order_and_boundedly() {
+    fn braces_expand_in_order_up_to_a_limit() {
         assert_eq!(alternatives("a{b,{c,d}e,}f"), ["abf", "acef", "adef", "af"]);
         assert_eq!(alternatives("a{b"), ["a{b"]);
         assert_eq!(alternatives("}{"), ["}{"]);
-        assert!(alternatives(&"{a,b}".repeat(60)).len() <= 2 * MOST_ALTERNATIVES);
+        assert!(alternatives(&"{a,b}".repeat(60)).len() <= 2 * MAX_ALTERNATIVES);
     }
 
     #[test]

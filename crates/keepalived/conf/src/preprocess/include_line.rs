@@ -7,7 +7,7 @@ use findings::source::Span;
 
 use super::include::{self, Checks};
 use super::line::Line;
-use super::{MOST_FILES, MOST_INCLUDES_DEEP, Preprocessor, budget, is_space, tidy};
+use super::{MAX_FILES, MAX_INCLUDE_DEPTH, Preprocessor, budget, is_space, normalise};
 use crate::diagnostic::{Class, Diagnostic, IntoDiagnostic, Preprocess};
 
 impl Preprocessor<'_> {
@@ -88,14 +88,14 @@ impl Preprocessor<'_> {
     }
 
     fn push_include(&mut self, path: &Path, bytes: Vec<u8>, span: Span, whole: Span) {
-        let tidied = tidy(path);
-        let mut deep = 0;
+        let normalised = normalise(path);
+        let mut depth = 0;
         let mut looping = false;
         let mut next = Some(whole);
         while let Some(at) = next {
-            deep += 1;
+            depth += 1;
             let file = self.sources.file(at.file);
-            looping |= tidy(&self.files.current_dir().join(file.path())) == tidied;
+            looping |= normalise(&self.files.current_dir().join(file.path())) == normalised;
             next = file.included_from();
         }
         if looping {
@@ -104,9 +104,9 @@ impl Preprocessor<'_> {
                 .at(span, "not read again")
                 .help("Keepalived would read it until it runs out of file descriptors")
                 .report_to(self);
-        } else if deep > MOST_INCLUDES_DEEP || self.sources.files().len() >= MOST_FILES {
+        } else if depth > MAX_INCLUDE_DEPTH || self.sources.files().len() >= MAX_FILES {
             let message = format!(
-                "more than {MOST_FILES} files or {MOST_INCLUDES_DEEP} levels of files are included"
+                "more than {MAX_FILES} files or {MAX_INCLUDE_DEPTH} levels of files are included"
             );
             let diagnostic = Preprocess::IncludeLimit.error(message).class(Class::CannotRun);
             self.diagnostics.stop(diagnostic.at(span, "reading stops here"));

@@ -15,7 +15,7 @@ impl Preprocessor<'_> {
     pub(super) fn repeat(&mut self, line: &mut Line, word: usize) {
         let Some(mut end) = repeat::specification_end(line.text()) else {
             let whole = 0..line.text().len();
-            self.bad_repeat(line, repeat::Wrong::NoClose, whole);
+            self.bad_repeat(line, repeat::SpecError::NoClose, whole);
             return;
         };
         // The numbers may be definitions. A `$NAME` in a list is expanded where its value is used.
@@ -35,7 +35,7 @@ impl Preprocessor<'_> {
             return;
         }
         match repeat::parse(&line.text()[..end], word) {
-            Err((wrong, at)) => self.bad_repeat(line, wrong, at),
+            Err((error, at)) => self.bad_repeat(line, error, at),
             Ok(repeat) => {
                 if let Some(at) = &repeat.uneven {
                     let span = line.span(at.clone(), &self.sources);
@@ -56,42 +56,48 @@ impl Preprocessor<'_> {
                 let mut body = Line::default();
                 body.push_part(line, comment::trim(text, end..text.len()));
                 let body = Rc::from([body]);
-                self.frames.push(Frame::Loop { repeat, round: 0, specification, body, used_at });
+                self.frames.push(Frame::Loop {
+                    repeat,
+                    iteration: 0,
+                    specification,
+                    body,
+                    used_at,
+                });
             }
         }
     }
 
-    fn bad_repeat(&mut self, line: &Line, wrong: repeat::Wrong, at: Range<usize>) {
+    fn bad_repeat(&mut self, line: &Line, error: repeat::SpecError, at: Range<usize>) {
         let span = line.span(at, &self.sources);
         Preprocess::Sequence
             .error("invalid sequence")
-            .at(span, wrong.text())
+            .at(span, error.text())
             .help("`~SEQ(NAME, END)`, `~SEQ(NAME, START, END)` or `~SEQ(NAME, START, STEP, END)`")
             .help("`~LST(NAME, A, B, …)` or `~LST({X, Y}, {A, B}, {C, D}, …)`")
             .report_to(self);
     }
 
     /// Sets the variables for the next iteration and pushes its text. Returns `false` after the last one.
-    pub(super) fn next_round(&mut self) -> bool {
-        let Some(Frame::Loop { repeat, round, specification, body, used_at }) =
+    pub(super) fn next_iteration(&mut self) -> bool {
+        let Some(Frame::Loop { repeat, iteration, specification, body, used_at }) =
             self.frames.last_mut()
         else {
             return false;
         };
         let text = specification.text();
-        let mut told = String::new();
+        let mut label = String::new();
         let mut assigned: Vec<(Rc<str>, Body, Span)> = Vec::new();
         if matches!(repeat.values, Values::Count { .. }) {
             let Some(value) = repeat.values.next_count() else { return false };
             let variable = repeat.variables[0].clone();
             let name: Rc<str> = Rc::from(&text[variable.clone()]);
-            told = format!("{name}={value}");
+            label = format!("{name}={value}");
             let at = specification.span(variable, &self.sources);
             assigned.push((name, Body::Number(value.into()), at));
-        } else if let Values::List { rounds } = &repeat.values {
-            let Some(values) = rounds.get(*round) else { return false };
+        } else if let Values::List { iterations } = &repeat.values {
+            let Some(values) = iterations.get(*iteration) else { return false };
             // Omit the values from the label: one may be a password.
-            told = format!("{} of {}", *round + 1, rounds.len());
+            label = format!("{} of {}", *iteration + 1, iterations.len());
             for (variable, value) in repeat.variables.iter().zip(values) {
                 let name: Rc<str> = Rc::from(&text[variable.clone()]);
                 let mut line = Line::default();
@@ -100,7 +106,7 @@ impl Preprocessor<'_> {
                 assigned.push((name, Body::Lines(Rc::from([line])), at));
             }
         }
-        *round += 1;
+        *iteration += 1;
         let (lines, used_at) = (Rc::clone(body), *used_at);
         for (name, body, at) in assigned {
             let mut used = false;
@@ -118,7 +124,7 @@ impl Preprocessor<'_> {
             }
             self.definitions.insert(name, Definition { body, at, used, variable: true });
         }
-        let trail = self.sources.add_expansion(Expander::Round(told.into()), used_at);
+        let trail = self.sources.add_expansion(Expander::Round(label.into()), used_at);
         self.frames.push(Frame::Lines { lines, at: 0, trail });
         true
     }

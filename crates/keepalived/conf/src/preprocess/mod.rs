@@ -33,7 +33,7 @@ use std::sync::Arc;
 pub use comment::has_same_lines;
 pub(crate) use comment::{is_space, is_space_byte};
 pub(crate) use line::Line;
-pub(crate) use read::{Is, Plain};
+pub(crate) use read::{PieceKind, PlainPiece};
 
 use crate::Options;
 use crate::diagnostic::{
@@ -51,17 +51,17 @@ use repeat::Repeat;
 use undefined::Leftover;
 
 /// Keepalived reads a line into a buffer of 1024 bytes, newline and terminator included.
-const LONGEST_LINE: usize = 1022;
+const KEEPALIVED_MAX_LINE: usize = 1022;
 /// Longer lines are refused.
 const MAX_LINE: usize = 64 << 10;
 /// The id that always matches: `@standfast` lines.
-const OURS: &str = "standfast";
-const MOST_INCLUDES_DEEP: usize = 64;
+const STANDFAST_ID: &str = "standfast";
+const MAX_INCLUDE_DEPTH: usize = 64;
 /// The total number of files.
-const MOST_FILES: usize = 16_384;
-const MOST_EXPANSIONS_DEEP: usize = 200;
+const MAX_FILES: usize = 16_384;
+const MAX_EXPANSION_DEPTH: usize = 200;
 /// The maximum length of an expanded line: eight times Keepalived's limit.
-const LONGEST_EXPANDED: usize = 8 << 10;
+const MAX_EXPANDED_LINE: usize = 8 << 10;
 
 /// The value of a definition.
 #[derive(Clone, Debug)]
@@ -90,7 +90,7 @@ enum Frame {
         at: usize,
         directory: Rc<Path>,
         checks_before: Checks,
-        is_again: bool,
+        is_reread: bool,
     },
     Lines {
         lines: Rc<[Line]>,
@@ -100,7 +100,7 @@ enum Frame {
     Rest(Line),
     Loop {
         repeat: Repeat,
-        round: usize,
+        iteration: usize,
         specification: Line,
         body: Rc<[Line]>,
         used_at: Span,
@@ -114,7 +114,7 @@ pub(crate) struct Preprocessor<'a> {
     pub(crate) diagnostics: Diagnostics,
     size: Size,
     /// The findings reported so far, so that a line in a sequence is reported only once.
-    said: HashSet<(Code, FileId, u32)>,
+    reported: HashSet<(Code, FileId, u32)>,
     frames: Vec<Frame>,
     definitions: HashMap<Rc<str>, Definition>,
     leftovers: Vec<Leftover>,
@@ -135,10 +135,10 @@ impl Collector<Keepalived> for Preprocessor<'_> {
         }
         let key =
             diagnostic.primary.as_ref().map(|it| (diagnostic.code, it.span.file, it.span.start));
-        if key.is_none_or(|key| !self.said.contains(&key)) {
+        if key.is_none_or(|key| !self.reported.contains(&key)) {
             let listed = self.diagnostics.len();
             self.diagnostics.push(diagnostic);
-            self.said.extend(key.filter(|_| self.diagnostics.len() > listed));
+            self.reported.extend(key.filter(|_| self.diagnostics.len() > listed));
         }
     }
 }
@@ -152,7 +152,7 @@ impl<'a> Preprocessor<'a> {
             sources: SourceMap::new(),
             diagnostics: Diagnostics::default(),
             size: Size::default(),
-            said: HashSet::new(),
+            reported: HashSet::new(),
             frames: Vec::new(),
             definitions: HashMap::new(),
             leftovers: Vec::new(),
@@ -318,10 +318,10 @@ impl<'a> Preprocessor<'a> {
             line.keep(rest);
             return negative;
         }
-        let holds = (id == self.options.config_id || id == OURS) != negative;
+        let matches = (id == self.options.config_id || id == STANDFAST_ID) != negative;
         let rest = comment::trim(text, end..text.len());
         line.keep(rest);
-        holds
+        matches
     }
 
     fn define(&mut self, line: &Line, found: define::Definition) {
@@ -363,16 +363,16 @@ impl<'a> Preprocessor<'a> {
 }
 
 /// Resolves `.` and `..` lexically, without accessing the file system.
-fn tidy(path: &Path) -> PathBuf {
-    let mut tidied = PathBuf::new();
+fn normalise(path: &Path) -> PathBuf {
+    let mut normalised = PathBuf::new();
     for component in path.components() {
         match component {
             std::path::Component::CurDir => {}
             std::path::Component::ParentDir => {
-                tidied.pop();
+                normalised.pop();
             }
-            other => tidied.push(other),
+            other => normalised.push(other),
         }
     }
-    tidied
+    normalised
 }

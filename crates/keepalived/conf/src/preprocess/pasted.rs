@@ -44,7 +44,7 @@ impl Preprocessor<'_> {
 }
 
 fn roles(words: &Words<'_>) -> Roles {
-    let (line, texts, places) = (words.line(), words.texts(), words.places());
+    let (line, texts, ranges) = (words.line(), words.texts(), words.places());
     let (mut roles, mut at) = (Roles::new(), 0);
     let mut is_keyword = true;
     while let Some(&word) = texts.get(at) {
@@ -55,34 +55,34 @@ fn roles(words: &Words<'_>) -> Roles {
             _ => "",
         };
         is_keyword = is_keyword && word.starts_with('@') || word.ends_with(['{', '}']);
-        let place = places[at].clone();
+        let range = ranges[at].clone();
         let joined =
-            |first: usize| places[first].start..places[words.last_joined(first, &["}"])].end;
+            |first: usize| ranges[first].start..ranges[words.last_joined(first, &["}"])].end;
         let (part, role) = match (keyword, &texts[at + 1..]) {
             // The value of a definition is examined where it is used.
-            _ if define::definition(keyword).is_some() => (place.start..line.len(), Role::Text),
+            _ if define::definition(keyword).is_some() => (range.start..line.len(), Role::Text),
             // Adverts carry these, so a different reading would make two masters in a mixed pair.
-            ("auth_pass", _) => (next_word(line, place.end), Role::Kept),
+            ("auth_pass", _) => (next_word(line, range.end), Role::Kept),
             ("key", [id, _, ..]) if id.parse::<u8>().is_ok() => {
-                (next_word(line, places[at + 1].end), Role::Kept)
+                (next_word(line, ranges[at + 1].end), Role::Kept)
             }
             ("password", [_, ..]) => (joined(at + 1), Role::Value),
             ("smtp_login", [_, _, ..]) => (joined(at + 2), Role::Value),
-            ("router_id", [_, ..]) => (places[at + 1].clone(), Role::Text),
+            ("router_id", [_, ..]) => (ranges[at + 1].clone(), Role::Text),
             // A mail address with a display name.
             _ if word.starts_with('"') && word.ends_with(">\"") && word.contains('@') => {
-                (place, Role::Text)
+                (range, Role::Text)
             }
             // An argument that is quoted within a command may be a message.
             _ => {
                 if word.starts_with('"') {
-                    roles.extend(inner_quotations(word, place.start).map(|it| (it, Role::Kept)));
+                    roles.extend(inner_quotations(word, range.start).map(|it| (it, Role::Kept)));
                 }
                 at += 1;
                 continue;
             }
         };
-        at = places.partition_point(|word| word.start < part.end).max(at + 1);
+        at = ranges.partition_point(|word| word.start < part.end).max(at + 1);
         roles.push((part, role));
     }
     roles

@@ -10,8 +10,8 @@ use textfile::NulByte;
 
 use super::line::Line;
 use super::{
-    Frame, LONGEST_LINE, MAX_LINE, Preprocessor, budget, comment, define, is_space, is_space_byte,
-    tidy,
+    Frame, KEEPALIVED_MAX_LINE, MAX_LINE, Preprocessor, budget, comment, define, is_space,
+    is_space_byte, normalise,
 };
 use crate::bytes;
 use crate::diagnostic::{self, IntoDiagnostic, Preprocess, Syntax};
@@ -26,7 +26,7 @@ enum Class {
     Newline,
     Comment,
     /// Significant to the preprocessor or the lexer, or not ASCII.
-    Sign,
+    Special,
 }
 
 const CLASSES: [Class; 256] = {
@@ -38,7 +38,7 @@ const CLASSES: [Class; 256] = {
             b'{' => Class::Open,
             b'}' => Class::Close,
             b'#' | b'!' => Class::Comment,
-            b'"' | b'\'' | b'\\' | b'$' | 0x80.. => Class::Sign,
+            b'"' | b'\'' | b'\\' | b'$' | 0x80.. => Class::Special,
             b if is_space_byte(b) => Class::Space,
             _ => Class::Word,
         };
@@ -48,7 +48,7 @@ const CLASSES: [Class; 256] = {
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Is {
+pub(crate) enum PieceKind {
     Word,
     Open,
     Close,
@@ -56,8 +56,8 @@ pub(crate) enum Is {
 
 /// A word or brace of a line that needs no preprocessing.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Plain {
-    pub(crate) is: Is,
+pub(crate) struct PlainPiece {
+    pub(crate) kind: PieceKind,
     /// Its first byte in the file.
     pub(crate) start: u32,
     /// One past its last byte.
@@ -71,7 +71,7 @@ impl Preprocessor<'_> {
             Err(nul) => return self.refuse_file(path, &nul, included_from),
         };
         drop(raw);
-        let (text, wrong) = match String::from_utf8(bytes) {
+        let (text, invalid_at) = match String::from_utf8(bytes) {
             Ok(text) => (text, None),
             Err(error) => {
                 let at = error.utf8_error().valid_up_to();
@@ -80,8 +80,8 @@ impl Preprocessor<'_> {
         };
         let id = self.sources.add_file(path, text, included_from);
         let text = self.sources.shared_text(id);
-        if let Some(at) = wrong {
-            let span = Span::new(id, offset(at), offset(at + bytes::STAND_IN_LENGTH));
+        if let Some(at) = invalid_at {
+            let span = Span::new(id, offset(at), offset(at + bytes::SUBSTITUTE_LENGTH));
             Syntax::NotUtf8
                 .warning("the file is not UTF-8 text")
                 .unnoticed()
@@ -89,14 +89,14 @@ impl Preprocessor<'_> {
                 .help("save the file as UTF-8; this changes any password that contains such bytes")
                 .report_to(self);
         }
-        let whole = self.files.current_dir().join(path);
-        let directory = whole.parent().unwrap_or(Path::new("/"));
-        let directory = Rc::from(tidy(directory));
-        let is_again = !self.opened.insert(tidy(&whole));
-        let work = if is_again { budget::BYTE_AGAIN * text.len() } else { 0 };
+        let absolute = self.files.current_dir().join(path);
+        let directory = absolute.parent().unwrap_or(Path::new("/"));
+        let directory = Rc::from(normalise(directory));
+        let is_reread = !self.opened.insert(normalise(&absolute));
+        let work = if is_reread { budget::REREAD_BYTE * text.len() } else { 0 };
         if self.spend(work) {
             let checks_before = self.checks;
-            self.frames.push(Frame::File { id, text, at: 0, directory, checks_before, is_again });
+            self.frames.push(Frame::File { id, text, at: 0, directory, checks_before, is_reread });
         }
     }
 
@@ -114,8 +114,9 @@ impl Preprocessor<'_> {
 
     /// The fast path: consumes and splits the next line of a file if it needs no preprocessing, like nearly all lines
     /// of a large file. `None`: nothing was consumed, and the line needs the full preprocessor.
-    pub(crate) fn plain_line(&mut self, pieces: &mut Vec<Plain>) -> Option<FileId> {
-        let Some(Frame::File { id, text, at, is_again: false, .. }) = self.frames.last_mut() else {
+    pub(crate) fn plain_line(&mut self, pieces: &mut Vec<PlainPiece>) -> Option<FileId> {
+        let Some(Frame::File { id, text, at, is_reread: false, .. }) = self.frames.last_mut()
+        else {
             return None;
         };
         self.budget.applies = false;
@@ -128,19 +129,19 @@ impl Preprocessor<'_> {
                 let byte = *bytes.get(end)?;
                 let start = end;
                 end += 1;
-                let is = match CLASSES[usize::from(byte)] {
+                let kind = match CLASSES[usize::from(byte)] {
                     Class::Word => {
                         let word = |b: &u8| matches!(CLASSES[usize::from(*b)], Class::Word);
                         while bytes.get(end).is_some_and(word) {
                             end += 1;
                         }
-                        Is::Word
+                        PieceKind::Word
                     }
                     Class::Space => continue,
                     // It may open a template.
                     Class::Open if matches!(bytes.get(end), Some(b'{' | b'%')) => return None,
-                    Class::Open => Is::Open,
-                    Class::Close => Is::Close,
+                    Class::Open => PieceKind::Open,
+                    Class::Close => PieceKind::Close,
                     Class::Newline => break,
                     Class::Comment => {
                         let glued = start > *at && !bytes[start - 1].is_ascii_whitespace();
@@ -152,20 +153,20 @@ impl Preprocessor<'_> {
                         }
                         break;
                     }
-                    Class::Sign => return None,
+                    Class::Special => return None,
                 };
-                if end - *at > LONGEST_LINE {
+                if end - *at > KEEPALIVED_MAX_LINE {
                     return None;
                 }
-                pieces.push(Plain { is, start: offset(start), end: offset(end) });
+                pieces.push(PlainPiece { kind, start: offset(start), end: offset(end) });
             }
-            if end - 1 - *at > LONGEST_LINE {
+            if end - 1 - *at > KEEPALIVED_MAX_LINE {
                 return None;
             }
             // The text after a brace counts as a new line.
-            let mut leads = true;
+            let mut starts_line = true;
             for piece in &*pieces {
-                if std::mem::replace(&mut leads, piece.is != Is::Word) {
+                if std::mem::replace(&mut starts_line, piece.kind != PieceKind::Word) {
                     match &bytes[piece.start as usize..] {
                         [b'@' | b'~', ..] => return None,
                         [b'i', rest @ ..] if rest.starts_with(b"nclude") => return None,
@@ -186,8 +187,8 @@ impl Preprocessor<'_> {
         loop {
             match self.frames.last_mut() {
                 None => return false,
-                Some(&mut Frame::File { checks_before, is_again, .. }) => {
-                    self.budget.applies = is_again;
+                Some(&mut Frame::File { checks_before, is_reread, .. }) => {
+                    self.budget.applies = is_reread;
                     if self.fetch_from_file(out).is_some() {
                         return true;
                     }
@@ -210,7 +211,7 @@ impl Preprocessor<'_> {
                 }
                 Some(Frame::Loop { repeat, .. }) => {
                     let work = budget::VARIABLE * repeat.variables.len();
-                    if self.spend(work) && !self.next_round() {
+                    if self.spend(work) && !self.next_iteration() {
                         self.frames.pop();
                     }
                 }
@@ -242,11 +243,11 @@ impl Preprocessor<'_> {
                 .help("close it with a second `\"`; quoted text cannot span lines")
                 .report_to(self);
         }
-        if stripped.text.end > LONGEST_LINE {
-            let cut = floor(raw, LONGEST_LINE);
+        if stripped.text.end > KEEPALIVED_MAX_LINE {
+            let cut = floor(raw, KEEPALIVED_MAX_LINE);
             let span = Span::new(id, offset(start + cut), offset(start + stripped.text.end));
             Preprocess::LongLine
-                .warning(format!("this line is longer than {LONGEST_LINE} characters"))
+                .warning(format!("this line is longer than {KEEPALIVED_MAX_LINE} characters"))
                 .at(span, "Keepalived reads this as a new line")
                 .help("break the line; within a definition a `\\` at the end continues it")
                 .report_to(self);
@@ -295,8 +296,8 @@ impl Preprocessor<'_> {
         } else if between.trim_matches(is_space).is_empty() && !line.text().starts_with('@') {
             let span = Span::new(*id, offset(backslash), offset(backslash + 1));
             // Without the backslash a lone keyword would lack its argument, which is fatal.
-            let stays = line.text().bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
-            let consequence = if stays {
+            let is_kept = line.text().bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
+            let consequence = if is_kept {
                 line.push_source("\\", *id, backslash);
                 "part of the preceding word, as in Keepalived"
             } else {

@@ -16,7 +16,7 @@ pub(super) enum Values {
         hexadecimal: bool,
     },
     /// `~LST`: one entry per iteration, with one range of the line per variable.
-    List { rounds: Vec<Vec<Range<usize>>> },
+    List { iterations: Vec<Vec<Range<usize>>> },
 }
 
 /// A parsed `~SEQ(…)` or `~LST(…)`.
@@ -30,7 +30,7 @@ pub(super) struct Repeat {
 
 /// An error in a specification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wrong {
+pub(super) enum SpecError {
     NoClose,
     Form,
     Name,
@@ -41,7 +41,7 @@ pub(super) enum Wrong {
     NoValue,
 }
 
-impl Wrong {
+impl SpecError {
     pub(super) fn text(self) -> &'static str {
         match self {
             Self::NoClose => "its parenthesis is not closed",
@@ -70,10 +70,10 @@ pub(super) fn specification_end(text: &str) -> Option<usize> {
 }
 
 /// Parses a specification. `text` includes the closing parenthesis, and `word` is the length of the keyword.
-pub(super) fn parse(text: &str, word: usize) -> Result<Repeat, (Wrong, Range<usize>)> {
+pub(super) fn parse(text: &str, word: usize) -> Result<Repeat, (SpecError, Range<usize>)> {
     let whole = 0..text.len();
-    let open = text.find('(').ok_or((Wrong::Form, whole.clone()))?;
-    let close = text.rfind(')').ok_or((Wrong::NoClose, whole.clone()))?;
+    let open = text.find('(').ok_or((SpecError::Form, whole.clone()))?;
+    let close = text.rfind(')').ok_or((SpecError::NoClose, whole.clone()))?;
     let fields = split(text, open + 1..close);
     if &text[..word] == "~LST" {
         list(text, &fields, whole)
@@ -87,25 +87,25 @@ fn count(
     fields: &[Range<usize>],
     whole: Range<usize>,
     hexadecimal: bool,
-) -> Result<Repeat, (Wrong, Range<usize>)> {
-    let [variable, numbers @ ..] = fields else { return Err((Wrong::Form, whole)) };
+) -> Result<Repeat, (SpecError, Range<usize>)> {
+    let [variable, numbers @ ..] = fields else { return Err((SpecError::Form, whole)) };
     check_name(text, variable)?;
     let numbers = numbers
         .iter()
-        .map(|field| number(&text[field.clone()]).ok_or((Wrong::Number, field.clone())))
+        .map(|field| number(&text[field.clone()]).ok_or((SpecError::Number, field.clone())))
         .collect::<Result<Vec<_>, _>>()?;
     let (start, step, end) = match numbers[..] {
         [end] if end < 0 => (-1, -1, end),
         [end] => (1, if end < 1 { -1 } else { 1 }, end),
         [start, end] => (start, if end < start { -1 } else { 1 }, end),
         [start, step, end] => (start, step, end),
-        _ => return Err((Wrong::Form, whole)),
+        _ => return Err((SpecError::Form, whole)),
     };
     if step == 0 || (start < end && step < 0) || (start > end && step > 0) {
-        return Err((Wrong::Step, whole));
+        return Err((SpecError::Step, whole));
     }
     if hexadecimal && (start < 0 || end < 0) {
-        return Err((Wrong::Negative, whole));
+        return Err((SpecError::Negative, whole));
     }
     let values = Values::Count { next: Some(start), step, end, hexadecimal };
     Ok(Repeat { variables: vec![variable.clone()], values, uneven: None })
@@ -115,34 +115,35 @@ fn list(
     text: &str,
     fields: &[Range<usize>],
     whole: Range<usize>,
-) -> Result<Repeat, (Wrong, Range<usize>)> {
-    let [names, entries @ ..] = fields else { return Err((Wrong::Form, whole)) };
+) -> Result<Repeat, (SpecError, Range<usize>)> {
+    let [names, entries @ ..] = fields else { return Err((SpecError::Form, whole)) };
     if entries.is_empty() {
-        return Err((Wrong::NoValue, whole));
+        return Err((SpecError::NoValue, whole));
     }
     let variables = members(text, names);
     for variable in &variables {
         check_name(text, variable)?;
     }
     let mut uneven = None;
-    let mut rounds = Vec::with_capacity(entries.len());
+    let mut iterations = Vec::with_capacity(entries.len());
     for entry in entries {
-        let mut round = if variables.len() > 1 || names_a_tuple(text, names) {
+        let mut iteration = if variables.len() > 1 || names_a_tuple(text, names) {
             members(text, entry)
         } else {
             vec![entry.clone()]
         };
-        if let Some(value) = round.iter().find(|v| text[(*v).clone()].contains(char::is_whitespace))
+        if let Some(value) =
+            iteration.iter().find(|v| text[(*v).clone()].contains(char::is_whitespace))
         {
-            return Err((Wrong::Space, value.clone()));
+            return Err((SpecError::Space, value.clone()));
         }
-        if round.len() != variables.len() {
+        if iteration.len() != variables.len() {
             uneven.get_or_insert(entry.clone());
-            round.resize(variables.len(), entry.end..entry.end);
+            iteration.resize(variables.len(), entry.end..entry.end);
         }
-        rounds.push(round);
+        iterations.push(iteration);
     }
-    Ok(Repeat { variables, values: Values::List { rounds }, uneven })
+    Ok(Repeat { variables, values: Values::List { iterations }, uneven })
 }
 
 fn names_a_tuple(text: &str, field: &Range<usize>) -> bool {
@@ -179,11 +180,11 @@ fn split(text: &str, range: Range<usize>) -> Vec<Range<usize>> {
     fields
 }
 
-fn check_name(text: &str, field: &Range<usize>) -> Result<(), (Wrong, Range<usize>)> {
+fn check_name(text: &str, field: &Range<usize>) -> Result<(), (SpecError, Range<usize>)> {
     if super::define::name_length(&text[field.clone()]) == field.len() && !field.is_empty() {
         Ok(())
     } else {
-        Err((Wrong::Name, field.clone()))
+        Err((SpecError::Name, field.clone()))
     }
 }
 
@@ -225,14 +226,14 @@ impl Values {
 mod tests {
     use super::*;
 
-    fn counted(text: &str) -> Result<Vec<String>, Wrong> {
+    fn counted(text: &str) -> Result<Vec<String>, SpecError> {
         let word = starts(text).unwrap_or(0);
-        let mut repeat = parse(text, word).map_err(|(wrong, _)| wrong)?;
+        let mut repeat = parse(text, word).map_err(|(error, _)| error)?;
         Ok(std::iter::from_fn(|| repeat.values.next_count()).collect())
     }
 
     #[test]
-    fn counting_as_keepalived_does() {
+    fn sequences_count_as_in_keepalived() {
         assert_eq!(counted("~SEQ(v,3)").unwrap(), ["1", "2", "3"]);
         assert_eq!(counted("~SEQ(v,3,1)").unwrap(), ["3", "2", "1"]);
         assert_eq!(counted("~SEQ(v,1,2,6)").unwrap(), ["1", "3", "5"]);
@@ -242,30 +243,30 @@ mod tests {
         assert_eq!(counted("~SEQ(v,5,5)").unwrap(), ["5"]);
         assert_eq!(counted("~SEQ ( v , 0x10 , 0x11 )").unwrap(), ["16", "17"]);
         assert_eq!(counted("~SEQx(v,0x90,0x10,0xc0)").unwrap(), ["90", "a0", "b0", "c0"]);
-        assert_eq!(counted("~SEQ(v,2,1,1)"), Err(Wrong::Step));
-        assert_eq!(counted("~SEQ(v,1,0,5)"), Err(Wrong::Step));
-        assert_eq!(counted("~SEQ(v)"), Err(Wrong::Form));
-        assert_eq!(counted("~SEQ(v,1,x)"), Err(Wrong::Number));
-        assert_eq!(counted("~SEQ(v,1,2"), Err(Wrong::NoClose));
-        assert_eq!(counted("~SEQx(v,-2,2)"), Err(Wrong::Negative));
-        assert_eq!(counted("~SEQ(1v,2)"), Err(Wrong::Name));
+        assert_eq!(counted("~SEQ(v,2,1,1)"), Err(SpecError::Step));
+        assert_eq!(counted("~SEQ(v,1,0,5)"), Err(SpecError::Step));
+        assert_eq!(counted("~SEQ(v)"), Err(SpecError::Form));
+        assert_eq!(counted("~SEQ(v,1,x)"), Err(SpecError::Number));
+        assert_eq!(counted("~SEQ(v,1,2"), Err(SpecError::NoClose));
+        assert_eq!(counted("~SEQx(v,-2,2)"), Err(SpecError::Negative));
+        assert_eq!(counted("~SEQ(1v,2)"), Err(SpecError::Name));
     }
 
     #[test]
-    fn lists_single_and_tuple() {
-        let rounds = |text: &str| match parse(text, 4).map(|r| r.values) {
-            Ok(Values::List { rounds }) => Ok(rounds
+    fn lists_take_single_values_and_tuples() {
+        let iterations = |text: &str| match parse(text, 4).map(|r| r.values) {
+            Ok(Values::List { iterations }) => Ok(iterations
                 .into_iter()
                 .map(|r| r.into_iter().map(|v| text[v].to_owned()).collect::<Vec<_>>())
                 .collect::<Vec<_>>()),
-            Ok(Values::Count { .. }) => unreachable!("a list was asked for"),
-            Err((wrong, _)) => Err(wrong),
+            Ok(Values::Count { .. }) => unreachable!("expected a list"),
+            Err((error, _)) => Err(error),
         };
-        assert_eq!(rounds("~LST(v, p,q , r)").unwrap(), [["p"], ["q"], ["r"]]);
-        assert_eq!(rounds("~LST({v, w}, {a,b},{c,d})").unwrap(), [["a", "b"], ["c", "d"]]);
-        assert_eq!(rounds("~LST({v,w},{a,b},{c})").unwrap(), [["a", "b"], ["c", ""]]);
-        assert_eq!(rounds("~LST(v,,z)").unwrap(), [[""], ["z"]]);
-        assert_eq!(rounds("~LST(v,x y,z)"), Err(Wrong::Space));
-        assert_eq!(rounds("~LST(v)"), Err(Wrong::NoValue));
+        assert_eq!(iterations("~LST(v, p,q , r)").unwrap(), [["p"], ["q"], ["r"]]);
+        assert_eq!(iterations("~LST({v, w}, {a,b},{c,d})").unwrap(), [["a", "b"], ["c", "d"]]);
+        assert_eq!(iterations("~LST({v,w},{a,b},{c})").unwrap(), [["a", "b"], ["c", ""]]);
+        assert_eq!(iterations("~LST(v,,z)").unwrap(), [[""], ["z"]]);
+        assert_eq!(iterations("~LST(v,x y,z)"), Err(SpecError::Space));
+        assert_eq!(iterations("~LST(v)"), Err(SpecError::NoValue));
     }
 }

@@ -21,9 +21,9 @@ pub(super) struct Leftover {
     defined: bool,
 }
 
-const MOST_LEFTOVERS: usize = 10_000;
+const MAX_LEFTOVERS: usize = 10_000;
 /// Limits the comparisons of names for "did you mean" suggestions.
-const MOST_COMPARISONS: usize = 100_000;
+const MAX_COMPARISONS: usize = 100_000;
 
 impl Preprocessor<'_> {
     /// Records the unexpanded references in a finished line.
@@ -39,8 +39,8 @@ impl Preprocessor<'_> {
             let name = &text[reference.name.clone()];
             let defined = self.definitions.contains_key(name);
             // A complete reference to a defined name has already been reported, and so has an invalid `_RANDOM` range.
-            let told = (defined && reference.complete) || name == "_RANDOM";
-            if !told && self.leftovers.len() < MOST_LEFTOVERS {
+            let is_reported = (defined && reference.complete) || name == "_RANDOM";
+            if !is_reported && self.leftovers.len() < MAX_LEFTOVERS {
                 let quoted = text[..at].matches('"').count() % 2 == 1;
                 self.leftovers.push(Leftover {
                     name: name.into(),
@@ -61,14 +61,14 @@ pub(super) fn diagnose(
     definitions: &HashMap<Rc<str>, Definition>,
     sources: &SourceMap,
 ) -> Vec<Diagnostic> {
-    let mut said = Vec::new();
+    let mut diagnostics = Vec::new();
     // A definition that is referenced incorrectly is not also reported as unused.
-    let mut meant: HashSet<&str> = HashSet::new();
+    let mut referenced: HashSet<&str> = HashSet::new();
     for (index, leftover) in leftovers.iter().enumerate() {
         let Leftover { name, span, braces, quoted, defined } = leftover;
         if *defined {
-            meant.insert(name);
-            said.push(
+            referenced.insert(name);
+            diagnostics.push(
                 Preprocess::NotExpanded
                     .warning(format!("${name} is defined, but not expanded here"))
                     .unnoticed()
@@ -79,19 +79,19 @@ pub(super) fn diagnose(
             continue;
         }
         let late = definitions.get_key_value(&**name);
-        let may_guess = index * definitions.len() < MOST_COMPARISONS;
+        let may_guess = index * definitions.len() < MAX_COMPARISONS;
         let near = late.or_else(|| may_guess.then(|| nearest(name, definitions))?);
         // `$1` and `$HOME` in a script belong to the shell; Keepalived does not warn either.
         let is_variable = *braces && &**name == "_ENV";
-        let ours = near.is_some() || !*quoted || is_variable;
-        if !ours || (name.starts_with('_') && !*braces) {
+        let is_definition = near.is_some() || !*quoted || is_variable;
+        if !is_definition || (name.starts_with('_') && !*braces) {
             continue;
         }
         if is_variable {
             // An error, because the unexpanded text would be a publicly known password.
             let variable = sources.text(*span).trim_start_matches("${_ENV").trim_end_matches('}');
             let message = format!("the environment has no variable {}", variable.trim());
-            said.push(Preprocess::UndefinedName.error(message).at(*span, "left unexpanded"));
+            diagnostics.push(Preprocess::UndefinedName.error(message).at(*span, "left unexpanded"));
             continue;
         }
         let shown = if *braces { format!("${{{name}}}") } else { format!("${name}") };
@@ -105,13 +105,13 @@ pub(super) fn diagnose(
         };
         match (late, near) {
             (Some((_, later)), _) => {
-                meant.insert(name);
+                referenced.insert(name);
                 diagnostic = diagnostic
                     .also(later.at, "defined only here")
                     .help("a definition applies only to later lines: move it above its first use");
             }
             (None, Some((other, definition))) => {
-                meant.insert(other);
+                referenced.insert(other);
                 diagnostic = diagnostic
                     .also(definition.at, "a similar name is defined here")
                     .help(format!("did you mean `{}`?", shown.replace(&**name, other)))
@@ -122,21 +122,21 @@ pub(super) fn diagnose(
                 diagnostic = diagnostic.help(format!("define it on a line above: `${name}=VALUE`"));
             }
         }
-        said.push(diagnostic);
+        diagnostics.push(diagnostic);
     }
     let mut unused: Vec<_> = definitions
         .iter()
         .filter(|(name, definition)| {
-            !definition.used && !definition.variable && !meant.contains(&***name)
+            !definition.used && !definition.variable && !referenced.contains(&***name)
         })
         .collect();
     unused.arrange_by_key(|(_, definition)| (definition.at.file, definition.at.start));
-    said.extend(unused.into_iter().map(|(name, definition)| {
+    diagnostics.extend(unused.into_iter().map(|(name, definition)| {
         Preprocess::UnusedDefinition
             .advice(format!("${name} is never used"))
             .at(definition.at, "defined here")
     }));
-    said
+    diagnostics
 }
 
 /// The defined name that is closest to `name`, if any is close.

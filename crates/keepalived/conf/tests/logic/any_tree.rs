@@ -82,7 +82,7 @@ fn argument() -> impl Strategy<Value = String> {
 }
 
 /// The content of a block: keywords with random arguments, and nested blocks up to `depth` levels.
-fn inside(id: BlockId, depth: u32) -> BoxedStrategy<String> {
+fn block_body(id: BlockId, depth: u32) -> BoxedStrategy<String> {
     let names: Vec<&'static str> = block(id).keywords().map(|k| k.name).collect();
     let line: BoxedStrategy<String> = match block(id).content {
         Content::Lines { good, .. } => prop_oneof![
@@ -115,7 +115,7 @@ fn inside(id: BlockId, depth: u32) -> BoxedStrategy<String> {
                 let nested = prop::sample::select(inner).prop_flat_map(move |(name, id, named)| {
                     (
                         prop::collection::vec(argument(), usize::from(named)..3),
-                        inside(id, depth - 1),
+                        block_body(id, depth - 1),
                     )
                         .prop_map(move |(head, body)| {
                             format!("{name} {} {{\n{body}\n}}", head.join(" "))
@@ -129,7 +129,7 @@ fn inside(id: BlockId, depth: u32) -> BoxedStrategy<String> {
 }
 
 /// Asserts the invariants that the model documents.
-fn promises(model: &Model) {
+fn assert_invariants(model: &Model) {
     for i in &model.vrrp {
         assert!(i.family == Family::V4 || i.version == Version::V3);
         assert!(i.vips.iter().all(|a| a.family() == i.family) && i.vips.len() <= 255);
@@ -162,10 +162,10 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(600) })]
 
     #[test]
-    fn anything_is_read(text in inside(BlockId::Root, 3)) {
+    fn any_configuration_lowers_to_a_valid_model(text in block_body(BlockId::Root, 3)) {
         let loaded = load_text(&text, &Options::default());
         let lowered = lower(&loaded.tree, &BuiltinNames);
-        promises(&lowered.model);
+        assert_invariants(&lowered.model);
         let _ = lowered.model.interfaces();
         // Lowering is deterministic, and `consume` gives the same result as `lower`.
         let again = load_text(&text, &Options::default());
@@ -175,25 +175,25 @@ proptest! {
     }
 
     #[test]
-    fn any_instance_is_read(body in inside(BlockId::VrrpInstance, 2)) {
+    fn any_instance_lowers_to_a_valid_model(body in block_body(BlockId::VrrpInstance, 2)) {
         let text = format!(
             "vrrp_script s {{\nscript /bin/true\n}}\nvrrp_instance V {{\ninterface eth0\n\
              virtual_router_id 5\n{body}\n}}\nvrrp_instance W {{\ninterface eth0\n\
              virtual_router_id 5\n{body}\n}}\nvrrp_sync_group G {{\ngroup {{\nV\nW\n}}\n}}\n"
         );
         let loaded = load_text(&text, &Options::default());
-        promises(&lower(&loaded.tree, &BuiltinNames).model);
+        assert_invariants(&lower(&loaded.tree, &BuiltinNames).model);
     }
 }
 
 #[test]
-fn every_block_can_stand_anywhere() {
+fn any_block_in_any_position_lowers_to_a_valid_model() {
     for outer in blocks() {
         for inner in blocks() {
             for keyword in inner.keywords() {
                 let text = format!("{} {{\n{} x {{\n1 2\n}}\n}}\n", outer.title, keyword.name);
                 let loaded = load_text(&text, &Options::default());
-                promises(&lower(&loaded.tree, &BuiltinNames).model);
+                assert_invariants(&lower(&loaded.tree, &BuiltinNames).model);
             }
         }
     }

@@ -23,12 +23,13 @@ fn read(text: &str) -> Lowered {
 
 /// The codes of the findings that Keepalived also reports.
 fn codes(lowered: &Lowered) -> Vec<Language> {
-    let told = lowered.diagnostics.iter().filter(|d| d.class != Class::Unnoticed);
-    told.filter_map(|d| match d.code {
-        Code::Language(code) => Some(code),
-        _ => None,
-    })
-    .collect()
+    let counted = lowered.diagnostics.iter().filter(|d| d.class != Class::Unnoticed);
+    counted
+        .filter_map(|d| match d.code {
+            Code::Language(code) => Some(code),
+            _ => None,
+        })
+        .collect()
 }
 
 fn service(lines: &str, server: &str) -> (VirtualServer, Vec<Language>) {
@@ -36,12 +37,12 @@ fn service(lines: &str, server: &str) -> (VirtualServer, Vec<Language>) {
         "virtual_server 192.0.2.1 80 {{\n lb_algo rr\n lb_kind NAT\n protocol TCP\n {lines}\n \
          real_server 203.0.113.9 80 {{\n {server}\n }}\n}}\n"
     ));
-    let said = codes(&lowered);
-    (lowered.model.virtual_servers.into_iter().next().expect("a service"), said)
+    let reported = codes(&lowered);
+    (lowered.model.virtual_servers.into_iter().next().expect("a service"), reported)
 }
 
 #[test]
-fn a_bare_service_has_three_defaults_that_are_told() {
+fn bare_service_warns_of_three_defaults() {
     let lowered = read("virtual_server 192.0.2.1 80 {\n real_server 192.0.2.9 80 {\n }\n}\n");
     assert_eq!(codes(&lowered), [Language::DefaultUsed; 3]);
     let vs = &lowered.model.virtual_servers[0];
@@ -53,7 +54,7 @@ fn a_bare_service_has_three_defaults_that_are_told() {
 }
 
 #[test]
-fn a_wrong_default_is_not_missing_as_well() {
+fn invalid_value_is_not_also_reported_as_missing() {
     let lowered = read(
         "virtual_server 192.0.2.1 80 {\n lb_algo round\n lb_kind FNAT\n protocol ICMP\n \
          real_server 192.0.2.9 80 {\n }\n}\n",
@@ -62,7 +63,7 @@ fn a_wrong_default_is_not_missing_as_well() {
 }
 
 #[test]
-fn what_is_not_used() {
+fn invalid_or_empty_services_are_dropped() {
     for text in [
         "virtual_server 192.0.2.1 80 {\n lb_algo rr\n}\n",
         "virtual_server 192.0.2.999 80 {\n real_server 192.0.2.9 80 {\n }\n}\n",
@@ -75,11 +76,11 @@ fn what_is_not_used() {
 }
 
 #[test]
-fn quorum_and_hysteresis() {
-    let (vs, said) = service("quorum 9", "weight 4");
-    assert_eq!((vs.quorum, said), (4, vec![Language::Conflict]));
-    let (vs, said) = service("quorum 3\nhysteresis 3", "weight 4");
-    assert_eq!((vs.hysteresis, said), (2, vec![Language::OutOfRange]));
+fn quorum_and_hysteresis_are_capped() {
+    let (vs, reported) = service("quorum 9", "weight 4");
+    assert_eq!((vs.quorum, reported), (4, vec![Language::Conflict]));
+    let (vs, reported) = service("quorum 3\nhysteresis 3", "weight 4");
+    assert_eq!((vs.hysteresis, reported), (2, vec![Language::OutOfRange]));
     // Neither blocks a reload: the substituted values are safe, and match Keepalived's.
     let lowered = read(
         "virtual_server 192.0.2.1 80 {\n lb_algo rr\n lb_kind NAT\n protocol TCP\n quorum 3\n \
@@ -94,8 +95,8 @@ fn quorum_and_hysteresis() {
 
 #[test]
 fn ports_follow_the_service_unless_nat() {
-    let (vs, said) = service("lb_kind DR", "");
-    assert_eq!((vs.real_servers[0].port, said), (80, vec![]));
+    let (vs, reported) = service("lb_kind DR", "");
+    assert_eq!((vs.real_servers[0].port, reported), (80, vec![]));
     let text = |kind: &str| {
         format!(
             "virtual_server 192.0.2.1 80 {{\n lb_algo rr\n lb_kind {kind}\n protocol TCP\n \
@@ -110,36 +111,36 @@ fn ports_follow_the_service_unless_nat() {
 }
 
 #[test]
-fn tunnels() {
+fn invalid_tunnel_options_fall_back_to_ipip() {
     let kind = |line: &str| service(&format!("lb_kind {line}"), "").0.forwarding;
     assert_eq!(kind("TUN"), Forwarding::Tunnel(Tunnel::Ipip));
     assert_eq!(
         kind("TUN type gue port 6080 csum"),
         Forwarding::Tunnel(Tunnel::Gue { port: 6080, checksum: TunnelChecksum::Full })
     );
-    let (vs, said) = service("lb_kind TUN type gre remcsum", "");
+    let (vs, reported) = service("lb_kind TUN type gre remcsum", "");
     let plain = Forwarding::Tunnel(Tunnel::Ipip);
-    assert_eq!((vs.forwarding, said), (plain, vec![Language::Conflict]));
+    assert_eq!((vs.forwarding, reported), (plain, vec![Language::Conflict]));
     for wrong in ["TUN type gue", "TUN type gue port", "TUN type x", "TUN x", "TUN type ipip csum"]
     {
-        let (vs, said) = service(&format!("lb_kind {wrong}"), "");
-        assert_eq!((vs.forwarding, said.len()), (plain, 1), "{wrong}");
+        let (vs, reported) = service(&format!("lb_kind {wrong}"), "");
+        assert_eq!((vs.forwarding, reported.len()), (plain, 1), "{wrong}");
     }
 }
 
 #[test]
 fn scheduler_flags_follow_their_scheduler() {
-    let (vs, said) = service("sh-port", "");
-    assert_eq!((vs.scheduler_flags, said), (SchedulerFlags::empty(), vec![Language::Conflict]));
-    let (vs, said) = service("lb_algo sh\nsh-port\nsh-fallback", "");
+    let (vs, reported) = service("sh-port", "");
+    assert_eq!((vs.scheduler_flags, reported), (SchedulerFlags::empty(), vec![Language::Conflict]));
+    let (vs, reported) = service("lb_algo sh\nsh-port\nsh-fallback", "");
     let both = SchedulerFlags::FLAG_1 | SchedulerFlags::FLAG_2;
-    assert_eq!((vs.scheduler_flags, said), (both, vec![]));
-    let (vs, said) = service("lb_algo round", "");
-    assert_eq!((&*vs.scheduler, said), ("rr", vec![Language::UnknownWord]));
+    assert_eq!((vs.scheduler_flags, reported), (both, vec![]));
+    let (vs, reported) = service("lb_algo round", "");
+    assert_eq!((&*vs.scheduler, reported), ("rr", vec![Language::UnknownWord]));
 }
 
 #[test]
-fn persistence_and_port_zero() {
+fn port_zero_enables_persistence() {
     let lowered = read(
         "virtual_server 192.0.2.1 {\n lb_algo rr\n lb_kind NAT\n protocol TCP\n \
          real_server 192.0.2.9 {\n }\n}\n",
@@ -155,26 +156,26 @@ fn persistence_and_port_zero() {
 }
 
 #[test]
-fn a_group_without_a_port_and_a_sorry_server_out_of_reach_are_told() {
-    let said = |members: &str, more: &str| {
+fn portless_group_and_unreachable_sorry_server_are_reported() {
+    let reported = |members: &str, more: &str| {
         codes(&read(&format!(
             "virtual_server group G {{\n lb_algo rr\n lb_kind NAT\n protocol TCP\n {more}\n \
              real_server 192.0.2.9 80 {{\n }}\n}}\nvirtual_server_group G {{\n {members}\n}}\n"
         )))
     };
-    assert_eq!(said("192.0.2.1 80\n 192.0.2.2", ""), [Language::Conflict]);
-    assert_eq!(said("192.0.2.1 80\n 192.0.2.2", "persistence_timeout 60"), []);
+    assert_eq!(reported("192.0.2.1 80\n 192.0.2.2", ""), [Language::Conflict]);
+    assert_eq!(reported("192.0.2.1 80\n 192.0.2.2", "persistence_timeout 60"), []);
     let (plain, other) = ("sorry_server 192.0.2.8 80", "sorry_server 2001:db8::8 80");
-    assert_eq!(said("192.0.2.1 80", plain), []);
-    assert_eq!(said("192.0.2.1 80", other), [Language::FamilyMismatch]);
-    assert_eq!(said("192.0.2.1 80\n fwmark 7 inet6", plain), [Language::FamilyMismatch]);
+    assert_eq!(reported("192.0.2.1 80", plain), []);
+    assert_eq!(reported("192.0.2.1 80", other), [Language::FamilyMismatch]);
+    assert_eq!(reported("192.0.2.1 80\n fwmark 7 inet6", plain), [Language::FamilyMismatch]);
     let tunnel = format!("{other}\n sorry_server_lvs_method TUN");
-    assert_eq!(said("192.0.2.1 80", &tunnel), []);
+    assert_eq!(reported("192.0.2.1 80", &tunnel), []);
     assert_eq!(service(other, "").1, [Language::FamilyMismatch]);
 }
 
 #[test]
-fn groups() {
+fn group_entries_are_parsed_and_validated() {
     let lowered = read(
         "virtual_server_group G {\n 192.0.2.1 80\n 192.0.2.1-300 80\n 192.0.2.5-9 80\n 192.0.2.9-5 80\n \
          192.0.2.7/24 80\n 192.0.2.0/30 80\n fwmark 5 inet6\n foo\n 192.0.2.1-192.0.2.7 80\n 2001:db8::1-ff 80\n}\n\
@@ -212,7 +213,7 @@ fn two_bfd_sessions_with_one_neighbour_need_a_source_each() {
 }
 
 #[test]
-fn bfd_sessions() {
+fn bfd_sessions_are_parsed_and_validated() {
     let lowered = read(
         "bfd_instance a {\n neighbor_ip 192.0.2.1\n min_rx 0\n}\nbfd_instance b {\n}\n\
          bfd_instance c {\n neighbor_ip 2001:db8::1\n source_ip 192.0.2.1\n}\n\
@@ -237,7 +238,7 @@ fn alerts_of_real_servers_are_on_by_default() {
 }
 
 #[test]
-fn real_servers_may_go_by_names() {
+fn real_servers_may_be_dns_names() {
     let text = |head: &str| {
         format!(
             "virtual_server 192.0.2.1 80 {{\n lb_algo rr\n lb_kind NAT\n protocol TCP\n \
@@ -255,14 +256,14 @@ fn real_servers_may_go_by_names() {
     // The port comes from the SRV records.
     assert_eq!(server("_http._tcp.example.net").1, 0);
     // Mistyped addresses are not host names.
-    for slip in ["192.0.2.l 80", "192.0.2.999 80", "192.0.2 80", "web+1.example.net 80", "-a 80"] {
-        let lowered = read(&text(slip));
-        assert!(codes(&lowered).contains(&Language::BadAddress), "{slip}");
+    for typo in ["192.0.2.l 80", "192.0.2.999 80", "192.0.2 80", "web+1.example.net 80", "-a 80"] {
+        let lowered = read(&text(typo));
+        assert!(codes(&lowered).contains(&Language::BadAddress), "{typo}");
     }
 }
 
 #[test]
-fn protected_mail() {
+fn mail_security_and_login_are_parsed() {
     let mail = |text: &str| read(&format!("global_defs {{\n{text}\n}}\n")).model.global.mail;
     let plain = mail("smtp_server mx.example.net");
     assert_eq!(plain.server, Some(("mx.example.net".into(), 25)));
@@ -293,7 +294,7 @@ fn servers_of_a_group_have_the_ports_of_its_members() {
 }
 
 #[test]
-fn a_service_by_a_group_above_it_has_the_family_of_the_group() {
+fn service_inherits_the_family_of_an_earlier_group() {
     let group = |member: &str| format!("virtual_server_group G {{\n {member}\n}}\n");
     let server = |real: &str| {
         format!(
@@ -320,10 +321,10 @@ fn a_service_by_a_group_above_it_has_the_family_of_the_group() {
 }
 
 #[test]
-fn wrong_weights() {
+fn invalid_weights_use_their_leading_digits() {
     let weight = |word: &str| {
-        let (vs, said) = service("", &format!("weight {word}"));
-        assert_eq!(said.len(), 1, "{word}");
+        let (vs, reported) = service("", &format!("weight {word}"));
+        assert_eq!(reported.len(), 1, "{word}");
         vs.real_servers[0].weight.unwrap_or(1)
     };
     assert_eq!([weight("1.5"), weight("3x"), weight("-1"), weight("99999999999")], [1, 3, 1, 1]);
@@ -332,7 +333,7 @@ fn wrong_weights() {
 }
 
 #[test]
-fn a_tunnel_to_the_other_family_does_not_decide_that_of_a_mark() {
+fn tunnelled_server_does_not_determine_the_family_of_a_mark() {
     for (kind, own) in [("TUN", ""), ("DR", "lvs_method TUN")] {
         let lowered = read(&format!(
             "virtual_server fwmark 1 {{\n lb_kind {kind}\n real_server 2001:db8::2 {{\n {own}\n }}\n \
@@ -344,7 +345,7 @@ fn a_tunnel_to_the_other_family_does_not_decide_that_of_a_mark() {
 }
 
 #[test]
-fn the_granularity_tells_the_family_of_a_mark_with_tunnels() {
+fn granularity_determines_the_family_of_a_mark_with_tunnels() {
     for (granularity, server, family) in [
         ("64", "192.0.2.2", Family::V6),
         ("24", "192.0.2.2", Family::V4),
@@ -359,7 +360,7 @@ fn the_granularity_tells_the_family_of_a_mark_with_tunnels() {
 }
 
 #[test]
-fn persistence_by_its_parts() {
+fn granularity_implies_persistence_and_engine_requires_it() {
     let (vs, _) = service("persistence_granularity 255.255.0.0", "");
     assert_eq!(
         (vs.persistence_granularity, vs.persistence_timeout.unwrap().as_secs()),
@@ -385,7 +386,7 @@ fn the_name_of_a_server_may_have_underscores() {
 }
 
 #[test]
-fn a_quorum_over_names_is_not_reduced() {
+fn quorum_is_not_capped_with_dns_names() {
     let lowered = read(
         "virtual_server 192.0.2.1 80 {\n lb_algo rr\n lb_kind NAT\n protocol TCP\n quorum 5\n \
          real_server web.example.net 80 {\n }\n}\n",
@@ -396,19 +397,19 @@ fn a_quorum_over_names_is_not_reduced() {
 /// For other keywords the last line applies, but a second sorry server resets its settings.
 #[test]
 fn a_second_sorry_server_has_its_own_settings() {
-    let (vs, said) = service(
+    let (vs, reported) = service(
         "sorry_server 192.0.2.7 80\nsorry_server_inhibit\nsorry_server_lvs_method DR\n\
          sorry_server 192.0.2.8 80",
         "",
     );
-    let sorry = vs.sorry_server.expect("one");
+    let sorry = vs.sorry_server.expect("a sorry server");
     assert_eq!(sorry.address, "192.0.2.8:80".parse().unwrap());
-    assert_eq!((sorry.inhibit, sorry.forwarding, said), (false, Forwarding::Nat, vec![]));
+    assert_eq!((sorry.inhibit, sorry.forwarding, reported), (false, Forwarding::Nat, vec![]));
 }
 
 /// Keepalived ignores both, and uses the address.
 #[test]
-fn a_mask_or_a_range_after_an_address_costs_nothing() {
+fn mask_or_range_after_an_address_is_ignored() {
     let lowered = read(
         "virtual_server 192.0.2.1/32 80 {\n lb_algo rr\n lb_kind NAT\n protocol TCP\n \
          sorry_server 192.0.2.7/24 80\n \
@@ -426,7 +427,7 @@ fn a_mask_or_a_range_after_an_address_costs_nothing() {
 }
 
 #[test]
-fn digits_in_front_are_a_port() {
+fn port_uses_its_leading_digits() {
     let lowered = read(
         "virtual_server 192.0.2.1 80; {\n lb_algo rr\n lb_kind NAT\n protocol TCP\n \
          real_server 192.0.2.9 81x {\n }\n}\n",
@@ -439,7 +440,7 @@ fn digits_in_front_are_a_port() {
 
 /// Generated files contain these while servers are added and removed. An error would block the whole reload.
 #[test]
-fn a_service_without_servers_and_a_server_that_is_there_twice_are_no_errors() {
+fn empty_service_and_duplicate_server_are_only_warnings() {
     let service = |servers| {
         format!(
             "virtual_server 192.0.2.1 80 {{\n lb_algo rr\n lb_kind NAT\n protocol TCP\n{servers}}}\n"
@@ -455,17 +456,17 @@ fn a_service_without_servers_and_a_server_that_is_there_twice_are_no_errors() {
 
 /// An error would block a reload.
 #[test]
-fn idle_words_of_tutorials_are_no_errors() {
+fn obsolete_keywords_are_only_warnings() {
     let text = "virtual_server 192.0.2.1 80 {\n lb_algo rr\n lb_kind DR\n protocol TCP\n nat_mask \
                 255.0.0.0\n real_server 192.0.2.2 80 {\n TCP_CHECK {\n nb_get_retry 3\n }\n }\n}\n";
-    let said = read(text).diagnostics;
-    let said: Vec<_> = said.iter().map(|it| (it.severity, it.class)).collect();
-    assert_eq!(said, [(Severity::Warning, Class::Complaint); 2]);
+    let reported = read(text).diagnostics;
+    let reported: Vec<_> = reported.iter().map(|it| (it.severity, it.class)).collect();
+    assert_eq!(reported, [(Severity::Warning, Class::Complaint); 2]);
 }
 
 /// An error would block a reload.
 #[test]
-fn what_runs_as_it_was_meant_is_no_error() {
+fn harmless_mistakes_are_not_errors() {
     let lowered = read(
         "global_defs {\n lvs_id a\n vrrp_strict\n vrrp_garp_interval 0\n vrrp_gna_interval 0\n}\n\
          vrrp_script s {\n script /bin/true\n interval 0\n timeout 0\n rise 0\n}\n\
@@ -486,16 +487,16 @@ fn what_runs_as_it_was_meant_is_no_error() {
 
 #[test]
 fn milliseconds_in_place_of_seconds_are_ignored() {
-    let (vs, said) = service("connect_timeout 10000", "TCP_CHECK {\n connect_timeout 5000\n }");
+    let (vs, reported) = service("connect_timeout 10000", "TCP_CHECK {\n connect_timeout 5000\n }");
     let CheckerKind::Tcp(target) = &vs.real_servers[0].checkers[0].kind else { panic!("TCP") };
-    assert_eq!((target.timeout, said), (Duration::from_secs(5), vec![Language::OutOfRange; 2]));
+    assert_eq!((target.timeout, reported), (Duration::from_secs(5), vec![Language::OutOfRange; 2]));
     let script =
         |lines: &str| read(&format!("vrrp_script s {{\n script /bin/true\n {lines}\n}}\n")).model;
     assert_eq!(script("interval 5000\n timeout 5000"), script(""));
 }
 
 #[test]
-fn switches_take_the_words_that_they_take_in_keepalived() {
+fn switches_accept_the_same_arguments_as_in_keepalived() {
     assert!(!read("global_defs {\n no_checker_emails false\n}\n").model.global.mail.no_checker);
     // An Ansible template writes this. The keyword takes an argument only in a real server.
     assert!(service("inhibit_on_failure True", "").0.real_servers[0].inhibit_on_failure);

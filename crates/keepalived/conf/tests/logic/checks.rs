@@ -51,14 +51,14 @@ fn instance(lines: &str) -> String {
 const SCRIPT: &str = "vrrp_script s {\n script /bin/s\n weight -20\n}\n";
 
 #[test]
-fn nothing_is_said_about_a_good_file() {
+fn valid_file_has_no_findings() {
     assert_eq!(found(&instance("priority 150")), Vec::<String>::new());
     let tracked = format!("{SCRIPT}{}", instance("track_script {\n s\n }"));
     assert_eq!(found(&tracked), Vec::<String>::new());
 }
 
 #[test]
-fn a_check_that_finds_the_daemon_by_the_path_of_the_proxy_is_named() {
+fn proxy_check_that_matches_the_daemon_is_reported() {
     struct Linked;
     impl Environment for Linked {
         fn script_text(&self, program: &Path) -> Option<String> {
@@ -74,7 +74,7 @@ fn a_check_that_finds_the_daemon_by_the_path_of_the_proxy_is_named() {
             path.starts_with("/sbin")
         }
     }
-    for (line, is_named) in [
+    for (line, is_reported) in [
         ("pidof /sbin/haproxy", true),
         ("/usr/bin/killall -q -0 /sbin/haproxy-internal", true),
         ("/bin/sh -c 'pidof /sbin/haproxy>/dev/null'", true),
@@ -87,12 +87,12 @@ fn a_check_that_finds_the_daemon_by_the_path_of_the_proxy_is_named() {
         let script = SCRIPT.replace("/bin/s", &format!("\"{line}\""));
         let found = found_with(&(script + &instance("track_script {\n s\n }")), &Linked);
         let names = |it: &String| it.starts_with("check-finds-daemon") && it.contains(line);
-        assert_eq!(found.iter().any(names), is_named, "{line}: {found:?}");
+        assert_eq!(found.iter().any(names), is_reported, "{line}: {found:?}");
     }
 }
 
 #[test]
-fn the_lines_for_script_security_change_no_user_and_no_condition() {
+fn script_security_fix_keeps_users_and_conditions() {
     struct WithDefaultUser;
     impl Environment for WithDefaultUser {
         fn script(&self, command: &Command, _: &Global) -> Option<Script> {
@@ -107,7 +107,7 @@ fn the_lines_for_script_security_change_no_user_and_no_condition() {
 }
 
 #[test]
-fn names_that_nobody_uses() {
+fn unused_names_are_reported() {
     assert_eq!(found(&format!("{SCRIPT}{}", instance(""))), ["unused-name: s"]);
     let file = "track_file f {\n file /run/f\n}\n";
     assert_eq!(found(&format!("{file}{}", instance(""))), ["unused-name: f"]);
@@ -120,14 +120,14 @@ fn names_that_nobody_uses() {
 }
 
 #[test]
-fn an_address_held_twice() {
+fn address_in_two_instances_is_reported() {
     let two = instance("")
         + "vrrp_instance W {\n interface eth1\n virtual_router_id 8\n virtual_ipaddress {\n 192.0.2.9/32\n }\n}\n";
     assert_eq!(found(&two), ["shared-address: 192.0.2.9/32"]);
 }
 
 #[test]
-fn weights_that_change_nothing() {
+fn ineffective_weights_are_reported() {
     let with = |lines: &str| found(&format!("{SCRIPT}{}", instance(lines)));
     assert_eq!(with("nopreempt\n track_script {\n s\n }"), ["weight-with-nopreempt: s"]);
     assert_eq!(with("nopreempt\n track_script {\n s weight 5\n }"), ["weight-with-nopreempt: 5"]);
@@ -149,14 +149,14 @@ fn weights_that_change_nothing() {
 }
 
 #[test]
-fn the_owner_by_accident() {
+fn implicit_owner_and_slow_adverts_are_reported() {
     assert_eq!(found(&instance("state MASTER")), ["state-master-without-priority: MASTER"]);
     assert_eq!(found(&instance("state MASTER\n priority 255")), Vec::<String>::new());
     assert_eq!(found(&instance("advert_int 20")), ["slow-adverts: 20"]);
 }
 
 #[test]
-fn members_of_a_group_that_differ() {
+fn differing_sync_group_members_are_reported() {
     let group = "vrrp_sync_group G {\n group {\n V\n W\n }\n}\n";
     let other = |lines: &str| {
         format!(
@@ -182,7 +182,7 @@ impl Machine {
 
     fn with(problem: ScriptProblem) -> Self {
         let finding =
-            ScriptFinding { problem, message: "it is bad".into(), remedy: "Mend it.".into() };
+            ScriptFinding { problem, message: "it is bad".into(), remedy: "Fix it.".into() };
         Self { script: Script { as_root: true, findings: vec![finding] } }
     }
 }
@@ -226,30 +226,30 @@ fn with_vip(vip: &str, lines: &str) -> String {
 }
 
 #[test]
-fn addresses_and_the_interface() {
-    let at_home = |vip: &str| found_with(&with_vip(vip, ""), &Machine::new());
-    assert_eq!(at_home("192.0.2.9/24"), Vec::<String>::new());
-    assert_eq!(at_home("192.0.2.9/32"), Vec::<String>::new());
-    assert_eq!(at_home("192.0.2.9"), ["no-mask: 192.0.2.9"]);
-    assert_eq!(at_home("192.0.2.9/16"), ["mask-differs: 192.0.2.9/16"]);
-    assert_eq!(at_home("198.51.100.9/24"), ["outside-subnets: 198.51.100.9/24"]);
-    assert_eq!(at_home("192.0.2.255/24"), ["not-a-host-address: 192.0.2.255/24"]);
-    assert_eq!(at_home("192.0.2.0/24"), ["not-a-host-address: 192.0.2.0/24"]);
-    assert_eq!(at_home("192.0.2.1/24"), ["vip-is-own-address: 192.0.2.1/24"]);
+fn addresses_are_checked_against_the_interface() {
+    let on_host = |vip: &str| found_with(&with_vip(vip, ""), &Machine::new());
+    assert_eq!(on_host("192.0.2.9/24"), Vec::<String>::new());
+    assert_eq!(on_host("192.0.2.9/32"), Vec::<String>::new());
+    assert_eq!(on_host("192.0.2.9"), ["no-mask: 192.0.2.9"]);
+    assert_eq!(on_host("192.0.2.9/16"), ["mask-differs: 192.0.2.9/16"]);
+    assert_eq!(on_host("198.51.100.9/24"), ["outside-subnets: 198.51.100.9/24"]);
+    assert_eq!(on_host("192.0.2.255/24"), ["not-a-host-address: 192.0.2.255/24"]);
+    assert_eq!(on_host("192.0.2.0/24"), ["not-a-host-address: 192.0.2.0/24"]);
+    assert_eq!(on_host("192.0.2.1/24"), ["vip-is-own-address: 192.0.2.1/24"]);
     assert_eq!(
-        at_home("127.0.0.1/32"),
+        on_host("127.0.0.1/32"),
         ["special-address: 127.0.0.1/32", "outside-subnets: 127.0.0.1/32"]
     );
-    assert_eq!(at_home("2001:db8::9/64"), ["first-not-link-local: 2001:db8::9/64"]);
-    assert_eq!(at_home("fe80::9/64\n 2001:db8::9/64"), Vec::<String>::new());
+    assert_eq!(on_host("2001:db8::9/64"), ["first-not-link-local: 2001:db8::9/64"]);
+    assert_eq!(on_host("fe80::9/64\n 2001:db8::9/64"), Vec::<String>::new());
     // Keepalived warns in strict mode, so the finding then affects the status of -t.
-    let noticed = |lines: &str| {
+    let warns = |lines: &str| {
         let text = with_vip("2001:db8::9/64", lines);
         let (findings, _) = check(&text, &Machine::new());
         findings.iter().any(|f| f.severity == Severity::Warning && f.message.contains("link-local"))
     };
-    assert!(noticed("strict_mode on"));
-    assert!(!noticed("strict_mode off"));
+    assert!(warns("strict_mode on"));
+    assert!(!warns("strict_mode off"));
     let owner = with_vip("192.0.2.1/24", "priority 255");
     assert_eq!(found_with(&owner, &Machine::new()), Vec::<String>::new());
     // Without host information, subnets are not checked.
@@ -257,19 +257,19 @@ fn addresses_and_the_interface() {
 }
 
 #[test]
-fn a_check_that_is_bound_to_a_missing_interface() {
-    let told = |name: &str| {
+fn missing_bind_interface_is_reported() {
+    let report = |name: &str| {
         let text = format!(
             "virtual_server 192.0.2.9 80 {{\n protocol TCP\n real_server 192.0.2.3 80 {{\n \
              PING_CHECK {{\n bind_if {name}\n }}\n }}\n}}\n"
         );
         found_with(&text, &Machine::new()).iter().any(|it| it.starts_with("no-such-interface"))
     };
-    assert!(told("eth7") && !told("eth0"));
+    assert!(report("eth7") && !report("eth0"));
 }
 
 #[test]
-fn missing_interfaces_of_groups_announcements_and_vrfs() {
+fn missing_interfaces_of_groups_announcements_and_vrfs_are_reported() {
     let track = "track_interface {\n eth7\n }";
     let unicast = instance("unicast_src_ip 192.0.2.1\n unicast_peer {\n 192.0.2.2\n }");
     for input in [
@@ -286,7 +286,7 @@ fn missing_interfaces_of_groups_announcements_and_vrfs() {
 }
 
 #[test]
-fn interfaces_that_do_not_exist() {
+fn missing_interfaces_are_reported() {
     let other = instance("").replace("eth0", "eth7");
     assert_eq!(found_with(&other, &Machine::new()), ["no-such-interface: eth7"]);
     let dynamic = format!("global_defs {{\n dynamic_interfaces\n}}\n{other}");
@@ -311,7 +311,7 @@ fn interfaces_that_do_not_exist() {
 }
 
 #[test]
-fn unicast_peers() {
+fn own_address_as_peer_and_missing_source_are_reported() {
     let peers = |lines: &str| found_with(&instance(lines), &Machine::new());
     assert_eq!(
         peers("unicast_src_ip 192.0.2.1\n unicast_peer {\n 192.0.2.2\n }"),
@@ -341,7 +341,7 @@ fn a_missing_script_of_an_announcement_is_found() {
 
 /// `--fix` would apply the suggestion and change the secret.
 #[test]
-fn signs_in_a_secret_are_no_mistake() {
+fn punctuation_in_a_secret_is_not_reported() {
     for line in ["smtp_login me abc;", "smtp_login me \u{440}ass", "webhook https://a.example/b,"] {
         let input = format!("global_defs {{\n {line}\n}}\n{}", instance(""));
         assert_eq!(found(&input), Vec::<String>::new());
@@ -349,7 +349,7 @@ fn signs_in_a_secret_are_no_mistake() {
 }
 
 #[test]
-fn scripts_on_this_machine() {
+fn script_problems_on_the_host_are_reported() {
     use keepalived_conf::verdict::exit_status;
     let tracked = format!("{SCRIPT}{}", instance("track_script {\n s\n }"));
     let notify = instance("notify /bin/n");
@@ -358,11 +358,11 @@ fn scripts_on_this_machine() {
         found_with(&tracked, &Machine::with(ScriptProblem::NotRunnable)),
         ["script-not-runnable: /bin/s"]
     );
-    let asks = tracked.replace("/bin/s", "/sbin/pidof nginx");
+    let liveness = tracked.replace("/bin/s", "/sbin/pidof nginx");
     assert_eq!(
-        found_with(&asks, &Machine::with(ScriptProblem::NotRunnable)),
+        found_with(&liveness, &Machine::with(ScriptProblem::NotRunnable)),
         ["script-not-runnable: /sbin/pidof"],
-        "what is missing answers nothing"
+        "a missing program is not replaced by the built-in check"
     );
     assert_eq!(status(&tracked, ScriptProblem::NotRunnable), 5);
     assert_eq!(status(&notify, ScriptProblem::NotRunnable), 0);
@@ -384,7 +384,7 @@ fn scripts_on_this_machine() {
 }
 
 #[test]
-fn scripts_anywhere() {
+fn script_mistakes_are_reported_without_host_information() {
     let script = |line: &str| {
         let block = format!("vrrp_script s {{\n script {line}\n}}\n");
         found(&format!("{block}{}", instance("track_script {\n s\n }")))
@@ -392,12 +392,12 @@ fn scripts_anywhere() {
     assert_eq!(script("\"/bin/s -x 1\""), Vec::<String>::new());
     assert_eq!(script("\"pidof nginx\""), ["script-answered: \"pidof nginx\""]);
     assert_eq!(script("./s.sh"), ["relative-script: ./s.sh"]);
-    let asks = "\"killall -0 haproxy\"";
-    let answered = format!("script-answered: {asks}");
-    assert_eq!(script(asks), [answered.as_str()]);
-    assert_eq!(script(&format!("{asks}\n user root")), [answered.as_str()]);
-    let refused = format!("signal-as-other-user: {asks}");
-    assert_eq!(script(&format!("{asks}\n user nobody")), [refused, answered]);
+    let liveness = "\"killall -0 haproxy\"";
+    let builtin = format!("script-answered: {liveness}");
+    assert_eq!(script(liveness), [builtin.as_str()]);
+    assert_eq!(script(&format!("{liveness}\n user root")), [builtin.as_str()]);
+    let refused = format!("signal-as-other-user: {liveness}");
+    assert_eq!(script(&format!("{liveness}\n user nobody")), [refused, builtin]);
     assert_eq!(script("\"killall -1 haproxy\"\n user nobody"), Vec::<String>::new());
     assert_eq!(script("\"/bin/s || exit 1\""), ["shell-syntax: ||"]);
     assert_eq!(script("\"/bin/sh -c '/bin/s || exit 1'\""), Vec::<String>::new());
@@ -414,7 +414,7 @@ fn scripts_anywhere() {
 }
 
 #[test]
-fn words_that_look_wrong() {
+fn placeholders_and_stray_characters_are_reported() {
     assert_eq!(found(&instance("interface <interface>")), ["placeholder: <interface>"]);
     assert_eq!(found(&instance("priority {{ prio }}")), ["placeholder: {{ prio }}"]);
     assert_eq!(found(&instance("priority YOUR_PRIORITY")), ["placeholder: YOUR_PRIORITY"]);
@@ -435,7 +435,7 @@ fn words_that_look_wrong() {
 }
 
 #[test]
-fn mail_secrets_and_strictness() {
+fn mail_secret_and_strict_mode_problems_are_reported() {
     let global = |lines: &str, body: &str| format!("global_defs {{\n{lines}\n}}\n{body}");
     assert_eq!(found(&instance("smtp_alert")), ["mail-without-recipients: smtp_alert"]);
     let mail = "notification_email {\n a@b\n }\n smtp_server 192.0.2.3";
@@ -465,26 +465,26 @@ fn a_token_in_place_of_its_file_is_reported() {
         }
     }
     let (found, sources) = check("global_defs {\n api_token abc/def=\n}\n", &NoFiles);
-    let told: String = found.iter().map(|it| text(it, &sources, Style::default())).collect();
-    assert!(told.contains("into a file"), "{told}");
+    let report: String = found.iter().map(|it| text(it, &sources, Style::default())).collect();
+    assert!(report.contains("into a file"), "{report}");
 }
 
 #[test]
-fn strict_mode_is_told_with_what_seems_to_help() {
-    let said = |globals: &str, lines: &str| {
+fn strict_mode_finding_mentions_related_settings() {
+    let reported = |globals: &str, lines: &str| {
         let input = format!("global_defs {{\n vrrp_strict\n {globals}\n}}\n{}", instance(lines));
         let (found, _) = check(&input, &Elsewhere);
         format!("{:?}", found.iter().find(|it| it.code.name() == "strict-drops-traffic").unwrap())
     };
-    assert!(said("vrrp_iptables", "").contains("Keepalived 1.3"));
-    assert!(!said("vrrp_iptables INPUT", "").contains("Keepalived 1.3"));
+    assert!(reported("vrrp_iptables", "").contains("Keepalived 1.3"));
+    assert!(!reported("vrrp_iptables INPUT", "").contains("Keepalived 1.3"));
     let password = "authentication {\n auth_type PASS\n auth_pass Tr1cky\n }";
-    assert!(said("", password).contains("remove `authentication`"));
-    assert!(!said("", "").contains("remove `authentication`"));
+    assert!(reported("", password).contains("remove `authentication`"));
+    assert!(!reported("", "").contains("remove `authentication`"));
 }
 
 #[test]
-fn a_weight_moves_a_sync_group_only_from_each_member() {
+fn weight_in_only_one_sync_group_member_is_reported() {
     let track = "track_script {\n s\n }";
     let group = |of_group: &str, first: &str, second: &str| {
         let second =
@@ -502,7 +502,7 @@ fn a_weight_moves_a_sync_group_only_from_each_member() {
 }
 
 #[test]
-fn the_message_about_weights_and_nopreempt() {
+fn weight_with_nopreempt_shows_both_lines() {
     let input = format!("{SCRIPT}{}", instance("nopreempt\n track_script {\n s\n }"));
     let (found, sources) = check(&input, &Elsewhere);
     let shown = text(&found[0], &sources, Style { colour: false, width: 80 });
@@ -532,7 +532,7 @@ fn balanced(service: &str, server: &str) -> String {
 }
 
 #[test]
-fn services_that_will_not_notice() {
+fn ineffective_health_checks_are_reported() {
     let tcp = "protocol TCP";
     assert_eq!(found(&balanced(tcp, "TCP_CHECK {\n }")), Vec::<String>::new());
     let server = "real_server 198.51.100.9 80";
@@ -570,7 +570,7 @@ impl Environment for NoExpressions {
 }
 
 #[test]
-fn expressions_that_cannot_be_used() {
+fn unusable_regex_is_reported() {
     let page = balanced("protocol TCP", "HTTP_GET {\n url {\n path /\n regex ok\n }\n }");
     assert_eq!(
         found_with(&page, &NoExpressions),
@@ -580,8 +580,8 @@ fn expressions_that_cannot_be_used() {
 
 /// Keepalived 2.2.7 advertises such addresses twice.
 #[test]
-fn addresses_that_an_older_keepalived_includes_twice_are_named() {
-    let said = |main: &str| -> Vec<String> {
+fn addresses_that_an_older_keepalived_includes_twice_are_reported() {
+    let reported = |main: &str| -> Vec<String> {
         let files = MemoryFiles::new()
             .with("/main", main)
             .with("/lines", "192.0.2.1/32\n192.0.2.2/32\n")
@@ -594,78 +594,89 @@ fn addresses_that_an_older_keepalived_includes_twice_are_named() {
         let twice = found.iter().filter(|it| it.code.name() == "included-twice");
         twice.map(|it| loaded.sources.text(it.primary.as_ref().unwrap().span).to_owned()).collect()
     };
-    let listing = |line: &str| said(&instance(&format!("virtual_ipaddress {{{line}\n}}")));
+    let listing = |line: &str| reported(&instance(&format!("virtual_ipaddress {{{line}\n}}")));
     assert_eq!(listing("\n@^other include lines"), ["include lines"]);
     assert_eq!(listing("\n@^other include indirect"), ["include indirect"]);
     assert_eq!(listing(" include lines"), ["include lines"]);
-    assert_eq!(said(&instance("@^other include block")), ["include block"]);
+    assert_eq!(reported(&instance("@^other include block")), ["include block"]);
     assert!(listing("\n\t include indirect").is_empty());
     assert!(listing("\n@standfast include lines").is_empty());
     // A second instance with the same name is ignored, and excluded addresses are not advertised.
-    assert!(said("@^other include whole\n").is_empty());
-    assert!(said(&instance("virtual_ipaddress_excluded {\n@^other include lines\n}")).is_empty());
+    assert!(reported("@^other include whole\n").is_empty());
+    assert!(
+        reported(&instance("virtual_ipaddress_excluded {\n@^other include lines\n}")).is_empty()
+    );
 }
 
 #[test]
-fn strict_mode_that_only_an_older_keepalived_is_in_is_named() {
-    let said = |global: &str, lines: &str| {
+fn strict_mode_that_only_an_older_keepalived_enables_is_reported() {
+    let reported = |global: &str, lines: &str| {
         let found = found(&format!("global_defs {{\n {global}\n}}\n{}", instance(lines)));
         found.iter().any(|it| *it == format!("strict-in-keepalived: {global}"))
     };
     let auth = "authentication {\n auth_type PASS\n auth_pass k3x9\n }\n";
-    assert!(said("vrrp_strict false", auth) && said("vrrp_strict True", auth));
-    assert!(!said("vrrp_strict", auth) && !said("vrrp_strict false", ""));
-    assert!(!said("vrrp_strict false", &format!("{auth} strict_mode off")));
-    assert!(said("vrrp_strict false", "use_vmac\n vmac_xmit_base"));
-    assert!(!said("vrrp_strict", "use_vmac\n vmac_xmit_base"));
-    assert!(!said("vrrp_strict false", "use_vmac"));
+    assert!(reported("vrrp_strict false", auth) && reported("vrrp_strict True", auth));
+    assert!(!reported("vrrp_strict", auth) && !reported("vrrp_strict false", ""));
+    assert!(!reported("vrrp_strict false", &format!("{auth} strict_mode off")));
+    assert!(reported("vrrp_strict false", "use_vmac\n vmac_xmit_base"));
+    assert!(!reported("vrrp_strict", "use_vmac\n vmac_xmit_base"));
+    assert!(!reported("vrrp_strict false", "use_vmac"));
 }
 
 #[test]
-fn a_bfd_port_that_an_older_keepalived_lacks_is_named() {
-    let said = |line: &str| {
+fn bfd_port_that_an_older_keepalived_lacks_is_reported() {
+    let reported = |line: &str| {
         let text = format!("bfd_instance p {{\n neighbor_ip 203.0.113.3\n {line}\n}}\n");
         found(&text).iter().any(|it| it.starts_with("newer-bfd-port"))
     };
-    assert!(said("multihop") && !said("multihop off") && !said("max_hops 3"));
+    assert!(reported("multihop") && !reported("multihop off") && !reported("max_hops 3"));
 }
 
 #[test]
-fn adverts_that_an_older_keepalived_cannot_read_are_named() {
-    let said = |text: &str| found(text).iter().any(|it| it.starts_with("newer-adverts"));
+fn adverts_that_an_older_keepalived_rejects_are_reported() {
+    let reported = |text: &str| found(text).iter().any(|it| it.starts_with("newer-adverts"));
     let hmac = |mode: &str| {
         let key = "0123456789abcdef".repeat(2);
         instance(&format!("auth_hmac {{\n key 1 {key}\n active_key 1\n mode {mode}\n}}"))
     };
-    assert!(said(&hmac("enforce")) && said(&hmac("permissive")) && !said(&hmac("receive-only")));
-    assert!(said(&instance("version 3\n v3_checksum_as_v2")));
-    assert!(said(&format!("global_defs {{\n v3_checksum_as_v2\n}}\n{}", instance("version 3"))));
-    assert!(!said(&instance("v3_checksum_as_v2")) && !said(&instance("version 3")));
+    assert!(
+        reported(&hmac("enforce"))
+            && reported(&hmac("permissive"))
+            && !reported(&hmac("receive-only"))
+    );
+    assert!(reported(&instance("version 3\n v3_checksum_as_v2")));
+    assert!(reported(&format!(
+        "global_defs {{\n v3_checksum_as_v2\n}}\n{}",
+        instance("version 3")
+    )));
+    assert!(!reported(&instance("v3_checksum_as_v2")) && !reported(&instance("version 3")));
 }
 
 #[test]
-fn a_max_ttl_that_was_chosen_for_the_hop_limit_of_keepalived() {
-    for (most, line, is_told) in [(64, "", true), (255, "", false), (64, "unicast_ttl 64", false)] {
-        let lines = format!("{line}\n unicast_peer {{\n fe80::2 max_ttl {most}\n }}");
-        let said = found(&instance(&lines).replace("192.0.2.9/32", "fe80::9/64"));
-        assert_eq!(said.iter().any(|it| it == "hop-limit-too-high: V"), is_told, "{lines}");
+fn max_ttl_below_the_default_hop_limit_is_reported() {
+    for (max, line, is_reported) in
+        [(64, "", true), (255, "", false), (64, "unicast_ttl 64", false)]
+    {
+        let lines = format!("{line}\n unicast_peer {{\n fe80::2 max_ttl {max}\n }}");
+        let reported = found(&instance(&lines).replace("192.0.2.9/32", "fe80::9/64"));
+        assert_eq!(reported.iter().any(|it| it == "hop-limit-too-high: V"), is_reported, "{lines}");
     }
 }
 
 #[test]
-fn a_missing_directory_that_means_fault() {
+fn missing_directory_that_causes_fault_is_reported() {
     struct NoDirectory;
     impl Environment for NoDirectory {
         fn is_missing(&self, path: &Path) -> bool {
             path == Path::new("/run/d")
         }
     }
-    let is_told = |path: &str, weight: &str| {
+    let is_reported = |path: &str, weight: &str| {
         let file = format!("track_file f {{\n file {path}\n weight {weight}\n}}\n");
-        let said = found_with(&(file + &instance("track_file {\n f\n }")), &NoDirectory);
-        said.iter().any(|it| it == "track-file-without-directory: f")
+        let reported = found_with(&(file + &instance("track_file {\n f\n }")), &NoDirectory);
+        reported.iter().any(|it| it == "track-file-without-directory: f")
     };
-    assert!(is_told("/run/d/f", "0 reverse"));
-    assert!(!is_told("/run/d/f", "0"));
-    assert!(!is_told("/run/f", "0 reverse"));
+    assert!(is_reported("/run/d/f", "0 reverse"));
+    assert!(!is_reported("/run/d/f", "0"));
+    assert!(!is_reported("/run/f", "0 reverse"));
 }

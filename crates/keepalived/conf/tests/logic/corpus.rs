@@ -20,7 +20,7 @@ struct Machine {
     scripts: bool,
     users: Vec<String>,
     stubs: Vec<String>,
-    asked: RefCell<Vec<String>>,
+    queried: RefCell<Vec<String>>,
 }
 
 /// Programs that were installed on that machine.
@@ -51,9 +51,9 @@ impl Environment for Machine {
 
     fn script(&self, command: &Command, global: &Global) -> Option<Script> {
         let program = command.program();
-        self.asked.borrow_mut().push(program.to_owned());
+        self.queried.borrow_mut().push(program.to_owned());
         let mut script = Script::default();
-        let mut say = |problem, message: String| {
+        let mut report = |problem, message: String| {
             script.findings.push(ScriptFinding { problem, message, remedy: String::new() });
         };
         let user = command.user.as_ref().or(global.script_user.as_ref()).map(|u| u.user.clone());
@@ -63,19 +63,19 @@ impl Environment for Machine {
         let fallback = self.users.iter().any(|u| u == "keepalived_script");
         match &user {
             Some(user) if !known(user) => {
-                say(ScriptProblem::NoUser, format!("there is no user {user}"));
+                report(ScriptProblem::NoUser, format!("there is no user {user}"));
             }
             None if !fallback && global.script_security => {
-                say(ScriptProblem::NoUser, "there is no user keepalived_script".to_owned());
+                report(ScriptProblem::NoUser, "there is no user keepalived_script".to_owned());
             }
             _ => {}
         }
         let name = program.rsplit('/').next().unwrap_or_default();
-        let there = INSTALLED.contains(&program)
+        let exists = INSTALLED.contains(&program)
             || (self.scripts
                 && self.stubs.iter().any(|stub| stub.rsplit('/').next() == Some(name)));
-        if !there {
-            say(ScriptProblem::NotRunnable, format!("{program} does not exist"));
+        if !exists {
+            report(ScriptProblem::NotRunnable, format!("{program} does not exist"));
         }
         script.as_root = match user.as_deref() {
             None => !fallback,
@@ -131,12 +131,12 @@ fn findings(path: &Path, machine: &Machine) -> (Vec<Diagnostic>, findings::sourc
 const DIFFERENT: &[(&str, Option<u8>, Option<u8>, &str)] = &[
     ("055.conf", Some(6), Some(6), INTERFACE),
     ("071.conf", None, Some(6), INTERFACE),
-    ("077.conf", None, Some(5), VOID),
+    ("077.conf", None, Some(5), INVALID_INSTANCE),
 ];
 
 const INTERFACE: &str = "Keepalived stops at an interface that does not exist before it looks at the \
-    scripts; here nobody looked at interfaces, so the scripts decide";
-const VOID: &str =
+    scripts; this test does not check interfaces, so the scripts decide";
+const INVALID_INSTANCE: &str =
     "the scripts of an instance without an interface are not examined: it cannot run";
 
 #[test]
@@ -145,7 +145,7 @@ fn verdicts_agree_or_differ_for_a_reason() {
     let folder = testkit::corpus("keepalived");
     let explained: BTreeMap<&str, (Option<u8>, Option<u8>)> =
         DIFFERENT.iter().map(|(file, raw, present, _)| (*file, (*raw, *present))).collect();
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut same = 0;
     for row in rows(&folder) {
         let (other_raw, other_present) =
@@ -158,7 +158,7 @@ fn verdicts_agree_or_differ_for_a_reason() {
                 scripts,
                 users: if scripts { users.collect() } else { Vec::new() },
                 stubs: row.stubs.clone(),
-                asked: RefCell::default(),
+                queried: RefCell::default(),
             };
             let (found, sources) = findings(&folder.join(&row.file), &machine);
             let ours = verdict::exit_status(&found);
@@ -175,16 +175,21 @@ fn verdicts_agree_or_differ_for_a_reason() {
                 .filter(|d| d.class != keepalived_conf::diagnostic::Class::Unnoticed)
                 .map(|d| format!("{} {}", d.code, d.message))
                 .collect();
-            wrong.push(format!(
-                "{} scripts={scripts}: ours {ours}, theirs {theirs}\n    we: {}\n    they: {}\n    asked: {:?} stubs {:?}",
+            mismatches.push(format!(
+                "{} scripts={scripts}: ours {ours}, theirs {theirs}\n    we: {}\n    they: {}\n    queried: {:?} stubs {:?}",
                 row.file,
                 counted.join("; "),
                 row.messages,
-                machine.asked.borrow(),
+                machine.queried.borrow(),
                 row.stubs,
             ));
         }
     }
     println!("{same} verdicts agree or are explained");
-    assert!(wrong.is_empty(), "{} verdicts differ:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "{} verdicts differ:\n{}",
+        mismatches.len(),
+        mismatches.join("\n")
+    );
 }

@@ -20,7 +20,7 @@ fn read(text: &str) -> Lowered {
     let loaded = load_text(text, &Options::default());
     let mut lowered = lower(&loaded.tree, &BuiltinNames);
     lowered.diagnostics.extend(loaded.diagnostics);
-    common::assert_passes(&lowered.model);
+    common::assert_round_trips(&lowered.model);
     lowered
 }
 
@@ -49,8 +49,8 @@ fn wrap(at: BlockId, line: &str) -> String {
     let inside = |name: &str, inner: &str| format!("{name} {{\n {inner}\n }}");
     // The block requires this keyword, and a second line with it would be ignored.
     let with_one = |keyword: &str, value: &str| {
-        let is_there = line.split(' ').next() == Some(keyword);
-        if is_there { line.to_owned() } else { format!("{keyword} {value}\n{line}") }
+        let is_present = line.split(' ').next() == Some(keyword);
+        if is_present { line.to_owned() } else { format!("{keyword} {value}\n{line}") }
     };
     let body = match at {
         BlockId::Root => line.to_owned(),
@@ -212,7 +212,7 @@ fn wrap(at: BlockId, line: &str) -> String {
 }
 
 /// The findings that appear only when the line is present.
-fn because_of(with: &Lowered, without: &Lowered) -> Vec<Diagnostic> {
+fn added_findings(with: &Lowered, without: &Lowered) -> Vec<Diagnostic> {
     let key = |d: &Diagnostic| (d.code, d.message.clone());
     let before: HashSet<(Code, String)> = without.diagnostics.iter().map(key).collect();
     with.diagnostics.iter().filter(|d| !before.contains(&key(d))).cloned().collect()
@@ -350,7 +350,7 @@ fn bad(keyword: &Keyword) -> Vec<String> {
             bad.extend([min - 1, max + 1].map(|micros| decimal(micros * 1000)));
             bad
         }
-        Value::Weight { most } => vec![(most + 1).to_string(), "x".to_owned()],
+        Value::Weight { max } => vec![(max + 1).to_string(), "x".to_owned()],
         Value::Choice(_) => words(&["wrong", ""]),
         Value::Text { max } => vec!["x".repeat(max + 1)],
         Value::Interface => vec!["averyveryverylongname".to_owned()],
@@ -400,14 +400,14 @@ fn every_good_example_is_accepted() {
             continue; // Only within a nexthop.
         }
         let line = format!("{} {}", keyword.name, good(block.id, keyword));
-        let found = because_of(&read(&wrap(block.id, &line)), &read(&wrap(block.id, "")));
-        let wrong: Vec<_> = found
+        let found = added_findings(&read(&wrap(block.id, &line)), &read(&wrap(block.id, "")));
+        let unexpected: Vec<_> = found
             .iter()
             .filter(|d| d.severity > Severity::Advice && !allowed(keyword, d))
             .map(|d| &d.message)
             .collect();
-        if !wrong.is_empty() {
-            failures.push(format!("{} / {line}: {wrong:?}", block.title));
+        if !unexpected.is_empty() {
+            failures.push(format!("{} / {line}: {unexpected:?}", block.title));
         }
     }
     assert!(failures.is_empty(), "{failures:#?}");
@@ -421,14 +421,14 @@ fn every_bad_example_is_reported() {
         for example in bad(keyword) {
             let head = if matches!(keyword.value, Value::Named(_)) { " N" } else { "" };
             let line = format!("{}{head} {example}", keyword.name);
-            let found = because_of(&read(&wrap(block.id, &line)), &read(&wrap(block.id, "")));
-            let told = found.iter().any(|d| d.severity >= Severity::Warning);
-            if !told {
+            let found = added_findings(&read(&wrap(block.id, &line)), &read(&wrap(block.id, "")));
+            let is_reported = found.iter().any(|d| d.severity >= Severity::Warning);
+            if !is_reported {
                 failures.push(format!("{} / {line}", block.title));
             }
         }
     }
-    assert!(failures.is_empty(), "nothing is said of {failures:#?}");
+    assert!(failures.is_empty(), "no finding for {failures:#?}");
 }
 
 #[test]
@@ -437,20 +437,20 @@ fn lines_are_checked() {
         let Content::Lines { good, bad, .. } = block.content else { continue };
         let empty = read(&wrap(block.id, ""));
         let with = read(&wrap(block.id, good));
-        let mut wrong: Vec<_> = because_of(&with, &empty);
+        let mut unexpected: Vec<_> = added_findings(&with, &empty);
         // A sync group with one member gets a warning.
-        wrong.retain(|d| d.code != Code::Language(Language::NoEffect));
-        assert!(wrong.is_empty(), "{} / {good}: {wrong:?}", block.title);
+        unexpected.retain(|d| d.code != Code::Language(Language::NoEffect));
+        assert!(unexpected.is_empty(), "{} / {good}: {unexpected:?}", block.title);
         assert!(with.model != empty.model, "{} / {good} changes nothing", block.title);
         if !bad.is_empty() {
-            let found = because_of(&read(&wrap(block.id, bad)), &empty);
-            assert!(!found.is_empty(), "{} / {bad}: nothing said", block.title);
+            let found = added_findings(&read(&wrap(block.id, bad)), &empty);
+            assert!(!found.is_empty(), "{} / {bad}: no finding", block.title);
         }
     }
 }
 
 /// Keywords that only restate the default, or that the preprocessor handles.
-const SILENT: &[&str] = &[
+const NO_EFFECT: &[&str] = &[
     "preempt",
     "accept",
     "fast_takeover",
@@ -480,7 +480,7 @@ fn every_keyword_reaches_the_model() {
     let mut failures = Vec::new();
     for (block, keyword) in every_keyword() {
         let line = format!("{} {}", keyword.name, good(block.id, keyword));
-        let skip = SILENT.contains(&keyword.name) && block.id != BlockId::AddressOptions
+        let skip = NO_EFFECT.contains(&keyword.name) && block.id != BlockId::AddressOptions
             || (block.id, keyword.name) == (BlockId::RouteOptions, "weight")
             || (block.id, keyword.name) == (BlockId::RuleOptions, "type")
             || matches!(keyword.standing, Standing::Obsolete(_))
@@ -502,7 +502,7 @@ fn every_keyword_reaches_the_model() {
             failures.push(format!("{} / {line}", block.title));
         }
     }
-    assert!(failures.is_empty(), "nothing changes by {failures:#?}");
+    assert!(failures.is_empty(), "no effect on the model: {failures:#?}");
 }
 
 /// Keywords that have no effect on their own: blocks that may be empty, defaults, and keywords that only affect how the
@@ -524,14 +524,18 @@ fn allowed_alone(at: BlockId, name: &str) -> bool {
 }
 
 #[test]
-fn names_are_unique_and_aliases_lead_somewhere() {
+fn names_are_unique_and_aliases_resolve() {
     for block in blocks() {
         let mut seen = HashSet::new();
         for keyword in block.keywords() {
             assert!(seen.insert(keyword.name), "{} twice in {}", keyword.name, block.title);
             assert!(!keyword.doc.is_empty(), "{} has no doc", keyword.name);
             if let Standing::Alias(of) = keyword.standing {
-                assert!(block.find(of).is_some(), "{} is an alias of nothing", keyword.name);
+                assert!(
+                    block.find(of).is_some(),
+                    "{} is an alias of an unknown keyword",
+                    keyword.name
+                );
             }
         }
     }
@@ -544,7 +548,7 @@ fn a_block_that_is_referred_to_exists() {
     let ids: HashSet<BlockId> = blocks().map(|b| b.id).collect();
     for (_, keyword) in every_keyword() {
         if let Value::Block(id) | Value::Named(id) = keyword.value {
-            assert!(ids.contains(&id), "{} opens nothing", keyword.name);
+            assert!(ids.contains(&id), "{} opens an unknown block", keyword.name);
         }
     }
 }
@@ -557,5 +561,8 @@ fn the_reference_page_is_up_to_date() {
         std::fs::write(&path, &page).unwrap();
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == page, "docs/keywords.md is old; see its head for how to write it anew");
+    assert!(
+        written == page,
+        "docs/keywords.md is out of date; its introduction says how to regenerate it"
+    );
 }

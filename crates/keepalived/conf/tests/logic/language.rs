@@ -39,7 +39,7 @@ fn findings(loaded: &Loaded) -> Vec<String> {
     loaded.diagnostics.iter().map(one).collect()
 }
 
-fn said(input: &str) -> Vec<String> {
+fn findings_in(input: &str) -> Vec<String> {
     findings(&text(input))
 }
 
@@ -55,21 +55,21 @@ fn comments_quotes_and_escapes() {
 }
 
 #[test]
-fn braces_stand_where_they_like() {
+fn braces_may_appear_anywhere_in_a_line() {
     let expected = "a b {c; d e {f}}; g";
     assert_eq!(shape("a b {\nc\nd e {\nf\n}\n}\ng"), expected);
     assert_eq!(shape("a b\n{ c\nd e\n\n{\nf }\n} g"), expected);
     assert_eq!(shape("a b{c\nd e{f}}g"), expected);
-    assert!(said("a b{c\nd e{f}}g").is_empty());
+    assert!(findings_in("a b{c\nd e{f}}g").is_empty());
 }
 
 #[test]
-fn surplus_and_missing_braces_are_reported_and_survived() {
-    assert_eq!(said("a {\n}\n}\nb"), ["extra-brace }"]);
+fn parser_reports_and_recovers_from_unbalanced_braces() {
+    assert_eq!(findings_in("a {\n}\n}\nb"), ["extra-brace }"]);
     assert_eq!(shape("a {\n}\n}\nb"), "a {}; b");
-    assert_eq!(said("{ a }"), ["unexpected-brace {"]);
+    assert_eq!(findings_in("{ a }"), ["unexpected-brace {"]);
     assert_eq!(shape("{ a\n}\n{ b } }\nc"), "a; b; c");
-    assert_eq!(said("a {\nb"), ["unclosed-block a {"]);
+    assert_eq!(findings_in("a {\nb"), ["unclosed-block a {"]);
     let lost = "vrrp_instance A {\n  virtual_ipaddress {\n    10.0.0.1\n}\nvrrp_instance B {\n}\n";
     assert_eq!(shape(lost), "vrrp_instance A {virtual_ipaddress {10.0.0.1}; vrrp_instance B}");
     let loaded = text(lost);
@@ -81,7 +81,7 @@ fn surplus_and_missing_braces_are_reported_and_survived() {
         shape("vrrp_instance A\n  interface eth0\n}\nvrrp_script x {\n}"),
         "vrrp_instance A {interface eth0}; vrrp_script x {}"
     );
-    assert_eq!(said("vrrp_instance A\n  interface eth0\n}"), ["missing-brace "]);
+    assert_eq!(findings_in("vrrp_instance A\n  interface eth0\n}"), ["missing-brace "]);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn definitions_expand_before_white_space_or_in_braces() {
     assert_eq!(shape("$A=1\nx $A y$A z"), "x 1 y1 z");
     assert_eq!(shape("$A=1\n${A}${A} \"${A} b\""), "11 1 b");
     assert_eq!(shape("$A=1\n$A.$A"), "$A.1");
-    assert_eq!(said("$A=1\n$A.$A"), ["not-expanded $A"]);
+    assert_eq!(findings_in("$A=1\n$A.$A"), ["not-expanded $A"]);
     assert_eq!(shape("$A=1\n$B=<${A}>\n${B}\n$A=2\n${B}"), "<1>; <2>");
     assert_eq!(shape("$A=\nx ${A} y"), "x y");
     assert_eq!(shape("$A=  b  c  # no\n[${A}]"), "[b c]");
@@ -101,7 +101,7 @@ fn a_name_may_be_made_of_other_names() {
     assert_eq!(shape("$P_host=150\npriority ${P_${_INSTANCE}}"), "priority 150");
     assert_eq!(shape("$A1=a\n$A2=b\n~SEQ(i,2) ${A${i}} $A$i"), "a a; b b");
     assert_eq!(shape("$N=${M}\n$M=A\n$A=1\n$B1=b\nx ${B${${N}}}"), "x b");
-    assert_eq!(said("$N=1\n$A1=${A${N}}\nx $A1").len(), 1);
+    assert_eq!(findings_in("$N=1\n$A1=${A${N}}\nx $A1").len(), 1);
 }
 
 #[test]
@@ -113,9 +113,9 @@ fn multi_line_definitions() {
     );
     assert_eq!(shape("$M= \\\na \\\nb\nx\n$M\ny${M}"), "x; a; b; ya; b");
     assert_eq!(shape("$M=a \\\nb\n$N=1 \\\n$M \\\n2\n$N"), "1; a; b; 2");
-    assert_eq!(said("$M=a \\\nb\n${M}x"), ["multi-line-use x"]);
+    assert_eq!(findings_in("$M=a \\\nb\n${M}x"), ["multi-line-use x"]);
     assert_eq!(shape("$V=a \\\n$X=5 \\\nb $X\n$V"), "a; b 5");
-    assert_eq!(said("a \\\nb"), ["stray-continuation \\"]);
+    assert_eq!(findings_in("a \\\nb"), ["stray-continuation \\"]);
 }
 
 #[test]
@@ -128,25 +128,25 @@ fn a_comment_may_follow_the_backslash_of_a_definition() {
 
 #[test]
 fn recursion_and_explosion_are_bounded() {
-    assert_eq!(said("$A=$B\n$B=$A\nx $A"), ["recursive-definition $A"]);
-    assert_eq!(said("$A=x \\\n$A\n$A"), ["recursive-definition $A"]);
+    assert_eq!(findings_in("$A=$B\n$B=$A\nx $A"), ["recursive-definition $A"]);
+    assert_eq!(findings_in("$A=x \\\n$A\n$A"), ["recursive-definition $A"]);
     let mut bomb = String::from("$a0=xxxxxxxx\n");
     for i in 1..40 {
         bomb.push_str(&format!("$a{i}=${{a{0}}}${{a{0}}}\n", i - 1));
     }
     bomb.push_str("${a39}\n");
-    assert!(said(&bomb).iter().any(|d| d.starts_with("expansion-limit")));
+    assert!(findings_in(&bomb).iter().any(|d| d.starts_with("expansion-limit")));
     let mut lines = String::from("$b0=x \\\ny\n");
     for i in 1..40 {
         lines.push_str(&format!("$b{i}=$b{0} \\\n$b{0}\n", i - 1));
     }
     lines.push_str("$b39\n");
-    assert!(said(&lines).iter().any(|d| d.starts_with("expansion-limit")));
+    assert!(findings_in(&lines).iter().any(|d| d.starts_with("expansion-limit")));
 }
 
 #[test]
 fn an_endless_sequence_is_bounded() {
-    assert_eq!(said("~SEQ(a,2000000000) @nobody x"), ["expansion-limit ~SEQ(a,2000000000)"]);
+    assert_eq!(findings_in("~SEQ(a,2000000000) @nobody x"), ["expansion-limit ~SEQ(a,2000000000)"]);
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn predefined_names() {
     assert_eq!(shape("${_INSTANCE} ${_PWD}x \"${_HASH}\" a${_BANG}b"), "host /x # a!b");
     assert_eq!(shape("${_RANDOM 5 5}"), "5");
     assert_eq!(shape("$_X=1\n${_X}"), "1");
-    assert_eq!(said("${_RANDOM 9 6}"), ["bad"].map(|_| "random-range ${_RANDOM 9 6}"));
+    assert_eq!(findings_in("${_RANDOM 9 6}"), ["bad"].map(|_| "random-range ${_RANDOM 9 6}"));
     let files = MemoryFiles::new().with("c", "${_ENV HOME}/x").with_variable("HOME", "/home/lb");
     let loaded = load(&files, Path::new("c"), &options());
     assert_eq!(flat(&loaded.tree.items), "/home/lb/x");
@@ -169,16 +169,16 @@ fn predefined_names() {
 #[test]
 fn undefined_names_stay_and_are_explained() {
     assert_eq!(shape("router_id ${NOPE}"), "router_id $ {NOPE}");
-    assert_eq!(said("router_id ${NOPE}"), ["undefined-definition ${NOPE}"]);
-    assert!(said("script \"/bin/x $1 ${HOME}\"").is_empty());
+    assert_eq!(findings_in("router_id ${NOPE}"), ["undefined-definition ${NOPE}"]);
+    assert!(findings_in("script \"/bin/x $1 ${HOME}\"").is_empty());
     let late = text("x ${A}\n$A=1\ny ${A}");
     assert_eq!(findings(&late), ["undefined-definition ${A}"]);
     assert_eq!(late.diagnostics[0].secondary[0].text, "defined only here");
     let near = text("$PRIORITY=1\n$PRIORTY x");
     assert_eq!(findings(&near), ["undefined-definition $PRIORTY"]);
     assert_eq!(near.diagnostics[0].help, ["did you mean `$PRIORITY`?"]);
-    assert_eq!(said("$UNUSED=1"), ["unused-definition $UNUSED"]);
-    assert_eq!(said("$A = 1"), ["definition-syntax $A =", "undefined-definition $A"]);
+    assert_eq!(findings_in("$UNUSED=1"), ["unused-definition $UNUSED"]);
+    assert_eq!(findings_in("$A = 1"), ["definition-syntax $A =", "undefined-definition $A"]);
 }
 
 #[test]
@@ -192,8 +192,8 @@ fn sequences_and_lists() {
     assert_eq!(shape("$B=g ${i} { \\\n h$i \\\n}\n~SEQ(i,2) $B"), "g 1 {h1}; g 2 {h2}");
     assert_eq!(shape("$Z=~SEQ(a,2) z$a\n$Z"), "z1; z2");
     assert_eq!(shape("~SEQ(a,2) @host w$a\n@host ~SEQ(a,2) x$a"), "w1; w2; x1; x2");
-    assert_eq!(said("~SEQ(a,1,0,5) x"), ["bad-sequence ~SEQ(a,1,0,5)"]);
-    assert_eq!(said("~LST(v,x y,z) x"), ["bad-sequence x y"]);
+    assert_eq!(findings_in("~SEQ(a,1,0,5) x"), ["bad-sequence ~SEQ(a,1,0,5)"]);
+    assert_eq!(findings_in("~LST(v,x y,z) x"), ["bad-sequence x y"]);
     assert_eq!(shape("x ~SEQ(a,2) y"), "x ~SEQ(a,2) y");
 }
 
@@ -262,7 +262,7 @@ fn checked_includes_fail() {
 }
 
 #[test]
-fn checked_includes_insist_on_what_they_do_in_keepalived() {
+fn checked_includes_fail_as_in_keepalived() {
     use keepalived_conf::diagnostic::Class;
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
@@ -307,7 +307,7 @@ fn a_missing_main_file_is_an_error() {
 }
 
 #[test]
-fn the_real_file_system() {
+fn hidden_and_executable_files_are_not_included() {
     use std::os::unix::fs::PermissionsExt;
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
@@ -340,23 +340,23 @@ fn included_files_are_in_the_order_of_their_whole_paths() {
 
 #[test]
 fn damaged_files() {
-    assert_eq!(said("\u{feff}a"), [""; 0]);
+    assert_eq!(findings_in("\u{feff}a"), [""; 0]);
     assert_eq!(shape("\u{feff}a"), "a");
-    assert_eq!(said("a\0b\nc"), ["nul-byte \0"]);
+    assert_eq!(findings_in("a\0b\nc"), ["nul-byte \0"]);
     assert_eq!(shape("a\0b\nc"), "");
-    assert_eq!(said("a\u{a0}b"), ["odd-space \u{a0}"]);
-    assert_eq!(said("router_id \"a"), ["unclosed-quote \"a"]);
+    assert_eq!(findings_in("a\u{a0}b"), ["odd-space \u{a0}"]);
+    assert_eq!(findings_in("router_id \"a"), ["unclosed-quote \"a"]);
     assert_eq!(shape("router_id \"a # b"), "router_id a # b");
-    assert_eq!(said(&format!("a {}", "x".repeat(1100))).len(), 1);
-    assert!(said(&format!("a # {}", "x".repeat(1100))).is_empty());
-    assert_eq!(said("priority 100#x"), ["glued-comment 100"]);
+    assert_eq!(findings_in(&format!("a {}", "x".repeat(1100))).len(), 1);
+    assert!(findings_in(&format!("a # {}", "x".repeat(1100))).is_empty());
+    assert_eq!(findings_in("priority 100#x"), ["glued-comment 100"]);
     let files = MemoryFiles::new().with("/f", b"a \xff\xfe b".to_vec());
     let loaded = load(&files, Path::new("/f"), &options());
     assert_eq!(findings(&loaded), ["not-utf8 \u{f7ff}"]);
 }
 
 #[test]
-fn words_know_where_they_were_written() {
+fn words_keep_their_source_spans() {
     let input = "$VIP=10.0.0.300\n$PRE=10.0\nx ${VIP} ${PRE}.1 plain\n";
     let loaded = text(input);
     let args = &loaded.tree.items[0].args;
@@ -400,7 +400,7 @@ fn script_lines_keep_their_quotes() {
 fn a_brace_within_a_value_opens_no_block() {
     let password = "vrrp_instance V {\n authentication {\n auth_pass 12{4\n }\n priority 5\n}";
     assert_eq!(shape(password), "vrrp_instance V {authentication {auth_pass 12}; priority 5}");
-    assert_eq!(said(password), ["unexpected-brace {"]);
+    assert_eq!(findings_in(password), ["unexpected-brace {"]);
     let with_a_comment = password.replace("12{4", "12{\"4");
     assert!(shape(&with_a_comment).ends_with("priority 5}"));
     let closed = "virtual_server 192.0.2.1 80 {\n lb_algo rr{4}\n quorum 2\n}";
@@ -409,12 +409,12 @@ fn a_brace_within_a_value_opens_no_block() {
     let at_the_end =
         "vrrp_instance V {\n interface eth0 {\n virtual_router_id 5\n}\nglobal_defs {\n}";
     assert_eq!(shape(at_the_end), "vrrp_instance V {interface eth0; virtual_router_id 5}");
-    assert_eq!(said(at_the_end), ["unexpected-brace {", "unclosed-block global_defs"]);
+    assert_eq!(findings_in(at_the_end), ["unexpected-brace {", "unclosed-block global_defs"]);
 }
 
 #[test]
-fn slips_in_braces_are_read_as_keepalived_reads_them_and_reported() {
-    for (slip, read, code) in [
+fn brace_mistakes_are_parsed_as_in_keepalived_and_reported() {
+    for (mistake, read, code) in [
         (
             "track_script c",
             "{track_script c {priority 5; authentication; auth_pass p}; nopreempt}",
@@ -437,10 +437,10 @@ fn slips_in_braces_are_read_as_keepalived_reads_them_and_reported() {
         ),
     ] {
         let input = format!(
-            "vrrp_instance V {{\n {slip}\n priority 5\n authentication {{\n auth_pass p\n }}\n nopreempt\n}}\n"
+            "vrrp_instance V {{\n {mistake}\n priority 5\n authentication {{\n auth_pass p\n }}\n nopreempt\n}}\n"
         );
         assert_eq!(shape(&input), format!("vrrp_instance V {read}"));
-        assert!(said(&input)[0].starts_with(code), "{slip}: {:?}", said(&input));
+        assert!(findings_in(&input)[0].starts_with(code), "{mistake}: {:?}", findings_in(&input));
     }
     assert_eq!(
         shape(
@@ -465,15 +465,15 @@ fn each_process_skips_the_blocks_of_the_others_by_their_braces() {
     assert!(mail.ends_with("; vrrp_instance V {}"), "{mail}");
     let unclosed = "virtual_server v {\n quorum 2\nvrrp_script s {\n}\nvrrp_instance V {\n}\n";
     assert!(!shape(unclosed).contains("vrrp_instance V {"), "{}", shape(unclosed));
-    assert_eq!(said(unclosed).last().unwrap(), "unclosed-block vrrp_script");
+    assert_eq!(findings_in(unclosed).last().unwrap(), "unclosed-block vrrp_script");
 }
 
 #[test]
-fn behind_a_brace_a_line_begins_anew() {
+fn text_after_a_brace_counts_as_a_new_line() {
     assert_eq!(shape("a { @host b\n@other c\n} @other d\n"), "a {b}");
     assert_eq!(shape("a { @other b\n@host c { @host d }\n}\n"), "a {c {d}}");
     assert_eq!(shape("a { ~SEQ(i,2) b$i\n}\n"), "a {b1; b2}");
-    assert!(said("a { ~SEQ(i,2) b$i\n}\n").is_empty());
+    assert!(findings_in("a { ~SEQ(i,2) b$i\n}\n").is_empty());
     assert_eq!(shape("$M=a { @host b \\\nc }\n$M\n"), "a {b; c}");
     assert_eq!(shape("a \"{ @host b\" @host\n"), "a { @host b @host");
     let files = MemoryFiles::new().with("/e/main", "a { include b\n}\n").with("/e/b", "b\n");
@@ -481,7 +481,7 @@ fn behind_a_brace_a_line_begins_anew() {
 }
 
 #[test]
-fn all_work_that_a_small_file_can_cause_comes_from_one_budget() {
+fn all_kinds_of_expansion_share_one_budget() {
     let big = format!("{}\n", "a{}".repeat(300));
     for main in [
         "~SEQ(z,20002) unknown$z".to_owned(),
@@ -492,8 +492,12 @@ fn all_work_that_a_small_file_can_cause_comes_from_one_budget() {
         format!("~SEQ(z,20002) ~LST({{{0}v}},{0}v) @nobody", "v,".repeat(20)),
     ] {
         let files = MemoryFiles::new().with("/main", main.clone()).with("/big", big.clone());
-        let said = findings(&load(&files, Path::new("/main"), &options()));
-        assert_eq!(said.iter().filter(|it| it.starts_with("expansion-limit")).count(), 1, "{main}");
+        let findings_in = findings(&load(&files, Path::new("/main"), &options()));
+        assert_eq!(
+            findings_in.iter().filter(|it| it.starts_with("expansion-limit")).count(),
+            1,
+            "{main}"
+        );
     }
 }
 
@@ -508,7 +512,7 @@ fn the_budget_is_enough_for_large_farms() {
 }
 
 #[test]
-fn a_name_that_is_no_utf8_does_not_disturb_a_pattern() {
+fn glob_tolerates_non_utf8_file_names() {
     use std::os::unix::ffi::OsStrExt as _;
     let directory = tempfile::tempdir().unwrap();
     let root = directory.path();
@@ -524,6 +528,7 @@ fn a_name_that_is_no_utf8_does_not_disturb_a_pattern() {
 fn an_unset_environment_variable_is_an_error_also_in_quotes() {
     let files = MemoryFiles::new().with("c", "auth_pass \"${_ENV WORD}\"\n");
     let loaded = keepalived_conf::load(&files, "c".as_ref(), &keepalived_conf::Options::default());
-    let said: Vec<_> = loaded.diagnostics.iter().map(|it| (it.severity, &*it.message)).collect();
-    assert_eq!(said, [(findings::Severity::Error, "the environment has no variable WORD")]);
+    let findings_in: Vec<_> =
+        loaded.diagnostics.iter().map(|it| (it.severity, &*it.message)).collect();
+    assert_eq!(findings_in, [(findings::Severity::Error, "the environment has no variable WORD")]);
 }

@@ -55,8 +55,8 @@ fn ms(ms: u64) -> Duration {
 
 #[test]
 fn defaults() {
-    let (i, said) = instance("");
-    assert_eq!(said, []);
+    let (i, reported) = instance("");
+    assert_eq!(reported, []);
     assert_eq!(
         (i.priority.get(), i.version, i.state_master, i.preempt),
         (100, Version::V2, false, true)
@@ -75,12 +75,12 @@ fn defaults() {
 fn state_master_without_priority_is_the_owner() {
     assert_eq!(instance("state MASTER").0.priority.get(), 255);
     assert_eq!(instance("state MASTER\npriority 150").0.priority.get(), 150);
-    let (i, said) = instance("state MASTER\npriority 300");
-    assert_eq!((i.priority.get(), said), (100, vec![Language::OutOfRange]));
+    let (i, reported) = instance("state MASTER\npriority 300");
+    assert_eq!((i.priority.get(), reported), (100, vec![Language::OutOfRange]));
 }
 
 #[test]
-fn wrong_values_become_their_defaults() {
+fn invalid_values_fall_back_to_defaults() {
     for (line, code) in [
         ("priority 0", Language::OutOfRange),
         ("priority 12a", Language::BadNumber),
@@ -95,13 +95,13 @@ fn wrong_values_become_their_defaults() {
         ("mcast_dst_ip 192.0.2.1", Language::BadAddress),
         ("unknown_word 5", Language::UnknownKeyword),
     ] {
-        let (i, said) = instance(line);
-        assert!(said.contains(&code), "{line}: {said:?}");
+        let (i, reported) = instance(line);
+        assert!(reported.contains(&code), "{line}: {reported:?}");
         assert_eq!((i.priority.get(), i.version), (100, Version::V2), "{line}");
         assert_eq!(i.advert_interval, ms(1000), "{line}");
     }
-    let (i, said) = instance("priority +5");
-    assert_eq!((i.priority.get(), said), (5, vec![]));
+    let (i, reported) = instance("priority +5");
+    assert_eq!((i.priority.get(), reported), (5, vec![]));
 }
 
 #[test]
@@ -116,8 +116,8 @@ fn a_missing_argument_is_fatal() {
 }
 
 #[test]
-fn intervals_are_rounded_to_what_a_packet_can_say() {
-    for (lines, interval, told) in [
+fn intervals_are_rounded_to_the_resolution_of_adverts() {
+    for (lines, interval, is_reported) in [
         ("advert_int 2", 2000, false),
         ("advert_int 1.4", 1000, true),
         ("advert_int 1.5", 2000, true),
@@ -127,17 +127,17 @@ fn intervals_are_rounded_to_what_a_packet_can_say() {
         ("version 3\nadvert_int 50", 40_950, true),
         ("advert_int 1.0000000", 1000, true),
     ] {
-        let (i, said) = instance(lines);
+        let (i, reported) = instance(lines);
         assert_eq!(i.advert_interval, ms(interval), "{lines}");
-        assert_eq!(!said.is_empty(), told, "{lines}: {said:?}");
+        assert_eq!(!reported.is_empty(), is_reported, "{lines}: {reported:?}");
     }
 }
 
 #[test]
-fn nopreempt_and_its_enemies() {
+fn conflicting_preemption_settings_are_dropped() {
     let preempt = |lines: &str| {
-        let (i, said) = instance(lines);
-        (i.preempt, i.preempt_delay, said.len())
+        let (i, reported) = instance(lines);
+        (i.preempt, i.preempt_delay, reported.len())
     };
     assert_eq!(preempt("nopreempt"), (false, ms(0), 0));
     assert_eq!(preempt("nopreempt\npreempt"), (true, ms(0), 0));
@@ -149,7 +149,7 @@ fn nopreempt_and_its_enemies() {
 }
 
 #[test]
-fn global_settings_are_inherited_wherever_they_stand() {
+fn global_settings_are_inherited_regardless_of_position() {
     let text = router("garp_master_delay 7")
         + "global_defs {\n vrrp_version 3\n vrrp_garp_master_repeat 2\n vrrp_garp_master_delay 9\n \
            vrrp_garp_lower_prio_delay 4\n vrrp_mcast_group4 224.0.0.99\n}\n\
@@ -167,7 +167,7 @@ fn global_settings_are_inherited_wherever_they_stand() {
 }
 
 #[test]
-fn min_garp_spares_what_is_written() {
+fn min_garp_keeps_explicit_settings() {
     let text = "global_defs {\n vrrp_min_garp\n vrrp_garp_master_repeat 4\n}\n".to_owned();
     let i = &read(&(text + &router(""))).model.vrrp[0];
     assert_eq!((i.garp.delay, i.garp.repeat), (ms(0), 4));
@@ -184,24 +184,26 @@ fn the_first_address_decides_the_family() {
     assert_eq!(i.excluded[0].ip(), "192.0.2.2".parse::<IpAddr>().unwrap());
     assert_eq!(i.transport, Transport::Multicast { group: "ff02::12".parse().unwrap() });
     // The source address comes before the virtual addresses.
-    let (i, said) = instance("unicast_src_ip 2001:db8::9");
+    let (i, reported) = instance("unicast_src_ip 2001:db8::9");
     assert_eq!(i.family, Family::V6);
-    assert!(said.contains(&Language::FamilyMismatch) && i.vips.is_empty() && i.broken.is_some());
+    assert!(
+        reported.contains(&Language::FamilyMismatch) && i.vips.is_empty() && i.broken.is_some()
+    );
 }
 
 #[test]
-fn a_check_is_told_that_it_cannot_bind_to_the_other_family() {
-    let said = |lines| {
+fn bindto_of_the_other_family_is_reported() {
+    let reported = |lines| {
         let usual = "protocol TCP\n lb_algo rr\n lb_kind DR";
         let server = format!("real_server 2001:db8::2 80 {{\n TCP_CHECK {{\n{lines}\n }}\n }}");
         codes(&read(&format!("virtual_server 2001:db8::1 80 {{\n {usual}\n {server}\n}}\n")))
     };
-    assert_eq!(said("bindto 192.0.2.1"), [Language::FamilyMismatch]);
-    assert_eq!(said("bindto 192.0.2.1\n connect_ip 192.0.2.2"), []);
+    assert_eq!(reported("bindto 192.0.2.1"), [Language::FamilyMismatch]);
+    assert_eq!(reported("bindto 192.0.2.1\n connect_ip 192.0.2.2"), []);
 }
 
 #[test]
-fn ipv6_is_version_2_only_in_so_many_words() {
+fn ipv6_uses_version_2_only_if_explicit() {
     let text = "vrrp_instance V {\n interface eth0\n version 2\n virtual_router_id 5\n \
                 virtual_ipaddress {\n fe80::5\n }\n}\n";
     let lowered = read(text);
@@ -229,7 +231,7 @@ fn version_3_needs_an_address() {
 }
 
 #[test]
-fn what_nothing_can_replace() {
+fn router_id_and_interface_are_required() {
     let lowered = read("vrrp_instance V {\n interface eth0\n}\n");
     assert!(lowered.model.vrrp.is_empty());
     assert_eq!(codes(&lowered), [Language::Incomplete]);
@@ -251,18 +253,18 @@ fn what_nothing_can_replace() {
 #[test]
 fn authentication() {
     let auth = |lines: &str| {
-        let (i, said) = instance(lines);
-        (i.settings.auth, said)
+        let (i, reported) = instance(lines);
+        (i.settings.auth, reported)
     };
     let block =
         |t: &str, p: &str| format!("authentication {{\n auth_type {t}\n auth_pass {p}\n }}");
-    let (pass, said) = auth(&block("PASS", "12345678"));
+    let (pass, reported) = auth(&block("PASS", "12345678"));
     assert!(matches!(&pass, Auth::Pass(s) if s.bytes() == b"12345678"));
-    assert_eq!(said, []);
+    assert_eq!(reported, []);
     assert!(!format!("{pass:?}").contains("1234"), "a secret is not shown");
-    let (pass, said) = auth(&block("PASS", "123456789"));
+    let (pass, reported) = auth(&block("PASS", "123456789"));
     assert!(matches!(pass, Auth::Pass(s) if s.bytes() == b"12345678"));
-    assert_eq!(said, [Language::PasswordTruncated]);
+    assert_eq!(reported, [Language::PasswordTruncated]);
     assert!(matches!(auth(&block("AH", "x")).0, Auth::Ah(_)));
     let (pass, _) = auth(&format!("{}\nauthentication {{\n auth_pass y\n }}", block("PASS", "x")));
     assert!(matches!(pass, Auth::Pass(s) if s.bytes() == b"y"), "a second block adds to the first");
@@ -284,15 +286,15 @@ fn authentication() {
 #[test]
 fn auth_hmac() {
     let key = "0123456789abcdef0123456789abcdef";
-    let (i, said) = instance(&format!(
+    let (i, reported) = instance(&format!(
         "advert_int 4\nauth_hmac {{\n key 1 {key}\n key 2 hex:{key}{key}\n active_key 2\n mode permissive\n }}"
     ));
-    assert_eq!(said, []);
+    assert_eq!(reported, []);
     let Auth::Hmac(hmac) = i.settings.auth else { panic!("hmac") };
     assert_eq!((hmac.active_key.get(), hmac.time_window), (2, ms(12_000)));
-    let (i, said) = instance("auth_hmac {\n key 1 short\n }");
+    let (i, reported) = instance("auth_hmac {\n key 1 short\n }");
     assert_eq!(
-        (i.settings.auth, said),
+        (i.settings.auth, reported),
         (Auth::None, vec![Language::OutOfRange, Language::Incomplete])
     );
 }
@@ -308,38 +310,41 @@ fn a_password_keeps_bytes_that_are_not_utf8() {
 
 #[test]
 fn strict_mode() {
-    let (i, said) = instance(
+    let (i, reported) = instance(
         "strict_mode\nstate MASTER\npriority 100\npreempt_delay 5\ndown_timer_adverts 5\naccept\n\
          garp_lower_prio_repeat 3\nlower_prio_no_advert off\nauthentication {\n auth_type PASS\n auth_pass x\n }",
     );
-    assert!(said.iter().all(|c| matches!(c, Language::Strict | Language::Conflict)), "{said:?}");
-    assert_eq!(said.len(), 7);
+    assert!(
+        reported.iter().all(|c| matches!(c, Language::Strict | Language::Conflict)),
+        "{reported:?}"
+    );
+    assert_eq!(reported.len(), 7);
     assert_eq!((i.state_master, i.preempt_delay, i.down_timer_adverts), (false, ms(0), 3));
     assert_eq!((i.accept, i.garp.lower_prio_repeat, i.lower_prio_no_advert), (false, 0, true));
     assert!(i.owner_ignore_adverts && i.auth == Auth::None);
-    let (i, said) = instance("strict_mode\nstate MASTER");
-    assert_eq!((said, i.is_owner(), i.accept), (vec![], true, true));
+    let (i, reported) = instance("strict_mode\nstate MASTER");
+    assert_eq!((reported, i.is_owner(), i.accept), (vec![], true, true));
 }
 
 #[test]
 fn unicast() {
-    let (i, said) = instance(
+    let (i, reported) = instance(
         "unicast_src_ip 192.0.2.9\nunicast_ttl 5\nunicast_peer {\n 192.0.2.2\n 192.0.2.3 min_ttl 254\n }",
     );
-    assert_eq!(said, []);
+    assert_eq!(reported, []);
     let Transport::Unicast { peers } = &i.transport else { panic!("unicast") };
     assert_eq!((peers.len(), peers[1].min_ttl, i.ttl), (2, Some(254), 5));
     assert_eq!(i.source, Some("192.0.2.9".parse().unwrap()));
     assert!(i.check_unicast_src, "a TTL limit implies it");
-    let (i, said) = instance("unicast_src_ip 192.0.2.9");
+    let (i, reported) = instance("unicast_src_ip 192.0.2.9");
     assert!(!i.transport.is_unicast());
-    assert_eq!(said, [Language::Conflict]);
-    let (i, said) = instance("unicast_src_ip 0.0.0.0\nunicast_peer {\n 192.0.2.2\n }");
-    assert_eq!((i.source, said), (None, vec![]), "any address");
+    assert_eq!(reported, [Language::Conflict]);
+    let (i, reported) = instance("unicast_src_ip 0.0.0.0\nunicast_peer {\n 192.0.2.2\n }");
+    assert_eq!((i.source, reported), (None, vec![]), "any address");
     let (i, _) = instance("unicast_src_ip 192.0.2.9\nunicast_fault_no_peer");
     assert_eq!(i.transport, Transport::Unicast { peers: vec![] });
-    let (i, said) = instance("use_vmac\nunicast_peer {\n 192.0.2.2\n }");
-    assert_eq!((i.vmac_xmit_base, said), (true, vec![Language::Conflict]));
+    let (i, reported) = instance("use_vmac\nunicast_peer {\n 192.0.2.2\n }");
+    assert_eq!((i.vmac_xmit_base, reported), (true, vec![Language::Conflict]));
 }
 
 #[test]
@@ -392,13 +397,13 @@ fn duplicates() {
     assert_eq!(faults, [false, true]);
     let elsewhere = other.replace("eth0", "eth1");
     assert_eq!(codes(&read(&(router("") + &elsewhere))), []);
-    let (i, said) = instance("notify_master /bin/a\nnotify_master /bin/b");
-    assert_eq!(said, [Language::DuplicateEntry]);
+    let (i, reported) = instance("notify_master /bin/a\nnotify_master /bin/b");
+    assert_eq!(reported, [Language::DuplicateEntry]);
     assert_eq!(i.notify.master.unwrap().program(), "/bin/a");
 }
 
 #[test]
-fn one_id_twice_without_an_interface() {
+fn duplicate_vrid_without_an_interface_causes_fault() {
     let texts = ["red", "blue"].map(|vrf| {
         format!(
             "vrrp_instance {vrf} {{\n vrf {vrf}\n virtual_router_id 5\n unicast_src_ip 192.0.2.1
@@ -406,12 +411,12 @@ fn one_id_twice_without_an_interface() {
         )
     });
     let lowered = read(&texts.concat());
-    let said = "`red` and `blue` are both IPv4 virtual router 5 without an interface";
-    assert_eq!(lowered.model.vrrp[1].broken.as_deref(), Some(said));
+    let reported = "`red` and `blue` are both IPv4 virtual router 5 without an interface";
+    assert_eq!(lowered.model.vrrp[1].broken.as_deref(), Some(reported));
 }
 
 #[test]
-fn keywords_of_long_ago_and_of_elsewhere() {
+fn unknown_and_obsolete_keywords_get_help() {
     let help =
         |text: &str| read(text).diagnostics.iter().flat_map(|d| d.help.clone()).collect::<String>();
     assert!(help("vvrp_script a {\n}\n").contains("vrrp_script"));
@@ -423,7 +428,7 @@ fn keywords_of_long_ago_and_of_elsewhere() {
 }
 
 #[test]
-fn each_path_of_global_defs_has_its_own_place() {
+fn each_path_of_global_defs_has_its_own_field() {
     let path = |keyword: &str| format!("/x/{keyword}");
     let keywords = [
         "config_save_dir",
@@ -437,7 +442,7 @@ fn each_path_of_global_defs_has_its_own_place() {
     ];
     let lines = keywords.map(|keyword| format!("{keyword} {}\n", path(keyword))).concat();
     let global = read(&format!("global_defs {{\n{lines}}}\n")).model.global;
-    let places = [
+    let fields = [
         global.config_save_dir,
         global.iproute_etc_dir,
         global.iproute_usr_dir,
@@ -447,13 +452,13 @@ fn each_path_of_global_defs_has_its_own_place() {
         global.dumps.stats,
         global.tmp_config_directory,
     ];
-    assert_eq!(places, keywords.map(|keyword| Some(path(keyword).into())));
+    assert_eq!(fields, keywords.map(|keyword| Some(path(keyword).into())));
 }
 
 /// Matches Keepalived 2.2.7, as observed through its FIFO.
 #[test]
-fn a_sync_group_says_for_its_members_whether_changes_of_priority_are_told() {
-    let told = |global: &str, group: &str, member: &str| {
+fn members_inherit_notify_priority_changes_from_their_group() {
+    let is_reported = |global: &str, group: &str, member: &str| {
         let instance = |name: &str, id: u8, line: &str| {
             format!(
                 "vrrp_instance {name} {{\n interface eth0\n virtual_router_id {id}\n {line}\n \
@@ -467,15 +472,15 @@ fn a_sync_group_says_for_its_members_whether_changes_of_priority_are_told() {
         ));
         lowered.model.vrrp[0].notify_priority_changes
     };
-    assert!(told("", "notify_priority_changes", ""));
-    assert!(told("vrrp_notify_priority_changes", "", ""));
-    assert!(!told("vrrp_notify_priority_changes", "notify_priority_changes off", ""));
-    assert!(!told("", "notify_priority_changes", "notify_priority_changes off"));
-    assert!(told("", "notify_priority_changes off", "notify_priority_changes"));
+    assert!(is_reported("", "notify_priority_changes", ""));
+    assert!(is_reported("vrrp_notify_priority_changes", "", ""));
+    assert!(!is_reported("vrrp_notify_priority_changes", "notify_priority_changes off", ""));
+    assert!(!is_reported("", "notify_priority_changes", "notify_priority_changes off"));
+    assert!(is_reported("", "notify_priority_changes off", "notify_priority_changes"));
 }
 
 #[test]
-fn a_sign_behind_a_number_is_read_over() {
+fn suffix_after_a_number_is_ignored() {
     let text = |script: &str, weight: &str| {
         let tracking = router(&format!("track_interface {{\n eth1 weight {weight}\n }}"));
         format!("vrrp_script s {{\n script /bin/true\n {script}\n}}\n{tracking}")
@@ -492,17 +497,17 @@ fn a_sign_behind_a_number_is_read_over() {
 }
 
 #[test]
-fn rare_ways_to_write_a_mac_and_a_family() {
+fn mac_with_trailing_colon_and_native_ipv6_are_accepted() {
     assert_eq!(instance("use_vmac 02:00:00:00:07:"), instance("use_vmac 02:00:00:00:07:05"));
     let text = "vrrp_instance V {\n interface eth0\n virtual_router_id 5\n native_ipv6\n no_virtual_ipaddress\n}\n";
     assert_eq!(read(text).model.vrrp[0].family, Family::V6);
 }
 
 #[test]
-fn state_master_is_not_taken_back() {
-    let (twice, said) = instance("state MASTER\n state BACKUP");
+fn later_state_backup_does_not_override_master() {
+    let (twice, reported) = instance("state MASTER\n state BACKUP");
     assert_eq!((twice.state_master, twice.priority.get()), (true, 255));
-    assert_eq!(said, [Language::Conflict]);
+    assert_eq!(reported, [Language::Conflict]);
 }
 
 #[test]
@@ -512,7 +517,7 @@ fn a_range_may_have_one_address() {
 }
 
 #[test]
-fn a_repeated_script_and_a_word_before_a_block_stop_no_reload() {
+fn duplicate_script_and_extra_block_argument_do_not_block_a_reload() {
     let script = "vrrp_script s {\n script /bin/true\n}\n";
     for text in [&*script.repeat(2), "global_defs lb1 {\n}\n"] {
         let lowered = read(text);
@@ -521,7 +526,7 @@ fn a_repeated_script_and_a_word_before_a_block_stop_no_reload() {
 }
 
 #[test]
-fn a_real_server_without_a_block_serves() {
+fn real_server_without_a_block_is_accepted() {
     let text = "virtual_server 192.0.2.1 80 {\n real_server 192.0.2.9 80\n}\n";
     let lowered = lower(&load_text(text, &Options::default()).tree, &BuiltinNames);
     assert_eq!(lowered.model.virtual_servers[0].real_servers.len(), 1);
@@ -538,14 +543,14 @@ fn a_caret_in_an_include_leaves_files_out() {
 }
 
 #[test]
-fn a_word_for_seconds_may_follow_a_time() {
+fn time_may_have_a_seconds_suffix() {
     let lowered = read("vrrp_script s {\n script /bin/true\n timeout 5sec\n}\n");
     assert_eq!(lowered.model.scripts[0].timeout, Duration::from_secs(5));
 }
 
 /// Matches the passwords that Keepalived 2.2.7 sends.
 #[test]
-fn only_quotes_protect_a_comment_sign_in_a_password() {
+fn only_quotes_protect_a_comment_character_in_a_password() {
     let sent = |password: &str| {
         let lines = format!("authentication {{\n auth_type PASS\n auth_pass {password}\n }}");
         instance(&lines).0.auth.clone()
@@ -574,7 +579,7 @@ fn a_backslash_at_the_end_of_a_password_belongs_to_it() {
 
 /// Keepalived treats the word as an unknown keyword, and starts.
 #[test]
-fn a_backslash_behind_a_keyword_does_not_stop_the_start() {
+fn backslash_after_a_keyword_is_not_fatal() {
     let loaded = load_text(&router("notify_fault \\\n /bin/n"), &Options::default());
     let lowered = lower(&loaded.tree, &BuiltinNames);
     assert_eq!(codes(&lowered), [Language::UnknownKeyword; 2]);

@@ -52,7 +52,7 @@ error[SF0101]: a `}` is missing
 }
 
 #[test]
-fn a_value_from_a_definition_shows_both_places() {
+fn value_from_a_definition_shows_definition_and_use() {
     check(
         "$A=$B\n$B=x${A}\nrouter_id y${A}\n",
         "
@@ -93,7 +93,7 @@ help: suggested fix
 }
 
 #[test]
-fn secrets_are_blotted_out() {
+fn secrets_are_masked() {
     check(
         "authentication {\n    auth_pass s3cret!x\n}\n",
         "
@@ -113,7 +113,7 @@ advice[SF0110]: a comment starts directly after a value
 
 /// The whole password is masked, in any alphabet, but a comment after white space is not.
 #[test]
-fn comments_behind_secrets_stay() {
+fn comments_after_secrets_are_not_masked() {
     let shown = |line: &str| {
         let loaded = load_text(line, &Options::default());
         let finding = Diagnostic::advice(Balancing::Unchecked, "anything")
@@ -148,9 +148,9 @@ fn findings_of(line: &str) -> (Vec<Diagnostic>, findings::source::SourceMap) {
 fn no_finding_quotes_a_password() {
     for line in ["auth_pass Pa$$geheim", "auth_pass a}geheim"] {
         let (findings, sources) = findings_of(line);
-        let mut told = json(&findings, &sources);
-        told.extend(findings.iter().map(|it| text(it, &sources, Style::default())));
-        assert!(told.contains("******") && !told.contains("geheim"), "{told}");
+        let mut output = json(&findings, &sources);
+        output.extend(findings.iter().map(|it| text(it, &sources, Style::default())));
+        assert!(output.contains("******") && !output.contains("geheim"), "{output}");
     }
 }
 
@@ -169,17 +169,17 @@ fn the_log_has_no_configuration_value() {
         "}\nnotify /bin/a root root geheim\npriority geheim\nauthentication {",
     ] {
         let (findings, sources) = findings_of(line);
-        let told: String = findings.iter().map(|it| Public::new(&sources).line(it)).collect();
-        assert!(told.contains('…') && !told.contains("geheim"), "{line}: {told}");
+        let output: String = findings.iter().map(|it| Public::new(&sources).line(it)).collect();
+        assert!(output.contains('…') && !output.contains("geheim"), "{line}: {output}");
     }
     let (findings, sources) = findings_of("auth_pas geheim");
-    let told: Vec<_> = findings.iter().map(|it| Public::new(&sources).line(it)).collect();
+    let output: Vec<_> = findings.iter().map(|it| Public::new(&sources).line(it)).collect();
     let expected = "(keepalived.conf: Line 3) unknown keyword `auth_pas` in `authentication`";
-    assert!(told.iter().any(|it| it == expected), "{told:?}");
+    assert!(output.iter().any(|it| it == expected), "{output:?}");
 }
 
 #[test]
-fn the_log_has_names_and_our_own_words() {
+fn log_keeps_names_and_keywords() {
     let mut masked = String::new();
     for (lines, name) in [
         ("include /etc/missing.conf", "/etc/missing.conf"),
@@ -210,7 +210,7 @@ fn the_log_has_names_and_our_own_words() {
 }
 
 #[test]
-fn a_vertical_tab_is_shown_as_the_space_that_it_is() {
+fn vertical_tab_is_shown_as_a_space() {
     check(
         "a\x0bb#c\n",
         "
@@ -229,7 +229,7 @@ advice[SF0110]: a comment starts directly after a value
 }
 
 #[test]
-fn the_record_for_programs() {
+fn findings_are_rendered_as_json() {
     let loaded = load_text("a {\n", &Options::default());
     let expected = r#"[
   {

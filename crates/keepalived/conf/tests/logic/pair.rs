@@ -36,7 +36,7 @@ fn found(inputs: &[&str]) -> Vec<String> {
         .diagnostics
         .iter()
         .map(|d| {
-            let primary = d.primary.as_ref().expect("a place");
+            let primary = d.primary.as_ref().expect("a primary label");
             let file = paired.sources.file(primary.span.file).path().display();
             format!("{} {file}: {}", d.code.name(), paired.sources.text(primary.span))
         })
@@ -61,7 +61,7 @@ fn lines(a: &str, b: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_good_pair() {
+fn matching_pair_has_no_findings() {
     assert_eq!(lines("", ""), Vec::<String>::new());
     assert_eq!(lines("state MASTER", "state BACKUP"), Vec::<String>::new());
     // Names and interfaces may differ between nodes.
@@ -73,7 +73,7 @@ fn a_good_pair() {
 }
 
 #[test]
-fn identity() {
+fn differing_ids_and_addresses_are_reported() {
     let a = instance(7, VIP, "priority 150");
     let b = instance(8, VIP, "priority 100");
     assert_eq!(found(&[&a, &b]), ["pair-router-id /b.conf: 8"]);
@@ -89,7 +89,7 @@ fn identity() {
 }
 
 #[test]
-fn what_makes_them_deaf_to_each_other() {
+fn incompatible_advert_settings_are_reported() {
     assert_eq!(lines("", "advert_int 2"), ["pair-interval /b.conf: 2"]);
     assert_eq!(lines("version 3", "version 2"), ["pair-version /b.conf: 2"]);
     let pass = |word: &str| format!("authentication {{\n auth_type PASS\n auth_pass {word}\n }}");
@@ -108,7 +108,7 @@ fn what_makes_them_deaf_to_each_other() {
 }
 
 #[test]
-fn auth_hmac_is_brought_in_one_step_at_a_time() {
+fn auth_hmac_modes_may_differ_by_one_step() {
     let mode = |mode| format!("auth_hmac {{\n key 1 {}\n mode {mode}\n }}", "a".repeat(32));
     let steps = [String::new(), mode("receive-only"), mode("permissive"), mode("enforce")];
     for (i, a) in steps.iter().enumerate() {
@@ -121,7 +121,7 @@ fn auth_hmac_is_brought_in_one_step_at_a_time() {
 }
 
 #[test]
-fn peers_that_do_not_point_at_each_other() {
+fn missing_unicast_peer_is_reported() {
     let a = "unicast_src_ip 192.0.2.1\n unicast_peer {\n 192.0.2.3\n }";
     let b = "unicast_src_ip 192.0.2.2\n unicast_peer {\n 192.0.2.1\n }";
     assert_eq!(lines(a, b), ["pair-peers /a.conf: unicast_peer"]);
@@ -142,7 +142,7 @@ fn priorities_and_preemption() {
 }
 
 #[test]
-fn weights_that_cannot_decide() {
+fn weights_too_small_for_a_failover_are_reported() {
     let script = "vrrp_script s {\n script /bin/s\n}\n";
     let with = |weight: i32| {
         let track = format!("priority 150\n track_script {{\n s weight {weight}\n }}");
@@ -222,7 +222,7 @@ fn an_announced_address_needs_a_second_node() {
 }
 
 #[test]
-fn unicast_lines_that_cannot_be_right_on_both_nodes() {
+fn copied_unicast_settings_are_reported() {
     let one = "unicast_peer {\n 192.0.2.1\n }";
     assert_eq!(lines(one, one), ["pair-peers /b.conf: unicast_peer"]);
     let all = "unicast_peer {\n 192.0.2.1\n 192.0.2.2\n }";

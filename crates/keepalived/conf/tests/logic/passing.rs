@@ -6,7 +6,7 @@ use keepalived_conf::model::{Model, Secret};
 use keepalived_conf::passing::{Passed, Share, decode, encode, encode_anew};
 use proptest::prelude::*;
 
-use crate::common::{assert_passes, encoded};
+use crate::common::{assert_round_trips, encoded};
 
 const BOTH: &str = "
 global_defs {
@@ -85,11 +85,11 @@ fn model(text: &str) -> Model {
 }
 
 #[test]
-fn nothing_is_lost() {
+fn model_round_trips() {
     let model = model(BOTH);
     assert_eq!((model.vrrp.len(), model.virtual_servers.len()), (1, 2));
-    assert_passes(&model);
-    assert_passes(&Model::default());
+    assert_round_trips(&model);
+    assert_round_trips(&Model::default());
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn each_role_gets_its_share() {
 }
 
 #[test]
-fn what_the_machine_says_goes_with_it_and_keys_to_the_failover_role_alone() {
+fn host_snapshot_is_encoded_with_keys_only_for_failover() {
     let mut whole = model(BOTH);
     let before = [Share::Failover, Share::Balancer].map(|share| encoded(&whole, share));
     let key = Secret::new(*b"0123456789abcdef0123456789abcdef");
@@ -127,14 +127,14 @@ fn what_the_machine_says_goes_with_it_and_keys_to_the_failover_role_alone() {
     for (share, (before, after)) in
         [(Share::Failover, (&before[0], failover)), (Share::Balancer, (&before[1], balancer))]
     {
-        let mut anew = Vec::new();
-        encode_anew(before, &whole.outside, share, &mut anew).unwrap();
-        assert_eq!(anew, after);
+        let mut updated = Vec::new();
+        encode_anew(before, &whole.outside, share, &mut updated).unwrap();
+        assert_eq!(updated, after);
     }
 }
 
 #[test]
-fn virtual_servers_are_the_same_to_the_byte_wherever_they_stand() {
+fn encoding_of_virtual_servers_ignores_source_positions() {
     let before = encoded(&model(BOTH), Share::Balancer);
     let moved = BOTH.replace("vrrp_script up", "\n# A comment.\nvrrp_script up");
     let after = encoded(&model(&moved), Share::Balancer);
@@ -152,7 +152,7 @@ fn virtual_servers_are_the_same_to_the_byte_wherever_they_stand() {
 }
 
 #[test]
-fn what_is_cut_short_or_goes_on_is_refused() {
+fn truncated_or_overlong_input_is_rejected() {
     let bytes = encoded(&model(BOTH), Share::Whole);
     for length in 0..bytes.len() {
         assert!(decode(&bytes[..length]).is_err(), "{length}");
@@ -167,25 +167,25 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_bytes_are_too_strange(
-        place in any::<prop::sample::Index>(),
-        wrong in prop::collection::vec(any::<u8>(), 1..20),
+    fn corrupt_input_does_not_panic(
+        position in any::<prop::sample::Index>(),
+        garbage in prop::collection::vec(any::<u8>(), 1..20),
         cut in any::<prop::sample::Index>(),
     ) {
         let mut bytes = encoded(&model(BOTH), Share::Whole);
-        let at = place.index(bytes.len());
-        for (byte, wrong) in bytes[at..].iter_mut().zip(&wrong) {
-            *byte = *wrong;
+        let at = position.index(bytes.len());
+        for (byte, garbage) in bytes[at..].iter_mut().zip(&garbage) {
+            *byte = *garbage;
         }
         // Any result is fine, as long as there is no panic.
         let _ = decode(&bytes);
         let _ = decode(&bytes[..cut.index(bytes.len())]);
-        let _ = decode(&wrong);
+        let _ = decode(&garbage);
     }
 }
 
 #[test]
-fn the_password_of_a_key_is_not_for_a_role_without_privileges() {
+fn unprivileged_roles_do_not_get_the_key_password() {
     let text = "SSL {\n password hunter2\n key /k\n certificate /c\n}\n\
         virtual_server 192.0.2.9 443 {\n protocol TCP\n real_server 192.0.2.3 443 {\n \
         SSL_GET {\n url {\n path /\n }\n }\n }\n}\n";

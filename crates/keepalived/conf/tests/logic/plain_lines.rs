@@ -46,32 +46,32 @@ fn piece() -> impl Strategy<Value = &'static str> {
 }
 
 /// The words with their locations and nesting depths, and the extent of each line.
-fn told(tree: &Tree, sources: &SourceMap) -> Vec<(String, Location, Location, usize)> {
+fn layout(tree: &Tree, sources: &SourceMap) -> Vec<(String, Location, Location, usize)> {
     fn walk(
         items: &[Item],
-        deep: usize,
-        place: &dyn Fn(Span) -> (Location, Location),
+        depth: usize,
+        locate: &dyn Fn(Span) -> (Location, Location),
         out: &mut Vec<(String, Location, Location, usize)>,
     ) {
         for item in items {
             for word in item.words() {
-                let (at, end) = place(word.span);
-                out.push((word.to_string(), at, end, deep));
+                let (at, end) = locate(word.span);
+                out.push((word.to_string(), at, end, depth));
             }
-            let (at, end) = place(item.line_span);
-            out.push((String::new(), at, end, deep));
+            let (at, end) = locate(item.line_span);
+            out.push((String::new(), at, end, depth));
             if let Some(block) = &item.block {
-                let (at, end) = place(block.open);
-                out.push(("{".to_owned(), at, end, deep));
+                let (at, end) = locate(block.open);
+                out.push(("{".to_owned(), at, end, depth));
             }
-            walk(item.items(), deep + 1, place, out);
+            walk(item.items(), depth + 1, locate, out);
         }
     }
     // Compare locations, not lengths: a word composed from two lines (`y$A`) spans the comment of the first.
-    let place =
+    let locate =
         |span: Span| (sources.location(span), sources.location(Span { start: span.end, ..span }));
     let mut out = Vec::new();
-    walk(&tree.items, 0, &place, &mut out);
+    walk(&tree.items, 0, &locate, &mut out);
     out
 }
 
@@ -79,7 +79,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_short_way_reads_the_same(
+    fn fast_path_matches_slow_path(
         pieces in prop::collection::vec(piece(), 0..40),
         newline in any::<bool>(),
     ) {
@@ -92,15 +92,15 @@ proptest! {
             plain.push('\n');
         }
         let options = Options { config_id: "x".to_owned(), ..Options::default() };
-        let long = load_text(&reference, &options);
+        let slow = load_text(&reference, &options);
         let messages = |loaded: &keepalived_conf::Loaded| {
             let all = loaded.diagnostics.iter();
             all.map(|found| (found.message.clone(), found.code)).collect::<Vec<_>>()
         };
         for text in [plain, commented] {
-            let short = load_text(&text, &options);
-            prop_assert_eq!(told(&short.tree, &short.sources), told(&long.tree, &long.sources));
-            prop_assert_eq!(messages(&short), messages(&long));
+            let fast = load_text(&text, &options);
+            prop_assert_eq!(layout(&fast.tree, &fast.sources), layout(&slow.tree, &slow.sources));
+            prop_assert_eq!(messages(&fast), messages(&slow));
         }
     }
 }

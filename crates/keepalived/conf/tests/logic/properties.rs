@@ -131,7 +131,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, max_global_rejects: 10_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_text_is_survived(pieces in prop::collection::vec(piece(), 0..60)) {
+    fn any_text_loads_deterministically_without_panic(pieces in prop::collection::vec(piece(), 0..60)) {
         let input = pieces.concat();
         let loaded = load(&input);
         for diagnostic in &loaded.diagnostics {
@@ -145,7 +145,7 @@ proptest! {
     }
 
     #[test]
-    fn a_tree_written_out_reads_the_same(pieces in prop::collection::vec(piece(), 0..40)) {
+    fn printed_tree_parses_to_the_same_tree(pieces in prop::collection::vec(piece(), 0..40)) {
         let first = load(&pieces.concat());
         prop_assume!(writable(&first.tree.items));
         let written = first.tree.to_string();
@@ -182,7 +182,7 @@ proptest! {
             })
             .collect();
         for (loaded, lowered) in &nodes {
-            common::assert_passes(&lowered.model);
+            common::assert_round_trips(&lowered.model);
             let sources = &loaded.sources;
             let found = checks::check(&loaded.tree, &lowered.model, sources, &checks::Elsewhere);
             for diagnostic in found.iter().chain(&lowered.diagnostics) {

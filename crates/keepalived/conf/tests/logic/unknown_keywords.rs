@@ -40,10 +40,10 @@ fn ours(path: &Path) -> BTreeSet<(u32, String)> {
 
 /// Keepalived stops at a missing argument, and continues in the wrong block after an unknown block or an unbalanced
 /// brace. In those cases only the first unknown word can be compared.
-fn derailed(messages: &str) -> bool {
+fn lost_nesting(messages: &str) -> bool {
     ["Unexpected '{'", "Extra '}'", "missing '}'", "Missing '{'", "is missing a parameter"]
         .iter()
-        .any(|sign| messages.contains(sign))
+        .any(|marker| messages.contains(marker))
 }
 
 #[test]
@@ -51,12 +51,12 @@ fn derailed(messages: &str) -> bool {
 fn the_same_words_are_unknown() {
     let folder = testkit::corpus("keepalived");
     let table = std::fs::read_to_string(folder.join("verdicts.tsv")).expect("verdicts.tsv");
-    let (mut compared, mut words, mut wrong) = (0, 0, Vec::new());
+    let (mut compared, mut words, mut mismatches) = (0, 0, Vec::new());
     for line in table.lines().skip(1) {
         let columns: Vec<&str> = line.split('\t').collect();
         let (file, messages) = (columns[0], columns[7]);
         let (theirs, ours) = (theirs(messages), ours(&folder.join(file)));
-        let same = if derailed(messages) {
+        let same = if lost_nesting(messages) {
             // For an unknown block we report only its keyword, not the follow-up errors.
             theirs
                 .iter()
@@ -68,10 +68,10 @@ fn the_same_words_are_unknown() {
         };
         compared += 1;
         if !same {
-            wrong.push(format!("{file}: ours {ours:?}, theirs {theirs:?}"));
+            mismatches.push(format!("{file}: ours {ours:?}, theirs {theirs:?}"));
         }
     }
     println!("{compared} files, {words} unknown words");
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(mismatches.is_empty(), "{mismatches:#?}");
     assert!(words > 20, "the table was not understood");
 }

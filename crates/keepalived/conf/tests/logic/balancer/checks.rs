@@ -3,13 +3,13 @@
 use super::*;
 
 #[test]
-fn checkers_inherit() {
-    let (vs, said) = service(
+fn checkers_inherit_settings_of_enclosing_blocks() {
+    let (vs, reported) = service(
         "delay_loop 7\nretry 4\nvirtualhost a",
         "delay_before_retry 2\nTCP_CHECK {\n connect_port 81\n retry 5\n }\nDNS_CHECK {\n }\n\
          MISC_CHECK {\n misc_path \"/bin/x y\"\n }\nHTTP_GET {\n url {\n path /p\n status_code 200 301-302\n }\n }",
     );
-    assert_eq!(said, []);
+    assert_eq!(reported, []);
     let c = &vs.real_servers[0].checkers;
     let secs = Duration::from_secs;
     assert_eq!((c[0].schedule.delay_loop, c[0].schedule.retry), (secs(7), 5));
@@ -28,19 +28,19 @@ fn checkers_inherit() {
 }
 
 #[test]
-fn a_script_that_runs_more_often_has_no_less_time() {
-    for (lines, server, check, wanted) in
+fn script_timeout_defaults_to_the_delay_loop_of_the_service() {
+    for (lines, server, check, expected) in
         [("delay_loop 7", "", "delay_loop 1", 7), ("", "delay_loop 1", "", 60)]
     {
         let (vs, _) =
             service(lines, &format!("{server}\nMISC_CHECK {{\n misc_path /bin/x\n {check}\n }}"));
         let CheckerKind::Misc(misc) = &vs.real_servers[0].checkers[0].kind else { panic!("MISC") };
-        assert_eq!(misc.timeout, Duration::from_secs(wanted));
+        assert_eq!(misc.timeout, Duration::from_secs(expected));
     }
 }
 
 #[test]
-fn the_checks_of_a_server_that_is_left_out_go_with_it() {
+fn dropped_server_loses_its_checks() {
     let lowered = read(
         "virtual_server 192.0.2.1 80 {\n lb_algo rr\n lb_kind NAT\n protocol TCP\n \
          real_server 2001:db8::9 80 {\n PING_CHECK {\n }\n }\n \
@@ -53,36 +53,36 @@ fn the_checks_of_a_server_that_is_left_out_go_with_it() {
 }
 
 #[test]
-fn bindto_of_an_echo_is_told_to_have_no_effect() {
-    for (check, wanted) in [("PING_CHECK", 1), ("TCP_CHECK", 0)] {
+fn bindto_in_ping_check_is_reported_as_ineffective() {
+    for (check, expected) in [("PING_CHECK", 1), ("TCP_CHECK", 0)] {
         let lowered = read(&format!(
             "virtual_server 192.0.2.1 80 {{\n lb_algo rr\n lb_kind NAT\n protocol TCP\n \
              real_server 203.0.113.9 80 {{\n {check} {{\n bindto 203.0.113.1\n }}\n }}\n}}\n"
         ));
-        let idle = Code::Language(Language::NoEffect);
-        assert_eq!(lowered.diagnostics.iter().filter(|it| it.code == idle).count(), wanted);
+        let no_effect = Code::Language(Language::NoEffect);
+        assert_eq!(lowered.diagnostics.iter().filter(|it| it.code == no_effect).count(), expected);
         // The finding does not affect `-t`.
         assert_eq!(codes(&lowered), []);
     }
 }
 
 #[test]
-fn void_checkers_are_left_out() {
+fn incomplete_checkers_are_dropped() {
     for checker in [
         "HTTP_GET {\n }",
         "MISC_CHECK {\n }",
         "FILE_CHECK {\n track_file nope\n }",
         "BFD_CHECK {\n name nope\n }",
     ] {
-        let (vs, said) = service("", checker);
+        let (vs, reported) = service("", checker);
         assert!(vs.real_servers[0].checkers.is_empty(), "{checker}");
-        assert!(said.contains(&Language::Incomplete), "{checker}: {said:?}");
+        assert!(reported.contains(&Language::Incomplete), "{checker}: {reported:?}");
     }
 }
 
 /// Such a check would never have a result. Keepalived 2.2.7 says "BFD path not configured".
 #[test]
-fn a_check_of_a_session_for_vrrp_alone_is_left_out() {
+fn check_of_a_vrrp_only_bfd_session_is_dropped() {
     for (words, is_used) in
         [("", true), ("checker", true), ("vrrp\n checker", true), ("vrrp", false)]
     {
@@ -98,7 +98,7 @@ fn a_check_of_a_session_for_vrrp_alone_is_left_out() {
 }
 
 #[test]
-fn payloads() {
+fn udp_payload_and_reply_are_parsed_as_hex() {
     let (vs, _) = service("", "UDP_CHECK {\n payload Ab12f 3 456\n require_reply aX x5\n }");
     let CheckerKind::Udp(udp) = &vs.real_servers[0].checkers[0].kind else { panic!() };
     assert_eq!(udp.payload.as_deref(), Some(&[0xab, 0x12, 0x0f, 0x03, 0x45, 0x06][..]));
@@ -106,7 +106,7 @@ fn payloads() {
 }
 
 #[test]
-fn certificates_are_verified_where_something_says_so() {
+fn certificates_are_verified_only_if_configured() {
     let verify = |ssl: &str, check: &str| {
         let body = format!("SSL_GET {{\n {check}\n url {{\n path /\n }}\n}}");
         let lowered = read(&format!(
@@ -130,8 +130,8 @@ fn certificates_are_verified_where_something_says_so() {
 
 /// Only NAT can send clients to another port. Checks use the configured port, as in Keepalived.
 #[test]
-fn checks_go_to_the_port_that_is_written() {
-    let looked_at = |head: &str, kind: &str, server: &str, check: &str| {
+fn checks_use_the_configured_port() {
+    let ports_of = |head: &str, kind: &str, server: &str, check: &str| {
         let lowered = read(&format!(
             "virtual_server {head} {{\n lb_algo rr\n lb_kind {kind}\n persistence_timeout 9\n \
              real_server {server} {{\n {check}\n }}\n}}\n"
@@ -144,69 +144,69 @@ fn checks_go_to_the_port_that_is_written() {
     };
     let (at, tcp) = ("203.0.113.9 8080", "TCP_CHECK {\n }");
     for kind in ["DR", "TUN"] {
-        assert_eq!(looked_at("fwmark 5", kind, at, tcp), (0, vec![8080]), "{kind}");
-        assert_eq!(looked_at("192.0.2.1", kind, at, tcp), (0, vec![8080]), "{kind}");
-        assert_eq!(looked_at("192.0.2.1 80", kind, at, tcp), (80, vec![8080]), "{kind}");
+        assert_eq!(ports_of("fwmark 5", kind, at, tcp), (0, vec![8080]), "{kind}");
+        assert_eq!(ports_of("192.0.2.1", kind, at, tcp), (0, vec![8080]), "{kind}");
+        assert_eq!(ports_of("192.0.2.1 80", kind, at, tcp), (80, vec![8080]), "{kind}");
     }
     let other = "TCP_CHECK {\n connect_port 81\n }";
-    assert_eq!(looked_at("fwmark 5", "DR", at, other), (0, vec![81]));
-    assert_eq!(looked_at("192.0.2.1 80", "DR", "203.0.113.9", tcp), (80, vec![80]));
-    assert_eq!(looked_at("192.0.2.1 80", "NAT", at, tcp), (8080, vec![8080]));
+    assert_eq!(ports_of("fwmark 5", "DR", at, other), (0, vec![81]));
+    assert_eq!(ports_of("192.0.2.1 80", "DR", "203.0.113.9", tcp), (80, vec![80]));
+    assert_eq!(ports_of("192.0.2.1 80", "NAT", at, tcp), (8080, vec![8080]));
     // With `host` blocks, the check's own target is not probed.
     let hosts =
         "SMTP_CHECK {\n host {\n connect_ip 203.0.113.10\n }\n host {\n connect_port 26\n }\n }";
-    assert_eq!(looked_at("fwmark 5", "DR", at, hosts), (0, vec![8080, 26]));
+    assert_eq!(ports_of("fwmark 5", "DR", at, hosts), (0, vec![8080, 26]));
     // It is probed if the check has a connection setting, as in 2.2.7.
     let timed = hosts.replacen('{', "{\n connect_timeout 3", 1);
-    assert_eq!(looked_at("fwmark 5", "DR", at, &timed), (0, vec![8080, 8080, 26]));
+    assert_eq!(ports_of("fwmark 5", "DR", at, &timed), (0, vec![8080, 8080, 26]));
     // A setting that is inherited from the server does not count.
     let inherited = format!("connect_timeout 3\n {hosts}");
-    assert_eq!(looked_at("fwmark 5", "DR", at, &inherited), (0, vec![8080, 26]));
+    assert_eq!(ports_of("fwmark 5", "DR", at, &inherited), (0, vec![8080, 26]));
 }
 
 #[test]
-fn of_two_scripts_names_and_digests_the_first_counts() {
+fn first_of_repeated_scripts_names_and_digests_applies() {
     let word = |command: &Option<Box<Command>>| command.as_ref().unwrap().words[0].clone();
-    let (vs, said) = service(
+    let (vs, reported) = service(
         "quorum_up /a\nquorum_up /b\nquorum_down /c\nquorum_down /d",
         "notify_up /e\nnotify_up /f\nnotify_down /g\nnotify_down /h",
     );
-    assert_eq!(said, [Language::DuplicateEntry; 4]);
+    assert_eq!(reported, [Language::DuplicateEntry; 4]);
     let server = &vs.real_servers[0];
     let scripts = [&vs.quorum_up, &vs.quorum_down, &server.notify_up, &server.notify_down];
     assert_eq!(scripts.map(word), ["/a", "/c", "/e", "/g"]);
-    let (vs, said) = service("", "DNS_CHECK {\n name a\n name b\n type A\n type NS\n }");
-    assert_eq!(said, [Language::DuplicateEntry]);
+    let (vs, reported) = service("", "DNS_CHECK {\n name a\n name b\n type A\n type NS\n }");
+    assert_eq!(reported, [Language::DuplicateEntry]);
     let CheckerKind::Dns(dns) = &vs.real_servers[0].checkers[0].kind else { panic!("dns") };
     assert_eq!((dns.record, &*dns.name), (RecordType::NS, "a"));
     let digests = ["0a", "0b"].map(|byte| format!("digest {}\n", byte.repeat(16))).concat();
-    let (vs, said) = service("", &format!("HTTP_GET {{\n url {{\n path /\n {digests} }}\n }}"));
-    assert_eq!(said, [Language::DuplicateEntry]);
+    let (vs, reported) = service("", &format!("HTTP_GET {{\n url {{\n path /\n {digests} }}\n }}"));
+    assert_eq!(reported, [Language::DuplicateEntry]);
     let CheckerKind::Http(http) = &vs.real_servers[0].checkers[0].kind else { panic!("http") };
     assert_eq!(http.pages[0].digest, Some([0x0a; 16]));
 }
 
 #[test]
-fn record_types_in_any_case() {
-    for (word, wanted) in [("a", RecordType::A), ("Aaaa", RecordType::AAAA)] {
-        let (vs, said) = service("", &format!("DNS_CHECK {{\n type {word}\n }}"));
-        assert_eq!(said, [], "{word}");
+fn record_types_are_case_insensitive() {
+    for (word, expected) in [("a", RecordType::A), ("Aaaa", RecordType::AAAA)] {
+        let (vs, reported) = service("", &format!("DNS_CHECK {{\n type {word}\n }}"));
+        assert_eq!(reported, [], "{word}");
         let CheckerKind::Dns(dns) = &vs.real_servers[0].checkers[0].kind else { panic!("dns") };
-        assert_eq!(dns.record, wanted);
+        assert_eq!(dns.record, expected);
     }
     assert_eq!(service("", "DNS_CHECK {\n type hinfo\n }").1, [Language::UnknownWord]);
 }
 
 #[test]
-fn lengths_of_replies_count_with_a_pattern() {
+fn reply_lengths_apply_only_with_a_pattern() {
     let reply = |lines: &str| {
-        let (vs, said) = service("", &format!("UDP_CHECK {{\n {lines}\n }}"));
+        let (vs, reported) = service("", &format!("UDP_CHECK {{\n {lines}\n }}"));
         let checker = vs.real_servers[0].checkers.first().map(|checker| checker.kind.clone());
         let reply = checker.map(|kind| match kind {
             CheckerKind::Udp(udp) => udp.reply.map(|reply| reply.pattern.len()),
             _ => panic!("udp"),
         });
-        (reply, said)
+        (reply, reported)
     };
     let crossed = "min_reply_length 5\nmax_reply_length 4";
     assert_eq!(reply("require_reply\nmax_reply_length 4"), (Some(Some(0)), vec![]));
@@ -223,8 +223,9 @@ fn lengths_of_replies_count_with_a_pattern() {
 fn offsets_that_exclude_each_other_are_ignored() {
     let offsets = |min: u32, max: u32| {
         let url = format!("regex a\nregex_min_offset {min}\nregex_max_offset {max}");
-        let (vs, said) = service("", &format!("HTTP_GET {{\n url {{\n path /\n {url}\n }}\n }}"));
-        assert_eq!(said, []);
+        let (vs, reported) =
+            service("", &format!("HTTP_GET {{\n url {{\n path /\n {url}\n }}\n }}"));
+        assert_eq!(reported, []);
         let CheckerKind::Http(http) = &vs.real_servers[0].checkers[0].kind else { panic!("http") };
         let regex = http.pages[0].regex.as_ref().expect("an expression");
         (regex.min_offset, regex.max_offset)
@@ -235,7 +236,7 @@ fn offsets_that_exclude_each_other_are_ignored() {
 
 /// The kernel treats 0.0.0.0 as the local host, and so does Keepalived's check.
 #[test]
-fn a_check_of_the_unspecified_address_is_one_of_this_machine() {
+fn unspecified_connect_ip_means_loopback() {
     let target = |ip: &str| {
         let (vs, _) = service("", &format!("TCP_CHECK {{\nconnect_ip {ip}\n}}"));
         vs.real_servers[0].checkers[0].kind.target()
@@ -244,16 +245,17 @@ fn a_check_of_the_unspecified_address_is_one_of_this_machine() {
 }
 
 #[test]
-fn an_expression_that_matches_the_status_line_is_named() {
+fn regex_that_matches_the_status_line_is_reported() {
     for (regex, findings) in [("OK", 1), ("ok\n regex_options caseless", 1), ("ok", 0), ("^OK", 0)]
     {
         let text = format!(
             "virtual_server 192.0.2.1 80 {{\n protocol TCP\n real_server 198.51.100.9 80 {{\n \
              HTTP_GET {{\n url {{\n path /\n regex {regex}\n }}\n }}\n }}\n }}\n"
         );
-        let said = read(&text).diagnostics;
-        let named =
-            said.iter().filter(|it| matches!(it.code, Code::Language(Language::MatchesStatusLine)));
+        let reported = read(&text).diagnostics;
+        let named = reported
+            .iter()
+            .filter(|it| matches!(it.code, Code::Language(Language::MatchesStatusLine)));
         assert_eq!(named.count(), findings, "{regex}");
     }
 }
@@ -262,9 +264,9 @@ fn an_expression_that_matches_the_status_line_is_named() {
 fn expressions_are_quoted_as_commands_are() {
     let regex = |written: &str| {
         let url = format!("HTTP_GET {{\n url {{\n path /\n regex {written}\n }}\n }}");
-        let (vs, said) = service("", &url);
+        let (vs, reported) = service("", &url);
         let CheckerKind::Http(http) = &vs.real_servers[0].checkers[0].kind else { panic!("HTTP") };
-        (http.pages[0].regex.as_ref().map(|regex| regex.text.clone()), said)
+        (http.pages[0].regex.as_ref().map(|regex| regex.text.clone()), reported)
     };
     for (written, read) in [
         (r#""a\\.b""#, r"a\.b"),
@@ -280,7 +282,7 @@ fn expressions_are_quoted_as_commands_are() {
 }
 
 #[test]
-fn a_check_whose_connect_ip_is_no_address_takes_no_server_out() {
+fn check_with_invalid_connect_ip_is_dropped() {
     let checks = |lines: &str, check: &str| {
         let (vs, _) = service(lines, &format!("{check} {{\n connect_ip localhost\n}}"));
         vs.real_servers[0].checkers.len()
@@ -292,7 +294,7 @@ fn a_check_whose_connect_ip_is_no_address_takes_no_server_out() {
 }
 
 #[test]
-fn a_check_of_a_link_local_address_without_an_interface_takes_no_server_out() {
+fn link_local_check_without_an_interface_is_dropped() {
     let checks = |lines: &str| {
         let text = format!(
             "virtual_server 2001:db8::1 80 {{\n real_server fe80::2 80 {{\n TCP_CHECK {{\n {lines}\n}}\n}}\n}}"
@@ -304,10 +306,10 @@ fn a_check_of_a_link_local_address_without_an_interface_takes_no_server_out() {
 
 /// A default of `/` may be forbidden on a working server.
 #[test]
-fn a_url_without_a_path_is_left_out() {
+fn url_without_a_path_is_dropped() {
     let pages = |urls: &str| {
-        let (vs, said) = service("", &format!("HTTP_GET {{\n {urls}\n }}"));
-        assert!(said.contains(&Language::Incomplete), "{said:?}");
+        let (vs, reported) = service("", &format!("HTTP_GET {{\n {urls}\n }}"));
+        assert!(reported.contains(&Language::Incomplete), "{reported:?}");
         let pages = |checker: &CheckerKind| match checker {
             CheckerKind::Http(http) => http.pages.len(),
             other => panic!("{other:?}"),

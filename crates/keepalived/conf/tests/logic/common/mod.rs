@@ -11,15 +11,15 @@ pub(crate) fn encoded(model: &Model, share: Share) -> Vec<u8> {
 
 /// Asserts that a model is unchanged after encoding and decoding. Equality ignores some fields, so the debug output is
 /// compared too, without the spans, which are not serialised.
-pub(crate) fn assert_passes(model: &Model) {
-    let passed = decode(&encoded(model, Share::Whole)).unwrap();
-    assert_eq!(passed, *model);
-    assert_eq!(placeless(&format!("{passed:?}")), placeless(&format!("{model:?}")));
+pub(crate) fn assert_round_trips(model: &Model) {
+    let decoded = decode(&encoded(model, Share::Whole)).unwrap();
+    assert_eq!(decoded, *model);
+    assert_eq!(without_spans(&format!("{decoded:?}")), without_spans(&format!("{model:?}")));
 }
 
-fn placeless(text: &str) -> String {
-    const PLACE: &str = "Span { file";
-    let mut parts = text.split(PLACE);
+fn without_spans(text: &str) -> String {
+    const SPAN: &str = "Span { file";
+    let mut parts = text.split(SPAN);
     let mut out = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let (_, rest) = part.split_once('}').unwrap();

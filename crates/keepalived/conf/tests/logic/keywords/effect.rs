@@ -10,17 +10,17 @@ use keepalived_conf::{Options, load_text};
 use super::{allowed_alone, every_keyword, good, wrap};
 
 /// These only affect how other blocks are lowered.
-const AT_READING: &[&str] = &["sync_group_tracking_weight", "global_tracking"];
+const LOWERING_ONLY: &[&str] = &["sync_group_tracking_weight", "global_tracking"];
 
 #[test]
 fn every_keyword_changes_the_model() {
     let mut failures = Vec::new();
     for (block, keyword) in every_keyword() {
-        if is_excused(block, keyword) {
+        if is_exempt(block, keyword) {
             continue;
         }
         let line = format!("{} {}", keyword.name, good(block.id, keyword));
-        let text = match beside(block.id, keyword.name) {
+        let text = match prerequisite(block.id, keyword.name) {
             "" => wrap(block.id, &line),
             other => wrap(block.id, &format!("{other}\n{line}")),
         };
@@ -38,15 +38,15 @@ fn model(text: &str) -> Model {
 }
 
 /// Whether a keyword is allowed to have no effect.
-fn is_excused(block: &Block, keyword: &Keyword) -> bool {
+fn is_exempt(block: &Block, keyword: &Keyword) -> bool {
     matches!(keyword.standing, Standing::Ignored(_))
-        || keyword.role == Role::Nobody
-        || AT_READING.contains(&keyword.name)
+        || keyword.role == Role::Unused
+        || LOWERING_ONLY.contains(&keyword.name)
         || allowed_alone(block.id, keyword.name)
 }
 
 /// The line that a keyword needs beside it to have an effect.
-fn beside(at: BlockId, name: &str) -> &'static str {
+fn prerequisite(at: BlockId, name: &str) -> &'static str {
     match name {
         "preempt" => "nopreempt",
         "accept" => "no_accept",
@@ -85,8 +85,8 @@ fn parts(text: &str) -> Vec<(Vec<String>, String)> {
         let (name, value) = named.map_or((None, rest), |(name, value)| (Some(name), value));
         open.push((indent, name.map(str::to_owned)));
         let path: Vec<String> = open.iter().filter_map(|(_, name)| name.clone()).collect();
-        let is_place = |part: &String| ["span", "origins", "weight_at"].contains(&part.as_str());
-        if !rest.starts_with(['}', ')', ']']) && !path.iter().any(is_place) {
+        let is_location = |part: &String| ["span", "origins", "weight_at"].contains(&part.as_str());
+        if !rest.starts_with(['}', ')', ']']) && !path.iter().any(is_location) {
             out.push((path, value.to_owned()));
         }
     }

@@ -13,7 +13,7 @@ use netlink::{AddressFlags, FOREVER, Metric, RouteKind, RouteMode, RuleAction};
 use crate::lowering::{codes, instance, read, router};
 
 #[test]
-fn more_addresses_than_an_advert_lists() {
+fn addresses_beyond_the_advert_limit_are_excluded() {
     let list: String = (0..300).map(|n| format!("10.0.{}.{}/32\n", n / 200, n % 200)).collect();
     let text = format!(
         "vrrp_instance V {{\n interface eth0\n virtual_router_id 5\n virtual_ipaddress {{\n{list}}}\n \
@@ -78,7 +78,7 @@ fn a_broadcast_address_needs_host_bits() {
 
 /// As in Keepalived, whose adverts must list the same addresses.
 #[test]
-fn a_wrong_option_costs_the_address_or_only_itself() {
+fn invalid_option_drops_the_address_or_only_the_option() {
     for (line, is_set) in [
         ("192.0.2.1/24 dev", false),
         ("192.0.2.1/24 dev eth0 label", false),
@@ -129,8 +129,8 @@ fn each_vmac_has_a_name_of_its_own() {
         let devices: Vec<_> = addresses.map(|it| it.device().unwrap()).collect();
         (devices.join(" "), codes(&lowered))
     };
-    let doubled = names("", ["use_vmac vip", "use_vmac vip"]);
-    assert_eq!(doubled, ("vip vrrp.1 vrrp.2 vrrp1.2".to_owned(), vec![Language::Conflict]));
+    let duplicate = names("", ["use_vmac vip", "use_vmac vip"]);
+    assert_eq!(duplicate, ("vip vrrp.1 vrrp.2 vrrp1.2".to_owned(), vec![Language::Conflict]));
     let (taken, _) = names("", ["use_vmac", "use_vmac vrrp.1"]);
     assert_eq!(taken, "vrrp1.1 vrrp2.1 vrrp.1 vrrp.2");
     let (long, _) = names(" vmac_prefix external-vips", ["use_vmac", "use_vmac"]);
@@ -152,7 +152,7 @@ fn vmacs_of_addresses() {
  2001:db8::5 dev eth1
  2001:db8::6 use_vmac
  2001:db8::7";
-    let held = |lines: &str| -> Vec<String> {
+    let devices = |lines: &str| -> Vec<String> {
         let model = read(&format!(
             "{globals}vrrp_instance A {{\n interface eth0\n virtual_router_id 51\n{lines}
  virtual_ipaddress {{\n{vips}\n }}\n}}\n"
@@ -161,11 +161,11 @@ fn vmacs_of_addresses() {
         model.vrrp[0].all_addresses().map(|it| it.device().unwrap().to_owned()).collect()
     };
     let expected = "eth0 oth.51 oth.51 oth1.51 eth1 eth2 eth1 oth6.51 eth0";
-    assert_eq!(held("").join(" "), expected);
+    assert_eq!(devices("").join(" "), expected);
     let expected = "own.51 own.51 own.51 oth.51 eth1 eth2 eth1 oth6.51 eth0";
-    assert_eq!(held(" use_vmac").join(" "), expected);
+    assert_eq!(devices(" use_vmac").join(" "), expected);
     let expected = "eth0 oth.51 oth.51 oth1.51 oth1.51 oth2.51 oth6.51 oth3.51 oth3.51";
-    assert_eq!(held(" use_vmac_addr").join(" "), expected);
+    assert_eq!(devices(" use_vmac_addr").join(" "), expected);
 }
 
 /// The VMAC is set up for the families of the addresses that are known to be on it.
@@ -207,7 +207,7 @@ fn a_default_route_may_name_its_network_too() {
 }
 
 #[test]
-fn a_route_that_keepalived_never_sets_is_left_out() {
+fn route_that_keepalived_never_installs_is_dropped() {
     for (line, is_set, complaints) in [
         ("192.0.2.9/24 via 192.0.2.1 dev eth0", false, 0),
         ("default via 192.0.2.1/24", false, 1),
@@ -305,7 +305,7 @@ fn rules_get_the_prefixes_and_priorities_that_keepalived_gives_them() {
 }
 
 #[test]
-fn names_of_the_machine() {
+fn table_names_of_the_host_are_resolved() {
     struct Machine;
     impl NameTables for Machine {
         fn lookup(&self, kind: NameKind, name: &str) -> Option<u32> {
@@ -319,7 +319,7 @@ fn names_of_the_machine() {
 }
 
 #[test]
-fn an_announced_address_is_a_host_of_its_own() {
+fn announced_address_must_be_a_plain_host_address() {
     let text = |address: &str, tracked: &str| {
         format!(
             "vrrp_script chk {{\n script /bin/true\n weight 5\n}}\nannounce_instance web {{\n \
@@ -332,9 +332,9 @@ fn an_announced_address_is_a_host_of_its_own() {
     assert_eq!((web.addresses.len(), web.drain_time), (2, Duration::from_secs(2)));
     assert_eq!(web.tracks.scripts[0].weight.value, 0, "there is no priority");
     assert_eq!(codes(&read(&text("", "weight 7"))), [Language::NoEffect]);
-    for wrong in ["198.51.100.0/24", "198.51.100.81 dev eth0"] {
-        let lowered = read(&text(wrong, ""));
-        assert_eq!(codes(&lowered), [Language::BadAddress], "{wrong}");
+    for invalid in ["198.51.100.0/24", "198.51.100.81 dev eth0"] {
+        let lowered = read(&text(invalid, ""));
+        assert_eq!(codes(&lowered), [Language::BadAddress], "{invalid}");
         assert_eq!(lowered.model.announcements[0].addresses.len(), 1);
     }
     let router = router("").replace(" V ", " web ");
@@ -344,7 +344,7 @@ fn an_announced_address_is_a_host_of_its_own() {
 }
 
 #[test]
-fn digits_in_front_are_a_prefix_length() {
+fn prefix_length_uses_its_leading_digits() {
     let address = |written: &str| {
         let lowered = read(&format!("static_ipaddress {{\n {written} dev eth0\n}}\n"));
         assert_eq!(codes(&lowered), [Language::OutOfRange], "{written}");
@@ -358,9 +358,9 @@ fn digits_in_front_are_a_prefix_length() {
 #[test]
 fn times_of_routes_have_a_unit_and_limits() {
     let rtt = |time: &str| {
-        let (i, said) =
+        let (i, reported) =
             instance(&format!("virtual_routes {{\n 203.0.113.0/24 via 192.0.2.9 rtt {time}\n }}"));
-        (i.routes[0].entry.metrics.values[&Metric::Rtt], said)
+        (i.routes[0].entry.metrics.values[&Metric::Rtt], reported)
     };
     for (time, units) in [("300ms", 2400), ("0.5s", 4000), ("2SECS", 16_000), ("2400", 2400)] {
         assert_eq!(rtt(time), (units, vec![]), "{time}");
@@ -375,14 +375,14 @@ fn times_of_routes_have_a_unit_and_limits() {
 fn a_name_or_a_mac_that_the_kernel_refuses_is_not_used() {
     let usual = instance("use_vmac").0.own_device;
     for word in ["eth0:1", "vip/5", "11:22:33:44:55:66", "01:00:5e:00:01"] {
-        let (i, said) = instance(&format!("use_vmac {word}"));
-        assert_eq!((&i.own_device, said.len()), (&usual, 1), "{word}");
+        let (i, reported) = instance(&format!("use_vmac {word}"));
+        assert_eq!((&i.own_device, reported.len()), (&usual, 1), "{word}");
     }
 }
 
 /// The kernel would refuse the address.
 #[test]
-fn an_empty_label_is_none() {
+fn empty_label_is_ignored() {
     let (i, _) = instance("virtual_ipaddress {\n 192.0.2.2 label \"\"\n }");
     assert_eq!((i.vips.len(), i.vips[0].kernel.label.as_deref()), (2, None));
 }
@@ -401,7 +401,7 @@ fn the_mark_0_selects_packets_only_with_a_mask() {
 }
 
 #[test]
-fn options_behind_a_nexthop_are_named() {
+fn options_after_a_nexthop_are_reported() {
     let hops = "nexthop via 192.0.2.1 nexthop via 192.0.2.2";
     for (line, warnings) in [(format!("table 7 {hops}"), 0), (format!("{hops} table 7"), 1)] {
         let lowered = read(&format!("static_routes {{\n default {line}\n}}\n"));

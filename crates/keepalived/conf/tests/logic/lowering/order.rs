@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn the_first_line_that_decides_the_version_counts() {
+fn first_line_that_determines_the_version_applies() {
     for (lines, version) in [
         ("version 3\n version 2", Version::V3),
         ("version 2\n version 3", Version::V2),
@@ -16,7 +16,7 @@ fn the_first_line_that_decides_the_version_counts() {
 }
 
 #[test]
-fn a_server_has_the_method_above_it_or_else_the_last() {
+fn server_inherits_the_preceding_or_else_the_last_method() {
     use netlink::ipvs::Forwarding::{Dr, Nat};
     let lowered = read(
         "virtual_server 192.0.2.1 80 {\n real_server 192.0.2.2 80 {\n }\n lb_kind NAT\n \
@@ -30,7 +30,7 @@ fn a_server_has_the_method_above_it_or_else_the_last() {
 
 /// If a Keepalived peer had a smaller group, a member that fails there would have no master.
 #[test]
-fn of_two_group_blocks_the_first_counts() {
+fn first_of_two_group_blocks_applies() {
     let with = |blocks: &str| {
         let routers = ["A", "B", "C"].iter().zip(1..).map(|(name, n)| {
             let router = router(&format!("virtual_router_id {n}"));
@@ -45,7 +45,7 @@ fn of_two_group_blocks_the_first_counts() {
 }
 
 #[test]
-fn of_two_files_processes_or_their_weights_the_first_counts() {
+fn first_of_repeated_files_processes_and_weights_applies() {
     let lowered = read(
         "track_file f {\n file /a\n file /b\n weight 1\n weight 5\n weight 9\n}\n\
          vrrp_track_process p {\n process nginx\n process haproxy\n weight -5\n weight -9\n}\n",
@@ -72,14 +72,15 @@ fn a_service_has_the_family_of_a_group_below_it() {
 }
 
 #[test]
-fn members_that_no_server_can_serve_are_reported_wherever_their_group_stands() {
+fn members_without_usable_servers_are_reported_in_any_block_order() {
     let group = "virtual_server_group G {\n 192.0.2.1 80\n 2001:db8::1 80\n}\n";
     for (method, expected) in [("DR", true), ("TUN", false)] {
         let service = service_of_group(method, "192.0.2.2");
         for text in [format!("{group}{service}"), format!("{service}{group}")] {
             let found = read(&text).diagnostics;
-            let told = found.iter().any(|it| it.code == Code::Language(Language::FamilyMismatch));
-            assert_eq!(told, expected, "{text}");
+            let is_reported =
+                found.iter().any(|it| it.code == Code::Language(Language::FamilyMismatch));
+            assert_eq!(is_reported, expected, "{text}");
         }
     }
 }

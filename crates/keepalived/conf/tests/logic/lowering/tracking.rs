@@ -32,7 +32,7 @@ fn weights_of_references() {
 }
 
 #[test]
-fn a_reference_that_keepalived_passes_over_is_not_tracked() {
+fn reference_that_keepalived_ignores_is_not_tracked() {
     let defined = "vrrp_script a {\n script /bin/true\n}\ntrack_file f {\n file /run/f\n}\n";
     for (list, line, is_tracked) in [
         ("track_interface", "eth1 reverse", false),
@@ -50,7 +50,7 @@ fn a_reference_that_keepalived_passes_over_is_not_tracked() {
 }
 
 #[test]
-fn slips_in_a_tracked_file_count_as_in_keepalived() {
+fn typos_in_a_tracked_file_are_read_as_in_keepalived() {
     for (defined, line) in [("weight --20", "f"), ("weight 9", "f weight high")] {
         let file =
             format!("track_file f {{\n file /run/f\n {defined}\n init_file 1 overwite\n}}\n");
@@ -62,7 +62,7 @@ fn slips_in_a_tracked_file_count_as_in_keepalived() {
 }
 
 #[test]
-fn a_reference_keeps_the_greatest_weight_of_old_versions() {
+fn weight_254_of_old_versions_is_clamped() {
     let script = "vrrp_script a {\n script /bin/true\n}\n".to_owned();
     let tracks = "track_script {\n a weight -254\n }\ntrack_interface {\n eth1 weight 254\n }";
     let lowered = read(&(script + &router(tracks)));
@@ -83,8 +83,11 @@ fn an_owner_and_a_sync_group_ignore_weights() {
     let lowered = read(&(script.clone() + &router(&format!("priority 255\n{track}"))));
     let tracks = &lowered.model.vrrp[0].tracks;
     assert_eq!((tracks.all().count(), weights(&tracks.files)), (1, vec![0]), "1 is the default");
-    for told in ["`a` has a weight", "`f` has the default weight 1"] {
-        assert!(lowered.diagnostics.iter().any(|it| it.message.starts_with(told)), "{told}");
+    for expected in ["`a` has a weight", "`f` has the default weight 1"] {
+        assert!(
+            lowered.diagnostics.iter().any(|it| it.message.starts_with(expected)),
+            "{expected}"
+        );
     }
     let group = |more: &str| {
         let second = router("").replace("instance V", "instance W").replace("_id 5", "_id 6");
@@ -120,7 +123,7 @@ fn scripts_and_their_users() {
 
 /// With weight 0 a failure of the script would cause FAULT, possibly on all nodes at once.
 #[test]
-fn a_script_keeps_a_weight_that_is_too_large() {
+fn out_of_range_script_weight_is_clamped() {
     for (written, read_as) in [(300, 253), (-255, -253)] {
         let lowered =
             read(&format!("vrrp_script a {{\n script /bin/true\n weight {written}\n}}\n"));
@@ -145,7 +148,7 @@ fn a_reference_whose_first_option_is_wrong_is_not_tracked() {
 }
 
 #[test]
-fn a_script_has_a_second_unless_its_timeout_is_written() {
+fn default_script_timeout_is_at_least_a_second() {
     for (lines, millis) in
         [("interval 0.2", 1000), ("interval 1.5", 1500), ("interval 0.2\n timeout 0.1", 100)]
     {
@@ -160,23 +163,24 @@ fn users_that_differ(text: &str) -> usize {
 }
 
 #[test]
-fn a_user_that_keepalived_does_not_find_is_told() {
-    for (user, told) in [("1", 1), ("root:root", 1), ("root 0", 1), ("root root", 0), ("u1", 0)] {
+fn user_that_keepalived_cannot_resolve_is_reported() {
+    for (user, expected) in [("1", 1), ("root:root", 1), ("root 0", 1), ("root root", 0), ("u1", 0)]
+    {
         for text in [
             router(&format!("notify_master /bin/x {user}")),
             format!("vrrp_script s {{\n script /bin/x\n user {user}\n}}"),
             format!("global_defs {{\n script_user {user}\n}}"),
         ] {
-            assert_eq!(users_that_differ(&text), told, "{text}");
+            assert_eq!(users_that_differ(&text), expected, "{text}");
         }
     }
 }
 
 #[test]
-fn a_script_that_has_root_in_keepalived_by_the_order_of_lines_is_told() {
-    let told = |lines: &str| users_that_differ(&format!("global_defs {{\n{lines}\n}}"));
-    assert_eq!(told("startup_script /a\nnotify_fifo_script /b\nscript_user nobody"), 2);
-    assert_eq!(told("script_user nobody\nstartup_script /a\nscript_user nobody"), 0);
-    assert_eq!(told("startup_script /a root\nscript_user nobody"), 0);
-    assert_eq!(told("startup_script /a\nscript_user root"), 0);
+fn script_above_script_user_is_reported() {
+    let expected = |lines: &str| users_that_differ(&format!("global_defs {{\n{lines}\n}}"));
+    assert_eq!(expected("startup_script /a\nnotify_fifo_script /b\nscript_user nobody"), 2);
+    assert_eq!(expected("script_user nobody\nstartup_script /a\nscript_user nobody"), 0);
+    assert_eq!(expected("startup_script /a root\nscript_user nobody"), 0);
+    assert_eq!(expected("startup_script /a\nscript_user root"), 0);
 }

@@ -6,19 +6,19 @@ use keepalived_conf::{Options, load_text};
 use super::router;
 
 /// Asserts that `text` gives the same model with `typo` and with `right` substituted for `%`.
-fn reads_as(text: &str, slip: &str, right: &str) {
+fn reads_as(text: &str, typo: &str, right: &str) {
     let model = |words: &str| {
         let loaded = load_text(&text.replace('%', words), &Options::default());
         lower(&loaded.tree, &BuiltinNames).model
     };
-    assert_eq!(model(slip), model(right), "{slip}");
+    assert_eq!(model(typo), model(right), "{typo}");
 }
 
 #[test]
 fn a_quote_that_opens_at_the_end_of_a_command_is_dropped() {
-    for slip in [r#""/bin/x a"""#, r#""/bin/x a"'"#, r#""/bin/x a'""#] {
-        reads_as("vrrp_script s {\n script %\n}\n", slip, r#""/bin/x a""#);
-        reads_as(&router("notify_master %"), slip, r#""/bin/x a""#);
+    for typo in [r#""/bin/x a"""#, r#""/bin/x a"'"#, r#""/bin/x a'""#] {
+        reads_as("vrrp_script s {\n script %\n}\n", typo, r#""/bin/x a""#);
+        reads_as(&router("notify_master %"), typo, r#""/bin/x a""#);
     }
     reads_as(&router("notify_master %"), "/bin/x\" \r", "/bin/x");
 }
@@ -26,7 +26,7 @@ fn a_quote_that_opens_at_the_end_of_a_command_is_dropped() {
 const SCRIPT: &str = "vrrp_script s {\n script /bin/x\n %\n}\n";
 
 #[test]
-fn blanks_before_a_quoted_number_are_read_over() {
+fn blanks_before_a_quoted_number_are_ignored() {
     reads_as(SCRIPT, "weight \" -20\"", "weight -20");
     reads_as(&router("track_interface {\n eth1 weight %\n }"), "\" -20 \"", "-20");
     reads_as(&router("priority %"), "\" 150\"", "150");
@@ -34,7 +34,7 @@ fn blanks_before_a_quoted_number_are_read_over() {
 }
 
 #[test]
-fn what_is_glued_to_a_number_is_read_over() {
+fn trailing_characters_of_a_number_are_ignored() {
     reads_as(SCRIPT, "weight -20s", "weight -20");
     reads_as(SCRIPT, "fall 3x", "fall 3");
     reads_as(SCRIPT, "timeout 5S", "timeout 5");
