@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use findings::source::{Shift, SourceMap, Span};
 
-use crate::checks::election::{reach, tracks_of, weight_span};
+use crate::checks::election::{priority_range, tracks_of, weight_span};
 use crate::checks::setup::{first, password_item};
 use crate::diagnostic::{Diagnostic, Election, IntoDiagnostic, Pair};
 use crate::model::vrrp::{Auth, HmacMode, OldUnicastChecksum, Transport, Version};
@@ -18,24 +18,19 @@ use crate::tree::Tree;
 /// The configuration of one node.
 #[derive(Clone, Copy, Debug)]
 pub struct Node<'a> {
-    /// Its text.
     pub sources: &'a SourceMap,
-    /// What the text says.
     pub tree: &'a Tree,
-    /// What it means.
     pub model: &'a Model,
 }
 
-/// The findings, and the text of all nodes that they point into.
+/// The findings, and the merged sources that they refer to.
 #[derive(Clone, Debug, Default)]
 pub struct Paired {
-    /// All files of all nodes.
     pub sources: SourceMap,
-    /// What does not fit together.
     pub diagnostics: Vec<Diagnostic>,
 }
 
-/// Compares the nodes. What is wrong with each by itself is not repeated.
+/// Compares the nodes. Findings about a single node are not repeated.
 #[must_use]
 pub fn check(nodes: &[Node<'_>]) -> Paired {
     let mut sources = SourceMap::new();
@@ -53,7 +48,7 @@ pub fn check(nodes: &[Node<'_>]) -> Paired {
     Paired { sources, diagnostics: found }
 }
 
-/// Each announced address needs a second node. Not all need have it: a node may serve some of them only.
+/// Reports announced addresses that only one node has. A node need not have all of them.
 fn announcements(sides: &[Side<'_>], found: &mut Vec<Diagnostic>) {
     if sides.len() < 2 {
         return;
@@ -66,7 +61,7 @@ fn announcements(sides: &[Side<'_>], found: &mut Vec<Diagnostic>) {
     for (index, address) in announced {
         let ip = address.ip();
         if !(0..sides.len()).any(|other| other != index && known.contains(&(other, ip))) {
-            Pair::OnlyHere
+            Pair::SingleNode
                 .warning(format!("{ip} is announced by one node only"))
                 .at(sides[index].shift.span(address.span), "no other node announces it")
                 .help("no node serves it while this node is withdrawn")
@@ -91,9 +86,9 @@ struct Member<'a> {
 }
 
 impl Member<'_> {
-    /// The place of a keyword's value, or the instance's name if nobody wrote it.
+    /// The span of a keyword's value, or of the instance's name if the keyword is absent.
     fn at(&self, keyword: &str) -> Span {
-        self.span(self.instance.place(keyword))
+        self.span(self.instance.span_of(keyword))
     }
 
     fn name(&self) -> Span {
@@ -115,7 +110,7 @@ impl Member<'_> {
         }
     }
 
-    /// The block of that keyword in the instance, or its name.
+    /// The span of a keyword within the instance, or else of the instance's name.
     fn block(&self, keyword: &str) -> Span {
         let item = self.tree.instance(&self.instance.name);
         let block = item.and_then(|item| first(item.items(), keyword));
@@ -123,12 +118,12 @@ impl Member<'_> {
     }
 }
 
-/// Puts together what belongs together: the same addresses, else the same router id, else the
-/// same name. At most one router of each node.
+/// Matches routers across nodes: by addresses, else by router id, else by name. A group has at most one router of each
+/// node.
 fn groups<'a>(sides: &[Side<'a>]) -> Vec<Vec<Member<'a>>> {
     let mut groups: Vec<Vec<Member<'a>>> = Vec::new();
     for (index, side) in sides.iter().enumerate() {
-        let mut waiting: Vec<Member<'a>> = side
+        let mut unmatched: Vec<Member<'a>> = side
             .node
             .model
             .vrrp
@@ -141,20 +136,20 @@ fn groups<'a>(sides: &[Side<'a>]) -> Vec<Vec<Member<'a>>> {
                 tree: side.node.tree,
             })
             .collect();
-        type Alike = fn(&Member<'_>, &Member<'_>) -> bool;
-        let overlap: Alike = |a, b| !a.addresses().is_disjoint(&b.addresses());
-        let router: Alike = |a, b| a.instance.vrid == b.instance.vrid;
-        let both: Alike =
+        type Matcher = fn(&Member<'_>, &Member<'_>) -> bool;
+        let overlap: Matcher = |a, b| !a.addresses().is_disjoint(&b.addresses());
+        let router: Matcher = |a, b| a.instance.vrid == b.instance.vrid;
+        let both: Matcher =
             |a, b| a.instance.vrid == b.instance.vrid && !a.addresses().is_disjoint(&b.addresses());
-        let named: Alike = |a, b| a.instance.name == b.instance.name;
-        for alike in [both, overlap, router, named] {
-            waiting.retain(|member| {
+        let named: Matcher = |a, b| a.instance.name == b.instance.name;
+        for matches in [both, overlap, router, named] {
+            unmatched.retain(|member| {
                 let family = member.instance.family;
-                let home = groups.iter_mut().find(|group| {
+                let matching = groups.iter_mut().find(|group| {
                     group.iter().all(|other| other.side != index)
-                        && group.iter().any(|o| o.instance.family == family && alike(o, member))
+                        && group.iter().any(|o| o.instance.family == family && matches(o, member))
                 });
-                match home {
+                match matching {
                     Some(group) => {
                         group.push(*member);
                         false
@@ -163,7 +158,7 @@ fn groups<'a>(sides: &[Side<'a>]) -> Vec<Vec<Member<'a>>> {
                 }
             });
         }
-        groups.extend(waiting.into_iter().map(|member| vec![member]));
+        groups.extend(unmatched.into_iter().map(|member| vec![member]));
     }
     groups
 }
@@ -172,7 +167,7 @@ fn compare(group: &[Member<'_>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>
     let Some((one, others)) = group.split_first() else { return };
     if others.is_empty() {
         if sides.len() > 1 {
-            Pair::OnlyHere
+            Pair::SingleNode
                 .warning(format!("`{}` exists on one node only", one.instance.name))
                 .at(one.name(), "no other node has its addresses or its router id")
                 .help("no other node can take over")
@@ -181,7 +176,7 @@ fn compare(group: &[Member<'_>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>
         return;
     }
     for other in others {
-        // Different addresses under one id are two routers, and nothing else needs to agree.
+        // Different addresses under one id are separate routers, so nothing else needs to match.
         if !identity(one, other, found) {
             continue;
         }
@@ -211,12 +206,12 @@ fn compare(group: &[Member<'_>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>
     }
 }
 
-/// Router id and addresses. Whether the two are one virtual router at all.
+/// Compares router ids and addresses. Returns whether both are the same virtual router.
 fn identity(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) -> bool {
     let (a, b) = (one.instance, other.instance);
     let (ours, theirs) = (one.addresses(), other.addresses());
-    let apart = ours.is_disjoint(&theirs) && !ours.is_empty() && !theirs.is_empty();
-    if apart && a.vrid == b.vrid && a.name != b.name {
+    let differs = ours.is_disjoint(&theirs) && !ours.is_empty() && !theirs.is_empty();
+    if differs && a.vrid == b.vrid && a.name != b.name {
         Pair::SameRouterId
             .warning(format!("router id {} is used for different addresses", a.vrid))
             .at(other.at("virtual_router_id"), format!("`{}`", b.name))
@@ -247,11 +242,13 @@ fn identity(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) -
         diagnostic.help("list the same addresses on all nodes").report_to(found);
     }
     for vip in &a.vips {
-        let twin = b.vips.iter().find(|t| t.ip() == vip.ip());
-        if let Some(twin) = twin.filter(|_| b.vips.iter().all(|t| t.network != vip.network)) {
+        let counterpart = b.vips.iter().find(|t| t.ip() == vip.ip());
+        if let Some(counterpart) =
+            counterpart.filter(|_| b.vips.iter().all(|t| t.network != vip.network))
+        {
             Pair::AddressList
                 .warning(format!("{} has different prefix lengths", vip.ip()))
-                .at(other.span(twin.span), format!("/{}", twin.network.prefix))
+                .at(other.span(counterpart.span), format!("/{}", counterpart.network.prefix))
                 .also(one.span(vip.span), format!("/{}", vip.network.prefix))
                 .report_to(found);
         }
@@ -272,7 +269,7 @@ fn excluded(has: &Member<'_>, lacks: &Member<'_>, found: &mut Vec<Diagnostic>) {
     }
 }
 
-/// Points at what both nodes say about a keyword.
+/// Adds labels for both nodes' values of a keyword.
 fn both(
     diagnostic: Diagnostic,
     one: &Member<'_>,
@@ -329,7 +326,7 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
         Auth::Ah(_) => "AH",
         Auth::Hmac(_) => "auth_hmac",
     };
-    let place = |m: &Member<'_>| match &m.instance.auth {
+    let span_of = |m: &Member<'_>| match &m.instance.auth {
         Auth::Hmac(_) => m.block("auth_hmac"),
         Auth::None => m.name(),
         _ => password_item(m.tree, &m.instance.name)
@@ -337,11 +334,11 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
             .map_or_else(|| m.block("authentication"), |word| m.span(word.span)),
     };
     let (a, b) = (&one.instance.auth, &other.instance.auth);
-    let say = |message: &str, b_text: String, a_text: String| {
+    let mismatch = |message: &str, b_text: String, a_text: String| {
         Pair::Authentication
             .error(message)
-            .at(place(other), b_text)
-            .also(place(one), a_text)
+            .at(span_of(other), b_text)
+            .also(span_of(one), a_text)
             .help("they drop each other's adverts, and both become MASTER")
             .help("set the same authentication on both nodes")
     };
@@ -349,7 +346,11 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
         (Auth::None, Auth::None) => {}
         (Auth::Pass(x), Auth::Pass(y)) | (Auth::Ah(x), Auth::Ah(y)) => {
             if x != y {
-                found.push(say("the passwords differ", "this one".into(), "and this one".into()));
+                found.push(mismatch(
+                    "the passwords differ",
+                    "this one".into(),
+                    "and this one".into(),
+                ));
             }
         }
         (Auth::Hmac(x), Auth::Hmac(y)) => {
@@ -357,18 +358,18 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
                 let mut files = m.instance.key_files.iter();
                 files.find(|(key, _)| *key == id).map(|(_, path)| path.clone())
             };
-            for (signs, checks) in [(x, y), (y, x)] {
-                if signs.mode == HmacMode::ReceiveOnly {
-                    if checks.mode == HmacMode::Enforce {
+            for (signer, verifier) in [(x, y), (y, x)] {
+                if signer.mode == HmacMode::ReceiveOnly {
+                    if verifier.mode == HmacMode::Enforce {
                         let message =
                             "one node does not sign adverts, but the other requires signatures";
-                        found.push(say(message, String::new(), String::new()).help(STEPS));
+                        found.push(mismatch(message, String::new(), String::new()).help(STEPS));
                     }
                     continue;
                 }
-                let active = signs.keys.iter().find(|key| key.id == signs.active_key);
-                let known = checks.keys.iter().find(|key| key.id == signs.active_key);
-                let id = signs.active_key;
+                let active = signer.keys.iter().find(|key| key.id == signer.active_key);
+                let known = verifier.keys.iter().find(|key| key.id == signer.active_key);
+                let id = signer.active_key;
                 let message = match (active, known) {
                     (_, None) => format!("key {id} is active on one node and unknown on the other"),
                     (Some(a), Some(b))
@@ -378,18 +379,18 @@ fn authentication(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnost
                     }
                     _ => continue,
                 };
-                found.push(say(&message, String::new(), String::new()));
+                found.push(mismatch(&message, String::new(), String::new()));
                 break;
             }
         }
-        // Who has no `auth_hmac` drops signed adverts: they are too long.
+        // A node without `auth_hmac` drops signed adverts because they are too long.
         (Auth::Hmac(hmac), Auth::None) | (Auth::None, Auth::Hmac(hmac)) => {
             if hmac.mode != HmacMode::ReceiveOnly {
                 let message = "one node signs its adverts, and the other has no `auth_hmac`";
-                found.push(say(message, kind(b).to_owned(), kind(a).to_owned()).help(STEPS));
+                found.push(mismatch(message, kind(b).to_owned(), kind(a).to_owned()).help(STEPS));
             }
         }
-        _ => found.push(say(
+        _ => found.push(mismatch(
             "the nodes authenticate in different ways",
             kind(b).to_owned(),
             kind(a).to_owned(),
@@ -451,7 +452,7 @@ fn transport(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) 
     }
 }
 
-/// Whether `to` is told about by `from`.
+/// Checks that `from` lists `to` as a unicast peer, and accepts its TTL.
 fn peers(from: &Member<'_>, to: &Member<'_>, found: &mut Vec<Diagnostic>) {
     let (Transport::Unicast { peers }, Transport::Unicast { .. }) =
         (&from.instance.transport, &to.instance.transport)
@@ -460,10 +461,10 @@ fn peers(from: &Member<'_>, to: &Member<'_>, found: &mut Vec<Diagnostic>) {
     };
     let Some(source) = to.instance.source else { return };
     let (entry, ttl) = (peers.iter().find(|peer| peer.address == source), to.instance.ttl);
-    if let Some(least) = entry.and_then(|peer| peer.min_ttl).filter(|least| ttl < *least) {
+    if let Some(min) = entry.and_then(|peer| peer.min_ttl).filter(|min| ttl < *min) {
         Pair::Peers
             .error(format!("the adverts of {source} have too low a TTL for the other node"))
-            .at(from.block("unicast_peer"), format!("needs {least}"))
+            .at(from.block("unicast_peer"), format!("needs {min}"))
             .also(to.block("unicast_ttl"), format!("sends {ttl}"))
             .help("they are dropped, and both become MASTER")
             .report_to(found);
@@ -479,17 +480,18 @@ fn peers(from: &Member<'_>, to: &Member<'_>, found: &mut Vec<Diagnostic>) {
         .report_to(found);
 }
 
-/// Whether two nodes may read differently what is the same here, where both have one `@ID` and one file for a path.
+/// Whether the files may read differently on the real nodes. This check uses one `@ID` and one file per path for both.
 fn may_differ(one: &SourceMap, other: &SourceMap) -> bool {
-    let is_chosen = |line: &str| line.starts_with('@') && !line.starts_with("@standfast");
+    let is_conditional = |line: &str| line.starts_with('@') && !line.starts_with("@standfast");
     one.files().any(|(_, file)| {
         let is_shared =
             file.included_from().is_some() && other.files().any(|(_, it)| it.path() == file.path());
-        is_shared || file.text().lines().map(str::trim_start).any(is_chosen)
+        is_shared || file.text().lines().map(str::trim_start).any(is_conditional)
     })
 }
 
-/// Addresses that were copied with the file, and cannot be right on both nodes. `nodes`: how many the group has.
+/// Reports addresses that were copied with the file and cannot be right on both nodes. `nodes` is the size of the
+/// group.
 fn copied(one: &Member<'_>, other: &Member<'_>, nodes: usize, found: &mut Vec<Diagnostic>) {
     let (a, b) = (one.instance, other.instance);
     if let Some(source) = a.source.filter(|_| a.source == b.source) {
@@ -501,7 +503,7 @@ fn copied(one: &Member<'_>, other: &Member<'_>, nodes: usize, found: &mut Vec<Di
             .report_to(found);
         return;
     }
-    // One list does for all nodes if it has them all. Where both addresses are known, `peers` tells which it lacks.
+    // A shared list is fine if it names all nodes. If both source addresses are known, `peers` reports the missing one.
     let (listed, are_known) = (one.peers(), a.source.is_some() && b.source.is_some());
     if !are_known && (1..nodes).contains(&listed.len()) && listed == other.peers() {
         Pair::Peers
@@ -547,30 +549,32 @@ fn priorities(one: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>)
     both(diagnostic, one, other, "priority", text).report_to(found);
 }
 
-/// Whether the weights of the node that wins when all is well can make another win.
+/// Reports weights that are too small to make the preferred node lose the election.
 fn weights(group: &[Member<'_>], found: &mut Vec<Diagnostic>) {
-    let Some(winner) = group.iter().max_by_key(|m| reach(m.instance, m.model).most) else { return };
-    let own = reach(winner.instance, winner.model);
+    let Some(winner) = group.iter().max_by_key(|m| priority_range(m.instance, m.model).max) else {
+        return;
+    };
+    let own = priority_range(winner.instance, winner.model);
     let tracks = tracks_of(winner.instance, winner.model);
     let weighted: Vec<_> = tracks.all().filter(|t| t.weight.value != 0).collect();
     let Some(track) = weighted.first() else { return };
     let next = group
         .iter()
         .filter(|m| m.side != winner.side)
-        .max_by_key(|m| reach(m.instance, m.model).most);
+        .max_by_key(|m| priority_range(m.instance, m.model).max);
     let Some(next) = next else { return };
-    let rival = reach(next.instance, next.model);
+    let runner_up = priority_range(next.instance, next.model);
     // A BACKUP does not preempt a master of its own priority, whatever the addresses are.
-    if own.least < rival.most || winner.instance.is_owner() {
+    if own.min < runner_up.max || winner.instance.is_owner() {
         return;
     }
     let base = winner.instance.priority;
-    let sum = if own.least_terms == base.to_string() {
+    let sum = if own.min_terms == base.to_string() {
         format!("{base}")
     } else {
-        format!("{} = {}", own.least_terms, own.least)
+        format!("{} = {}", own.min_terms, own.min)
     };
-    let need = own.least - rival.most + 1;
+    let need = own.min - runner_up.max + 1;
     Election::WeightCannotDecide.warning(format!("the weights of `{}` can never cause a failover", winner.instance.name))
         .at(
             winner.span(weight_span(track)),
@@ -578,14 +582,14 @@ fn weights(group: &[Member<'_>], found: &mut Vec<Diagnostic>) {
         )
         .also(
             next.at("priority"),
-            format!("the other node reaches {} at most", rival.most),
+            format!("the other node reaches {} at most", runner_up.max),
         )
         .help(format!(
             "subtract at least {need} more, reduce the priority difference, or remove the weight so that a failure causes FAULT"
         )).report_to(found);
 }
 
-/// Whether a node is in FAULT just when it is needed: it tracks the only other one by BFD.
+/// Reports a node that tracks its only peer by BFD, and so is in FAULT exactly when it is needed.
 fn tracked_peer(member: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnostic>) {
     let mut theirs = member.peers();
     theirs.extend(other.instance.source);
@@ -603,7 +607,7 @@ fn tracked_peer(member: &Member<'_>, other: &Member<'_>, found: &mut Vec<Diagnos
     }
 }
 
-/// Pairs of routers that move together on one node must do so on all.
+/// Checks that routers in one sync group on one node are grouped on all nodes.
 fn sync_groups(groups: &[Vec<Member<'_>>], sides: &[Side<'_>], found: &mut Vec<Diagnostic>) {
     for (index, side) in sides.iter().enumerate() {
         for sync in &side.node.model.sync_groups {
@@ -621,7 +625,7 @@ fn sync_groups(groups: &[Vec<Member<'_>>], sides: &[Side<'_>], found: &mut Vec<D
                 if other_index == index {
                     continue;
                 }
-                let there = |group: &[Member<'_>]| {
+                let on_other_node = |group: &[Member<'_>]| {
                     group.iter().find(|m| m.side == other_index).map(|m| {
                         let model = other_side.node.model;
                         (
@@ -630,12 +634,12 @@ fn sync_groups(groups: &[Vec<Member<'_>>], sides: &[Side<'_>], found: &mut Vec<D
                         )
                     })
                 };
-                let Some((first_name, first_group)) = there(first) else { continue };
-                let apart = rest
+                let Some((first_name, first_group)) = on_other_node(first) else { continue };
+                let differs = rest
                     .iter()
-                    .filter_map(|(group, _)| there(group))
+                    .filter_map(|(group, _)| on_other_node(group))
                     .find(|(_, other)| other.is_none() || *other != first_group);
-                let Some((name, _)) = apart else { continue };
+                let Some((name, _)) = differs else { continue };
                 Pair::SyncGroup
                     .warning(format!("`{}` groups these instances on only one node", sync.name))
                     .at(side.shift.span(sync.name.span), "grouped here")

@@ -9,14 +9,13 @@ use crate::lower::context::Context;
 use crate::lower::track::Kind;
 use crate::tree::Item;
 
-/// A `FILE_CHECK`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct File {
-    /// `track_file`: the name of one that exists.
+    /// `track_file`: the name of an existing tracked file.
     pub file: Box<str>,
     /// `weight`, by default the file's: multiplier of its value; 0: any value but 0 is down.
     pub weight: i32,
-    /// `reverse`: turns the sign of the product. With weight 0 the value 0 is down.
+    /// `reverse`: negates the product. With weight 0 the value 0 is down.
     pub reverse: bool,
 }
 
@@ -54,17 +53,17 @@ impl Context<'_> {
             }
             true
         });
-        let Some((file, its_weight, its_reverse)) = file else {
-            return self.void_check(block, "usable `track_file`");
+        let Some((file, file_weight, file_reverse)) = file else {
+            return self.incomplete_check(block, "usable `track_file`");
         };
-        let (weight, reverse) = weight.unwrap_or((its_weight, its_reverse));
+        let (weight, reverse) = weight.unwrap_or((file_weight, file_reverse));
         Some(CheckerKind::File(Box::new(File { file, weight, reverse })))
     }
 
     fn file_weight(&mut self, item: &Item, keyword: &Keyword) -> Option<(i32, bool)> {
         let token = &*self.numeric_argument(item, keyword)?;
-        let most = i64::from(i32::MAX);
-        let (value, _) = self.integer_token(token, "weight", -most, most)?;
+        let max = i64::from(i32::MAX);
+        let (value, _) = self.integer_token(token, "weight", -max, max)?;
         let mut reverse = false;
         for word in item.args.iter().skip(1) {
             match &**word {

@@ -33,14 +33,14 @@ pub(crate) fn first<'a>(items: &'a [Item], keyword: &str) -> Option<&'a Item> {
 
 fn mail(subject: &Subject<'_>, found: &mut Diagnostics) {
     let (model, mail) = (subject.model, &subject.model.global.mail);
-    let asked = model
+    let requested = model
         .vrrp
         .iter()
         .map(|i| (i.smtp_alert, i.origin("smtp_alert")))
         .chain(model.sync_groups.iter().map(|g| (g.smtp_alert, g.origins.of("smtp_alert"))))
         .chain(model.virtual_servers.iter().map(|v| (v.smtp_alert, v.origins.of("smtp_alert"))))
         .find(|(alert, _)| *alert);
-    // Real servers send mail by default, so only what somebody wrote asks for it.
+    // Real servers send mail by default, so they do not count as a request for alerts.
     let real = model.virtual_servers.iter().flat_map(|v| &v.real_servers).any(|r| r.smtp_alert);
     let missing = match (mail.recipients.is_empty(), mail.server.is_none()) {
         (true, true) => "no recipients and no server are configured",
@@ -48,7 +48,7 @@ fn mail(subject: &Subject<'_>, found: &mut Diagnostics) {
         (false, true) => "no server is configured",
         (false, false) => "",
     };
-    if let (Some((_, origin)), false) = (asked, missing.is_empty())
+    if let (Some((_, origin)), false) = (requested, missing.is_empty())
         && let Some(span) = origin.span()
     {
         Setup::NoRecipients
@@ -57,7 +57,7 @@ fn mail(subject: &Subject<'_>, found: &mut Diagnostics) {
             .help("in global_defs: `notification_email { ADDRESS }` and `smtp_server HOST`")
             .report_to(found);
     }
-    if asked.is_none()
+    if requested.is_none()
         && !real
         && !mail.recipients.is_empty()
         && (!model.vrrp.is_empty() || !model.virtual_servers.is_empty())
@@ -69,7 +69,7 @@ fn mail(subject: &Subject<'_>, found: &mut Diagnostics) {
     }
 }
 
-/// Passwords of tutorials.
+/// Example passwords from tutorials.
 const COMMON: [&str; 16] = [
     "1111",
     "11111111",
@@ -90,8 +90,8 @@ const COMMON: [&str; 16] = [
 ];
 
 fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
-    let mut holds: Option<Span> = None;
-    // There can be thousands of instances: each is looked up, not searched for.
+    let mut secret_span: Option<Span> = None;
+    // There can be thousands of instances, so index them by name.
     let items: HashMap<&str, &Item> = subject
         .tree
         .items
@@ -105,7 +105,7 @@ fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
             Auth::Pass(secret) | Auth::Ah(secret) => secret,
             Auth::Hmac(hmac) => {
                 if hmac.keys.len() > instance.key_files.len() {
-                    holds = holds.or(Some(instance.name.span));
+                    secret_span = secret_span.or(Some(instance.name.span));
                 }
                 continue;
             }
@@ -113,7 +113,7 @@ fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
         let block = items.get(&*instance.name);
         let Some(item) = block.and_then(|item| first(item.items(), "auth_pass")) else { continue };
         let span = item.arg(0).map_or(item.keyword.span, |word| word.span);
-        holds = holds.or(Some(span));
+        secret_span = secret_span.or(Some(span));
         if COMMON.iter().any(|common| common.as_bytes() == secret.bytes()) {
             Setup::WeakPassword
                 .advice(format!("the password of `{}` is a well-known example", instance.name))
@@ -125,7 +125,7 @@ fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
                 .report_to(found);
         }
     }
-    let Some(at) = holds else { return };
+    let Some(at) = secret_span else { return };
     let path = subject.sources.file(at.file).path();
     if let Some(mode) = subject.environment.mode(path).filter(|mode| mode & 0o004 != 0) {
         Setup::ReadableSecret
@@ -136,21 +136,21 @@ fn secrets(subject: &Subject<'_>, found: &mut Diagnostics) {
     }
 }
 
-/// Files with tokens of the API that cannot be used.
+/// Reports unusable API token files.
 fn tokens(subject: &Subject<'_>, found: &mut Diagnostics) {
     for (keyword, path) in subject.model.global.api.token_files() {
         if let Some(why) = subject.environment.token(path)
             && let Some(item) = naming(&subject.tree.items, &[keyword], path)
         {
             let help = match path.is_absolute() {
-                // Writing over it would leave its mode as it is, and lock out whoever has the token.
+                // Overwriting the file would keep its mode, and lock out clients that have the token.
                 true if subject.environment.mode(path).is_some() => {
                     "it needs mode 600 or 640, and 32 to 64 characters, as `openssl rand -hex 32` prints".to_owned()
                 }
                 true => format!("(umask 077; openssl rand -hex 32 > {})", path.display()),
                 false => format!("put the token into a file: `{keyword} /etc/keepalived/FILE`"),
             };
-            // Any other word may be the token itself.
+            // A word that is not an absolute path may be the token itself.
             let name = path.to_str().filter(|_| path.is_absolute()).unwrap_or_default();
             Setup::UnusableToken
                 .warning(format!("{} contains no valid token: {why}", path.display()))
@@ -202,8 +202,8 @@ fn strict(subject: &Subject<'_>, found: &mut Diagnostics) {
     diagnostic.report_to(found);
 }
 
-/// Keepalived 2.2.7 does not look at what follows `vrrp_strict`. Strict mode has no authentication, and no
-/// `vmac_xmit_base`: the kernel hands adverts from the virtual MAC to our VMAC alone, where we would not listen.
+/// Keepalived 2.2.7 ignores the argument of `vrrp_strict`. Strict mode disables authentication and `vmac_xmit_base`:
+/// the kernel delivers adverts from the virtual MAC only to our VMAC, where we would not listen.
 fn strict_switched_off(subject: &Subject<'_>, found: &mut Diagnostics) {
     let globals = subject.tree.items.iter().filter(|it| it.keyword.as_str() == "global_defs");
     let mut lines = globals.flat_map(Item::items);
@@ -217,18 +217,18 @@ fn strict_switched_off(subject: &Subject<'_>, found: &mut Diagnostics) {
         let by_base = it.vmac_xmit_base && it.own_device.is_some() && !it.transport.is_unicast();
         by_base.then_some((it, "sends adverts that this node does not receive", "`vmac_xmit_base`"))
     });
-    let Some((instance, what, left_out)) = affected else { return };
+    let Some((instance, what, dropped)) = affected else { return };
     Setup::StrictInKeepalived
         .warning(format!("a node with Keepalived 2.2.7 {what} for `{}`", instance.name))
         .at(
             line.line_span,
-            format!("2.2.7 treats this as on and drops {left_out}; Standfast does not"),
+            format!("2.2.7 treats this as on and drops {dropped}; Standfast does not"),
         )
         .help("both become MASTER; first remove the line on all nodes at once")
         .report_to(found);
 }
 
-/// Keepalived 2.2.7 passes over keywords of later versions, also over those that change the adverts.
+/// Keepalived 2.2.7 ignores keywords of later versions, including those that change the adverts.
 fn newer_adverts(subject: &Subject<'_>, found: &mut Diagnostics) {
     let affected = subject.model.vrrp.iter().find_map(|it| {
         let signs = matches!(&it.auth, Auth::Hmac(hmac) if hmac.mode != HmacMode::ReceiveOnly);
@@ -251,7 +251,7 @@ fn newer_adverts(subject: &Subject<'_>, found: &mut Diagnostics) {
         .report_to(found);
 }
 
-/// It passes over `multihop` too, and stays on the port of single hops.
+/// Keepalived 2.2.7 ignores `multihop`, and stays on the single-hop port.
 fn newer_bfd_port(subject: &Subject<'_>, found: &mut Diagnostics) {
     let Some(session) = subject.model.bfd_instances.iter().find(|it| it.multihop) else { return };
     Setup::NewerBfdPort
@@ -267,7 +267,7 @@ fn hop_limit(subject: &Subject<'_>, found: &mut Diagnostics) {
         let Transport::Unicast { peers } = &instance.transport else { continue };
         if instance.family == Family::V6
             && instance.origin("unicast_ttl").is_default()
-            && peers.iter().any(|peer| peer.max_ttl.is_some_and(|most| most <= 64))
+            && peers.iter().any(|peer| peer.max_ttl.is_some_and(|max| max <= 64))
         {
             Setup::HopLimitTooHigh
                 .warning("a peer with the same `max_ttl` rejects this node's adverts")
@@ -297,21 +297,21 @@ fn tracked_directories(subject: &Subject<'_>, found: &mut Diagnostics) {
 
 fn empty(subject: &Subject<'_>, found: &mut Diagnostics) {
     let m = subject.model;
-    let runs = m.vrrp.is_empty()
+    let is_empty = m.vrrp.is_empty()
         && m.announcements.is_empty()
         && m.virtual_servers.is_empty()
         && m.bfd_instances.is_empty()
         && m.static_addresses.is_empty()
         && m.static_routes.is_empty()
         && m.static_rules.is_empty();
-    // Blocks that could not be used were reported.
-    let tried = subject.tree.items.iter().any(|item| {
+    // Invalid blocks have already been reported.
+    let has_blocks = subject.tree.items.iter().any(|item| {
         matches!(
             item.keyword.as_str(),
             "vrrp_instance" | "announce_instance" | "virtual_server" | "bfd_instance"
         )
     });
-    if runs && !tried {
+    if is_empty && !has_blocks {
         Setup::NothingToRun.advice("the configuration defines nothing to run").report_to(found);
     }
 }

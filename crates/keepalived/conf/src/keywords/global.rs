@@ -20,7 +20,7 @@ const fn kw(
     Keyword::new(name, value, default, role, doc)
 }
 
-/// A setting of VRRP as a whole.
+/// A global VRRP setting.
 const fn vrrp(
     name: &'static str,
     value: Value,
@@ -30,14 +30,13 @@ const fn vrrp(
     kw(name, value, default, Failover, doc)
 }
 
-/// What `global_defs` says for all instances: the row of the instance's own keyword, with another name
-/// and default.
+/// A global default for all instances: the row of the instance keyword, with another name and default.
 const fn for_all(name: &'static str, own: &'static str, default: &'static str) -> Keyword {
     let row = instance::row(own).also(&[]).formerly(&[]);
     Keyword { name, default, target: Target::DefaultOf(own), ..row }
 }
 
-/// The settings that each process has for itself.
+/// The per-process settings.
 macro_rules! process {
     ($prefix:literal, $role:ident, $name:literal, $work:literal, $process:ident) => {
         [
@@ -89,10 +88,10 @@ macro_rules! process {
     };
 }
 
-/// Why settings of Keepalived's third process change nothing.
+/// The reason why the settings of Keepalived's BFD process have no effect.
 const NO_BFD_PROCESS: &str = "BFD runs in the failover process; see `vrrp_…`";
 
-/// Setting by setting.
+/// The per-process settings of all processes, grouped by setting.
 const PROCESSES: &[Keyword] = &{
     let processes = [
         process!("vrrp", Failover, "failover", "failover", vrrp_process),
@@ -111,7 +110,7 @@ const PROCESSES: &[Keyword] = &{
     rows
 };
 
-/// A receive buffer: its size, and whether it may be greater than the kernel allows.
+/// The keywords of a receive buffer: its size, and whether it may exceed the kernel's limit.
 macro_rules! buffer {
     ($name:literal, $role:ident, $holds:literal, $buffer:ident) => {
         &[
@@ -456,16 +455,17 @@ const VRRP: &[Keyword] = &[
         "Multicast group of IPv6 adverts.",
     )
     .global(|g| &mut g.vrrp.mcast_group6),
-    for_all("vrrp_version", "version", "2").says("VRRP version; the default for IPv6 is 3."),
-    for_all("vrrp_garp_master_delay", "garp_master_delay", "5")
-        .says("Delay from becoming MASTER to the second set of announcements; 0: no second set."),
+    for_all("vrrp_version", "version", "2").with_doc("VRRP version; the default for IPv6 is 3."),
+    for_all("vrrp_garp_master_delay", "garp_master_delay", "5").with_doc(
+        "Delay from becoming MASTER to the second set of announcements; 0: no second set.",
+    ),
     for_all("vrrp_garp_master_repeat", "garp_master_repeat", "5"),
     for_all("vrrp_garp_master_refresh", "garp_master_refresh", "0")
-        .says("Interval of announcements while MASTER; 0: none."),
+        .with_doc("Interval of announcements while MASTER; 0: none."),
     for_all("vrrp_garp_master_refresh_repeat", "garp_master_refresh_repeat", "1"),
     for_all("vrrp_garp_lower_prio_delay", "garp_lower_prio_delay", "vrrp_garp_master_delay"),
     for_all("vrrp_garp_lower_prio_repeat", "garp_lower_prio_repeat", "vrrp_garp_master_repeat")
-        .says("Announcements in each set after an advert of lower priority; 0: none."),
+        .with_doc("Announcements in each set after an advert of lower priority; 0: none."),
     vrrp(
         "vrrp_garp_interval",
         micros(1, U32_MICROS),
@@ -490,7 +490,7 @@ const VRRP: &[Keyword] = &[
     )
     .global(|g| &mut g.vrrp.min_garp),
     for_all("vrrp_garp_extra_if", "garp_extra_if", "none")
-        .says("Interval (1 to 86400 s) of announcements on other interfaces that have VIPs.")
+        .with_doc("Interval (1 to 86400 s) of announcements on other interfaces that have VIPs.")
         .formerly(&["vrrp_vmac_garp_intvl"]),
     for_all("vrrp_down_timer_adverts", "down_timer_adverts", "3"),
     for_all("vrrp_lower_prio_no_advert", "lower_prio_no_advert", "off"),

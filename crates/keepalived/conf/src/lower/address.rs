@@ -10,11 +10,11 @@ use super::names::NameKind;
 use super::slot::Slot;
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword, Value, block, similar};
-use crate::model::held::ManagedAddress;
+use crate::model::managed::ManagedAddress;
 use crate::model::{Address, Family, Name, Network};
 use crate::tree::{Item, Token};
 
-/// Options that are a flag of the kernel's.
+/// Options that map to a kernel address flag.
 const FLAGS: [(&str, AddressFlags); 4] = [
     ("home", AddressFlags::HOME),
     ("mngtmpaddr", AddressFlags::MNGTMPADDR),
@@ -23,23 +23,23 @@ const FLAGS: [(&str, AddressFlags); 4] = [
 ];
 
 impl Context<'_> {
-    /// One line. What is wrong with an option drops the option or the line, whichever Keepalived drops: nodes whose
-    /// lists of addresses differ reject each other's adverts.
+    /// Lowers one line. An invalid option drops the option or the whole line, exactly as in Keepalived: nodes whose
+    /// address lists differ reject each other's adverts.
     pub(super) fn address(&mut self, item: &Item, is_static: bool) -> Option<Address> {
         let mut words = Words::of(item);
         let first = words.next()?;
         let (network, prefix_written) = self.virtual_network(first)?;
         let mut kernel = netlink::Address::new(0, network.address, network.prefix);
         if network.family() == Family::V6 {
-            // Duplicate address detection is not needed: VRRP has just elected the owner, and a
-            // tentative address does not answer. `-nodad` enables it nevertheless.
+            // Duplicate address detection is not needed: VRRP has just elected the owner, and a tentative address does
+            // not respond. `-nodad` enables it nevertheless.
             kernel.flags |= AddressFlags::NODAD;
             if network.prefix == 128 {
                 // Never chosen as a source address.
                 kernel.preferred_lft = 0;
             }
         }
-        let held = ManagedAddress {
+        let managed = ManagedAddress {
             network,
             prefix_written,
             interface: None,
@@ -48,14 +48,14 @@ impl Context<'_> {
             vmac: None,
             kernel,
         };
-        let mut address = Address::new(held, item.line_span);
-        let mut wrong = false;
+        let mut address = Address::new(managed, item.line_span);
+        let mut is_invalid = false;
         while let Some(word) = words.next() {
-            wrong |= self.address_option(&mut address, word, &mut words, is_static).is_none();
+            is_invalid |= self.address_option(&mut address, word, &mut words, is_static).is_none();
         }
-        if wrong {
-            if let Some(told) = self.diagnostics.last_mut() {
-                told.help.push(format!("until then {} is not set", network.address));
+        if is_invalid {
+            if let Some(last) = self.diagnostics.last_mut() {
+                last.help.push(format!("until then {} is not set", network.address));
             }
             return None;
         }
@@ -70,7 +70,7 @@ impl Context<'_> {
         Some(address)
     }
 
-    /// The address at the head of a line.
+    /// Parses the address at the start of a line.
     fn virtual_network(&mut self, token: &Token) -> Option<(Network, bool)> {
         match parse_network(token) {
             Ok(found) => Some(found),
@@ -97,16 +97,16 @@ impl Context<'_> {
     ) -> Option<()> {
         let Some(keyword) = self.option(BlockId::AddressOptions, word) else {
             self.unknown_option(word, BlockId::AddressOptions, "an address");
-            // What follows is probably its value, and not worth another word.
+            // The next word is probably the option's value, so skip it without another finding.
             let options = block(BlockId::AddressOptions);
-            let meant = similar(options, word).and_then(|guess| options.find(guess.word));
+            let intended = similar(options, word).and_then(|guess| options.find(guess.word));
             let is_option = words.peek().is_some_and(|next| options.find(next).is_some());
-            if meant.is_some_and(|keyword| keyword.value != Value::Flag) && !is_option {
+            if intended.is_some_and(|keyword| keyword.value != Value::Flag) && !is_option {
                 words.next();
             }
             return Some(());
         };
-        let wrong_place = match (keyword.name, is_static) {
+        let valid_only_in = match (keyword.name, is_static) {
             ("use_vmac", true) => Some("an address of a vrrp_instance"),
             ("track_group", false) => Some("a static address"),
             _ => None,
@@ -148,20 +148,20 @@ impl Context<'_> {
                         }
                         address.kernel.label = (!value.is_empty()).then(|| value.to_string());
                     }
-                    "peer" => self.other_end(address, value),
+                    "peer" => self.peer_address(address, value),
                     "preferred_lft" => {
                         address.kernel.preferred_lft = self.lifetime(value).unwrap_or(FOREVER);
                     }
-                    "track_group" if wrong_place.is_none() => {
+                    "track_group" if valid_only_in.is_none() => {
                         address.track_group = Some(Name::new(&**value, value.span));
                     }
                     _ => {}
                 }
             }
         }
-        if let Some(right) = wrong_place {
+        if let Some(context) = valid_only_in {
             Language::UnknownOption
-                .error(format!("`{}` is an option of {right}", keyword.name))
+                .error(format!("`{}` is an option of {context}", keyword.name))
                 .at(word.span, "ignored")
                 .report_to(self);
         }
@@ -200,8 +200,8 @@ impl Context<'_> {
         Some(())
     }
 
-    /// `peer`. The address is set without one that cannot be used.
-    fn other_end(&mut self, address: &mut Address, token: &Token) {
+    /// Parses `peer`. If the peer is invalid, the address is set without it.
+    fn peer_address(&mut self, address: &mut Address, token: &Token) {
         let family = address.network.family();
         match parse_network(token) {
             Ok((peer, _)) if peer.family() == family => {
@@ -216,7 +216,7 @@ impl Context<'_> {
         }
     }
 
-    /// Seconds; the greatest number is the kernel's for "forever".
+    /// Parses a lifetime in seconds. The maximum is the kernel's value for "forever".
     fn lifetime(&mut self, token: &Token) -> Option<u32> {
         if &**token == "forever" {
             return Some(FOREVER);

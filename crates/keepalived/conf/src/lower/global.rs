@@ -1,9 +1,9 @@
-//! `global_defs` and the plain keywords outside every block.
+//! `global_defs` and the simple top-level keywords.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::context::{Context, Words, Written, whole};
+use super::context::{Context, Words, Written, parse_integer};
 use super::mail::SMTPS;
 use super::slot::Read;
 use crate::diagnostic::{IntoDiagnostic, Language, Scripts};
@@ -15,12 +15,11 @@ use crate::model::global::{
 use crate::model::{Command, Global, Instance, Name, NotCompared};
 use crate::tree::{Item, Token};
 
-/// What `global_defs` and the keywords outside every block say while they are being read.
+/// The global settings while they are being read.
 #[derive(Default)]
 pub(crate) struct GlobalDraft {
     pub(super) global: Global,
-    /// `notify_fifo_script`, `vrrp_notify_fifo_script`, `lvs_notify_fifo_script`: they may stand above
-    /// their FIFOs.
+    /// `notify_fifo_script`, `vrrp_notify_fifo_script`, `lvs_notify_fifo_script`: they may precede their FIFOs.
     pub(crate) fifo_scripts: [Option<Command>; 3],
     /// Whether `smtp_server` has a port.
     pub(super) mail_port_written: bool,
@@ -36,13 +35,13 @@ impl GlobalDraft {
         }
     }
 
-    /// A line of such a block, or outside every block.
+    /// Reads a line of `global_defs`, or a top-level line.
     pub(super) fn line(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) {
         if keyword.name == "script_user" && self.global.script_user.is_none() {
-            self.tell_of_scripts_above(cx, item);
+            self.warn_of_scripts_above(cx, item);
         }
         let g = &mut self.global;
-        if let Some(at) = cx.take(g, item, keyword) {
+        if let Some(at) = cx.store(g, item, keyword) {
             g.origins.written(keyword.setting(), at);
             return;
         }
@@ -55,15 +54,15 @@ impl GlobalDraft {
         }
     }
 
-    /// The first `script_user` line: in Keepalived it does not count for the scripts that were read so far.
-    fn tell_of_scripts_above(&self, cx: &mut Context<'_>, line: &Item) {
-        // These two take nothing away from a script.
+    /// Warns about scripts above the first `script_user` line, to which Keepalived does not apply it.
+    fn warn_of_scripts_above(&self, cx: &mut Context<'_>, line: &Item) {
+        // With these two users a script loses no privileges.
         let restricts = |user: &&Token| !matches!(user.as_str(), "root" | "keepalived_script");
         let Some(user) = line.args.first().filter(restricts) else { return };
         let once = [&self.global.startup_script, &self.global.shutdown_script];
         let commands = once.into_iter().chain(&self.fifo_scripts).flatten();
         for command in commands.filter(|command| command.user.is_none()) {
-            Scripts::OtherInKeepalived
+            Scripts::UserDiffers
                 .warning(format!("this script runs as {}, unlike in Keepalived", user.as_str()))
                 .at(
                     command.span,
@@ -75,7 +74,7 @@ impl GlobalDraft {
         }
     }
 
-    /// Keywords that are more than a value in a place.
+    /// Handles the keywords that do not map to a field.
     fn special(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> bool {
         let g = &mut self.global;
         let word = |at: usize| item.args.get(at).map(|t| t.to_string());
@@ -92,14 +91,14 @@ impl GlobalDraft {
             }
             "enable_snmp_rfc" => (g.snmp.rfc_v2, g.snmp.rfc_v3) = (true, true),
             "enable_snmp_keepalived" => (g.snmp.vrrp, g.snmp.checker) = (true, true),
-            // The preprocessor has seen to it.
+            // The preprocessor has handled it.
             "include_check" => {}
             _ => return false,
         }
         true
     }
 
-    /// Joins what came in two keywords, and applies defaults that depend on other values.
+    /// Merges settings that span two keywords, and applies defaults that depend on other values.
     pub(super) fn finish(mut self) -> Global {
         let g = &mut self.global;
         let fifos = [&mut g.notify_fifo, &mut g.vrrp_notify_fifo, &mut g.lvs_notify_fifo];
@@ -148,7 +147,7 @@ impl GlobalDraft {
     }
 }
 
-/// What `global_defs` says for all instances.
+/// Stores a global default in the template of all instances.
 fn default_of_instances(
     instances: &mut Instance,
     cx: &mut Context<'_>,
@@ -158,7 +157,7 @@ fn default_of_instances(
     let Target::DefaultOf(name) = keyword.target else { return false };
     let Some(own) = block(BlockId::VrrpInstance).find(name) else { return false };
     let row = Keyword { target: own.target, ..*keyword };
-    if let Some(Some(span)) = cx.take(instances, item, &row) {
+    if let Some(Some(span)) = cx.store(instances, item, &row) {
         instances.inherit(name, span);
     }
     true
@@ -189,7 +188,7 @@ impl Read for FlushOnStop {
 impl Read for RxBufsPolicy {
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
         let token = cx.argument(item, keyword)?;
-        let policy = match (&**token, whole(token)) {
+        let policy = match (&**token, parse_integer(token)) {
             ("MTU" | "mtu", _) => Self::Mtu,
             ("ADVERT" | "advert", _) => Self::Advert,
             (_, Ok(bytes)) if (1..=i64::from(i32::MAX)).contains(&bytes) => {
@@ -218,7 +217,7 @@ impl Read for Fifo {
     }
 }
 
-/// 31 days, which is all that IPVS can count.
+/// 31 days in seconds, the maximum IPVS timeout.
 const LVS_MAX: i64 = 31 * 24 * 3600;
 
 fn lvs_timeouts(cx: &mut Context<'_>, item: &Item, keyword: &Keyword, global: &mut Global) {
@@ -227,7 +226,7 @@ fn lvs_timeouts(cx: &mut Context<'_>, item: &Item, keyword: &Keyword, global: &m
     }
     let mut words = Words::after(item);
     while let Some(word) = words.next() {
-        let place = match &**word {
+        let field = match &**word {
             "tcp" => &mut global.lvs.timeout_tcp,
             "tcpfin" => &mut global.lvs.timeout_tcp_fin,
             "udp" => &mut global.lvs.timeout_udp,
@@ -246,7 +245,7 @@ fn lvs_timeouts(cx: &mut Context<'_>, item: &Item, keyword: &Keyword, global: &m
             return;
         };
         if let Some((seconds, _)) = cx.integer_token(value, keyword.name, 0, LVS_MAX) {
-            *place = Some(Duration::from_secs(seconds.unsigned_abs()));
+            *field = Some(Duration::from_secs(seconds.unsigned_abs()));
         }
     }
 }
@@ -259,7 +258,7 @@ impl Read for LvsSyncDaemon {
     }
 }
 
-/// The words after the interface.
+/// Parses the options after the interface.
 fn sync_daemon(
     cx: &mut Context<'_>,
     item: &Item,
@@ -350,19 +349,19 @@ pub fn permission_bits(text: &str) -> Option<u32> {
 
 fn mode_bit(name: &str) -> Option<u32> {
     let name = name.trim().strip_prefix("S_").unwrap_or(name.trim()).strip_prefix('I')?;
-    let (bits, who) = match name.strip_prefix("RWX") {
-        Some(who) => (7, who),
+    let (bits, class) = match name.strip_prefix("RWX") {
+        Some(class) => (7, class),
         None => {
-            let who = name.get(1..)?;
+            let class = name.get(1..)?;
             match name.as_bytes().first()? {
-                b'R' => (4, who),
-                b'W' => (2, who),
-                b'X' => (1, who),
+                b'R' => (4, class),
+                b'W' => (2, class),
+                b'X' => (1, class),
                 _ => return None,
             }
         }
     };
-    match who {
+    match class {
         "USR" | "U" => Some(bits << 6),
         "GRP" | "G" => Some(bits << 3),
         "OTH" | "O" => Some(bits),

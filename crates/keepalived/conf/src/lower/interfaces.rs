@@ -1,12 +1,11 @@
-//! `linkbeat_interfaces`, `interface_up_down_delays`, `garp_group`, and arguments that concern
-//! announcements.
+//! `linkbeat_interfaces`, `interface_up_down_delays`, `garp_group`, and multicast address arguments.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use findings::source::Span;
 
-use super::context::{Context, Written, plain};
+use super::context::{Context, Written, value_of};
 use super::slot::Slot;
 use crate::diagnostic::{IntoDiagnostic, Language};
 use crate::keywords::{BlockId, Keyword};
@@ -29,7 +28,7 @@ impl Context<'_> {
                 .report_to(self);
             return None;
         };
-        let mut delay = |word| plain(self.seconds_token(word, keyword.name, 0, DELAY_MAX));
+        let mut delay = |word| value_of(self.seconds_token(word, keyword.name, 0, DELAY_MAX));
         let down = delay(down)?;
         let up = line.args.get(1).map_or(Some(Duration::ZERO), delay)?;
         Some(InterfaceDelay { interface, down, up })
@@ -49,7 +48,7 @@ impl Context<'_> {
         None
     }
 
-    /// A keyword that the table declares and nobody reads: a mistake of ours that the tests find.
+    /// Reports a keyword that the table declares but no code handles. That is a bug, which the tests catch.
     pub(crate) fn unhandled(&mut self, keyword: &Keyword, item: &Item) {
         debug_assert!(false, "keyword {} is declared and not read", keyword.name);
         Language::NoEffect
@@ -73,7 +72,7 @@ impl Slot for Vec<Linkbeat> {
             let method = written
                 .then(|| cx.choice_in_any_case(line, keyword, &known, "all three are tried"))
                 .flatten();
-            self.push(Linkbeat { interface, method: plain(method) });
+            self.push(Linkbeat { interface, method: value_of(method) });
         }
         Some(block.keyword.span)
     }
@@ -100,7 +99,7 @@ impl Slot for Vec<InterfaceDelay> {
 impl Slot for Vec<GarpGroup> {
     fn fill(&mut self, cx: &mut Context<'_>, block: &Item, _: &Keyword) -> Option<Span> {
         let mut group = GarpGroup::default();
-        cx.block(BlockId::GarpGroup, block, &mut group, Context::nothing_else);
+        cx.block(BlockId::GarpGroup, block, &mut group, Context::reject_unhandled);
         let what = if group.interfaces.is_empty() {
             "interface"
         } else if (group.garp_interval, group.gna_interval) == Default::default() {

@@ -46,51 +46,50 @@ use context::Context;
 use global::GlobalDraft;
 use track::Kind;
 
-/// What a tree means, and what is to be said about it.
+/// The result of lowering a tree.
 #[derive(Clone, Debug, Default)]
 pub struct Lowered {
-    /// The model: what is wrong is left out of it, or replaced by a default.
+    /// Invalid settings are omitted, or replaced by their defaults.
     pub model: Model,
-    /// Findings, in the order of the reading.
+    /// In the order in which they were found.
     pub diagnostics: Vec<Diagnostic>,
 }
 
-/// Makes a model of a tree.
+/// Builds the model from a tree.
 pub fn lower(tree: &Tree, tables: &dyn NameTables) -> Lowered {
     let (mut lowering, blocks) = Lowering::start(&tree.items, tables);
-    for (place, keyword) in blocks {
-        lowering.block(&tree.items[place], keyword);
+    for (index, keyword) in blocks {
+        lowering.block(&tree.items[index], keyword);
     }
     lowering.finish()
 }
 
-/// Makes a model of a tree that nobody needs any more: the memory of what has been read is used
-/// again.
+/// Like [`lower`], but frees each block after reading it, to reduce peak memory.
 pub fn consume(tree: Tree, tables: &dyn NameTables) -> Lowered {
     let (mut lowering, blocks) = Lowering::start(&tree.items, tables);
     let mut blocks = blocks.into_iter().peekable();
-    for (place, item) in tree.items.into_iter().enumerate() {
-        if let Some((_, keyword)) = blocks.next_if(|(next, _)| *next == place) {
+    for (index, item) in tree.items.into_iter().enumerate() {
+        if let Some((_, keyword)) = blocks.next_if(|(next, _)| *next == index) {
             lowering.block(&item, keyword);
         }
     }
     lowering.finish()
 }
 
-/// The model while it grows.
+/// The model under construction.
 struct Lowering<'a> {
     cx: Context<'a>,
     model: Model,
     groups: Vec<SyncGroup>,
     /// Instances that cannot be used.
-    void: Vec<Name>,
+    invalid: Vec<Name>,
 }
 
-/// Blocks that are left to read: their places and keywords, in the order of the file.
+/// The blocks that remain to be read: their indices and keywords, in file order.
 type Blocks = Vec<(usize, &'static Keyword)>;
 
 impl<'a> Lowering<'a> {
-    /// Reads the settings of the whole daemon, which count wherever they stand.
+    /// Reads the global settings first, because they apply regardless of their position.
     fn start(items: &[Item], tables: &'a dyn NameTables) -> (Self, Blocks) {
         let mut cx = Context::new(items, tables);
         let mut model = Model::default();
@@ -101,12 +100,12 @@ impl<'a> Lowering<'a> {
             }
         }
         let mut blocks = Vec::with_capacity(items.len());
-        for (place, item) in items.iter().enumerate() {
+        for (index, item) in items.iter().enumerate() {
             let Some(keyword) = cx.keyword(BlockId::Root, item) else { continue };
             match (keyword.name, &item.block) {
                 ("global_defs", _) => {}
                 ("SSL", Some(_)) => model.ssl = Some(cx.ssl(item)),
-                (_, Some(_)) if keyword.opens_block() => blocks.push((place, keyword)),
+                (_, Some(_)) if keyword.opens_block() => blocks.push((index, keyword)),
                 _ => global.line(&mut cx, item, keyword),
             }
         }
@@ -116,7 +115,7 @@ impl<'a> Lowering<'a> {
         cx.script_user.clone_from(&model.global.script_user);
         let servers = blocks.iter().filter(|(_, keyword)| keyword.name == "virtual_server");
         model.virtual_servers.reserve_exact(servers.count());
-        (Self { cx, model, groups: Vec::new(), void: Vec::new() }, blocks)
+        (Self { cx, model, groups: Vec::new(), invalid: Vec::new() }, blocks)
     }
 
     fn block(&mut self, item: &Item, keyword: &'static Keyword) {
@@ -164,8 +163,8 @@ impl<'a> Lowering<'a> {
         }
     }
 
-    /// A block that others refer to by its name. `read` returns the weight that they inherit, or
-    /// nothing if the block cannot be used.
+    /// Lowers a block that others refer to by name. `read` returns the weight that they inherit, or `None` if the block
+    /// is unusable.
     fn named(
         &mut self,
         item: &Item,
@@ -177,7 +176,7 @@ impl<'a> Lowering<'a> {
         let Some(name) = cx.block_name(item, keyword, kind) else { return };
         match read(cx, model, name.clone()) {
             Some(weight) => cx.names.define(kind, &name, weight),
-            None => cx.names.void(kind, &name),
+            None => cx.names.mark_invalid(kind, &name),
         }
     }
 
@@ -189,25 +188,25 @@ impl<'a> Lowering<'a> {
         instance.name = name.clone();
         let mut draft = cx.instance(item, instance);
         if let (Some(interface), None) = (draft.sync_daemon.take(), &vrrp.lvs_sync_daemon) {
-            // Keepalived 2.2.7 sends the id 0 then, which a backup with the VRID as its id would drop.
+            // Keepalived 2.2.7 uses sync id 0 here, and a backup with the VRID as its id would drop those messages.
             let daemon = LvsSyncDaemon::new(interface, Some(name.clone()));
             vrrp.lvs_sync_daemon = Some(LvsSyncDaemon { id: Some(0), ..daemon });
         }
         cx.names.define(Kind::Instance, &name, Weight::default());
         match cx.complete(item, draft, &model.global) {
             Some(instance) => model.vrrp.push(instance),
-            None => self.void.push(name),
+            None => self.invalid.push(name),
         }
     }
 
-    /// What needs all blocks.
+    /// Runs the steps that need all blocks.
     fn finish(self) -> Lowered {
-        let Self { mut cx, mut model, groups, void } = self;
-        server_group::settle_services(&mut cx, &mut model);
+        let Self { mut cx, mut model, groups, invalid } = self;
+        server_group::resolve_services(&mut cx, &mut model);
         cx.duplicate_vrids(&mut model.vrrp);
-        model.address_vmacs = devices::settle(&mut cx, &mut model.vrrp, &model.global.vrrp);
-        model.sync_groups = cx.settle_groups(groups, &mut model.vrrp, &void);
-        cx.settle_track_groups(&mut model.track_groups, &model.vrrp, &void);
+        model.address_vmacs = devices::assign_devices(&mut cx, &mut model.vrrp, &model.global.vrrp);
+        model.sync_groups = cx.resolve_groups(groups, &mut model.vrrp, &invalid);
+        cx.resolve_track_groups(&mut model.track_groups, &model.vrrp, &invalid);
         for address in &mut model.static_addresses {
             let default = &model.global.default_interface;
             address.interface.get_or_insert_with(|| default.clone());

@@ -14,17 +14,17 @@ use crate::keywords::{BlockId, Keyword, Value, block};
 use crate::model::{Family, Name, Network, Route};
 use crate::tree::{Item, Token};
 
-/// Options of one way out of a route.
+/// The options of a next hop.
 const HOP: [&str; 7] = ["via", "dev", "oif", "weight", "onlink", "encap", "realms"];
 
 const U32: i64 = u32::MAX as i64;
 const IGNORED: &str = "the line is ignored";
 
-/// What a metric is.
+/// The unit and range of a metric.
 enum Unit {
-    /// A number up to this.
+    /// A number with this maximum.
     UpTo(i64),
-    /// A time, with so many of the kernel's units in a millisecond.
+    /// A time, with this many kernel units per millisecond.
     Millisecond(u32),
 }
 
@@ -46,18 +46,18 @@ const METRICS: [(&str, Metric, Unit); 14] = [
     ("fastopen_no_cookie", Metric::FastOpenNoCookie, Unit::UpTo(1)),
 ];
 
-/// A route while its line is read.
+/// A route while its line is being parsed.
 struct Draft {
     route: Route,
     destination: Option<Network>,
     default: bool,
     family: Option<Family>,
-    /// The way that stands in the line itself, not after `nexthop`.
-    way: NextHop,
+    /// The next hop that is given without `nexthop`.
+    main_hop: NextHop,
 }
 
 impl Context<'_> {
-    /// One line; anything wrong drops it, because half a route is worse than none.
+    /// Lowers one line. Any error drops it, because a partial route is worse than none.
     fn route(&mut self, item: &Item, is_static: bool) -> Option<Route> {
         let empty = netlink::Route::new(Network::everything(Family::V4), Vec::new());
         let mut draft = Draft {
@@ -65,19 +65,19 @@ impl Context<'_> {
             destination: None,
             default: false,
             family: None,
-            way: NextHop::default(),
+            main_hop: NextHop::default(),
         };
         let mut words = Words::of(item);
-        let mut wrong = false;
+        let mut is_invalid = false;
         while let Some(word) = words.next() {
-            wrong |= self.route_word(&mut draft, word, &mut words, is_static).is_none();
+            is_invalid |= self.route_word(&mut draft, word, &mut words, is_static).is_none();
         }
-        if wrong { None } else { self.finish_route(draft, item) }
+        if is_invalid { None } else { self.finish_route(draft, item) }
     }
 
     fn finish_route(&mut self, draft: Draft, item: &Item) -> Option<Route> {
-        let Draft { mut route, destination, default, family, way } = draft;
-        let gateways = [way.gateway, route.prefsrc].into_iter();
+        let Draft { mut route, destination, default, family, main_hop } = draft;
+        let gateways = [main_hop.gateway, route.prefsrc].into_iter();
         let mut hints = gateways.chain(route.hops.iter().map(|hop| hop.gateway)).flatten();
         let family = family
             .or(destination.or(route.source).map(|network| network.family()))
@@ -103,23 +103,24 @@ impl Context<'_> {
                 .report_to(self);
             return None;
         }
-        if family == Family::V4 && !self.is_taken_for_ipv4(&route) {
+        if family == Family::V4 && !self.is_valid_ipv4_route(&route) {
             return None;
         }
-        // With several ways, each has its own interface.
+        // In a multipath route, each hop needs its own interface.
         for hop in &mut route.hops {
-            hop.interface = hop.interface.take().or_else(|| way.interface.clone());
+            hop.interface = hop.interface.take().or_else(|| main_hop.interface.clone());
         }
-        let leads = way.gateway.is_some() || way.interface.is_some() || way.encap.is_some();
-        if route.hops.is_empty() && leads {
-            route.hops.push(way);
+        let has_hop =
+            main_hop.gateway.is_some() || main_hop.interface.is_some() || main_hop.encap.is_some();
+        if route.hops.is_empty() && has_hop {
+            route.hops.push(main_hop);
         }
         Some(route)
     }
 
-    /// Whether Keepalived gets this IPv4 route into the kernel. A line that has never had an effect must not get one
-    /// here: `192.0.2.9/24 via 192.0.2.1` would send all that is for the neighbours to the router.
-    fn is_taken_for_ipv4(&mut self, route: &Route) -> bool {
+    /// Whether Keepalived succeeds in installing this IPv4 route. A line that has never had an effect must not get one
+    /// here: `192.0.2.9/24 via 192.0.2.1` would send all local traffic to the router.
+    fn is_valid_ipv4_route(&mut self, route: &Route) -> bool {
         let (written, network) = (route.destination, route.destination.masked());
         let diagnostic = if route.source.is_some() {
             Language::BadSyntax
@@ -140,7 +141,8 @@ impl Context<'_> {
         false
     }
 
-    /// A gateway or a source. With a mask Keepalived leaves the route out, though it reads over one elsewhere.
+    /// Parses a gateway or source address. Keepalived drops the route if it has a mask, though it ignores masks
+    /// elsewhere.
     fn route_address(&mut self, token: &Token, what: &str) -> Option<IpAddr> {
         let address = literal::address(token);
         if address.is_none() {
@@ -181,7 +183,7 @@ impl Context<'_> {
                 let mut hop = NextHop { weight: 1, ..NextHop::default() };
                 self.hop_option(&mut hop, keyword, word, words)?;
                 if route.hops.is_empty() {
-                    let gateway = draft.way.gateway.take();
+                    let gateway = draft.main_hop.gateway.take();
                     route.hops.push(NextHop { gateway, weight: 1, ..NextHop::default() });
                 }
                 route.hops.push(hop);
@@ -192,7 +194,7 @@ impl Context<'_> {
                 return None;
             }
             name if HOP.contains(&name) || name == "gw" => {
-                self.hop_option(&mut draft.way, keyword, word, words)?;
+                self.hop_option(&mut draft.main_hop, keyword, word, words)?;
             }
             _ => return self.route_value(draft, keyword, word, words, is_static),
         }
@@ -297,7 +299,7 @@ impl Context<'_> {
     }
 
     fn route_destination(&mut self, draft: &mut Draft, word: &Token) -> Option<()> {
-        // `default 0.0.0.0/0` says the same twice.
+        // `default 0.0.0.0/0` is redundant, but valid.
         let is_everything = parse_network(word).is_ok_and(|(network, _)| network.prefix == 0);
         if draft.destination.is_some() || draft.default && !is_everything {
             self.unknown_option(word, BlockId::RouteOptions, "a route");
@@ -311,7 +313,7 @@ impl Context<'_> {
         Some(())
     }
 
-    /// A network; a missing prefix is a host.
+    /// Parses a network. Without a prefix length it is a host.
     fn route_network(&mut self, token: &Token) -> Option<Network> {
         match parse_network(token) {
             Ok((network, _)) => Some(network),
@@ -343,10 +345,10 @@ impl Context<'_> {
             return None;
         };
         let value = number.micros.saturating_mul(factor) / 1_000_000;
-        let (least, most) = (200 * scale, 120_000 * scale);
-        let used = value.clamp(least, most);
+        let (min, max) = (200 * scale, 120_000 * scale);
+        let used = value.clamp(min, max);
         if used != value {
-            let means = if value < least { "less than 200ms" } else { "more than 120s" };
+            let means = if value < min { "less than 200ms" } else { "more than 120s" };
             Language::OutOfRange
                 .warning(format!("`{what} {}` is {means}", &**token))
                 .at(token.span, format!("{} ms is used", used / scale))
@@ -372,23 +374,23 @@ impl Context<'_> {
 
     fn nexthop(&mut self, words: &mut Words<'_>, line: Span) -> Option<NextHop> {
         let mut hop = NextHop { weight: 1, ..NextHop::default() };
-        let mut wrong = false;
+        let mut is_invalid = false;
         while let Some(word) = words.peek().filter(|word| HOP.contains(&&***word)) {
             words.next();
             let keyword = self.option(BlockId::RouteOptions, word)?;
-            wrong |= self.hop_option(&mut hop, keyword, word, words).is_none();
+            is_invalid |= self.hop_option(&mut hop, keyword, word, words).is_none();
         }
-        if hop.gateway.is_none() && hop.interface.is_none() && !wrong {
+        if hop.gateway.is_none() && hop.interface.is_none() && !is_invalid {
             Language::BadSyntax
                 .error("a nexthop needs `via` or `dev`")
                 .at(line, "ignored")
                 .report_to(self);
             return None;
         }
-        (!wrong).then_some(hop)
+        (!is_invalid).then_some(hop)
     }
 
-    /// As in Keepalived, nothing but further hops counts behind a hop.
+    /// As in Keepalived, only further hops may follow a hop.
     fn skip_trailing(&mut self, words: &mut Words<'_>) {
         let Some(word) = words.peek().filter(|it| it.as_str() != "nexthop") else { return };
         words.for_each(drop);
@@ -400,7 +402,7 @@ impl Context<'_> {
             .report_to(self);
     }
 
-    /// An option of a way: the route's only one, or a `nexthop`.
+    /// Parses an option of the route's only hop, or of a `nexthop`.
     fn hop_option(
         &mut self,
         hop: &mut NextHop,
@@ -412,7 +414,7 @@ impl Context<'_> {
             "onlink" => hop.onlink = true,
             "encap" => hop.encap = Some(self.encap(words, word)?),
             "via" | "gw" | "or" => {
-                // The address says it too.
+                // The address implies the family.
                 let _ = words.take("inet6").or_else(|| words.take("inet"));
                 let value = self.option_value(words, keyword, word)?;
                 hop.gateway = Some(self.route_address(value, keyword.name)?);

@@ -9,7 +9,7 @@ use probe::Target;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::balancer::Title;
-use super::context::{Context, plain};
+use super::context::{Context, value_of};
 use super::literal;
 use crate::checker::CheckSettings;
 use crate::diagnostic::{IntoDiagnostic, Language};
@@ -19,38 +19,38 @@ use crate::model::checker::Checker;
 use crate::model::{NotCompared, Ssl, VirtualServer};
 use crate::tree::{Item, Token};
 
-/// What the real servers of a virtual server, and their checks, begin as copies of.
+/// The settings that the real servers of a virtual server, and their checks, inherit.
 pub(super) struct ServerDefaults<'a> {
     pub(super) server: RealServer,
     pub(super) checks: CheckSettings,
     pub(super) ssl: Option<&'a Ssl>,
 }
 
-/// The real servers of a virtual server so far.
+/// The real servers of a virtual server that have been read so far.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// With the ports that are written.
+    /// By configured port.
     written: FxHashSet<(Host, u16)>,
-    /// With the ports that clients come to: their places in [`VirtualServer::real_servers`].
-    places: FxHashMap<(Host, u16), usize>,
+    /// The index in [`VirtualServer::real_servers`], by effective port.
+    indices: FxHashMap<(Host, u16), usize>,
 }
 
-/// What is used of a `real_server` block.
+/// How much of a `real_server` block is used.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Use {
     Whole,
-    /// It is the server at this place with another port, which only NAT tells apart: that needs the checks of both.
+    /// The block repeats the server at this index with another port, which only NAT distinguishes. That server gets its
+    /// checks.
     ChecksFor(usize),
     Nothing,
 }
 
 impl Context<'_> {
-    /// A `real_server` block. `place`: what stands in front of it, if that can be used; `seen`: the
-    /// servers above it.
+    /// Lowers a `real_server` block. `endpoint`: its host and port, if valid; `seen`: the servers above it.
     pub(super) fn real_server(
         &mut self,
         block: &Item,
-        place: Option<(Host, u16)>,
+        endpoint: Option<(Host, u16)>,
         vs: &mut VirtualServer,
         defaults: &ServerDefaults<'_>,
         seen: &mut Seen,
@@ -72,23 +72,23 @@ impl Context<'_> {
         }
         server.alpha = settings.alpha;
         server.virtualhost.clone_from(&settings.virtualhost);
-        let (used, written) = match place {
+        let (used, written) = match endpoint {
             None => (Use::Nothing, 0),
             Some((host, port)) => {
                 (server.host, server.port) = (host, port);
-                (self.settle_server(&mut server, vs, seen), port)
+                (self.resolve_server(&mut server, vs, seen), port)
             }
         };
-        // Checks go where the line says, also if clients come to another port.
-        let looked_at = if written == server.port { 0 } else { written };
-        if looked_at != 0 {
-            server.other_ports.get_or_insert_default().written = [looked_at].into();
+        // Checks use the configured port, even if clients use another.
+        let check_port = if written == server.port { 0 } else { written };
+        if check_port != 0 {
+            server.other_ports.get_or_insert_default().written = [check_port].into();
         }
         let mut checkers = Vec::with_capacity(checks.len());
         for (item, check) in checks {
-            let read = self.checker(item, check, &settings, looked_at, defaults.ssl);
+            let read = self.checker(item, check, &settings, check_port, defaults.ssl);
             let Some((mut checker, timeout)) = read else { continue };
-            if self.lacks_link(checker.kind.targets(), &server.host, item.line_span) {
+            if self.lacks_interface(checker.kind.targets(), &server.host, item.line_span) {
                 continue;
             }
             self.bind_family(checker.kind.targets(), &server.host, item.line_span);
@@ -110,9 +110,8 @@ impl Context<'_> {
         (used == Use::Whole).then_some(server)
     }
 
-    /// Whether a check goes to a link-local address and names no interface. It could only fail, and Keepalived
-    /// leaves it out.
-    fn lacks_link(&mut self, targets: &[Target], host: &Host, at: Span) -> bool {
+    /// Whether a check targets a link-local address without an interface. It could only fail, and Keepalived drops it.
+    fn lacks_interface(&mut self, targets: &[Target], host: &Host, at: Span) -> bool {
         let is_on_link = |to| matches!(to, IpAddr::V6(ip) if ip.is_unicast_link_local());
         let unbound = targets.iter().filter(|target| target.interface.is_none());
         let Some(to) = unbound.filter_map(|it| destination(it, host)).find(|to| is_on_link(*to))
@@ -126,13 +125,13 @@ impl Context<'_> {
         true
     }
 
-    /// Tells of a `bindto` from which nothing can be sent to where a check goes.
+    /// Reports a `bindto` address whose family differs from that of the check's target.
     fn bind_family(&mut self, targets: &[Target], host: &Host, at: Span) {
         for target in targets {
             let Some(to) = destination(target, host) else { continue };
-            if let Some(ours) = target.bind_address.filter(|it| it.is_ipv4() != to.is_ipv4()) {
+            if let Some(source) = target.bind_address.filter(|it| it.is_ipv4() != to.is_ipv4()) {
                 Language::FamilyMismatch
-                    .error(format!("`bindto {ours}` and {to} have different address families"))
+                    .error(format!("`bindto {source}` and {to} have different address families"))
                     .at(at, "this check runs without it")
                     .report_to(self);
             }
@@ -140,14 +139,14 @@ impl Context<'_> {
     }
 
     /// `IP [PORT]` or `NAME [PORT]`.
-    pub(super) fn place(&mut self, words: &[Token]) -> Option<(Host, u16)> {
+    pub(super) fn server_endpoint(&mut self, words: &[Token]) -> Option<(Host, u16)> {
         let first = words.first()?;
         if let Some(ip) = literal::address(first) {
-            return self.endpoint_at(ip, words).map(|a| (Host::Address(a.ip()), a.port()));
+            return self.socket_address_of(ip, words).map(|a| (Host::Address(a.ip()), a.port()));
         }
         if !is_host_name(first) {
             let (ip, _) = self.ip_token(first, "the address", &[4, 6])?;
-            return self.endpoint_at(ip, words).map(|a| (Host::Address(a.ip()), a.port()));
+            return self.socket_address_of(ip, words).map(|a| (Host::Address(a.ip()), a.port()));
         }
         let port = match words.get(1) {
             None => 0,
@@ -156,10 +155,10 @@ impl Context<'_> {
         Some((Host::Name(first.trim_end_matches('.').to_ascii_lowercase().into()), port))
     }
 
-    /// Of a word that is no number the digits in front count, as in Keepalived: `abc` is 0. Who
-    /// wrote it did not mean the default.
+    /// Parses a weight. As in Keepalived, a word that is not a number yields its leading digits, not the default: `abc`
+    /// is 0.
     fn server_weight(&mut self, item: &Item, keyword: &Keyword) -> Option<u32> {
-        let read = plain(self.number(item, keyword));
+        let read = value_of(self.number(item, keyword));
         let word = item.args.first().filter(|word| read.is_none() && !word.starts_with('-'));
         let Some(word) = word else { return read };
         match literal::leading_digits(word) {
@@ -171,8 +170,8 @@ impl Context<'_> {
 
     // ── Rules across settings ─────────────────────────────────────────────────────────────────
 
-    /// What a real server and its virtual server say together.
-    fn settle_server(
+    /// Applies the rules that span a real server and its virtual server.
+    fn resolve_server(
         &mut self,
         server: &mut RealServer,
         vs: &VirtualServer,
@@ -196,9 +195,9 @@ impl Context<'_> {
         }
         let is_new = seen.written.insert((server.host.clone(), server.port));
         server.port = self.server_port(server, &vs.service);
-        let first = match seen.places.entry((server.host.clone(), server.port)) {
-            Entry::Vacant(place) => {
-                place.insert(vs.real_servers.len());
+        let first = match seen.indices.entry((server.host.clone(), server.port)) {
+            Entry::Vacant(endpoint) => {
+                endpoint.insert(vs.real_servers.len());
                 return Use::Whole;
             }
             Entry::Occupied(first) => *first.get(),
@@ -222,7 +221,7 @@ impl Context<'_> {
             Service::FwMark(_) if !nat => 0,
             Service::FwMark(_) | Service::Group(_) => return server.port,
         };
-        // The SRV records of a name that begins with an underscore say the port.
+        // A name that starts with an underscore gets its port from SRV records.
         let srv = matches!(&server.host, Host::Name(name) if name.starts_with('_'));
         if server.port == port || server.port == 0 {
             return if srv && nat { 0 } else { port };
@@ -244,7 +243,7 @@ impl Context<'_> {
     }
 }
 
-/// Where a check of this server goes, unless that depends on a name.
+/// The address that a check of this server connects to, unless it depends on a DNS name.
 fn destination(target: &Target, host: &Host) -> Option<IpAddr> {
     match (target.to.ip(), host) {
         (to, _) if !to.is_unspecified() => Some(to),
@@ -253,8 +252,8 @@ fn destination(target: &Target, host: &Host) -> Option<IpAddr> {
     }
 }
 
-/// Whether a word is a DNS name, and not an address with a slip in it: RFC 1123 §2.1, with an
-/// underscore in front of the labels of SRV records (RFC 2782), and inside labels, as Docker makes them.
+/// Whether a word is a DNS name rather than a mistyped address. Follows RFC 1123 §2.1, but allows underscores at the
+/// start of SRV labels (RFC 2782), and inside labels, as in Docker's names.
 fn is_host_name(word: &str) -> bool {
     let name = word.strip_suffix('.').unwrap_or(word);
     let label = |label: &str| {

@@ -28,7 +28,7 @@ impl Context<'_> {
             entries.push(entry);
         }
         if entries.is_empty() {
-            // A generated file may have one for a while: no reason to refuse a reload.
+            // Only a warning: a generated file may briefly have an empty group, and that must not block a reload.
             Language::Incomplete
                 .warning(format!("`virtual_server_group {name}` has no members"))
                 .at(name.span, "not used, nor is a virtual server that has only this group")
@@ -60,7 +60,7 @@ impl Context<'_> {
 
     /// `IP`, `IP-LAST`, `IP-IP` or `IP/PREFIX`.
     fn address_range(&mut self, token: &Token) -> Option<(IpAddr, IpAddr)> {
-        let wrong = |cx: &mut Self, why: &str| {
+        let invalid = |cx: &mut Self, why: &str| {
             Language::BadAddress
                 .error(format!("`{}` is not an address range: {why}", &**token))
                 .naming(token.as_str())
@@ -73,42 +73,42 @@ impl Context<'_> {
         }
         if token.contains('/') {
             let Ok((net, _)) = parse_network(token) else {
-                return wrong(self, "expected IP/PREFIX");
+                return invalid(self, "expected IP/PREFIX");
             };
             let bits: u8 = if net.address.is_ipv4() { 32 } else { 128 };
             let host = u128::MAX.checked_shr(128 - u32::from(bits - net.prefix)).unwrap_or(0);
             let number = as_number(net.address);
             if number & host != 0 {
-                return wrong(self, "host bits are set");
+                return invalid(self, "host bits are set");
             }
-            return Some((net.address, like(net.address, number | host)));
+            return Some((net.address, with_family_of(net.address, number | host)));
         }
         let Some((first, last)) = token.split_once('-') else {
             self.bad_address(token, "virtual_server_group");
             return None;
         };
         let Ok(start) = first.parse::<IpAddr>() else {
-            return wrong(self, "it does not start with an address");
+            return invalid(self, "it does not start with an address");
         };
         let end = match last.parse::<IpAddr>() {
-            // Keepalived takes a range of one address in this form only.
+            // Keepalived accepts a single-address range only in this form.
             Ok(end) if end == start => return Some((start, end)),
             Ok(end) if end.is_ipv4() == start.is_ipv4() => end,
-            Ok(_) => return wrong(self, "IPv4 and IPv6 are mixed"),
+            Ok(_) => return invalid(self, "IPv4 and IPv6 are mixed"),
             // Only the last part: decimal for IPv4, hexadecimal for IPv6.
             Err(_) => {
-                let (part, most) = match start {
+                let (part, max) = match start {
                     IpAddr::V4(_) => (unsigned(last).map(u128::from), 0xff),
                     IpAddr::V6(_) => (u128::from_str_radix(last, 16).ok(), 0xffff),
                 };
-                let Some(part) = part.filter(|p| *p <= most) else {
-                    return wrong(self, "its end is too large or not a number");
+                let Some(part) = part.filter(|p| *p <= max) else {
+                    return invalid(self, "its end is too large or not a number");
                 };
-                like(start, as_number(start) & !most | part)
+                with_family_of(start, as_number(start) & !max | part)
             }
         };
         if as_number(end) <= as_number(start) {
-            return wrong(self, "its end is not above its start");
+            return invalid(self, "its end is not above its start");
         }
         Some((start, end))
     }
@@ -121,15 +121,15 @@ fn as_number(ip: IpAddr) -> u128 {
     }
 }
 
-/// The number as an address of the same family.
-fn like(ip: IpAddr, number: u128) -> IpAddr {
+/// Converts a number to an address of the family of `ip`.
+fn with_family_of(ip: IpAddr, number: u128) -> IpAddr {
     match ip {
         IpAddr::V4(_) => IpAddr::V4(((number & u128::from(u32::MAX)) as u32).into()),
         IpAddr::V6(_) => IpAddr::V6(number.into()),
     }
 }
 
-/// The family that a group says it is of.
+/// The family of the first entry that has one.
 pub(super) fn family(group: &VirtualServerGroup) -> Option<Family> {
     group.entries.iter().find_map(family_of_entry)
 }
@@ -141,7 +141,7 @@ fn family_of_entry(entry: &GroupEntry) -> Option<Family> {
     }
 }
 
-/// Members of a group that no server of this service can serve.
+/// Reports members of a group that no server of this service can serve.
 fn check_families(cx: &mut Context<'_>, vs: &VirtualServer, group: &VirtualServerGroup) {
     let mut families = group.entries.iter().filter_map(family_of_entry);
     if let Some(other) = families.find(|it| *it != vs.family)
@@ -159,7 +159,7 @@ fn check_families(cx: &mut Context<'_>, vs: &VirtualServer, group: &VirtualServe
     }
 }
 
-/// A service has the family of its group, also of one below it, unless its servers can serve only the other.
+/// Gives a service the family of its group, even if the group is defined later, unless its servers fix the family.
 fn inherit_family(vs: &mut VirtualServer, groups: &FxHashMap<&str, &VirtualServerGroup>) {
     let Service::Group(name) = &vs.service else { return };
     let is_fixed = vs.real_servers.iter().any(|it| it.host.family().is_some() && !is_tunnel(it));
@@ -172,7 +172,7 @@ const fn is_tunnel(server: &RealServer) -> bool {
     matches!(server.forwarding, Forwarding::Tunnel(_))
 }
 
-/// A sorry server that a service, or a member of its group, cannot reach.
+/// Reports a sorry server that a service, or a member of its group, cannot reach.
 fn check_sorry_server(
     cx: &mut Context<'_>,
     vs: &VirtualServer,
@@ -181,13 +181,13 @@ fn check_sorry_server(
     let Some(sorry) = &vs.sorry_server else { return };
     let family = Family::of(&sorry.address.ip());
     let differs = |entry: &GroupEntry| family_of_entry(entry).unwrap_or(vs.family) != family;
-    let apart = match &vs.service {
+    let is_unreachable = match &vs.service {
         Service::Group(name) => {
             groups.get(&**name).is_some_and(|group| group.entries.iter().any(differs))
         }
         _ => vs.family != family,
     };
-    if apart && !matches!(sorry.forwarding, Forwarding::Tunnel(_)) {
+    if is_unreachable && !matches!(sorry.forwarding, Forwarding::Tunnel(_)) {
         Language::FamilyMismatch
             .error(format!(
                 "the sorry server is {family}, but the service has the other address family"
@@ -198,9 +198,8 @@ fn check_sorry_server(
     }
 }
 
-/// What a group and the services that name it do not agree on: groups may stand below them. Services of a
-/// group without members are left out.
-pub(super) fn settle_services(cx: &mut Context<'_>, model: &mut Model) {
+/// Checks services against their groups, which may be defined after them. Removes the services of empty groups.
+pub(super) fn resolve_services(cx: &mut Context<'_>, model: &mut Model) {
     let groups = model.virtual_server_groups.iter();
     let groups: FxHashMap<&str, _> = groups.map(|group| (&*group.name, group)).collect();
     model.virtual_servers.retain(|vs| match &vs.service {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use findings::source::Span;
 use sorting::Arrange as _;
 
-use super::context::{Context, Written, whole};
+use super::context::{Context, Written, parse_integer};
 use crate::diagnostic::{IntoDiagnostic as _, Language};
 use crate::keywords::{BlockId, Field, Keyword, Target, Value};
 use crate::model::global::BackendToken;
@@ -18,37 +18,35 @@ use crate::model::vrrp::{GarpExtra, Version};
 use crate::model::{Command, Name, Origins, ScriptUser, Secret, Weight};
 use crate::tree::{Item, Token};
 
-/// A place for the value of a keyword.
+/// A field that stores the value of a keyword.
 pub(crate) trait Slot {
-    /// Takes the value of a line, and says where it stands. A wrong one is reported, and leaves the
-    /// place as it was.
+    /// Stores the value of a line and returns its span. An invalid value is reported, and leaves the field unchanged.
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span>;
 }
 
 impl Context<'_> {
-    /// Takes the value of a line, if the keyword's row says that it goes to a place in `block`.
+    /// Stores the value of a line if the keyword maps to a field of `block`. Returns whether it does.
     pub(crate) fn fill<T: Any>(&mut self, block: &mut T, item: &Item, keyword: &Keyword) -> bool {
-        self.take(block, item, keyword).is_some()
+        self.store(block, item, keyword).is_some()
     }
 
-    /// The same. Returns where the value stands; within that, nothing if the value was wrong.
-    pub(crate) fn take<T: Any>(
+    /// Like [`Self::fill`], but returns the span of the value. The inner option is `None` if the value is invalid.
+    pub(crate) fn store<T: Any>(
         &mut self,
         block: &mut T,
         item: &Item,
         keyword: &Keyword,
     ) -> Option<Option<Span>> {
         let slot = match keyword.target {
-            Target::Global(place) => place((block as &mut dyn Any).downcast_mut()?),
-            Target::Instance(place) => place((block as &mut dyn Any).downcast_mut()?),
-            Target::Field(place) => (place.downcast_ref::<Field<T>>()?.0)(block),
+            Target::Global(field) => field((block as &mut dyn Any).downcast_mut()?),
+            Target::Instance(field) => field((block as &mut dyn Any).downcast_mut()?),
+            Target::Field(field) => (field.downcast_ref::<Field<T>>()?.0)(block),
             Target::DefaultOf(_) | Target::Lowering => return None,
         };
         Some(slot.fill(self, item, keyword))
     }
 
-    /// Reads a block into `into`. Lines whose keyword is more than a value in a place go to `rest`.
-    /// Returns where the values came from.
+    /// Reads a block into `into`, and returns the origins of the values. Lines that do not map to a field go to `rest`.
     pub(crate) fn block<T: Any>(
         &mut self,
         at: BlockId,
@@ -59,7 +57,7 @@ impl Context<'_> {
         let mut origins = Origins::default();
         for item in block.items() {
             let Some(keyword) = self.keyword_in(at, block, item) else { continue };
-            match self.take(into, item, keyword) {
+            match self.store(into, item, keyword) {
                 Some(at) => origins.written(keyword.setting(), at),
                 None => rest(self, into, item, keyword),
             }
@@ -67,8 +65,8 @@ impl Context<'_> {
         origins
     }
 
-    /// The keyword of a line of `block`, unless an earlier line counts in its place. One that is empty, or says the
-    /// default, does not.
+    /// The keyword of a line of `block`, or `None` if an earlier line takes precedence. Earlier lines that are empty or
+    /// set the default do not.
     pub(super) fn keyword_in(
         &mut self,
         at: BlockId,
@@ -88,13 +86,17 @@ impl Context<'_> {
         Some(keyword)
     }
 
-    /// For [`Self::block`]: every keyword has a place.
-    pub(crate) fn nothing_else<T>(&mut self, _: &mut T, item: &Item, keyword: &'static Keyword) {
+    /// The `rest` argument of [`Self::block`] for blocks whose keywords all map to fields.
+    pub(crate) fn reject_unhandled<T>(
+        &mut self,
+        _: &mut T,
+        item: &Item,
+        keyword: &'static Keyword,
+    ) {
         self.unhandled(keyword, item);
     }
 
-    /// The lines of a block with their keywords: those that are blocks themselves come last, because
-    /// they begin as copies of what the others say.
+    /// The lines of a block with their keywords. Nested blocks come last, because they inherit from the other lines.
     pub(crate) fn lines_before_blocks<'i>(
         &mut self,
         at: BlockId,
@@ -108,9 +110,9 @@ impl Context<'_> {
     }
 }
 
-/// A type of values that can be read from a line.
+/// A value that can be parsed from a line.
 pub(crate) trait Read: Sized {
-    /// The value, within the bounds that the keyword's row gives.
+    /// Parses the value, and checks it against the keyword's range.
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self>;
 }
 
@@ -128,14 +130,13 @@ impl<T: Read> Read for Option<T> {
     }
 }
 
-/// A value with the place where it stands.
 impl<T: Read> Read for (T, Span) {
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
         T::read(cx, item, keyword).map(|(value, span)| ((value, span), span))
     }
 }
 
-/// Names in a block, one or more per line, or a single one behind the keyword.
+/// Names in a block, one or more per line, or a single name after the keyword.
 impl Slot for Vec<Name> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let words: Vec<&Token> = match &item.block {
@@ -154,7 +155,7 @@ impl Slot for Vec<Name> {
     }
 }
 
-/// Every line adds to it.
+/// Each line appends a string.
 impl Slot for Vec<String> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let (text, span) = cx.text(item, keyword)?;
@@ -163,7 +164,7 @@ impl Slot for Vec<String> {
     }
 }
 
-/// Every line adds one: `[IP] PORT`, by default on 127.0.0.1.
+/// Each line appends an address: `[IP] PORT`, by default on 127.0.0.1.
 impl Slot for Vec<SocketAddr> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let first = cx.argument(item, keyword)?;
@@ -177,7 +178,7 @@ impl Slot for Vec<SocketAddr> {
     }
 }
 
-/// Every line adds one.
+/// Each line appends an address.
 impl Slot for Vec<IpAddr> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let token = cx.argument(item, keyword)?;
@@ -187,7 +188,7 @@ impl Slot for Vec<IpAddr> {
     }
 }
 
-/// Every line adds one.
+/// Each line appends a token file.
 impl Slot for Vec<BackendToken> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let file = cx.argument(item, keyword)?;
@@ -204,7 +205,7 @@ impl Slot for Vec<BackendToken> {
     }
 }
 
-/// Of two scripts the first counts.
+/// If the keyword is repeated, the first script applies.
 impl Slot for Option<Box<Command>> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         cx.first_command(self, item, keyword);
@@ -212,7 +213,7 @@ impl Slot for Option<Box<Command>> {
     }
 }
 
-/// Of two scripts the first counts.
+/// If the keyword is repeated, the first script applies.
 impl Slot for Option<Command> {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         cx.first_command(self, item, keyword);
@@ -220,7 +221,7 @@ impl Slot for Option<Command> {
     }
 }
 
-/// A script that is run again and again: its user has a line of its own.
+/// A periodic script, whose user is set on a separate line.
 impl Slot for Command {
     fn fill(&mut self, cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Option<Span> {
         let command = cx.bare_command(item, keyword)?;
@@ -229,7 +230,7 @@ impl Slot for Command {
     }
 }
 
-macro_rules! whole_numbers {
+macro_rules! read_integers {
     ($($type:ty),*) => {$(
         impl Read for $type {
             fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
@@ -239,7 +240,7 @@ macro_rules! whole_numbers {
     )*};
 }
 
-whole_numbers!(i8, u8, i16, u16, i32, u32, u64);
+read_integers!(i8, u8, i16, u16, i32, u32, u64);
 
 impl Read for NonZeroU8 {
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
@@ -315,7 +316,7 @@ impl Read for GarpExtra {
             cx.missing(item, keyword);
             return None;
         };
-        let token = &*cx.without_tail(token, keyword);
+        let token = &*cx.without_suffix(token, keyword);
         let (seconds, span) = cx.integer_token(token, keyword.name, 0, 86_400)?;
         Some((Self { all, period: Duration::from_secs(seconds.unsigned_abs()) }, span))
     }
@@ -340,12 +341,12 @@ impl Read for Ipv6Addr {
 /// `NUMBER [reverse | noreverse]`.
 impl Read for Weight {
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
-        let Value::Weight { most } = keyword.value else { return None };
+        let Value::Weight { max } = keyword.value else { return None };
         let token = &*cx.numeric_argument(item, keyword)?;
-        let (value, span) = match whole(token) {
-            // Keepalived adds such a weight.
-            Ok(value) if keyword.nearest => cx.weight_within((value, token.span), most),
-            _ => cx.weight_token(token, most)?,
+        let (value, span) = match parse_integer(token) {
+            // Keepalived applies an out-of-range weight here.
+            Ok(value) if keyword.nearest => cx.clamp_weight((value, token.span), max),
+            _ => cx.weight_token(token, max)?,
         };
         let mut weight = Self { value: i16::try_from(value).ok()?, reverse: false };
         for word in &item.args[1..] {
@@ -367,7 +368,7 @@ impl Read for ScriptUser {
     }
 }
 
-/// Numbers of CPUs.
+/// CPU numbers.
 impl Read for Vec<u16> {
     fn read(cx: &mut Context<'_>, item: &Item, keyword: &Keyword) -> Written<Self> {
         let first = cx.argument(item, keyword)?;

@@ -3,15 +3,15 @@
 
 use super::command::Command;
 
-/// Names up to this length are the same everywhere in the system; the kernel shortens longer ones.
-const LONGEST_NAME: usize = 14;
+/// Process names up to this length are never truncated by the kernel.
+const MAX_NAME_LEN: usize = 14;
 
-/// What such a command asks.
+/// A command that only tests whether a process is running.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LivenessCheck {
-    /// The process: letters, digits, `-` and `_`.
+    /// The process name: letters, digits, `-` and `_`.
     pub process: String,
-    /// Which program asks. Each has its own idea of a process's name.
+    /// The program of the command. Each one matches process names differently.
     pub program: Program,
 }
 
@@ -24,18 +24,17 @@ pub enum Program {
     Pidof,
     /// `pgrep`: searches for a part of the kernel's name.
     Pgrep {
-        /// `-x`: the whole name.
+        /// `-x`: match the whole name.
         exact: bool,
     },
     /// `pkill -0`: as `pgrep`, and fails for processes that it may not signal.
     Pkill {
-        /// `-x`: the whole name.
+        /// `-x`: match the whole name.
         exact: bool,
     },
 }
 
 impl Program {
-    /// The program's name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Killall => "killall",
@@ -45,22 +44,22 @@ impl Program {
         }
     }
 
-    /// Whether only processes count that the command's user may signal.
+    /// Whether it finds only processes that the command's user may signal.
     pub const fn signals(self) -> bool {
         matches!(self, Self::Killall | Self::Pkill { .. })
     }
 }
 
 impl Command {
-    /// What it asks, if it does nothing but ask whether a process runs. A shell may stand before it,
-    /// and its output may go to /dev/null.
+    /// The equivalent check, if the command only tests whether a process runs. The command may be wrapped in `sh -c`,
+    /// and may redirect its output to /dev/null.
     pub fn liveness_check(&self) -> Option<LivenessCheck> {
         let words: Vec<&str> = self.words.iter().map(String::as_str).collect();
         let [shell, "-c", line] = words[..] else { return check(&words) };
         let line: Vec<&str> = line.split_ascii_whitespace().collect();
         match system_program(shell)? {
             "bash" => check(&without_redirections(&line, true)),
-            // There `&>` means: in the background, so that it always succeeds.
+            // In these shells `&>` runs the command in the background, so it always succeeds.
             "sh" | "dash" => check(&without_redirections(&line, false)),
             _ => None,
         }
@@ -70,8 +69,8 @@ impl Command {
 fn check(words: &[&str]) -> Option<LivenessCheck> {
     let (program, args) = words.split_first()?;
     let program = system_program(program)?;
-    // Without a shell, `> /dev/null` are more names. For `pidof` one of them is enough, and no process
-    // has these; all others fail.
+    // Without a shell, `>` and `/dev/null` are further process names. That is harmless for `pidof`, which needs only
+    // one name to match; the other programs fail.
     let quiet = if program == "pidof" { without_redirections(args, true) } else { args.to_vec() };
     let (process, options) = quiet.split_last()?;
     let has = |option| options.contains(&option);
@@ -85,13 +84,13 @@ fn check(words: &[&str]) -> Option<LivenessCheck> {
         _ => return None,
     };
     let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
-    let is_name = (1..=LONGEST_NAME).contains(&process.len())
+    let is_name = (1..=MAX_NAME_LEN).contains(&process.len())
         && !process.starts_with('-')
         && process.chars().all(plain);
     is_name.then(|| LivenessCheck { process: (*process).to_owned(), program })
 }
 
-/// The name of a program that the system brings; `None` for a path where others put theirs.
+/// The name of a system program; `None` for a path outside the system directories.
 fn system_program(path: &str) -> Option<&str> {
     match path.rsplit_once('/') {
         None => Some(path),
@@ -100,18 +99,18 @@ fn system_program(path: &str) -> Option<&str> {
     }
 }
 
-/// Leaves out what sends output to /dev/null. `bash`: `&>` does too.
+/// Removes redirections to /dev/null. If `bash` is set, that includes `&>`.
 fn without_redirections<'a>(words: &[&'a str], bash: bool) -> Vec<&'a str> {
-    let silences = |operator: &str| {
+    let is_redirection = |operator: &str| {
         matches!(operator, ">" | "1>" | "2>" | ">>") || bash && matches!(operator, "&>" | ">&")
     };
     let mut left = Vec::new();
     let mut words = words.iter().copied().peekable();
     while let Some(word) = words.next() {
-        if silences(word) && words.next_if_eq(&"/dev/null").is_some() {
+        if is_redirection(word) && words.next_if_eq(&"/dev/null").is_some() {
             continue;
         }
-        if word != "2>&1" && !word.strip_suffix("/dev/null").is_some_and(silences) {
+        if word != "2>&1" && !word.strip_suffix("/dev/null").is_some_and(is_redirection) {
             left.push(word);
         }
     }
@@ -124,14 +123,14 @@ mod tests {
 
     use super::*;
 
-    fn asks(words: &[&str]) -> Option<String> {
+    fn recognised(words: &[&str]) -> Option<String> {
         let words = words.iter().map(|word| (*word).to_owned()).collect();
         let check = Command { words, user: None, span: Span::NOWHERE }.liveness_check()?;
         Some(format!("{:?} {}", check.program, check.process))
     }
 
     #[test]
-    fn commands_that_only_ask_are_known() {
+    fn pure_liveness_commands_are_recognised() {
         for (line, expected) in [
             ("killall -0 haproxy", "Killall haproxy"),
             ("/usr/bin/killall -q -0 haproxy", "Killall haproxy"),
@@ -141,19 +140,23 @@ mod tests {
             ("pkill -0 -x haproxy", "Pkill { exact: true } haproxy"),
         ] {
             let words: Vec<&str> = line.split(' ').collect();
-            assert_eq!(asks(&words).as_deref(), Some(expected), "{line}");
+            assert_eq!(recognised(&words).as_deref(), Some(expected), "{line}");
         }
         for (shell, line) in [
             ("/bin/sh", "killall -0 haproxy >/dev/null 2>&1"),
             ("/bin/bash", "killall -0 haproxy &> /dev/null"),
             ("bash", "/usr/bin/killall -0 haproxy 2>/dev/null"),
         ] {
-            assert_eq!(asks(&[shell, "-c", line]).as_deref(), Some("Killall haproxy"), "{line}");
+            assert_eq!(
+                recognised(&[shell, "-c", line]).as_deref(),
+                Some("Killall haproxy"),
+                "{line}"
+            );
         }
     }
 
     #[test]
-    fn whatever_does_more_is_run() {
+    fn other_commands_are_not_recognised() {
         for line in [
             "killall haproxy",
             "killall -9 haproxy",
@@ -174,7 +177,7 @@ mod tests {
             "sh killall -0 haproxy",
         ] {
             let words: Vec<&str> = line.split(' ').collect();
-            assert_eq!(asks(&words), None, "{line}");
+            assert_eq!(recognised(&words), None, "{line}");
         }
         for line in [
             "killall -0 haproxy &> /dev/null",
@@ -184,7 +187,7 @@ mod tests {
             "killall -0 $NAME",
             "! killall -0 haproxy",
         ] {
-            assert_eq!(asks(&["/bin/sh", "-c", line]), None, "{line}");
+            assert_eq!(recognised(&["/bin/sh", "-c", line]), None, "{line}");
         }
     }
 }

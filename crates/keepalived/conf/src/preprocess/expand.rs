@@ -6,16 +6,16 @@ use std::sync::Arc;
 use findings::source::{Expander, TrailId};
 
 use super::line::Line;
-use super::{Body, Frame, LONGEST_EXPANDED, MOST_EXPANSIONS_DEEP, Preprocessor, define, is_space};
+use super::{Body, Frame, MAX_EXPANDED_LINE, MAX_EXPANSION_DEPTH, Preprocessor, define, is_space};
 use crate::diagnostic::{IntoDiagnostic, Preprocess};
 
 /// How expansion ended.
 pub(super) enum Expanded {
     /// Nothing is left to expand.
     Done,
-    /// The line starts differently now: perhaps it is a condition, a sequence or an include.
+    /// The start of the line has changed, so it may now be a condition, a sequence or an include.
     HeadChanged,
-    /// The budget is spent.
+    /// The budget is exhausted.
     Stopped,
 }
 
@@ -24,7 +24,7 @@ impl Preprocessor<'_> {
         self.expand_from(line, 0)
     }
 
-    /// Replaces every `$NAME` and `${NAME}` from byte `from` on, what they expand to included.
+    /// Recursively replaces every `$NAME` and `${NAME}` from byte `from` on.
     pub(super) fn expand_from(&mut self, line: &mut Line, from: usize) -> Expanded {
         let mut at = from;
         while let Some(found) = line.text().get(at..).and_then(|rest| rest.find('$')) {
@@ -86,11 +86,11 @@ impl Preprocessor<'_> {
                     if lines.len() > 1 {
                         self.frames.push(Frame::Lines { lines, at: 1, trail });
                     }
-                    if line.text().len() > LONGEST_EXPANDED {
+                    if line.text().len() > MAX_EXPANDED_LINE {
                         self.stop();
                         return Expanded::Stopped;
                     }
-                    // What a line starts with decides what it is.
+                    // The start of a line determines its kind.
                     let head = &line.text()[..at.min(line.text().len())];
                     if from == 0 && head.trim_start_matches(is_space).is_empty() {
                         return Expanded::HeadChanged;
@@ -102,19 +102,19 @@ impl Preprocessor<'_> {
         Expanded::Done
     }
 
-    /// Whether `trail` goes through the definition `name`, or is too deep to go on.
+    /// Whether `trail` passes through the definition `name`, or exceeds the depth limit.
     fn recursive(&self, trail: TrailId, name: &str) -> bool {
         let mut next = trail;
-        let mut deep = 0;
-        while let Some(step) = self.sources.expansion(next).filter(|_| deep <= MOST_EXPANSIONS_DEEP)
+        let mut depth = 0;
+        while let Some(step) = self.sources.expansion(next).filter(|_| depth <= MAX_EXPANSION_DEPTH)
         {
             if matches!(&step.expander, Expander::Definition(outer) if **outer == *name) {
                 return true;
             }
             next = step.used_at.trail;
-            deep += 1;
+            depth += 1;
         }
-        deep > MOST_EXPANSIONS_DEEP
+        depth > MAX_EXPANSION_DEPTH
     }
 
     /// The value of a predefined name; `None` when there is no such name.
@@ -130,10 +130,10 @@ impl Preprocessor<'_> {
             ("_ENV", [variable]) => self.files.variable(variable)?,
             ("_RANDOM", limits) => {
                 let parsed: Option<Vec<u32>> = limits.iter().map(|n| n.parse().ok()).collect();
-                let (least, most) = match parsed.as_deref() {
+                let (min, max) = match parsed.as_deref() {
                     Some([]) => (0, 32_767),
-                    Some(&[least]) if least <= 32_767 => (least, 32_767),
-                    Some(&[least, most]) if least <= most => (least, most),
+                    Some(&[min]) if min <= 32_767 => (min, 32_767),
+                    Some(&[min, max]) if min <= max => (min, max),
                     _ => {
                         let span = line.span(reference.range.clone(), &self.sources);
                         Preprocess::RandomRange.error("not a range of numbers")
@@ -142,14 +142,14 @@ impl Preprocessor<'_> {
                         return None;
                     }
                 };
-                let size = u64::from(most - least) + 1;
-                (u64::from(least) + self.random() % size).to_string()
+                let size = u64::from(max - min) + 1;
+                (u64::from(min) + self.random() % size).to_string()
             }
             _ => return None,
         })
     }
 
-    /// The next number of splitmix64: chance comes from the seed in the options alone.
+    /// The next number of splitmix64. The sequence depends only on the seed in the options.
     fn random(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.random;
@@ -159,8 +159,8 @@ impl Preprocessor<'_> {
     }
 }
 
-/// Where a reference starts whose name reaches to the end of `before`, and goes on with what has just been
-/// put there: `${ADDRESS_${i}}`.
+/// The start of an enclosing reference whose name extends to the end of `before` and continues with the text just
+/// substituted, as in `${ADDRESS_${i}}`.
 fn outer_reference(line: &Line, before: Range<usize>) -> Option<usize> {
     let (front, name) = line.text()[before.clone()].rsplit_once('$')?;
     let name = name.strip_prefix('{').unwrap_or(name);

@@ -10,13 +10,13 @@ use textfile::NulByte;
 
 use super::line::Line;
 use super::{
-    Frame, LONGEST_LINE, MAX_LINE, Preprocessor, budget, comment, define, is_space, is_space_byte,
-    tidy,
+    Frame, KEEPALIVED_MAX_LINE, MAX_LINE, Preprocessor, budget, comment, define, is_space,
+    is_space_byte, normalise,
 };
 use crate::bytes;
 use crate::diagnostic::{self, IntoDiagnostic, Preprocess, Syntax};
 
-/// What a byte is in a line that the preprocessor leaves alone, but for its comment.
+/// The class of a byte in the fast path, which handles lines that only need their comment removed.
 #[derive(Clone, Copy)]
 enum Class {
     Word,
@@ -25,8 +25,8 @@ enum Class {
     Close,
     Newline,
     Comment,
-    /// It means something to the preprocessor or the lexer, or is not ASCII.
-    Sign,
+    /// Significant to the preprocessor or the lexer, or not ASCII.
+    Special,
 }
 
 const CLASSES: [Class; 256] = {
@@ -38,7 +38,7 @@ const CLASSES: [Class; 256] = {
             b'{' => Class::Open,
             b'}' => Class::Close,
             b'#' | b'!' => Class::Comment,
-            b'"' | b'\'' | b'\\' | b'$' | 0x80.. => Class::Sign,
+            b'"' | b'\'' | b'\\' | b'$' | 0x80.. => Class::Special,
             b if is_space_byte(b) => Class::Space,
             _ => Class::Word,
         };
@@ -47,18 +47,17 @@ const CLASSES: [Class; 256] = {
     classes
 };
 
-/// What a piece of a plain line is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Is {
+pub(crate) enum PieceKind {
     Word,
     Open,
     Close,
 }
 
-/// A piece of a line that stands in its file as it counts.
+/// A word or brace of a line that needs no preprocessing.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Plain {
-    pub(crate) is: Is,
+pub(crate) struct PlainPiece {
+    pub(crate) kind: PieceKind,
     /// Its first byte in the file.
     pub(crate) start: u32,
     /// One past its last byte.
@@ -72,7 +71,7 @@ impl Preprocessor<'_> {
             Err(nul) => return self.refuse_file(path, &nul, included_from),
         };
         drop(raw);
-        let (text, wrong) = match String::from_utf8(bytes) {
+        let (text, invalid_at) = match String::from_utf8(bytes) {
             Ok(text) => (text, None),
             Err(error) => {
                 let at = error.utf8_error().valid_up_to();
@@ -81,8 +80,8 @@ impl Preprocessor<'_> {
         };
         let id = self.sources.add_file(path, text, included_from);
         let text = self.sources.shared_text(id);
-        if let Some(at) = wrong {
-            let span = Span::new(id, offset(at), offset(at + bytes::STAND_IN_LENGTH));
+        if let Some(at) = invalid_at {
+            let span = Span::new(id, offset(at), offset(at + bytes::SUBSTITUTE_LENGTH));
             Syntax::NotUtf8
                 .warning("the file is not UTF-8 text")
                 .unnoticed()
@@ -90,14 +89,14 @@ impl Preprocessor<'_> {
                 .help("save the file as UTF-8; this changes any password that contains such bytes")
                 .report_to(self);
         }
-        let whole = self.files.current_dir().join(path);
-        let directory = whole.parent().unwrap_or(Path::new("/"));
-        let directory = Rc::from(tidy(directory));
-        let is_again = !self.opened.insert(tidy(&whole));
-        let work = if is_again { budget::BYTE_AGAIN * text.len() } else { 0 };
+        let absolute = self.files.current_dir().join(path);
+        let directory = absolute.parent().unwrap_or(Path::new("/"));
+        let directory = Rc::from(normalise(directory));
+        let is_reread = !self.opened.insert(normalise(&absolute));
+        let work = if is_reread { budget::REREAD_BYTE * text.len() } else { 0 };
         if self.spend(work) {
             let checks_before = self.checks;
-            self.frames.push(Frame::File { id, text, at: 0, directory, checks_before, is_again });
+            self.frames.push(Frame::File { id, text, at: 0, directory, checks_before, is_reread });
         }
     }
 
@@ -113,11 +112,11 @@ impl Preprocessor<'_> {
             .report_to(self);
     }
 
-    /// Takes the next line of a file, cut into pieces, if it is one that no stage does anything with,
-    /// as nearly all lines of a large file are. `None`: nothing was taken, and the stages have to
-    /// look.
-    pub(crate) fn plain_line(&mut self, pieces: &mut Vec<Plain>) -> Option<FileId> {
-        let Some(Frame::File { id, text, at, is_again: false, .. }) = self.frames.last_mut() else {
+    /// The fast path: consumes and splits the next line of a file if it needs no preprocessing, like nearly all lines
+    /// of a large file. `None`: nothing was consumed, and the line needs the full preprocessor.
+    pub(crate) fn plain_line(&mut self, pieces: &mut Vec<PlainPiece>) -> Option<FileId> {
+        let Some(Frame::File { id, text, at, is_reread: false, .. }) = self.frames.last_mut()
+        else {
             return None;
         };
         self.budget.applies = false;
@@ -125,24 +124,24 @@ impl Preprocessor<'_> {
         loop {
             pieces.clear();
             let mut end = *at;
-            // A last line without a newline is for the others as well.
+            // A last line without a newline also takes the slow path.
             loop {
                 let byte = *bytes.get(end)?;
                 let start = end;
                 end += 1;
-                let is = match CLASSES[usize::from(byte)] {
+                let kind = match CLASSES[usize::from(byte)] {
                     Class::Word => {
                         let word = |b: &u8| matches!(CLASSES[usize::from(*b)], Class::Word);
                         while bytes.get(end).is_some_and(word) {
                             end += 1;
                         }
-                        Is::Word
+                        PieceKind::Word
                     }
                     Class::Space => continue,
                     // It may open a template.
                     Class::Open if matches!(bytes.get(end), Some(b'{' | b'%')) => return None,
-                    Class::Open => Is::Open,
-                    Class::Close => Is::Close,
+                    Class::Open => PieceKind::Open,
+                    Class::Close => PieceKind::Close,
                     Class::Newline => break,
                     Class::Comment => {
                         let glued = start > *at && !bytes[start - 1].is_ascii_whitespace();
@@ -154,20 +153,20 @@ impl Preprocessor<'_> {
                         }
                         break;
                     }
-                    Class::Sign => return None,
+                    Class::Special => return None,
                 };
-                if end - *at > LONGEST_LINE {
+                if end - *at > KEEPALIVED_MAX_LINE {
                     return None;
                 }
-                pieces.push(Plain { is, start: offset(start), end: offset(end) });
+                pieces.push(PlainPiece { kind, start: offset(start), end: offset(end) });
             }
-            if end - 1 - *at > LONGEST_LINE {
+            if end - 1 - *at > KEEPALIVED_MAX_LINE {
                 return None;
             }
-            // Behind a brace a line begins anew.
-            let mut leads = true;
+            // The text after a brace counts as a new line.
+            let mut starts_line = true;
             for piece in &*pieces {
-                if std::mem::replace(&mut leads, piece.is != Is::Word) {
+                if std::mem::replace(&mut starts_line, piece.kind != PieceKind::Word) {
                     match &bytes[piece.start as usize..] {
                         [b'@' | b'~', ..] => return None,
                         [b'i', rest @ ..] if rest.starts_with(b"nclude") => return None,
@@ -182,18 +181,18 @@ impl Preprocessor<'_> {
         }
     }
 
-    /// Takes the next raw line, comments off, from the innermost frame.
+    /// Takes the next raw line, without its comment, from the innermost frame.
     pub(super) fn fetch(&mut self, out: &mut Line) -> bool {
         out.clear();
         loop {
             match self.frames.last_mut() {
                 None => return false,
-                Some(&mut Frame::File { checks_before, is_again, .. }) => {
-                    self.budget.applies = is_again;
+                Some(&mut Frame::File { checks_before, is_reread, .. }) => {
+                    self.budget.applies = is_reread;
                     if self.fetch_from_file(out).is_some() {
                         return true;
                     }
-                    // `include_check` counts to the end of its file.
+                    // `include_check` applies until the end of its file.
                     self.checks = checks_before;
                     self.frames.pop();
                 }
@@ -212,7 +211,7 @@ impl Preprocessor<'_> {
                 }
                 Some(Frame::Loop { repeat, .. }) => {
                     let work = budget::VARIABLE * repeat.variables.len();
-                    if self.spend(work) && !self.next_round() {
+                    if self.spend(work) && !self.next_iteration() {
                         self.frames.pop();
                     }
                 }
@@ -220,7 +219,7 @@ impl Preprocessor<'_> {
         }
     }
 
-    /// Reads a line of a file: `None` at its end, else whether a definition goes on after it.
+    /// Reads a line of a file. Returns whether the line is continued, or `None` at the end of the file.
     pub(super) fn fetch_from_file(&mut self, out: &mut Line) -> Option<bool> {
         let Some(Frame::File { id, text, at, .. }) = self.frames.last_mut() else { return None };
         let (id, start) = (*id, *at);
@@ -244,11 +243,11 @@ impl Preprocessor<'_> {
                 .help("close it with a second `\"`; quoted text cannot span lines")
                 .report_to(self);
         }
-        if stripped.text.end > LONGEST_LINE {
-            let cut = floor(raw, LONGEST_LINE);
+        if stripped.text.end > KEEPALIVED_MAX_LINE {
+            let cut = floor(raw, KEEPALIVED_MAX_LINE);
             let span = Span::new(id, offset(start + cut), offset(start + stripped.text.end));
             Preprocess::LongLine
-                .warning(format!("this line is longer than {LONGEST_LINE} characters"))
+                .warning(format!("this line is longer than {KEEPALIVED_MAX_LINE} characters"))
                 .at(span, "Keepalived reads this as a new line")
                 .help("break the line; within a definition a `\\` at the end continues it")
                 .report_to(self);
@@ -269,7 +268,7 @@ impl Preprocessor<'_> {
         }
         let continued = stripped.continued;
         if raw[range.clone()].ends_with('\\') {
-            // Whether it is a continuation is for the caller to know; a word it never is.
+            // Drop the backslash. The caller decides whether it continues the line.
             range = comment::trim(raw, range.start..range.end - 1);
         }
         let mut from = range.start;
@@ -281,24 +280,24 @@ impl Preprocessor<'_> {
         Some(continued)
     }
 
-    /// A backslash at the end of a line of a file counts within definitions only, and as the end of a password: a node
-    /// that sent less than Keepalived would be a second MASTER.
+    /// Handles a trailing backslash outside a definition. It is kept at the end of a password: a node that sent less
+    /// than Keepalived would be a second MASTER.
     pub(super) fn stray_backslash(&mut self, line: &mut Line) {
         let Some(Frame::File { id, text, at, .. }) = self.frames.last() else { return };
         if line.is_empty() || !self.continues() || define::definition(line.text()).is_some() {
             return;
         }
         let Some(backslash) = text[..at - 1].rfind('\\') else { return };
-        // The backslash of a comment is nobody's.
+        // Ignore a backslash in a comment.
         let last = line.span(line.text().len()..line.text().len(), &self.sources).start;
         let between = text.get(last as usize..backslash).unwrap_or("#");
         if between.is_empty() && ends_with_password(line.text()) {
             line.push_source("\\", *id, backslash);
         } else if between.trim_matches(is_space).is_empty() && !line.text().starts_with('@') {
             let span = Span::new(*id, offset(backslash), offset(backslash + 1));
-            // Without it a keyword would lack its argument, and that stops a start.
-            let stays = line.text().bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
-            let consequence = if stays {
+            // Without the backslash a lone keyword would lack its argument, which is fatal.
+            let is_kept = line.text().bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
+            let consequence = if is_kept {
                 line.push_source("\\", *id, backslash);
                 "part of the preceding word, as in Keepalived"
             } else {
@@ -316,13 +315,13 @@ impl Preprocessor<'_> {
     /// Whether the line of the file that was read last is continued by a backslash.
     pub(super) fn continues(&self) -> bool {
         let Some(Frame::File { text, at, .. }) = self.frames.last() else { return false };
-        // A last line without a newline has nothing to go on with.
+        // A last line without a newline cannot be continued.
         let line = text.get(..*at).and_then(|read| read.lines().next_back());
         line.is_some_and(|line| line.contains('\\') && comment::strip(line).continued)
     }
 }
 
-/// Whether a line is `auth_pass` and one word, also behind a condition.
+/// Whether a line is `auth_pass` and one word, optionally after a condition.
 fn ends_with_password(text: &str) -> bool {
     let mut words = text.split_ascii_whitespace().skip_while(|word| word.starts_with('@'));
     words.next() == Some("auth_pass") && words.count() == 1

@@ -17,17 +17,16 @@ pub(super) struct Leftover {
     span: Span,
     braces: bool,
     quoted: bool,
-    /// It was defined when it was met, only not expanded for want of braces.
+    /// The name was defined, but needed braces to be expanded.
     defined: bool,
 }
 
-/// As many are remembered; more say nothing new.
-const MOST_LEFTOVERS: usize = 10_000;
-/// So many pairs of names are compared to find what was meant.
-const MOST_COMPARISONS: usize = 100_000;
+const MAX_LEFTOVERS: usize = 10_000;
+/// Limits the comparisons of names for "did you mean" suggestions.
+const MAX_COMPARISONS: usize = 100_000;
 
 impl Preprocessor<'_> {
-    /// Remembers what is left of references in a finished line.
+    /// Records the unexpanded references in a finished line.
     pub(super) fn note_leftovers(&mut self, line: &Line) {
         let text = line.text();
         let mut at = 0;
@@ -39,10 +38,9 @@ impl Preprocessor<'_> {
             };
             let name = &text[reference.name.clone()];
             let defined = self.definitions.contains_key(name);
-            // A complete reference to something defined was left on purpose, and reported; so was
-            // a range of chance.
-            let told = (defined && reference.complete) || name == "_RANDOM";
-            if !told && self.leftovers.len() < MOST_LEFTOVERS {
+            // A complete reference to a defined name has already been reported, and so has an invalid `_RANDOM` range.
+            let is_reported = (defined && reference.complete) || name == "_RANDOM";
+            if !is_reported && self.leftovers.len() < MAX_LEFTOVERS {
                 let quoted = text[..at].matches('"').count() % 2 == 1;
                 self.leftovers.push(Leftover {
                     name: name.into(),
@@ -57,20 +55,20 @@ impl Preprocessor<'_> {
     }
 }
 
-/// What to say about them, now that all definitions are known.
+/// Diagnoses unexpanded references and unused definitions, once all definitions are known.
 pub(super) fn diagnose(
     leftovers: &[Leftover],
     definitions: &HashMap<Rc<str>, Definition>,
     sources: &SourceMap,
 ) -> Vec<Diagnostic> {
-    let mut said = Vec::new();
-    // A definition that is used after all, only wrongly, is not unused as well.
-    let mut meant: HashSet<&str> = HashSet::new();
+    let mut diagnostics = Vec::new();
+    // A definition that is referenced incorrectly is not also reported as unused.
+    let mut referenced: HashSet<&str> = HashSet::new();
     for (index, leftover) in leftovers.iter().enumerate() {
         let Leftover { name, span, braces, quoted, defined } = leftover;
         if *defined {
-            meant.insert(name);
-            said.push(
+            referenced.insert(name);
+            diagnostics.push(
                 Preprocess::NotExpanded
                     .warning(format!("${name} is defined, but not expanded here"))
                     .unnoticed()
@@ -81,19 +79,19 @@ pub(super) fn diagnose(
             continue;
         }
         let late = definitions.get_key_value(&**name);
-        let may_guess = index * definitions.len() < MOST_COMPARISONS;
+        let may_guess = index * definitions.len() < MAX_COMPARISONS;
         let near = late.or_else(|| may_guess.then(|| nearest(name, definitions))?);
-        // `$1` and `$HOME` in a script belong to the shell; Keepalived says nothing either.
+        // `$1` and `$HOME` in a script belong to the shell; Keepalived does not warn either.
         let is_variable = *braces && &**name == "_ENV";
-        let ours = near.is_some() || !*quoted || is_variable;
-        if !ours || (name.starts_with('_') && !*braces) {
+        let is_definition = near.is_some() || !*quoted || is_variable;
+        if !is_definition || (name.starts_with('_') && !*braces) {
             continue;
         }
         if is_variable {
-            // As a password, the text itself would be known to everybody.
+            // An error, because the unexpanded text would be a publicly known password.
             let variable = sources.text(*span).trim_start_matches("${_ENV").trim_end_matches('}');
             let message = format!("the environment has no variable {}", variable.trim());
-            said.push(Preprocess::UndefinedName.error(message).at(*span, "left unexpanded"));
+            diagnostics.push(Preprocess::UndefinedName.error(message).at(*span, "left unexpanded"));
             continue;
         }
         let shown = if *braces { format!("${{{name}}}") } else { format!("${name}") };
@@ -107,13 +105,13 @@ pub(super) fn diagnose(
         };
         match (late, near) {
             (Some((_, later)), _) => {
-                meant.insert(name);
+                referenced.insert(name);
                 diagnostic = diagnostic
                     .also(later.at, "defined only here")
                     .help("a definition applies only to later lines: move it above its first use");
             }
             (None, Some((other, definition))) => {
-                meant.insert(other);
+                referenced.insert(other);
                 diagnostic = diagnostic
                     .also(definition.at, "a similar name is defined here")
                     .help(format!("did you mean `{}`?", shown.replace(&**name, other)))
@@ -124,29 +122,29 @@ pub(super) fn diagnose(
                 diagnostic = diagnostic.help(format!("define it on a line above: `${name}=VALUE`"));
             }
         }
-        said.push(diagnostic);
+        diagnostics.push(diagnostic);
     }
     let mut unused: Vec<_> = definitions
         .iter()
         .filter(|(name, definition)| {
-            !definition.used && !definition.variable && !meant.contains(&***name)
+            !definition.used && !definition.variable && !referenced.contains(&***name)
         })
         .collect();
     unused.arrange_by_key(|(_, definition)| (definition.at.file, definition.at.start));
-    said.extend(unused.into_iter().map(|(name, definition)| {
+    diagnostics.extend(unused.into_iter().map(|(name, definition)| {
         Preprocess::UnusedDefinition
             .advice(format!("${name} is never used"))
             .at(definition.at, "defined here")
     }));
-    said
+    diagnostics
 }
 
-/// The defined name that is most like `name`, if one is.
+/// The defined name that is closest to `name`, if any is close.
 fn nearest<'a>(
     name: &str,
     definitions: &'a HashMap<Rc<str>, Definition>,
 ) -> Option<(&'a Rc<str>, &'a Definition)> {
-    // Of one or two letters, any other name is one letter away.
+    // Names of one or two letters are too similar to each other for a useful guess.
     if name.len() < 3 {
         return None;
     }

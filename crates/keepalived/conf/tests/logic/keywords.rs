@@ -1,4 +1,4 @@
-//! The table of keywords: everything in it is read, checked and documented.
+//! The keyword table: every entry is parsed, validated and documented.
 
 mod effect;
 
@@ -20,7 +20,7 @@ fn read(text: &str) -> Lowered {
     let loaded = load_text(text, &Options::default());
     let mut lowered = lower(&loaded.tree, &BuiltinNames);
     lowered.diagnostics.extend(loaded.diagnostics);
-    common::assert_passes(&lowered.model);
+    common::assert_round_trips(&lowered.model);
     lowered
 }
 
@@ -47,10 +47,10 @@ fn wrap(at: BlockId, line: &str) -> String {
         )
     };
     let inside = |name: &str, inner: &str| format!("{name} {{\n {inner}\n }}");
-    // The block needs this keyword, and a second one would not count.
+    // The block requires this keyword, and a second line with it would be ignored.
     let with_one = |keyword: &str, value: &str| {
-        let is_there = line.split(' ').next() == Some(keyword);
-        if is_there { line.to_owned() } else { format!("{keyword} {value}\n{line}") }
+        let is_present = line.split(' ').next() == Some(keyword);
+        if is_present { line.to_owned() } else { format!("{keyword} {value}\n{line}") }
     };
     let body = match at {
         BlockId::Root => line.to_owned(),
@@ -211,14 +211,14 @@ fn wrap(at: BlockId, line: &str) -> String {
     format!("{defined}{body}\n")
 }
 
-/// What of the reading has to do with the line: findings that are there only because of it.
-fn because_of(with: &Lowered, without: &Lowered) -> Vec<Diagnostic> {
+/// The findings that appear only when the line is present.
+fn added_findings(with: &Lowered, without: &Lowered) -> Vec<Diagnostic> {
     let key = |d: &Diagnostic| (d.code, d.message.clone());
     let before: HashSet<(Code, String)> = without.diagnostics.iter().map(key).collect();
     with.diagnostics.iter().filter(|d| !before.contains(&key(d))).cloned().collect()
 }
 
-/// Examples that the kind of argument alone does not give.
+/// Examples that cannot be derived from the type of the argument.
 fn special_case(at: BlockId, name: &str) -> Option<&'static str> {
     Some(match (at, name) {
         (_, "vrrp_mcast_group4") => "224.0.0.99",
@@ -230,7 +230,7 @@ fn special_case(at: BlockId, name: &str) -> Option<&'static str> {
         (BlockId::AddressOptions | BlockId::RouteOptions | BlockId::RuleOptions, "track_group") => {
             "x"
         }
-        // There are no weights.
+        // Announcements take no weights.
         (BlockId::AnnounceInstance, "track_interface") => "{\neth1\n}",
         (BlockId::AnnounceInstance, "track_script") => "{\nchk\n}",
         (BlockId::AnnounceInstance, "track_file") => "{\nfile\n}",
@@ -284,7 +284,7 @@ fn special_case(at: BlockId, name: &str) -> Option<&'static str> {
     })
 }
 
-/// A right argument that is not the default.
+/// A valid argument that is not the default.
 fn good(at: BlockId, keyword: &Keyword) -> String {
     if let Some(example) = special_case(at, keyword.name) {
         return example.to_owned();
@@ -325,7 +325,7 @@ fn good_content(id: BlockId) -> &'static str {
     }
 }
 
-/// Wrong arguments.
+/// Invalid arguments.
 fn bad(keyword: &Keyword) -> Vec<String> {
     let words = |list: &[&str]| list.iter().map(|s| (*s).to_owned()).collect();
     match keyword.value {
@@ -333,7 +333,7 @@ fn bad(keyword: &Keyword) -> Vec<String> {
         Value::Bool => words(&["TRUE", "1"]),
         Value::Int { min, max, .. } => {
             let mut bad: Vec<String> = words(&["x", "1x", "99999999999999999999"]);
-            // Some may stand alone.
+            // Some keywords are valid without an argument.
             bad.extend(keyword.alone.is_none().then(String::new));
             bad.extend(min.checked_sub(1).map(|n| n.to_string()));
             bad.extend(max.checked_add(1).map(|n| n.to_string()));
@@ -350,7 +350,7 @@ fn bad(keyword: &Keyword) -> Vec<String> {
             bad.extend([min - 1, max + 1].map(|micros| decimal(micros * 1000)));
             bad
         }
-        Value::Weight { most } => vec![(most + 1).to_string(), "x".to_owned()],
+        Value::Weight { max } => vec![(max + 1).to_string(), "x".to_owned()],
         Value::Choice(_) => words(&["wrong", ""]),
         Value::Text { max } => vec!["x".repeat(max + 1)],
         Value::Interface => vec!["averyveryverylongname".to_owned()],
@@ -372,7 +372,7 @@ fn every_keyword() -> impl Iterator<Item = (&'static Block, &'static Keyword)> {
     blocks().flat_map(|block| block.keywords().map(move |keyword| (block, keyword)))
 }
 
-/// A good example of a real value does not have to pass where one of these excludes another.
+/// Whether a finding is expected even for a valid example of the keyword.
 fn allowed(keyword: &Keyword, d: &Diagnostic) -> bool {
     let language = |code| d.code == Code::Language(code);
     match keyword.standing {
@@ -380,7 +380,7 @@ fn allowed(keyword: &Keyword, d: &Diagnostic) -> bool {
         Standing::Ignored(_) if language(Language::NoEffect) => true,
         Standing::Obsolete(_) if language(Language::UnknownKeyword) => true,
         _ => match keyword.name {
-            // These want other words beside them; what they say is right.
+            // These need other keywords beside them, so the finding is correct.
             "unicast_src_ip"
             | "old_unicast_checksum"
             | "unicast_ttl"
@@ -400,14 +400,14 @@ fn every_good_example_is_accepted() {
             continue; // Only within a nexthop.
         }
         let line = format!("{} {}", keyword.name, good(block.id, keyword));
-        let found = because_of(&read(&wrap(block.id, &line)), &read(&wrap(block.id, "")));
-        let wrong: Vec<_> = found
+        let found = added_findings(&read(&wrap(block.id, &line)), &read(&wrap(block.id, "")));
+        let unexpected: Vec<_> = found
             .iter()
             .filter(|d| d.severity > Severity::Advice && !allowed(keyword, d))
             .map(|d| &d.message)
             .collect();
-        if !wrong.is_empty() {
-            failures.push(format!("{} / {line}: {wrong:?}", block.title));
+        if !unexpected.is_empty() {
+            failures.push(format!("{} / {line}: {unexpected:?}", block.title));
         }
     }
     assert!(failures.is_empty(), "{failures:#?}");
@@ -417,18 +417,18 @@ fn every_good_example_is_accepted() {
 fn every_bad_example_is_reported() {
     let mut failures = Vec::new();
     for (block, keyword) in every_keyword() {
-        // An option without its value takes the next word for it, or ends the line.
+        // An option without its value consumes the next word, or ends the line.
         for example in bad(keyword) {
             let head = if matches!(keyword.value, Value::Named(_)) { " N" } else { "" };
             let line = format!("{}{head} {example}", keyword.name);
-            let found = because_of(&read(&wrap(block.id, &line)), &read(&wrap(block.id, "")));
-            let told = found.iter().any(|d| d.severity >= Severity::Warning);
-            if !told {
+            let found = added_findings(&read(&wrap(block.id, &line)), &read(&wrap(block.id, "")));
+            let is_reported = found.iter().any(|d| d.severity >= Severity::Warning);
+            if !is_reported {
                 failures.push(format!("{} / {line}", block.title));
             }
         }
     }
-    assert!(failures.is_empty(), "nothing is said of {failures:#?}");
+    assert!(failures.is_empty(), "no finding for {failures:#?}");
 }
 
 #[test]
@@ -437,20 +437,20 @@ fn lines_are_checked() {
         let Content::Lines { good, bad, .. } = block.content else { continue };
         let empty = read(&wrap(block.id, ""));
         let with = read(&wrap(block.id, good));
-        let mut wrong: Vec<_> = because_of(&with, &empty);
-        // A sync group of one is told to be one.
-        wrong.retain(|d| d.code != Code::Language(Language::NoEffect));
-        assert!(wrong.is_empty(), "{} / {good}: {wrong:?}", block.title);
+        let mut unexpected: Vec<_> = added_findings(&with, &empty);
+        // A sync group with one member gets a warning.
+        unexpected.retain(|d| d.code != Code::Language(Language::NoEffect));
+        assert!(unexpected.is_empty(), "{} / {good}: {unexpected:?}", block.title);
         assert!(with.model != empty.model, "{} / {good} changes nothing", block.title);
         if !bad.is_empty() {
-            let found = because_of(&read(&wrap(block.id, bad)), &empty);
-            assert!(!found.is_empty(), "{} / {bad}: nothing said", block.title);
+            let found = added_findings(&read(&wrap(block.id, bad)), &empty);
+            assert!(!found.is_empty(), "{} / {bad}: no finding", block.title);
         }
     }
 }
 
-/// Keywords whose meaning is the default, or that are for the preprocessor.
-const SILENT: &[&str] = &[
+/// Keywords that only restate the default, or that the preprocessor handles.
+const NO_EFFECT: &[&str] = &[
     "preempt",
     "accept",
     "fast_takeover",
@@ -463,7 +463,7 @@ const SILENT: &[&str] = &[
     "prepend",
     "noreverse",
     "no_reverse",
-    // Only together with others.
+    // Effective only together with other keywords.
     "startup_script_timeout",
     "shutdown_script_timeout",
     "notify_fifo_script",
@@ -480,17 +480,17 @@ fn every_keyword_reaches_the_model() {
     let mut failures = Vec::new();
     for (block, keyword) in every_keyword() {
         let line = format!("{} {}", keyword.name, good(block.id, keyword));
-        let skip = SILENT.contains(&keyword.name) && block.id != BlockId::AddressOptions
+        let skip = NO_EFFECT.contains(&keyword.name) && block.id != BlockId::AddressOptions
             || (block.id, keyword.name) == (BlockId::RouteOptions, "weight")
             || (block.id, keyword.name) == (BlockId::RuleOptions, "type")
             || matches!(keyword.standing, Standing::Obsolete(_))
-            // The interface has one.
+            // The instance has an interface, which determines the VRF.
             || (block.id, keyword.name) == (BlockId::VrrpInstance, "vrf")
-            // Without TLS there is nobody to tell a name.
+            // SNI has no effect without TLS.
             || (block.id, keyword.name) == (BlockId::Check(Check::Http), "enable_sni")
-            // A place that says nothing is the server's.
+            // An empty `host` block equals the default target.
             || (block.id, keyword.name) == (BlockId::Check(Check::Smtp), "host")
-            // Of several names of one thing the address is enough to change.
+            // The address already determines the family.
             || keyword.name == "default6"
             // IPv6 only.
             || keyword.name == "-nodad";
@@ -502,11 +502,11 @@ fn every_keyword_reaches_the_model() {
             failures.push(format!("{} / {line}", block.title));
         }
     }
-    assert!(failures.is_empty(), "nothing changes by {failures:#?}");
+    assert!(failures.is_empty(), "no effect on the model: {failures:#?}");
 }
 
-/// Keywords that say nothing by themselves: blocks that may be empty, what is the default, and words for the
-/// reading of the file itself.
+/// Keywords that have no effect on their own: blocks that may be empty, defaults, and keywords that only affect how the
+/// file is read.
 fn allowed_alone(at: BlockId, name: &str) -> bool {
     ["global_defs", "SSL", "prepend", "inet", "unicast"].contains(&name)
         || ["include_check", "iproute_usr_dir", "iproute_etc_dir"].contains(&name)
@@ -524,14 +524,18 @@ fn allowed_alone(at: BlockId, name: &str) -> bool {
 }
 
 #[test]
-fn names_are_unique_and_aliases_lead_somewhere() {
+fn names_are_unique_and_aliases_resolve() {
     for block in blocks() {
         let mut seen = HashSet::new();
         for keyword in block.keywords() {
             assert!(seen.insert(keyword.name), "{} twice in {}", keyword.name, block.title);
             assert!(!keyword.doc.is_empty(), "{} has no doc", keyword.name);
             if let Standing::Alias(of) = keyword.standing {
-                assert!(block.find(of).is_some(), "{} is an alias of nothing", keyword.name);
+                assert!(
+                    block.find(of).is_some(),
+                    "{} is an alias of an unknown keyword",
+                    keyword.name
+                );
             }
         }
     }
@@ -544,7 +548,7 @@ fn a_block_that_is_referred_to_exists() {
     let ids: HashSet<BlockId> = blocks().map(|b| b.id).collect();
     for (_, keyword) in every_keyword() {
         if let Value::Block(id) | Value::Named(id) = keyword.value {
-            assert!(ids.contains(&id), "{} opens nothing", keyword.name);
+            assert!(ids.contains(&id), "{} opens an unknown block", keyword.name);
         }
     }
 }
@@ -557,5 +561,8 @@ fn the_reference_page_is_up_to_date() {
         std::fs::write(&path, &page).unwrap();
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert!(written == page, "docs/keywords.md is old; see its head for how to write it anew");
+    assert!(
+        written == page,
+        "docs/keywords.md is out of date; its introduction says how to regenerate it"
+    );
 }

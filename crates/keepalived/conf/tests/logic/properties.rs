@@ -1,4 +1,4 @@
-//! Whatever the text, loading ends, never panics, and what is written out reads the same.
+//! Property tests: for any text, loading terminates without a panic, and a printed tree parses back to itself.
 
 use findings::render::{Style, json, text};
 use keepalived_conf::lower::{BuiltinNames, lower};
@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 use crate::common;
 
-/// Pieces that mean something to the language, so that chance meets its corners.
+/// Fragments that are significant in the language, so that random input reaches its edge cases.
 fn piece() -> impl Strategy<Value = String> {
     let words = prop::sample::select(vec![
         "vrrp_instance",
@@ -56,7 +56,7 @@ fn piece() -> impl Strategy<Value = String> {
     prop_oneof![4 => words.prop_map(str::to_owned), 1 => any::<String>()]
 }
 
-/// Lines of a failover configuration, so that chance builds routers that nearly fit together.
+/// Lines of a failover configuration, so that random input yields routers that nearly match.
 fn line() -> impl Strategy<Value = String> {
     let lines = prop::sample::select(vec![
         "vrrp_instance V {",
@@ -114,8 +114,8 @@ fn load(input: &str) -> Loaded {
     load_text(input, &Options { config_id: "x".to_owned(), ..Options::default() })
 }
 
-/// A backslash has no way to be written at every place, and a block that lacks its brace is not
-/// what it was once it has one.
+/// Whether a tree can survive a round trip. Backslashes cannot be printed in every position, and a block that lacks its
+/// brace changes when it gets one.
 fn writable(items: &[Item]) -> bool {
     let block = |item: &Item| {
         matches!(item.keyword.as_str(), "vrrp_instance" | "virtual_ipaddress" | "global_defs")
@@ -131,7 +131,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, max_global_rejects: 10_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_text_is_survived(pieces in prop::collection::vec(piece(), 0..60)) {
+    fn any_text_loads_deterministically_without_panic(pieces in prop::collection::vec(piece(), 0..60)) {
         let input = pieces.concat();
         let loaded = load(&input);
         for diagnostic in &loaded.diagnostics {
@@ -145,7 +145,7 @@ proptest! {
     }
 
     #[test]
-    fn a_tree_written_out_reads_the_same(pieces in prop::collection::vec(piece(), 0..40)) {
+    fn printed_tree_parses_to_the_same_tree(pieces in prop::collection::vec(piece(), 0..40)) {
         let first = load(&pieces.concat());
         prop_assume!(writable(&first.tree.items));
         let written = first.tree.to_string();
@@ -182,7 +182,7 @@ proptest! {
             })
             .collect();
         for (loaded, lowered) in &nodes {
-            common::assert_passes(&lowered.model);
+            common::assert_round_trips(&lowered.model);
             let sources = &loaded.sources;
             let found = checks::check(&loaded.tree, &lowered.model, sources, &checks::Elsewhere);
             for diagnostic in found.iter().chain(&lowered.diagnostics) {
