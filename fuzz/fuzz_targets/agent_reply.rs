@@ -1,4 +1,4 @@
-//! The answer of an agent.
+//! The reply to an agent check.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| standfast_fuzz::agent_reply::run(data));

@@ -1,4 +1,4 @@
-//! Any text through the configuration language.
+//! Any text as `keepalived.conf`.
 #![no_main]
 
 use libfuzzer_sys::{Corpus, fuzz_target};

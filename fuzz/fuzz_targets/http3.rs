@@ -1,4 +1,4 @@
-//! A stream of a client of HTTP/3.
+//! A stream from an HTTP/3 client.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| standfast_fuzz::http3::run(data));

@@ -1,4 +1,4 @@
-//! Any bytes as what the kernel's IPVS says.
+//! Any bytes as an IPVS netlink message.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| standfast_fuzz::ipvs::run(data));

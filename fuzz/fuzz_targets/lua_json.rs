@@ -1,4 +1,4 @@
-//! Texts for the decoders of JSON that scripts in Lua use.
+//! Any text through the JSON decoders for Lua scripts.
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|data: &[u8]| standfast_fuzz::lua_json::run(data));

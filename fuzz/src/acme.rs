@@ -13,7 +13,7 @@ thread_local! {
     static KEY: Arc<Key> = Arc::new(Key::generate(KeyKind::Ecdsa(Curve::P256)).expect("a key"));
 }
 
-/// No order takes more steps.
+/// The most steps that an order can take.
 const MOST: usize = 3000;
 
 pub fn run(data: &[u8]) {

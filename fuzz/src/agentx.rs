@@ -2,7 +2,7 @@
 
 use agentx::{ByteOrder, Message};
 
-/// The bytes as the beginning of a stream.
+/// Decodes the bytes as the start of a stream.
 pub fn run(data: &[u8]) {
     match Message::decode(data) {
         Ok(Some((message, length))) => {

@@ -2,7 +2,7 @@
 
 use bfd::{LENGTH, Packet};
 
-/// The bytes as the payload of a datagram.
+/// Parses the bytes as the payload of a datagram.
 pub fn run(data: &[u8]) {
     match Packet::parse(data) {
         Ok(packet) => assert_eq!(packet.emit(), data[..LENGTH], "{packet:?}"),

@@ -75,13 +75,13 @@ fn handshake(data: &[u8]) {
         assert!(ClientHello::place_of_kind(data, kind).is_none_or(|at| data[at] == kind));
         let mut places = ClientHello::places_of_kind(data, kind);
         assert!(places.iter().all(|at| data[*at] == kind));
-        // Bytes are changed as they come: a place is known as soon as its byte is there.
+        // Bytes are rewritten as they arrive, so an offset must be known as soon as its byte is present.
         let half = data.len() / 2;
         places.retain(|at| *at < half);
         assert_eq!(ClientHello::places_of_kind(&data[..half], kind), places);
     }
     if let Some(mut hello) = ClientHello::read(data) {
-        // What was found in the beginning stays true when more comes.
+        // The result must not change when more data arrives.
         let more = [data, &[23, 3, 3, 0, 1, 0]].concat();
         assert_eq!(ClientHello::read(&more).as_ref(), Some(&hello));
         hello.cut(100);

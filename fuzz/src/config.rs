@@ -13,13 +13,13 @@ use keepalived_conf::lower::{BuiltinNames, lower};
 use keepalived_conf::tree::Item;
 use keepalived_conf::{Options, passing};
 
-/// To show thousands of findings of a `~SEQ` takes seconds, in which nothing else is tried.
+/// Rendering thousands of findings from a `~SEQ` takes seconds, which slows the fuzzer down.
 const MOST_FINDINGS: usize = 30;
-/// So it does to judge thousands of its lines, and they reach no other code than a few do.
+/// Checking thousands of generated lines is slow too, and covers no new code.
 const MOST_ITEMS: usize = 1000;
 
-/// Loads the bytes, makes a model of them, checks it, shows the findings, passes the model on. `false`: the input
-/// is too far from a configuration to go on with.
+/// Loads, lowers and checks the input, renders the findings, and serialises the model. Returns `false` if the input
+/// exceeds these limits.
 pub fn run(data: &[u8]) -> bool {
     let path = Path::new("/keepalived.conf");
     let mut files = MemoryFiles::new();
@@ -58,7 +58,7 @@ pub fn run(data: &[u8]) -> bool {
     let mut bytes = Vec::new();
     passing::encode(&meaning.model, passing::Share::Whole, &mut bytes).unwrap();
     assert_eq!(passing::decode(&bytes).unwrap(), meaning.model);
-    // What never comes in must do no harm either.
+    // The decoder must also survive arbitrary bytes.
     let _ = passing::decode(data);
     true
 }

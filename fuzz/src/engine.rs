@@ -37,7 +37,7 @@ const FROM_PEER: u8 = 2;
 const MEND_VRRP: u8 = 4;
 const SIGN: u8 = 8;
 
-/// More records than this teach nothing new.
+/// More records would cover no new code.
 const MAX_RECORDS: usize = 64;
 
 /// Runs the records through an engine with a router of every kind.
@@ -70,7 +70,7 @@ impl Bench {
         bench
     }
 
-    /// Lets time pass, doing what falls due when it does.
+    /// Advances the time, handling each timer when it is due.
     fn advance(&mut self, by: Duration) {
         let end = self.now.mono + by;
         while let Some(due) = self.engine.poll_timeout().filter(|&due| due <= end) {
@@ -89,7 +89,7 @@ impl Bench {
         self.now = Now::new(to, self.now.unix + by);
     }
 
-    /// Takes the outputs, looks at each, says whether any was more than an event.
+    /// Drains and checks the outputs. Returns whether any was an action rather than an event.
     fn drain(&mut self) -> bool {
         let mut acted = false;
         while let Some(output) = self.engine.poll_output() {
@@ -141,7 +141,7 @@ impl Bench {
             assert_eq!(due, self.engine.poll_timeout());
             assert_eq!(before.groups, after.groups);
         }
-        // The members of one group change together, nobody else does.
+        // Only the router that accepted the packet and the members of its group may change.
         let accepted = accepted.map(|(_, router)| (router.id, router.group.clone()));
         for (was, is) in pairs() {
             let concerned = accepted
@@ -157,7 +157,7 @@ impl Bench {
     fn stop(&mut self) {
         self.engine.handle(Input::Stop, self.now);
         self.drain();
-        // Nobody answers, so it takes the longest skew of all: a second and a margin.
+        // No peer responds, so stopping takes the longest skew time: a second plus a margin.
         self.advance(Duration::from_secs(60));
         assert!(self.stopped, "does not stop");
         assert!(self.engine.snapshot(self.now).routers.iter().all(|router| !router.holds));
@@ -165,7 +165,7 @@ impl Bench {
     }
 }
 
-/// What must hold of every state.
+/// Checks the invariants of every state.
 fn sane(snapshot: &Snapshot) {
     for router in &snapshot.routers {
         let master = router.state == vrrp::State::Master;
@@ -179,7 +179,7 @@ fn sane(snapshot: &Snapshot) {
     }
 }
 
-/// Whether the counters say that a packet was rejected.
+/// Whether the counters show that a packet was rejected.
 fn is_rejection(was: &RouterSnapshot, is: &RouterSnapshot) -> bool {
     let hard = |router: &RouterSnapshot| {
         let s = &router.statistics;
@@ -205,7 +205,7 @@ fn is_rejection(was: &RouterSnapshot, is: &RouterSnapshot) -> bool {
     hard(is) > hard(was)
 }
 
-/// A router without what a rejected packet may change: counters, and that its sender exists.
+/// A router's state without the parts that a rejected packet may change: counters, and the list of senders.
 fn visible(router: &RouterSnapshot) -> RouterSnapshot {
     let mut router = router.clone();
     router.statistics = Default::default();
@@ -214,7 +214,7 @@ fn visible(router: &RouterSnapshot) -> RouterSnapshot {
     router
 }
 
-/// Everything sent must be what a receiver accepts.
+/// Checks that a receiver would accept a sent packet.
 fn well_formed(transmit: &Transmit) {
     assert_eq!(transmit.ttl, 255);
     let (payload, source, destination) = match transmit.family {
@@ -252,7 +252,7 @@ fn well_formed(transmit: &Transmit) {
     }
 }
 
-/// Makes good what the flags ask for. Says whether the datagram was signed.
+/// Repairs the datagram as the flags request. Returns whether it was signed.
 fn mend(flags: u8, bytes: &mut [u8], unix: Duration) -> bool {
     if bytes.first().is_some_and(|first| first >> 4 == 6) {
         mend_v6(flags, bytes, unix)
@@ -326,12 +326,12 @@ fn mend_v6(flags: u8, bytes: &mut [u8], unix: Duration) -> bool {
     flags & SIGN != 0 && sign(payload, source, unix)
 }
 
-/// Total length and header checksum.
+/// Sets the total length and the header checksum.
 fn seal_length(bytes: &mut [u8]) {
     let len = bytes.len() as u16; // at most 255
     bytes[2..4].copy_from_slice(&len.to_be_bytes());
     let header = usize::from(bytes[0] & 0x0f) * 4;
-    // Without room for the header it stays as it is.
+    // Skip the checksum if the header length is out of range.
     if (ipv4::HEADER_LEN..=bytes.len()).contains(&header) {
         bytes[10..12].fill(0);
         let sum = wire::checksum::of(&bytes[..header]);
@@ -351,7 +351,7 @@ fn mend_vrrp(flags: u8, payload: &mut [u8], source: IpAddr, destination: IpAddr)
     payload[6..8].copy_from_slice(&sum.to_be_bytes());
 }
 
-/// Overwrites what follows the packet proper by a trailer, where there is room.
+/// Overwrites the bytes after the VRRP packet with a trailer, if it fits.
 fn sign(payload: &mut [u8], source: IpAddr, unix: Duration) -> bool {
     let Ok(packet) = wire::vrrp::Packet::new_checked(payload, wire::Family::of(&source)) else {
         return false;

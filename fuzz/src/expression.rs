@@ -43,7 +43,7 @@ pub fn run(data: &[u8]) {
             if let Ok(Some(at)) = expression.find(text) {
                 assert!(at <= text.len());
             }
-            // A long text makes backtracking give way to the scanner.
+            // A long text forces the fallback from backtracking to the scanner.
             if let Ok(expression) = Expression::for_requests(&regex) {
                 let _ = expression.groups(&text.repeat(2048 / (text.len() + 1)), 0);
             }

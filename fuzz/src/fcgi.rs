@@ -19,7 +19,7 @@ pub fn run(data: &[u8]) {
     assert_eq!(ask(&mut portions(&input, [one, two])), whole);
 }
 
-/// What the application sends. A length may be that of the content, or lie.
+/// Builds the application's output. A record's declared length may differ from its content.
 fn records(mut data: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     while let Some((&[kind, request, length, padding], rest)) = data.split_first_chunk() {
@@ -33,7 +33,7 @@ fn records(mut data: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The head of an answer as it goes on, the body, and whether that ended.
+/// A response's forwarded head, its body, and the final read result.
 type Answer = (Vec<u8>, Vec<u8>, Read);
 
 fn ask(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Answer>, Vec<u8>, usize) {
@@ -66,7 +66,7 @@ fn answer(connection: &mut Connection<()>, id: u32) -> Answer {
         body.extend_from_slice(&room[..length]);
     }
     let state = connection.read(id, &mut room);
-    // Without a head nobody reads what follows it.
+    // Without a head, the proxy never reads the body.
     let Some((head, parsed)) = head else { return (text, Vec::new(), state) };
     write_head(&head, &mut text);
     let mut again = Default::default();

@@ -19,12 +19,12 @@ pub fn run(data: &[u8]) {
     assert_eq!(serve(&mut portions(&input, [one, two])), whole);
 }
 
-/// What a client sends: the beginning is always right.
+/// Builds the client's output, which always starts with a valid preface and `SETTINGS`.
 fn frames(mut data: &[u8]) -> Vec<u8> {
     let mut out = [&PREFACE[..], &[0, 0, 0, 4, 0, 0, 0, 0, 0]].concat();
     while let Some((&[kind, flags, stream, length], rest)) = data.split_first_chunk() {
         let (payload, rest) = rest.split_at(rest.len().min(length.into()));
-        // All data must fit into the first window, or the portions would matter.
+        // All data must fit into the initial window, or the result would depend on how the input is split.
         let is_bulk = kind % 11 == 0 && flags >= 0x80 && out.len() < 32_000;
         let payload = payload.repeat(if is_bulk { 64 } else { 1 });
         let [high, low] = (payload.len() as u16).to_be_bytes();
@@ -35,7 +35,7 @@ fn frames(mut data: &[u8]) -> Vec<u8> {
     out
 }
 
-/// A request as it goes on, with its body and whether that ended.
+/// A request's stream ID, forwarded head, body, and final read result.
 type Request = (u32, Vec<u8>, Vec<u8>, Read);
 
 fn serve(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Request>, bool) {
@@ -60,12 +60,12 @@ fn serve(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Request>, bool) {
         }
         connection.sent(connection.output().len());
     }
-    // Who gives a request up at once may never have been heard.
+    // A request that is reset at once may never have been accepted.
     requests.retain(|request| request.3 != Read::Reset);
     (requests, connection.is_open())
 }
 
-/// The head as a server of HTTP/1 gets it. Without a method it is refused.
+/// The head as it is forwarded to an HTTP/1 server. Empty for a rejected request, which has no method.
 pub(super) fn written(head: &Head) -> Vec<u8> {
     let mut text = Vec::new();
     if !head.method().is_empty() {

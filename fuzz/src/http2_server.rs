@@ -18,7 +18,7 @@ pub fn run(data: &[u8]) {
     assert_eq!(ask(&mut portions(&input, [one, two])), whole);
 }
 
-/// What a server sends: the beginning is always right.
+/// Builds the server's output, which always starts with a valid `SETTINGS` frame.
 fn frames(mut data: &[u8]) -> Vec<u8> {
     let mut out = vec![0, 0, 0, 4, 0, 0, 0, 0, 0];
     while let Some((&[kind, flags, stream, length], rest)) = data.split_first_chunk() {
@@ -30,7 +30,7 @@ fn frames(mut data: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The heads of an answer as they go on, the body, the trailers, and whether that ended.
+/// A response's forwarded heads, body, trailers, and final read result.
 type Answer = (Vec<u8>, Vec<u8>, Vec<u8>, Read);
 
 fn ask(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Answer>, bool) {
@@ -57,7 +57,7 @@ fn ask(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Answer>, bool) {
                     *length = Some(said);
                 }
                 let text = written(&head);
-                // Of many interim answers those are dropped that come while too many wait.
+                // Interim responses are dropped while too many are queued.
                 if answer.0.is_empty() || head.status() >= 200 || head.status() == 101 {
                     answer.0.extend(text);
                 }
@@ -76,12 +76,12 @@ fn ask(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Answer>, bool) {
             assert!(length.is_none_or(|length| length == answer.1.len() as u64), "{answer:?}");
         }
     }
-    // What came before a break depends on how fast it was read.
+    // The data before a reset depends on how fast it was read.
     let kept = answers.into_iter().filter(|answer| answer.3 != Read::Reset).collect();
     (kept, connection.is_open())
 }
 
-/// The head as a client of HTTP/1 gets it.
+/// The head as it is forwarded to an HTTP/1 client.
 fn written(head: &Head) -> Vec<u8> {
     let mut text = Vec::new();
     write_head(head, &mut text);

@@ -19,7 +19,7 @@ pub fn run(data: &[u8]) {
     assert_eq!(peer(portions()), peer([&input[..]].into_iter()));
 }
 
-/// Frames with numbers in their shortest form.
+/// Builds frames with a one-byte type and a two-byte length.
 fn frames(mut data: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     while let Some((&[kind, length], rest)) = data.split_first_chunk() {
@@ -32,7 +32,7 @@ fn frames(mut data: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The head as a server of HTTP/1 gets it, the body, the trailers, and how it ended.
+/// The head as it is forwarded to an HTTP/1 server, the body, the trailers, and the result.
 type Read = (Vec<u8>, Vec<u8>, Vec<u8>, Result<(), Failure>);
 
 fn request<'a>(portions: impl Iterator<Item = &'a [u8]>) -> Read {

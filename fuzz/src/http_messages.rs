@@ -10,7 +10,7 @@ use http::{Head, cookie};
 use super::portions::portions;
 
 const LIMITS: Limits = Limits { head: 1000, fields: 20 };
-/// For heads that were written anew: they have gained spaces behind colons, and carriage returns.
+/// For rewritten heads, which may have gained carriage returns and spaces after colons.
 const WIDER: Limits = Limits { head: 1100, ..LIMITS };
 
 pub fn run(data: &[u8]) {
@@ -23,7 +23,7 @@ pub fn run(data: &[u8]) {
     if !lenient {
         assert_eq!(second_parser(&whole.sent, responses), whole.messages);
         assert_eq!(second_parser(&parts.sent, responses), whole.messages);
-        // What went on once is fine: another proxy of ours changes nothing.
+        // Forwarding is idempotent: a second proxy changes nothing.
         let again = pass(&mut [whole.sent.as_slice()].into_iter(), &WIDER, responses, false);
         assert_eq!(again.messages, whole.messages);
         assert_eq!((again.refused, again.sent.len()), (None, whole.sent.len()));
@@ -44,7 +44,7 @@ struct Passed {
     refused: Option<&'static str>,
 }
 
-/// What a proxy does: heads are parsed and written anew, bodies pass.
+/// Forwards like the proxy: heads are parsed and rewritten, and bodies pass through.
 fn pass(
     portions: &mut dyn Iterator<Item = &[u8]>,
     limits: &Limits,
@@ -123,8 +123,7 @@ fn pass(
     passed
 }
 
-/// Cuts a stream in the plainest way: it knows no exceptions, so whatever would need one must not
-/// have gone on.
+/// A minimal parser without special cases. The proxy must never forward anything that would need one.
 fn second_parser(mut stream: &[u8], responses: bool) -> Vec<Message> {
     let mut messages = Vec::new();
     while !stream.is_empty() {
@@ -200,7 +199,7 @@ fn chunks(mut stream: &[u8]) -> (Vec<u8>, bool, &[u8]) {
     }
 }
 
-/// Lines that end in CR LF and hold neither.
+/// Splits text into lines that end in CRLF and contain neither byte.
 fn lines(text: &[u8]) -> Vec<&[u8]> {
     let mut lines = Vec::new();
     for line in text.split(|&byte| byte == b'\n') {

@@ -3,7 +3,7 @@
 
 use netlink::ipvs::{Reply, Request, ServiceKey, decode, encode};
 
-/// The bytes as a datagram, once for a service of each family.
+/// Decodes the bytes as a datagram, once for a service of each family.
 pub fn run(data: &[u8]) {
     for key in ["TCP 198.51.100.1:80", "FWM 1 IPv6"] {
         let key: ServiceKey = key.parse().expect("a service");
@@ -32,7 +32,7 @@ fn again(reply: Reply, key: &ServiceKey) {
         Reply::Timeouts(timeouts) => (Request::SetTimeouts(timeouts), Reply::Timeouts(timeouts)),
         Reply::Info(_) => return,
     };
-    // Names that are too long for the kernel are all that it can say and we cannot.
+    // The only decoded values that cannot be encoded are names that are too long for the kernel.
     let Ok(bytes) = encode(&request) else { return };
     assert_eq!(decode(&bytes, key), [expected], "{request:?}");
 }

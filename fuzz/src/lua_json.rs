@@ -10,7 +10,7 @@ for _, name in ipairs { "cjson", "json.decode" } do
     core.register_converters(name, require(name).decode)
 end"#;
 
-/// Has files that look like those of Debian's modules.
+/// A host with files that resemble those of Debian's modules.
 struct Installed;
 
 impl Host for Installed {
@@ -55,7 +55,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// `levels`: so many tables in tables come out of a script.
+/// `levels` is the maximum nesting depth of tables that a script can return.
 fn is_same(found: &Datum, wanted: &Value, levels: u32) -> bool {
     // `serde_json` does not always find the nearest number, which may be infinite.
     let is_near = |found: f64| {

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-/// `target`: also the folder of its seeds. `places`: how many of each seed are cut and changed at most.
+/// `target` also names the folder of its seeds. Each seed is truncated and mutated at up to `positions` offsets.
 pub(crate) fn over_seeds(target: &str, places: usize, run: fn(&[u8])) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds").join(target);
     let seeds =

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use wire::vrrp::ChecksumForm;
 use wire::{Family, ah, arp, ethernet, hmac_ext, ipv4, ipv6, ndp, pretty, vrrp};
 
-/// The bytes as a frame, as a datagram, and as the payload of each protocol.
+/// Parses the bytes as a frame, as a datagram, and as the payload of each protocol.
 pub fn run(data: &[u8]) {
     let _ = pretty::Frame(data).to_string();
     let _ = pretty::Datagram(data).to_string();

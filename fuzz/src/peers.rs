@@ -60,7 +60,7 @@ fn hear(portions: &mut dyn Iterator<Item = &[u8]>, how: u8) -> Heard {
     Heard { tables, refused, events, positions: session.positions().to_vec() }
 }
 
-/// A peer with the same tables is taught.
+/// Synchronises the tables to another peer, and checks that it gets the same rows.
 fn tell(heard: &Heard) {
     let there = tables();
     let mut session = Session::new(Arc::clone(&heard.tables), &[], true, NOW);
@@ -84,7 +84,7 @@ fn rows(tables: &[Shared]) -> Vec<String> {
     rows
 }
 
-/// `a` to `e`, a table for each type of keys.
+/// The tables `a` to `e`, one for each key type.
 fn tables() -> Arc<[Shared]> {
     let kinds =
         [KeyType::Ip, KeyType::Ipv6, KeyType::Integer, KeyType::Text(8), KeyType::Binary(3)];

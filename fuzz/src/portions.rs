@@ -1,6 +1,6 @@
 //! Splits input into chunks, as a network does.
 
-/// The input in portions of one more than these lengths in turn.
+/// Splits the input into chunks whose lengths alternate between these two values plus one.
 pub fn portions(mut input: &[u8], lengths: [u8; 2]) -> impl Iterator<Item = &[u8]> {
     let mut lengths = lengths.into_iter().cycle();
     std::iter::from_fn(move || {

@@ -4,7 +4,7 @@
 use proxy_admin::netscaler;
 use proxy_admin::proxy_protocol::{ClientInfo, read, write_binary, write_text};
 
-/// The number that both sides know.
+/// The magic number of the NetScaler header.
 const MAGIC: u32 = 0x0101_0101;
 
 pub fn run(data: &[u8]) {

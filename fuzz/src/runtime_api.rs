@@ -41,7 +41,7 @@ resolvers r
  nameserver n 127.0.0.1:53
 ";
 
-/// More commands than this teach nothing new.
+/// More commands would cover no new code.
 const MOST: usize = 30;
 
 pub fn run(data: &[u8]) {
@@ -69,7 +69,7 @@ pub fn run(data: &[u8]) {
     assert_eq!(state().lines().count(), before.lines().count());
 }
 
-/// A proxy that serves nobody.
+/// A proxy without listeners.
 struct Still(Mutex<Arc<Generation>>);
 
 thread_local! {

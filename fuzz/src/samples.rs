@@ -19,7 +19,7 @@ use sample::users::{Password, User, UserList};
 use sample::variables::Variables;
 use sample::{Compiler, Expression, Files, Found};
 
-/// What looks at the stream. Once it has found something, more bytes change nothing.
+/// Fetches that inspect the stream. Once they have a result, more bytes must not change it.
 const FIRM: &[&str] = &[
     "req.ssl_sni",
     "req.ssl_alpn",
@@ -47,7 +47,7 @@ const PAIRS: &[(&str, &str)] = &[
     ("req.body,url_enc,url_dec,upper", "req.body,upper"),
 ];
 
-/// What must not panic.
+/// Expressions that only must not panic.
 const ANY: &[&str] = &[
     "req.payload(0,0),mqtt_is_valid",
     "req.payload(0,0),fix_is_valid",
@@ -166,7 +166,7 @@ const ANY: &[&str] = &[
     "status",
 ];
 
-/// Looks at the stream, and at what a parser of messages makes of it.
+/// Evaluates an expression on the stream, and on the HTTP message parsed from it.
 pub fn run(data: &[u8]) {
     let Some((&[which, part], stream)) = data.split_first_chunk() else { return };
     ALL.with(|all| {
@@ -174,7 +174,7 @@ pub fn run(data: &[u8]) {
         let scene = Scene::new(stream);
         if let Some(expression) = all.firm.get(which) {
             let first = &stream[..stream.len() * usize::from(part) / 256];
-            // Nobody has read a message yet.
+            // No HTTP message has been parsed at this stage.
             let look = |data, complete| {
                 let payload = Bytes { data, complete };
                 expression.eval(&Inputs {
@@ -292,7 +292,7 @@ impl ProcessView for Process {
     }
 }
 
-/// What parsers of messages make of the stream; all of it is the body if it is none.
+/// The inputs of an expression. If the stream is not an HTTP message, all of it is the body.
 struct Scene<'a> {
     process: &'static Process,
     client: Connection,

@@ -18,7 +18,6 @@ const LONGEST_NAME: usize = 64;
 pub enum Subject {
     /// A host name, or a wildcard such as `*.example.com`.
     Host(String),
-    /// An address.
     Address(IpAddr),
 }
 
@@ -70,9 +69,6 @@ fn signed(key: &Key, content: &[u8]) -> Result<Vec<u8>, KeyError> {
 }
 
 /// A certificate signing request (PKCS #10), as DER.
-///
-/// # Errors
-/// Out of memory.
 pub fn request(key: &Key, subjects: &[Subject]) -> Result<Vec<u8>, KeyError> {
     let names = alternative_names(subjects);
     let extensions = [Extension::AltNames(&names)];
@@ -102,17 +98,11 @@ pub(crate) fn self_signed(
 }
 
 /// The certificate to serve until the CA has issued one, as PEM with its key.
-///
-/// # Errors
-/// Out of memory.
 pub fn temporary(key: &Key, subjects: &[Subject], now: u64) -> Result<String, KeyError> {
     Ok(pem::encode("CERTIFICATE", &self_signed(key, subjects, &[], now)?) + &key.to_pem()?)
 }
 
 /// The `tls-alpn-01` certificate for one name (RFC 8737, section 3), as PEM with its key.
-///
-/// # Errors
-/// Out of memory.
 pub fn tls_alpn(
     key: &Key,
     subject: &Subject,

@@ -21,7 +21,6 @@ use crate::base64url;
 pub enum KeyKind {
     /// The size in bits: 2048, 3072, 4096 or 8192.
     Rsa(u32),
-    /// The curve.
     Ecdsa(Curve),
 }
 
@@ -45,7 +44,6 @@ pub enum Curve {
 /// Why a key cannot be read, generated or used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// The file has no private key.
     #[error("the file contains no private key")]
     Missing,
     /// The key has another type or size.
@@ -53,7 +51,6 @@ pub enum KeyError {
         "the private key is neither RSA (2048 to 8192 bits) nor ECDSA on P-256, P-384 or P-521"
     )]
     Unsupported,
-    /// The cryptographic library reported an error.
     #[error("key generation or signing failed")]
     Failed,
 }
@@ -80,7 +77,7 @@ impl Curve {
         }
     }
 
-    /// For signed requests, where both numbers of a signature have a fixed length.
+    /// For signed requests, where both integers of a signature have a fixed length.
     fn fixed(self) -> &'static EcdsaSigningAlgorithm {
         match self {
             Self::P256 => &ECDSA_P256_SHA256_FIXED_SIGNING,
@@ -133,9 +130,6 @@ impl Key {
     }
 
     /// The key as PKCS #8 in PEM.
-    ///
-    /// # Errors
-    /// Out of memory.
     pub fn to_pem(&self) -> Result<String, KeyError> {
         let made = match &self.0 {
             Inner::Ecdsa(_, pair) => pair.to_pkcs8v1().map(|document| document.as_ref().to_vec()),
@@ -256,9 +250,7 @@ impl Key {
 pub struct ExternalAccount {
     /// The key identifier.
     pub id: String,
-    /// The MAC key.
     pub key: Vec<u8>,
-    /// The MAC algorithm.
     pub mac: Mac,
 }
 
@@ -271,12 +263,9 @@ impl std::fmt::Debug for ExternalAccount {
 /// `eab-mac-alg`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mac {
-    /// HMAC with SHA-256.
     #[default]
     Hs256,
-    /// HMAC with SHA-384.
     Hs384,
-    /// HMAC with SHA-512.
     Hs512,
 }
 
@@ -337,7 +326,7 @@ mod tests {
         );
         let digest = digest::digest(&digest::SHA256, text.as_bytes());
         assert_eq!(base64url(digest.as_ref()), "NzbLsXh8uDCcd-6MNwXF4W_7noWXFZAfHkxZsRGC9Xs");
-        // Ours has the same form.
+        // Our JWK has the same form.
         let own = Key::generate(KeyKind::Rsa(2048)).unwrap().public_json();
         assert!(own.starts_with(r#"{"e":"AQAB","kty":"RSA","n":""#) && own.ends_with(r#""}"#));
         assert_eq!(own.len(), text.len());

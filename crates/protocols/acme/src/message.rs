@@ -25,7 +25,6 @@ impl Request {
 /// A CA's response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Response {
-    /// The status code.
     pub status: u16,
     /// The `Replay-Nonce` header.
     pub nonce: Option<String>,
@@ -33,7 +32,6 @@ pub struct Response {
     pub location: Option<String>,
     /// The `Retry-After` header.
     pub retry_after: Option<Duration>,
-    /// The body.
     pub body: Vec<u8>,
 }
 

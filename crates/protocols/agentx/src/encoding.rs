@@ -1,11 +1,11 @@
-//! Numbers, texts, identifiers and values on the wire (RFC 2741 §5), in either byte order.
+//! The encoding of integers, octet strings, OIDs and values (RFC 2741 §5), in either byte order.
 
 use std::net::Ipv4Addr;
 
 use crate::message::{ByteOrder, Malformed};
 use crate::{Oid, Range, Value, VarBind};
 
-/// Identifiers that begin so may leave it out: the number after it takes its place.
+/// An OID with this prefix may omit it, and carry the next sub-identifier in the prefix field.
 const INTERNET: [u32; 4] = [1, 3, 6, 1];
 
 /// Writes a message.
@@ -36,7 +36,7 @@ impl Writer {
         });
     }
 
-    /// Padded to whole words.
+    /// Writes an octet string, padded to a multiple of four bytes.
     pub(crate) fn octets(&mut self, octets: &[u8]) {
         self.u32(octets.len() as u32);
         self.bytes.extend_from_slice(octets);
@@ -44,7 +44,7 @@ impl Writer {
     }
 
     pub(crate) fn oid(&mut self, oid: &Oid, included: bool) {
-        // What is longer than an identifier may be would not fit into the count.
+        // Truncate an overlong OID, whose length would not fit into the count field.
         let numbers = &oid[..oid.len().min(Oid::LONGEST)];
         self.bytes.extend([numbers.len() as u8, 0, included.into(), 0]);
         numbers.iter().for_each(|number| self.u32(*number));
@@ -84,7 +84,7 @@ impl Writer {
     }
 }
 
-/// Reads what is left of a message.
+/// Reads the remaining bytes of a message.
 pub(crate) struct Reader<'a> {
     pub(crate) rest: &'a [u8],
     pub(crate) order: ByteOrder,
@@ -134,7 +134,7 @@ impl<'a> Reader<'a> {
         Ok(octets)
     }
 
-    /// An identifier, and whether it belongs to the range that it begins.
+    /// Reads an OID and its `include` flag.
     pub(crate) fn oid(&mut self) -> Result<(Oid, bool), Malformed> {
         let [count, prefix, included, _] = self.array()?;
         let mut numbers = Vec::new();
@@ -151,7 +151,7 @@ impl<'a> Reader<'a> {
         Ok((Oid::from(numbers), included != 0))
     }
 
-    /// All that is left, as ranges.
+    /// Reads the rest of the message as search ranges.
     pub(crate) fn ranges(&mut self) -> Result<Vec<Range>, Malformed> {
         let mut ranges = Vec::new();
         while !self.rest.is_empty() {
@@ -161,7 +161,7 @@ impl<'a> Reader<'a> {
         Ok(ranges)
     }
 
-    /// All that is left, as names and values.
+    /// Reads the rest of the message as variable bindings.
     pub(crate) fn var_binds(&mut self) -> Result<Vec<VarBind>, Malformed> {
         let mut var_binds = Vec::new();
         while !self.rest.is_empty() {

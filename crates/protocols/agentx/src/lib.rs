@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   bytes of the master agent (`handle`) ─┐           ┌─► Connect, Send, Disconnect
-//!   responses, notifications ─────────────┼─► Session ─┼─► Asked: a request from the master agent
-//!   current time ─────────────────────────┘      │      └─► Opened, Trouble: for the log
+//!   responses, notifications ─────────────┼─► Session ─┼─► Request: a request from the master agent
+//!   current time ─────────────────────────┘      │      └─► Opened, Failed: for the log
 //!                                                └─► poll_timeout: next deadline
 //! ```
 //!

@@ -1,29 +1,28 @@
-//! The messages between the master agent and a program that serves objects (RFC 2741 §6).
+//! The PDUs between the master agent and a subagent (RFC 2741 §6).
 
 use crate::encoding::{Reader, Writer};
 use crate::{Oid, Value};
 
-/// Bytes of a header.
+/// The size of a header in bytes.
 const HEADER: usize = 20;
-/// The longest payload that is read. A master asks for what fits into a datagram.
+/// The longest accepted payload. A master's requests fit into a datagram.
 const LONGEST: usize = 1 << 20;
 
-/// Flag of the header: the payload begins with the name of a context.
+/// Header flag: the payload starts with a context name.
 const HAS_CONTEXT: u8 = 1 << 3;
-/// Flag of the header: numbers have their most significant byte first.
+/// Header flag: integers are big-endian.
 const NETWORK_ORDER: u8 = 1 << 4;
 
 /// Values of `error` in a [`Body::Response`].
 pub mod error {
-    /// It is done.
     pub const NONE: u16 = 0;
     /// A value has the wrong type.
     pub const WRONG_TYPE: u16 = 7;
-    /// The object does not take this value.
+    /// The value is invalid for the object.
     pub const WRONG_VALUE: u16 = 10;
-    /// What was tested cannot be done any more.
+    /// A tested value could not be committed.
     pub const COMMIT_FAILED: u16 = 14;
-    /// What was done cannot be undone.
+    /// A committed value could not be undone.
     pub const UNDO_FAILED: u16 = 15;
     /// The object cannot be written.
     pub const NOT_WRITABLE: u16 = 17;
@@ -31,131 +30,119 @@ pub mod error {
     pub const NOT_OPEN: u16 = 257;
     /// Another session has registered the same objects.
     pub const DUPLICATE_REGISTRATION: u16 = 263;
-    /// The message makes no sense here.
+    /// The subagent cannot process the request.
     pub const PROCESSING: u16 = 268;
 }
 
-/// Order of the bytes of a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ByteOrder {
-    /// Most significant first.
     Big,
-    /// Least significant first.
     Little,
 }
 
 /// A message with its header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// The session: the master's number, 0 before it is open.
+    /// The session ID that the master assigned, or 0 before the session is open.
     pub session: u32,
-    /// The SNMP request that it belongs to.
+    /// Identifies the SNMP request that the message belongs to.
     pub transaction: u32,
-    /// The number that a response repeats.
+    /// The packet ID, which a response repeats.
     pub packet: u32,
-    /// What it says.
     pub body: Body,
 }
 
-/// What a message says. (Allocation of indexes is not part of this crate.)
+/// The type and payload of a message. Index allocation is not supported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
     /// Opens a session.
     Open {
-        /// After so many seconds without an answer the master gives up; 0: as it likes.
+        /// How many seconds the master waits for a response; 0 selects its default.
         timeout: u8,
-        /// Who it is.
+        /// The subagent's OID.
         id: Oid,
-        /// Who it is, in words.
+        /// The subagent's description.
         description: Vec<u8>,
     },
-    /// Closes the session, for a reason by its number.
+    /// Closes the session with a reason code.
     Close(u8),
-    /// The session has the objects below this one.
+    /// Registers a subtree.
     Register(Oid),
-    /// The values of these objects. Only the start of each range counts.
+    /// Requests the values of objects. Only the start of each range is used.
     Get(Vec<Range>),
-    /// The first object of each range.
+    /// Requests the first object of each range.
     GetNext(Vec<Range>),
-    /// The first objects of each range.
+    /// Requests the first several objects of each range.
     GetBulk {
-        /// Of so many ranges only one.
+        /// How many leading ranges return only one object.
         non_repeaters: u16,
-        /// Of the others so many.
+        /// How many objects each of the other ranges returns.
         repetitions: u16,
-        /// The ranges.
         ranges: Vec<Range>,
     },
-    /// Whether these values could be written.
+    /// Tests whether these values can be written.
     TestSet(Vec<VarBind>),
-    /// Write what was tested.
+    /// Writes the tested values.
     CommitSet,
-    /// Restore what was there before.
+    /// Restores the previous values.
     UndoSet,
-    /// Forget what was tested.
+    /// Discards the tested values.
     CleanupSet,
     /// A notification for managers.
     Notify(Vec<VarBind>),
-    /// Is the other end alive?
+    /// Checks that the other end is alive.
     Ping,
-    /// The answer to any other message.
+    /// The response to any other message.
     Response {
         /// The master's `sysUpTime`, in hundredths of a second.
         uptime: u32,
-        /// A number of [`error`].
+        /// One of the codes in [`error`].
         error: u16,
-        /// Which of the variables it concerns, from 1.
+        /// The variable that caused the error, counted from 1.
         index: u16,
-        /// What was asked for.
+        /// The requested values.
         values: Vec<VarBind>,
     },
 }
 
-/// Objects that a master asks about.
+/// A search range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Range {
-    /// It begins here.
     pub start: Oid,
-    /// Whether the start belongs to it.
+    /// Whether the range includes `start`.
     pub included: bool,
-    /// It ends before this one; empty: nowhere.
+    /// The exclusive end. Empty if the range is unbounded.
     pub end: Oid,
 }
 
 /// An object and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VarBind {
-    /// The object.
     pub name: Oid,
-    /// Its value.
     pub value: Value,
 }
 
-/// What is wrong with a message.
+/// Why a message is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// It ends too early.
     #[error("a truncated message")]
     Short,
-    /// It is too long.
+    /// The payload exceeds the size limit.
     #[error("a message of {0} bytes")]
     Long(usize),
-    /// It is of another version of the protocol.
     #[error("protocol version {0}")]
     Version(u8),
-    /// No program is asked for this.
+    /// The PDU type is not supported.
     #[error("an unknown message of type {0}")]
     Kind(u8),
-    /// A value of an unknown type, or not what its type says.
+    /// A value has an unknown type, or does not match its type.
     #[error("an invalid value of type {0}")]
     Value(u16),
-    /// An identifier is too long.
     #[error("an OID with more than 128 components")]
     Oid,
 }
 
 impl Message {
-    /// The message as bytes.
     pub fn encode(&self, order: ByteOrder) -> Vec<u8> {
         let flags = if order == ByteOrder::Big { NETWORK_ORDER } else { 0 };
         let mut out = Writer { bytes: vec![1, self.body.kind(), flags, 0], order };
@@ -170,10 +157,10 @@ impl Message {
         out.bytes
     }
 
-    /// The first message of a stream, and its length; `None` if there is not all of it yet.
+    /// Decodes the first message of a stream, and returns it with its length. `None`: it is incomplete.
     ///
     /// # Errors
-    /// It is no message. Where the next one begins is unknown then.
+    /// The message is invalid, so the start of the next one is unknown.
     pub fn decode(bytes: &[u8]) -> Result<Option<(Self, usize)>, Malformed> {
         let Some((header, payload)) = bytes.split_first_chunk::<HEADER>() else { return Ok(None) };
         let [version, kind, flags, _] = header[..4] else { return Err(Malformed::Short) };
@@ -221,7 +208,7 @@ impl Body {
             }
             Self::Close(reason) => out.bytes.extend([*reason, 0, 0, 0]),
             Self::Register(subtree) => {
-                // The master's time limit, the usual priority, no range.
+                // The master's timeout, the default priority, and no range.
                 out.bytes.extend([0, 127, 0, 0]);
                 out.oid(subtree, false);
             }
@@ -247,7 +234,7 @@ impl Body {
     }
 
     fn read(kind: u8, flags: u8, from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        // Objects are registered in the default context: a master names no other.
+        // All objects are registered in the default context, so the context name is ignored.
         if flags & HAS_CONTEXT != 0 && !matches!(kind, 1 | 2 | 18) {
             from.octets()?;
         }

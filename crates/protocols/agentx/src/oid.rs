@@ -4,15 +4,15 @@ use std::fmt;
 use std::net::Ipv4Addr;
 use std::ops::Deref;
 
-/// An object identifier. They are ordered as a walk meets them.
+/// An object identifier. The ordering is that of an SNMP walk.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Oid(Vec<u32>);
 
 impl Oid {
-    /// The most numbers that an identifier may have.
+    /// The maximum number of sub-identifiers.
     pub const LONGEST: usize = 128;
 
-    /// The identifier of something below this one.
+    /// Appends sub-identifiers.
     #[must_use]
     pub fn with(mut self, rest: &[u32]) -> Self {
         self.0.extend_from_slice(rest);
@@ -66,7 +66,6 @@ pub enum Value {
     Integer(i32),
     /// OCTET STRING
     Octets(Vec<u8>),
-    /// Null
     Null,
     /// OBJECT IDENTIFIER
     Oid(Oid),
@@ -78,13 +77,11 @@ pub enum Value {
     Gauge(u32),
     /// TimeTicks: hundredths of a second
     Ticks(u32),
-    /// Opaque
     Opaque(Vec<u8>),
-    /// Counter64
     Counter64(u64),
     /// There is no object of this type.
     NoSuchObject,
-    /// There is no such object of this type.
+    /// The object type exists, but this instance does not.
     NoSuchInstance,
     /// There is no object in the range.
     EndOfMibView,

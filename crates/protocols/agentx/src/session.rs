@@ -6,39 +6,38 @@ use std::time::Duration;
 use crate::message::{Body, ByteOrder, Message, VarBind, error};
 use crate::{Oid, Value};
 
-/// The master has so long to answer. `snmpd` hangs for half a minute on a machine with thousands of
-/// addresses, and a new session would only wait again.
+/// How long the master may take to respond. `snmpd` hangs for half a minute on a machine with thousands of addresses,
+/// and a new session would only wait again.
 const ANSWER: Duration = Duration::from_secs(60);
-/// How often the master is asked whether it is alive.
+/// The interval between pings.
 const PING: Duration = Duration::from_secs(15);
-/// The first pause before another attempt, and the longest.
+/// The initial and the maximum delay before reconnecting.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
-/// Reason of a close: the program ends.
+/// `reasonShutdown` in a Close PDU.
 const SHUTDOWN: u8 = 5;
 
-/// Who we are, and what we serve.
+/// The subagent's identity and subtrees.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Who it is; may be empty.
+    /// The subagent's OID; may be empty.
     pub id: Oid,
-    /// Who it is, in words.
     pub description: String,
-    /// The objects below these are ours.
+    /// The subtrees to register.
     pub subtrees: Vec<Oid>,
 }
 
-/// What happens to a session.
+/// An event on the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Input<'a> {
-    /// The connection is there.
+    /// The connection is established.
     Connected,
-    /// Bytes have come.
+    /// Bytes have arrived.
     Received(&'a [u8]),
-    /// There is no connection, or no longer, and why.
+    /// The connection failed or was lost, for this reason.
     Lost(&'a str),
 }
 
-/// What a session wants.
+/// An action or event for the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Connect to the master.
@@ -47,51 +46,48 @@ pub enum Output {
     Send(Vec<u8>),
     /// Close the connection.
     Disconnect,
-    /// The master asks; [`Session::answer`] has to follow.
+    /// A request from the master. The caller must call [`Session::answer`].
     Asked(Message),
     /// The master has opened the session.
     Opened,
-    /// The session cannot be opened, or is lost, and why. Told once until it is open again.
+    /// The session could not be opened or was lost, for this reason. Reported once until it is open again.
     Trouble(String),
-    /// Somebody else serves this subtree. Told once.
+    /// Another session has registered this subtree. Reported once.
     Taken(Oid),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Without a connection, until it is time for another attempt.
+    /// Waiting to reconnect.
     Resting { until: Duration },
-    /// The connection is being made.
     Connecting,
     /// The master has yet to accept the session.
     Opening { until: Duration },
-    /// It is open.
     Open {
-        /// The master's number.
+        /// The session ID that the master assigned.
         id: u32,
-        /// When a ping is due, or its answer if one has been sent.
+        /// When the next ping is due, or its response if one was sent.
         next: Duration,
         pinged: bool,
     },
 }
 
-/// A session.
 #[derive(Debug)]
 pub struct Session {
     settings: Settings,
     state: State,
     received: Vec<u8>,
     output: VecDeque<Output>,
-    /// Number of the last message.
+    /// The packet ID of the last message sent.
     packet: u32,
-    /// Registrations without an answer.
+    /// Registrations that await a response.
     registering: Vec<(u32, Oid)>,
-    /// Subtrees that somebody else has.
+    /// Subtrees that another session has registered.
     taken: Vec<Oid>,
     pause: Duration,
-    /// A trouble has been told.
+    /// The current failure has been reported.
     troubled: bool,
-    /// What the master said last about its `sysUpTime`, and when.
+    /// When the master last reported its `sysUpTime`, and the value.
     master_uptime: (Duration, u32),
 }
 
@@ -112,7 +108,6 @@ impl Session {
         }
     }
 
-    /// Something has happened.
     pub fn handle(&mut self, input: Input<'_>, now: Duration) {
         match input {
             Input::Connected => {
@@ -129,7 +124,7 @@ impl Session {
         }
     }
 
-    /// Does what is due.
+    /// Handles expired timers.
     pub fn handle_timeout(&mut self, now: Duration) {
         match self.state {
             State::Resting { until } if until <= now => {
@@ -143,7 +138,7 @@ impl Session {
             State::Open { id, next, pinged: false } if next <= now => {
                 self.state = State::Open { id, next: now + ANSWER, pinged: true };
                 self.say(Body::Ping);
-                // Whoever had these may have gone.
+                // The session that had these subtrees may have closed.
                 self.taken.clone().into_iter().for_each(|subtree| self.register(subtree));
             }
             _ => {}
@@ -159,7 +154,7 @@ impl Session {
         }
     }
 
-    /// The next thing to do.
+    /// The next action or event.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.output.pop_front()
     }
@@ -179,7 +174,7 @@ impl Session {
         }
     }
 
-    /// Answers what the master asked: the values, or an [`error`] and the variable that it concerns.
+    /// Responds to a request with the values, or with an [`error`] and the index of the variable that caused it.
     pub fn answer(&mut self, asked: &Message, values: Result<Vec<VarBind>, (u16, u16)>) {
         let (error, index, values) = match values {
             Ok(values) => (error::NONE, 0, values),
@@ -189,7 +184,7 @@ impl Session {
         self.send(&Message { body, ..asked.clone() });
     }
 
-    /// Sends a notification, unless the session is not open: its name, and what it tells.
+    /// Sends a notification with its OID and variables, if the session is open.
     pub fn notify(&mut self, name: &Oid, values: Vec<VarBind>) {
         /// `snmpTrapOID.0`
         const NAME: [u32; 11] = [1, 3, 6, 1, 6, 3, 1, 1, 4, 1, 0];
@@ -229,7 +224,7 @@ impl Session {
                 Ok(Some((message, length))) => {
                     read += length;
                     self.hear(message, now);
-                    // The session may have ended with it, and what follows.
+                    // The message may have ended the session, which discards the remaining input.
                     if self.received.is_empty() {
                         return;
                     }

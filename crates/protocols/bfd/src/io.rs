@@ -10,12 +10,11 @@ use vrrp::{InterfaceId, Time};
 
 use crate::packet::{Diagnostic, Interval, LENGTH, Malformed, Packet, State};
 
-/// What a session is between. There is one session for each key.
+/// The endpoints of a session. There is one session for each key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Key {
-    /// Neighbours on the same link, or routers between them.
     pub hops: Hops,
-    /// The interface that its packets use; `None`: the one that the routes say.
+    /// The interface for its packets, or `None` to follow the routing table.
     pub interface: Option<InterfaceId>,
     /// Our address; unspecified (`0.0.0.0`, `::`): the one that the kernel selects.
     pub local: IpAddr,
@@ -23,7 +22,7 @@ pub struct Key {
     pub remote: IpAddr,
 }
 
-/// Which of the protocols over UDP.
+/// The BFD variant, which determines the UDP port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Hops {
@@ -31,13 +30,12 @@ pub enum Hops {
     Single,
     /// Port 4784 (RFC 5883).
     Multiple,
-    /// Port 8784: as [`Self::Single`], between two nodes that both run this program. Port 3784 is left to
-    /// routing daemons, because only one program of a machine can have it.
+    /// Port 8784: like [`Self::Single`], between two Standfast nodes. Port 3784 is left to routing daemons, because
+    /// only one program per machine can bind it.
     Private,
 }
 
 impl Hops {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Single, Self::Multiple, Self::Private];
 
     /// Whether the neighbour is on the same link.
@@ -55,31 +53,31 @@ impl Hops {
     }
 }
 
-/// How a session is run.
+/// The configuration of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// We would like to send this often while the session is up. At least 1 µs.
+    /// Desired Min TX Interval while the session is up. At least 1 µs.
     pub min_tx: Interval,
-    /// We can take packets this often. At least 1 µs.
+    /// Required Min RX Interval. At least 1 µs.
     pub min_rx: Interval,
     /// Interval while the session is not up, at least 1 s.
     pub idle_tx: Interval,
-    /// The neighbour declares the session down after so many of our intervals without a packet.
+    /// Detect Mult: the neighbour declares the session down after this many of our intervals without a packet.
     pub multiplier: NonZeroU8,
-    /// Do not speak before the neighbour has.
+    /// Send nothing until a packet from the neighbour has arrived.
     pub passive: bool,
     /// TTL or hop limit of our packets.
     pub ttl: u8,
-    /// Least TTL or hop limit of packets that we take: 255 proves that no router was between.
+    /// The minimum TTL or hop limit of accepted packets. 255 proves that they passed no router.
     pub least_ttl: u8,
-    /// Few packets are to do. If the neighbour has the same intervals, packets leave together with others
-    /// instead of by chance, and one that is missing is asked for at once (a poll, §6.5) instead of waiting
-    /// for `multiplier` of them. Any other neighbour has an ordinary session.
+    /// Minimise packets and wake-ups. If the neighbour has the same intervals, packets are sent together with others
+    /// instead of with jitter, and a missing one triggers a poll (§6.5) instead of a wait for `multiplier` intervals.
+    /// With any other neighbour the session is an ordinary one.
     pub sparing: bool,
 }
 
 impl Settings {
-    /// An active session on the same link that sends and takes packets at that interval.
+    /// An active single-hop session that sends and receives at this interval.
     pub const fn on_link(interval: Interval, multiplier: NonZeroU8) -> Self {
         Self {
             min_tx: interval,
@@ -94,78 +92,68 @@ impl Settings {
     }
 }
 
-/// Our discriminator of a session, by which its caller knows it too.
+/// Our discriminator of a session, which also identifies it to the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SessionId(pub NonZeroU32);
 
-/// A datagram that came to one of the ports.
+/// A received datagram.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrival<'a> {
-    /// Which port.
     pub hops: Hops,
-    /// The interface at which it came.
+    /// The receiving interface.
     pub interface: InterfaceId,
-    /// Sender.
     pub from: IpAddr,
-    /// The address of ours to which it was sent.
+    /// The local address that it was sent to.
     pub to: IpAddr,
     /// TTL or hop limit.
     pub ttl: u8,
-    /// When it came, which may be a while before it is read. It counts where
-    /// [that is on purpose](crate::Session::may_read_late).
+    /// The arrival time, which may be well before it is read. It is used only by sessions that [read late on
+    /// purpose](crate::Session::may_read_late).
     pub at: Time,
-    /// Payload.
     pub payload: &'a [u8],
 }
 
-/// What the caller has to do, in this order.
+/// An action or event. The caller must handle them in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Send a packet.
     Transmit(Transmit),
-    /// Take note: a session changed its state.
+    /// A session has changed its state.
     Change(Change),
-    /// Somebody for whom there is no session would like to have one. Who wants to answer calls
-    /// [`Sessions::welcome`](crate::Sessions::welcome); without that nothing is sent.
+    /// A neighbour without a session requests one. Nothing is sent unless the caller accepts it with
+    /// [`Sessions::welcome`](crate::Sessions::welcome).
     Stranger(Stranger),
 }
 
-/// A packet to send to [`Hops::port`] of the neighbour, from a port of 49152 to 65535; with [`Hops::Private`]
-/// from that same port.
+/// A packet to send to the neighbour's [`Hops::port`]. The source port is in 49152 to 65535, or the same port with
+/// [`Hops::Private`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transmit {
-    /// From where to where.
     pub key: Key,
     /// TTL or hop limit.
     pub ttl: u8,
-    /// Payload.
     pub payload: [u8; LENGTH],
 }
 
-/// A session's new state.
+/// A state change of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Which session.
     pub session: SessionId,
-    /// Where it is.
     pub key: Key,
-    /// The state before.
     pub from: State,
-    /// The state now.
     pub to: State,
-    /// Why.
     pub cause: Cause,
 }
 
-/// A neighbour without a session.
+/// A session request from a neighbour without a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stranger {
-    /// The session that it would be, with interface and our address.
+    /// The key of the requested session, including the interface and our address.
     pub key: Key,
-    /// What it sent.
+    /// The received packet.
     pub packet: Packet,
-    /// With which TTL or hop limit. On the same link it is 255, always.
+    /// Its TTL or hop limit, which is always 255 on the same link.
     pub ttl: u8,
 }
 
@@ -173,13 +161,13 @@ pub struct Stranger {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
-    /// The neighbour was heard, and says this about its side.
+    /// A packet arrived with this remote state.
     Heard(State),
-    /// No packet came for this long.
+    /// No packet arrived for this long.
     Expired(Duration),
     /// The neighbour went down, for this reason.
     NeighborDown(Diagnostic),
-    /// The neighbour ended the session on purpose: that says nothing about the path.
+    /// The neighbour shut the session down administratively, which does not indicate a path failure.
     NeighborAdminDown,
 }
 
@@ -197,39 +185,36 @@ impl fmt::Display for Cause {
     }
 }
 
-/// Why a datagram was not for a session.
+/// Why a datagram was discarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
-    /// It is not a packet.
+    /// It is not a valid control packet.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// It came over more routers than it may have.
+    /// It has passed too many routers.
     #[error("TTL or hop limit {got}, at least {least} required")]
     Ttl {
-        /// What it had.
         got: u8,
-        /// What the session wants.
         least: u8,
     },
-    /// It is for a session that does not exist (any more).
+    /// Its Your Discriminator matches no session.
     #[error("there is no session with that discriminator")]
     UnknownSession,
 }
 
-/// What a session needs to go on in another process, so that the neighbour notices nothing.
+/// The state that lets another process resume a session without the neighbour noticing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Saved {
     /// Our discriminator.
     pub session: SessionId,
-    /// Which session.
     pub key: Key,
-    /// The neighbour, if it was heard.
+    /// The neighbour's state, if the session is up.
     pub neighbor: Option<Neighbor>,
     /// [`Session::neighbor_ended`](crate::Session::neighbor_ended).
     pub neighbor_ended: bool,
 }
 
-/// What the neighbour's last packet said.
+/// The values in the neighbour's last packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Neighbor {
     /// Its discriminator.
@@ -238,9 +223,9 @@ pub struct Neighbor {
     pub state: State,
     /// Its detection multiplier.
     pub multiplier: NonZeroU8,
-    /// How often it would like to send.
+    /// Its Desired Min TX Interval.
     pub min_tx: Interval,
-    /// How often it can take packets; zero: never.
+    /// Its Required Min RX Interval. Zero: it wants no periodic packets.
     pub min_rx: Interval,
     /// It wants no periodic packets while the session is up.
     pub demand: bool,

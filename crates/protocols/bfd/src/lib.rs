@@ -4,7 +4,7 @@
 //! ```text
 //!   datagrams (`handle`) ────┐             ┌─► Transmit: send a packet
 //!   `add`, `change`, `remove`┼─► Sessions ─┼─► Change: a session is up or down, and why
-//!   current time ────────────┘      │      └─► Stranger: a neighbour requests a session; `welcome` accepts it
+//!   current time ────────────┘      │      └─► SessionRequest: from a new neighbour; `accept` starts the session
 //!                                   └─► poll_timeout: next deadline
 //! ```
 //!
@@ -23,7 +23,7 @@
 //!     remote: "198.51.100.1".parse()?,
 //! };
 //! let settings = Settings::on_link(Interval::from_millis(10), 3.try_into()?);
-//! // A session that the configuration has for this path serves as well.
+//! // Reuse a configured session for this path, if there is one.
 //! let watched = match sessions.find(&key) {
 //!     Some(session) => session.id(),
 //!     None => sessions.add(key, settings, now),
@@ -33,11 +33,11 @@
 //!         Output::Transmit(packet) => { /* send packet.payload to packet.key.remote */ }
 //!         Output::Change(it) if it.session == watched && it.from == State::Up => { /* act */ }
 //!         Output::Change(_) => {}
-//!         // The passive side: its policy is whether `welcome` is called.
-//!         Output::Stranger(stranger) if stranger.key.interface == Some(InterfaceId(1)) => {
-//!             sessions.welcome(&stranger, settings, now)?;
+//!         // The passive side decides which requests to accept.
+//!         Output::SessionRequest(request) if request.key.interface == Some(InterfaceId(1)) => {
+//!             sessions.accept(&request, settings, now)?;
 //!         }
-//!         Output::Stranger(_) => {}
+//!         Output::SessionRequest(_) => {}
 //!     }
 //! }
 //! sessions.remove(watched, now); // signals an administrative shutdown to the neighbour

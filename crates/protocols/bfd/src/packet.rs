@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Bytes of a packet without an authentication section.
+/// The length of a packet without an authentication section, in bytes.
 pub const LENGTH: usize = 24;
 
 const VERSION: u8 = 1;
@@ -18,17 +18,16 @@ const AUTHENTICATION: u8 = 0x04;
 const DEMAND: u8 = 0x02;
 const MULTIPOINT: u8 = 0x01;
 
-/// State of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum State {
-    /// Held down by an administrator; says nothing about the path.
+    /// Administratively down, which does not indicate a path failure.
     AdminDown,
-    /// Nothing is heard from the neighbour, or it does not hear us.
+    /// Packets are not arriving in at least one direction.
     Down,
-    /// The neighbour is heard; whether it hears us is not known yet.
+    /// We receive the neighbour's packets, but it has not confirmed ours yet.
     Init,
-    /// Both hear each other.
+    /// Packets arrive in both directions.
     Up,
 }
 
@@ -43,21 +42,20 @@ impl fmt::Display for State {
     }
 }
 
-/// Why a session changed its state last, as its packets tell the neighbour.
+/// The reason for a session's last state change, as sent to the neighbour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Diagnostic(u8);
 
 impl Diagnostic {
-    /// No diagnostic.
     pub const NONE: Self = Self(0);
-    /// No packet came within the detection time.
+    /// No packet arrived within the detection time.
     pub const EXPIRED: Self = Self(1);
-    /// The neighbour said that the session is down.
+    /// The neighbour signalled that the session is down.
     pub const NEIGHBOR_DOWN: Self = Self(3);
     /// An administrator ended the session.
     pub const ADMIN_DOWN: Self = Self(7);
 
-    /// Its number in packets, below 32.
+    /// The code in packets, below 32.
     pub const fn code(self) -> u8 {
         self.0
     }
@@ -80,16 +78,15 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// A control packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Packet {
     /// State of the sender's session.
     pub state: State,
-    /// Why it changed last.
+    /// The reason for the sender's last state change.
     pub diagnostic: Diagnostic,
-    /// The sender wants an answer at once (P).
+    /// Poll (P): the sender requests an immediate response.
     pub poll: bool,
-    /// The answer to a packet with `poll` (F).
+    /// Final (F): the response to a poll.
     pub answer: bool,
     /// The sender's BFD does not share its fate with its control plane (C).
     pub independent: bool,
@@ -101,19 +98,19 @@ pub struct Packet {
     pub mine: NonZeroU32,
     /// The receiver's discriminator; `None` if the sender does not know it.
     pub yours: Option<NonZeroU32>,
-    /// Desired Min TX Interval: the sender would like to send this often.
+    /// Desired Min TX Interval.
     pub min_tx: Interval,
-    /// Required Min RX Interval: the sender can take packets this often; zero: none at all.
+    /// Required Min RX Interval. Zero: the sender wants no periodic packets.
     pub min_rx: Interval,
     /// Required Min Echo RX Interval; zero: the sender does not echo.
     pub min_echo_rx: Interval,
 }
 
 impl Packet {
-    /// Reads the payload of a datagram. Bytes behind the packet are padding (RFC 9764).
+    /// Parses the payload of a datagram. Bytes after the packet are padding (RFC 9764).
     ///
     /// # Errors
-    /// What RFC 5880 §6.8.6 has a receiver discard without a look at its sessions.
+    /// RFC 5880 §6.8.6 requires discarding the packet, whatever sessions exist.
     pub fn parse(payload: &[u8]) -> Result<Self, Malformed> {
         let Some(bytes) = payload.first_chunk::<LENGTH>() else {
             return Err(Malformed::Truncated(payload.len()));
@@ -163,7 +160,6 @@ impl Packet {
         })
     }
 
-    /// The packet's bytes.
     pub fn emit(&self) -> [u8; LENGTH] {
         let state = match self.state {
             State::AdminDown => 0,
@@ -195,7 +191,7 @@ impl Packet {
     }
 }
 
-/// An interval as packets have it: microseconds, up to 71 minutes.
+/// An interval in the packet format: microseconds, up to 71 minutes.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -203,24 +199,22 @@ impl Packet {
 pub struct Interval(u32);
 
 impl Interval {
-    /// So many microseconds.
     pub const fn from_micros(micros: u32) -> Self {
         Self(micros)
     }
 
-    /// So many milliseconds; the longest interval if that is too many.
+    /// Saturates at the longest interval.
     pub const fn from_millis(millis: u32) -> Self {
         Self(millis.saturating_mul(1000))
     }
 
-    /// As a duration.
     pub const fn duration(self) -> Duration {
         Duration::from_micros(self.0 as u64)
     }
 }
 
 impl From<Duration> for Interval {
-    /// The longest interval if the duration is longer.
+    /// Saturates at the longest interval.
     fn from(duration: Duration) -> Self {
         Self(u32::try_from(duration.as_micros()).unwrap_or(u32::MAX))
     }
@@ -232,13 +226,11 @@ impl fmt::Display for Interval {
     }
 }
 
-/// Why bytes are not a packet that we take.
+/// Why a packet is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// Fewer bytes than a packet has.
     #[error("{0} bytes, {LENGTH} needed")]
     Truncated(usize),
-    /// Another version of the protocol.
     #[error("version {0}, not {VERSION}")]
     Version(u8),
     /// It has an authentication section.
@@ -250,16 +242,13 @@ pub enum Malformed {
     /// It is for a point-to-multipoint session (RFC 8562).
     #[error("multipoint bit set")]
     Multipoint,
-    /// Both the P and the F bit are set.
     #[error("both Poll and Final bits set")]
     PollAndFinal,
-    /// The detection multiplier is zero.
     #[error("detection multiplier 0")]
     Multiplier,
-    /// The sender's discriminator is zero.
     #[error("My Discriminator 0")]
     Sender,
-    /// The session is said to be up, but it is not said which.
+    /// The state is Init or Up, but Your Discriminator is zero.
     #[error("Your Discriminator 0 in state Init or Up")]
     Addressee,
 }

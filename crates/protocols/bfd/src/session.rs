@@ -11,19 +11,19 @@ use vrrp::Time;
 use crate::io::{Cause, Key, Neighbor, Saved, SessionId, Settings};
 use crate::packet::{Diagnostic, Interval, Packet, State};
 
-/// Who is not up sends no more often (RFC 5880 §6.8.3).
+/// The minimum transmit interval of a session that is not up (RFC 5880 §6.8.3).
 const SLOW: Interval = Interval::from_millis(1000);
-/// [`Settings::sparing`]: a packet is missing when it is so late. After as long without an answer it is
-/// asked for again, or the neighbour is given up.
+/// With [`Settings::sparing`], a packet counts as missing when it is this late. After the same time without a response,
+/// the poll is repeated or the session expires.
 const LATE: Duration = Duration::from_millis(20);
-/// How often a missing packet is asked for.
+/// The number of polls for a missing packet.
 const QUESTIONS: u32 = 2;
-/// How long a neighbour is asked to wait while we are busy, as far as a multiplier can say it.
+/// The detection time that we request while we are busy, as far as the multiplier can express it.
 const BUSY: Duration = Duration::from_secs(2);
-/// Nobody is busy for longer.
+/// The busy state ends after this time at the latest.
 const BUSY_MOST: Duration = Duration::from_secs(30);
 
-/// A session, to look at.
+/// A BFD session. Callers can only read it.
 #[derive(Clone, Debug)]
 pub struct Session {
     pub(crate) id: SessionId,
@@ -32,52 +32,50 @@ pub struct Session {
     state: State,
     diagnostic: Diagnostic,
     neighbor: Option<Neighbor>,
-    /// Its last packet said AdminDown. Kept when the neighbour is given up.
+    /// The neighbour's last state was AdminDown. Kept when the detection time expires.
     neighbor_ended: bool,
-    /// When the neighbour was heard last. Kept when the neighbour is given up.
+    /// When the last packet arrived. Kept when the detection time expires.
     heard_at: Time,
-    /// Since when the session has its state.
+    /// When the state last changed.
     since: Time,
-    /// What our last packet said, P and F apart, and when the last periodic one was sent.
+    /// Our last packet without its P and F bits, and when the last periodic one was sent.
     said: Option<Packet>,
     sent_at: Time,
-    /// The part of the interval after which the next packet is sent.
+    /// The fraction of the interval after which the next packet is sent.
     jitter: f64,
-    /// The intervals in force. They follow those that packets tell once the neighbour knows them.
+    /// The active intervals. They follow the advertised ones once the neighbour has confirmed those.
     min_tx: Interval,
     min_rx: Interval,
     poll: Poll,
-    /// A packet with P waits for its answer.
+    /// A received poll awaits our Final packet.
     asked: bool,
-    /// How often the neighbour was asked for a missing packet, and when last.
+    /// The number of polls sent for a missing packet, and the time of the last.
     questions: u32,
     questioned_at: Time,
-    /// Until then there may be moments in which nothing is sent or read.
+    /// Until this time, the process may pause sending and receiving.
     busy_until: Option<Time>,
-    /// The neighbour has got another detection time since its last packet, because we were busy.
+    /// The detection time was restarted since the last packet, because we were busy.
     is_excused: bool,
     counters: Counters,
-    /// The time for which the set of sessions has it in its queue.
+    /// The time of this session's entry in the timer queue.
     pub(crate) queued: Option<Time>,
 }
 
-/// Packets of a session.
+/// The counters of a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Packets sent.
     pub sent: u64,
-    /// Packets taken.
     pub received: u64,
     /// How often the session went down after it had been up.
     pub failures: u64,
 }
 
-/// Whether we want to know that the neighbour has heard our intervals.
+/// The state of our poll sequence, which confirms changed intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Poll {
     Idle,
     Running,
-    /// The intervals have changed again: the next answer may be to those before.
+    /// The intervals have changed again, so the next Final packet may confirm the previous ones.
     Outdated,
 }
 
@@ -111,7 +109,7 @@ impl Session {
         session
     }
 
-    /// The session of a process that has ended. It goes on where that one stopped.
+    /// Resumes a session that an earlier process saved.
     pub(crate) fn resume(saved: &Saved, settings: Settings, now: Time) -> Self {
         let mut session = Self::new(saved.session, saved.key, settings, now);
         session.neighbor_ended = saved.neighbor_ended;
@@ -125,55 +123,51 @@ impl Session {
         session
     }
 
-    // ---- what others may see ----------------------------------------------------------------
+    // ---- accessors --------------------------------------------------------------------------
 
     /// Our discriminator.
     pub fn id(&self) -> SessionId {
         self.id
     }
 
-    /// What it is between.
     pub fn key(&self) -> &Key {
         &self.key
     }
 
-    /// How it is run.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// Its state.
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// Since when it has that state.
+    /// When the state last changed.
     pub fn since(&self) -> Time {
         self.since
     }
 
-    /// Why it went down last.
+    /// Why the session last went down.
     pub fn diagnostic(&self) -> Diagnostic {
         self.diagnostic
     }
 
-    /// What the neighbour said last; `None` if it is not heard.
+    /// The values in the neighbour's last packet, or `None` if none arrived within the detection time.
     pub fn neighbor(&self) -> Option<&Neighbor> {
         self.neighbor.as_ref()
     }
 
-    /// The neighbour ended the session on purpose, and has not spoken since. While that is so, a
-    /// session that is down says nothing about the path (RFC 5882 §3.2).
+    /// Whether the neighbour's last packet had the state AdminDown. If so, a session that is down does not indicate a
+    /// path failure (RFC 5882 §3.2).
     pub fn neighbor_ended(&self) -> bool {
         self.neighbor_ended
     }
 
-    /// Packets.
     pub fn counters(&self) -> Counters {
         self.counters
     }
 
-    /// The longest time between two of our packets, as negotiated; `None`: none are sent.
+    /// The negotiated transmit interval, or `None` if no periodic packets are sent.
     pub fn interval(&self) -> Option<Duration> {
         let Some(neighbor) = &self.neighbor else {
             return (!self.settings.passive).then(|| self.min_tx.duration());
@@ -184,8 +178,7 @@ impl Session {
         wanted.then(|| self.min_tx.max(neighbor.min_rx).duration())
     }
 
-    /// After how long without a packet the neighbour is given up, as negotiated; `None`: it is not
-    /// heard.
+    /// The negotiated detection time, or `None` if no packets are arriving.
     pub fn detection_time(&self) -> Option<Duration> {
         let (interval, multiplier) = (self.expected()?, self.neighbor?.multiplier);
         Some(match self.misses_one() {
@@ -194,12 +187,12 @@ impl Session {
         })
     }
 
-    /// The longest time between two packets of the neighbour.
+    /// The neighbour's negotiated transmit interval.
     fn expected(&self) -> Option<Duration> {
         Some(self.min_rx.max(self.neighbor?.min_tx).duration())
     }
 
-    /// Whether the neighbour does the same as [`Settings::sparing`] says.
+    /// Whether [`Settings::sparing`] is in effect, which requires a neighbour with the same intervals.
     fn is_sparing(&self) -> bool {
         let ours = (self.settings.min_tx, self.settings.multiplier);
         self.settings.sparing
@@ -207,24 +200,24 @@ impl Session {
             && self.neighbor.is_some_and(|it| (it.min_tx, it.multiplier) == ours)
     }
 
-    /// Whether a single missing packet is asked for.
+    /// Whether a single missing packet triggers a poll.
     fn misses_one(&self) -> bool {
         self.is_sparing() && self.min_rx < SLOW
     }
 
-    /// Whether the neighbour has confirmed the present intervals. If it does not within a round trip, it may
-    /// have given the session up without our hearing of it.
+    /// Whether the neighbour has confirmed the current intervals. If it does not within a round trip, it may have taken
+    /// the session down without our knowledge.
     pub fn is_confirmed(&self) -> bool {
         !self.polling()
     }
 
-    /// Whether packets may be read when [something is due](crate::Sessions::poll_timeout), and not as they
-    /// come: the neighbour asks for nothing that must be answered sooner.
+    /// Whether packets may be read at the [next timeout](crate::Sessions::poll_timeout) instead of on arrival, because
+    /// the neighbour needs no earlier response.
     pub fn may_read_late(&self) -> bool {
         self.misses_one() && self.neighbor.is_some_and(|neighbor| neighbor.min_rx >= SLOW)
     }
 
-    /// What another process needs to go on with it.
+    /// The state that another process needs to resume the session.
     pub fn save(&self) -> Saved {
         let neighbor = self.neighbor.filter(|_| self.state == State::Up);
         let neighbor_ended = self.neighbor_ended;
@@ -233,7 +226,7 @@ impl Session {
 
     // ---- inputs -----------------------------------------------------------------------------
 
-    /// Takes a packet that came at that time (RFC 5880 §6.8.6). Returns why the state changed, if it did.
+    /// Handles a packet that arrived at `at` (RFC 5880 §6.8.6). Returns the cause if the state changed.
     pub(crate) fn packet(&mut self, packet: &Packet, at: Time) -> Option<Cause> {
         self.counters.received += 1;
         self.neighbor = Some(Neighbor {
@@ -270,7 +263,7 @@ impl Session {
         Some(cause)
     }
 
-    /// Gives the neighbour up if it was silent for too long.
+    /// Takes the session down if the detection time has expired.
     pub(crate) fn expire(&mut self, now: Time) -> Option<Cause> {
         if self.expires_at()? > now {
             return None;
@@ -283,7 +276,7 @@ impl Session {
         Some(Cause::Expired(now.since(self.heard_at)))
     }
 
-    /// Other settings. A session that is up stays so: a poll sequence tells the neighbour.
+    /// Applies new settings. A session that is up stays up, and informs the neighbour with a poll sequence.
     pub(crate) fn change(&mut self, settings: Settings) {
         self.settings = settings;
         self.negotiate();
@@ -291,7 +284,7 @@ impl Session {
 
     /// See [`Sessions::set_busy`](crate::Sessions::set_busy).
     pub(crate) fn set_busy(&mut self, is_busy: bool, now: Time) {
-        // Only once: a row of short works must not hide that it is dead.
+        // Restart the detection time only once: repeated short busy periods must not hide a dead neighbour.
         if self.busy_until.is_some() && !is_busy && !std::mem::replace(&mut self.is_excused, true) {
             self.heard_at = now;
         }
@@ -299,9 +292,9 @@ impl Session {
         self.busy_until = is_busy.then(|| now + BUSY_MOST);
     }
 
-    /// Ends the session on purpose.
+    /// Shuts the session down administratively.
     pub(crate) fn end(&mut self, now: Time) {
-        // The neighbour names this session for a detection time more: keep that short.
+        // The neighbour keeps our discriminator for one more detection time, so make that short.
         self.settings.multiplier = NonZeroU8::MIN;
         self.enter(State::AdminDown, Diagnostic::ADMIN_DOWN, now);
     }
@@ -316,7 +309,7 @@ impl Session {
 
     // ---- intervals --------------------------------------------------------------------------
 
-    /// What our packets tell as Desired Min TX Interval: slow while the session is not up.
+    /// The advertised Desired Min TX Interval. It is slow while the session is not up.
     fn desired_min_tx(&self) -> Interval {
         match self.state {
             State::Up => self.settings.min_tx,
@@ -324,8 +317,8 @@ impl Session {
         }
     }
 
-    /// What our packets tell as Required Min RX Interval. A neighbour that may speak very seldom would need as
-    /// long to bring the session up, if a packet is lost.
+    /// The advertised Required Min RX Interval. A very long one would delay bringing the session up after a lost
+    /// packet.
     fn wanted_min_rx(&self) -> Interval {
         match self.state {
             State::Up => self.settings.min_rx,
@@ -334,7 +327,7 @@ impl Session {
         }
     }
 
-    /// What our packets tell as Detect Mult. The neighbour takes a new one at once (§6.8.12).
+    /// The advertised Detect Mult. The neighbour applies a change at once (§6.8.12).
     fn multiplier(&self, now: Time) -> NonZeroU8 {
         let usual = self.settings.multiplier;
         let is_busy = self.busy_until.is_some_and(|until| now < until);
@@ -343,8 +336,8 @@ impl Session {
         NonZeroU8::new(packets.unwrap_or(u8::MAX)).map_or(usual, |packets| packets.max(usual))
     }
 
-    /// Lets our intervals take effect (§6.8.3). While the session is up, what could make the
-    /// neighbour miss packets, or us, waits until it has answered.
+    /// Applies our intervals (§6.8.3). While the session is up, a change that could cause a timeout on either side
+    /// waits for the neighbour's Final packet.
     fn negotiate(&mut self) {
         let wanted = (self.desired_min_tx(), self.wanted_min_rx());
         if self.state != State::Up {
@@ -357,7 +350,7 @@ impl Session {
         }
     }
 
-    /// The neighbour has answered a poll.
+    /// Handles the response to our poll.
     fn answered(&mut self) {
         match self.poll {
             Poll::Idle => {}
@@ -375,12 +368,12 @@ impl Session {
 
     // ---- time and packets -------------------------------------------------------------------
 
-    /// When something is due.
+    /// The next deadline.
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
         [self.sends_at(), self.asks_at(), self.expires_at()].into_iter().flatten().min()
     }
 
-    /// When the neighbour is given up: never before it was asked, even if we stood still meanwhile.
+    /// When the session expires. A sparing session always polls first, even if this process has stalled.
     fn expires_at(&self) -> Option<Time> {
         match self.misses_one() {
             true => (self.questions == QUESTIONS).then(|| self.questioned_at + LATE),
@@ -388,7 +381,7 @@ impl Session {
         }
     }
 
-    /// When the neighbour is asked for a missing packet.
+    /// When to poll for a missing packet.
     fn asks_at(&self) -> Option<Time> {
         match self.questions {
             _ if !self.misses_one() => None,
@@ -398,14 +391,14 @@ impl Session {
         }
     }
 
-    /// Whether the next packet may leave now, since others do: up to a quarter of the interval early
+    /// Whether the next packet may be sent now, together with others. It may be early by a quarter of the interval
     /// (§6.8.7).
     pub(crate) fn may_hurry(&self, now: Time) -> bool {
         self.is_sparing()
             && self.interval().is_some_and(|interval| self.sent_at + interval * 3 / 4 <= now)
     }
 
-    /// Lets it leave.
+    /// Makes the next packet due as early as allowed.
     pub(crate) fn hurry(&mut self) {
         self.jitter = 0.75;
     }
@@ -420,7 +413,7 @@ impl Session {
         })
     }
 
-    /// The packet to send now, if there is one: an answer, something new, or what is due.
+    /// The packet to send now, if any: a response to a poll, a change, or a periodic packet.
     pub(crate) fn transmit(&mut self, now: Time, random: &mut fastrand::Rng) -> Option<Packet> {
         if self.neighbor.is_none() && self.settings.passive {
             self.asked = false;
@@ -454,8 +447,7 @@ impl Session {
         self.counters.sent += 1;
         if periodic {
             self.sent_at = now;
-            // §6.8.7: up to 25 % earlier; where one packet is all that the neighbour waits for, at
-            // least 10 %.
+            // §6.8.7: reduce the interval by up to 25%, and by at least 10% if the multiplier is 1.
             let latest = if self.settings.multiplier.get() == 1 { 0.9 } else { 1.0 };
             let by_chance = 0.75 + (latest - 0.75) * random.f64();
             self.jitter = if self.is_sparing() { 1.0 } else { by_chance };
@@ -464,7 +456,7 @@ impl Session {
     }
 }
 
-/// A discriminator that nobody can guess.
+/// A random discriminator.
 pub(crate) fn discriminator(random: &mut fastrand::Rng) -> SessionId {
     SessionId(NonZeroU32::MIN.saturating_add(random.u32(..u32::MAX)))
 }

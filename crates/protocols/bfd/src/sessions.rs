@@ -11,14 +11,14 @@ use crate::io::{
 use crate::packet::{Packet, State};
 use crate::session::{Session, discriminator};
 
-/// How often a session that ends says so: who misses all of them notices by the silence.
+/// How often the final AdminDown packet is sent. A neighbour that misses all copies times out.
 const FAREWELLS: usize = 3;
 
 /// All sessions of a node, with one next timeout.
 #[derive(Debug)]
 pub struct Sessions {
     sessions: BTreeMap<SessionId, Session>,
-    /// Sessions by what they are between, for packets that name no session yet.
+    /// Sessions by their endpoints, for packets without Your Discriminator.
     places: HashMap<Key, SessionId>,
     queue: BTreeSet<(Time, SessionId)>,
     outputs: VecDeque<Output>,
@@ -29,7 +29,7 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// No sessions. The seed decides discriminators and jitter: it should be random.
+    /// Creates an empty set. The seed determines discriminators and jitter, and should be random.
     pub fn new(seed: u64) -> Self {
         Self {
             sessions: BTreeMap::new(),
@@ -42,9 +42,9 @@ impl Sessions {
         }
     }
 
-    // ---- sessions come and go ---------------------------------------------------------------
+    // ---- adding and removing sessions -------------------------------------------------------
 
-    /// Starts a session. One that exists with this key gets the settings.
+    /// Starts a session. If one with this key exists, it gets the new settings instead.
     pub fn add(&mut self, key: Key, settings: Settings, now: Time) -> SessionId {
         if let Some(&id) = self.places.get(&key) {
             self.change(id, settings, now);
@@ -57,8 +57,8 @@ impl Sessions {
         id
     }
 
-    /// Goes on with a session of a process that has ended, with the same discriminator: if that was
-    /// up and the neighbour has missed nothing, it notices nothing.
+    /// Resumes a session of an earlier process, with the same discriminator. If it was up and has not timed out, the
+    /// neighbour notices nothing.
     pub fn resume(&mut self, saved: &Saved, settings: Settings, now: Time) -> SessionId {
         if self.places.contains_key(&saved.key) || self.sessions.contains_key(&saved.session) {
             return self.add(saved.key, settings, now);
@@ -69,11 +69,11 @@ impl Sessions {
         saved.session
     }
 
-    /// Answers a neighbour that asked for a session, and takes what it has sent. The session is
-    /// passive: once it is down, it waits without a word until somebody removes it.
+    /// Accepts a neighbour's session request, and processes its packet. The session is passive: once it is down, it
+    /// sends nothing and remains until the caller removes it.
     ///
     /// # Errors
-    /// The neighbour is further away than the settings allow.
+    /// The packet's TTL is below the minimum in the settings.
     pub fn welcome(
         &mut self,
         stranger: &Stranger,
@@ -86,7 +86,7 @@ impl Sessions {
         Ok(id)
     }
 
-    /// Other settings for a session. It does not go down for that.
+    /// Changes a session's settings without taking it down.
     pub fn change(&mut self, id: SessionId, settings: Settings, now: Time) {
         self.with(id, now, |session| {
             session.change(settings);
@@ -94,8 +94,8 @@ impl Sessions {
         });
     }
 
-    /// Ends a session and tells the neighbour that this says nothing about the path (AdminDown).
-    /// No [`Output::Change`] follows.
+    /// Ends a session with AdminDown, so that the neighbour does not assume a path failure. No [`Output::Change`]
+    /// follows.
     pub fn remove(&mut self, id: SessionId, now: Time) {
         let Some(mut session) = self.abandon(id) else { return };
         session.end(now);
@@ -105,7 +105,7 @@ impl Sessions {
         }
     }
 
-    /// Ends a session without a word: for the neighbour the path fails.
+    /// Ends a session without notifying the neighbour, which sees a path failure.
     pub fn abandon(&mut self, id: SessionId) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
         self.unsaved = true;
@@ -116,12 +116,12 @@ impl Sessions {
         Some(session)
     }
 
-    // ---- the machine ------------------------------------------------------------------------
+    // ---- inputs and outputs -----------------------------------------------------------------
 
-    /// Takes a datagram.
+    /// Handles a datagram.
     ///
     /// # Errors
-    /// It was for no session, and for nobody who wants one.
+    /// It is neither a valid packet for a session nor a session request.
     pub fn handle(&mut self, arrival: &Arrival<'_>, now: Time) -> Result<(), Rejection> {
         let packet = Packet::parse(arrival.payload)?;
         let key = Key {
@@ -147,15 +147,15 @@ impl Sessions {
             },
         };
         near_enough(arrival.ttl, &self.sessions[&id].settings)?;
-        // After a standstill the oldest packets are read first, and the newest may have found no room. Only a session
-        // that asks before it gives its neighbour up can go by their age.
+        // After a stall the oldest packets are read first, and the newest may have been dropped. Only a session that
+        // polls before it expires can rely on their arrival time.
         let at = if self.sessions[&id].may_read_late() { arrival.at } else { now };
         self.with(id, now, |session| session.packet(&packet, at));
         Ok(())
     }
 
-    /// Lets packets of [sparing](Settings::sparing) sessions leave that are due soon. Call it when you are
-    /// awake anyway: that is what a packet costs most.
+    /// Sends the packets of [sparing](Settings::sparing) sessions that are due soon. Call it when the process is awake
+    /// anyway: the wake-up is the main cost of a packet.
     pub fn use_the_moment(&mut self, now: Time) {
         let soon = self.sessions.values().filter(|session| session.may_hurry(now));
         for id in soon.map(|session| session.id).collect::<Vec<_>>() {
@@ -166,10 +166,10 @@ impl Sessions {
         }
     }
 
-    /// Call it before and after work that may take longer than a detection time. Neighbours are asked to wait
-    /// meanwhile, and have a whole detection time afterwards. Not for [sparing](Settings::sparing) sessions.
-    /// Without the second call, the usual multiplier is told again after 30 s.
-    /// A session that is [resumed](Sessions::resume) between the calls asks with its first packet.
+    /// Call it before and after work that may exceed a detection time. Meanwhile the advertised multiplier is raised,
+    /// and afterwards neighbours get a full detection time. [Sparing](Settings::sparing) sessions are not affected.
+    /// Without the second call, the usual multiplier returns after 30 s. A session that is [resumed](Sessions::resume)
+    /// between the calls advertises the raised multiplier in its first packet.
     pub fn set_busy(&mut self, is_busy: bool, now: Time) {
         self.is_busy = is_busy;
         for id in self.sessions.keys().copied().collect::<Vec<_>>() {
@@ -180,7 +180,7 @@ impl Sessions {
         }
     }
 
-    /// Does what is due. Call it at [`Sessions::poll_timeout`]; an earlier call does nothing.
+    /// Handles expired timers. Call it at [`Sessions::poll_timeout`]; an earlier call does nothing.
     pub fn handle_timeout(&mut self, now: Time) {
         while let Some(&(at, id)) = self.queue.first()
             && at <= now
@@ -194,32 +194,27 @@ impl Sessions {
         self.queue.first().map(|&(at, _)| at)
     }
 
-    /// The next output.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    // ---- to look at -------------------------------------------------------------------------
+    // ---- accessors --------------------------------------------------------------------------
 
-    /// All sessions.
     pub fn iter(&self) -> impl Iterator<Item = &Session> {
         self.sessions.values()
     }
 
-    /// Whether sessions came, went, or would [save](Session::save) something else than at the last
-    /// call.
+    /// Whether sessions were added or removed, or their [saved state](Session::save) has changed, since the last call.
     pub fn unsaved(&mut self) -> bool {
         std::mem::take(&mut self.unsaved)
     }
 
-    /// That session.
     pub fn session(&self, id: SessionId) -> Option<&Session> {
         self.sessions.get(&id)
     }
 
-    /// The session that looks after this path: the one with this key, or one that leaves the
-    /// interface or our address to the kernel. Who needs a session asks first: between two
-    /// addresses there should be only one (RFC 5881 §2).
+    /// The session that covers this path: the one with this key, or one that leaves the interface or our address to the
+    /// kernel. Check it before adding a session: two addresses should have only one (RFC 5881 §2).
     pub fn find(&self, key: &Key) -> Option<&Session> {
         let any = match key.remote {
             IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
@@ -231,10 +226,10 @@ impl Sessions {
         self.sessions.get(id)
     }
 
-    // ---- inner workings ---------------------------------------------------------------------
+    // ---- internals --------------------------------------------------------------------------
 
-    /// The passive session that this packet may begin, although it names one that is gone. After AdminDown FRR keeps
-    /// our discriminator until it hears another one, which a passive session would never tell it.
+    /// The passive session that this packet may start despite its stale discriminator. After AdminDown, FRR keeps our
+    /// discriminator until it receives a new one, which a passive session would never send first.
     fn waiting_for(&self, key: &Key, packet: &Packet) -> Option<&Session> {
         let session = self.find(key)?;
         let are_down = session.state() == State::Down && packet.state == State::Down;
@@ -249,7 +244,7 @@ impl Sessions {
         self.with(id, now, |_| None);
     }
 
-    /// Lets a session act; then it sends what it has to say, and its timeout is noted.
+    /// Runs `act` on a session, then queues its outputs and updates its timer.
     fn with(&mut self, id: SessionId, now: Time, act: impl FnOnce(&mut Session) -> Option<Cause>) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         if let Some(at) = session.queued {

@@ -2,33 +2,28 @@
 
 use crate::{Head, list};
 
-/// A part of `Cache-Control`.
+/// A `Cache-Control` directive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Directive<'a> {
-    /// `public`
     Public,
-    /// `private`, with the names of fields if it is about these alone.
+    /// `private`, with header names if it applies only to those.
     Private(Option<&'a [u8]>),
-    /// `no-cache`; likewise.
+    /// `no-cache`, with header names if it applies only to those.
     NoCache(Option<&'a [u8]>),
-    /// `no-store`
     NoStore,
-    /// `max-age` in seconds. `None`: it is no number, or a 0 that not every cache will see (`"0"`, ` = 0`).
+    /// `max-age` in seconds. `None`: it is not a number, or is a 0 that some caches would miss (`"0"`, ` = 0`).
     MaxAge(Option<u64>),
-    /// `s-maxage`; likewise.
+    /// `s-maxage`, parsed like `max-age`.
     SharedMaxAge(Option<u64>),
-    /// `must-revalidate`
     MustRevalidate,
-    /// `max-stale`
     MaxStale,
-    /// `min-fresh`
     MinFresh,
-    /// Something with quotes where none belong, so that any of the others may be hidden in it; or a prohibition that
-    /// lacks its comma (`private; max-age=60`).
+    /// A directive with misplaced quotes, which may hide any other, or a prohibition without its comma (`private;
+    /// max-age=60`).
     Garbled,
 }
 
-/// The directives of all fields of a message, without those that nobody here asks for.
+/// The directives of all `Cache-Control` headers of a message. Those that the proxy does not use are skipped.
 pub fn directives(head: &Head) -> impl Iterator<Item = Directive<'_>> {
     head.all(b"cache-control").flat_map(list::values).filter_map(|word| {
         let mut parts = word.splitn(2, |&byte| byte == b'=').map(list::trim);
@@ -54,14 +49,14 @@ pub fn directives(head: &Head) -> impl Iterator<Item = Directive<'_>> {
     })
 }
 
-/// Whether a part of a word, between semicolons or spaces, forbids a shared cache to keep the message.
+/// Whether any part of a word, split at semicolons and spaces, forbids a shared cache to store the message.
 fn has_prohibition(word: &[u8]) -> bool {
     let prohibitions: [&[u8]; 3] = [b"private", b"no-cache", b"no-store"];
     word.split(|byte| matches!(byte, b';' | b' ' | b'\t'))
         .any(|part| prohibitions.iter().any(|it| part.eq_ignore_ascii_case(it)))
 }
 
-/// A number of seconds; a very large one is as good as any.
+/// Parses a number of seconds, saturating on overflow.
 pub fn seconds(text: &[u8]) -> Option<u64> {
     let digit = |sum: u64, byte: &u8| {
         let digit = byte.is_ascii_digit().then(|| u64::from(byte - b'0'))?;

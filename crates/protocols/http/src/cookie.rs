@@ -3,50 +3,48 @@
 
 use std::ops::Range;
 
-/// A cookie in a field.
+/// A cookie in a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cookie<'a> {
-    /// Its name.
     pub name: &'a [u8],
-    /// Its value; quotes belong to it.
+    /// Includes any quotes.
     pub value: &'a [u8],
 }
 
-/// The cookies of a `Cookie` field, in order.
+/// The cookies of a `Cookie` header, in order.
 pub fn all(field: &[u8]) -> impl Iterator<Item = Cookie<'_>> {
     places(field).map(|place| place.cookie(field))
 }
 
-/// The value of the first cookie of that name in a `Cookie` field.
+/// The value of the first cookie of that name in a `Cookie` header.
 pub fn find<'a>(field: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     all(field).find(|cookie| cookie.name == name).map(|cookie| cookie.value)
 }
 
-/// A `Cookie` field without the cookies of that name. `None`: there is none. An empty field is to be
-/// removed.
+/// A `Cookie` header without the cookies of that name, or `None` if it has none. The caller must remove the header if
+/// the result is empty.
 pub fn remove(field: &[u8], name: &[u8]) -> Option<Vec<u8>> {
     rewrite(field, name, |_| None)
 }
 
-/// A `Cookie` field in which each cookie of that name has the value that `new` makes of its own. `None`: there
-/// is none.
+/// A `Cookie` header with `new` applied to the value of each cookie of that name, or `None` if it has none.
 pub fn replace(field: &[u8], name: &[u8], new: impl Fn(&[u8]) -> &[u8]) -> Option<Vec<u8>> {
     rewrite(field, name, |value| Some(new(value)))
 }
 
-/// The cookie that a `Set-Cookie` field sets.
+/// The cookie that a `Set-Cookie` header sets.
 pub fn set_cookie(field: &[u8]) -> Option<Cookie<'_>> {
     places(field).next().filter(|place| place.whole.start == 0).map(|place| place.cookie(field))
 }
 
-/// A `Set-Cookie` field that gives the cookie another value; its attributes stay.
+/// A `Set-Cookie` header with a new cookie value and the same attributes.
 pub fn replace_set(field: &[u8], value: &[u8]) -> Option<Vec<u8>> {
     let place = places(field).next().filter(|place| place.whole.start == 0)?;
     Some([&field[..place.value.start], value, &field[place.value.end..]].concat())
 }
 
 struct CookieRanges {
-    /// From the delimiter before it to that after it.
+    /// The range between the surrounding delimiters.
     whole: Range<usize>,
     name: Range<usize>,
     value: Range<usize>,
@@ -82,9 +80,9 @@ fn places(field: &[u8]) -> impl Iterator<Item = CookieRanges> {
     })
 }
 
-/// Where the cookie ends that begins here. Quotes count in its value only.
+/// The end of the cookie at the start of `text`. Quotes count only in its value.
 fn end_of(text: &[u8]) -> usize {
-    // Most have no quotes.
+    // Most cookies have no quotes.
     let first = text.iter().position(|byte| matches!(byte, b';' | b',' | b'"'));
     let Some(first) = first else { return text.len() };
     if text[first] != b'"' {
@@ -110,7 +108,7 @@ fn trimmed(field: &[u8], range: Range<usize>) -> Range<usize> {
     range.start + before..range.start + before + text.trim_ascii().len()
 }
 
-/// Where `$Path` and its like end, which belong to the cookie that ends at `end` (RFC 2109, section 4.3.4).
+/// The end of the attributes, such as `$Path`, of the cookie that ends at `end` (RFC 2109, section 4.3.4).
 fn end_of_attributes(field: &[u8], mut end: usize) -> usize {
     while let Some(rest) = field.get(end + 1..)
         && rest.trim_ascii_start().starts_with(b"$")
@@ -120,7 +118,7 @@ fn end_of_attributes(field: &[u8], mut end: usize) -> usize {
     end
 }
 
-/// `new` makes a value of the old one; `None`: the cookie goes.
+/// `new` maps the old value to the new one, or to `None` to remove the cookie.
 fn rewrite(field: &[u8], name: &[u8], new: impl Fn(&[u8]) -> Option<&[u8]>) -> Option<Vec<u8>> {
     let mut out: Option<Vec<u8>> = None;
     let (mut copied, mut removed) = (0, false);
@@ -132,7 +130,7 @@ fn rewrite(field: &[u8], name: &[u8], new: impl Fn(&[u8]) -> Option<&[u8]>) -> O
                 out.extend_from_slice(value);
                 copied = place.value.end;
             }
-            // The delimiter before it goes too.
+            // Remove the preceding delimiter too.
             None => {
                 out.extend_from_slice(
                     &field[copied..place.whole.start.saturating_sub(1).max(copied)],

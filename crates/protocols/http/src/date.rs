@@ -10,7 +10,7 @@ pub fn text(seconds: u64) -> Vec<u8> {
     httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds.min(LATEST))).into_bytes()
 }
 
-/// The second after 1970 that a date tells, in any of the forms that HTTP has had.
+/// Parses a date in any of HTTP's formats into a Unix time.
 pub fn read(text: &[u8]) -> Option<u64> {
     let date = httpdate::parse_http_date(std::str::from_utf8(text).ok()?).ok()?;
     Some(date.duration_since(UNIX_EPOCH).ok()?.as_secs())

@@ -3,49 +3,45 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Who a node is.
+/// A node name (section 6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Name<'a> {
-    /// Nobody knows.
+    /// The identifier `unknown`.
     Unknown,
-    /// A name that means something only to who gave it; without its `_`.
+    /// An obfuscated identifier, without its `_`.
     Hidden(&'a [u8]),
-    /// An address; one of IPv6 stands in brackets.
+    /// An address. IPv6 addresses are written in brackets.
     Ip(IpAddr),
 }
 
 /// The port of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port<'a> {
-    /// See [`Name::Hidden`].
+    /// An obfuscated port, without its `_`.
     Hidden(&'a [u8]),
-    /// The number.
     Number(u16),
 }
 
-/// Somebody whom a request passed.
+/// A client or proxy on the request's path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Node<'a> {
-    /// Who.
     pub name: Name<'a>,
-    /// The port, if it is told.
     pub port: Option<Port<'a>>,
 }
 
-/// One element of the field.
+/// One element of the header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Forwarded<'a> {
     /// `for`: the client.
     pub client: Option<Node<'a>>,
-    /// `by`: who was asked.
+    /// `by`: the proxy interface that received the request.
     pub by: Option<Node<'a>>,
-    /// `host`
     pub host: Option<&'a [u8]>,
     /// `proto`: `http` or `https`.
     pub scheme: Option<&'a [u8]>,
 }
 
-/// What hidden names are made of.
+/// Whether the text has only the characters of an obfuscated identifier.
 pub fn is_hidden(text: &[u8]) -> bool {
     !text.is_empty()
         && text
@@ -57,7 +53,7 @@ fn text<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// A name or an address, perhaps with a port.
+/// Whether the text is a host name or address, with an optional port.
 pub fn is_host(host: &[u8]) -> bool {
     let (name, port) = match host.iter().rposition(|&byte| byte == b':') {
         Some(colon) if host.last() != Some(&b']') => (&host[..colon], Some(&host[colon + 1..])),
@@ -71,7 +67,6 @@ pub fn is_host(host: &[u8]) -> bool {
 }
 
 impl<'a> Name<'a> {
-    /// Reads it.
     pub fn parse(name: &'a [u8]) -> Option<Self> {
         match name {
             b"unknown" => Some(Self::Unknown),
@@ -83,7 +78,6 @@ impl<'a> Name<'a> {
 }
 
 impl<'a> Port<'a> {
-    /// Reads it.
     pub fn parse(port: &'a [u8]) -> Option<Self> {
         match port {
             [b'_', name @ ..] => is_hidden(name).then_some(Self::Hidden(name)),
@@ -93,7 +87,6 @@ impl<'a> Port<'a> {
 }
 
 impl<'a> Node<'a> {
-    /// Reads it.
     pub fn parse(node: &'a [u8]) -> Option<Self> {
         let after_name = node.iter().position(|&byte| byte == b']').unwrap_or(0);
         let colon = node[after_name..].iter().position(|&byte| byte == b':');
@@ -106,7 +99,7 @@ impl<'a> Node<'a> {
 }
 
 impl<'a> Forwarded<'a> {
-    /// Reads one element. `None`: it is not valid, or says what nobody knows.
+    /// Parses one element. Returns `None` if it is invalid or has an unknown parameter.
     pub fn parse(element: &'a [u8]) -> Option<Self> {
         let mut found = Self::default();
         for part in element.split(|&byte| byte == b';') {
@@ -116,7 +109,7 @@ impl<'a> Forwarded<'a> {
                 [b'"', value @ .., b'"'] => (value, true),
                 value => (value, false),
             };
-            // What has colons or brackets must stand in quotes.
+            // Values with colons or brackets must be quoted.
             if !quoted && value.iter().any(|byte| matches!(byte, b':' | b'[')) {
                 return None;
             }
@@ -137,7 +130,7 @@ impl<'a> Forwarded<'a> {
     }
 }
 
-/// Whether all elements of a field are valid.
+/// Whether all elements of a header are valid.
 pub fn is_valid(field: &[u8]) -> bool {
     field.split(|&byte| byte == b',').all(|it| Forwarded::parse(it.trim_ascii()).is_some())
 }

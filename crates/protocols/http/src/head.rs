@@ -10,22 +10,17 @@ use crate::h1::text_end;
 use crate::spelling::{self, Names};
 use crate::{list, url};
 
-/// A version of HTTP.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Version {
-    /// HTTP/1.0
     Http10,
-    /// HTTP/1.1
     #[default]
     Http11,
-    /// HTTP/2
     Http2,
-    /// HTTP/3
     Http3,
 }
 
 impl Version {
-    /// As logs, scripts and applications see it.
+    /// The name that logs, scripts and applications see.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -37,7 +32,7 @@ impl Version {
     }
 }
 
-/// A place in the buffer.
+/// A range in the buffer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct TextRange {
     start: u32,
@@ -61,7 +56,7 @@ struct Field {
 }
 
 impl Field {
-    /// Whether it has this name, in any case. Most names differ in length, and most callers write lower case.
+    /// Compares the name, ignoring case. Most names differ in length, and most callers pass lower case.
     #[inline]
     fn is_named(self, name: &[u8], text: &[u8]) -> bool {
         (self.name.end - self.name.start) as usize == name.len() && {
@@ -90,7 +85,7 @@ fn make_lowercase(text: &mut [u8], part: Range<usize>) {
     }
 }
 
-/// So many heads that nobody needs any more a thread keeps for the next messages.
+/// The most unused heads that a thread keeps for reuse.
 const SPARE: usize = 256;
 
 thread_local! {
@@ -102,17 +97,17 @@ thread_local! {
 pub struct Head {
     text: Vec<u8>,
     fields: Vec<Field>,
-    /// So many bytes of `text` were received. A header whose name lies behind them was added by the proxy.
+    /// The number of received bytes in `text`. A header whose name lies beyond them was added by the proxy.
     received: u32,
     claimed: Names,
     version: Version,
-    /// Method of a request, reason of a response.
+    /// The method of a request, or the reason phrase of a response.
     word: TextRange,
     /// The method before a rule changed it; empty if none has.
     asked: TextRange,
     /// Target of a request.
     target: TextRange,
-    /// A rule wrote the target: servers of HTTP/1 get it as it stands.
+    /// A rule has set the target, so HTTP/1 servers get it unchanged.
     rewritten: bool,
     /// An earlier target began with `http://`.
     was_http: bool,
@@ -121,13 +116,13 @@ pub struct Head {
 }
 
 impl Head {
-    /// An empty head, with the memory of one that was [given back](Self::give_back) on this thread.
+    /// An empty head that reuses the memory of one [returned](Self::give_back) on this thread.
     pub fn spare() -> Self {
-        // A thread that ends has none any more.
+        // The pool is gone while the thread exits.
         SPARES.try_with(|spares| spares.borrow_mut().pop()).ok().flatten().unwrap_or_default()
     }
 
-    /// Nobody needs it any more.
+    /// Returns the head's memory to the thread's pool.
     pub fn give_back(mut self) {
         self.clear();
         let _ = SPARES.try_with(|spares| {
@@ -138,21 +133,21 @@ impl Head {
         });
     }
 
-    /// A request without fields.
+    /// A request without headers.
     pub fn request(method: &[u8], target: &[u8], version: Version) -> Self {
         let mut head = Self::default();
         head.begin_request(method, target, version);
         head
     }
 
-    /// A response without fields.
+    /// A response without headers.
     pub fn response(status: u16, reason: &[u8], version: Version) -> Self {
         let mut head = Self::default();
         head.begin_response(status, reason, version);
         head
     }
 
-    /// Makes this a request without fields; the memory is used again.
+    /// Makes this a request without headers, reusing the memory.
     pub fn begin_request(&mut self, method: &[u8], target: &[u8], version: Version) {
         self.clear();
         self.version = version;
@@ -160,7 +155,7 @@ impl Head {
         self.target = self.put(target);
     }
 
-    /// Makes this a response without fields; the memory is used again.
+    /// Makes this a response without headers, reusing the memory.
     pub fn begin_response(&mut self, status: u16, reason: &[u8], version: Version) {
         self.clear();
         self.version = version;
@@ -168,7 +163,7 @@ impl Head {
         self.word = self.put(reason);
     }
 
-    /// Forgets everything but the memory.
+    /// Clears the head, and keeps its memory.
     pub fn clear(&mut self) {
         self.text.clear();
         self.fields.clear();
@@ -182,8 +177,7 @@ impl Head {
         self.was_http = false;
     }
 
-    /// Adds text. Whatever a rule made of a client's bytes, it cannot end a line: CR, LF and NUL
-    /// are encoded, as HAProxy does.
+    /// Appends text. CR, LF and NUL are percent-encoded as in HAProxy, so that no rule can inject a line end.
     fn put(&mut self, text: &[u8]) -> TextRange {
         if text_end(text, 0) == text.len() {
             let start = self.text.len();
@@ -212,22 +206,22 @@ impl Head {
         &self.text[place.range()]
     }
 
-    // ---- for codecs: places in the input first, then all its text at once -----------------------
+    // ---- for codecs: set the ranges first, then copy the whole text -----------------------------
 
-    /// The start line of a text that [`Self::take_text`] brings.
+    /// Sets the start line's ranges in the text that [`Self::take_text`] will copy.
     pub(crate) fn place_start(&mut self, word: Range<usize>, target: Range<usize>, status: u16) {
         self.word = TextRange::new(word);
         self.target = TextRange::new(target);
         self.status = status;
     }
 
-    /// One more field of a text that [`Self::take_text`] brings.
+    /// Adds a header's ranges in the text that [`Self::take_text`] will copy.
     pub(crate) fn place_field(&mut self, name: Range<usize>, value: Range<usize>) {
         self.fields.push(Field { name: TextRange::new(name), value: TextRange::new(value) });
     }
 
-    /// Takes the text over in which the places lie, and puts names into lower case. `folded`: some
-    /// values hold line breaks, which become spaces.
+    /// Copies the text that the ranges refer to, and lowercases the names. `folded`: some values contain line breaks,
+    /// which become spaces.
     pub(crate) fn take_text(&mut self, text: &[u8], folded: bool) {
         self.text.clear();
         self.text.extend_from_slice(text);
@@ -245,8 +239,8 @@ impl Head {
         }
     }
 
-    /// Takes fields over that stand in lines, names in lower case, but only their text: each of them is to be
-    /// [placed](Self::place_field). `more`: so many bytes are expected besides.
+    /// Copies header lines with lowercase names. Each header must then be [registered](Self::push_header). `more` bytes
+    /// are reserved in addition.
     pub(crate) fn take_lines(&mut self, lines: &[u8], version: Version, more: usize) {
         self.clear();
         self.version = version;
@@ -255,7 +249,7 @@ impl Head {
         self.received = lines.len() as u32;
     }
 
-    /// Adds text that ends no line, made of these parts; returns where it stands.
+    /// Appends parts that contain no line end, and returns their range.
     #[inline]
     pub(crate) fn put_parts(&mut self, parts: &[&[u8]]) -> Range<usize> {
         let start = self.text.len();
@@ -263,19 +257,18 @@ impl Head {
         start..self.text.len()
     }
 
-    /// Name and value of the field at `index`, which must be there.
+    /// The name and value of the header at `index`. Panics if it is out of range.
     pub(crate) fn field(&self, index: usize) -> (&[u8], &[u8]) {
         let field = self.fields[index];
         (self.at(field.name), self.at(field.value))
     }
 
-    /// Bytes of text, with what edits have left behind.
+    /// The size of the buffer, including text that edits have replaced.
     pub(crate) fn text_length(&self) -> usize {
         self.text.len()
     }
 
-    /// Writes all fields as lines. Lines that still stand in the buffer as they came, one after the
-    /// other, are copied in one piece.
+    /// Writes all headers as lines. Adjacent unmodified lines are copied in one piece.
     pub(crate) fn write_fields(&self, out: &mut Vec<u8>) {
         let mut piece = 0..0;
         for &Field { name, value } in &self.fields {
@@ -299,34 +292,32 @@ impl Head {
         out.extend_from_slice(&self.text[piece]);
     }
 
-    /// Removes the field at `index`.
+    /// Removes the header at `index`.
     pub(crate) fn remove_at(&mut self, index: usize) {
         self.fields.remove(index);
     }
 
     // ---- start line ---------------------------------------------------------------------------
 
-    /// The version that it came in, or that it is to go out in.
+    /// The version in which it was received, or will be sent.
     pub fn version(&self) -> Version {
         self.version
     }
 
-    /// Sets the version.
     pub fn set_version(&mut self, version: Version) {
         self.version = version;
     }
 
-    /// `GET` and the like; empty for a response.
+    /// The method; empty for a response.
     pub fn method(&self) -> &[u8] {
         if self.status == 0 { self.at(self.word) } else { b"" }
     }
 
-    /// The method that it came with, whatever [`Self::set_method`] has made of it.
+    /// The method as received, before any [`Self::set_method`].
     pub fn original_method(&self) -> &[u8] {
         if self.asked == TextRange::default() { self.method() } else { self.at(self.asked) }
     }
 
-    /// Sets the method.
     pub fn set_method(&mut self, method: &[u8]) {
         if self.asked == TextRange::default() {
             self.asked = self.word;
@@ -346,8 +337,7 @@ impl Head {
         self.target = self.put_encoded(target, |byte| byte <= b' ' || byte == 0x7f);
     }
 
-    /// Sets the target, and servers get all of it, also the scheme and host that HTTP/1 leaves to `Host`:
-    /// forward proxies want them.
+    /// Sets a target that servers get in full, including the scheme and host, as forward proxies require.
     pub fn set_whole_target(&mut self, target: &[u8]) {
         self.set_target(target);
         self.rewritten = true;
@@ -368,13 +358,13 @@ impl Head {
         self.status
     }
 
-    /// Sets status and reason.
+    /// Sets the status and the reason phrase.
     pub fn set_status(&mut self, status: u16, reason: &[u8]) {
         self.status = status;
         self.word = self.put(reason);
     }
 
-    /// The reason of a response.
+    /// The reason phrase; empty for a request.
     pub fn reason(&self) -> &[u8] {
         if self.status == 0 { b"" } else { self.at(self.word) }
     }
@@ -393,24 +383,22 @@ impl Head {
 
     /// What follows the first `?`; `None` without one.
     pub fn query(&self) -> Option<&[u8]> {
-        // Also a path that a rule has left without its first slash has its query.
+        // A path keeps its query even if a rule has removed its leading slash.
         let all = self.target();
         all.iter().position(|&b| b == b'?').map(|at| &all[at + 1..])
     }
 
-    // ---- fields -------------------------------------------------------------------------------
+    // ---- headers -------------------------------------------------------------------------------
 
-    /// How many fields there are.
     pub fn len(&self) -> usize {
         self.fields.len()
     }
 
-    /// Whether there is no field.
     pub fn is_empty(&self) -> bool {
         self.fields.is_empty()
     }
 
-    /// How many bytes it takes in HAProxy's memory, by which HAProxy counts messages.
+    /// The size in HAProxy's internal representation, by which HAProxy counts messages.
     pub fn size(&self) -> usize {
         let line = match self.status() {
             0 => self.method().len() + self.target().len(),
@@ -423,38 +411,38 @@ impl Head {
         21 + "HTTP/1.1".len() + line + fields
     }
 
-    /// All fields in order, names in lower case.
+    /// All headers in order, names in lower case.
     pub fn fields(&self) -> impl DoubleEndedIterator<Item = (&[u8], &[u8])> + ExactSizeIterator {
         self.fields.iter().map(|field| (self.at(field.name), self.at(field.value)))
     }
 
-    /// The values of all fields of that name (in any case), each as it stands.
+    /// The unsplit values of all headers with this name, ignoring case.
     #[inline]
     pub fn all<'a>(&'a self, name: &'a [u8]) -> impl DoubleEndedIterator<Item = &'a [u8]> {
         let named = self.fields.iter().filter(move |field| field.is_named(name, &self.text));
         named.map(|field| self.at(field.value))
     }
 
-    /// The first field of that name, in any case.
+    /// The value of the first header with this name, ignoring case.
     #[inline]
     pub fn get(&self, name: &[u8]) -> Option<&[u8]> {
         let field = self.fields.iter().find(|field| field.is_named(name, &self.text))?;
         Some(self.at(field.value))
     }
 
-    /// Whether a field of that name is there.
+    /// Whether there is a header with this name.
     #[inline]
     pub fn has(&self, name: &[u8]) -> bool {
         self.get(name).is_some()
     }
 
-    /// Adds a field at the end. The name is put into lower case. `:authority` and its kin are left out: among the fields
-    /// they make a message malformed in every version.
+    /// Appends a header, with its name in lower case. Pseudo-headers such as `:authority` are ignored: among regular
+    /// headers they make a message malformed in every version.
     pub fn add(&mut self, name: &[u8], value: &[u8]) {
         if name.starts_with(b":") {
             return;
         }
-        // In a line, as most fields come: it can be written in one piece.
+        // Store it as a line, like received headers, so that it can be written in one piece.
         self.text.reserve(name.len() + value.len() + ": \r\n".len());
         let name = self.put(name);
         self.text.extend_from_slice(b": ");
@@ -464,20 +452,20 @@ impl Head {
         self.fields.push(Field { name, value });
     }
 
-    /// Removes all fields of that name, then adds one.
+    /// Removes all headers of that name, then adds one.
     pub fn set(&mut self, name: &[u8], value: &[u8]) {
         self.remove(name);
         self.add(name, value);
     }
 
-    /// Removes all fields of that name; returns how many there were.
+    /// Removes all headers of that name; returns how many there were.
     pub fn remove(&mut self, name: &[u8]) -> usize {
         let before = self.fields.len();
         self.fields.retain(|field| !field.is_named(name, &self.text));
         before - self.fields.len()
     }
 
-    /// Keeps the fields of which `keep` says so; returns how many went.
+    /// Keeps the headers for which `keep` is true, and returns how many were removed.
     pub fn retain(&mut self, mut keep: impl FnMut(&[u8], &[u8]) -> bool) -> usize {
         let before = self.fields.len();
         let text = &self.text;
@@ -537,7 +525,7 @@ impl Head {
         }
     }
 
-    /// Gives the field at `index` another value.
+    /// Replaces the value of the header at `index`.
     pub fn replace(&mut self, index: usize, value: &[u8]) {
         let value = self.put(value);
         if let Some(field) = self.fields.get_mut(index) {
@@ -546,7 +534,7 @@ impl Head {
     }
 }
 
-/// Writes one field as a line.
+/// Writes one header as a line.
 pub(crate) fn write_field(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(name);
     out.extend_from_slice(b": ");

@@ -5,8 +5,8 @@ pub fn is_token(text: &[u8]) -> bool {
     !text.is_empty() && text.iter().all(|&byte| crate::h1::is_token(byte))
 }
 
-/// The text without the spaces and tabs around it. Other bytes that count as white space elsewhere (a
-/// form feed) are none in HTTP: who takes them away sees another value than the next parser.
+/// Removes surrounding spaces and tabs. Other white space, such as a form feed, is significant in HTTP: removing it
+/// would give a different value than the next parser sees.
 pub fn trim(text: &[u8]) -> &[u8] {
     let visible = |byte: &u8| !matches!(byte, b' ' | b'\t');
     let Some(first) = text.iter().position(visible) else { return b"" };
@@ -14,17 +14,17 @@ pub fn trim(text: &[u8]) -> &[u8] {
     &text[first..=last]
 }
 
-/// The words of a list, without the space around them; empty ones are left out.
+/// The non-empty elements of a list, trimmed.
 pub fn words(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.split(|&byte| byte == b',').map(trim).filter(|word| !word.is_empty())
 }
 
-/// The values of a field, which commas separate outside quotes.
+/// The trimmed values of a header, split at commas outside quotes.
 pub fn values(field: &[u8]) -> impl Iterator<Item = &[u8]> {
     parts(field).map(<[u8]>::trim_ascii)
 }
 
-/// The same with the space around them.
+/// Like [`values`], without trimming.
 pub fn parts(field: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(field);
     std::iter::from_fn(move || {
@@ -43,7 +43,7 @@ pub fn parts(field: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Whether a word is in the list, in any case.
+/// Whether the list contains a word, ignoring case.
 pub fn has(value: &[u8], wanted: &[u8]) -> bool {
     words(value).any(|word| word.eq_ignore_ascii_case(wanted))
 }

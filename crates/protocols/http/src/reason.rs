@@ -1,6 +1,6 @@
 //! HTTP/1 reason phrases, as in HAProxy 2.6.
 
-/// The usual reason of a status.
+/// The standard reason phrase of a status.
 pub fn reason(status: u16) -> &'static str {
     match status {
         100 => "Continue",

@@ -6,7 +6,7 @@ use crate::list;
 /// A set of header names, each in all its spellings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names(
-    /// A list with commas, in which `*` stands for all names.
+    /// A comma-separated list, in which `*` matches all names.
     Vec<u8>,
 );
 

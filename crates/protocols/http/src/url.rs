@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::Head;
 
-/// Where the `://` of a whole URL stands. One in a path or a query begins no host, also if a rule has taken the first slash.
+/// The position of `://` in an absolute URL. One in a path or query does not count, even without a leading slash.
 pub(crate) fn scheme_end(target: &[u8]) -> Option<usize> {
     let end = target.iter().position(|byte| matches!(byte, b':' | b'/' | b'?'))?;
     target[end..].starts_with(b"://").then_some(end)
@@ -28,7 +28,7 @@ pub fn path(target: &[u8]) -> &[u8] {
 
 /// The most bytes that all forms of one target may take. It bounds the memory and the time of their checks.
 const FORMS_SIZE: usize = 64 << 10;
-/// So many forms are allowed at any size: ordinary paths have no more, whatever the length of their query.
+/// This many forms are allowed at any size: ordinary paths have no more, however long their query.
 const FEW_FORMS: usize = 4;
 
 /// The other targets that a server may take this one for: with its path in normal form (RFC 3986, 6.2.2) and without empty
@@ -148,7 +148,7 @@ pub(crate) fn without_host(request: &Head) -> Cow<'_, [u8]> {
         b"" => b"/",
         path => path,
     };
-    // A query alone is no target.
+    // A query alone is not a valid target.
     if rest.starts_with(b"?") {
         Cow::Owned([&b"/"[..], rest].concat())
     } else {
@@ -156,8 +156,8 @@ pub(crate) fn without_host(request: &Head) -> Cow<'_, [u8]> {
     }
 }
 
-/// Scheme and authority of a target, as far as it has them. What is neither a path nor a URL goes when
-/// it gets a path.
+/// The scheme and authority of a target, if any. A target that is neither a path nor a URL has none, so a new path
+/// replaces it.
 fn authority(request: &Head) -> Vec<u8> {
     let target = request.target();
     match request.path_and_query().len() {
@@ -173,7 +173,7 @@ pub fn implies_root(request: &Head) -> bool {
         && scheme_end(request.target()).is_some()
 }
 
-/// Sets the target. `Host` follows it, if both are there.
+/// Sets the target, and updates `Host` if it is present and the target has a host.
 pub fn set_uri(request: &mut Head, new: &[u8]) {
     request.set_whole_target(new);
     let field = request.fields().position(|(name, _)| name == b"host");
@@ -190,7 +190,7 @@ pub fn host(request: &Head) -> Option<Vec<u8>> {
     Some(authority.split_off(user.map_or(scheme + 3, |at| at + 1)))
 }
 
-/// A field of this name was set. If that is `Host`, a target that names a host follows it: servers go by the target.
+/// Call it after setting a header. If that is `Host`, updates the host in the target, which servers prefer.
 pub fn follow_host(request: &mut Head, name: &[u8]) {
     if !name.eq_ignore_ascii_case(b"host") {
         return;
@@ -200,7 +200,7 @@ pub fn follow_host(request: &mut Head, name: &[u8]) {
     let Some(scheme) = target.windows(3).position(|window| window == b"://") else { return };
     let rest = request.path_and_query();
     if host.is_empty() || host.iter().any(|byte| b"/?#@".contains(byte)) {
-        // In the target this would be another path.
+        // In the target, this host would change the path.
         target = if rest.starts_with(b"/") { Vec::new() } else { b"/".to_vec() };
     } else {
         let user = target.iter().rposition(|&byte| byte == b'@');
@@ -211,15 +211,15 @@ pub fn follow_host(request: &mut Head, name: &[u8]) {
     request.set_target(&target);
 }
 
-/// Whether a browser sends the request for a page of another site. Its own word on that counts first: a proxy on the way
-/// may have changed `Host`.
+/// Whether a browser sends the request for a page of another site. `Sec-Fetch-Site` takes precedence, because an
+/// earlier proxy may have changed `Host`.
 pub fn is_foreign(request: &Head) -> bool {
     if let Some(site) = request.get(b"sec-fetch-site") {
         return !matches!(site, b"same-origin" | b"none");
     }
     let Some(origin) = request.get(b"origin") else { return false };
     let authority = origin.windows(3).position(|part| part == b"://").map(|at| &origin[at + 3..]);
-    // `null` is nobody's.
+    // The origin `null` matches no host.
     authority.is_none() || authority != request.get(b"host")
 }
 
@@ -253,7 +253,7 @@ pub fn with_path(request: &Head, path: Option<&[u8]>, query: Option<&[u8]>) -> V
     }
     let before = request.query();
     if let Some(query) = query.or(before).filter(|it| before.is_some() || !it.is_empty()) {
-        // Servers get the URL of HTTP/2 without its host, and a query alone is no target.
+        // Servers get an HTTP/2 URL without its host, and a query alone is not a valid target.
         target.extend(path.is_some_and(<[u8]>::is_empty).then_some(b'/'));
         target.push(b'?');
         target.extend_from_slice(query);
@@ -261,8 +261,7 @@ pub fn with_path(request: &Head, path: Option<&[u8]>, query: Option<&[u8]>) -> V
     target
 }
 
-/// The parameters of a query in order: name and value as they stand, the value `None` without `=`.
-/// `delimiter` stands between them, mostly `&`.
+/// The parameters of a query in order, undecoded. The value is `None` without `=`. `delimiter` is usually `&`.
 pub fn parameters(query: &[u8], delimiter: u8) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
     query.split(move |&byte| byte == delimiter).filter(|part| !part.is_empty()).map(|part| {
         match part.iter().position(|&byte| byte == b'=') {
@@ -272,13 +271,13 @@ pub fn parameters(query: &[u8], delimiter: u8) -> impl Iterator<Item = (&[u8], O
     })
 }
 
-/// The value of the first parameter of that name, as it stands.
+/// The undecoded value of the first parameter with this name.
 pub fn parameter<'a>(query: &'a [u8], name: &[u8], delimiter: u8) -> Option<&'a [u8]> {
     parameters(query, delimiter).find(|(found, _)| *found == name)?.1
 }
 
-/// Applies a normalizer to a target without scheme and authority. `strong` is its word `strict` or
-/// `full`. `None`: the target is broken and the normalizer is strict, the request gets a 400.
+/// Applies a normalizer to a target without scheme and authority. `strong` is its option `strict` or `full`. `None`: a
+/// strict normalizer found an invalid target, and the request gets a 400.
 pub fn normalize(target: &[u8], how: &str, strong: bool) -> Option<Vec<u8>> {
     let hash = target.iter().position(|&byte| byte == b'#').unwrap_or(target.len());
     let question = target.iter().position(|&byte| byte == b'?').unwrap_or(target.len());
@@ -348,8 +347,8 @@ pub fn normalize(target: &[u8], how: &str, strong: bool) -> Option<Vec<u8>> {
     })
 }
 
-/// Puts a path together again from the segments that `take` leaves. It tells whether the segment
-/// was one of dots: at the end, the path then ends in a slash.
+/// Rebuilds a path from the segments that `take` keeps. `take` returns whether a segment was a dot segment; if the last
+/// one was, the path ends with a slash.
 fn segments<'a>(
     path: &'a [u8],
     mut take: impl FnMut(&mut Vec<&'a [u8]>, &'a [u8]) -> bool,

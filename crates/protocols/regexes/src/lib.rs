@@ -30,94 +30,92 @@ use run::Run;
 use scan::{Scanner, Starts};
 use translate::{Options, Translated, translate};
 
-/// An expression as it is written.
+/// The source of an expression, with its options.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Pattern {
-    /// In the language of PCRE2.
+    /// In PCRE2 syntax.
     pub text: String,
-    /// Names of PCRE2's options, in small letters: `caseless`.
+    /// PCRE2 option names in lower case, such as `caseless`.
     pub options: Vec<String>,
-    /// The match may begin here.
+    /// The earliest offset at which a match may start.
     pub min_offset: u64,
-    /// The match must begin here at the latest.
+    /// The latest offset at which a match may start.
     pub max_offset: Option<u64>,
 }
 
-/// So much of an answer is searched, in bytes; the rest is ignored (and a failure says so).
+/// How many bytes of a response are searched. The rest is ignored, and a failed check mentions that.
 pub const SEARCHED: usize = 1024 * 1024;
 
-/// Steps back that an expression may take in a short text, and on a thread of its own; PCRE2 has a
-/// similar limit.
+/// The backtracking limits for a short text, and for a search on its own thread. PCRE2 has a similar limit.
 const STEPS: [usize; 2] = [100_000, 10_000_000];
-/// Steps back in a text of a request, while others wait: before the [`Fallback`] is asked, and in that
+/// The backtracking limits for request data, where a search blocks other requests: before the [`Fallback`], and in it
 /// (some hundredths of a second).
 const STEPS_IN_REQUESTS: [usize; 2] = [2_000, 1_000_000];
-/// So many candidates of the [`Scanner`] are tried one by one.
+/// How many of the [`Scanner`]'s candidates are verified individually.
 const CANDIDATES: usize = STEPS_IN_REQUESTS[1] / STEPS_IN_REQUESTS[0];
-/// Steps of the [`Scanner`], which are several times cheaper.
+/// The step limit of the [`Scanner`], whose steps are several times cheaper.
 const SCANNER_STEPS: usize = 20_000_000;
-/// The greatest text, in bytes, that an expression which may take long is tried on without a thread
-/// of its own.
+/// The longest text, in bytes, that a backtracking expression searches without its own thread.
 const SHORT: usize = 2048;
 
-/// Why an expression cannot be used, if it cannot: a syntax error, something that PCRE2 has and we
-/// have not, an offset beyond [`SEARCHED`].
+/// Why a pattern is invalid, if it is: a syntax error, an unsupported PCRE2 feature, or an offset beyond [`SEARCHED`].
 pub fn objection(pattern: &Pattern) -> Option<String> {
     Expression::new(pattern).err().map(|error| error.to_string())
 }
 
-/// An expression cannot be used.
+/// Why a pattern cannot be compiled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
-    /// PCRE2 would understand it.
+    /// The pattern uses an unsupported PCRE2 feature.
     #[error("{0} is not supported")]
     Unsupported(&'static str),
-    /// `ucp` without `utf`: bytes would be letters of Latin-1.
+    /// `ucp` without `utf`, which would treat bytes as Latin-1 characters.
     #[error("`ucp` needs `utf`")]
     LatinOne,
     /// `never_backslash_c` and `\C`.
     #[error("`never_backslash_c` forbids \\C")]
     BackslashC,
-    /// A match would have to begin beyond what is searched.
+    /// The minimum offset lies beyond the searched part.
     #[error("only the first {} bytes of a response are searched", SEARCHED)]
     Offset,
-    /// Nobody understands it.
+    /// The pattern has a syntax error.
     #[error("{0}")]
     Syntax(String),
 }
 
 /// A compiled expression with its options.
 pub struct Expression {
-    /// If only `$` makes the pattern slow, this one takes it for the end of the text. That is right for all texts
-    /// without a line end at their end.
+    /// If only `$` needs backtracking, this engine treats it as the end of the text. That is correct for all texts
+    /// without a trailing newline.
     regex: fancy_regex::Regex,
-    /// Then this one is for the other texts. It is compiled for the first of them: paths and fields are none.
+    /// In that case, the engine for texts with a trailing newline. It is compiled on first use, because paths and
+    /// headers have none.
     ended: Option<OnceLock<Option<fancy_regex::Regex>>>,
-    /// There is such a `$`, and whether a text matches can be told without that one: see [`is_dollar_last`].
+    /// There is such a `$`, but [`Self::matches`] does not need the second engine: see [`is_dollar_last`].
     is_dollar_last: bool,
-    /// Made for the first text that takes too many steps.
+    /// Built for the first text that exceeds the step limit.
     fallback: OnceLock<Box<Fallback>>,
-    /// In the words of fancy-regex.
+    /// In fancy-regex syntax.
     pattern: String,
     options: Options,
-    /// The whole subject must be searched by steps: it may take long.
+    /// The pattern needs backtracking, so a search may be slow.
     slow: bool,
-    /// Steps back that a search may take.
+    /// The backtracking limit of a search.
     steps: usize,
-    /// Others wait for the search: a long text gets no more steps than a short one.
+    /// A search blocks other requests, so a long text gets no more steps than a short one.
     prompt: bool,
-    /// Every text that matches begins with this.
+    /// Every matching text starts with this.
     beginning: Box<[u8]>,
-    /// If the pattern is such a one.
+    /// Set if the pattern only tests a length.
     run: Option<Box<Run>>,
     min_offset: usize,
     max_offset: Option<usize>,
 }
 
-/// What goes on with a search that has taken too many steps.
+/// The engines that continue a search that has exceeded its step limit.
 struct Fallback {
     scanner: Option<Scanner>,
-    /// For requests: backtracks for longer, to find groups and what the scanner cannot.
+    /// For requests: has a higher backtracking limit, to find groups and what the scanner cannot.
     patient: Option<fancy_regex::Regex>,
 }
 
@@ -127,7 +125,7 @@ impl fmt::Debug for Expression {
     }
 }
 
-/// Places of a match and its groups in the text.
+/// The ranges of a match and its groups in the text.
 pub type Groups = Vec<Option<Range<usize>>>;
 
 /// A search took too many steps.
@@ -136,18 +134,12 @@ pub type Groups = Vec<Option<Range<usize>>>;
 pub struct TooManySteps;
 
 impl Expression {
-    /// Compiles it.
-    ///
-    /// # Errors
-    /// It cannot be used.
+    /// Compiles a pattern.
     pub fn new(pattern: &Pattern) -> Result<Self, Unusable> {
         Self::with_steps(pattern, STEPS[0])
     }
 
-    /// Compiles it for texts of requests: long ones too are searched at once, and for a short time only.
-    ///
-    /// # Errors
-    /// It cannot be used.
+    /// Compiles a pattern for request data. Even long texts are searched on the calling thread, with a low step limit.
     pub fn for_requests(pattern: &Pattern) -> Result<Self, Unusable> {
         Ok(Self { prompt: true, ..Self::with_steps(pattern, STEPS_IN_REQUESTS[0])? })
     }
@@ -194,18 +186,12 @@ impl Expression {
         })
     }
 
-    /// Where the first match begins, if there is one that begins within the offsets.
-    ///
-    /// # Errors
-    /// It would take too long.
+    /// The start of the first match within the offsets, if any.
     pub fn find(&self, text: &[u8]) -> Result<Option<usize>, TooManySteps> {
         self.find_by(&self.engine(text), text)
     }
 
-    /// Whether it matches somewhere.
-    ///
-    /// # Errors
-    /// It would take too long.
+    /// Whether the expression matches anywhere in the text.
     pub fn matches(&self, text: &[u8]) -> Result<bool, TooManySteps> {
         if !text.starts_with(&self.beginning) {
             return Ok(false);
@@ -226,7 +212,7 @@ impl Expression {
         self.engine(text).is_match(text).or_else(|_| Ok(self.find_again(text, 0)?.is_some()))
     }
 
-    /// Where the first match at or after `from` begins, in a text for which the engine has given up.
+    /// The start of the first match at or after `from`, in a text on which the engine has exceeded its limit.
     #[cold]
     fn find_again(&self, text: &[u8], from: usize) -> Result<Option<usize>, TooManySteps> {
         let from = match self.scan(text) {
@@ -268,9 +254,8 @@ impl Expression {
         })
     }
 
-    /// What searches this text. The one with more steps, for long texts, is made for each
-    /// search: fancy-regex keeps the stacks of all threads that ever searched, and those of a
-    /// hostile text are tens of megabytes each.
+    /// The engine for this text. The one for long texts is compiled for each search, because fancy-regex keeps the
+    /// stack of every thread that has used it, and a hostile text grows each to tens of megabytes.
     fn engine(&self, text: &[u8]) -> Cow<'_, fancy_regex::Regex> {
         let compile = |steps| compile(&self.pattern, self.options, steps).ok();
         let other = match &self.ended {
@@ -305,12 +290,9 @@ impl Expression {
         Ok((!late).then_some(at))
     }
 
-    /// Where the first match begins in an answer: in the body, or else anywhere. `head` bytes of
-    /// the answer are headers. Without a body they are not searched, as in Keepalived: `OK` must not
-    /// be found in the status line of an empty page.
-    ///
-    /// # Errors
-    /// It would take too long.
+    /// The start of the first match in a response's body, or else in the whole response. The first `head` bytes are
+    /// headers. As in Keepalived, they are not searched without a body: `OK` must not match the status line of an empty
+    /// page.
     pub fn find_in_answer(
         &self,
         answer: &[u8],
@@ -323,22 +305,19 @@ impl Expression {
         }
     }
 
-    /// Where the first match at or after `from` stands, and the groups in it: the whole match first,
-    /// `None` for a group that took no part.
-    ///
-    /// # Errors
-    /// It would take too long.
+    /// The ranges of the first match at or after `from` and of its groups. The whole match comes first; a group that
+    /// did not participate is `None`.
     pub fn groups(&self, text: &[u8], from: usize) -> Result<Option<Groups>, TooManySteps> {
         self.search(text).groups(from)
     }
 
-    /// For who wants several matches in one text.
+    /// Prepares a search for several matches in one text.
     pub fn search<'a>(&'a self, text: &'a [u8]) -> Search<'a> {
         Search { expression: self, text: self.readable(text), starts: None }
     }
 
-    /// With `utf` the engine steps by the length that the first byte of a character announces, also beyond the end.
-    /// So each byte that is no part of a character becomes SUB, which keeps all places.
+    /// With `utf`, the engine advances by the length in a character's first byte, even past the end. Each invalid byte
+    /// is therefore replaced by SUB, which preserves all offsets.
     fn readable<'a>(&self, text: &'a [u8]) -> Cow<'a, [u8]> {
         const SUB: u8 = 0x1a;
         if !self.options.utf || str::from_utf8(text).is_ok() {
@@ -348,14 +327,14 @@ impl Expression {
         parts.flat_map(|it| it.valid().bytes().chain(it.invalid().iter().map(|_| SUB))).collect()
     }
 
-    /// Whether this text is better searched on another thread.
+    /// Whether this text should be searched on another thread.
     pub fn needs_thread(&self, text: &[u8]) -> bool {
         let is_linear = self.ended.is_some() && !text.ends_with(b"\n");
         self.slow && !self.prompt && text.len() > SHORT && !is_linear
     }
 }
 
-/// An expression at work on one text, which it scans once at most.
+/// A search in one text, which is scanned at most once.
 #[derive(Debug)]
 pub struct Search<'a> {
     expression: &'a Expression,
@@ -365,9 +344,6 @@ pub struct Search<'a> {
 
 impl Search<'_> {
     /// See [`Expression::groups`].
-    ///
-    /// # Errors
-    /// It would take too long.
     pub fn groups(&mut self, from: usize) -> Result<Option<Groups>, TooManySteps> {
         let (expression, text) = (self.expression, &*self.text);
         let found = expression.engine(text).captures_from_pos(text, from).or_else(|_| {
@@ -386,14 +362,14 @@ impl Search<'_> {
     }
 }
 
-/// Whether nothing follows `$`, and nothing else asks for the end. Then a text matches if it does so with or without
-/// its last line end.
+/// Whether `$` ends the pattern and nothing else matches the end. If so, a text matches if it does with or without its
+/// trailing newline.
 fn is_dollar_last(pattern: &str) -> bool {
     let before = pattern.trim_end_matches(')').strip_suffix('$');
     before.is_some_and(|it| !it.contains('$') && !it.contains(r"\z"))
 }
 
-/// What a match of `^/api/v[0-9]` begins with, and with it the text: `/api/v`.
+/// The literal prefix of every matching text: `/api/v` for `^/api/v[0-9]`.
 fn beginning(pattern: &str, options: Options) -> Vec<u8> {
     let mut known = Vec::new();
     let as_written = !options.caseless && !options.multiline && !options.extended;
@@ -408,7 +384,7 @@ fn beginning(pattern: &str, options: Options) -> Vec<u8> {
                 Some(escaped) if escaped.is_ascii_punctuation() => known.push(escaped),
                 _ => break,
             },
-            // The character before it may be missing.
+            // The preceding character is optional.
             b'?' | b'*' | b'{' => {
                 known.pop();
                 break;
@@ -452,8 +428,8 @@ fn parse_bytes(pattern: &str, options: Options) -> Option<Expr> {
     Some(Expr::parse_tree_with_flags(&(flags + pattern), 0).ok()?.expr)
 }
 
-/// The highest group that a condition asks for: `(?(1)yes|no)`. fancy-regex panics in a search if there is no such
-/// group, so it is asked how it has read the pattern.
+/// The highest group that a condition such as `(?(1)yes|no)` refers to. fancy-regex panics during a search if that
+/// group does not exist, so this inspects its parse tree.
 fn highest_condition(pattern: &str, options: Options) -> usize {
     if !pattern.contains("?(") {
         return 0;
@@ -470,8 +446,7 @@ fn highest_condition(pattern: &str, options: Options) -> usize {
     highest
 }
 
-/// What is wrong, in one line. The parser of the crate below fancy-regex draws a picture, whose last
-/// line says it.
+/// The error as one line. The underlying parser prints a diagram, whose last line is the message.
 fn complaint(error: &fancy_regex::Error) -> String {
     let mut text = error.to_string();
     if let fancy_regex::Error::CompileError(inner) = error

@@ -9,7 +9,7 @@ use crate::{Pattern, parse_bytes};
 /// A pattern with at most this many parts, with its repetitions written out, is far below the engine's size limit.
 const MAX_PARTS: usize = 5_000;
 
-/// Different byte strings in ASCII lower case. None is empty.
+/// Distinct, non-empty byte strings in ASCII lower case.
 pub type Literals = Vec<Box<[u8]>>;
 
 /// Properties of a pattern. The default claims nothing.
@@ -17,7 +17,7 @@ pub type Literals = Vec<Box<[u8]>>;
 pub struct Outline {
     /// The pattern certainly compiles. If this is false, only compiling it can tell.
     pub is_valid: bool,
-    /// A text that matches contains, in any case, one literal of each of these sets.
+    /// A matching text contains one literal of each of these sets, ignoring case.
     pub required: Vec<Literals>,
 }
 

@@ -8,14 +8,14 @@ use fancy_regex::Regex;
 
 use crate::{Expression, Pattern};
 
-/// A word, a class of bytes, and its least count.
+/// Matches patterns of this form: a literal, a byte class, and its minimum count.
 static FORM: LazyLock<Option<Regex>> = LazyLock::new(|| {
     let word = r"((?:[A-Za-z0-9/=&_-]|\\[?./])*)";
     let class = r"(\.|\\[dDsSwW]|\[\^?(?:[^\[\]\\^]|\\[dDsSwWrn?./-])+\])";
     Regex::new(&["^", word, class, r"\{([0-9]{3,})(?:,[0-9]*)?\}$"].concat()).ok()
 });
 
-/// A word with many bytes of one class behind it.
+/// A literal followed by many bytes of one class.
 pub(crate) struct Run {
     word: Vec<u8>,
     caseless: bool,

@@ -12,7 +12,7 @@ use fancy_regex::{Assertion, Expr, LookAround};
 use crate::translate::Options;
 use crate::{TooManySteps, compile, parse_bytes};
 
-/// The greatest automaton, in parts of the pattern with their repetitions written out.
+/// The size limit of an automaton, in pattern nodes with repetitions expanded.
 const MOST_PARTS: usize = 20_000;
 /// The index of [`State::Matched`].
 const MATCHED: usize = 0;
@@ -20,9 +20,9 @@ const MATCHED: usize = 0;
 /// A pattern as an automaton.
 pub(super) struct Scanner {
     states: Vec<State>,
-    /// Each needs the results of earlier ones only. The last is that of the whole pattern.
+    /// Each depends only on earlier passes. The last one is for the whole pattern.
     passes: Vec<Pass>,
-    /// How many parts match more here than in the pattern.
+    /// How many nodes match more here than in the pattern.
     widened: usize,
 }
 
@@ -48,11 +48,11 @@ enum State {
     Around { pass: usize, wanted: bool, next: usize },
 }
 
-/// Judges a position by the bytes before and after it.
+/// Tests a position, given the bytes before and after it.
 type Anchor = fn(Option<&u8>, Option<&u8>) -> bool;
 
 impl Scanner {
-    /// `None`: the pattern, which is in the words of fancy-regex, needs backtracking or is too large.
+    /// `pattern` is in fancy-regex syntax. Returns `None` if it needs backtracking or is too large.
     pub(super) fn new(pattern: &str, options: Options) -> Option<Self> {
         let tree = parse_bytes(pattern, options)?;
         let scanner = Self { states: vec![State::Matched], passes: Vec::new(), widened: 0 };
@@ -66,7 +66,7 @@ impl Scanner {
         self.widened == 0
     }
 
-    /// Where matches begin. It enters at most `steps` states.
+    /// Finds where matches start, visiting at most `steps` states.
     pub(super) fn scan(&self, text: &[u8], mut steps: usize) -> Result<Starts, TooManySteps> {
         let mut results = Vec::with_capacity(self.passes.len());
         for pass in &self.passes {
@@ -75,7 +75,7 @@ impl Scanner {
         Ok(Starts { at: results.pop().unwrap_or_default(), is_exact: self.is_exact() })
     }
 
-    /// For each position: whether the automaton, started at any other, has matched when it comes there.
+    /// For each position, whether the automaton accepts there after starting at any position.
     fn run(
         &self,
         pass: &Pass,
@@ -120,12 +120,12 @@ impl Scanner {
 #[derive(Debug)]
 pub(super) struct Starts {
     at: Vec<bool>,
-    /// A match begins at each of them.
+    /// Every position is the start of a real match.
     pub(super) is_exact: bool,
 }
 
 impl Starts {
-    /// Those at or after `from`.
+    /// The positions at or after `from`.
     pub(super) fn after(&self, from: usize) -> impl Iterator<Item = usize> {
         (from..self.at.len()).filter(|at| self.at[*at])
     }
@@ -133,7 +133,7 @@ impl Starts {
 
 struct Builder {
     scanner: Scanner,
-    /// By their text.
+    /// Byte classes by their source text.
     classes: HashMap<String, ByteSet>,
     parts_left: usize,
 }
@@ -146,7 +146,7 @@ impl Builder {
         Some(self.scanner.passes.len() - 1)
     }
 
-    /// Adds the states that match `part` and go on to `next`. Returns the first of them.
+    /// Adds the states that match `part` and continue at `next`. Returns the first of them.
     fn part(&mut self, part: &Expr, direction: Direction, next: usize) -> Option<usize> {
         self.parts_left = self.parts_left.checked_sub(1)?;
         let state = match part {
@@ -187,7 +187,7 @@ impl Builder {
                 };
                 let widened = self.scanner.widened;
                 let pass = self.pass(inner, direction)?;
-                // Under a negation a wider part would hide matches.
+                // Under a negation, an over-approximation would hide matches.
                 if !wanted && self.scanner.widened > widened {
                     return None;
                 }
@@ -198,7 +198,7 @@ impl Builder {
         Some(self.add(state))
     }
 
-    /// The same for `part` repeated up to so many times, or without a limit.
+    /// Like [`Self::part`], for up to `times` repetitions, or any number if it is `None`.
     fn at_most(
         &mut self,
         times: Option<usize>,
@@ -218,7 +218,7 @@ impl Builder {
         })
     }
 
-    /// The bytes that `part` matches, if it stands for a single one.
+    /// The bytes that `part` matches, if it matches exactly one byte.
     fn class(&mut self, part: &Expr) -> Option<ByteSet> {
         match part {
             Expr::LiteralBytes { bytes } if bytes.len() == 1 => {

@@ -44,7 +44,7 @@ fn the_beginning_of_a_match_is_known() {
 #[test]
 fn as_pcre2_matches() {
     let cases: &[(&str, &str, &[u8], Option<usize>)] = &[
-        // Braces and brackets that are themselves.
+        // Literal braces and brackets.
         (r#"{"status": ?"ok"}"#, "", br#"{"status": "ok"}"#, Some(0)),
         ("a{,2}", "", b"aa", None),
         ("a{,2}", "", b"a{,2}", Some(0)),
@@ -71,7 +71,7 @@ fn as_pcre2_matches() {
         (r"(a)(b)\2\1", "", b"abba", Some(0)),
         (r"(a)\12", "", b"a\n", Some(0)),
         (r"(?'n'a)\k{n}(?P=n)\g{1}\g1", "", b"aaaaa", Some(0)),
-        // The end, before a last line end or not.
+        // The end of the text, with and without a trailing newline.
         ("a$", "", b"a\n", Some(0)),
         ("a$", "", b"a\n\n", None),
         ("a$", "dollar_endonly", b"a\n", None),
@@ -107,7 +107,7 @@ fn as_pcre2_matches() {
         ("[é]", "", b"\xa9", Some(0)),
         ("caf.$", "", "café".as_bytes(), None),
         ("caf.$", "utf", "café".as_bytes(), Some(0)),
-        // A page that ends within a character, or is no UTF-8 at all.
+        // A page that ends within a character, or is not UTF-8.
         (r".?^^5a\b", "utf multiline dotall", b"\xff\xff\xff\xff\xff", None),
         ("caf.(?= au)", "utf", b"caf\xe9 au lait", Some(0)),
         ("É", "utf caseless", "é".as_bytes(), Some(0)),
@@ -125,7 +125,7 @@ fn as_pcre2_matches() {
         (r"[\P{L}x]", "", b"a1", Some(1)),
         (r"\pN", "", b"a1", Some(1)),
         (r"\p{^L}", "", b"a1", Some(1)),
-        // Repetitions that fancy-regex would join.
+        // Repetitions that fancy-regex would merge incorrectly.
         (r"^\d+\.?\d+$", "", b"7", None),
         (r"^\d+\.?\d+$", "", b"77", Some(0)),
         ("a{1,}-*a+(?!b)", "", b"a a-a", Some(2)),
@@ -136,7 +136,7 @@ fn as_pcre2_matches() {
         ("a+(?#c)+ab?", "", b"aaa", None),
         (r"a+\E\Q\E+ab?", "", b"aaa", None),
         ("(?x)a+ #c\n +ab?", "", b"aaa", None),
-        // What needs steps.
+        // Patterns that need backtracking.
         ("(?<=a|bc)d", "", b"bcd", Some(2)),
         ("(?!a)[ab]", "", b"ab", Some(1)),
         ("(a)?(?(1)b|c)", "", b"c", Some(0)),
@@ -240,7 +240,7 @@ fn steps_are_limited() {
     assert_eq!(expression.find(&b"ab".repeat(1000)), Err(TooManySteps));
 }
 
-/// Nothing is compiled for a search, and no text of a client takes more steps than another.
+/// A search compiles nothing, and a client's text has the same step limit at any length.
 #[test]
 fn a_long_text_of_a_request_is_searched_as_a_short_one() {
     let expression = Expression::for_requests(&regex(r"(?=a)(a|b|ab)*\1c", ""));
@@ -252,7 +252,7 @@ fn a_long_text_of_a_request_is_searched_as_a_short_one() {
     assert_eq!(ordinary.groups(&long, 15_997), Ok(Some(vec![Some(15_997..15_998)])));
 }
 
-/// Where `$` can only be the end it costs nothing, so that a path or a header is searched in linear time.
+/// Without a trailing newline, `$` needs no backtracking, so paths and headers are searched in linear time.
 #[test]
 fn the_end_of_a_text_without_a_line_end_is_no_step() {
     let find = |pattern: &str, text: &[u8]| {
@@ -273,7 +273,7 @@ fn the_end_of_a_text_without_a_line_end_is_no_step() {
     }
 }
 
-/// A client can send one (`%0a`), and a list may have thousands of such patterns.
+/// A client can send a trailing newline (`%0a`), and a list may have thousands of such patterns.
 #[test]
 fn a_last_line_end_needs_no_backtracking_for_a_last_dollar() {
     let cases =
@@ -338,7 +338,7 @@ fn padding_does_not_exhaust_back_references_and_atomic_groups() {
     assert_eq!(negated.find_again(b"abb", 0), Ok(Some(1)), "a negated part is not widened");
 }
 
-/// Patterns that the scanner takes.
+/// Patterns that the scanner supports.
 fn regular() -> impl Strategy<Value = String> {
     let atom = r"[abB.^$]|\\[bBwWnZ]|\\xE9|\[\^?a\\xE9?\]|\(\?<[=!]a?[b.]\)";
     atom.prop_recursive(4, 16, 2, |part| {
@@ -369,7 +369,7 @@ proptest::proptest! {
         }
     }
 
-    // Whatever is written in a file: a refusal or an expression, never a panic.
+    // Any pattern either compiles or is rejected, without a panic.
     #[test]
     fn any_pattern_is_answered(
         pattern in r"([\[\](){}|*+?^$.\\QEabkgdhRxo0-9<>='!:#\-,Pimsx é]|\(\?|\\Q|\[\[:alpha:\]){0,16}",

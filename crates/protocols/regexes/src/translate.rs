@@ -29,10 +29,9 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// The options of these names. Those that only make PCRE2 faster or slower, or concern things
-    /// that we refuse anyway, have no place here: auto_callout, dupnames (a second group of a name
-    /// is refused), never_ucp, never_utf, no_auto_possess, no_dotstar_anchor, no_start_optimize,
-    /// alt_verbnames, use_offset_limit.
+    /// Parses option names. Those that only affect PCRE2's speed, or concern unsupported features, are ignored:
+    /// auto_callout, dupnames (duplicate group names are rejected), never_ucp, never_utf, no_auto_possess,
+    /// no_dotstar_anchor, no_start_optimize, alt_verbnames, use_offset_limit.
     pub(super) fn of(names: &[String]) -> Self {
         let has = |name: &str| names.iter().any(|given| given == name);
         Self {
@@ -55,28 +54,28 @@ impl Options {
         }
     }
 
-    /// The same, but `$` is the end and nothing else.
+    /// These options, with `$` matching only at the very end.
     pub(super) fn dollar_endonly(self) -> Self {
         Self { dollar_endonly: true, ..self }
     }
 }
 
-/// A pattern in the words of fancy-regex.
+/// A pattern in fancy-regex syntax.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Translated {
     pub(super) pattern: String,
-    /// It has something that needs backtracking: the search may take long.
+    /// The pattern needs backtracking, so a search may be slow.
     pub(super) slow: bool,
-    /// `$` alone needs that, too.
+    /// The pattern has a `$` that needs backtracking.
     pub(super) dollar: bool,
 }
 
-/// `\b` and `\B` where only letters of ASCII make words, although the text is UTF-8.
+/// `\b` and `\B` with ASCII word characters, for UTF-8 text.
 const WORD_EDGE: &str = "(?:(?<=[0-9A-Za-z_])(?![0-9A-Za-z_])|(?<![0-9A-Za-z_])(?=[0-9A-Za-z_]))";
 const NO_WORD_EDGE: &str =
     "(?:(?<=[0-9A-Za-z_])(?=[0-9A-Za-z_])|(?<![0-9A-Za-z_])(?![0-9A-Za-z_]))";
 
-/// Puts a pattern into the words of fancy-regex.
+/// Translates a pattern to fancy-regex syntax.
 pub(super) fn translate(pattern: &str, options: Options) -> Result<Translated, Unusable> {
     let chars: Vec<char> = pattern.chars().collect();
     let mut translator = Translator {
@@ -99,7 +98,7 @@ pub(super) fn translate(pattern: &str, options: Options) -> Result<Translated, U
     Ok(Translated { pattern, slow, dollar })
 }
 
-/// How many groups capture, roughly: enough to tell a back reference from an octal number.
+/// The approximate number of capturing groups: enough to distinguish a back reference from an octal escape.
 fn capturing_groups(chars: &[char]) -> u32 {
     let (mut count, mut rest) = (0, chars);
     loop {
@@ -131,11 +130,11 @@ struct Translator<'a> {
     out: String,
     slow: bool,
     dollar: bool,
-    /// What holds in the open groups, the innermost last; never empty.
+    /// The settings of the open groups, innermost last. Never empty.
     settings: Vec<Settings>,
 }
 
-/// What `(?x)` and its like change for the rest of a group.
+/// The flags that `(?x)` and similar change for the rest of a group.
 #[derive(Clone, Copy, Debug, Default)]
 struct Settings {
     caseless: bool,
@@ -155,7 +154,7 @@ impl<'a> Translator<'a> {
                 ')' => self.close(),
                 '$' => self.dollar(),
                 '^' if self.now().multiline && !self.options.alt_circumflex => {
-                    // Not after a line end that is the last character.
+                    // Does not match after a trailing newline.
                     self.slow = true;
                     self.out.push_str(r"(?:\A|^(?!\z))");
                     self.rest = rest;
@@ -187,15 +186,15 @@ impl<'a> Translator<'a> {
         self.settings.last().copied().unwrap_or_default()
     }
 
-    /// Passes so many characters on as they are.
+    /// Copies `count` characters unchanged.
     fn pass(&mut self, count: usize) {
         let (now, rest) = self.rest.split_at(count.min(self.rest.len()));
         self.out.extend(now);
         self.rest = rest;
     }
 
-    /// A character that stands for itself, in a class or outside. Without `utf` a character beyond
-    /// ASCII is its bytes, as for PCRE2.
+    /// Writes a literal character, inside or outside a class. Without `utf`, a non-ASCII character is a sequence of
+    /// bytes, as in PCRE2.
     fn literal(&mut self, c: char) {
         if c.is_ascii_alphanumeric() {
             self.out.push(c);
@@ -214,7 +213,7 @@ impl<'a> Translator<'a> {
         self.out.extend(digits.map(char::from));
     }
 
-    /// A character by its number.
+    /// Writes a character given by its code point.
     fn code(&mut self, code: u32) -> Result<(), Unusable> {
         match (self.options.utf, u8::try_from(code), char::from_u32(code)) {
             (false, Ok(byte), _) => self.byte(byte),
@@ -226,7 +225,7 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// `$` also matches before a line end that is the last character.
+    /// `$` also matches before a trailing newline.
     fn dollar(&mut self) {
         if self.options.dollar_endonly || self.now().multiline {
             self.out.push('$');
@@ -237,7 +236,7 @@ impl<'a> Translator<'a> {
         self.rest = &self.rest[1..];
     }
 
-    /// What follows a quantifier: `?` makes it lazy (or greedy, if it is lazy), `+` possessive.
+    /// Translates the suffix of a quantifier: `?` inverts its greediness, and `+` makes it possessive.
     fn greed(&mut self) {
         self.skip_comments();
         match (self.rest.first(), self.now().ungreedy) {
@@ -255,7 +254,7 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// Skips comments and whatever else has no meaning.
+    /// Skips comments and other ignored syntax.
     fn skip_comments(&mut self) {
         let extended = self.now().extended;
         loop {
@@ -273,8 +272,8 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// fancy-regex 0.20 turns `a+b?a+` into `a+(?:ba+)?` and `(?:a+b?a*)+` into `a+(?:ba*)*`, which match more.
-    /// A part without a length behind the first repetition keeps it from that.
+    /// fancy-regex 0.20 turns `a+b?a+` into `a+(?:ba+)?` and `(?:a+b?a*)+` into `a+(?:ba*)*`, which match more. A
+    /// zero-length element after the first repetition prevents that.
     fn keep_apart(&mut self) {
         let later = self.rest.iter().filter(|c| matches!(c, '*' | '+' | '?' | '{'));
         if (self.out.ends_with('+') || self.out.ends_with("{1,}")) && later.take(2).count() == 2 {
@@ -282,7 +281,7 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// `{n}`, `{n,}` and `{n,m}` are quantifiers; any other brace is itself.
+    /// `{n}`, `{n,}` and `{n,m}` are quantifiers; any other brace is a literal.
     fn brace(&mut self) {
         let end = self.rest.iter().position(|c| *c == '}');
         let inside = end.map_or(&[][..], |end| &self.rest[1..end]);
@@ -365,7 +364,7 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// A group whose beginning is so many characters.
+    /// Opens a group whose opening syntax has `count` characters.
     fn open(&mut self, count: usize) {
         self.settings.push(self.now());
         self.pass(count);
@@ -408,7 +407,7 @@ impl<'a> Translator<'a> {
                 other => return Err(Unusable::Syntax(format!("unknown setting `{other}`"))),
             }
         }
-        // Greed is translated where it is used.
+        // `U` is applied to each quantifier instead.
         let text: String = flags[..end].iter().filter(|flag| **flag != 'U').collect();
         let text = text.trim_end_matches('-');
         let whole = flags[end] == ':';
@@ -525,7 +524,7 @@ impl<'a> Translator<'a> {
         }
     }
 
-    /// `\x`, `\xh`, `\xhh`, `\x{…}`; with `alt_bsux` two digits, or it is the letter.
+    /// `\x`, `\xh`, `\xhh` or `\x{…}`. With `alt_bsux`, it needs two digits and is otherwise a literal `x`.
     fn hexadecimal(&mut self) -> Result<(), Unusable> {
         let digits = self.rest.iter().take(2).map_while(|c| c.to_digit(16)).count();
         match self.rest.first() {
@@ -539,7 +538,7 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    /// `{…}`: a number.
+    /// A code point in braces.
     fn braced(&mut self, radix: u32) -> Result<(), Unusable> {
         let bad = || Unusable::Syntax("expected a code point in braces".to_owned());
         let end = self.rest.iter().position(|c| *c == '}').ok_or_else(bad)?;
@@ -552,7 +551,7 @@ impl<'a> Translator<'a> {
         self.code(code)
     }
 
-    /// Up to so many digits; none is 0.
+    /// A code point of up to `max_digits` digits. Without digits it is 0.
     fn number(&mut self, most: usize, radix: u32) -> Result<(), Unusable> {
         let mut code = 0;
         for _ in 0..most {
@@ -563,14 +562,14 @@ impl<'a> Translator<'a> {
         self.code(code)
     }
 
-    /// `\1`: a group, or an octal number if there are not so many groups.
+    /// `\1`: a back reference, or an octal escape if the pattern has fewer groups.
     fn digits(&mut self, first: char, in_class: bool) -> Result<(), Unusable> {
         let more = self.rest.iter().take_while(|c| c.is_ascii_digit()).count();
         let text: String = std::iter::once(&first).chain(&self.rest[..more]).collect();
         let number: u32 = text.parse().unwrap_or(u32::MAX);
         if !in_class && (number < 10 || number <= self.groups) {
             self.rest = &self.rest[more..];
-            // In a group of its own, so that a digit after it is not read with it.
+            // Wrap it in a group, so that a following digit does not become part of the number.
             return self.back_reference(&format!("(?:\\{number})"));
         }
         let Some(mut code) = first.to_digit(8) else {
@@ -597,7 +596,7 @@ impl<'a> Translator<'a> {
         self.back_reference(&format!("\\k<{name}>"))
     }
 
-    /// `\g1`, `\g{1}`, `\g{name}`; relative ones are left out, as is recursion.
+    /// `\g1`, `\g{1}` or `\g{name}`. Relative references and recursion are not supported.
     fn group_reference(&mut self) -> Result<(), Unusable> {
         let (name, used): (String, usize) = match self.rest {
             ['{', rest @ ..] => {

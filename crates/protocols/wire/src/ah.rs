@@ -43,8 +43,7 @@ impl<'a> Packet<'a> {
     /// Parses `bytes`, the payload of a datagram of protocol 51.
     ///
     /// # Errors
-    /// [`Error::Truncated`] under 24 bytes, [`Error::BadLength`] if the header says another length
-    /// than HMAC-MD5-96 has.
+    /// [`Error::Truncated`] under 24 bytes, [`Error::BadLength`] if the length field does not match HMAC-MD5-96.
     pub fn new_checked(bytes: &'a [u8]) -> Result<Self, Error> {
         let (header, payload) = split_header::<HEADER_LEN>(Format::Ah, bytes)?;
         let packet = Self { header, payload };
@@ -62,7 +61,6 @@ impl<'a> Packet<'a> {
         self.header[0]
     }
 
-    /// The reserved field.
     pub fn reserved(&self) -> u16 {
         u16::from_be_bytes([self.header[2], self.header[3]])
     }
@@ -72,7 +70,6 @@ impl<'a> Packet<'a> {
         u32::from_be_bytes([self.header[4], self.header[5], self.header[6], self.header[7]])
     }
 
-    /// The sequence number.
     pub fn sequence(&self) -> u32 {
         u32::from_be_bytes([self.header[8], self.header[9], self.header[10], self.header[11]])
     }
@@ -107,9 +104,7 @@ crate::debug_as_display!(Packet<'_>);
 pub struct Repr {
     /// Protocol number of what follows
     pub next_header: u8,
-    /// The security parameters index
     pub spi: u32,
-    /// The sequence number
     pub sequence: u32,
     /// The integrity check value; zero until sealed
     pub icv: [u8; ICV_LEN],

@@ -16,11 +16,8 @@ const PROTOCOL_IPV4: u16 = 0x0800;
 /// The operation field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Operation {
-    /// 1: who has?
     Request,
-    /// 2: it is at …
     Reply,
-    /// Anything else
     Unknown(u16),
 }
 
@@ -58,7 +55,7 @@ impl<'a> Packet<'a> {
     /// Parses `bytes`, the payload of a frame; trailing padding is allowed.
     ///
     /// # Errors
-    /// [`Error::Truncated`] if there are fewer bytes than the two length fields ask for.
+    /// [`Error::Truncated`] if there are fewer bytes than the two length fields require.
     pub fn new_checked(bytes: &'a [u8]) -> Result<Self, Error> {
         let (fixed, _) = split_header::<FIXED_LEN>(Format::Arp, bytes)?;
         let hardware = usize::from(fixed[4]);
@@ -81,7 +78,6 @@ impl<'a> Packet<'a> {
         u16::from_be_bytes([self.fixed[2], self.fixed[3]])
     }
 
-    /// The operation.
     pub fn operation(&self) -> Operation {
         u16::from_be_bytes([self.fixed[6], self.fixed[7]]).into()
     }
@@ -203,7 +199,6 @@ impl Repr {
         self.sender_address == self.target_address
     }
 
-    /// The operation.
     pub fn operation(&self) -> Operation {
         self.operation
     }

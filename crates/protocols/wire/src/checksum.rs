@@ -6,13 +6,12 @@ use std::net::IpAddr;
 /// A running one's complement sum. Pieces of any length are added as one continuous byte string.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sum {
-    // Can sum up 2^48 words without overflow: far more than any packet has.
+    // Can add 2^48 words without overflow, far more than any packet has.
     total: u64,
     odd: bool,
 }
 
 impl Sum {
-    /// An empty sum.
     pub const fn new() -> Self {
         Self { total: 0, odd: false }
     }
@@ -61,8 +60,8 @@ impl Sum {
         self.address(source).address(destination).bytes(&[0, protocol]).bytes(&length.to_be_bytes())
     }
 
-    /// The checksum: what goes into a field that was zero while summing. Over data that contain
-    /// their correct checksum it is 0.
+    /// The checksum, to be stored in a field that was zero while summing. It is 0 over data that contains a correct
+    /// checksum.
     pub const fn finish(self) -> u16 {
         let mut total = self.total;
         while total > 0xffff {

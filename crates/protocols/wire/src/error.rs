@@ -5,19 +5,14 @@ use std::fmt;
 /// The supported formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Format {
-    /// Ethernet II frame
     Ethernet,
-    /// IPv4 header
     Ipv4,
-    /// IPv6 header
     Ipv6,
-    /// VRRP packet
     Vrrp,
     /// IPsec authentication header
     Ah,
     /// The trailer of `auth_hmac`
     HmacTrailer,
-    /// ARP packet
     Arp,
     /// ICMPv6 neighbour advertisement
     NeighborAdvert,
@@ -44,7 +39,6 @@ pub enum Error {
     /// Fewer bytes than the format, or its length fields, require.
     #[error("{format}: {got} bytes, {needed} needed")]
     Truncated {
-        /// The format
         format: Format,
         /// Required bytes
         needed: usize,
@@ -54,7 +48,6 @@ pub enum Error {
     /// A length field contradicts the format.
     #[error("{format}: invalid length field {got}")]
     BadLength {
-        /// The format
         format: Format,
         /// The field's value, in bytes
         got: usize,
@@ -62,7 +55,6 @@ pub enum Error {
     /// An unsupported version.
     #[error("{format}: version {got}")]
     BadVersion {
-        /// The format
         format: Format,
         /// The field's value
         got: u8,
@@ -70,7 +62,6 @@ pub enum Error {
     /// A type, operation or protocol that a `Repr` cannot represent; the `Packet` still shows it.
     #[error("{format}: type {got}")]
     BadType {
-        /// The format
         format: Format,
         /// The field's value
         got: u32,
@@ -81,7 +72,6 @@ pub enum Error {
     /// Too large: over 255 addresses in an advert, or a datagram over 65,535 bytes.
     #[error("{format}: {got} is more than {limit}")]
     TooMany {
-        /// The format
         format: Format,
         /// The maximum
         limit: usize,

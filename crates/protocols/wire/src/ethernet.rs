@@ -56,19 +56,19 @@ impl fmt::Display for EtherType {
     }
 }
 
-/// The frame address that IPv4 multicast to `group` uses (RFC 1112 §6.4).
+/// The MAC address of an IPv4 multicast group (RFC 1112 §6.4).
 pub const fn multicast_v4(group: Ipv4Addr) -> [u8; 6] {
     let [_, b, c, d] = group.octets();
     [0x01, 0x00, 0x5e, b & 0x7f, c, d]
 }
 
-/// The frame address that IPv6 multicast to `group` uses (RFC 2464 §7).
+/// The MAC address of an IPv6 multicast group (RFC 2464 §7).
 pub const fn multicast_v6(group: Ipv6Addr) -> [u8; 6] {
     let [.., a, b, c, d] = group.octets();
     [0x33, 0x33, a, b, c, d]
 }
 
-/// The frame address that multicast to `group` uses, or `None` for a unicast address.
+/// The MAC address of a multicast group, or `None` for a unicast address.
 pub fn multicast(group: IpAddr) -> Option<[u8; 6]> {
     match group {
         IpAddr::V4(v4) if v4.is_multicast() => Some(multicast_v4(v4)),
@@ -94,23 +94,20 @@ impl<'a> Packet<'a> {
         Ok(Self { header, payload })
     }
 
-    /// To whom.
     pub fn destination(&self) -> [u8; 6] {
         *self.header.first_chunk().expect("6 of 14 bytes")
     }
 
-    /// From whom.
     pub fn source(&self) -> [u8; 6] {
         let [_, _, _, _, _, _, a, b, c, d, e, g, _, _] = *self.header;
         [a, b, c, d, e, g]
     }
 
-    /// What the payload is.
     pub fn ethertype(&self) -> EtherType {
         u16::from_be_bytes([self.header[12], self.header[13]]).into()
     }
 
-    /// The payload, perhaps padded.
+    /// The payload, including any padding.
     pub fn payload(&self) -> &'a [u8] {
         self.payload
     }
@@ -131,11 +128,8 @@ crate::debug_as_display!(Packet<'_>);
 /// The fields of a frame's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Repr {
-    /// To whom
     pub destination: [u8; 6],
-    /// From whom
     pub source: [u8; 6],
-    /// What the payload is
     pub ethertype: EtherType,
 }
 

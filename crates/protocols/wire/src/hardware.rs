@@ -12,7 +12,7 @@ pub enum HardwareAddress {
 }
 
 impl HardwareAddress {
-    /// Ethernet's broadcast address. (InfiniBand's depends on the partition; the kernel tells it.)
+    /// Ethernet's broadcast address. InfiniBand's depends on the partition, and is read from the kernel.
     pub const ETHERNET_BROADCAST: Self = Self::Ethernet([0xff; 6]);
 
     /// An address of 6 or 20 bytes; no other length is known.
@@ -23,7 +23,6 @@ impl HardwareAddress {
         bytes.try_into().ok().map(Self::Infiniband)
     }
 
-    /// Its bytes.
     pub fn as_slice(&self) -> &[u8] {
         match self {
             Self::Ethernet(bytes) => bytes,
@@ -48,7 +47,7 @@ impl fmt::Display for HardwareAddress {
 
 crate::debug_as_display!(HardwareAddress);
 
-/// Bytes in hexadecimal, colons between.
+/// Writes bytes in hexadecimal, separated by colons.
 pub(crate) fn write_bytes(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
     for (index, byte) in bytes.iter().enumerate() {
         if index > 0 {

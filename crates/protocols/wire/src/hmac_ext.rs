@@ -35,7 +35,7 @@ pub struct Stamp {
     pub seconds: u32,
     /// 1/65536 s
     pub fraction: u16,
-    /// Tells packets of the same instant apart
+    /// Distinguishes packets with the same timestamp
     pub counter: u16,
 }
 
@@ -133,9 +133,9 @@ crate::debug_as_display!(Trailer<'_>);
 /// The fields of a valid trailer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Repr {
-    /// Which key signs
+    /// The ID of the signing key
     pub key_id: u8,
-    /// When
+    /// When the packet was signed
     pub stamp: Stamp,
     /// The MAC; zero until signed
     pub mac: [u8; MAC_LEN],
@@ -176,7 +176,6 @@ impl Repr {
 pub struct Key(Vec<u8>);
 
 impl Key {
-    /// A key from its bytes.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Self {
         Self(bytes.into())
     }

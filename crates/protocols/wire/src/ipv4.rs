@@ -70,7 +70,6 @@ impl<'a> Packet<'a> {
         self.total_len
     }
 
-    /// The identification field.
     pub fn identification(&self) -> u16 {
         be16(self.fixed, IDENTIFICATION)
     }
@@ -90,7 +89,6 @@ impl<'a> Packet<'a> {
         usize::from(be16(self.fixed, FRAGMENT) & FRAGMENT_OFFSET) * 8
     }
 
-    /// The time to live.
     pub fn ttl(&self) -> u8 {
         self.fixed[8]
     }
@@ -105,13 +103,11 @@ impl<'a> Packet<'a> {
         be16(self.fixed, CHECKSUM)
     }
 
-    /// The source address.
     pub fn source(&self) -> Ipv4Addr {
         let [.., a, b, c, d, _, _, _, _] = *self.fixed;
         Ipv4Addr::new(a, b, c, d)
     }
 
-    /// The destination address.
     pub fn destination(&self) -> Ipv4Addr {
         let [.., a, b, c, d] = *self.fixed;
         Ipv4Addr::new(a, b, c, d)
@@ -188,9 +184,7 @@ pub struct Repr {
     pub ttl: u8,
     /// Protocol number of the payload
     pub protocol: u8,
-    /// Source address
     pub source: Ipv4Addr,
-    /// Destination address
     pub destination: Ipv4Addr,
     /// Bytes that follow the header: at most 65,515
     pub payload_len: usize,

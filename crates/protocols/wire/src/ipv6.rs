@@ -50,19 +50,16 @@ impl<'a> Packet<'a> {
         self.header[6]
     }
 
-    /// The hop limit.
     pub fn hop_limit(&self) -> u8 {
         self.header[7]
     }
 
-    /// The source address.
     pub fn source(&self) -> Ipv6Addr {
         let (_, addresses) = self.header.split_at(8);
         let source: &[u8; 16] = addresses.first_chunk().expect("16 of 32 bytes");
         (*source).into()
     }
 
-    /// The destination address.
     pub fn destination(&self) -> Ipv6Addr {
         let destination: &[u8; 16] = self.header.last_chunk().expect("16 of 40 bytes");
         (*destination).into()
@@ -102,9 +99,7 @@ pub struct Repr {
     pub next_header: u8,
     /// Hop limit; 255 in adverts and neighbour advertisements
     pub hop_limit: u8,
-    /// Source address
     pub source: Ipv6Addr,
-    /// Destination address
     pub destination: Ipv6Addr,
     /// Bytes that follow the header: at most 65,535
     pub payload_len: usize,

@@ -41,9 +41,9 @@
 //! advert.emit(sum, source.into(), vrrp::MULTICAST_V4.into(), &mut datagram);
 //!
 //! let ip = ipv4::Packet::new_checked(&datagram)?;
-//! let heard = vrrp::Packet::new_checked(ip.payload(), Family::V4)?;
-//! assert!(heard.verify_checksum(sum, ip.source().into(), ip.destination().into()));
-//! assert_eq!(vrrp::Repr::parse(&heard)?, advert);
+//! let received = vrrp::Packet::new_checked(ip.payload(), Family::V4)?;
+//! assert!(received.verify_checksum(sum, ip.source().into(), ip.destination().into()));
+//! assert_eq!(vrrp::Repr::parse(&received)?, advert);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 #![forbid(unsafe_code)]

@@ -64,7 +64,7 @@ impl<'a> Packet<'a> {
         self.fixed[4] & ROUTER != 0
     }
 
-    /// The S flag: an answer to a solicitation.
+    /// The S flag: this is a response to a solicitation.
     pub fn solicited(&self) -> bool {
         self.fixed[4] & SOLICITED != 0
     }
@@ -98,7 +98,7 @@ impl<'a> Packet<'a> {
         self.options().find(|&(kind, _)| kind == TARGET_LINK_LAYER).map(|(_, body)| body)
     }
 
-    /// Whether the checksum is right between these addresses.
+    /// Whether the checksum is valid for these addresses.
     pub fn verify_checksum(&self, source: Ipv6Addr, destination: Ipv6Addr) -> bool {
         sum(source, destination, self.bytes) == 0
     }
@@ -137,13 +137,13 @@ crate::debug_as_display!(Packet<'_>);
 pub struct Repr {
     /// The R flag: the sender forwards packets
     pub router: bool,
-    /// The S flag: an answer to a solicitation
+    /// The S flag: this is a response to a solicitation
     pub solicited: bool,
     /// The O flag: replaces existing neighbour cache entries
     pub overrides: bool,
     /// The address that is advertised
     pub target: Ipv6Addr,
-    /// Where it lives
+    /// The target's link-layer address
     pub link_layer: Option<HardwareAddress>,
 }
 

@@ -35,10 +35,7 @@ pub struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    /// Begins a capture.
-    ///
-    /// # Errors
-    /// Those of `out`.
+    /// Writes the file header.
     pub fn new(mut out: W, link_type: LinkType) -> io::Result<Self> {
         let mut header = [0; 24];
         header[0..4].copy_from_slice(&MAGIC.to_le_bytes());
@@ -52,9 +49,6 @@ impl<W: Write> Writer<W> {
 
     /// Adds a packet with its `time` since the Unix epoch (or the start of a simulation); seconds
     /// are stored modulo 2^32, packets are truncated at 256 KiB.
-    ///
-    /// # Errors
-    /// Those of the output.
     pub fn packet(&mut self, time: Duration, bytes: &[u8]) -> io::Result<()> {
         let kept = &bytes[..bytes.len().min(SNAP_LEN as usize)];
         let original = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
@@ -68,9 +62,6 @@ impl<W: Write> Writer<W> {
     }
 
     /// Flushes and returns the output.
-    ///
-    /// # Errors
-    /// Those of the output.
     pub fn finish(mut self) -> io::Result<W> {
         self.out.flush()?;
         Ok(self.out)

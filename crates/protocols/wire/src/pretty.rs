@@ -17,14 +17,12 @@ use crate::{Family, ah, arp, ethernet, hmac_ext, ipv4, ipv6, ndp, vrrp};
 /// Displays an Ethernet frame and its content.
 #[derive(Clone, Copy)]
 pub struct Frame<'a>(
-    /// The frame's bytes.
     pub &'a [u8],
 );
 
 /// Displays an IPv4 or IPv6 datagram and its content.
 #[derive(Clone, Copy)]
 pub struct Datagram<'a>(
-    /// The datagram's bytes.
     pub &'a [u8],
 );
 

@@ -72,7 +72,7 @@ const CHECKSUM: std::ops::Range<usize> = 6..8;
 /// The type field (RFC 9568 §5.2.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Type {
-    /// 1, the only type there is
+    /// 1, the only defined type
     Advertisement,
     /// Anything else: to be discarded
     Unknown(u8),
@@ -96,7 +96,6 @@ pub enum AuthType {
     Pass,
     /// 2: the packet travels inside an AH (protocol 51)
     Ah,
-    /// Anything else
     Unknown(u8),
 }
 
@@ -162,12 +161,10 @@ impl Centiseconds {
         u16::try_from(duration.as_millis() / 10).ok().and_then(Self::new)
     }
 
-    /// The count, 0 to 4095.
     pub const fn get(self) -> u16 {
         self.0
     }
 
-    /// As a duration.
     pub const fn as_duration(self) -> Duration {
         Duration::from_millis(self.0 as u64 * 10)
     }
@@ -259,7 +256,7 @@ impl<'a> Packet<'a> {
         Type::from(self.header[0] & 0x0f)
     }
 
-    /// The virtual router's number.
+    /// The virtual router ID.
     pub fn vrid(&self) -> u8 {
         self.header[1]
     }
@@ -294,7 +291,7 @@ impl<'a> Packet<'a> {
         self.header[4] >> 4
     }
 
-    /// The interval, read as the version says: version 2 in seconds, otherwise as version 3.
+    /// The interval: in seconds for version 2, otherwise in version 3's format.
     pub fn interval(&self) -> Duration {
         if self.version() == 2 {
             Duration::from_secs(self.adver_int().into())
@@ -373,7 +370,7 @@ impl<'a> Packet<'a> {
             .finish()
     }
 
-    /// Whether the checksum is right in `form`.
+    /// Whether the checksum is valid in `form`.
     pub fn verify_checksum(&self, form: ChecksumForm, source: IpAddr, destination: IpAddr) -> bool {
         same_sum(self.compute_checksum(form, source, destination), self.checksum())
     }
@@ -389,7 +386,7 @@ impl<'a> Packet<'a> {
             .finish()
     }
 
-    /// Whether the checksum is right [with the trailer](Self::compute_checksum_with_trailing).
+    /// Whether the checksum is valid [with the trailer](Self::compute_checksum_with_trailing).
     pub fn verify_checksum_with_trailing(&self, source: IpAddr, destination: IpAddr) -> bool {
         same_sum(self.compute_checksum_with_trailing(source, destination), self.checksum())
     }
@@ -481,12 +478,10 @@ impl Addresses {
         Ok(Self { family, list })
     }
 
-    /// Their family.
     pub fn family(&self) -> Family {
         self.family
     }
 
-    /// The addresses.
     pub fn as_slice(&self) -> &[IpAddr] {
         &self.list
     }
@@ -553,7 +548,7 @@ impl fmt::Debug for Body {
 /// The fields of an advert.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Repr {
-    /// The virtual router's number
+    /// The virtual router ID
     pub vrid: u8,
     /// The sender's priority: 255 owner, 0 resigns
     pub priority: u8,

@@ -34,9 +34,7 @@ pub struct Certificate<'a> {
     pub version: u32,
     /// The serial number, in two's complement. See [`number`].
     pub serial: &'a [u8],
-    /// The issuer's name.
     pub issuer: Name<'a>,
-    /// The subject's name.
     pub subject: Name<'a>,
     /// The start of the validity period. See [`crate::seconds`].
     pub not_before: &'a [u8],

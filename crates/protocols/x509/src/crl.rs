@@ -11,7 +11,6 @@ use crate::{Certificate, Name, Signed, oid};
 /// A CRL, borrowed from its DER.
 #[derive(Clone, Debug)]
 pub struct RevocationList<'a> {
-    /// The issuer's name.
     pub name: Name<'a>,
     /// OpenSSL's name of the signature algorithm.
     pub signature: &'static str,

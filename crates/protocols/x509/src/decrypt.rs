@@ -13,7 +13,6 @@ use crate::{EncryptedKey, pem};
 /// Why a key cannot be decrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecryptError {
-    /// The passphrase is wrong.
     WrongPassphrase,
     /// The key is damaged, or is not encrypted with AES-CBC.
     Unsupported,

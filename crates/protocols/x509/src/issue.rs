@@ -59,7 +59,6 @@ pub enum Algorithm {
     EcdsaSha384,
     /// ECDSA with SHA-512.
     EcdsaSha512,
-    /// Ed25519.
     Ed25519,
 }
 
@@ -124,7 +123,6 @@ impl Extension<'_> {
 pub enum AltName<'a> {
     /// A host name or wildcard.
     Dns(&'a str),
-    /// An IP address.
     Ip(IpAddr),
 }
 

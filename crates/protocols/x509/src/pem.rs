@@ -62,9 +62,6 @@ pub fn encode(label: &str, der: &[u8]) -> String {
 }
 
 /// Checks that a PEM text has a block with a certificate.
-///
-/// # Errors
-/// It has none.
 pub fn require_certificate(pem: &[u8]) -> Result<(), Unusable> {
     let pem = String::from_utf8_lossy(pem);
     if sections(&pem).any(|(label, _)| CERTIFICATE_LABELS.contains(&label)) {
@@ -77,9 +74,6 @@ pub fn require_certificate(pem: &[u8]) -> Result<(), Unusable> {
 }
 
 /// Checks that a PEM text has a block with a private key that needs no password.
-///
-/// # Errors
-/// It has none.
 pub fn require_key(pem: &[u8]) -> Result<(), Unusable> {
     let pem = String::from_utf8_lossy(pem);
     let mut keys = sections(&pem).filter(|(label, _)| label.ends_with("PRIVATE KEY")).peekable();
@@ -92,14 +86,14 @@ pub fn require_key(pem: &[u8]) -> Result<(), Unusable> {
     }
 }
 
-/// What lies between the first and the last line of the first encrypted private key.
+/// The text between the BEGIN and END lines of the first encrypted private key.
 #[must_use]
 pub fn encrypted_key(pem: &str) -> Option<&str> {
     let (_, rest) = sections(pem).find(|it| is_encrypted(*it))?;
     Some(rest.split_once("-----END ")?.0)
 }
 
-/// Why a file does not give the certificate, key or revocation list that it is named for.
+/// Why a file does not provide the expected certificate, key or revocation list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unusable {
     /// It must be converted.
@@ -113,11 +107,9 @@ pub enum Unusable {
         /// The replacement.
         dash: char,
     },
-    /// It has no certificate.
     NoCertificate,
     /// It has a certificate signing request, and no certificate.
     SigningRequest,
-    /// It has no private key.
     NoKey,
     /// Its private key needs a password.
     EncryptedKey,

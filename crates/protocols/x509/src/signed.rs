@@ -10,7 +10,6 @@ pub struct Signed<'a> {
     pub content: &'a [u8],
     /// The content of the signature's `AlgorithmIdentifier`.
     pub algorithm: &'a [u8],
-    /// The signature value.
     pub signature: &'a [u8],
 }
 

@@ -1,8 +1,8 @@
 //! Normalises PEM text for parsers that are stricter than OpenSSL.
 
-/// PEM without what would hide a block: tabs, characters outside ASCII (editors and `cat` leave invisible ones anywhere),
-/// blanks at the end of a line, and the end of the previous block, where `cat` met a file without a final newline.
-/// Blocks that are commented out lose their labels, so that no search finds them.
+/// Removes from PEM text what would hide a block: tabs, non-ASCII characters (editors and `cat` leave invisible ones
+/// anywhere) and trailing blanks. Separates blocks that `cat` joined because a file had no final newline. Blocks that
+/// are commented out lose their labels, so that no search finds them.
 #[must_use]
 pub fn tidy_pem(pem: &[u8]) -> Vec<u8> {
     if is_tidy(pem) {

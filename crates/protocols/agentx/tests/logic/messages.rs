@@ -1,5 +1,4 @@
-//! Messages: what `snmpd` and Keepalived have sent, what the fuzz target `agentx` does with it, and
-//! what is refused.
+//! Messages captured from `snmpd` and Keepalived, the fuzz target `agentx`, and invalid messages.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +6,6 @@ use std::path::Path;
 use agentx::{Body, ByteOrder, Malformed, Message, Oid, Range, Value, VarBind};
 use proptest::prelude::*;
 
-// By the name that the fuzz crate knows it by.
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
 #[path = "../../../../../fuzz/src/agentx.rs"]
 mod fuzzed;

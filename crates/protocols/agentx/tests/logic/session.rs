@@ -1,4 +1,4 @@
-//! The session, with a master that is played.
+//! The session against a simulated master agent.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(1000 + seconds)
 }
 
-/// A session, and what it has said to the master.
+/// A session, and the messages that it has sent to the master.
 struct Play {
     session: Session,
     said: Vec<Message>,
@@ -26,7 +26,7 @@ impl Play {
         Self { session: Session::new(settings, seconds(0)), said: Vec::new() }
     }
 
-    /// What the session does now, apart from what it says.
+    /// Collects sent messages, and returns the other outputs.
     fn outputs(&mut self) -> Vec<Output> {
         let mut others = Vec::new();
         while let Some(output) = self.session.poll_output() {
@@ -44,14 +44,14 @@ impl Play {
     }
 
     fn hear(&mut self, message: &Message, second: u64) -> Vec<Output> {
-        // In two portions, as a stream may come.
+        // Deliver it in two parts, as a stream may.
         let bytes = message.encode(ByteOrder::Little);
         self.session.handle(Input::Received(&bytes[..7]), seconds(second));
         self.session.handle(Input::Received(&bytes[7..]), seconds(second));
         self.outputs()
     }
 
-    /// The master answers the oldest message without an answer.
+    /// The master responds to the oldest pending message.
     fn answer(&mut self, error: u16, second: u64) -> Vec<Output> {
         let asked = self.said.remove(0);
         let body = Body::Response { uptime: 500, error, index: 0, values: Vec::new() };
@@ -157,7 +157,7 @@ fn notifications_have_a_name_and_the_time_is_the_masters() {
     play.outputs();
     let Body::Notify(values) = &play.said[0].body else { panic!() };
     assert_eq!(values[0].value, Value::Oid([1, 7].into()));
-    // It had been up for five seconds.
+    // The master had been up for five seconds.
     assert_eq!(play.session.uptime(seconds(2)), 700);
     assert_eq!(play.session.uptime(seconds(0) - Duration::from_secs(4)), 100);
     assert_eq!(play.session.uptime(seconds(0) - Duration::from_secs(9)), 0);

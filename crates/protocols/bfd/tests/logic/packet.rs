@@ -1,4 +1,4 @@
-//! Packets: what is accepted and what is not, and what the fuzz target `bfd` does over its seeds.
+//! Valid and invalid packets, and the fuzz target `bfd` over its seeds.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,6 @@ use std::path::Path;
 use bfd::{Malformed, Packet, State};
 use proptest::prelude::*;
 
-// By the name that the fuzz crate knows it by.
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
 #[path = "../../../../../fuzz/src/bfd.rs"]
 mod fuzzed;

@@ -1,5 +1,5 @@
-//! Two nodes and the network between them, through many schedules: they find each other,
-//! nothing but loss takes them apart, and that is noticed in time.
+//! Two nodes on a simulated network, under many schedules: sessions come up, only packet loss takes them down, and
+//! failures are detected in time.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,12 +16,12 @@ const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 const LINK: InterfaceId = InterfaceId(7);
 
-/// What the network does to packets.
+/// The conditions of the network in one direction.
 #[derive(Clone, Copy)]
 struct Weather {
     loss: f64,
     duplicates: f64,
-    /// Packets take up to this long. More than the time between two of them: they overtake.
+    /// The maximum delay. If it exceeds the interval, packets are reordered.
     delay: Duration,
 }
 
@@ -37,7 +37,7 @@ struct Node {
 struct Simulation {
     now: Time,
     nodes: [Node; 2],
-    /// How packets fare that a node sends.
+    /// The conditions for each node's outgoing packets.
     weather: [Weather; 2],
     air: BTreeMap<(Time, u64), (usize, [u8; LENGTH])>,
     random: fastrand::Rng,
@@ -67,7 +67,7 @@ impl Simulation {
         self.carry(node);
     }
 
-    /// The process of a node dies and comes again, with what it had saved or without.
+    /// Restarts a node's process, with or without its saved state.
     fn restart(&mut self, node: usize, saved: Option<Saved>, settings: Settings) {
         let sessions = Sessions::new(self.random.u64(..));
         self.nodes[node] = Node { sessions, session: None, changes: Vec::new() };
@@ -190,14 +190,14 @@ fn without_loss_sessions_come_up_at_once_and_stay_whatever_is_changed() {
         for _ in 0..8 {
             let node = random.usize(..2);
             world.change(node, settings(&mut random));
-            // Another change may come before the neighbour has answered the first.
+            // Another change may come before the neighbour has confirmed the first.
             world.run([MS / 50, 20 * MS, 4 * SECOND][random.usize(..3)]);
         }
         world.run(5 * SECOND);
         for node in 0..2 {
             let changes = &world.nodes[node].changes;
             assert!(changes.iter().all(|(_, it)| it.from != State::Up), "seed {seed}: {changes:?}");
-            // Each knows what the other does.
+            // Both sides agree on the negotiated values.
             let (session, other) = (world.session(node), world.session(1 - node));
             let multiplier = u32::from(other.settings().multiplier.get());
             let interval = other.interval().expect("packets");
@@ -253,7 +253,7 @@ fn a_neighbour_waits_for_who_is_busy_and_no_longer() {
     set_busy(&mut world, false);
     world.run(SECOND);
     assert_eq!(world.session(1).detection_time(), Some(50 * MS));
-    // An upgrade that does not come.
+    // The busy state is never cleared, as after an upgrade that does not happen.
     set_busy(&mut world, true);
     world.run(31 * SECOND);
     assert_eq!(world.session(1).detection_time(), Some(50 * MS));
@@ -293,7 +293,7 @@ fn who_is_busy_again_and_again_notices_a_dead_neighbour() {
     assert_eq!(world.session(0).counters().failures, 1);
 }
 
-/// Node 0 is watched by node 1.
+/// Settings with which node 1 monitors node 0.
 fn sparing(node: usize) -> Settings {
     let interval = Interval::from_millis(125);
     let min_rx = [Interval::from_millis(10_000), interval][node];
@@ -309,7 +309,7 @@ fn a_sparing_session_misses_one_packet_and_asks_before_it_gives_up() {
         world.run(3 * SECOND);
         assert!(world.up(), "seed {seed}");
         assert!(world.session(1).may_read_late() && !world.session(0).may_read_late());
-        // One packet in ten is lost, and so are questions and answers.
+        // One packet in ten is lost, including polls and their responses.
         world.weather = [Weather { loss: 0.1, ..CALM }; 2];
         (world.sent, world.nodes[1].changes) = ([0; 2], Vec::new());
         world.run(20 * SECOND);
@@ -337,7 +337,7 @@ fn who_stood_still_asks_before_it_gives_up() {
     (0..2).for_each(|node| world.start(node, sparing(node)));
     world.run(3 * SECOND);
     let changes = world.nodes[1].changes.len();
-    // All that came meanwhile is lost.
+    // All packets sent during the stall are lost.
     world.now += 5 * SECOND;
     world.air.clear();
     world.run(5 * SECOND);
@@ -418,7 +418,7 @@ fn a_process_that_goes_on_where_its_predecessor_stopped_is_not_missed() {
     assert!(world.up());
     assert_eq!(world.id(0), saved.session);
     assert_eq!(world.nodes[1].changes.len(), changes, "the neighbour noticed nothing");
-    // Without what was saved it is a new session, and the neighbour says why.
+    // Without the saved state it is a new session, and the neighbour reports a change.
     world.restart(0, None, fast(5));
     world.run(10 * SECOND);
     assert!(world.up());
@@ -437,7 +437,7 @@ fn a_session_that_ends_on_purpose_is_no_failure() {
     let (_, change) = world.nodes[1].changes.last().expect("a change");
     assert_eq!((change.to, change.cause), (State::Down, Cause::NeighborAdminDown));
     assert_eq!(world.nodes[0].sessions.poll_timeout(), None, "nothing is left");
-    // The next process knows it too.
+    // The flag survives a restart.
     let saved = world.session(1).save();
     world.restart(1, Some(saved), fast(3));
     assert!(world.session(1).neighbor_ended());
@@ -450,7 +450,7 @@ fn a_stranger_gets_an_answer_from_who_wants_to_give_one() {
     let now = Time::from_millis(1);
     let asking = sessions[0].add(key(0), fast(3), now);
     let mut strangers = 0;
-    // Packets take no time here.
+    // Packets are delivered without delay.
     for _ in 0..10 {
         for node in 0..2 {
             while let Some(output) = sessions[node].poll_output() {
@@ -535,7 +535,7 @@ fn a_passive_session_answers_a_neighbour_that_still_names_its_predecessor() {
     world.restart(0, None, passive);
     assert_eq!(hear(&mut world, State::Init), State::Down);
     assert_eq!(hear(&mut world, State::Down), State::Init);
-    // Such a packet ends no session.
+    // A stale packet does not take a session down.
     world.start(1, fast(5));
     world.run(3 * SECOND);
     assert_eq!(hear(&mut world, State::Down), State::Up);

@@ -3,11 +3,11 @@
 use crate::h1::{self, Limits, Malformed, Parsed};
 use crate::{Head, Version};
 
-/// Stands before the fields, so that they are read by the rules of HTTP/1.
+/// Prepended to the headers, so that the HTTP/1 parser can read them.
 pub(super) const START: &[u8] = b"HTTP/1.1 200 OK\r\n";
 
-/// Reads a head that begins with [`START`]; `None`: not all of it is there. `asked`: the request's method.
-/// Names of fields are read leniently, as HAProxy does for scripts whatever its options say: many write `Name : value`.
+/// Parses a head that starts with [`STATUS_LINE`], or returns `None` if it is incomplete. `method` is the request's.
+/// Header names are parsed leniently, as HAProxy always does for scripts: many write `Name : value`.
 pub(super) fn read(
     text: &[u8],
     asked: &[u8],
@@ -36,10 +36,10 @@ pub(super) fn read(
         None => {}
     }
     head.remove(b"status");
-    // What the script says of its connection is about none of ours.
+    // The script's hop-by-hop headers do not apply to any of our connections.
     head.retain(|name, _| !matches!(name, b"connection" | b"keep-alive" | b"upgrade"));
     head.set_version(Version::Http11);
-    // The status may say that there is no body.
+    // The status may rule out a body.
     let parsed = h1::check_response(&mut head, asked)?;
     Ok(Some((head, Parsed { length, keep_alive: true, ..parsed })))
 }

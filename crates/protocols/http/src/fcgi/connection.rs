@@ -6,7 +6,7 @@
 //! ```
 //!
 //! FastCGI has no flow control: an unread response blocks the connection, which then
-//! [accepts no more input](Connection::is_full). It buffers at most [`MOST_HELD`] plus one read.
+//! [accepts no more input](Connection::is_full). It buffers at most [`MAX_BUFFERED`] plus one read.
 
 mod receiving;
 
@@ -16,23 +16,23 @@ use crate::Head;
 use crate::h1::{Body, Framing, Limits, Parsed};
 use crate::h2::{MAX_OUTPUT, Read};
 
-/// While so many bytes of answers wait to be taken, nothing more is read.
+/// Reading stops while this many response bytes are buffered.
 const MOST_HELD: usize = 32768;
-/// The body of a request goes in records of this size.
+/// The maximum size of a record with request body data.
 const PIECE: usize = 32768;
 
-/// What an application is asked for.
+/// The options of a connection to an application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// It keeps the connection open after an answer.
+    /// Keep the connection open after a response (`FCGI_KEEP_CONN`).
     pub keep: bool,
-    /// It is asked first how many requests it takes.
+    /// Query the application's limits first (`FCGI_GET_VALUES`).
     pub ask: bool,
-    /// It takes several requests at the same time.
+    /// The application accepts concurrent requests.
     pub multiplexes: bool,
-    /// So many.
+    /// The maximum number of concurrent requests.
     pub requests: u32,
-    /// Heads of answers that are larger are refused.
+    /// Larger response heads are rejected.
     pub head: Limits,
 }
 
@@ -43,34 +43,34 @@ impl Default for Settings {
     }
 }
 
-/// A request with its answer.
+/// A request and its response.
 #[derive(Debug)]
 struct Request<W> {
     id: u16,
-    /// Who made it.
+    /// The caller's data for this request.
     user: W,
-    /// It wants the head of the answer only.
+    /// The method is `HEAD`.
     head_only: bool,
-    /// The head of the answer while it comes.
+    /// The incomplete response head.
     text: Vec<u8>,
-    /// The head that came and was not taken yet.
+    /// The parsed response head, until the caller takes it.
     head: Option<(Head, Parsed)>,
-    /// The body of the answer, once its head came.
+    /// The response body's framing state, once the head is parsed.
     body: Option<Body>,
-    /// Data that came, and how much of it was taken.
+    /// Received body data, of which `consumed` bytes were read.
     data: Vec<u8>,
     taken: usize,
-    /// The answer is complete.
+    /// The response is complete.
     heard: bool,
-    /// The application is done with the request.
+    /// The application has sent `FCGI_END_REQUEST`.
     over: bool,
-    /// All of the request was sent.
+    /// The whole request was sent.
     said: bool,
-    /// It ended before that.
+    /// The request was aborted, or its response was cut short.
     reset: bool,
-    /// The answer was none.
+    /// The response is invalid.
     broken: bool,
-    /// Nobody wants the answer any more.
+    /// The caller no longer waits for the response.
     left: bool,
 }
 
@@ -95,23 +95,23 @@ impl<W: Default> Request<W> {
     }
 }
 
-/// A connection. `W`: what each request keeps for who made it.
+/// A connection to an application. `W` is the caller's data for each request.
 #[derive(Debug)]
 pub struct Connection<W> {
     settings: Settings,
-    /// Those that are under way, and those that the application still works on.
+    /// Active requests, and released ones that the application has not finished.
     requests: Vec<Request<W>>,
-    /// The number of the last request.
+    /// The most recently assigned request ID.
     last: u16,
-    /// Requests with news for who made them.
+    /// Requests whose callers must be notified.
     changed: Vec<u32>,
-    /// Requests that had no room in the output.
+    /// Requests that wait for space in the output.
     crowded: Vec<u32>,
-    /// The record that is coming: what is left of it.
+    /// The current record, with its remaining content and padding lengths.
     record: record::Head,
-    /// The content of one that is read when it is whole.
+    /// The content of a record that is processed only when complete.
     content: Vec<u8>,
-    /// What scripts wrote for the log.
+    /// The scripts' `FCGI_STDERR` output.
     errors: Vec<u8>,
     out: Vec<u8>,
     sent: usize,
@@ -121,7 +121,7 @@ pub struct Connection<W> {
 }
 
 impl<W: Default> Connection<W> {
-    /// Begins with the question for [`Settings::ask`].
+    /// Queues `FCGI_GET_VALUES` if [`Settings::ask`] is set.
     pub fn new(settings: Settings) -> Self {
         let mut out = Vec::new();
         if settings.ask {
@@ -147,19 +147,19 @@ impl<W: Default> Connection<W> {
         }
     }
 
-    // ---- the connection ---------------------------------------------------------------------------
+    // ---- connection -------------------------------------------------------------------------------
 
-    /// It takes one request after the other, and never several at the same time.
+    /// Whether the connection never carries concurrent requests.
     pub fn is_exclusive(&self) -> bool {
         !(self.settings.ask || self.settings.multiplexes && self.settings.requests > 1)
     }
 
-    /// What is to be sent.
+    /// The bytes to send.
     pub fn output(&self) -> &[u8] {
         &self.out[self.sent..]
     }
 
-    /// So much of it is on its way.
+    /// Records that `length` bytes of the output were sent.
     pub fn sent(&mut self, length: usize) {
         self.sent += length;
         if self.output().len() < MAX_OUTPUT / 2 {
@@ -174,23 +174,23 @@ impl<W: Default> Connection<W> {
         }
     }
 
-    /// So much waits to be taken that nothing more is to be read.
+    /// Whether so much data is buffered that reading must pause.
     pub fn is_full(&self) -> bool {
         let held = |request: &Request<W>| request.data.len() - request.taken;
         self.requests.iter().map(held).sum::<usize>() >= MOST_HELD
     }
 
-    /// Whether anything more is to be read from the socket now.
+    /// Whether the connection has not ended.
     pub fn is_open(&self) -> bool {
         !self.ended
     }
 
-    /// Requests that somebody waits for.
+    /// The number of requests that were not released.
     pub fn streams(&self) -> usize {
         self.requests.iter().filter(|request| !request.left).count()
     }
 
-    /// It is known how many requests the application takes.
+    /// Whether the application's request limit is known.
     pub fn has_peer_settings(&self) -> bool {
         self.greeted
     }
@@ -204,17 +204,17 @@ impl<W: Default> Connection<W> {
         (most as usize).saturating_sub(self.requests.len())
     }
 
-    /// No more requests are sent; those that are there go on.
+    /// Refuses new requests. Active ones continue.
     pub fn shut_down(&mut self) {
         self.parting = true;
     }
 
-    /// Whether no more requests are taken.
+    /// Whether new requests are refused.
     pub fn is_parting(&self) -> bool {
         self.parting
     }
 
-    /// Ends the connection: what is in the output is the last that is said.
+    /// Ends the connection. The current output is the last to be sent.
     pub fn end(&mut self) {
         if !self.ended {
             self.ended = true;
@@ -225,19 +225,19 @@ impl<W: Default> Connection<W> {
         }
     }
 
-    /// What scripts have written for the log, a line for each record at least.
+    /// Takes the scripts' `FCGI_STDERR` output. Each record ends with a newline.
     pub fn take_errors(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.errors)
     }
 
-    // ---- its requests -----------------------------------------------------------------------------
+    // ---- requests ---------------------------------------------------------------------------------
 
     fn find(&mut self, id: u32) -> Option<&mut Request<W>> {
         self.requests.iter_mut().find(|request| u32::from(request.id) == id && !request.left)
     }
 
-    /// A number for a request, if there [is room](Self::room_for_streams). Numbers are used in turn: a script of PHP may
-    /// go on writing after `fastcgi_finish_request()`, and the next request must not take that for its answer.
+    /// Allocates a request ID, if one is [available](Self::room_for_streams). IDs rotate: a PHP script may keep writing
+    /// after `fastcgi_finish_request()`, and that output must not become the next request's response.
     pub fn open(&mut self) -> Option<u32> {
         if self.room_for_streams() == 0 {
             return None;
@@ -249,23 +249,23 @@ impl<W: Default> Connection<W> {
         Some(id.into())
     }
 
-    /// What a request keeps for who made it; `None`: it is over.
+    /// The caller's data for a request, or `None` if it was released.
     pub fn user(&mut self, id: u32) -> Option<&mut W> {
         self.find(id).map(|request| &mut request.user)
     }
 
-    /// A request with news. Some come several times.
+    /// The next request whose state has changed. A request may be returned several times.
     pub fn changed(&mut self) -> Option<u32> {
         self.changed.pop()
     }
 
-    /// Begins a request with its parameters. `ends`: it has no body.
+    /// Starts a request with its parameters. `ends`: it has no body.
     pub fn begin(&mut self, id: u32, parameters: &[u8], head_only: bool, ends: bool) {
         let keep = u8::from(self.settings.keep);
         let Some(request) = self.find(id) else { return };
         (request.head_only, request.said) = (head_only, ends);
         let id = request.id;
-        // 1: the application answers requests.
+        // Role 1 is `FCGI_RESPONDER`.
         record::write(kind::BEGIN_REQUEST, id, &[0, 1, keep, 0, 0, 0, 0, 0], &mut self.out);
         for piece in parameters.chunks(record::LARGEST) {
             record::write(kind::PARAMETERS, id, piece, &mut self.out);
@@ -276,7 +276,7 @@ impl<W: Default> Connection<W> {
         }
     }
 
-    /// How many bytes of the body may be sent now. `None`: nobody wants any more.
+    /// How many body bytes may be sent now. `None`: the request was reset or has finished.
     pub fn room(&mut self, id: u32) -> Option<usize> {
         let full = self.output().len() >= MAX_OUTPUT;
         if full && !self.crowded.contains(&id) {
@@ -286,7 +286,7 @@ impl<W: Default> Connection<W> {
         Some(if full { 0 } else { PIECE })
     }
 
-    /// Sends a part of the body, no more than there is [room](Self::room) for.
+    /// Sends a part of the body, which must fit the [capacity](Self::room).
     pub fn send(&mut self, id: u32, data: &[u8], ends: bool) {
         let Some(request) = self.find(id).filter(|it| !(it.said || it.reset || it.over)) else {
             return;
@@ -301,17 +301,17 @@ impl<W: Default> Connection<W> {
         }
     }
 
-    /// Whether the head of the answer came, or none will.
+    /// Whether the response head has arrived, or never will.
     pub fn has_head(&mut self, id: u32) -> bool {
         self.find(id).is_none_or(|request| request.head.is_some() || request.reset)
     }
 
-    /// The answer is none, whatever else went wrong.
+    /// Whether the response is invalid, regardless of other errors.
     pub fn is_broken(&mut self, id: u32) -> bool {
         self.find(id).is_some_and(|request| request.broken)
     }
 
-    /// Takes the head of the answer. An answer that is complete has a length.
+    /// Takes the response head. A response that is already complete gets a fixed length.
     pub fn take_head(&mut self, id: u32) -> Option<(Head, Parsed)> {
         let request = self.find(id).filter(|request| !request.broken)?;
         let (mut head, mut parsed) = request.head.take()?;
@@ -325,12 +325,12 @@ impl<W: Default> Connection<W> {
         Some((head, parsed))
     }
 
-    /// How many bytes of the answer came and were not taken yet.
+    /// The number of buffered response bytes.
     pub fn unread(&mut self, id: u32) -> usize {
         self.find(id).map_or(0, |request| request.data.len() - request.taken)
     }
 
-    /// Takes a part of the answer that came.
+    /// Reads buffered response data.
     pub fn read(&mut self, id: u32, room: &mut [u8]) -> Read {
         let Some(request) = self.find(id) else { return Read::Reset };
         let data = &request.data[request.taken..];
@@ -348,14 +348,14 @@ impl<W: Default> Connection<W> {
             request.data.clear();
             request.taken = 0;
         } else if request.taken >= MOST_HELD {
-            // Who reads slowly may leave something all the time.
+            // A slow reader may never empty the buffer.
             request.data.drain(..request.taken);
             request.taken = 0;
         }
         Read::Data(length)
     }
 
-    /// Gives a request up.
+    /// Aborts a request.
     pub fn reset(&mut self, id: u32) {
         let Some(request) = self.find(id).filter(|request| !request.reset) else { return };
         request.reset = true;
@@ -366,14 +366,14 @@ impl<W: Default> Connection<W> {
         self.changed.push(id.into());
     }
 
-    /// The request went all its way, and the connection takes another one: as soon as there [is
-    /// room](Self::room_for_streams), for the application may not be done with it yet.
+    /// Whether the request completed and the connection can be reused. The next request must wait for a [free
+    /// slot](Self::room_for_streams), because the application may not have finished this one.
     pub fn is_reusable(&mut self, id: u32) -> bool {
         let usable = self.settings.keep && !(self.parting || self.ended);
         usable && self.find(id).is_some_and(|it| it.heard && it.said && !it.reset)
     }
 
-    /// Nobody waits for the answer any more.
+    /// Releases a request whose response is no longer needed.
     pub fn release(&mut self, id: u32) {
         if self.find(id).is_some_and(|request| !(request.heard && request.said)) {
             self.reset(id);
@@ -381,7 +381,7 @@ impl<W: Default> Connection<W> {
         let Some(request) = self.find(id) else { return };
         request.left = true;
         (request.data, request.taken) = (Vec::new(), 0);
-        // Its number is free when the application is done with it.
+        // The ID is freed only when the application has finished the request.
         self.requests.retain(|request| !(request.left && request.over));
     }
 }

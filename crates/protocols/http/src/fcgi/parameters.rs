@@ -7,66 +7,63 @@ use std::ops::Range;
 use super::record::write_pair;
 use crate::{Head, Version, spelling};
 
-/// Where in a path its script and what follows that stand.
+/// The ranges of the script name and of `PATH_INFO` in a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script {
-    /// The script.
     pub name: Range<usize>,
-    /// `PATH_INFO`
     pub rest: Option<Range<usize>>,
 }
 
-/// Who has sent a request, as far as `Authorization` says so.
+/// The identity in the `Authorization` header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Login {
     /// `Basic` or `Bearer`
     pub scheme: &'static str,
-    /// Empty: nobody is named.
+    /// Empty if the header names no user.
     pub user: Vec<u8>,
 }
 
-/// What the request itself does not tell.
+/// The inputs of the parameters that are not part of the request.
 #[derive(Clone, Debug, Default)]
 pub struct CgiContext<'a> {
     /// `DOCUMENT_ROOT`
     pub root: &'a str,
-    /// The script in a path that ends with `/`.
+    /// The script name to append to a path that ends with `/`.
     pub index: Option<&'a str>,
-    /// Where the client comes from; `None`: from a unix socket.
+    /// The client's address, or `None` on a Unix socket.
     pub client: Option<SocketAddr>,
-    /// The address that it asked.
+    /// The address that the client connected to.
     pub server: Option<SocketAddr>,
-    /// It did so through TLS.
+    /// The client uses TLS.
     pub secure: bool,
-    /// Who has sent the request.
     pub login: Option<Login>,
     /// `SERVER_SOFTWARE`
     pub software: &'a str,
-    /// Fields that are not passed on.
+    /// Headers that are not passed on.
     pub hidden: &'a [&'a str],
-    /// Bytes of the body.
+    /// The body length in bytes.
     pub length: u64,
-    /// Parameters in the place of others, or besides them: each name once.
+    /// Configured parameters that replace or extend the defaults. Each name occurs once.
     pub own: Vec<(String, Vec<u8>)>,
 }
 
-/// Why no script can be asked.
+/// Why a request cannot be mapped to a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
     /// The request has no path.
     NoPath,
-    /// The path is not encoded as it should be, or hides a byte that ends it for others.
+    /// The path has an invalid escape or an encoded NUL.
     Path,
 }
 
-/// Parameters while they are written.
+/// Encodes parameters.
 struct Writer<'a> {
     own: &'a [(String, Vec<u8>)],
     out: Vec<u8>,
 }
 
 impl Writer<'_> {
-    /// What somebody has set counts, and nothing else.
+    /// The configured value of a parameter, which overrides the default.
     fn own(&self, name: &str) -> Option<&[u8]> {
         self.own.iter().find(|(own, _)| own == name).map(|(_, value)| &value[..])
     }
@@ -79,11 +76,8 @@ impl Writer<'_> {
 }
 
 impl CgiContext<'_> {
-    /// Writes the parameters of a request. `split` finds the script in the decoded path; `None`: all of it
-    /// is the script.
-    ///
-    /// # Errors
-    /// See [`Refused`].
+    /// Encodes the parameters of a request. `split` finds the script in the decoded path; if it returns `None`, the
+    /// whole path is the script.
     pub fn write(
         &self,
         request: &Head,
@@ -117,7 +111,7 @@ impl CgiContext<'_> {
         Ok(to.out)
     }
 
-    /// What is asked for, and where it is.
+    /// Adds the parameters that derive from the path and the query.
     fn places(
         &self,
         request: &Head,
@@ -127,11 +121,11 @@ impl CgiContext<'_> {
         let short =
             (request.version() == Version::Http2).then(|| crate::url::without_host(request));
         let target = short.as_deref().unwrap_or(request.target());
-        // A rule has taken all of the path from the URL of HTTP/2.
+        // A rule has removed the whole path from an HTTP/2 URL.
         let top = short.as_deref().filter(|_| request.path().is_empty());
         let uri;
         let request = match to.own("REQUEST_URI").or(top) {
-            // Script and query are then those of this address.
+            // The script and the query then come from this URI.
             Some(own) => {
                 uri = Head::request(b"GET", own, Version::Http11);
                 &uri
@@ -146,11 +140,11 @@ impl CgiContext<'_> {
         let own = |name: &str| to.own(name).map(<[u8]>::to_vec);
         let root = own("DOCUMENT_ROOT").unwrap_or_else(|| self.root.into());
         let script = own("SCRIPT_NAME");
-        // Who names the script tells what follows it, too.
+        // A configured `SCRIPT_NAME` disables the derived `PATH_INFO`.
         let rest = asked.rest.filter(|_| script.is_none()).map(|rest| path[rest].to_vec());
         let rest = own("PATH_INFO").or(rest);
         let script = script.unwrap_or_else(|| {
-            // A slash at the end of what follows a script is no folder of ours.
+            // Only the script name gets the index: a trailing slash in `PATH_INFO` is not a directory.
             let name = &path[asked.name];
             let index = self.index.filter(|_| name.ends_with(b"/")).unwrap_or_default();
             [name, index.as_bytes()].concat()
@@ -170,7 +164,7 @@ impl CgiContext<'_> {
         Ok(())
     }
 
-    /// Who speaks with whom, and how.
+    /// Adds the method, the protocol and both addresses.
     fn ends(&self, request: &Head, to: &mut Writer<'_>) {
         to.add("REQUEST_METHOD", request.method());
         to.add("SERVER_PROTOCOL", request.version().name().as_bytes());
@@ -191,7 +185,7 @@ impl CgiContext<'_> {
     }
 }
 
-/// A name as parameters have it.
+/// Converts a header name to its CGI form.
 pub(super) fn named(name: &[u8]) -> String {
     let byte = |byte: &u8| match byte.to_ascii_uppercase() {
         byte if byte.is_ascii_alphanumeric() => char::from(byte),
@@ -200,8 +194,8 @@ pub(super) fn named(name: &[u8]) -> String {
     name.iter().map(byte).collect()
 }
 
-/// A path without its escapes. A NUL would end it for programs that look for a file: what rules have seen of
-/// the path would not be what is run.
+/// Percent-decodes a path. NUL is rejected: it would truncate the file name, so the script that runs would differ from
+/// the path that rules saw.
 fn decoded(path: &[u8]) -> Option<Vec<u8>> {
     let digit = |at: usize| path.get(at).and_then(|&digit| char::from(digit).to_digit(16));
     let (mut out, mut at) = (Vec::with_capacity(path.len() + 16), 0);
@@ -232,7 +226,7 @@ mod tests {
 
     type Found = BTreeMap<String, String>;
 
-    /// `/x.php` and what follows it.
+    /// Splits a path after `.php`.
     fn php(path: &[u8]) -> Option<Script> {
         let end = path.windows(4).position(|it| it == b".php")? + 4;
         let rest = (path.get(end) == Some(&b'/')).then_some(end..path.len());

@@ -1,11 +1,10 @@
 //! Records (section 3.3) and name-value pairs (section 3.4).
 
-/// Bytes before the content of a record.
+/// The size of a record header.
 pub(super) const HEAD: usize = 8;
-/// No record has more content.
+/// The maximum content length of a record.
 pub(super) const LARGEST: usize = 0xffff;
 
-/// What a record is.
 pub(super) mod kind {
     pub(in super::super) const BEGIN_REQUEST: u8 = 1;
     pub(in super::super) const ABORT_REQUEST: u8 = 2;
@@ -19,18 +18,18 @@ pub(super) mod kind {
     pub(in super::super) const UNKNOWN_TYPE: u8 = 11;
 }
 
-/// What stands before the content.
+/// A record header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) kind: u8,
-    /// Which request it belongs to; 0: the connection.
+    /// The request ID, or 0 for a management record.
     pub(super) request: u16,
     pub(super) length: u16,
     pub(super) padding: u8,
 }
 
 impl Head {
-    /// `None`: not all of it is there. The version is not looked at, as in other web servers.
+    /// Returns `None` if the header is incomplete. The version is ignored, as in other web servers.
     pub(super) fn read(input: &[u8]) -> Option<Self> {
         let &[_, kind, id1, id0, length1, length0, padding, _] = input.first_chunk::<HEAD>()?;
         Some(Self {
@@ -42,7 +41,7 @@ impl Head {
     }
 }
 
-/// Writes one record, which must not be longer than [`LARGEST`].
+/// Writes one record, which must not be longer than [`MAX_LENGTH`].
 pub(super) fn write(kind: u8, request: u16, content: &[u8], out: &mut Vec<u8>) {
     debug_assert!(content.len() <= LARGEST);
     out.reserve(HEAD + content.len());
@@ -53,7 +52,7 @@ pub(super) fn write(kind: u8, request: u16, content: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(content);
 }
 
-/// Writes a name with its value.
+/// Writes a name-value pair.
 pub(super) fn write_pair(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     for length in [name.len(), value.len()] {
         match u8::try_from(length) {
@@ -65,7 +64,7 @@ pub(super) fn write_pair(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(value);
 }
 
-/// Names with their values, up to the first one that is not whole.
+/// Parses name-value pairs, up to the first incomplete one.
 pub(super) fn pairs(mut input: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || {
         let (name, value) = (length(&mut input)?, length(&mut input)?);

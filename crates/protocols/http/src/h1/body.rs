@@ -8,28 +8,28 @@ use crate::head::write_field;
 use crate::spelling::Names;
 use crate::{Head, list};
 
-/// Bytes of a line with the size of a chunk. More is no chunk but an attack.
+/// The maximum length of a chunk size line, in bytes. A longer one is treated as an attack.
 pub const LONGEST_CHUNK_LINE: usize = 8192;
 
-/// The same for [`Body::tolerant`]: 4096 bytes and the LF.
+/// The maximum for [`Body::tolerant`]: 4096 bytes and the LF.
 const LONGEST_TOLERATED_LINE: usize = 4097;
 
-/// Bytes of such a line that are judged before it has ended.
+/// How many bytes of an incomplete size line are validated.
 const TELLING: usize = 32;
 
-/// Bytes of all trailers: as many as a head usually may have. gRPC tells the details of an error there.
+/// The default limit for all trailers, in bytes, like that for a head. gRPC sends error details in trailers.
 const USUAL_TRAILERS: usize = 16384;
-/// The same for this process.
+/// The limit for trailers in this process.
 static LONGEST_TRAILERS: AtomicUsize = AtomicUsize::new(USUAL_TRAILERS);
 
 /// Chunk lines end with CRLF (RFC 9112, section 7.1). A proxy in front may take a bare LF for part of a chunk extension,
 /// and would then see the request end elsewhere.
 const BARE_LINE_FEED: &str = "a chunk line ends with LF instead of CRLF";
 
-/// No chunk is as large: HAProxy's limit, far from where any parser's number overflows.
+/// HAProxy's exclusive limit for a chunk size, far below where any parser overflows.
 const LARGEST: u64 = 1 << 52;
 
-/// From now on trailers may have so many bytes, if that is more than usual.
+/// Sets the limit for trailers, in bytes. It never drops below the default.
 pub fn allow_trailers(bytes: usize) {
     LONGEST_TRAILERS.store(bytes.max(USUAL_TRAILERS), Ordering::Relaxed);
 }
@@ -39,15 +39,14 @@ pub(crate) fn longest_trailers() -> usize {
     LONGEST_TRAILERS.load(Ordering::Relaxed)
 }
 
-/// A body on its way.
+/// The parser state of a body.
 #[derive(Debug)]
 pub struct Body {
     state: State,
-    /// The begin of a size line or of the trailers, until the rest comes.
+    /// An incomplete size line or trailer section.
     held: Vec<u8>,
     /// The trailers that are checked, but not forwarded.
     dropped_trailers: Names,
-    /// See [`Self::tolerant`].
     is_tolerant: bool,
 }
 
@@ -56,9 +55,9 @@ enum State {
     Done,
     Length(u64),
     UntilClose,
-    /// At the size of a chunk.
+    /// Before a chunk size line.
     Size,
-    /// In a chunk with so many bytes to come.
+    /// In a chunk, with this many bytes remaining.
     Data(u64),
     /// After the data of a chunk.
     End,
@@ -68,28 +67,26 @@ enum State {
     Trailers,
 }
 
-/// One step through a body.
+/// The result of one [`Body::advance`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Piece {
-    /// How many bytes of the input belong to this step.
+    /// The number of input bytes consumed.
     pub consumed: usize,
-    /// Where in the input the data of this step lies.
+    /// The range of body data in the input.
     pub data: Range<usize>,
-    /// What goes on in place of these bytes. `None`: they go on as they are. Only chunk lines that
-    /// another parser might read in another way are written anew, and lines that came in parts;
-    /// then `data` is empty.
+    /// The bytes to forward instead of the consumed ones, or `None` to forward those unchanged. Only chunk lines that
+    /// are ambiguous or arrived in parts are rewritten; `data` is then empty.
     pub instead: Option<Vec<u8>>,
 }
 
 impl Piece {
-    /// What to send on for this step.
+    /// The bytes to forward for this step.
     pub fn wire<'a>(&'a self, input: &'a [u8]) -> &'a [u8] {
         self.instead.as_deref().unwrap_or(&input[..self.consumed])
     }
 }
 
 impl Body {
-    /// A body of which nothing has come.
     pub fn new(framing: Framing) -> Self {
         let state = match framing {
             Framing::None | Framing::Length(0) => State::Done,
@@ -106,23 +103,23 @@ impl Body {
         Self { is_tolerant: true, ..Self::new(framing) }
     }
 
-    /// Leaves out the trailers with these names.
+    /// Drops the trailers with these names.
     pub fn drop_trailers(&mut self, names: Names) {
         self.dropped_trailers = names;
     }
 
-    /// Whether all of it has come. A body that lasts until the sender closes is never done.
+    /// Whether the body is complete. A close-delimited body never is.
     #[inline]
     pub fn is_done(&self) -> bool {
         self.state == State::Done
     }
 
-    /// Whether the next byte is the first of a chunk's line.
+    /// Whether the next byte starts a chunk size line.
     pub fn is_between_chunks(&self) -> bool {
         self.state == State::Size && self.held.is_empty()
     }
 
-    /// Whether the last chunk has come, and only trailers are missing.
+    /// Whether the last chunk has arrived, and only trailers remain.
     pub fn is_at_trailers(&self) -> bool {
         self.state == State::Trailers
     }
@@ -132,8 +129,8 @@ impl Body {
         matches!(self.state, State::Done | State::UntilClose)
     }
 
-    /// How many bytes of data come before anything else does: these may pass unseen (`splice`),
-    /// then [`Self::passed`] is told. `u64::MAX`: all until the sender closes.
+    /// How many data bytes precede the next framing. They may bypass the parser (`splice`) if the caller reports them
+    /// to [`Self::passed`]. `u64::MAX`: everything until the sender closes.
     #[inline]
     pub fn plain(&self) -> u64 {
         match self.state {
@@ -143,7 +140,7 @@ impl Body {
         }
     }
 
-    /// So many bytes of what [`Self::plain`] promised have passed.
+    /// Records that `count` of the bytes in [`Self::plain`] were forwarded.
     #[inline]
     pub fn passed(&mut self, count: u64) {
         self.state = match self.state {
@@ -155,13 +152,12 @@ impl Body {
         };
     }
 
-    /// Takes the next step: at most one run of data, with the chunk's lines around it. Call it until
-    /// the input is used up or the body is done; it takes at least one byte each time. What then is
-    /// left in the input belongs to the next message.
+    /// Consumes at most one run of data with its chunk framing, and at least one byte. Call it until the input is empty
+    /// or the body is done. The remaining input belongs to the next message.
     ///
     /// # Errors
     ///
-    /// The chunks are broken: nobody knows where the body ends, so the connection must close.
+    /// The chunk framing is invalid. The end of the body is unknown, so the connection must close.
     #[inline]
     pub fn advance(&mut self, input: &[u8]) -> Result<Piece, Malformed> {
         if input.is_empty() {
@@ -206,7 +202,7 @@ impl Body {
         Piece { consumed: end, data: start..end, instead: None }
     }
 
-    /// Data, and the line end after it if it is there as it should be.
+    /// Consumes chunk data, and the CRLF after it if present.
     #[inline]
     fn chunk_data(&mut self, input: &[u8], start: usize) -> Piece {
         let mut piece = self.data(input, start);
@@ -220,7 +216,7 @@ impl Body {
     #[inline]
     fn size(&mut self, input: &[u8]) -> Result<Piece, Malformed> {
         let Some(length) = self.line(input)? else {
-            // A sender that announces chunks and makes none may never end the line. Its begin tells enough.
+            // A sender that declares chunks but sends none may never end the line. Its first bytes reveal that.
             if !self.is_tolerant {
                 size_line(self.held.get(..TELLING).unwrap_or(&self.held))?;
             }
@@ -252,7 +248,7 @@ impl Body {
         Ok(Piece { consumed, ..Piece::default() })
     }
 
-    /// Where the line ends in `input`. A line that does not end yet, or began earlier, is in `held`.
+    /// The end of the line in `input`. A line that is incomplete, or started in earlier input, is copied to `partial`.
     #[inline]
     fn line(&mut self, input: &[u8]) -> Result<Option<usize>, Malformed> {
         let end = input.iter().position(|&byte| byte == b'\n');
@@ -302,7 +298,7 @@ impl Body {
     }
 }
 
-/// The size in a line, and whether the line is nothing but that size.
+/// Parses a chunk size, and returns whether the line contains nothing else.
 #[inline]
 fn size_line(line: &[u8]) -> Result<(u64, bool), Malformed> {
     let (mut size, mut digits) = (0_u64, 0);
@@ -337,8 +333,7 @@ fn check_after_size(line: &[u8], digits: usize) -> Result<(), Malformed> {
     Ok(())
 }
 
-/// Checks the trailers and writes them anew, without those that would change the message's border or
-/// its way.
+/// Validates and rewrites the trailers, without those that affect framing or routing.
 fn trailers(section: &[u8], dropped: &Names) -> Result<Vec<u8>, Malformed> {
     let mut head = Head::spare();
     lines::read_trailers(section, &mut head)?;

@@ -4,28 +4,28 @@
 use super::{Framing, Malformed, Parsed, host};
 use crate::{Head, Version, list, spelling};
 
-/// The length with which both sides of SSTP, the VPN of Windows, begin their tunnel.
+/// The `Content-Length` with which both sides of SSTP, the Windows VPN protocol, open their tunnel.
 const ENDLESS: u64 = u64::MAX;
 
-/// What the fields say.
+/// The parsed values of these headers.
 #[derive(Default)]
 struct FramingHeaders {
     length: Option<u64>,
-    /// A `Transfer-Encoding` is there; it is `chunked` and nothing else.
+    /// `Transfer-Encoding` is present, and is exactly `chunked`.
     chunked: bool,
     close: bool,
     keep_alive: bool,
     /// `Connection: upgrade`.
     upgrade: bool,
-    /// An `Upgrade` field.
+    /// An `Upgrade` header.
     protocol: bool,
     websocket: bool,
-    /// A `Sec-WebSocket-Key` that can be one: 16 bytes in base64.
+    /// There is a plausible `Sec-WebSocket-Key`: 16 bytes in base64.
     websocket_key: bool,
     expects_continue: bool,
-    /// Where the first `Host` stands, while the fields are read.
+    /// The index of the first `Host` header. Valid only during the scan.
     host: Option<usize>,
-    /// It is not plainly one host.
+    /// `Host` is not clearly a single host.
     ambiguous_host: bool,
 }
 
@@ -35,7 +35,7 @@ enum Change {
     Replace(Vec<u8>),
 }
 
-/// `agreed`: the target names the same host as `Host`. `harmless`: the whole body was seen, and holds no request.
+/// `host_matches`: the target is known to match `Host`. `harmless`: the whole body was inspected and holds no request.
 pub(super) fn request(
     head: &mut Head,
     length: usize,
@@ -46,8 +46,8 @@ pub(super) fn request(
     let mut said = read(head, length)?;
     if said.protocol && !harmless && (said.chunked || said.length.is_some_and(|length| length > 0))
     {
-        // Where the other protocol begins would not be clear: some servers look for no body then, and take it for the
-        // next request. `Connection` does not count here, since they also find the wish in `Proxy-Connection`.
+        // The start of the new protocol would be ambiguous: some servers expect no body, and parse it as the next
+        // request. `Connection` is not checked, because they also accept `upgrade` in `Proxy-Connection`.
         head.remove(b"upgrade");
         (said.upgrade, said.protocol) = (false, false);
     }
@@ -58,7 +58,7 @@ pub(super) fn request(
         return Err(Malformed::new("HTTP/2 is not enabled here", length));
     }
     if said.length == Some(ENDLESS) && head.method() != b"SSTP_DUPLEX_POST" {
-        // A server might take it for -1.
+        // A server might parse it as -1.
         return Err(Malformed::new("Content-Length is too large", length));
     }
     if said.ambiguous_host && !lenient {
@@ -66,7 +66,7 @@ pub(super) fn request(
     }
     let connect = head.method() == b"CONNECT";
     if !agreed && (connect || head.target().first() != Some(&b'/')) {
-        // Fields before it may have gone since it was read.
+        // Preceding headers may have been removed since the scan.
         let host = head.fields().position(|(name, _)| name == b"host");
         host::check(head, host, lenient).map_err(|what| Malformed::new(what, length))?;
     }
@@ -79,8 +79,8 @@ pub(super) fn request(
         expects_continue: said.expects_continue && head.version() >= Version::Http11,
     };
     if connect {
-        // These fields mean nothing here, and would mislead the next parser. What follows is for the
-        // tunnel if the server agrees to one; if it does not, it is the next request.
+        // Framing headers are meaningless here, and would mislead the next parser. The following bytes belong to the
+        // tunnel if the server accepts it, and otherwise to the next request.
         remove_framing(head);
     } else if said.chunked {
         parsed.framing = Framing::Chunked;
@@ -101,7 +101,7 @@ pub(super) fn response(
         return Err(Malformed::new("a 101 without `Connection: upgrade`", length));
     }
     if status == 101 && head.all(b"upgrade").any(names_http2) {
-        // The server has found that name in a word that is another one for us.
+        // The server has found that name in a token that we parsed differently.
         return Err(Malformed::new("an unrequested upgrade to HTTP/2", length));
     }
     let upgrade = status == 101 || to_method == b"CONNECT" && status / 100 == 2;
@@ -113,7 +113,7 @@ pub(super) fn response(
         upgrade,
         expects_continue: false,
     };
-    // A tunnel has no length; that it has none at first may be said, and clients may wait for it.
+    // A tunnel has no length, but `Content-Length: 0` is allowed and some clients wait for it.
     let empty = status == 200 && said.length == Some(0) && !said.chunked;
     if (upgrade && !empty) || status < 200 || status == 204 {
         remove_framing(head);
@@ -138,8 +138,8 @@ fn remove_framing(head: &mut Head) {
 }
 
 impl FramingHeaders {
-    /// Whether another message may follow. Not after a message with two lengths, nor after chunks in
-    /// HTTP/1.0, which knows none: the peer may see another border than we do.
+    /// Whether another message may follow. It may not after a message with two lengths, or after chunks in HTTP/1.0,
+    /// which does not define them: the peer may see a different message boundary.
     fn may_go_on(&self, head: &Head) -> bool {
         let asked = if head.version() == Version::Http10 {
             self.keep_alive && !self.chunked
@@ -154,7 +154,7 @@ impl FramingHeaders {
     }
 }
 
-/// Reads all fields once; removes and replaces what is there twice or in an odd form.
+/// Scans all headers once, removing duplicates and normalising unusual forms.
 fn read(head: &mut Head, at: usize) -> Result<FramingHeaders, Malformed> {
     let mut said = FramingHeaders::default();
     let mut index = 0;
@@ -213,8 +213,8 @@ fn read(head: &mut Head, at: usize) -> Result<FramingHeaders, Malformed> {
     Ok(said)
 }
 
-/// What `Upgrade` calls HTTP/2. No server is asked for it: requests in such a tunnel would pass all rules unseen. Clients
-/// that offer it (Java's does by default) go on with HTTP/1.1.
+/// The `Upgrade` tokens for HTTP/2. They are never forwarded, because requests in such a tunnel would bypass all rules.
+/// Clients that offer them (Java's does by default) continue with HTTP/1.1.
 const HTTP2: &[&[u8]] = &[b"h2c", b"h2"];
 
 /// Whether a value of `Upgrade` offers [`HTTP2`].
@@ -265,7 +265,7 @@ pub(super) fn number(digits: &[u8]) -> Option<u64> {
         .filter(|&sum| sum <= i64::MAX as u64 || sum == ENDLESS)
 }
 
-/// `chunked`, once and alone.
+/// Accepts only a single `chunked`.
 fn transfer_encoding(
     value: &[u8],
     said: &mut FramingHeaders,
@@ -277,7 +277,7 @@ fn transfer_encoding(
     }
     let mut others = false;
     let mut last = false;
-    // An empty element at the end is allowed, and goes.
+    // An empty last element is allowed, and dropped.
     for coding in value.strip_suffix(b",").unwrap_or(value).split(|&byte| byte == b',') {
         if last || said.chunked {
             return Err(Malformed::new("a Transfer-Encoding after `chunked`", at));
@@ -286,7 +286,7 @@ fn transfer_encoding(
         others |= !last;
     }
     if !last {
-        // A later field may say `chunked`: still nothing that we could pass on.
+        // Even if a later header adds `chunked`, this coding cannot be forwarded.
         return Err(Malformed::new("a Transfer-Encoding that does not end in `chunked`", at));
     }
     if others {
@@ -297,8 +297,7 @@ fn transfer_encoding(
     Ok(Change::Replace(b"chunked".to_vec()))
 }
 
-/// Of `TE` only `trailers` goes on: whoever asks for a coding would get it from the server and not from
-/// us.
+/// Keeps only `trailers` in `TE`: the server would apply any other coding, and the proxy supports none.
 fn trailers(value: &[u8]) -> Change {
     match list::words(value).any(|word| word == b"trailers") {
         true if value == b"trailers" => Change::Keep,
@@ -307,7 +306,7 @@ fn trailers(value: &[u8]) -> Change {
     }
 }
 
-/// `close` and `keep-alive` are between two neighbours: they end here, other words go on.
+/// Removes the hop-by-hop tokens `close` and `keep-alive`. Other tokens are forwarded.
 fn connection(value: &[u8], said: &mut FramingHeaders) -> Change {
     if value == b"keep-alive" {
         said.keep_alive = true;

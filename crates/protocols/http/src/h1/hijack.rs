@@ -10,7 +10,7 @@ use crate::{Head, Version, list};
 /// Clients send a few dozen bytes.
 const LONGEST_BODY: u64 = 512;
 
-/// The length of the body, if this is the head of such a request. Lengths that contradict it are refused later.
+/// The body length, if this is such a request. Conflicting lengths are rejected later.
 pub(super) fn body_length(head: &Head) -> Option<usize> {
     let is_asked = head.method() == b"POST"
         && head.has(b"upgrade")
@@ -18,7 +18,7 @@ pub(super) fn body_length(head: &Head) -> Option<usize> {
         && head.all(b"connection").any(|value| list::has(value, b"upgrade"))
         && head.version() == Version::Http11
         && !head.has(b"transfer-encoding")
-        // Its client would not send the body unasked.
+        // The client would wait for `100 Continue` before it sends the body.
         && !head.has(b"expect");
     if !is_asked {
         return None;
@@ -27,7 +27,7 @@ pub(super) fn body_length(head: &Head) -> Option<usize> {
     (1..=LONGEST_BODY).contains(&length).then_some(length as usize)
 }
 
-/// No part of it is a request: it is one line in braces, without a path.
+/// Whether no part of the body can be a request: it is one line in braces, without a path.
 pub(super) fn is_harmless(body: &[u8]) -> bool {
     let line = body.strip_suffix(b"\n").unwrap_or(body);
     line.starts_with(b"{")

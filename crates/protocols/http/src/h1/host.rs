@@ -2,8 +2,8 @@
 
 use crate::{Head, Version};
 
-/// Checks a target that does not begin with `/`, or that of `CONNECT`. A port that the scheme has
-/// anyway is taken out, of `Host` too. `host` is where the field `Host` stands.
+/// Checks a target that does not start with `/`, or that of `CONNECT`. Removes the scheme's default port from the
+/// target and from `Host`. `host` is the index of the `Host` header.
 pub(super) fn check(
     head: &mut Head,
     host: Option<usize>,
@@ -15,10 +15,10 @@ pub(super) fn check(
     }
 }
 
-/// Whether `Host` and the path say what a request is for, however a server reads it. Lenient reading lets others pass.
+/// Whether every server derives the same host and path from the request. Lenient parsing also accepts other requests.
 pub fn is_unequivocal(request: &Head) -> bool {
     let (target, host) = (request.target(), request.fields().position(|(name, _)| name == b"host"));
-    // Each target of HTTP/2 is a URL, also when a rule has removed `Host`.
+    // An HTTP/2 target is always a URL, even if a rule has removed `Host`.
     let is_named = host.is_some() || request.version() == Version::Http2;
     let agrees = || is_named && same_host(&mut request.clone(), host).is_ok();
     !request.all(b"host").any(is_ambiguous)
@@ -40,7 +40,7 @@ fn allows_asterisk(request: &Head) -> bool {
     !matches!(request.method(), b"GET" | b"HEAD" | b"POST" | b"PUT" | b"DELETE" | b"TRACE")
 }
 
-/// Whether rules and servers may take different parts of this for the host: it is a list, or has something that ends a name.
+/// Whether rules and servers may parse this host differently: it is a list, or contains a delimiter.
 pub(super) fn is_ambiguous(host: &[u8]) -> bool {
     const IS_AMBIGUOUS: [bool; 256] = byte_class!(|byte| matches!(
         byte,
@@ -108,8 +108,7 @@ fn same_host(head: &mut Head, host: Option<usize>) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// A name without the port that the scheme has anyway, and without an empty one. What has two ports is no name and
-/// stays as it is.
+/// Removes an empty port, or the scheme's default port. An authority with two ports is invalid, and is left unchanged.
 pub(crate) fn without_usual_port<'a>(scheme: &[u8], authority: &'a [u8]) -> &'a [u8] {
     let usual: &[u8] = match scheme {
         _ if scheme.eq_ignore_ascii_case(b"http") => b"80",
@@ -131,7 +130,7 @@ fn scheme(target: &[u8]) -> Option<(&[u8], usize)> {
     fine.then_some((scheme, end + 3))
 }
 
-/// Name and port; the colons of an IPv6 address in brackets are none of a port.
+/// Splits host and port. Colons in a bracketed IPv6 address do not count.
 fn split(authority: &[u8]) -> (&[u8], Option<&[u8]>) {
     match authority.iter().rposition(|&byte| byte == b':') {
         Some(colon) if authority[colon + 1..].iter().all(u8::is_ascii_digit) => {

@@ -12,14 +12,14 @@ pub(super) enum Kind {
 }
 
 enum Stop {
-    /// The input ends here.
+    /// More input is needed.
     More,
     Bad(Malformed),
 }
 
 type Step<T> = Result<T, Stop>;
 
-/// Fills `head` when the input holds a whole one; returns its length in the input.
+/// Fills `head` if the input holds a complete one, and returns its length in the input.
 pub(super) fn read(
     input: &[u8],
     head: &mut Head,
@@ -56,7 +56,7 @@ fn too_large(input: &[u8]) -> Malformed {
     Malformed { status, ..Malformed::new("the headers are too large", input.len()) }
 }
 
-/// Reads the fields of a trailer section, which must be complete.
+/// Reads the headers of a trailer section, which must be complete.
 pub(super) fn read_trailers(section: &[u8], head: &mut Head) -> Result<(), Malformed> {
     head.clear();
     let mut reader =
@@ -75,9 +75,9 @@ struct Reader<'a> {
     input: &'a [u8],
     at: usize,
     lenient: bool,
-    /// It is lenient, and reads a response.
+    /// The reader is lenient and parses a response.
     lenient_response: bool,
-    /// Whether a value goes on in the next line.
+    /// A value continues on the next line (obsolete line folding).
     folded: bool,
 }
 
@@ -91,7 +91,7 @@ impl Reader<'_> {
         Err(Stop::Bad(Malformed::new(what, self.at)))
     }
 
-    /// Goes on while `belongs` holds; there is a byte after it.
+    /// Advances while `belongs` holds. On success, another byte follows.
     #[inline(always)]
     fn run(&mut self, belongs: impl Fn(u8) -> bool) -> Step<Range<usize>> {
         let start = self.at;
@@ -104,7 +104,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Like [`Self::run`], with one check for the end of the input in eight bytes.
+    /// Like [`Self::run`], but checks for the end of the input only once per eight bytes.
     #[inline(always)]
     fn long_run(&mut self, belongs: impl Fn(u8) -> bool) -> Step<Range<usize>> {
         let start = self.at;
@@ -123,7 +123,7 @@ impl Reader<'_> {
         self.run(|byte| matches!(byte, b' ' | b'\t'))
     }
 
-    /// CR LF, or LF alone, which goes on as CR LF.
+    /// Consumes CRLF, or a bare LF, which is forwarded as CRLF.
     #[inline(always)]
     fn line_end(&mut self) -> Step<()> {
         if self.peek()? == b'\r' {
@@ -137,7 +137,7 @@ impl Reader<'_> {
     }
 
     fn head(&mut self, head: &mut Head, limits: &Limits, kind: Kind) -> Step<()> {
-        // Some peers end a body with a line end of their own.
+        // Some peers send an extra line end after a body.
         while matches!(self.peek()?, b'\r' | b'\n') {
             self.line_end()?;
         }
@@ -151,7 +151,7 @@ impl Reader<'_> {
         if only_line { Ok(()) } else { self.fields(head, limits.fields) }
     }
 
-    /// Returns whether the line is all there is, as in HTTP/0.9.
+    /// Returns whether the line is the whole request, as in HTTP/0.9.
     fn request_line(&mut self, head: &mut Head) -> Step<bool> {
         let method = self.run(is_token)?;
         if method.is_empty() || !matches!(self.peek()?, b' ' | b'\t') {
@@ -190,9 +190,9 @@ impl Reader<'_> {
         Ok(false)
     }
 
-    /// `HTTP/`, a digit, a dot, a digit. What is newer than 1.1 is spoken to as 1.1.
+    /// Parses `HTTP/x.y`. Versions above 1.1 are treated as 1.1.
     fn version(&mut self) -> Step<Version> {
-        // Nearly everybody says one of these two.
+        // Fast path for the two common versions.
         if let Some((text, [next, ..])) = self.input[self.at..].split_first_chunk::<8>()
             && !next.is_ascii_digit()
             && let Some(version) = match text {
@@ -204,7 +204,7 @@ impl Reader<'_> {
             self.at += text.len();
             return Ok(version);
         }
-        // SHOUTcast answers `ICY 200 OK`, and goes on as HTTP/1.0 does.
+        // SHOUTcast responds with `ICY 200 OK`, and otherwise behaves like HTTP/1.0.
         let is_radio = self.lenient_response && self.peek()? == b'I';
         for expected in if is_radio { &b"ICY"[..] } else { b"HTTP" } {
             if self.peek()? != *expected {
@@ -214,7 +214,7 @@ impl Reader<'_> {
         }
         let start = self.at;
         match self.version_number() {
-            // `HTTP/1`, `HTTP/2`, `HTTP`: of these only the second one may send chunks.
+            // Of `HTTP/1`, `HTTP/2` and `HTTP`, only the second may send chunks.
             Err(Stop::Bad(_)) if self.lenient_response => {
                 self.at = start;
                 let text = self.run(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'/'))?;
@@ -268,7 +268,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// All fields, up to and with the empty line.
+    /// Parses all headers and the empty line.
     fn fields(&mut self, head: &mut Head, most: usize) -> Step<()> {
         // The start line counts too.
         let mut count = 1;
@@ -288,10 +288,10 @@ impl Reader<'_> {
         }
     }
 
-    /// A name and its colon. Lenient, it may hold odd bytes, but never a space: the next parser
-    /// might find a `Transfer-Encoding` in it. Space before the colon goes, but where it hides how long a body is.
-    /// The `Content-Length` of a response is the exception: it cannot overrule another field, and devices write it so.
-    /// `None`: the field is left out, for a space inside its name.
+    /// Parses a name and its colon. In lenient mode it may contain unusual bytes, but never a space: the next parser
+    /// might find `Transfer-Encoding` in it. Space before the colon is dropped, except after a framing header, where it
+    /// is an error. A response's `Content-Length` is exempt: it cannot override another header, and some devices write
+    /// it so. `None`: the header is dropped because its name contains a space.
     #[inline(always)]
     fn name(&mut self) -> Step<Option<Range<usize>>> {
         let mut name = self.long_run(is_token)?;
@@ -312,8 +312,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads the rest of a name that began at `start` and is not a token before a colon. Returns its end. `None`: the field
-    /// is left out.
+    /// Parses the rest of a name that started at `start` and is not a token followed by a colon. Returns its end, or
+    /// `None` if the header is dropped.
     #[cold]
     fn odd_name(&mut self, start: usize) -> Step<Option<usize>> {
         let end = self.run(|byte| byte > b' ' && byte != b':' && byte != 0x7f)?.end;
@@ -334,8 +334,7 @@ impl Reader<'_> {
         Ok(Some(end))
     }
 
-    /// A value without the space around it. A line that begins with a space goes on with the value
-    /// of the line before it.
+    /// Parses a value without the surrounding space. A line that starts with a space continues the previous value.
     #[inline(always)]
     fn value(&mut self) -> Step<Range<usize>> {
         self.spaces()?;
@@ -364,7 +363,7 @@ impl Reader<'_> {
     }
 }
 
-/// The longest name of a field, in any version. HAProxy has the same limit; some servers count in a byte.
+/// The maximum length of a header name in any version. HAProxy has the same limit; some servers store it in a byte.
 pub(crate) const LONGEST_NAME: usize = 255;
 
 /// The index of the first CR, LF or NUL from `start` on, or else the length.
@@ -373,7 +372,7 @@ pub(crate) fn text_end(input: &[u8], start: usize) -> usize {
     memchr::memchr3(b'\r', b'\n', 0, &input[start..]).map_or(input.len(), |length| start + length)
 }
 
-/// Whether a byte may stand in a method or the name of a field.
+/// Whether a byte is allowed in a method or a header name.
 pub(crate) const fn is_token(byte: u8) -> bool {
     TOKEN[byte as usize]
 }

@@ -24,42 +24,41 @@ use std::fmt;
 
 use crate::Head;
 
-/// How large a head may be.
+/// The size limits of a head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Bytes from the start line to the empty line.
     pub head: usize,
-    /// Number of lines: the fields and the start line, as `tune.http.maxhdr` counts.
+    /// The number of headers plus the start line, as `tune.http.maxhdr` counts.
     pub fields: usize,
 }
 
 impl Default for Limits {
-    /// What HAProxy takes by default: `tune.bufsize` less `tune.maxrewrite`, and `tune.http.maxhdr`.
+    /// HAProxy's defaults: `tune.bufsize` minus `tune.maxrewrite`, and `tune.http.maxhdr`.
     fn default() -> Self {
         Self { head: 15360, fields: 101 }
     }
 }
 
-/// What says where the body ends that follows a head.
+/// How the end of a body is determined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Framing {
     /// There is no body.
     #[default]
     None,
-    /// It has so many bytes.
+    /// A fixed length in bytes.
     Length(u64),
-    /// It comes in chunks.
+    /// Chunked transfer coding.
     Chunked,
-    /// It lasts until the sender closes: responses, and tunnels.
+    /// The body ends when the sender closes. Only for responses and tunnels.
     UntilClose,
 }
 
-/// What a head says about the connection.
+/// The framing and connection properties of a parsed head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Parsed {
-    /// Bytes that the head took in the input, with empty lines before it.
+    /// The length of the head in the input, including leading empty lines.
     pub length: usize,
-    /// Where the body ends.
     pub framing: Framing,
     /// Whether another message may follow on this connection.
     pub keep_alive: bool,
@@ -72,14 +71,14 @@ pub struct Parsed {
     pub expects_continue: bool,
 }
 
-/// Why a message is refused.
+/// Why a message is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed {
     /// What is wrong, for logs and `show errors`.
     pub what: &'static str,
-    /// Where in the input.
+    /// The byte offset in the input.
     pub at: usize,
-    /// The status to answer a request with: 400, 413, 414, 422, 431 or 501.
+    /// The response status for a rejected request: 400, 413, 414, 422, 431 or 501.
     pub status: u16,
 }
 
@@ -99,13 +98,13 @@ impl std::error::Error for Malformed {}
 
 /// Reads the head of a request.
 ///
-/// `Ok(None)`: more bytes are needed; call again with all of them. `head` is filled only when the
-/// head is complete; its memory is used again. `lenient` is `option accept-invalid-http-request`.
-/// After `Upgrade: tcp` a short body is needed too, but is not taken.
+/// `Ok(None)`: more bytes are needed; call again with the whole input. `head` is filled only when the head is complete,
+/// and its memory is reused. `lenient` is `option accept-invalid-http-request`. After `Upgrade: tcp`, a short body must
+/// be present too, but is not consumed.
 ///
 /// # Errors
 ///
-/// The request must not be passed on: answer with the status and close.
+/// The request must not be forwarded: respond with the status and close.
 pub fn parse_request(
     input: &[u8],
     head: &mut Head,
@@ -133,7 +132,7 @@ pub fn parse_request(
 ///
 /// # Errors
 ///
-/// The response must not be passed on: the client gets a 502, the connection closes.
+/// The response must not be forwarded: the client gets a 502, and the connection closes.
 pub fn parse_response(
     input: &[u8],
     head: &mut Head,
@@ -147,13 +146,13 @@ pub fn parse_response(
     fields::response(head, length, to_method).map(Some)
 }
 
-/// What the fields of a request say that did not come as HTTP/1. It keeps to the same rules: the next
-/// parser may read HTTP/1. `agreed`: target and `Host` were made of the same name.
+/// Validates the headers of a request that did not arrive as HTTP/1. The same rules apply, because it may be forwarded
+/// as HTTP/1. `host_matches`: the target and `Host` were built from the same authority.
 pub(crate) fn check_request(head: &mut Head, agreed: bool) -> Result<Parsed, Malformed> {
     fields::request(head, 0, false, agreed, false)
 }
 
-/// Likewise, for a response to a request with the method `to_method`.
+/// Like [`check_request`], for a response to a request with the method `to_method`.
 pub(crate) fn check_response(head: &mut Head, to_method: &[u8]) -> Result<Parsed, Malformed> {
     fields::response(head, 0, to_method)
 }

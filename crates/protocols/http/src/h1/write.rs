@@ -4,22 +4,22 @@ use std::borrow::Cow;
 
 use crate::{Head, Version};
 
-/// Writes a head with the names of its fields in lower case.
+/// Writes a head with lowercase header names.
 pub fn write_head(head: &Head, out: &mut Vec<u8>) {
     Writer::default().write(head, out);
 }
 
-/// Writes heads for peers that want to see names in a certain case (`h1-case-adjust`).
+/// Writes heads for peers that require a certain case in header names (`h1-case-adjust`).
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Writer<'a> {
-    /// Names in lower case, and as they are to go out.
+    /// Pairs of a lowercase name and the spelling to send.
     pub case: &'a [(String, String)],
 }
 
 impl Writer<'_> {
-    /// Writes a head up to and with the empty line.
+    /// Writes a head, including the empty line.
     pub fn write(&self, head: &Head, out: &mut Vec<u8>) {
-        // Once, and not for each piece.
+        // Reserve once for the whole head.
         out.reserve(head.text_length() + 16);
         let version: &[u8] =
             if head.version() == Version::Http10 { b"HTTP/1.0" } else { b"HTTP/1.1" };
@@ -52,12 +52,11 @@ impl Writer<'_> {
     }
 }
 
-/// The three digits of a status.
 pub(crate) fn status_digits(status: u16) -> [u8; 3] {
     [status / 100, status / 10, status].map(|value| b'0' + (value % 10) as u8)
 }
 
-/// The target of a request. Those of HTTP/2 have scheme and host, which servers of HTTP/1 find in `Host`.
+/// The target to send. An HTTP/2 target loses its scheme and host, because HTTP/1 servers use `Host`.
 fn target(head: &Head) -> Cow<'_, [u8]> {
     let target = head.target();
     let is_literal = head.version() != Version::Http2 || head.has_whole_target();
@@ -67,8 +66,8 @@ fn target(head: &Head) -> Cow<'_, [u8]> {
     crate::url::without_host(head)
 }
 
-/// Writes the line that begins a chunk. After its data follows CR LF; a size of 0 ends the body and
-/// is followed by trailers or an empty line.
+/// Writes a chunk size line. CRLF must follow the data. Size 0 ends the body, and is followed by trailers or an empty
+/// line.
 pub fn write_chunk_size(size: u64, out: &mut Vec<u8>) {
     let digits = (u64::BITS - size.leading_zeros()).div_ceil(4).max(1);
     for digit in (0..digits).rev() {

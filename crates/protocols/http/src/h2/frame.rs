@@ -1,12 +1,11 @@
 //! HTTP/2 frames (RFC 9113, sections 4 and 6): the nine-byte frame header, and the frames that we write.
 
-/// Bytes before the payload of a frame.
+/// The size of a frame header.
 pub(super) const HEAD: usize = 9;
 
-/// What a client says before anything else.
+/// The client connection preface.
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Types of frames.
 pub(super) mod kind {
     pub(in super::super) const DATA: u8 = 0;
     pub(in super::super) const HEADERS: u8 = 1;
@@ -20,9 +19,8 @@ pub(super) mod kind {
     pub(in super::super) const CONTINUATION: u8 = 9;
 }
 
-/// Flags of frames.
 pub(super) mod flag {
-    /// Of SETTINGS and PING.
+    /// For `SETTINGS` and `PING`.
     pub(in super::super) const ACK: u8 = 1;
     pub(in super::super) const END_STREAM: u8 = 1;
     pub(in super::super) const END_HEADERS: u8 = 4;
@@ -30,37 +28,35 @@ pub(super) mod flag {
     pub(in super::super) const PRIORITY: u8 = 0x20;
 }
 
-/// Why a stream or a connection ends (7).
+/// The error code of a stream or connection (7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Reason {
-    /// Nothing is wrong.
     NoError = 0,
-    /// The other side does not keep to the protocol.
+    /// The peer violated the protocol.
     Protocol = 1,
-    /// We failed.
     Internal = 2,
-    /// More data than we had allowed.
+    /// The peer exceeded a flow control window.
     FlowControl = 3,
-    /// Something for a stream that was closed.
+    /// A frame arrived for a closed stream.
     StreamClosed = 5,
-    /// A frame of an impossible size.
+    /// A frame has an invalid size.
     FrameSize = 6,
-    /// Nothing was done with the stream: it may be tried again.
+    /// The stream was not processed, and may be retried.
     RefusedStream = 7,
-    /// Nobody needs it any more.
+    /// The stream is no longer needed.
     Cancel = 8,
-    /// The table of fields is in disorder.
+    /// The HPACK state is corrupt.
     Compression = 9,
-    /// The connection of a `CONNECT` broke.
+    /// The connection of a `CONNECT` request failed.
     Connect = 10,
-    /// The other side makes more work than it is worth.
+    /// The peer causes excessive load.
     EnhanceYourCalm = 11,
     /// The stream needs HTTP/1.1.
     Http11Required = 13,
 }
 
-/// The first bytes of a frame.
+/// A frame header.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
     pub(super) length: usize,
@@ -70,7 +66,6 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// `None`: more bytes are needed.
     pub(super) fn read(input: &[u8]) -> Option<Self> {
         let &[a, b, c, kind, flags, ref stream @ ..] = input.first_chunk::<HEAD>()?;
         Some(Self {
@@ -86,14 +81,14 @@ impl Head {
     }
 }
 
-/// Writes the first bytes of a frame.
+/// Writes a frame header.
 pub(super) fn begin(length: usize, kind: u8, flags: u8, stream: u32, out: &mut Vec<u8>) {
     let [_, a, b, c] = (length as u32).to_be_bytes();
     let [d, e, f, g] = stream.to_be_bytes();
     out.extend_from_slice(&[a, b, c, kind, flags, d, e, f, g]);
 }
 
-/// Gives the frame at the beginning of `written` another length and other flags.
+/// Changes the length and flags of the frame at the start of `written`.
 pub(super) fn amend(length: usize, flags: u8, written: &mut [u8]) {
     written[..3].copy_from_slice(&(length as u32).to_be_bytes()[1..]);
     written[4] = flags;
@@ -105,7 +100,7 @@ pub(super) fn number(kind: u8, stream: u32, value: u32, out: &mut Vec<u8>) {
     out.extend_from_slice(&value.to_be_bytes());
 }
 
-/// Writes fields: HEADERS and, if they are more than `most` bytes, CONTINUATION.
+/// Writes a header block: `HEADERS`, and `CONTINUATION` frames if it exceeds `limit` bytes.
 pub(super) fn fields(
     stream: u32,
     ends: bool,
@@ -141,7 +136,7 @@ pub(super) fn fields(
     }
 }
 
-/// Settings that matter here (6.5.2, and RFC 8441).
+/// The settings that we use (6.5.2, and RFC 8441).
 pub(super) mod setting {
     pub(in super::super) const HEADER_TABLE_SIZE: u16 = 1;
     pub(in super::super) const ENABLE_PUSH: u16 = 2;
@@ -151,7 +146,7 @@ pub(super) mod setting {
     pub(in super::super) const ENABLE_CONNECT_PROTOCOL: u16 = 8;
 }
 
-/// What counts without a word (6.5.2).
+/// The protocol's default values (6.5.2).
 const USUAL: [(u16, u32); 4] = [
     (setting::ENABLE_CONNECT_PROTOCOL, 0),
     (setting::HEADER_TABLE_SIZE, 4096),
@@ -159,7 +154,7 @@ const USUAL: [(u16, u32); 4] = [
     (setting::MAX_FRAME_SIZE, 16384),
 ];
 
-/// Writes SETTINGS: those that are not as usual.
+/// Writes a `SETTINGS` frame with the values that differ from the defaults.
 pub(super) fn settings(all: &[(u16, u32)], out: &mut Vec<u8>) {
     let told = all.iter().filter(|entry| !USUAL.contains(entry));
     begin(told.clone().count() * 6, kind::SETTINGS, 0, 0, out);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::Role;
 
-/// A peer that sends less than this at once sends messages, which need no larger window however many they are.
+/// A peer that sends less than this at once is exchanging small messages, which never need a larger window.
 const BULK: u32 = 8000;
 
 /// The largest size of a reserve, in bytes.
@@ -16,7 +16,7 @@ const MAX_RESERVE: u32 = 64 << 20;
 /// The size of each reserve. Uploads and downloads have one each, so neither can starve the other.
 static RESERVE: AtomicU32 = AtomicU32::new(MAX_RESERVE);
 
-/// The bytes that are lent for uploads and for downloads.
+/// The bytes currently lent to uploads and to downloads.
 static LENT: [AtomicU32; 2] = [const { AtomicU32::new(0) }; 2];
 
 /// Fits the reserves to a process that may use only `memory` more bytes. Slow readers can hold a whole reserve in
@@ -25,7 +25,7 @@ pub fn limit_window_growth(memory: u64) {
     RESERVE.store((memory / 32).min(MAX_RESERVE.into()) as u32, Ordering::Relaxed);
 }
 
-/// By how many bytes the window of a stream has grown. They go back to the reserve when this is dropped.
+/// The bytes by which a stream's window has grown. They return to the reserve on drop.
 #[derive(Debug)]
 pub(super) struct Loan {
     size: u32,
@@ -41,8 +41,8 @@ impl Loan {
         self.size
     }
 
-    /// Borrows as many bytes as were `taken`, but at most `room`: so a window doubles in each round trip. Returns how
-    /// many it got.
+    /// Borrows as many bytes as were `consumed`, up to `limit`, so that a window doubles in each round trip. Returns
+    /// the amount borrowed.
     pub(super) fn raise(&mut self, taken: u32, room: u32) -> u32 {
         let more = taken.min(room);
         let reserve = RESERVE.load(Ordering::Relaxed);

@@ -9,31 +9,31 @@ use crate::h1::{self, Framing, Parsed, text_end};
 use crate::list::is_token;
 use crate::{Head, Version, list};
 
-/// Why a message is refused.
+/// Why a message is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
-    /// Not HTTP/2 or HTTP/3: the stream is reset.
+    /// The message is malformed for HTTP/2 or HTTP/3: the stream is reset.
     Broken,
-    /// It is, but no HTTP: a request is answered with 400.
+    /// The message is well-formed but is invalid HTTP: a request gets a 400.
     Refused,
 }
 
 use Flaw::{Broken, Refused};
 
-/// What stands before the fields of a request.
+/// The pseudo-headers of a message.
 #[derive(Default)]
 struct Start<'a> {
     method: Option<&'a [u8]>,
     scheme: Option<&'a [u8]>,
     authority: Option<&'a [u8]>,
     path: Option<&'a [u8]>,
-    /// What an extended `CONNECT` asks for (RFC 8441).
+    /// The protocol of an extended `CONNECT` (RFC 8441).
     protocol: Option<&'a [u8]>,
     status: Option<&'a [u8]>,
 }
 
 impl<'a> Start<'a> {
-    /// Each once, each before all other fields, and no unknown ones.
+    /// Each must be known, occur once, and precede all regular headers.
     fn read(fields: &'a Fields) -> Result<Self, Flaw> {
         let mut start = Self::default();
         let mut over = false;
@@ -59,17 +59,17 @@ impl<'a> Start<'a> {
     }
 }
 
-/// A token in lower case, not too long.
+/// Whether the text is a lowercase token within the length limit.
 fn is_name(text: &[u8]) -> bool {
     const FITS: [bool; 256] = byte_class!(|byte| h1::is_token(byte) && !byte.is_ascii_uppercase());
-    // Nearly all names fit: to look at every byte is faster than to decide after each.
+    // Nearly all names are valid, so scanning every byte is faster than branching after each.
     (1..=h1::LONGEST_NAME).contains(&text.len())
         && text.iter().fold(true, |fits, &byte| fits & FITS[usize::from(byte)])
 }
 
-/// A host with or without a port. No user, no list, nothing that could end it.
+/// Whether the text is a host with an optional port, without user information, commas or delimiters.
 fn is_authority(text: &[u8]) -> bool {
-    // Most of what a token may hold, and a little more. Envoy may send the name of a cluster: `outbound|80||a.example`.
+    // Most token characters and a few others. Envoy may send a cluster name: `outbound|80||a.example`.
     const FITS: [bool; 256] = byte_class!(|byte| match byte {
         b'(' | b')' | b';' | b'=' | b':' | b'[' | b']' => true,
         b'#' | b'^' | b'`' => false,
@@ -78,8 +78,8 @@ fn is_authority(text: &[u8]) -> bool {
     text.iter().all(|&byte| FITS[usize::from(byte)])
 }
 
-/// A client of gRPC that was given several addresses names them all. Only the first one goes on: of a list, rules and
-/// servers might take different parts.
+/// A gRPC client with several addresses lists them all. Only the first is forwarded, because rules and servers might
+/// use different parts of a list.
 fn first_of_addresses<'a>(authority: &'a [u8], fields: &Fields) -> &'a [u8] {
     let Some(comma) = memchr::memchr(b',', authority) else { return authority };
     let is_grpc = fields
@@ -94,15 +94,15 @@ fn is_scheme(text: &[u8]) -> bool {
     text.first().is_some_and(u8::is_ascii_alphabetic) && text.iter().all(fits)
 }
 
-/// A path with its query, or the `*` of `OPTIONS`. Spaces and line ends would end it in HTTP/1, and what
-/// follows a `#` is not for servers.
+/// Whether the text is a path with its query, or the `*` of `OPTIONS`. Spaces and line ends would end it in HTTP/1, and
+/// fragments must not be sent to servers.
 fn is_path(text: &[u8]) -> bool {
     const FITS: [bool; 256] = byte_class!(|byte| byte > b' ' && !matches!(byte, b'#' | 0x7f));
     (text.first() == Some(&b'/') || text == b"*")
         && text.iter().all(|&byte| FITS[usize::from(byte)])
 }
 
-/// Fields that say something about a connection of HTTP/1.
+/// Whether this is a connection-specific HTTP/1 header.
 fn is_of_connection(name: &[u8]) -> bool {
     matches!(
         name,
@@ -110,16 +110,16 @@ fn is_of_connection(name: &[u8]) -> bool {
     )
 }
 
-/// Fields that make a message malformed for who gets it.
+/// Whether the recipient would treat a message with this header as malformed.
 fn is_forbidden(name: &[u8], value: &[u8]) -> bool {
     is_of_connection(name) || name == b"te" && value != b"trailers"
 }
 
-/// Gives a head that has [their text](Head::take_lines) all fields but those that [`Start`] has read. Cookies become
-/// one field: HTTP/1 has no more.
+/// Adds all regular headers to a head that already has [their text](Head::take_lines). Cookies are joined, because
+/// HTTP/1 allows only one `Cookie` header.
 fn place(fields: &Fields, head: &mut Head, skip_host: bool) -> Result<(), Flaw> {
     let text = fields.text();
-    // The line of the cookies, at the end of the head's text.
+    // The joined cookie line, at the end of the head's text.
     let mut cookies: Option<Range<usize>> = None;
     for (name, value) in fields.places() {
         let (word, whole) = (&text[name.clone()], &text[value.clone()]);
@@ -149,10 +149,10 @@ fn place(fields: &Fields, head: &mut Head, skip_host: bool) -> Result<(), Flaw> 
     Ok(())
 }
 
-/// In the place of a key for WebSocket, which HTTP/2 does not need: who sends the request on writes one.
+/// A placeholder for the WebSocket key, which HTTP/2 does not use. The code that forwards the request generates one.
 pub const NO_KEY: &[u8; 24] = b"AAAAAAAAAAAAAAAAAAAAAA==";
 
-/// Makes a head of a request. `ended`: there is no body.
+/// Builds a request head. `ended`: there is no body.
 pub(crate) fn request(
     fields: &Fields,
     ended: bool,
@@ -163,7 +163,7 @@ pub(crate) fn request(
     let (Some(method), None) = (start.method, start.status) else { return Err(Broken) };
     let authority = first_of_addresses(start.authority.unwrap_or_default(), fields);
     let tunnel = method == b"CONNECT" && start.protocol.is_none();
-    // As HAProxy, which has the whole URL with HTTP/2 only.
+    // As in HAProxy, the target is a full URL only in HTTP/2.
     let whole = !authority.is_empty() && version == Version::Http2 && !tunnel;
     let (scheme, path) = if tunnel {
         if authority.is_empty() || start.scheme.is_some() || start.path.is_some() {
@@ -183,7 +183,7 @@ pub(crate) fn request(
     if !is_token(method) || !is_authority(authority) {
         return Err(Refused);
     }
-    // Whoever names the same host twice names it in the same way.
+    // The target and `Host` get the same spelling of the authority.
     let named = if whole { h1::without_usual_port(scheme, authority) } else { authority };
     let around = "://host: \r\n".len() + method.len();
     head.take_lines(fields.text(), version, 2 * named.len() + scheme.len() + path.len() + around);
@@ -196,7 +196,7 @@ pub(crate) fn request(
     head.place_start(method, target, 0);
     if version == Version::Http3 {
         let hosts = || fields.iter().filter(|(name, _)| *name == b"host").map(|(_, value)| value);
-        // One of them must be there, and both must say the same (RFC 9114, section 4.3.1).
+        // `:authority` or `Host` is required, and they must match if both are present (RFC 9114, section 4.3.1).
         let named = !authority.is_empty() || hosts().any(|host| !host.is_empty());
         if !named
             || start.authority.is_some()
@@ -210,13 +210,13 @@ pub(crate) fn request(
     }
     place(fields, head, !authority.is_empty())?;
     if let Some(protocol) = start.protocol {
-        // A name, or one with its version: `SPDY/3.1`.
+        // A protocol name with an optional version: `SPDY/3.1`.
         if !protocol.splitn(2, |&byte| byte == b'/').all(is_token) || h1::names_http2(protocol) {
             return Err(Refused);
         }
         head.add(b"connection", b"upgrade");
         head.add(b"upgrade", protocol);
-        // Another proxy may have passed on the key of its client. Servers refuse two.
+        // Another proxy may have forwarded its client's key. Servers reject two keys.
         if protocol.eq_ignore_ascii_case(b"websocket") && !head.has(b"sec-websocket-key") {
             head.add(b"sec-websocket-key", NO_KEY);
         }
@@ -227,8 +227,7 @@ pub(crate) fn request(
     framed(parsed, ended)
 }
 
-/// Makes a head of a response to a request with this method; `upgrade`: to one that asked for another
-/// protocol.
+/// Builds the head of a response to a request with this method. `upgrade`: the request asked for another protocol.
 pub(super) fn response(
     fields: &Fields,
     ended: bool,
@@ -257,18 +256,18 @@ pub(super) fn response(
     let parsed = h1::check_response(head, method).map_err(|_| Broken)?;
     match parsed.framing {
         _ if parsed.upgrade => Ok(parsed),
-        // What has no body by its nature may say how long it would be.
+        // A response that cannot have a body may still declare a length.
         Framing::None => Ok(Parsed { keep_alive: true, ..parsed }),
         _ => framed(parsed, ended),
     }
 }
 
-/// A body has a length, or lasts until its end is told: in HTTP/1 that is one of chunks.
+/// Determines the framing. A body without a length lasts until the stream ends, and is chunked in HTTP/1.
 fn framed(parsed: Parsed, ended: bool) -> Result<Parsed, Flaw> {
     let framing = match (parsed.framing, ended) {
         (Framing::Length(1..), true) => return Err(Broken),
         (_, true) => Framing::None,
-        // A length of 0 says nothing of the other protocol.
+        // A length of 0 does not apply to the upgraded protocol.
         (_, false) if parsed.upgrade => Framing::None,
         (length @ Framing::Length(_), false) => length,
         (_, false) => Framing::Chunked,
@@ -276,7 +275,7 @@ fn framed(parsed: Parsed, ended: bool) -> Result<Parsed, Flaw> {
     Ok(Parsed { framing, keep_alive: true, ..parsed })
 }
 
-/// Writes the fields of a response; `put` takes a name and its value.
+/// Writes the headers of a response; `put` takes a name and its value.
 pub(crate) fn write_response(head: &Head, mut put: impl FnMut(&[u8], &[u8])) {
     let status = if head.status() == 101 { 200 } else { head.status() };
     put(b":status", &h1::status_digits(status));
@@ -288,15 +287,15 @@ pub(crate) fn write_response(head: &Head, mut put: impl FnMut(&[u8], &[u8])) {
     }
 }
 
-/// The protocol that a request asks for in the place of HTTP. `Upgrade` alone asks for nothing. HTTP/2 has room for one
-/// protocol: of a list it is the first, which the client likes best.
+/// The protocol that a request wants to upgrade to. `Upgrade` counts only with `Connection: upgrade`. HTTP/2 allows one
+/// protocol, so of a list this is the first, which the client prefers.
 pub fn protocol(head: &Head) -> Option<&[u8]> {
     let is_asked = head.all(b"connection").any(|value| list::has(value, b"upgrade"));
     let offered = head.get(b"upgrade").filter(|value| is_asked && !value.is_empty())?;
     Some(list::words(offered).next().unwrap_or(offered))
 }
 
-/// Writes the fields of a request. `scheme`: where the target names none.
+/// Writes the headers of a request. `scheme` applies if the target has none.
 pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8], &[u8])) {
     let target = head.target();
     let tunnel = head.method() == b"CONNECT";
@@ -318,8 +317,8 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
         put(b":scheme", scheme);
         put(b":path", &crate::url::without_host(head));
     }
-    // As in HAProxy, `Host` stays a field where the client has named a path alone: servers may look for it, and another
-    // proxy would show its rules a whole URL in the place of that path.
+    // As in HAProxy, `Host` stays a regular header if the client sent only a path: servers may look for it, and another
+    // proxy's rules would see a full URL instead of that path.
     let is_field = absolute.is_none() && method != b"CONNECT" && head.version() != Version::Http3;
     // Only a rule can add a second `Host`. As in HAProxy, that one becomes the authority.
     let host = if is_field { head.get(b"host") } else { head.all(b"host").next_back() };
@@ -337,7 +336,7 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
     }
 }
 
-/// Trailers as lines of HTTP/1, without those that would change the message's border or its way.
+/// Converts trailers to HTTP/1 header lines, without those that affect framing or routing.
 pub(crate) fn trailers(fields: &Fields, out: &mut Vec<u8>) -> Result<(), Flaw> {
     let mut head = Head::spare();
     head.take_lines(fields.text(), Version::Http2, 0);
@@ -353,7 +352,7 @@ pub(crate) fn trailers(fields: &Fields, out: &mut Vec<u8>) -> Result<(), Flaw> {
     Ok(())
 }
 
-/// Writes trailers that stand there as lines of HTTP/1.
+/// Writes trailers that are given as HTTP/1 header lines.
 pub(crate) fn write_trailers(lines: &[u8], mut put: impl FnMut(&[u8], &[u8])) {
     for line in lines.split(|&byte| byte == b'\n') {
         if let Some(colon) = line.iter().position(|&byte| byte == b':') {

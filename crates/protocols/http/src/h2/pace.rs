@@ -1,26 +1,27 @@
 //! Distinguishes a client with a slow server from a client that floods the proxy with reset streams.
 
-/// For each millisecond that a connection has lasted so many broken streams do not count: a client that gives up all of
-/// its hundred after 20 ms, again and again, has a slow server.
+/// The aborted streams that are allowed per millisecond of a connection's age. A client that repeatedly cancels all of
+/// its 100 streams after 20 ms merely has a slow server.
 const PACE: u64 = 5;
-/// That is saved up for so many milliseconds: what a client wrote while the way stood still, or we did, comes at once.
+/// The allowance accumulates for this many milliseconds: after a stall of the network or the proxy, the client's frames
+/// arrive at once.
 const STALL: u64 = 2000;
 
-/// How many streams a client may break off without being a nuisance: that grows with the time of its connection.
+/// A token bucket for the streams that a client may abort without counting as a flood.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// The time up to which [`PACE`] is used up, multiplied by it.
+    /// The time up to which the allowance is used, multiplied by [`RESETS_PER_MILLISECOND`].
     used: u64,
 }
 
 impl Pace {
-    /// For a connection that begins at this millisecond.
+    /// For a connection that starts at `now`, in milliseconds.
     #[must_use]
     pub fn since(now: u64) -> Self {
         Self { used: now * PACE }
     }
 
-    /// Whether one more is excused at this millisecond.
+    /// Uses the allowance for one aborted stream. Returns `false` if none is left.
     pub fn excuses(&mut self, now: u64) -> bool {
         self.used = self.used.max(now.saturating_sub(STALL) * PACE);
         let is_excused = self.used < now * PACE;

@@ -2,23 +2,23 @@
 
 use std::cell::RefCell;
 
-/// Less than this stays where it is: a small message needs no other memory than the one before it.
+/// A buffer up to this capacity stays with its owner, which reuses it for the next small message.
 pub(super) const SMALL: usize = 2048;
-/// More than this goes back to the system.
+/// A buffer above this capacity is freed.
 const LARGE: usize = 1 << 18;
-/// A thread keeps so many small ones, and so many others.
+/// The most small and large buffers that a thread keeps.
 const MOST: [usize; 2] = [256, 32];
 
 thread_local! {
-    /// Small ones, and others.
+    /// Small buffers, and large ones.
     static SPARES: RefCell<[Vec<Vec<u8>>; 2]> = const { RefCell::new([Vec::new(), Vec::new()]) };
 }
 
-/// Gives an empty buffer room for so many bytes.
+/// Reserves `length` bytes. An empty buffer gets its memory from the pool.
 pub(super) fn make_room(buffer: &mut Vec<u8>, length: usize) {
     let is_large = length >= SMALL;
     if buffer.is_empty() && buffer.capacity() < length && (is_large || buffer.capacity() == 0) {
-        // A thread that ends has none any more.
+        // The pool is gone while the thread exits.
         let spare = SPARES.try_with(|spares| spares.borrow_mut()[usize::from(is_large)].pop());
         if let Ok(Some(spare)) = spare {
             *buffer = spare;
@@ -27,7 +27,7 @@ pub(super) fn make_room(buffer: &mut Vec<u8>, length: usize) {
     buffer.reserve(length);
 }
 
-/// Empties a buffer, and keeps its memory for the next one who needs it.
+/// Clears a buffer, and returns its memory to the pool unless it is small.
 pub(super) fn empty(buffer: &mut Vec<u8>) {
     buffer.clear();
     if buffer.capacity() > SMALL {
@@ -35,7 +35,7 @@ pub(super) fn empty(buffer: &mut Vec<u8>) {
     }
 }
 
-/// Keeps the memory of a buffer that nobody needs any more.
+/// Returns a buffer to the pool.
 pub(super) fn give_back(mut buffer: Vec<u8>) {
     if (1..=LARGE).contains(&buffer.capacity()) {
         buffer.clear();

@@ -9,60 +9,60 @@ use super::spare;
 use crate::Head;
 use crate::h1::Parsed;
 
-/// A request with its response.
+/// A request and its response.
 #[derive(Debug)]
 pub(super) struct Stream<W> {
     pub(super) id: u32,
-    /// Who uses it.
+    /// The caller's data for this stream.
     pub(super) user: W,
-    /// A head that came and was not taken yet.
+    /// The first received head, until it is taken.
     head: Option<(Head, Parsed)>,
-    /// Those after it: before the final one of a response others may come.
+    /// Later heads: interim responses may precede the final one.
     heads: VecDeque<(Head, Parsed)>,
-    /// The head that its body follows came.
+    /// The head that precedes the body has arrived.
     pub(super) begun: bool,
-    /// Data that came, and how much of it was taken.
+    /// Received data, of which `consumed` bytes were read.
     pub(super) data: Vec<u8>,
     pub(super) taken: usize,
-    /// If nobody will read its data: how much was thrown away. That counts for the windows as if it waited.
+    /// If the data is being discarded: how many bytes were. They count against the windows as if they were buffered.
     pub(super) ignored: Option<usize>,
-    /// What came after the data, as lines of HTTP/1.
+    /// The trailers, as HTTP/1 header lines.
     pub(super) trailers: Vec<u8>,
-    /// Bytes of data that `Content-Length` lets one expect.
+    /// The remaining data bytes according to `Content-Length`.
     pub(super) expected: Option<u64>,
-    /// The other side has said all that it had to say.
+    /// The peer has sent `END_STREAM`.
     pub(super) heard: bool,
-    /// So have we.
+    /// We have sent `END_STREAM`.
     pub(super) said: bool,
-    /// It ended before that.
+    /// Why the stream was reset.
     pub(super) reset: Option<Reason>,
-    /// By the other side.
+    /// The peer has sent `RST_STREAM`.
     pub(super) left: bool,
-    /// The error code of its `RST_STREAM`, if it has [left](Self::left).
+    /// The error code of the peer's `RST_STREAM`.
     pub(super) reset_code: u32,
-    /// From this time on a client may give it up: see [`super::WAITED`].
+    /// From this time on, a client may cancel the stream without penalty: see [`super::WAITED`].
     pub(super) due: u64,
-    /// By us, because of fields that are wrong or too many, or of a frame that has ended the connection.
+    /// We reset it because of invalid or oversized headers, or one of its frames has ended the connection.
     pub(super) broken: bool,
-    /// So many bytes we may send. Settings can make it negative.
+    /// How many bytes we may send. `SETTINGS` can make it negative.
     pub(super) window: i64,
-    /// So many the other side may.
+    /// How many bytes the peer may send.
     pub(super) allowed: i64,
-    /// Taken, and not allowed again yet.
+    /// Bytes that were consumed but not yet granted again.
     pub(super) owed: u32,
-    /// What it is allowed beyond the first window.
+    /// The growth of the receive window beyond its initial size.
     pub(super) loan: Loan,
-    /// Bytes taken since the reader last caught up with the peer.
+    /// Bytes consumed since the reader last caught up with the peer.
     pub(super) taken_behind: u32,
     /// How many bytes of data it has sent.
     pub(super) sent: usize,
-    /// When it last sent data.
+    /// The connection's turn in which it last sent data.
     pub(super) turn: u32,
-    /// What was asked for: decides which responses have a body.
+    /// Determines which responses have a body.
     pub(super) asked: RequestKind,
 }
 
-/// What a request says about its response.
+/// The properties of a request that affect its response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RequestKind {
     pub(super) head_only: bool,
@@ -114,7 +114,7 @@ impl<W: Default> Stream<W> {
 }
 
 impl<W> Stream<W> {
-    /// Keeps a head that came until it is taken.
+    /// Queues a received head.
     pub(super) fn put_head(&mut self, head: Head, parsed: Parsed) {
         match &self.head {
             None => self.head = Some((head, parsed)),
@@ -122,23 +122,23 @@ impl<W> Stream<W> {
         }
     }
 
-    /// Takes the first head that came.
+    /// Takes the oldest queued head.
     pub(super) fn take_head(&mut self) -> Option<(Head, Parsed)> {
         std::mem::replace(&mut self.head, self.heads.pop_front())
     }
 
-    /// How many heads wait to be taken.
+    /// The number of queued heads.
     pub(super) fn heads(&self) -> usize {
         usize::from(self.head.is_some()) + self.heads.len()
     }
 
-    /// Keeps data that came until it is taken.
+    /// Buffers received data.
     pub(super) fn put_data(&mut self, data: &[u8]) {
         if let Some(ignored) = &mut self.ignored {
             *ignored += data.len();
             return;
         }
-        // Who reads slowly may leave something all the time. What was taken makes room, if that is worth moving the rest.
+        // A slow reader may never empty the buffer. Drop the consumed part once that is worth moving the rest.
         if self.taken >= self.unread().len() / 4 {
             self.data.drain(..std::mem::take(&mut self.taken));
         }
@@ -146,8 +146,8 @@ impl<W> Stream<W> {
         self.data.extend_from_slice(data);
     }
 
-    /// Adapts the window to the reader, and returns how many bytes to grant for those that are `owed`. The window
-    /// started at `initial`, and may grow by `room` more.
+    /// Adapts the window to the reader, and returns how many bytes to grant for the pending credit. The window started
+    /// at `initial`, and may grow by `limit` more.
     pub(super) fn adapt_window(&mut self, initial: u32, room: u32) -> u32 {
         let (owed, size) = (std::mem::take(&mut self.owed), initial + self.loan.size());
         self.taken_behind = self.taken_behind.saturating_add(owed);
@@ -170,7 +170,7 @@ impl<W> Stream<W> {
         granted
     }
 
-    /// What came and was not taken yet.
+    /// The buffered data.
     pub(super) fn unread(&self) -> &[u8] {
         &self.data[self.taken..]
     }

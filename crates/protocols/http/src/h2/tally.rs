@@ -1,4 +1,4 @@
-//! What a connection counts for statistics.
+//! The statistics counters of a connection.
 
 /// Frames, errors and streams, since they were last [taken](super::Connection::take_tally).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

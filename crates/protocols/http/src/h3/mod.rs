@@ -14,47 +14,45 @@ pub use request::{Reader, Request};
 use crate::Head;
 use crate::h2::{Reason, message};
 
-/// Why a stream or a connection ends (RFC 9114, section 8.1; RFC 9204, section 6).
+/// The error code of a stream or connection (RFC 9114, section 8.1; RFC 9204, section 6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Code {
-    /// Nothing is wrong.
     NoError = 0x100,
-    /// The other side does not keep to the protocol.
+    /// The peer violated the protocol.
     Protocol = 0x101,
-    /// We failed.
     Internal = 0x102,
-    /// Nobody takes a stream of this kind.
+    /// The peer opened a stream that is not accepted.
     StreamCreation = 0x103,
-    /// A stream was closed that must stay.
+    /// A control or QPACK stream was closed.
     ClosedCriticalStream = 0x104,
-    /// A frame where it must not be.
+    /// A frame is not allowed in this state or on this stream.
     FrameUnexpected = 0x105,
-    /// A frame of an impossible form or size.
+    /// A frame has an invalid layout or size.
     Frame = 0x106,
-    /// The other side makes more work than it is worth.
+    /// The peer causes excessive load.
     ExcessiveLoad = 0x107,
-    /// A number that was not given, or went down.
+    /// An ID was never assigned, or has decreased.
     Id = 0x108,
-    /// Settings that cannot be.
+    /// The `SETTINGS` frame is invalid.
     Settings = 0x109,
-    /// No settings at the beginning.
+    /// The control stream does not start with `SETTINGS`.
     MissingSettings = 0x10a,
-    /// Nothing was done with the request: it may be tried again.
+    /// The request was not processed, and may be retried.
     RequestRejected = 0x10b,
-    /// Nobody needs the request or its response any more.
+    /// The request or its response is no longer needed.
     RequestCancelled = 0x10c,
-    /// The request ended in the middle.
+    /// The stream ended before the request was complete.
     RequestIncomplete = 0x10d,
-    /// No message of HTTP.
+    /// The HTTP message is malformed.
     Message = 0x10e,
-    /// The connection of a `CONNECT` broke.
+    /// The connection of a `CONNECT` request failed.
     Connect = 0x10f,
-    /// Fields cannot be read.
+    /// A field section cannot be decoded.
     Decompression = 0x200,
-    /// The client wants to fill a table that we do not keep.
+    /// The client tries to fill a dynamic table, which we do not allow.
     EncoderStream = 0x201,
-    /// It speaks of a table that it does not keep for us.
+    /// The client acknowledges dynamic table entries that we never sent.
     DecoderStream = 0x202,
 }
 
@@ -72,16 +70,13 @@ impl From<Reason> for Code {
     }
 }
 
-/// What a failure ends.
+/// A stream error or a connection error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The stream.
     Stream(Code),
-    /// The connection.
     Connection(Code),
 }
 
-/// Types of frames (7.2).
 mod kind {
     pub(super) const DATA: u64 = 0;
     pub(super) const HEADERS: u64 = 1;
@@ -91,7 +86,7 @@ mod kind {
     pub(super) const GOAWAY: u64 = 7;
     pub(super) const MAX_PUSH_ID: u64 = 13;
 
-    /// Those of HTTP/2 that have no place here.
+    /// HTTP/2 frame types that are forbidden in HTTP/3.
     pub(super) fn is_reserved(kind: u64) -> bool {
         matches!(kind, 2 | 6 | 8 | 9)
     }
@@ -103,7 +98,7 @@ mod setting {
     pub(super) const ENABLE_CONNECT_PROTOCOL: u64 = 8;
 }
 
-/// Reads a number of one to eight bytes (RFC 9000, section 16). `None`: more bytes are needed.
+/// Decodes a variable-length integer (RFC 9000, section 16). Returns `None` if it is incomplete.
 fn number(input: &mut &[u8]) -> Option<u64> {
     let length = 1 << (input.first()? >> 6);
     let (bytes, rest) = input.split_at_checked(length)?;
@@ -121,7 +116,7 @@ fn write_number(value: u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes a frame whose length is known when it is written.
+/// Writes a frame, and fills in its length afterwards.
 fn frame(kind: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     write_number(kind, out);
     let start = out.len();
@@ -131,8 +126,8 @@ fn frame(kind: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     out[start..start + 4].copy_from_slice(&(0x8000_0000 | length).to_be_bytes());
 }
 
-/// Writes the beginning of our control stream. `head`: heads that are larger are refused; `connect`: other protocols
-/// may be asked for (RFC 9220).
+/// Writes the start of our control stream. `head` is the size limit of a head; `connect` enables extended `CONNECT`
+/// (RFC 9220).
 pub fn write_settings(head: usize, connect: bool, out: &mut Vec<u8>) {
     write_number(0, out);
     frame(kind::SETTINGS, out, |out| {
@@ -145,7 +140,7 @@ pub fn write_settings(head: usize, connect: bool, out: &mut Vec<u8>) {
     });
 }
 
-/// Asks for no more requests: streams from this one on are not served.
+/// Writes `GOAWAY`: streams from this ID on are not served.
 pub fn write_go_away(stream: u64, out: &mut Vec<u8>) {
     frame(kind::GOAWAY, out, |out| write_number(stream, out));
 }
@@ -158,13 +153,13 @@ pub fn write_response(head: &Head, out: &mut Vec<u8>) {
     });
 }
 
-/// Writes the beginning of data.
+/// Writes the header of a `DATA` frame.
 pub fn write_data(length: usize, out: &mut Vec<u8>) {
     write_number(kind::DATA, out);
     write_number(length as u64, out);
 }
 
-/// Writes trailers that stand there as lines of HTTP/1.
+/// Writes trailers that are given as HTTP/1 header lines.
 pub fn write_trailers(lines: &[u8], out: &mut Vec<u8>) {
     frame(kind::HEADERS, out, |out| {
         qpack::begin(out);

@@ -2,53 +2,49 @@
 
 use super::{Code, kind, number};
 
-/// Settings of a reasonable client are far shorter.
+/// The size limit of a control frame. Real clients' settings are far shorter.
 const MOST: u64 = 4096;
 
-/// Which of them the client has opened: it may open each once.
+/// The state that a client's unidirectional streams share. The client may open each type once.
 #[derive(Debug, Default)]
 pub struct Seen {
     control: bool,
     encoder: bool,
     decoder: bool,
-    /// It wants no more than what it has asked for.
+    /// The client has sent `GOAWAY`.
     pub leaving: bool,
-    /// Frames that have moved nothing.
+    /// The number of frames that made no progress.
     pub nuisance: u32,
 }
 
-/// What stands in a stream.
+/// The type of a unidirectional stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Use {
-    /// Settings, and the end.
+    /// Carries `SETTINGS` and `GOAWAY`.
     Control,
-    /// What fills our table of fields. There is none.
+    /// Would fill our dynamic table, which has size 0.
     Encoder,
-    /// What it has read of our fields.
+    /// Acknowledges our field sections.
     Decoder,
-    /// Something that we do not know.
     Unknown,
 }
 
-/// One of these streams.
+/// The parser of one unidirectional stream.
 #[derive(Debug, Default)]
 pub struct Peer {
     what: Option<Use>,
     part: Vec<u8>,
-    /// Bytes that are passed over.
+    /// The remaining bytes of an ignored frame.
     skipped: u64,
     greeted: bool,
-    /// In the middle of a number.
+    /// The parser is inside a multi-byte integer.
     inside: bool,
     /// The last `MAX_PUSH_ID`.
     pushes: u64,
 }
 
 impl Peer {
-    /// Takes what came.
-    ///
-    /// # Errors
-    /// Why the connection must end.
+    /// Processes received bytes. An error ends the connection.
     pub fn receive(&mut self, mut input: &[u8], seen: &mut Seen) -> Result<(), Code> {
         if self.what.is_none() {
             let whole = [&self.part[..], input].concat();
@@ -79,7 +75,7 @@ impl Peer {
         }
         match self.what {
             Some(Use::Control) => self.control(input, seen),
-            // Nothing but that the table has no room.
+            // The only valid instruction sets the table capacity to 0.
             Some(Use::Encoder) if input.iter().any(|byte| *byte != 0x20) => {
                 Err(Code::EncoderStream)
             }
@@ -88,15 +84,15 @@ impl Peer {
         }
     }
 
-    /// Nobody reads it.
+    /// Whether the stream has an unknown type, and is ignored.
     pub fn is_unknown(&self) -> bool {
         self.what == Some(Use::Unknown)
     }
 
-    /// The client has closed it.
+    /// Handles the end of the stream.
     ///
     /// # Errors
-    /// It must not.
+    /// Control and QPACK streams must stay open.
     pub fn end(&self) -> Result<(), Code> {
         match self.what {
             Some(Use::Unknown) | None => Ok(()),
@@ -104,7 +100,7 @@ impl Peer {
         }
     }
 
-    /// Only streams that were given up can be told: our fields need no table.
+    /// Only stream cancellations are valid, because our field sections use no dynamic table.
     fn decoder(&mut self, input: &[u8]) -> Result<(), Code> {
         for &byte in input {
             self.inside = match (self.inside, byte) {
@@ -162,7 +158,7 @@ impl Peer {
             match kind {
                 kind::GOAWAY => seen.leaving = true,
                 kind::MAX_PUSH_ID if value >= self.pushes => self.pushes = value,
-                // Nothing was pushed, and the number may only grow.
+                // We never push, and `MAX_PUSH_ID` must not decrease.
                 _ => return Err(Code::Id),
             }
         }
@@ -176,7 +172,7 @@ fn settings(mut payload: &[u8]) -> Result<(), Code> {
     while !payload.is_empty() {
         let name = number(&mut payload).ok_or(Code::Frame)?;
         number(&mut payload).ok_or(Code::Frame)?;
-        // Some are left from HTTP/2.
+        // These identifiers are reserved from HTTP/2.
         if matches!(name, 2..=5) || names.contains(&name) {
             return Err(Code::Settings);
         }
@@ -189,7 +185,7 @@ fn settings(mut payload: &[u8]) -> Result<(), Code> {
 mod tests {
     use super::*;
 
-    /// Each at once, and byte by byte.
+    /// Parses the input at once and byte by byte, and checks that both agree.
     fn after(input: &[u8]) -> Result<Seen, Code> {
         let (mut seen, mut peer) = (Seen::default(), Peer::default());
         let whole = peer.receive(input, &mut seen).map(|()| seen);

@@ -3,7 +3,7 @@
 
 use crate::h2::hpack::{Broken, Fields, end_name, integer, string, write_integer};
 
-/// The fields that both sides know (appendix A).
+/// The static table (appendix A).
 const KNOWN: [(&str, &str); 99] = [
     (":authority", ""),
     (":path", "/"),
@@ -106,7 +106,7 @@ const KNOWN: [(&str, &str); 99] = [
     ("x-frame-options", "sameorigin"),
 ];
 
-/// For each length of a name, the indexes into [`KNOWN`] as a bit set.
+/// For each length of a name, the indexes into [`STATIC_TABLE`] as a bit set.
 const BY_LENGTH: [u128; 33] = {
     let (mut sets, mut index) = ([0; 33], 0);
     while index < KNOWN.len() {
@@ -127,12 +127,12 @@ fn entries(name: &[u8]) -> impl Iterator<Item = (usize, (&'static str, &'static 
     candidates.filter(move |(_, known)| known.0.as_bytes() == name)
 }
 
-/// Writes what stands before all fields: they need no table.
+/// Writes the prefix of a field section that uses no dynamic table.
 pub(super) fn begin(out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 0]);
 }
 
-/// Writes one field.
+/// Writes one header.
 pub(super) fn write(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     let mut same = entries(name).peekable();
     match same.peek().map(|(number, _)| *number) {
@@ -151,13 +151,10 @@ pub(super) fn write(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(value);
 }
 
-/// Reads all fields of a head.
-///
-/// # Errors
-/// They are broken, or use a table that we do not keep.
+/// Decodes a field section. Fails if it is invalid or refers to the dynamic table.
 pub(super) fn read(block: &[u8], out: &mut Fields) -> Result<(), Broken> {
     let mut input = block;
-    // Where no entry of the table is needed its base may be anything but negative (4.5.1.2).
+    // Without dynamic table references, the base may be any non-negative value (4.5.1.2).
     if integer(&mut input, 8)? != 0 || matches!(input.first(), Some(0x80..)) {
         return Err(Broken);
     }
@@ -231,7 +228,7 @@ mod tests {
         // B.1
         let path = [&[0, 0, 0x51, 0x0b][..], b"/index.html"].concat();
         assert_eq!(lines(&path).unwrap(), ":path=/index.html");
-        // `a` in Huffman's code, as name and as value.
+        // `a`, Huffman-coded, as name and as value.
         assert_eq!(lines(&[0, 0, 0x29, 0x1f, 0x81, 0x1f]).unwrap(), "a=a");
     }
 
@@ -245,11 +242,11 @@ mod tests {
     #[test]
     fn a_table_is_refused() {
         for block in [
-            &[2, 0, 0x80][..], // an entry of it
+            &[2, 0, 0x80][..], // a dynamic table entry
             &[0, 0, 0x80],
             &[0, 0, 0x10],
             &[0, 0, 0x40, 0],
-            &[0, 0, 0xff, 36], // no such number
+            &[0, 0, 0xff, 36], // an index out of range
             &[0, 0, 0x51, 5, b'/'],
             &[0],
         ] {

@@ -6,30 +6,30 @@ use crate::h2::hpack::Fields;
 use crate::h2::message::{self, Flaw};
 use crate::{Head, Version};
 
-/// What the requests of a connection are read with.
+/// The decoding state that the requests of a connection share.
 #[derive(Debug, Default)]
 pub struct Reader {
     limits: Limits,
-    /// Frames that have moved nothing.
+    /// The number of frames that made no progress.
     pub nuisance: u32,
     fields: Fields,
 }
 
-/// A frame of which more is to come.
+/// The frame that is being received.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Frame {
-    /// None: the next one begins.
+    /// Between frames.
     #[default]
     Next,
-    /// So many bytes of data.
+    /// `DATA`, with this many bytes remaining.
     Data(u64),
-    /// So many bytes that nobody reads.
+    /// An ignored frame, with this many bytes remaining.
     Skipped(u64),
-    /// Fields of this length.
+    /// `HEADERS` of this length.
     Fields(usize),
 }
 
-/// How far a request has come.
+/// The part of the request that is being received.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Phase {
     #[default]
@@ -38,29 +38,26 @@ enum Phase {
     Trailers,
 }
 
-/// A request while it comes.
+/// The parser of one request stream.
 #[derive(Debug, Default)]
 pub struct Request {
-    /// The beginning of a frame.
+    /// The start of an incomplete frame.
     part: Vec<u8>,
     frame: Frame,
     phase: Phase,
-    /// Fields of the head, until it is known whether anything follows them. `Some(None)`: there are too many.
+    /// The encoded head, until it is known whether a body follows. `Some(None)`: it is too large.
     block: Option<Option<Vec<u8>>>,
     head: Option<(Head, Parsed)>,
     data: Vec<u8>,
     taken: usize,
-    /// Bytes of data that `Content-Length` lets one expect.
+    /// The remaining data bytes according to `Content-Length`.
     expected: Option<u64>,
     trailers: Vec<u8>,
     ended: bool,
 }
 
 impl Request {
-    /// Takes what came.
-    ///
-    /// # Errors
-    /// The client does not keep to the protocol.
+    /// Processes received bytes. Fails if the client violates the protocol.
     pub fn receive(&mut self, mut input: &[u8], reader: &mut Reader) -> Result<(), Failure> {
         while !input.is_empty() {
             match self.frame {
@@ -91,13 +88,13 @@ impl Request {
         Ok(())
     }
 
-    /// The next frame, or nothing if this one is over.
+    /// Sets the current frame, or moves on to the next if nothing of it remains.
     fn go_on(&mut self, frame: Frame) {
         let over = matches!(frame, Frame::Data(0) | Frame::Skipped(0) | Frame::Fields(0));
         self.frame = if over { Frame::Next } else { frame };
     }
 
-    /// Reads the beginning of a frame; returns what follows it.
+    /// Parses a frame header, and returns the rest of the input.
     fn next<'a>(&mut self, input: &'a [u8], reader: &mut Reader) -> Result<&'a [u8], Failure> {
         let before = self.part.len();
         // Type and length have 16 bytes at most.
@@ -113,7 +110,7 @@ impl Request {
             (kind::DATA, Phase::Data) => {
                 self.settle(reader)?;
                 reader.nuisance += u32::from(length == 0);
-                // What comes is what was announced.
+                // The data must not exceed `Content-Length`.
                 if let Some(expected) = &mut self.expected {
                     let left = expected.checked_sub(length);
                     *expected = left.ok_or(Failure::Stream(Code::Message))?;
@@ -122,7 +119,7 @@ impl Request {
             }
             (kind::HEADERS, Phase::Head | Phase::Data) => {
                 self.settle(reader)?;
-                // Fields are hardly ever longer than what they mean.
+                // An encoded head is rarely larger than the decoded one.
                 if length > 2 * reader.limits.head as u64 + 1024 {
                     if self.phase == Phase::Data {
                         return Err(Failure::Stream(Code::ExcessiveLoad));
@@ -145,7 +142,7 @@ impl Request {
                 _,
             ) => return unexpected,
             (kind, _) if kind::is_reserved(kind) => return unexpected,
-            // What is unknown is passed over (9).
+            // Unknown frame types are ignored (9).
             _ => {
                 reader.nuisance += 1;
                 Frame::Skipped(length)
@@ -170,10 +167,7 @@ impl Request {
         }
     }
 
-    /// Reads the head, if it is there: nothing else is for now.
-    ///
-    /// # Errors
-    /// It is none.
+    /// Decodes the pending head, if any. Call it when no more input is available for now.
     pub fn settle(&mut self, reader: &mut Reader) -> Result<(), Failure> {
         let Some(block) = self.block.take() else { return Ok(()) };
         let mut head = Head::spare();
@@ -188,7 +182,7 @@ impl Request {
         let parsed = match read {
             Ok(parsed) if !overflow => parsed,
             Err(Flaw::Broken) if !overflow => return Err(Failure::Stream(Code::Message)),
-            // Without a method: it is refused.
+            // A head without a method makes the handler reject the request.
             _ => {
                 head.clear();
                 Parsed::default()
@@ -201,10 +195,7 @@ impl Request {
         Ok(())
     }
 
-    /// The client has said everything.
-    ///
-    /// # Errors
-    /// Something is missing.
+    /// Handles the end of the stream. Fails if the request is incomplete.
     pub fn end(&mut self, reader: &mut Reader) -> Result<(), Failure> {
         self.ended = true;
         if self.frame != Frame::Next || !self.part.is_empty() {
@@ -220,22 +211,22 @@ impl Request {
         }
     }
 
-    /// The head came, and was not taken yet.
+    /// Whether a head is ready to be taken.
     pub fn has_head(&self) -> bool {
         self.head.is_some()
     }
 
-    /// Takes the head. One without a method is to be refused.
+    /// Takes the head. A request without a method must be rejected.
     pub fn take_head(&mut self) -> Option<(Head, Parsed)> {
         self.head.take()
     }
 
-    /// How many bytes of data came and were not taken yet.
+    /// The number of buffered data bytes.
     pub fn unread(&self) -> usize {
         self.data.len() - self.taken
     }
 
-    /// Takes data that came; returns how much.
+    /// Reads buffered data, and returns the number of bytes.
     pub fn read(&mut self, room: &mut [u8]) -> usize {
         let data = &self.data[self.taken..];
         let length = data.len().min(room.len());
@@ -248,19 +239,18 @@ impl Request {
         length
     }
 
-    /// Everything came.
     pub fn has_ended(&self) -> bool {
         self.ended
     }
 
-    /// What came after the data, as lines of HTTP/1.
+    /// Takes the trailers, as HTTP/1 header lines.
     pub fn take_trailers(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.trailers)
     }
 }
 
 impl Reader {
-    /// Heads that are larger than `limits` are refused.
+    /// Heads that exceed `limits` are rejected.
     pub fn new(limits: Limits) -> Self {
         Self { limits, ..Self::default() }
     }
@@ -272,7 +262,7 @@ impl Reader {
     }
 }
 
-/// The first bytes, and those after them.
+/// Splits the input after at most `at` bytes.
 fn split(input: &[u8], at: u64) -> (&[u8], &[u8]) {
     input.split_at(at.min(input.len() as u64) as usize)
 }
@@ -295,7 +285,7 @@ mod tests {
     const START: [(&str, &str); 4] =
         [(":method", "POST"), (":scheme", "https"), (":path", "/a"), (":authority", "a.example")];
 
-    /// The same whether it comes at once or byte by byte.
+    /// Parses the input at once and byte by byte, and checks that both agree.
     fn after(input: &[u8]) -> Result<(Request, Reader), Failure> {
         let mut results = [input.len(), 1].map(|piece| {
             let (mut request, mut reader) = (Request::default(), Reader::default());

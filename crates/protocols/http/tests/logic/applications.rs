@@ -35,7 +35,7 @@ fn all_seeds_in_all_portions() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
-    /// One after the other on a connection, with some bytes changed.
+    /// Concatenates seeds on one connection, and mutates some bytes.
     #[test]
     fn seeds_that_were_changed(
         which in prop::collection::vec(0..1000_usize, 1..4),
@@ -53,7 +53,7 @@ proptest! {
     }
 }
 
-/// A record: its type, its request, its content.
+/// Encodes a record.
 fn record(kind: u8, request: u8, content: &[u8]) -> Vec<u8> {
     let head = [1, kind, 0, request, 0, content.len() as u8, 0, 0];
     [&head, content].concat()

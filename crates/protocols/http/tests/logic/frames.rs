@@ -20,7 +20,7 @@ use crate::portions;
 
 type Target = (&'static str, fn(&[u8]));
 
-/// What stands in `fuzz/seeds`, and who reads it.
+/// The folder in `fuzz/seeds` and the function of each fuzz target.
 const TARGETS: [Target; 3] =
     [("http2", http2::run), ("http2_server", http2_server::run), ("http3", http3::run)];
 
@@ -47,7 +47,7 @@ fn all_seeds_in_all_portions() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
-    /// One after the other on a connection or stream, with some bytes changed.
+    /// Concatenates seeds on one connection or stream, and mutates some bytes.
     #[test]
     fn seeds_that_were_changed(
         which in prop::collection::vec(0..1000_usize, 1..4),

@@ -38,7 +38,7 @@ fn block(fields: &[Field<'_>]) -> Vec<u8> {
     fields.iter().flat_map(|(name, value)| [vec![0], text(name), text(value)].concat()).collect()
 }
 
-/// Frames as they are read: kind, flags, stream, payload.
+/// Parses frames into type, flags, stream ID and payload.
 fn frames(mut output: &[u8]) -> Vec<(u8, u8, u32, Vec<u8>)> {
     let mut all = Vec::new();
     while let [a, b, c, kind, flags, s @ ..] = output
@@ -52,7 +52,7 @@ fn frames(mut output: &[u8]) -> Vec<(u8, u8, u32, Vec<u8>)> {
     all
 }
 
-/// What a server makes of a client.
+/// A server connection that the test drives as its client.
 struct Server(Connection<()>);
 
 impl Server {
@@ -63,7 +63,7 @@ impl Server {
         server
     }
 
-    /// Sends something; returns what comes back.
+    /// Passes input to the server, and returns the frames that it sends.
     fn says(&mut self, input: &[u8]) -> Vec<(u8, u8, u32, Vec<u8>)> {
         assert_eq!(self.0.receive(input), input.len());
         self.hears()
@@ -87,7 +87,7 @@ impl Server {
     #[track_caller]
     fn ends_with(mut self, input: &[u8], reason: Reason) {
         let (mut taken, mut last) = (0, None);
-        // Who floods reads the answers too, or it would not be heard.
+        // Drain the output, or the server would stop reading.
         while taken < input.len() {
             taken += self.0.receive(&input[taken..]);
             last = self.hears().pop().or(last);
@@ -98,12 +98,12 @@ impl Server {
     }
 }
 
-/// Why a stream was reset, if one was.
+/// The error code of the first `RST_STREAM`, if any.
 fn reset(heard: &[(u8, u8, u32, Vec<u8>)]) -> Option<u8> {
     heard.iter().find(|frame| frame.0 == RST_STREAM).map(|frame| frame.3[3])
 }
 
-/// A request as a server of HTTP/1 gets it.
+/// A request as it is forwarded to an HTTP/1 server.
 fn passed(fields: &[Field<'_>], flags: u8) -> (String, Framing) {
     let mut server = Server::new();
     assert_eq!(server.asks(1, flags, fields), []);
@@ -150,7 +150,7 @@ fn cookies_count_as_the_one_field_that_they_become() {
             Server(Connection::new(Role::Server, Settings { head, ..Settings::default() }));
         server.says(&[&PREFACE[..], &frame(SETTINGS, 0, 0, b"")].concat());
         server.says(&frame(HEADERS, END_STREAM, 1, &block(&GET)));
-        // The name is number 32 of the static table.
+        // The name is index 32 of the static table.
         let field = [&[15, 17, 97][..], cookie.as_bytes()].concat();
         server.says(&frame(CONTINUATION, END_HEADERS, 1, &field.repeat(count)));
         assert_eq!(server.0.accept(), Some(1));
@@ -223,7 +223,7 @@ fn what_another_parser_could_read_in_another_way_is_reset() {
         assert_eq!(reset(&server.asks(1, WHOLE, &fields)), Some(1), "{fields:?}");
         assert_eq!(server.0.accept(), None);
     }
-    // These get an answer: 400.
+    // These get a 400 response.
     let method = |method| [&without(":method")[..], &[(":method", method)]].concat();
     let authority = |host| [&without(":authority")[..], &[(":authority", host)]].concat();
     let scheme = [&without(":scheme")[..], &[(":scheme", "http://x/?")]].concat();
@@ -261,7 +261,7 @@ fn data_is_as_long_as_its_head_says() {
 fn a_body_comes_with_its_trailers_and_makes_room_for_more() {
     let mut server = Server::new();
     server.asks(1, END_HEADERS, &POST);
-    // Padding: its length, the data, and as much padding.
+    // A padded frame: the pad length, the data, and the padding.
     server.says(&frame(DATA, 8, 1, b"\x02abc\0\0"));
     let mut room = [0; 2];
     assert_eq!(server.0.read(1, &mut room), Read::Data(2));
@@ -335,13 +335,13 @@ fn a_stream_in_place_of_one_that_was_given_up_waits_for_its_end() {
         server.asks(id, WHOLE, &GET);
         assert_eq!(server.0.accept(), Some(id));
     }
-    // Each counts until nobody works for it any more, whatever the client says of it.
+    // A reset stream counts until its handler releases it.
     for id in (1..200).step_by(2) {
         server.says(&frame(RST_STREAM, 0, id, &[0, 0, 0, 8]));
         assert_eq!(server.asks(id + 200, WHOLE, &GET), []);
         assert_eq!(server.0.accept(), None);
     }
-    // No more than as many again are kept. One that was never served makes room at once.
+    // At most twice the limit is kept. Resetting a stream that was never accepted frees its slot at once.
     server.says(&frame(RST_STREAM, 0, 201, &[0, 0, 0, 8]));
     assert_eq!(server.asks(401, WHOLE, &GET), []);
     assert_eq!(reset(&server.asks(403, WHOLE, &GET)), Some(Reason::RefusedStream as u8));
@@ -353,7 +353,7 @@ fn a_stream_in_place_of_one_that_was_given_up_waits_for_its_end() {
 fn streams_that_both_sides_have_ended_make_room_for_as_many() {
     let mut server = Server::new();
     let answer = Head::response(405, b"", http::Version::Http11);
-    // They are answered early, and nobody has taken their bodies yet.
+    // Each gets an early response, and its body is never read.
     for id in (1..400).step_by(2) {
         assert_eq!(reset(&server.asks(id, END_HEADERS, &POST)), None, "stream {id}");
         assert_eq!(server.0.accept(), Some(id));
@@ -409,7 +409,7 @@ fn who_floods_is_sent_away() {
     let mut server = Server::new();
     server.asks(1, END_HEADERS, &POST);
     server.ends_with(&flood(frame(DATA, 0, 1, b"")), calm);
-    // Opened and reset at once, again and again.
+    // Rapid reset: streams are opened and reset at once.
     let mut server = Server::new();
     for stream in (1..2002).step_by(2) {
         server.0.receive(&frame(HEADERS, WHOLE, stream, &block(&GET)));
@@ -425,7 +425,7 @@ fn who_floods_is_sent_away() {
         server.0.release(stream);
     }
     server.ends_with(&frame(PING, 1, 0, &[0; 8]), calm);
-    // Another window for all streams, again and again in one frame.
+    // One frame changes the initial window repeatedly.
     let windows = [0, 4, 0, 0, 0, 0, 0, 4, 0, 0, 0, 1].repeat(1000);
     Server::new().ends_with(&frame(SETTINGS, 0, 0, &windows), calm);
     // A head that never ends.
@@ -434,7 +434,8 @@ fn who_floods_is_sent_away() {
     Server::new().ends_with(&endless, calm);
 }
 
-/// Whether a client may stay that gives up 2,000 uploads of one moment, each after so many milliseconds and a head with this status.
+/// Whether the connection survives 2,000 simultaneous uploads, each cancelled `after` milliseconds and a head with this
+/// status.
 fn may_give_up(after: u64, status: u16) -> bool {
     let mut server = Server::new();
     for id in (1..4000).step_by(2) {
@@ -453,7 +454,7 @@ fn may_give_up(after: u64, status: u16) -> bool {
 fn what_was_waited_for_or_answered_may_be_given_up() {
     assert!(may_give_up(WAITED, 100) && may_give_up(0, 413));
     assert!(!may_give_up(WAITED - 1, 100));
-    // But only once.
+    // Only the first reset of a stream is free.
     let mut server = Server::new();
     server.asks(1, WHOLE, &GET);
     server.0.set_time(WAITED);
@@ -488,7 +489,7 @@ fn no_frames_pile_up_answers_behind_a_download() {
                 if kind == HEADERS { (WHOLE, id) } else { (0, (kind == DATA).into()) };
             server.calm_down();
             server.receive(&frame(kind, flags, id, &payload));
-            // Short answers as long as they have room, then empty ones.
+            // Send short responses while they fit, then empty ones.
             while let Some(id) = server.accept() {
                 let room = server.room_for(id, 100).unwrap_or(0);
                 server.send(id, &vec![0; room.min(100)], true);
@@ -509,7 +510,7 @@ fn large_answers_take_turns() {
     input.extend(ids.iter().flat_map(|id| frame(HEADERS, WHOLE, *id, &block(&GET))));
     assert_eq!(server.receive(&input), input.len());
     ids.iter().for_each(|id| *server.user(*id).unwrap() = *id);
-    // Each of them sends as much as it can, and goes on when it is told to.
+    // Each stream sends as much as it can, and continues when it is notified.
     let (mut sent, mut ready) = ([0; 3], ids.to_vec());
     for _ in 0..9 {
         for id in std::mem::take(&mut ready) {
@@ -532,7 +533,7 @@ fn short_answers_need_not_wait_for_their_turn() {
     for id in (1..40).step_by(2) {
         server.asks(id, WHOLE, &GET);
     }
-    // The first one is a long answer in short pieces.
+    // The first stream sends a long response in short pieces.
     for (ids, waiting) in [(1..2, 60_000..80_000), (3..40, 120_000..140_000)] {
         for id in ids.step_by(2) {
             while let Some(1..) = server.0.room_for(id, 1000) {
@@ -556,13 +557,13 @@ fn what_was_sent_takes_no_room() {
     server.says(&frame(WINDOW_UPDATE, 0, 0, &[0x70, 0, 0, 0]));
     server.asks(1, WHOLE, &GET);
     for _ in 0..100 {
-        // The client never takes all that is there.
+        // The client never reads the whole output.
         while let Some(room @ 1..) = server.0.room(1) {
             server.0.send(1, &vec![0; room], false);
         }
         server.0.sent(server.0.output().len() - 10_000);
     }
-    // All that it holds is told here, three characters for each byte.
+    // The `Debug` output shows every buffered byte as three characters.
     assert!(format!("{:?}", server.0).len() < 1_000_000);
 }
 
@@ -573,7 +574,7 @@ fn what_was_taken_takes_no_room() {
     server.says(&frame(DATA, 0, 1, b"ahead"));
     let mut room = [0; 10_000];
     for piece in 0..100 {
-        // The server never takes all that is there.
+        // The handler never reads all buffered data.
         assert_eq!(reset(&server.says(&frame(DATA, 0, 1, &[piece; 10_000]))), None);
         assert_eq!(server.0.read(1, &mut room), Read::Data(10_000));
         assert_eq!(room[5..], [piece; 9_995]);

@@ -1,6 +1,6 @@
 //! The parsers and state machines of HTTP and FastCGI.
 
-// The name that the shared fuzz targets use.
+// The shared fuzz targets import this crate as `http`.
 extern crate standfast_http as http;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]

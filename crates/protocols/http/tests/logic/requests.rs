@@ -58,7 +58,7 @@ fn start_lines() {
         "GET /a\0b HTTP/1.1",
         "GET /a\rb HTTP/1.1",
         "GET /é HTTP/1.1",
-        // HAProxy lets these pass.
+        // HAProxy accepts this one.
         "GET /a\x7fb HTTP/1.1",
     ] {
         assert_eq!(refused(&format!("{line}\r\nHost: a\r\n\r\n")).status, 400);
@@ -73,7 +73,7 @@ fn a_fragment_is_refused() {
     assert!(parse("GET /a#b HTTP/1.1\r\n\r\n", true).is_ok());
 }
 
-/// CVE-2023-25725: an empty name ended the list of fields, and those after it vanished.
+/// CVE-2023-25725: an empty name ended the header list, and later headers were lost.
 #[test]
 fn names_of_fields() {
     for field in [
@@ -91,7 +91,7 @@ fn names_of_fields() {
         refused(&format!("POST / HTTP/1.1\r\n{field}\r\nContent-Length: 3\r\n\r\nabc"));
     }
     assert!(parse("GET / HTTP/1.1\r\nX-Old : 1\r\n\r\n", true).unwrap().1.contains("x-old: 1\r\n"));
-    // HAProxy passes a name with a space when it is lenient, and servers find chunks after it.
+    // In lenient mode HAProxy forwards a name with a trailing space, and servers then expect chunks.
     for field in [": x", "Transfer-Encoding : chunked", "Transfer-Encoding\t: chunked"] {
         assert!(parse(&format!("POST / HTTP/1.1\r\n{field}\r\n\r\n"), true).is_err());
     }
@@ -103,7 +103,7 @@ fn names_of_fields() {
         assert_eq!((parsed.framing, &*out), (Framing::None, "POST / HTTP/1.1\r\n\r\n"));
     }
     assert!(parse("POST / HTTP/1.1\r\nX@: a\r\n\r\n", true).is_ok());
-    // CVE-2021-40346: the length of a name ran over into that of its value.
+    // CVE-2021-40346: the length of a name overflowed into that of its value.
     let long = |length: usize| format!("GET / HTTP/1.1\r\n{}: 5\r\n\r\n", "a".repeat(length));
     assert!(parse(&long(255), false).is_ok());
     refused(&long(256));
@@ -126,7 +126,7 @@ fn values_of_fields() {
             &format!("GET / HTTP/1.1\r\n{becomes}\r\n\r\n"),
         );
     }
-    // HAProxy lets a NUL pass.
+    // HAProxy accepts a NUL.
     for field in ["X: a\rb", "X: a\r", "X: a long value with\0 in it"] {
         refused(&format!("GET / HTTP/1.1\r\n{field}\r\n\r\n"));
     }
@@ -156,7 +156,7 @@ fn content_length() {
         let parsed = passes(&input, &format!("POST / HTTP/1.1\r\n{becomes}\r\n\r\n"));
         assert_eq!((parsed.framing, parsed.keep_alive), (Framing::Length(length), true));
     }
-    // CVE-2023-40225: an empty one went on as it was.
+    // CVE-2023-40225: an empty value was forwarded unchanged.
     for value in [
         "",
         ",",
@@ -171,7 +171,7 @@ fn content_length() {
         "3 3",
         "3.0",
         "9223372036854775808",
-        // HAProxy lets these pass.
+        // HAProxy accepts these.
         "18446744073709551615",
         "18446744073709551619",
     ] {
@@ -265,7 +265,7 @@ fn hosts() {
         ("GET 1http://a/x", "a"),
         ("GET a:80", "a"),
         ("GET ?a", "a"),
-        // HAProxy lets this one pass, with an empty path.
+        // HAProxy accepts this one, with an empty path.
         ("GET a", "a"),
         ("GET /", "a\r\nHost: b"),
         ("CONNECT a", "a"),
@@ -326,7 +326,7 @@ fn connections() {
     assert!(!parsed.upgrade);
 }
 
-/// HAProxy 2.6.12 takes `Upgrade` from all of them, 3.2 from none.
+/// HAProxy 2.6.12 removes `Upgrade` from all of these, and 3.2 from none.
 #[test]
 fn only_a_body_that_holds_no_request_keeps_its_upgrade() {
     let request = |fields: &str, body: &str| {
@@ -357,7 +357,7 @@ fn only_a_body_that_holds_no_request_keeps_its_upgrade() {
     }
 }
 
-/// Another field, or none, was taken for it once fields before it had been removed.
+/// Removing earlier headers must not make the check use a stale index for `Host`.
 #[test]
 fn host_is_found_after_fields_have_gone() {
     let both = "Content-Length: 3\r\nTransfer-Encoding: chunked\r\n";
@@ -373,8 +373,7 @@ fn host_is_found_after_fields_have_gone() {
     }
 }
 
-/// Only space and tab may stand around a value: who takes more away sees another number than the next
-/// parser.
+/// Only spaces and tabs may surround a value. Trimming more would give a different number than the next parser sees.
 #[test]
 fn a_form_feed_is_no_space() {
     for field in [
@@ -408,7 +407,7 @@ fn limits() {
     assert!(parse(&"\r\n".repeat(40)).is_err());
 }
 
-/// What the fuzz target `fields` does.
+/// Runs the fuzz target `fields` over its seeds.
 #[test]
 fn rules_may_change_any_field() {
     over_seeds::over_seeds("fields", 300, fields::run);

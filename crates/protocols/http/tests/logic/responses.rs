@@ -95,7 +95,7 @@ fn status_lines() {
     }
 }
 
-/// The data of a body in chunks, what goes on, and what is left of the input.
+/// Parses a chunked body. Returns its data, the forwarded bytes, and the length of the remaining input.
 fn chunks(input: &[u8]) -> Result<(Vec<u8>, Vec<u8>, usize), Malformed> {
     let mut body = Body::new(Framing::Chunked);
     let (mut data, mut sent, mut at) = (Vec::new(), Vec::new(), 0);
@@ -126,8 +126,7 @@ fn chunks_go_on_without_doubt() {
     }
 }
 
-/// Sizes that overflow a number, and lines without end, are the class that HAProxy and others had to
-/// mend several times.
+/// HAProxy and others have repeatedly had to fix overflowing sizes and endless lines.
 #[test]
 fn broken_chunks_are_refused() {
     for line in [

@@ -52,7 +52,7 @@ const FIELDS: [&str; 9] = [
     "X:\r\n",
     "X: y\r\n z\n\t\r\n",
 ];
-/// Most of them must be refused, and none may end up at another border than the one that we see.
+/// Most of these must be rejected, and none may give the next parser a different message boundary.
 const ODD_FIELDS: [&str; 20] = [
     "Host: b\r\n",
     "Content-Length: 3\r\n",
@@ -101,7 +101,7 @@ fn one_of(texts: &'static [&'static str]) -> impl Strategy<Value = String> {
     prop::sample::select(texts).prop_map(str::to_owned)
 }
 
-/// A field that says where the body ends, and a body that mostly does.
+/// A framing header, and a body that usually matches it.
 fn framed() -> impl Strategy<Value = (String, String)> {
     let chunks = (prop::collection::vec(one_of(&CHUNKS), 0..4), one_of(&LAST_CHUNKS));
     prop_oneof![

@@ -5,7 +5,7 @@ use crate::Unusable;
 
 impl Translator<'_> {
     pub(super) fn class(&mut self) -> Result<(), Unusable> {
-        // The beginning and the end of a word, as BSD writes them.
+        // BSD's syntax for the start and the end of a word.
         if let ['[', '[', ':', side @ ('<' | '>'), ':', ']', ']', rest @ ..] = self.rest {
             let word = if self.options.ucp { r"\w" } else { "[0-9A-Za-z_]" };
             let (before, behind) = if *side == '<' { ('!', '=') } else { ('=', '!') };
@@ -54,7 +54,7 @@ impl Translator<'_> {
                 }
                 [' ' | '\t', rest @ ..] if self.options.extended_more => self.rest = rest,
                 ['-', rest @ ..] => {
-                    // A range, or itself at either end.
+                    // A range, or a literal hyphen at either end.
                     if first || rest.first() == Some(&']') {
                         self.literal('-');
                     } else {
@@ -71,7 +71,7 @@ impl Translator<'_> {
         }
     }
 
-    /// `[:alpha:]`, `[:^alpha:]`: the name has so many characters.
+    /// `[:alpha:]` or `[:^alpha:]`, whose name has `length` characters.
     fn posix(&mut self, length: usize) -> Result<(), Unusable> {
         let name: String = self.rest[2..2 + length].iter().collect();
         let plain = name.trim_start_matches('^');
@@ -101,7 +101,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// `\p{Lu}`, `\pL`, `\P{^L}`. Without `utf` bytes are the characters of Latin-1, as for PCRE2.
+    /// `\p{Lu}`, `\pL` or `\P{^L}`. Without `utf`, bytes are Latin-1 characters, as in PCRE2.
     pub(super) fn property(&mut self, negated: bool, in_class: bool) -> Result<(), Unusable> {
         let unknown = |name: &str| Unusable::Syntax(format!("unknown property \\p{{{name}}}"));
         let (name, rest): (String, _) = match self.rest {
@@ -121,7 +121,7 @@ impl Translator<'_> {
             known.is_match(char::from(*byte).encode_utf8(&mut [0; 4])).unwrap_or(false) != negated
         };
         let members: Vec<u8> = (0..=u8::MAX).filter(is_member).collect();
-        // `\p{Lu}` means capitals also where case does not count.
+        // `\p{Lu}` matches only upper case, even with `caseless`.
         let has_case = |byte: &u8| byte.is_ascii_alphabetic() && !members.contains(&(byte ^ 0x20));
         let is_exact = self.options.caseless && members.iter().any(has_case);
         if is_exact && in_class {
@@ -137,7 +137,7 @@ impl Translator<'_> {
         Ok(())
     }
 
-    /// Characters of a kind, or all others.
+    /// Writes a set of characters, or its complement.
     pub(super) fn set(&mut self, members: &str, negated: bool, in_class: bool) {
         let text = match (in_class, negated) {
             (true, false) => members.to_owned(),

@@ -1,4 +1,4 @@
-//! What the fuzz target `packet` does, over its seeds and over every prefix of them.
+//! Runs the fuzz target `packet` over its seeds and all their prefixes.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +16,7 @@ fn seeds_pass() {
         for len in 0..=bytes.len() {
             packet::run(&bytes[..len]);
         }
-        // Every byte takes a few other values; lengths and types are among them.
+        // Set each byte to several other values, including typical lengths and types.
         for at in 0..bytes.len() {
             for value in [0x00, 0x01, 0x45, 0x7f, 0x80, 0xff] {
                 let mut changed = bytes.clone();

@@ -1,4 +1,4 @@
-//! Corners of the single formats: limits, unknown code points, what is refused and why, how it reads.
+//! Edge cases of each format: limits, unknown code points, errors, and printed output.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -130,7 +130,7 @@ fn what_fits_into_an_mtu_fits() {
             }
         }
     }
-    // As many as Keepalived counts.
+    // The same counts as Keepalived.
     assert_eq!(Addresses::capacity(Family::V6, 3, 1500, 0), 89);
     assert_eq!(Addresses::capacity(Family::V4, 2, 576, 0), 131);
 }
@@ -145,7 +145,7 @@ fn the_receiver_learns_which_checksum_a_peer_makes() {
         let bytes = emitted(&advert(v3()), form);
         assert_eq!(form_of(&bytes, PEER), Some(form));
     }
-    // To the group itself the old form and the usual one are the same.
+    // For a packet to the multicast group, the old form equals the usual one.
     let mut bytes = Vec::new();
     let group = vrrp::MULTICAST_V4;
     advert(v3()).emit(ChecksumForm::PseudoHeaderOfGroup, SOURCE.into(), group.into(), &mut bytes);
@@ -166,7 +166,7 @@ fn both_zeroes_of_ones_complement_are_right() {
     }
 }
 
-/// Signed adverts over IPv6, whose checksum the kernel makes over all that it is given.
+/// For signed IPv6 adverts, the kernel computes the checksum over the whole payload.
 #[test]
 fn the_kernels_checksum_covers_the_trailer_and_leaves_the_mac_alone() {
     let (source, group) = ("fe80::1".parse().unwrap(), vrrp::MULTICAST_V6.into());

@@ -1,5 +1,4 @@
-//! Packets that real Keepalived put on the wire (2.2.7: PASS and IPv6; 2.4.3: the rest), read and
-//! written. Every byte counts.
+//! Packets captured from Keepalived (2.2.7: PASS and IPv6; 2.4.3: the rest), parsed and emitted byte for byte.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -28,7 +27,7 @@ fn v3(centiseconds: u16) -> Body {
     Body::V3 { max_adver_int: Centiseconds::new(centiseconds).unwrap() }
 }
 
-/// One row: these bytes between these addresses mean this, and this gives these bytes.
+/// Checks that the bytes parse to `expected`, and that `expected` emits the same bytes.
 #[track_caller]
 fn both_ways(
     bytes: &[u8],
@@ -198,7 +197,7 @@ fn v3_with_hmac_trailer() {
     repr.emit(&mut emitted);
     assert_eq!(emitted, trailer);
 
-    // Another sender, another key, a priority forged on the way: no.
+    // Verification fails for another sender, another key, or a forged priority.
     assert!(!key.verify(PEER.into(), &packet, &view));
     assert!(!hmac_ext::Key::new(*b"0123456789abcdef").verify(SOURCE.into(), &packet, &view));
     let mut forged = bytes.clone();
@@ -207,7 +206,7 @@ fn v3_with_hmac_trailer() {
     assert!(!key.verify(SOURCE.into(), &forged, &view));
 }
 
-/// The AH row as the datagram it came in: the first of its sender, password "secret12".
+/// The full datagram of the AH test above: its sender's first, with the password "secret12".
 #[test]
 fn ah_multicast_datagram() {
     let key = ah::Key::new(*b"secret12");
@@ -231,9 +230,9 @@ fn ah_multicast_datagram() {
     assert!(key.verify(&ipv4::Packet::new_checked(&datagram).unwrap()));
 }
 
-// Whole frames, heard from 2.2.7.
+// Whole frames, captured from Keepalived 2.2.7.
 
-/// The frame's header, and the rest emitted by `emit` must give the frame again.
+/// Checks that the frame's header, followed by the output of `emit`, reproduces the frame.
 #[track_caller]
 fn frame_both_ways(frame: &[u8], emit: impl FnOnce(&mut Vec<u8>)) {
     let mut emitted = Vec::new();
@@ -384,8 +383,8 @@ fn unsolicited_neighbor_advertisement_frame() {
     });
 }
 
-/// Version 2 over IPv6, which no RFC describes, as Keepalived 2.2.7 sends it when told
-/// `version 2`: an authentication type without data, and the kernel's checksum.
+/// Version 2 over IPv6, which no RFC describes, as Keepalived 2.2.7 sends it with `version 2`: an authentication type
+/// without data, and the kernel's checksum.
 #[test]
 fn version_2_over_ipv6() {
     let bytes = [

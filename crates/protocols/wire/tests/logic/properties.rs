@@ -1,5 +1,5 @@
-//! What must hold for every value and for every byte string: what is emitted reads back as it was,
-//! nothing panics, nothing truncated is accepted, the checksum is RFC 1071's.
+//! Property tests: emitted packets round-trip, nothing panics, truncated packets are rejected, and the checksum follows
+//! RFC 1071.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -47,7 +47,7 @@ fn advert() -> impl Strategy<Value = vrrp::Repr> {
 fn advert_of(most: usize) -> impl Strategy<Value = vrrp::Repr> {
     (any::<u8>(), any::<u8>(), addresses(most), body()).prop_map(
         |(vrid, priority, addresses, mut body)| {
-            // There are none over IPv6.
+            // IPv6 adverts have no authentication data.
             if let (Body::V2 { auth_data, .. }, Family::V6) = (&mut body, addresses.family()) {
                 *auth_data = [0; 8];
             }
@@ -87,7 +87,7 @@ fn ends(family: Family, bytes: [[u8; 16]; 2]) -> (IpAddr, IpAddr) {
     (address(bytes[0]), address(bytes[1]))
 }
 
-/// RFC 1071 §1, word by word, over the pseudo-header written out.
+/// A word-by-word reference implementation of RFC 1071 §1.
 fn naive_checksum(data: &[u8]) -> u16 {
     let mut padded = data.to_vec();
     if padded.len() % 2 == 1 {
@@ -121,7 +121,7 @@ fn written_pseudo_header(source: IpAddr, destination: IpAddr, protocol: u8, len:
     out
 }
 
-/// Every prefix of `bytes` is refused as truncated.
+/// Checks that every prefix of `bytes` is rejected as truncated.
 fn refuses_prefixes(bytes: &[u8], check: impl Fn(&[u8]) -> Result<(), Error>) {
     assert_eq!(check(bytes), Ok(()));
     for len in 0..bytes.len() {
@@ -193,7 +193,7 @@ proptest! {
         let (source, destination) = ends(family, bytes);
         let mut out = Vec::new();
         advert.emit(form, source, destination, &mut out);
-        // Not the version and the count, which say how much the checksum covers.
+        // Skip the version and the count, which determine what the checksum covers.
         let bit = at.index(out.len() * 8);
         prop_assume!(!matches!(bit / 8, 0 | 3));
         out[bit / 8] ^= 1 << (bit % 8);
@@ -209,7 +209,7 @@ proptest! {
         advert.emit(ChecksumForm::Plain, source, destination, &mut out);
         refuses_prefixes(&out, |bytes| {
             let packet = vrrp::Packet::new_checked(bytes, family)?;
-            // Total on a truncated packet as well.
+            // The accessors must not panic on a truncated packet.
             let _ = packet.to_string();
             assert!(packet.addresses().count() <= usize::from(packet.count()));
             packet.verify_checksum(ChecksumForm::Plain, source, destination);
@@ -333,7 +333,7 @@ proptest! {
         refuses_prefixes(&out, |bytes| ah::Packet::new_checked(bytes).map(|_| ()));
     }
 
-    /// Which bits the ICV covers, all of them tried by and by: everything but the mutable fields.
+    /// Flips a random bit. The ICV must cover everything except the mutable fields.
     #[test]
     fn ah_seal_covers_all_but_the_mutable_fields(
         header in (24..60usize).prop_flat_map(ipv4_header),
@@ -363,7 +363,7 @@ proptest! {
         let mut changed = out.clone();
         changed[bit / 8] ^= 1 << (bit % 8);
         if let Ok(ip) = ipv4::Packet::new_checked(&changed) {
-            // Making the destination multicast also unmutes the TTL: still refused.
+            // Making the destination multicast also adds the TTL to the ICV, so verification still fails.
             prop_assert_eq!(key.verify(&ip), mutable, "byte {}", bit / 8);
         }
     }
@@ -383,7 +383,7 @@ proptest! {
         refuses_prefixes(&out, |bytes| hmac_ext::Trailer::new_checked(bytes).map(|_| ()));
     }
 
-    /// Every bit of packet and trailer counts, but those of the VRRP checksum.
+    /// The MAC covers every bit of the packet and trailer except the VRRP checksum.
     #[test]
     fn hmac_covers_packet_and_trailer(
         advert in advert(),
@@ -418,7 +418,7 @@ proptest! {
     fn checksum_is_the_naive_one(data in vec(any::<u8>(), 0..2000), cuts in any::<[prop::sample::Index; 3]>()) {
         let expected = naive_checksum(&data);
         prop_assert_eq!(checksum::of(&data), expected);
-        // In pieces of any length, odd ones too.
+        // The sum is the same in pieces of any length, including odd ones.
         let mut at: Vec<usize> = cuts.iter().map(|cut| cut.index(data.len() + 1)).collect();
         at.sort_unstable();
         let sum = Sum::new()
@@ -451,7 +451,7 @@ proptest! {
         let _ = pretty::Datagram(&bytes).to_string();
     }
 
-    /// Random bytes seldom look like anything; these begin as the formats do.
+    /// Random bytes rarely parse, so these get a valid header.
     #[test]
     fn any_datagram_prints(
         mut bytes in vec(any::<u8>(), 40..200), v6 in any::<bool>(), ah in any::<bool>(),

@@ -189,8 +189,8 @@ impl<'a> PathBuilder<'a> {
 
     /// All errors of the current path except those of signatures and of a missing anchor.
     ///
-    /// Certificates below the depth `authentic_from` may be the peer's own work. Their name constraints
-    /// are skipped, because comparing them takes quadratic time.
+    /// Certificates below the depth `authentic_from` may be forged by the peer. Their name constraints are skipped,
+    /// because comparing them takes quadratic time.
     fn path_errors(&self, authentic_from: usize) -> Vec<VerifyError> {
         let Policy { store, crls, allows_partial_chain, now, .. } = self.policy;
         let chain: Vec<_> = self.path.iter().map(|link| &link.certificate).collect();

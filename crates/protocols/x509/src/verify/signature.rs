@@ -53,9 +53,6 @@ pub fn has_signed_response(
 }
 
 /// Verifies a peer's handshake signature, also for a certificate that rustls cannot parse.
-///
-/// # Errors
-/// The signature is invalid.
 pub fn handshake(
     message: &[u8],
     certificate: &CertificateDer<'_>,

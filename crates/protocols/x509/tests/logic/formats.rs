@@ -1,4 +1,4 @@
-//! Files that OpenSSL writes in other formats are named, and the suggested command makes them usable.
+//! Files that OpenSSL writes in other formats are recognized, and the suggested command converts them.
 
 use std::path::Path;
 use std::process::Command;

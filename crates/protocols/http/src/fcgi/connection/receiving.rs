@@ -5,11 +5,11 @@ use super::super::record::{self, kind};
 use super::{Connection, Request};
 use crate::h1::{Body, Limits};
 
-/// What is read whole is never as long; the rest of it says nothing to us.
+/// The most bytes kept of a record that is processed when complete. The rest is irrelevant.
 const LONGEST: usize = 1024;
 
 impl<W: Default> Connection<W> {
-    /// Takes what came from the socket; returns how many bytes that were.
+    /// Processes input from the socket, and returns the number of bytes consumed.
     pub fn receive(&mut self, input: &[u8]) -> usize {
         let mut at = 0;
         while at < input.len() && !self.ended {
@@ -40,7 +40,7 @@ impl<W: Default> Connection<W> {
         if self.ended { input.len() } else { at }
     }
 
-    /// A part of a record.
+    /// Processes a part of a record's content.
     fn content(&mut self, part: &[u8]) {
         match self.record.kind {
             kind::OUTPUT => {
@@ -60,14 +60,14 @@ impl<W: Default> Connection<W> {
         }
     }
 
-    /// A record without content ends what others of its kind have said.
+    /// An empty record ends the stream of its type.
     fn nothing(&mut self) {
         if self.record.kind == kind::OUTPUT {
             self.heard(false);
         }
     }
 
-    /// All of a record came.
+    /// Processes the end of a record.
     fn complete(&mut self) {
         match self.record.kind {
             kind::END_REQUEST => self.heard(true),
@@ -78,19 +78,19 @@ impl<W: Default> Connection<W> {
                 self.values();
                 self.greeted = true;
             }
-            // Who does not know the question says so.
+            // The response of an application that does not support `FCGI_GET_VALUES`.
             kind::UNKNOWN_TYPE => self.greeted = true,
             _ => {}
         }
     }
 
-    /// The answer is complete; `over`: so is the request.
+    /// Marks the response as complete. `finished`: the application has also ended the request.
     fn heard(&mut self, over: bool) {
         let id = self.record.request;
-        // The application may say that it has not taken the request at all.
+        // A nonzero protocol status means that the application rejected the request.
         let refused = self.content.get(4).is_some_and(|status| *status != 0);
         if let Some(request) = self.requests.iter_mut().find(|request| request.id == id) {
-            // A script that has run without giving a head must not be taken for one that has heard nothing.
+            // A script that ran but sent no head must be distinguished from one that never ran.
             request.broken |= request.body.is_none() && !refused;
             request.reset |= !request.heard && !request.body.as_ref().is_some_and(Body::may_close);
             request.heard = true;
@@ -103,7 +103,7 @@ impl<W: Default> Connection<W> {
         }
     }
 
-    /// What the application says of itself.
+    /// Applies the limits in `FCGI_GET_VALUES_RESULT`.
     fn values(&mut self) {
         if !self.settings.ask {
             return;
@@ -120,7 +120,7 @@ impl<W: Default> Connection<W> {
 }
 
 impl<W> Request<W> {
-    /// A part of the answer.
+    /// Processes a part of the response.
     fn output(&mut self, part: &[u8], limits: &Limits) {
         if self.heard || self.reset {
             return;
@@ -142,7 +142,7 @@ impl<W> Request<W> {
         }
     }
 
-    /// A part of its body. What comes after its end is nothing to anybody.
+    /// Processes a part of the response body. Data after its end is discarded.
     fn data(&mut self, mut part: &[u8]) {
         let Some(body) = &mut self.body else { return };
         while !part.is_empty() && !body.is_done() {

@@ -3,18 +3,17 @@
 
 use std::collections::VecDeque;
 
-/// So many are remembered one by one.
+/// The number of stream IDs that are remembered individually.
 const MOST: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Abandoned {
     ids: VecDeque<u32>,
-    /// All streams up to this one may have been given up: nobody remembers.
+    /// Any stream up to this ID may have been reset: its entry was evicted.
     forgotten: u32,
 }
 
 impl Abandoned {
-    /// Remembers a stream.
     pub(super) fn add(&mut self, id: u32) {
         if self.ids.len() == MOST {
             let oldest = self.ids.pop_front().unwrap_or_default();
@@ -23,7 +22,7 @@ impl Abandoned {
         self.ids.push_back(id);
     }
 
-    /// More may come for this stream; `ends`: nothing after this.
+    /// Whether frames may still arrive for this stream. `ends`: this frame is the last one.
     pub(super) fn expects(&mut self, id: u32, ends: bool) -> bool {
         let Some(place) = self.ids.iter().position(|known| *known == id) else {
             return id <= self.forgotten;

@@ -7,7 +7,7 @@
 //!
 //! Every resource that the peer can consume is bounded: data by flow control windows, streams by their
 //! count, heads by [`Settings::head`], replies to its frames by [`MAX_OUTPUT`], and client frames that make
-//! no progress by [`MAX_NUISANCE`].
+//! no progress by [`MAX_FLOOD_SCORE`].
 
 mod abandoned;
 mod receiving;
@@ -23,54 +23,54 @@ use crate::h1::Limits;
 
 use abandoned::Abandoned;
 
-/// What the other side may send at least before we take any of it, on all streams together.
+/// The minimum receive window of the connection.
 const WINDOW: u32 = 1 << 20;
-/// The window that every connection and stream begins with.
+/// The protocol's initial window for connections and streams.
 const FIRST_WINDOW: u32 = 65535;
-/// While so many bytes wait to be sent, no data is added. While so many wait behind the data, nothing more is read
-/// from a client.
+/// No data is added while this many bytes wait to be sent. Reading from a client pauses while this many wait behind the
+/// data.
 pub const MAX_OUTPUT: usize = 65536;
-/// A body of no more bytes need not wait for its turn, up to twice that output: behind many downloads on a slow way a round
-/// takes seconds. A long one in short pieces must wait: it would keep the output full, and the next round from beginning.
+/// A body up to this size need not wait for its turn, until the output reaches twice [`MAX_OUTPUT`]: behind many
+/// downloads on a slow path, a round takes seconds. A long body in short pieces must wait, or it would keep the output
+/// full and block the next round.
 const SHORT: usize = 4096;
-/// A server is heard up to so many: the heads of all its requests may wait there.
+/// The output size at which reading from a server pauses. The heads of all its requests may be queued.
 const MOST_OUTPUT_TO_SERVERS: usize = 4 * MAX_OUTPUT;
-/// So many frames of a client that move nothing (empty ones, pings, settings…) are forgiven. Each frame that
-/// moves data makes up for one, and so does time: see [`Connection::calm_down`]. After half of them the client is asked
-/// to open no more streams.
+/// The limit for client frames that make no progress (empty frames, pings, settings). Each frame with data cancels one,
+/// and time resets the score: see [`Connection::calm_down`]. At half the limit, the client gets a `GOAWAY`.
 const MAX_NUISANCE: u32 = 10_000;
-/// A stream that is broken off counts as so many of them, and one that ends as it should makes up for that.
+/// The flood score of an aborted stream. A stream that ends normally subtracts the same amount.
 const BROKEN_OFF: u32 = 10;
-/// A stream that its client gives up after so many milliseconds, or after the head of its answer, has ended as it should:
-/// it has held its place as long as others do. Calls with a deadline of 50 ms are to be among these.
+/// A stream that the client cancels after this many milliseconds, or after its response head, counts as ended normally:
+/// it has occupied its slot as long as other streams do. This must cover calls with a deadline of 50 ms.
 pub const WAITED: u64 = 40;
-/// Heads of a response that may wait. Of those that announce another one no more are kept.
+/// The most response heads queued per stream. Further interim responses are dropped.
 const MOST_HEADS: usize = 32;
-/// No window can be larger.
+/// The largest flow control window.
 const LARGEST: i64 = 0x7fff_ffff;
-/// No stream ID can be larger.
+/// The largest stream ID.
 const LAST_STREAM: u32 = 0x7fff_ffff;
 /// For each millisecond of round trip, a response's window may grow by this much: enough for 1 Gbit/s. From a near
 /// server, a larger window would only fill up for each slow client.
 const GROWTH_PER_MILLISECOND: u64 = 128 << 10;
 
-/// Which side we are.
+/// Our side of the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// We send requests.
     Client,
-    /// We answer them.
+    /// We send responses.
     Server,
 }
 
-/// What we ask the other side to keep to.
+/// The limits that we impose on the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// `SETTINGS_HEADER_TABLE_SIZE`
     pub table: u32,
     /// `SETTINGS_INITIAL_WINDOW_SIZE`
     pub window: u32,
-    /// By so many bytes that window may grow for a stream whose data is taken.
+    /// How many bytes a stream's window may grow while its data is being read.
     pub growth: u32,
     /// The limit for the growth of all streams together.
     pub total_growth: u32,
@@ -80,9 +80,9 @@ pub struct Settings {
     pub total_streams: u32,
     /// `SETTINGS_MAX_FRAME_SIZE`
     pub frame: u32,
-    /// Heads that are larger are refused.
+    /// Larger heads are rejected.
     pub head: Limits,
-    /// `SETTINGS_ENABLE_CONNECT_PROTOCOL`, of a server.
+    /// `SETTINGS_ENABLE_CONNECT_PROTOCOL`; servers only.
     pub connect: bool,
     /// An extended `CONNECT` gets a `WINDOW_UPDATE` for one more frame before its response.
     pub widens_tunnels: bool,
@@ -105,35 +105,35 @@ impl Default for Settings {
     }
 }
 
-/// What the other side asks of us.
+/// The limits that the peer imposes on us.
 #[derive(Clone, Copy, Debug)]
 struct PeerSettings {
     window: i64,
     streams: u32,
     frame: usize,
     table: u32,
-    /// The table for our fields is to be smaller. We use none, but must say so (RFC 7541, section 4.2).
+    /// The peer has reduced the header table size. We use no table, but must acknowledge that (RFC 7541, section 4.2).
     shrinks: bool,
-    /// It knows the extended `CONNECT` of RFC 8441.
+    /// The peer supports extended `CONNECT` (RFC 8441).
     connect: bool,
 }
 
-/// What there is to read of a stream.
+/// The result of reading from a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
-    /// So many bytes.
+    /// This many bytes were read.
     Data(usize),
-    /// Nothing yet.
+    /// No data is available yet.
     Nothing,
     /// Everything was read; trailers are in [`Connection::trailers`].
     End,
-    /// The other side gave up.
+    /// The stream was reset.
     Reset,
-    /// It has closed its connection before the end, and may still listen.
+    /// The peer closed its side of the connection before the stream ended, and may still be reading.
     Gone,
 }
 
-/// Fields whose last frame has not come yet.
+/// A header block that awaits `CONTINUATION` frames.
 #[derive(Debug)]
 struct Block {
     stream: u32,
@@ -142,7 +142,7 @@ struct Block {
     frames: u32,
 }
 
-/// A connection. `W`: what each stream keeps for who uses it.
+/// An HTTP/2 connection. `W` is the caller's data for each stream.
 #[derive(Debug)]
 pub struct Connection<W> {
     role: Role,
@@ -150,43 +150,43 @@ pub struct Connection<W> {
     theirs: PeerSettings,
     decoder: Decoder,
     fields: Fields,
-    /// In the order of their numbers. Boxed: when one ends, all that came after it move up.
+    /// Sorted by ID. Boxed, because removing a stream moves all later ones.
     streams: Vec<Box<Stream<W>>>,
-    /// The last stream that was opened, by whoever opens them.
+    /// The highest stream ID opened so far.
     last: u32,
     /// Streams that were opened and not [accepted](Self::accept) yet.
     fresh: Vec<u32>,
-    /// Streams with news for who uses them.
+    /// Streams whose handlers must be notified.
     changed: Vec<u32>,
-    /// Streams that had no room in the output, or in the window of the connection.
+    /// Streams that wait for space in the output, or for the connection's window.
     crowded: Vec<u32>,
-    /// So many of them, the first ones, have sent nothing in this turn.
+    /// How many streams at the front of `blocked` have sent nothing in this turn.
     hungry: usize,
-    /// Counts how often there was room for them again.
+    /// Counts how often the blocked streams were woken.
     turn: u32,
     abandoned: Abandoned,
-    /// Streams whose answer is in the output, and whose client is still to hear that the rest of the request is not needed.
-    /// That goes with the next write: curl 7.88 drops an answer that it reads together with the reset.
+    /// Streams whose response is in the output, and that need a reset to stop the rest of the request. The reset goes
+    /// in the next write: curl 7.88 drops a response that it reads together with the reset.
     answered: Vec<u32>,
     block: Option<Block>,
     window: i64,
-    /// What the other side may send on all streams together.
+    /// The full size of the connection's receive window.
     most: u32,
     allowed: i64,
     owed: u32,
     out: Vec<u8>,
     sent: usize,
-    /// Where in the output the last data ends.
+    /// The offset in the output at which the last `DATA` frame ends.
     data_end: usize,
-    /// The stream of that data, and its length.
+    /// The stream ID and length of that frame.
     last_data: (u32, usize),
-    /// The preface came, and the first frame after it.
+    /// Whether the preface and the first `SETTINGS` have been received.
     greeted: [bool; 2],
-    /// No stream is opened any more, by whom it may be.
+    /// Neither side may open new streams.
     parting: bool,
-    /// The other side wants no more than what it has asked for.
+    /// The peer has sent `GOAWAY`.
     leaving: bool,
-    /// It says nothing more, but may still listen.
+    /// The peer has closed its side, but may still be reading.
     silent: bool,
     ended: bool,
     nuisance: u32,
@@ -214,17 +214,17 @@ pub struct Connection<W> {
     awaits_pong: bool,
 }
 
-/// What a peer has sent against the rules.
+/// A peer's protocol violations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Malformed {
-    /// So many requests were reset because they were none: nobody serves these.
+    /// The number of requests that were reset as malformed, and never reached a handler.
     pub requests: u32,
-    /// It has ended the connection.
+    /// A violation has ended the connection.
     pub is_fatal: bool,
 }
 
 impl<W: Default> Connection<W> {
-    /// Begins with what this side has to say.
+    /// Creates a connection and queues our preface and `SETTINGS`.
     pub fn new(role: Role, settings: Settings) -> Self {
         let mut out = Vec::new();
         if role == Role::Client {
@@ -243,7 +243,7 @@ impl<W: Default> Connection<W> {
             ],
             &mut out,
         );
-        // One stream whose data nobody takes must not hold up the others.
+        // One stream whose data is not read must not block the others.
         let widest = settings.window.saturating_add(settings.growth);
         let most = widest.saturating_mul(settings.streams).clamp(WINDOW, 1 << 30);
         Self {
@@ -271,7 +271,7 @@ impl<W: Default> Connection<W> {
             block: None,
             window: FIRST_WINDOW.into(),
             allowed: FIRST_WINDOW.into(),
-            // The rest of our window is told with the first data.
+            // The rest of our window is announced when the first data arrives.
             owed: most - FIRST_WINDOW,
             most,
             out,
@@ -304,14 +304,14 @@ impl<W: Default> Connection<W> {
         Self { greeted_at: Some(now), now, ..Self::new(Role::Client, settings) }
     }
 
-    // ---- the connection ---------------------------------------------------------------------------
+    // ---- connection -------------------------------------------------------------------------------
 
-    /// What is to be sent.
+    /// The bytes to send.
     pub fn output(&self) -> &[u8] {
         &self.out[self.sent..]
     }
 
-    /// So much of it is on its way.
+    /// Records that `length` bytes of the output were sent.
     pub fn sent(&mut self, length: usize) {
         self.sent += length;
         self.data_end = self.data_end.saturating_sub(length);
@@ -323,16 +323,16 @@ impl<W: Default> Connection<W> {
         }
         if self.sent == self.out.len() {
             self.sent = 0;
-            // A connection that has nothing to say holds next to nothing.
+            // An idle connection holds almost no memory.
             spare::empty(&mut self.out);
         } else if self.sent >= MAX_OUTPUT {
-            // Who reads slowly may leave something all the time.
+            // With a slow reader, the output may never become empty.
             self.out.drain(..self.sent);
             self.sent = 0;
         }
     }
 
-    /// Tells the clients of [`Self::answered`].
+    /// Sends the resets in [`Self::pending_resets`].
     fn reset_answered(&mut self) {
         for id in std::mem::take(&mut self.answered) {
             self.send_reset(id, Reason::NoError);
@@ -344,7 +344,7 @@ impl<W: Default> Connection<W> {
         frame::number(kind::RST_STREAM, id, reason as u32, &mut self.out);
     }
 
-    /// There may be room for those who had none.
+    /// Wakes the blocked streams, if the connection's window is open.
     fn tell_crowded(&mut self) {
         if self.window > 0 && !self.crowded.is_empty() {
             self.changed.append(&mut self.crowded);
@@ -353,34 +353,34 @@ impl<W: Default> Connection<W> {
         }
     }
 
-    /// So much waits to be sent that nothing more is taken from the other side. Data has its own limit, and does not
-    /// count: the other side may read only when it has written all that its window allows.
+    /// Whether so much output is queued that reading must pause. `DATA` has its own limit and does not count: the peer
+    /// may read only after it has used up its send window.
     pub fn is_full(&self) -> bool {
         let most = if self.role == Role::Server { MAX_OUTPUT } else { MOST_OUTPUT_TO_SERVERS };
         self.output().len() - self.data_end >= most
     }
 
-    /// There is room in the output for data of streams.
+    /// Whether the output has space for `DATA` frames.
     fn takes_data(&self) -> bool {
         self.output().len() < MAX_OUTPUT
     }
 
-    /// Whether anything more is to be read from the socket now.
+    /// Whether the connection has not ended.
     pub fn is_open(&self) -> bool {
         !self.ended
     }
 
-    /// Streams that somebody still uses.
+    /// The number of streams that were not released.
     pub fn streams(&self) -> usize {
         self.streams.len()
     }
 
-    /// The first SETTINGS of the other side came.
+    /// Whether the peer's first `SETTINGS` have arrived.
     pub fn has_peer_settings(&self) -> bool {
         self.greeted[1]
     }
 
-    /// The other side speaks the extended `CONNECT` (RFC 8441).
+    /// Whether the peer supports extended `CONNECT` (RFC 8441).
     pub fn tunnels(&self) -> bool {
         self.theirs.connect
     }
@@ -401,7 +401,8 @@ impl<W: Default> Connection<W> {
         }
     }
 
-    /// No more requests are to come; those that are there go on. A server is not told: some end all streams then.
+    /// Starts a graceful shutdown; active streams continue. A server gets no `GOAWAY`, because some then end all
+    /// streams.
     pub fn shut_down(&mut self) {
         if !(self.parting || self.ended) && self.role == Role::Server {
             self.go_away(LAST_STREAM, Reason::NoError);
@@ -438,12 +439,12 @@ impl<W: Default> Connection<W> {
         true
     }
 
-    /// Whether [`Self::shut_down`] was called, or the other side wants to go.
+    /// Whether [`Self::shut_down`] was called, or the peer has sent `GOAWAY`.
     pub fn is_parting(&self) -> bool {
         self.parting
     }
 
-    /// The other side has closed its connection. What a client has asked for it may still want to hear.
+    /// Records that the peer has closed its side. A client may still want its responses.
     pub fn hang_up(&mut self) {
         self.silent = true;
         if self.role == Role::Client {
@@ -452,23 +453,23 @@ impl<W: Default> Connection<W> {
         self.changed.extend(self.streams.iter().map(|stream| stream.id));
     }
 
-    /// [`Self::hang_up`] was called: nothing more is to be read from the socket.
+    /// Whether [`Self::hang_up`] was called, so that the socket has no more input.
     pub fn is_silent(&self) -> bool {
         self.silent
     }
 
-    /// The client has got all that it wanted, and wants no more.
+    /// Whether the peer is closing and no streams remain.
     pub fn is_left(&self) -> bool {
         let goes = self.silent || self.leaving && self.role == Role::Server;
         goes && self.streams.is_empty()
     }
 
-    /// Ends the connection: what is in the output is the last that is said.
+    /// Ends the connection. The current output is the last to be sent.
     pub fn end(&mut self, reason: Reason) {
         if !self.ended {
             self.ended = true;
             self.reset_answered();
-            // Who has gone needs no farewell.
+            // A peer that has already finished needs no `GOAWAY`.
             if reason != Reason::NoError || !self.is_left() {
                 self.go_away(self.last.min(self.last_admitted), reason);
             }
@@ -489,7 +490,7 @@ impl<W: Default> Connection<W> {
         self.out.extend_from_slice(&(reason as u32).to_be_bytes());
     }
 
-    /// What has come since the last call, and was against the rules.
+    /// The protocol violations since the last call.
     pub fn take_malformed(&mut self) -> Malformed {
         std::mem::take(&mut self.malformed)
     }
@@ -504,12 +505,12 @@ impl<W: Default> Connection<W> {
         std::mem::take(&mut self.tally)
     }
 
-    /// What is [received](Self::receive) from now on came at this time, in milliseconds since any moment.
+    /// Sets the time for input [received](Self::receive) from now on, in milliseconds since any fixed moment.
     pub fn set_time(&mut self, now: u64) {
         self.now = now;
     }
 
-    /// Some time has passed: what was a nuisance is forgotten.
+    /// Resets the flood score. Call it periodically.
     pub fn calm_down(&mut self) {
         self.nuisance = 0;
     }

@@ -11,8 +11,8 @@ use crate::h1::{self, Framing, Limits, Parsed};
 use crate::{Head, Version};
 
 impl<W: Default> Connection<W> {
-    /// Takes what came from the socket, in whole frames; returns how many bytes that were. Nothing is taken
-    /// while it [is full](Self::is_full).
+    /// Processes whole frames from the socket, and returns the number of bytes consumed. Consumes nothing while the
+    /// output [is full](Self::is_full).
     pub fn receive(&mut self, input: &[u8]) -> usize {
         let mut at = 0;
         while !self.ended && !self.is_full() {
@@ -30,7 +30,7 @@ impl<W: Default> Connection<W> {
         if self.ended { input.len() } else { at }
     }
 
-    /// One frame.
+    /// Processes the preface or one frame.
     fn step(&mut self, input: &[u8]) -> Result<usize, Reason> {
         if !self.greeted[0] {
             let length = input.len().min(PREFACE.len());
@@ -55,7 +55,7 @@ impl<W: Default> Connection<W> {
         let processed = self.frame(head, payload);
         self.greeted[1] = true;
         if let Err(reason) = processed {
-            // The connection ends because of what was said on this stream: that is no silence.
+            // This stream's frame ends the connection, so its response is invalid rather than missing.
             if let Some(stream) = self.find(head.stream) {
                 stream.broken = true;
             }
@@ -65,7 +65,7 @@ impl<W: Default> Connection<W> {
     }
 
     fn frame(&mut self, head: frame::Head, payload: &[u8]) -> Result<(), Reason> {
-        // Nothing may come between the frames of a block.
+        // The frames of a header block must be contiguous.
         if self
             .block
             .as_ref()
@@ -104,12 +104,12 @@ impl<W: Default> Connection<W> {
                 let mut block = self.block.take().ok_or(Reason::Protocol)?;
                 block.text.extend_from_slice(payload);
                 block.frames += 1;
-                // Coded, a head is rarely larger than it is: four times as much is no head.
+                // An encoded head is rarely larger than the decoded one, so four times the limit cannot be valid.
                 if block.text.len() > self.ours.head.head * 4 || block.frames > 64 {
                     return Err(Reason::EnhanceYourCalm);
                 }
                 if head.has(flag::END_HEADERS) {
-                    // Many fragments of less than 1 kB serve only to make work.
+                    // Many fragments under 1 kB serve only to waste CPU time.
                     if block.frames > 4 && block.frames as usize > block.text.len() / 1024 {
                         self.glitch(block.frames.div_ceil(16));
                     }
@@ -140,7 +140,7 @@ impl<W: Default> Connection<W> {
                 stream.left = true;
                 stream.reset_code = payload.first_chunk().map_or(0, |it| u32::from_be_bytes(*it));
                 if let Ok(at) = self.fresh.binary_search(&head.stream) {
-                    // Nobody has any work with it, and the next frame may want its place.
+                    // No handler has started, and the next frame may need the slot.
                     self.fresh.remove(at);
                     self.glitch(1);
                     self.release(head.stream);
@@ -167,7 +167,7 @@ impl<W: Default> Connection<W> {
                 frame::begin(0, kind::SETTINGS, flag::ACK, 0, &mut self.out);
                 self.annoy(1)
             }
-            // We make no promises, and want none.
+            // We never push, and have disabled push.
             kind::PUSH_PROMISE => Err(Reason::Protocol),
             kind::PING => {
                 size(8)?;
@@ -184,7 +184,7 @@ impl<W: Default> Connection<W> {
                 let last = last.ok_or(Reason::FrameSize)?;
                 (self.parting, self.leaving) = (true, true);
                 if self.role == Role::Client {
-                    // Nobody has done anything with these.
+                    // The server has not processed these streams.
                     for stream in self.streams.iter_mut().filter(|it| it.id > last) {
                         stream.reset.get_or_insert(Reason::RefusedStream);
                         self.changed.push(stream.id);
@@ -196,7 +196,7 @@ impl<W: Default> Connection<W> {
                 size(4)?;
                 self.more_window(head.stream, number(payload).unwrap_or_default())
             }
-            // What is unknown is passed over (4.1).
+            // Unknown frame types are ignored (4.1).
             _ => self.annoy(1),
         }
     }
@@ -224,32 +224,32 @@ impl<W: Default> Connection<W> {
         self.broken_off()
     }
 
-    /// The other side did something that moves nothing. Servers were chosen by who configures us: the answers
-    /// of others on the same connection are worth more than their manners.
+    /// Adds to the flood score for a frame that makes no progress. Servers are exempt: the operator chose them, and
+    /// closing the connection would lose other clients' responses.
     fn annoy(&mut self, weight: u32) -> Result<(), Reason> {
         if self.role == Role::Server {
             self.nuisance += weight;
         }
         if self.nuisance > MAX_NUISANCE / 2 {
-            // An honest client goes on with a new connection, and what it has under way ends on this one.
+            // A legitimate client opens a new connection, and finishes its active streams on this one.
             self.shut_down();
         }
         if self.nuisance > MAX_NUISANCE { Err(Reason::EnhanceYourCalm) } else { Ok(()) }
     }
 
-    /// A stream has not ended as it should. That is a nuisance only beyond its [`Pace`].
+    /// Counts an aborted stream. It adds to the flood score only beyond the connection's [`Pace`].
     fn broken_off(&mut self) -> Result<(), Reason> {
         if self.pace.excuses(self.now) { Ok(()) } else { self.annoy(BROKEN_OFF) }
     }
 
-    /// There is news for who uses the stream.
+    /// Queues a notification for the stream's handler.
     pub(super) fn tell(&mut self, id: u32) {
         if self.changed.last() != Some(&id) {
             self.changed.push(id);
         }
     }
 
-    /// Something came for a stream that is not there any more.
+    /// Handles a frame for a closed stream.
     fn late(&mut self, id: u32, ends: bool) -> Result<(), Reason> {
         if !self.abandoned.expects(id, ends) {
             self.glitch(1);
@@ -258,7 +258,7 @@ impl<W: Default> Connection<W> {
         self.annoy(1)
     }
 
-    /// The stream was opened at some time.
+    /// Checks that the stream has been opened.
     fn is_known(&self, id: u32) -> Result<(), Reason> {
         if id % 2 == 1 && id <= self.last { Ok(()) } else { Err(Reason::Protocol) }
     }
@@ -278,7 +278,7 @@ impl<W: Default> Connection<W> {
                 setting::ENABLE_PUSH if value > 1 => return Err(Reason::Protocol),
                 setting::MAX_CONCURRENT_STREAMS => self.theirs.streams = value,
                 setting::INITIAL_WINDOW_SIZE => {
-                    // It is work for every stream, and a frame has room for thousands.
+                    // Each change touches every stream, and one frame can hold thousands.
                     self.annoy(BROKEN_OFF)?;
                     let value = i64::from(value);
                     let more = value - self.theirs.window;
@@ -340,7 +340,7 @@ impl<W: Default> Connection<W> {
         self.is_known(head.stream)?;
         let data = unpadded(head, payload)?;
         let (all, ends) = (payload.len() as i64, head.has(flag::END_STREAM));
-        // Padding counts, and so does what nobody wants any more.
+        // Padding and discarded data count against the window too.
         self.allowed -= all;
         if self.allowed < 0 {
             return Err(Reason::FlowControl);
@@ -384,18 +384,18 @@ impl<W: Default> Connection<W> {
         Ok(())
     }
 
-    /// These bytes of data are out of the way.
+    /// Records that `length` bytes of data were consumed, and sends a `WINDOW_UPDATE` if one is due.
     pub(super) fn owe(&mut self, length: usize) {
         self.owed += length as u32;
-        // The first data may wait in a queue, and must not use up the window that all streams begin with.
+        // The first data may wait in a queue, and must not use up the connection's initial window.
         let is_due = length > 0 || self.allowed < i64::from(FIRST_WINDOW / 2);
-        // Streams whose data nobody takes may hold so much of the window that a quarter of it never comes together.
+        // Streams that are not read may hold so much of the window that the credit never reaches a quarter of it.
         if is_due && i64::from(self.owed) > self.allowed.min((self.most / 4).into()) {
             self.pay();
         }
     }
 
-    /// Gives back what is owed of the connection's window, which must be something.
+    /// Sends the pending credit for the connection's window. The credit must not be zero.
     pub(super) fn pay(&mut self) {
         frame::number(kind::WINDOW_UPDATE, 0, self.owed, &mut self.out);
         self.allowed += i64::from(self.owed);
@@ -404,7 +404,7 @@ impl<W: Default> Connection<W> {
 
     fn headers(&mut self, id: u32, ends: bool, block: &[u8]) -> Result<(), Reason> {
         let Limits { head, fields } = self.ours.head;
-        // Trailers need no room for what rules add.
+        // Trailers need no reserve for headers that rules add.
         let is_last = ends && id <= self.last && self.find(id).is_some_and(|it| it.begun);
         let bytes = if is_last { h1::longest_trailers() } else { head };
         self.fields.restart(bytes, fields);
@@ -415,7 +415,7 @@ impl<W: Default> Connection<W> {
         self.is_known(id)?;
         let place = self.place(id).ok();
         let Some(at) = place.filter(|at| self.streams[*at].reset.is_none()) else {
-            // It may have been closed while this was on its way. No client begins a stream twice.
+            // The stream may have closed while this frame was in flight. A client must not reuse a stream ID.
             let late = place.is_some_and(|at| !self.streams[at].left);
             return match late || self.role == Role::Client || self.abandoned.expects(id, ends) {
                 true => self.annoy(1),
@@ -462,7 +462,7 @@ impl<W: Default> Connection<W> {
         Ok(())
     }
 
-    /// A new stream.
+    /// Handles the head of a new stream.
     fn request(&mut self, id: u32, ends: bool) -> Result<(), Reason> {
         if id.is_multiple_of(2) {
             return Err(Reason::Protocol);
@@ -487,7 +487,7 @@ impl<W: Default> Connection<W> {
                 self.malformed.requests += 1;
                 return self.refuse(id, ends, Reason::Protocol);
             }
-            // Without a method: it is refused.
+            // A head without a method makes the handler reject the request.
             _ => {
                 self.glitch(self.fields.overflow.into());
                 head.clear();
@@ -527,21 +527,21 @@ impl<W: Default> Connection<W> {
         Ok(())
     }
 
-    /// The client keeps to our limit of streams. It cannot know that we still work for one that is closed (5.1.2): of
-    /// those there may be as many again.
+    /// Whether the client is within the stream limit. It cannot know that a closed stream's handler is still running
+    /// (5.1.2), so as many closed streams again are allowed.
     fn takes_request(&self) -> bool {
         let (all, most) = (self.streams.len(), self.ours.streams as usize);
         let open = self.streams.iter().filter(|it| !(it.said && it.heard || it.left));
         all < most || all / 2 < most && open.count() < most
     }
 
-    /// Nothing becomes of a request.
+    /// Resets a new stream without serving it.
     fn refuse(&mut self, id: u32, ends: bool, reason: Reason) -> Result<(), Reason> {
         if !ends {
             self.abandoned.add(id);
         }
         self.send_reset(id, reason);
-        // Until it has seen our settings a client knows no limit of streams (6.5.2), and sends all that has waited.
+        // Until it has our settings, a client knows no stream limit (6.5.2) and sends all its queued requests.
         if reason == Reason::RefusedStream { self.annoy(1) } else { self.stream_error() }
     }
 }
@@ -556,12 +556,12 @@ fn unpadded(head: frame::Head, payload: &[u8]) -> Result<&[u8], Reason> {
     Ok(&rest[..length])
 }
 
-/// Priorities do not count here, but a stream cannot depend on itself.
+/// Priorities are ignored, but a stream must not depend on itself.
 fn depends_on_other(id: u32, priority: &[u8]) -> Result<(), Reason> {
     if number(priority) == Some(id) { Err(Reason::Protocol) } else { Ok(()) }
 }
 
-/// The number of 31 bits at the beginning.
+/// The 31-bit integer at the start of a payload.
 fn number(payload: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(*payload.first_chunk()?) & 0x7fff_ffff)
 }

@@ -9,14 +9,14 @@ use super::{BROKEN_OFF, Connection, MAX_OUTPUT, Read, Role, SHORT, Settings};
 use crate::Head;
 use crate::h1::Parsed;
 
-/// Room for what streams say: more frames will follow in the same turn. It is too much for a connection that waits
-/// to keep.
+/// The output capacity to reserve for stream frames, since more follow in the same turn. It exceeds what an idle
+/// connection keeps.
 const TURN: usize = 2 * spare::SMALL;
-/// Pieces of data are joined up to the size of a frame that everybody takes.
+/// Small writes are merged up to the frame size that every peer accepts.
 const JOINED: usize = 16384;
 
 impl<W: Default> Connection<W> {
-    // ---- its streams ------------------------------------------------------------------------------
+    // ---- streams ----------------------------------------------------------------------------------
 
     pub(super) fn place(&self, id: u32) -> Result<usize, usize> {
         self.streams.binary_search_by_key(&id, |stream| stream.id)
@@ -27,14 +27,14 @@ impl<W: Default> Connection<W> {
         self.streams.get_mut(place).map(|stream| &mut **stream)
     }
 
-    /// A stream that the other side has opened, to be served. Its head is there.
+    /// The next stream that the peer has opened. Its head is available.
     pub fn accept(&mut self) -> Option<u32> {
         let id = *self.fresh.first()?;
         (!self.must_wait(id)).then(|| self.fresh.remove(0))
     }
 
-    /// As many streams as allowed are served before this one. Those that were given up count until nobody works for
-    /// them any more: or a client could make any amount of work.
+    /// Whether the maximum number of earlier streams is still being served. A reset stream counts until its handler
+    /// ends, or a client could cause unlimited work.
     fn must_wait(&self, id: u32) -> bool {
         let most = self.ours.streams as usize;
         let served = self.streams.iter().take_while(|it| it.id < id);
@@ -42,8 +42,8 @@ impl<W: Default> Connection<W> {
         self.streams.len() > most && unanswered.count() >= most
     }
 
-    /// Opens a stream, if there [is room](Self::room_for_streams). Its head must be sent before the next one
-    /// is opened.
+    /// Opens a stream, if one is [available](Self::room_for_streams). Its head must be sent before the next one is
+    /// opened.
     pub fn open(&mut self) -> Option<u32> {
         if self.room_for_streams() == 0 {
             return None;
@@ -55,13 +55,13 @@ impl<W: Default> Connection<W> {
         Some(self.last)
     }
 
-    /// What a stream keeps for who uses it; `None`: it is over.
+    /// The caller's data for a stream, or `None` if it was released.
     pub fn user(&mut self, id: u32) -> Option<&mut W> {
         self.find(id).map(|stream| &mut stream.user)
     }
 
-    /// Tells each stream that has news, in the order in which it came; `over`: it was broken off. Some are
-    /// told several times.
+    /// Calls `notify` for each changed stream in order, with its data and whether it was reset. A stream may be
+    /// reported several times.
     pub fn notify_changed(&mut self, mut tell: impl FnMut(&mut W, bool)) {
         let mut changed = std::mem::take(&mut self.changed);
         for id in changed.drain(..) {
@@ -72,23 +72,23 @@ impl<W: Default> Connection<W> {
         self.changed = changed;
     }
 
-    /// Whether a head came, or none will.
+    /// Whether a head has arrived, or never will.
     pub fn has_head(&mut self, id: u32) -> bool {
         self.find(id).is_none_or(|stream| stream.heads() > 0 || stream.reset.is_some())
     }
 
-    /// The stream was broken off, or is not there any more.
+    /// Whether the stream was reset or released.
     pub fn is_reset(&self, id: u32) -> bool {
         self.place(id).map_or(true, |place| self.streams[place].reset.is_some())
     }
 
-    /// The server has said with its GOAWAY that it has done nothing with this request, and will not (6.8). A reset with
-    /// `REFUSED_STREAM` does not count: proxies send that also for requests that they have passed on.
+    /// Whether the server's `GOAWAY` guarantees that it has not processed this request (6.8). A reset with
+    /// `REFUSED_STREAM` does not count: proxies also send it for requests that they have forwarded.
     pub fn is_turned_away(&self, id: u32) -> bool {
         self.place(id).is_ok_and(|place| self.streams[place].reset == Some(Reason::RefusedStream))
     }
 
-    /// It has ended with `INTERNAL_ERROR`, as when a server's handler fails in the middle of its work.
+    /// Whether the stream ended with `INTERNAL_ERROR`, as when a server's handler fails midway.
     pub fn has_failed(&self, id: u32) -> bool {
         self.place(id).is_ok_and(|place| self.streams[place].reset == Some(Reason::Internal))
     }
@@ -99,22 +99,22 @@ impl<W: Default> Connection<W> {
         stream.left.then_some(stream.reset_code)
     }
 
-    /// The other side has answered, but with something that cannot be taken.
+    /// Whether the peer sent an invalid response.
     pub fn is_broken(&self, id: u32) -> bool {
         self.place(id).is_ok_and(|place| self.streams[place].broken)
     }
 
-    /// Takes a head that came. A request without a method is to be refused.
+    /// Takes the next received head. A request without a method must be rejected.
     pub fn take_head(&mut self, id: u32) -> Option<(Head, Parsed)> {
         self.find(id)?.take_head()
     }
 
-    /// How many bytes of data came and were not taken yet.
+    /// The number of buffered data bytes.
     pub fn unread(&self, id: u32) -> usize {
         self.place(id).map_or(0, |place| self.streams[place].unread().len())
     }
 
-    /// Takes data that came.
+    /// Reads buffered data.
     pub fn read(&mut self, id: u32, room: &mut [u8]) -> Read {
         let Settings { window, total_growth, .. } = self.ours;
         let (growth, unlent) = (self.growth, total_growth - self.lent);
@@ -123,7 +123,7 @@ impl<W: Default> Connection<W> {
         let data = stream.unread();
         if data.is_empty() {
             return match stream.reset {
-                // A server that has answered may not want the rest of the request (8.1).
+                // A server that has responded may reset the stream to stop the rest of the request (8.1).
                 _ if client && stream.heard => Read::End,
                 Some(_) => Read::Reset,
                 None if stream.heard => Read::End,
@@ -159,7 +159,7 @@ impl<W: Default> Connection<W> {
         Read::Data(length)
     }
 
-    /// Nobody will read the data of this stream: it is not kept, and the other side may send no more for that.
+    /// Discards this stream's data from now on, without granting the peer more window for it.
     pub fn ignore_data(&mut self, id: u32) {
         let Some(stream) = self.find(id) else { return };
         stream.ignored = Some(stream.ignored.unwrap_or(0) + stream.unread().len());
@@ -167,20 +167,20 @@ impl<W: Default> Connection<W> {
         stream.taken = 0;
     }
 
-    /// The last bytes of an upload that was answered early are out of the way. curl 7.88 notices that it is done only when
-    /// some frame follows them.
+    /// Sends a `WINDOW_UPDATE` after the last bytes of an upload that got an early response. curl 7.88 notices that it
+    /// is done only when another frame follows.
     fn confirm_upload(&mut self) {
         if self.role == Role::Server && self.owed > 0 {
             self.pay();
         }
     }
 
-    /// Trailers came, or may still come.
+    /// Whether trailers have arrived, or still may.
     pub fn may_have_trailers(&mut self, id: u32) -> bool {
         self.find(id).is_some_and(|stream| !(stream.heard && stream.trailers.is_empty()))
     }
 
-    /// What came after the data, as lines of HTTP/1.
+    /// Takes the trailers, as HTTP/1 header lines.
     pub fn trailers(&mut self, id: u32) -> Vec<u8> {
         self.find(id).map(|stream| std::mem::take(&mut stream.trailers)).unwrap_or_default()
     }
@@ -224,12 +224,12 @@ impl<W: Default> Connection<W> {
         });
     }
 
-    /// How many bytes of data may be sent now. `None`: the other side wants no more.
+    /// How many bytes of data may be sent now. `None`: the stream was reset.
     pub fn room(&mut self, id: u32) -> Option<usize> {
         self.room_for(id, usize::MAX)
     }
 
-    /// Likewise, for who has no more than `length` bytes to send.
+    /// Like [`Self::room`], for a caller that has at most `length` bytes to send.
     pub fn room_for(&mut self, id: u32, length: usize) -> Option<usize> {
         let waiting = self.output().len();
         let (window, frame, turn) = (self.window, self.theirs.frame, self.turn);
@@ -239,7 +239,7 @@ impl<W: Default> Connection<W> {
         let had_its_turn = stream.turn == turn;
         let room = stream.window.min(window).clamp(0, frame as i64) as usize;
         if (full || window <= 0) && !self.crowded.contains(&id) {
-            // Who got nothing is the first to be told when there is room again.
+            // Streams that sent nothing in this turn are woken first.
             let place = if had_its_turn { self.crowded.len() } else { self.hungry };
             self.crowded.insert(place, id);
             self.hungry += usize::from(!had_its_turn);
@@ -247,18 +247,18 @@ impl<W: Default> Connection<W> {
         Some(if full { 0 } else { room })
     }
 
-    /// There will never be [room](Self::room) again: who has closed its connection opens no window. The end of a stream
-    /// needs none.
+    /// Whether the stream can never [send data](Self::room) again: its window is empty and the peer has closed. Ending
+    /// a stream needs no window.
     pub fn is_starved(&self, id: u32) -> bool {
         self.silent && self.place(id).is_ok_and(|at| self.streams[at].window.min(self.window) <= 0)
     }
 
-    /// The other side would take data of this stream, but the connection had no [room](Self::room).
+    /// Whether the stream's window is open, but the connection had no [capacity](Self::room).
     pub fn waits_for_turn(&self, id: u32) -> bool {
         self.crowded.contains(&id) && self.place(id).is_ok_and(|at| self.streams[at].window > 0)
     }
 
-    /// Sends data, no more than there is [room](Self::room) for.
+    /// Sends data, which must fit the [capacity](Self::room).
     pub fn send(&mut self, id: u32, data: &[u8], ends: bool) {
         let turn = self.turn;
         let Some(stream) = self.find(id).filter(|it| !it.said && it.reset.is_none()) else {
@@ -272,7 +272,7 @@ impl<W: Default> Connection<W> {
         self.nuisance = self.nuisance.saturating_sub(1);
         let flags = if ends { flag::END_STREAM } else { 0 };
         spare::make_room(&mut self.out, TURN.max(data.len() + 64));
-        // A bare end needs no room, so there may be any number of them.
+        // An empty final frame needs no capacity, so there may be any number of them.
         if data.is_empty() {
             return frame::begin(0, kind::DATA, flags, id, &mut self.out);
         }
@@ -288,8 +288,8 @@ impl<W: Default> Connection<W> {
         self.data_end = self.output().len();
     }
 
-    /// The output ends with a frame of this stream's data, of which nothing has gone, and `more` bytes fit into it. Small
-    /// chunks must not become a frame each: Tomcat and Cowboy take that for an attack, and end the connection.
+    /// Whether the output ends with a wholly unsent `DATA` frame of this stream that can take `more` bytes. Small
+    /// chunks must not become a frame each: Tomcat and Cowboy treat that as an attack, and close the connection.
     fn joins_last_frame(&self, id: u32, more: usize) -> bool {
         let (stream, length) = self.last_data;
         stream == id
@@ -298,11 +298,11 @@ impl<W: Default> Connection<W> {
             && length + more <= JOINED
     }
 
-    /// Ends a stream with trailers, which stand there as lines of HTTP/1.
+    /// Ends a stream with trailers, given as HTTP/1 header lines.
     pub fn send_trailers(&mut self, id: u32, lines: &[u8]) {
         let mut is_empty = true;
         message::write_trailers(lines, |_, _| is_empty = false);
-        // For a block without fields nginx ends the connection, which other clients may share.
+        // An empty header block makes nginx close the connection, which other clients may share.
         if is_empty {
             return self.send(id, &[], true);
         }
@@ -315,7 +315,7 @@ impl<W: Default> Connection<W> {
         });
     }
 
-    /// Gives a stream up.
+    /// Resets a stream.
     pub fn reset(&mut self, id: u32, reason: Reason) {
         let Some(stream) = self.find(id).filter(|stream| stream.reset.is_none()) else { return };
         stream.reset = Some(reason);
@@ -323,7 +323,7 @@ impl<W: Default> Connection<W> {
         self.changed.push(id);
     }
 
-    /// Nobody uses the stream any more.
+    /// Removes a stream that its handler no longer uses.
     pub fn release(&mut self, id: u32) {
         let Ok(place) = self.place(id) else { return };
         let Stream { heard, said, reset, left, ref data, taken, ignored, .. } =
@@ -334,7 +334,7 @@ impl<W: Default> Connection<W> {
         }
         match reset {
             None if heard && said => self.nuisance = self.nuisance.saturating_sub(BROKEN_OFF),
-            // All was said: the rest of the request is not needed (8.1).
+            // The response is complete, so the rest of the request is not needed (8.1).
             None if said && self.silent => {}
             None if said && self.role == Role::Server => {
                 self.answered.push(id);

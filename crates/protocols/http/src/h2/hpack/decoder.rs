@@ -5,40 +5,39 @@ use std::ops::Range;
 
 use super::{KNOWN, huffman};
 
-/// The block is broken: nobody knows what later ones mean, so the connection must close.
+/// The block is invalid. Later blocks cannot be decoded, so the connection must close.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Broken;
 
-/// What each entry of the table counts besides its name and value (4.1).
+/// The size that each table entry counts in addition to its name and value (4.1).
 const OVERHEAD: usize = 32;
-/// A block that wastes so many times the bytes of the largest head is an attack.
+/// A block that wastes this many times the head size limit is treated as an attack.
 const MAX_WASTE_FACTOR: usize = 8;
-/// What stands between name and value, and after the value, in a line of HTTP/1.
+/// The separator and the terminator of an HTTP/1 header line.
 const COLON: &[u8] = b": ";
 const END: &[u8] = b"\r\n";
 const AROUND: usize = COLON.len() + END.len();
-/// Fields of this name are joined into one, with the separator between their values.
+/// Headers with this name are joined into one, with the separator between their values.
 const COOKIE: &[u8] = b"cookie";
 const SEPARATOR: &[u8] = b"; ";
 
-/// Fields that were read: places in one text, which has them as lines of HTTP/1. So a head can take all of them in
-/// one piece.
+/// Decoded headers, as ranges in one buffer of HTTP/1 header lines. A head can copy them all at once.
 #[derive(Debug, Default)]
 pub(crate) struct Fields {
     text: Vec<u8>,
     places: Vec<(Range<usize>, Range<usize>)>,
-    /// So many bytes of text and so many fields are kept, and no more.
+    /// The limits for the text, in bytes, and for the number of headers.
     most: (usize, usize),
-    /// There were more.
+    /// A limit was exceeded.
     pub overflow: bool,
-    /// How many of the fields are cookies.
+    /// How many of the headers are cookies.
     cookies: usize,
-    /// So many bytes were copied for nothing: a short block can name long fields again and again.
+    /// The bytes that were copied and discarded: a short block can reference long headers repeatedly.
     wasted: usize,
 }
 
 impl Fields {
-    /// Forgets everything but the memory.
+    /// Clears the list and sets its limits. The memory is kept.
     pub(crate) fn restart(&mut self, bytes: usize, count: usize) {
         self.text.clear();
         self.places.clear();
@@ -51,18 +50,17 @@ impl Fields {
         self.places().map(|(name, value)| (&self.text[name], &self.text[value]))
     }
 
-    /// All fields, each in a line.
+    /// All headers, one per line.
     pub(crate) fn text(&self) -> &[u8] {
         &self.text
     }
 
-    /// Where names and values stand in the text.
+    /// The ranges of the names and values in the text.
     pub(crate) fn places(&self) -> impl Iterator<Item = (Range<usize>, Range<usize>)> + Clone {
         self.places.iter().cloned()
     }
 
-    /// Adds a field. `write` puts its name behind the text that it is given, [ends](end_name) it, puts the value
-    /// behind that, and says where the name ends.
+    /// Adds a header. `write` appends the name, calls [`end_name`], appends the value, and returns the end of the name.
     pub(crate) fn add<E>(
         &mut self,
         write: impl FnOnce(&mut Vec<u8>) -> Result<usize, E>,
@@ -74,10 +72,10 @@ impl Fields {
         Ok(())
     }
 
-    /// The text from `start` on is the line of a field whose name ends at `middle`.
+    /// Records the header line that starts at `start` and whose name ends at `middle`.
     fn end_field(&mut self, start: usize, middle: usize) {
         let around = (self.places.len() + 1) * AROUND;
-        // Cookies count as the one field that they become.
+        // Cookies count as the single header that they are joined into.
         let cookies = self.cookies + usize::from(&self.text[start..middle] == COOKIE);
         let saved = cookies.saturating_sub(1) * (COOKIE.len() - SEPARATOR.len());
         if self.places.len() >= self.most.1 || self.text.len() - around - saved > self.most.0 {
@@ -92,7 +90,7 @@ impl Fields {
     }
 }
 
-/// The value follows the name that the text ends with. Returns where the name ends.
+/// Appends the separator after a name, and returns the end of the name.
 pub(crate) fn end_name(text: &mut Vec<u8>) -> usize {
     let middle = text.len();
     text.extend_from_slice(COLON);
@@ -110,16 +108,16 @@ struct Entry {
 
 #[derive(Debug)]
 pub(in crate::h2) struct Decoder {
-    /// The newest first.
+    /// Newest first.
     table: VecDeque<Entry>,
-    /// The text of all entries, the oldest first, behind that of some which have gone. Some servers put the same
-    /// fields into the table with each answer: an entry costs no allocation.
+    /// The text of all entries, oldest first, after that of some evicted ones. Some servers insert the same headers
+    /// with each response, so an entry must not cost an allocation.
     lines: Vec<u8>,
-    /// Bytes of the table.
+    /// The table's size in bytes.
     size: usize,
-    /// It may have so many now.
+    /// The current size limit.
     most: usize,
-    /// What we have said in our settings: the other side may choose less.
+    /// The size limit in our settings. The peer may choose a lower one.
     allowed: usize,
 }
 
@@ -129,10 +127,7 @@ impl Decoder {
         Self { table: VecDeque::new(), lines: Vec::new(), size: 0, most: allowed, allowed }
     }
 
-    /// Reads a whole block.
-    ///
-    /// # Errors
-    /// See [`Broken`].
+    /// Decodes a complete block.
     pub(in crate::h2) fn read(&mut self, block: &[u8], out: &mut Fields) -> Result<(), Broken> {
         let mut input = block;
         let mut begun = false;
@@ -141,7 +136,7 @@ impl Decoder {
                 0x80.. => {
                     let number = integer(&mut input, 7)?;
                     if out.overflow && self.knows(number) {
-                        // Nobody looks at it any more: a byte must not cost a long copy.
+                        // The header is discarded, so one input byte must not cause a long copy.
                         continue;
                     }
                     let start = out.text.len();
@@ -151,7 +146,7 @@ impl Decoder {
                 }
                 0x40.. => self.literal(&mut input, 6, true, out)?,
                 0x20.. => {
-                    // Only at the beginning (4.2).
+                    // A table size update is valid only at the start of a block (4.2).
                     let most = integer(&mut input, 5)?;
                     if begun || most > self.allowed {
                         return Err(Broken);
@@ -199,7 +194,7 @@ impl Decoder {
         (1..=KNOWN.len() + self.table.len()).contains(&number)
     }
 
-    /// The line of the field with this number, and where its name ends.
+    /// The header line at this index, and the end of its name.
     fn line(&self, number: usize) -> Option<(&[u8], usize)> {
         let index = number.checked_sub(1)?;
         if let Some((name, _, line)) = KNOWN.get(index) {
@@ -209,7 +204,7 @@ impl Decoder {
         Some((&self.lines[entry.start..][..entry.length], entry.middle))
     }
 
-    /// Puts the line of a field into the table; one that is larger than the whole table empties it (4.4).
+    /// Inserts a header line into the table. One that is larger than the whole table empties it (4.4).
     fn remember(&mut self, text: &[u8], middle: usize) {
         let size = text.len() - AROUND + OVERHEAD;
         self.shrink(self.most.saturating_sub(size));
@@ -221,7 +216,7 @@ impl Decoder {
         }
     }
 
-    /// Drops the text of entries that have gone, once it is a quarter of all.
+    /// Drops the text of evicted entries once it exceeds a quarter of the buffer.
     fn tidy(&mut self) {
         let gone = self.table.back().map_or(self.lines.len(), |oldest| oldest.start);
         if gone > self.lines.len() / 4 {
@@ -239,13 +234,13 @@ impl Decoder {
     }
 }
 
-/// Reads a number that begins in the last bits of a byte (5.1).
+/// Decodes an integer with a prefix of `bits` bits (5.1).
 pub(crate) fn integer(input: &mut &[u8], bits: u32) -> Result<usize, Broken> {
     let most = (1_usize << bits) - 1;
     let (&first, mut rest) = input.split_first().ok_or(Broken)?;
     let mut value = usize::from(first) & most;
     if value == most {
-        // Four more bytes are enough for everything that we take.
+        // Four more bytes are enough for any value that we accept.
         for shift in [0, 7, 14, 21, 28] {
             let (&byte, after) = rest.split_first().filter(|_| shift < 28).ok_or(Broken)?;
             rest = after;
@@ -259,7 +254,7 @@ pub(crate) fn integer(input: &mut &[u8], bits: u32) -> Result<usize, Broken> {
     Ok(value)
 }
 
-/// Reads a text (5.2) whose length has so many bits in its first byte; the one before them says how it is coded.
+/// Decodes a string literal (5.2) whose length has a prefix of `bits` bits. The bit before them is the Huffman flag.
 pub(crate) fn string(input: &mut &[u8], bits: u32, out: &mut Vec<u8>) -> Result<(), Broken> {
     let coded = input.first().is_some_and(|first| first & 1 << bits != 0);
     let length = integer(input, bits)?;
@@ -288,7 +283,7 @@ mod tests {
 
     #[test]
     fn numbers_are_those_of_the_rfc() {
-        // C.1: 10 and 1337 behind 5 bits of their own, 42 in a whole byte.
+        // C.1: 10 and 1337 with a 5-bit prefix, 42 with an 8-bit prefix.
         for (value, bits, bytes) in [(10, 5, &[10][..]), (1337, 5, &[31, 154, 10]), (42, 8, &[42])]
         {
             let mut out = Vec::new();
@@ -336,7 +331,7 @@ mod tests {
         for name in *b"abc" {
             read(&mut decoder, &entry(name)).unwrap();
         }
-        // Two of 34 bytes have room.
+        // Two entries of 34 bytes fit.
         assert_eq!(read(&mut decoder, &[0xbe, 0xbf]).unwrap(), "c=1 b=1");
         assert_eq!(read(&mut decoder, &[0xc0]), Err(Broken));
         assert_eq!(read(&mut decoder, &[0x20 | 30, 0xbe]), Err(Broken), "a smaller table");
@@ -370,7 +365,7 @@ mod tests {
         assert_eq!(read(&mut decoder, &[0xbe, 0xbf]).unwrap(), "b=2 a=0123456789");
     }
 
-    /// Each of these fields takes two bytes in the block and four thousand in the head.
+    /// Each of these headers takes two bytes in the block and four thousand in the head.
     #[test]
     fn a_short_block_makes_no_long_work() {
         let mut decoder = Decoder::new(4096);

@@ -1,7 +1,7 @@
 //! The Huffman code of HPACK (RFC 7541, appendix B). It is canonical: all codes follow from their
 //! lengths.
 
-/// The length of each symbol's code in bits; the last one, 256, is the end of a string and never sent.
+/// The length of each symbol's code in bits. The last symbol, 256, is EOS and is never sent.
 const LENGTHS: [u8; 257] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28,
     28, 28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5,
@@ -17,7 +17,7 @@ const LENGTHS: [u8; 257] = [
 const LONGEST: usize = 30;
 const END: u16 = 256;
 
-/// What follows from the lengths. Codes stand at the upper end of 32 bits.
+/// Decoding tables derived from the lengths. Codes are left-aligned in 32 bits.
 struct Table {
     /// Symbols in the order of their codes.
     symbols: [u16; 257],
@@ -25,7 +25,7 @@ struct Table {
     ends: [u64; LONGEST + 1],
     /// For each length: where its symbols end in `symbols`.
     places: [u16; LONGEST + 1],
-    /// Symbol and length of codes up to 8 bits, by the next 8 bits; length 0: it is longer.
+    /// The symbol and length of codes of up to 8 bits, indexed by the next 8 bits. Length 0 marks a longer code.
     short: [(u8, u8); 256],
 }
 
@@ -62,7 +62,7 @@ const fn table() -> Table {
     table
 }
 
-/// The symbol that the next 32 bits begin with, and its length.
+/// The symbol at the start of these 32 bits, and the length of its code.
 fn next(window: u32) -> (u16, u32) {
     let (symbol, length) = TABLE.short[(window >> 24) as usize];
     if length > 0 {
@@ -76,11 +76,11 @@ fn next(window: u32) -> (u16, u32) {
     (TABLE.symbols[usize::from(TABLE.places[length]) - 1 - back as usize], length as u32)
 }
 
-/// Adds the text to `out`. `None`: nobody can have written this.
+/// Appends the decoded text to `out`. Returns `None` if the input is invalid.
 pub(crate) fn decode(mut input: &[u8], out: &mut Vec<u8>) -> Option<()> {
     // No code is shorter than five bits.
     out.reserve(input.len() * 8 / 5);
-    // So many bits were read and not used yet. They stand at the upper end.
+    // `count` unused bits, left-aligned.
     let (mut bits, mut count) = (0_u64, 0);
     loop {
         while count <= 56
@@ -89,7 +89,7 @@ pub(crate) fn decode(mut input: &[u8], out: &mut Vec<u8>) -> Option<()> {
             bits |= u64::from(*byte) << (56 - count);
             (input, count) = (rest, count + 8);
         }
-        // Letters, digits and most signs, as long as they are there.
+        // Fast path for short codes: letters, digits and most punctuation.
         loop {
             let (symbol, length) = TABLE.short[(bits >> 56) as usize];
             if !(1..=count).contains(&u32::from(length)) {
@@ -104,7 +104,7 @@ pub(crate) fn decode(mut input: &[u8], out: &mut Vec<u8>) -> Option<()> {
         let window = (bits >> 32) as u32 | u32::MAX.unbounded_shr(count);
         let (symbol, length) = next(window);
         if length > count {
-            // Less than a byte of ones fills the last one up.
+            // Valid padding is fewer than eight bits, all ones.
             return (count < 8 && window == u32::MAX).then_some(());
         }
         if symbol == END {
@@ -119,7 +119,7 @@ pub(crate) fn decode(mut input: &[u8], out: &mut Vec<u8>) -> Option<()> {
 pub(super) mod tests {
     use super::*;
 
-    /// The code of a text, one symbol after the other.
+    /// Encodes a text symbol by symbol.
     pub(in super::super) fn encode(text: &[u8]) -> Vec<u8> {
         let (mut out, mut bits, mut count) = (Vec::new(), 0_u64, 0);
         for byte in text {

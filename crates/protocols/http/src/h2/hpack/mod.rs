@@ -15,8 +15,7 @@ macro_rules! known {
     };
 }
 
-/// The fields that both sides know, from number 1 (appendix A),
-/// with the line that each would be in HTTP/1.
+/// The static table, from index 1 (appendix A), with each entry's HTTP/1 header line.
 const KNOWN: [(&str, &str, &str); 61] = known![
     (":authority", ""),
     (":method", "GET"),
@@ -81,10 +80,10 @@ const KNOWN: [(&str, &str, &str); 61] = known![
     ("www-authenticate", ""),
 ];
 
-/// No known name is longer.
+/// The length of the longest name in the static table.
 const LONGEST: usize = 27;
 
-/// The numbers of known names by their length; of names with several values the first. 0: no more.
+/// Static table indexes by name length, terminated by 0. A name with several values has its first index.
 static BY_LENGTH: [[u8; 8]; LONGEST + 1] = by_length();
 
 const fn by_length() -> [[u8; 8]; LONGEST + 1] {
@@ -92,7 +91,8 @@ const fn by_length() -> [[u8; 8]; LONGEST + 1] {
     let mut index = 0;
     while index < KNOWN.len() {
         let name = KNOWN[index].0.as_bytes();
-        // Values of one name stand one after the other: none of them ends in the same way as the next.
+        // Entries with the same name are adjacent. Adjacent different pseudo-headers differ in length or in the third
+        // byte.
         let repeated = index > 0 && {
             let before = KNOWN[index - 1].0.as_bytes();
             name[0] == b':' && before.len() == name.len() && before[2] == name[2]
@@ -109,18 +109,18 @@ const fn by_length() -> [[u8; 8]; LONGEST + 1] {
     all
 }
 
-/// The number of a known name.
+/// The static table index of a name.
 fn number(name: &[u8]) -> Option<usize> {
     let same = BY_LENGTH.get(name.len())?.iter().map(|number| usize::from(*number));
     same.take_while(|number| *number > 0).find(|number| KNOWN[number - 1].0.as_bytes() == name)
 }
 
-/// Writes, before all fields of a head, that we remember none.
+/// Writes a dynamic table size update to 0. It must precede all headers of a block.
 pub(super) fn write_no_table(out: &mut Vec<u8>) {
     out.push(0x20);
 }
 
-/// Writes one field.
+/// Writes one header.
 pub(super) fn write(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     let number = number(name);
     if name.first() == Some(&b':')
@@ -132,7 +132,7 @@ pub(super) fn write(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     {
         return out.push(0x80 | (number + more) as u8);
     }
-    // Literals that nobody is to remember.
+    // Literals without indexing (6.2.2).
     match number {
         Some(number) => write_integer(0, 4, number, out),
         None => {
@@ -145,7 +145,7 @@ pub(super) fn write(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(value);
 }
 
-/// Writes a number behind the first bits of a byte (5.1).
+/// Encodes an integer with a prefix of `bits` bits (5.1). `first` has the other bits of the first byte.
 pub(crate) fn write_integer(first: u8, bits: u32, mut value: usize, out: &mut Vec<u8>) {
     let most = (1_usize << bits) - 1;
     if value < most {

@@ -3,7 +3,7 @@
 
 use super::*;
 
-/// So many calls, from this stream on, each of which has run into its deadline.
+/// `count` requests from stream `first` on, each cancelled at its deadline.
 fn given_up(first: u32, count: u32) -> Vec<u8> {
     let call = |id| {
         [frame(HEADERS, WHOLE, id, &block(&GET)), frame(RST_STREAM, 0, id, &[0, 0, 0, 8])].concat()
@@ -44,7 +44,7 @@ fn a_stall_is_excused_but_no_flood_is_saved_up() {
     server.0.set_time(HOUR);
     assert_eq!(server.says(&given_up(1, 10_000)), []);
     server.ends_with(&given_up(20_001, 1001), Reason::EnhanceYourCalm);
-    // The time before a connection is not its own.
+    // The allowance does not include the time before the connection started.
     let mut server = Server(Connection::new(Role::Server, Settings::default()));
     server.0.set_time(HOUR);
     server.says(&[&PREFACE[..], &frame(SETTINGS, 0, 0, b"")].concat());

@@ -6,7 +6,7 @@ use http::h2::{Connection, Read, Role, Settings};
 
 use crate::http2::{CONTINUATION, DATA, END_STREAM, HEADERS, PING, frame, frames};
 
-/// Both sides of a connection, which know each other's settings.
+/// A client and a server that have exchanged their settings.
 fn sides() -> [Connection<()>; 2] {
     let mut sides =
         [Role::Client, Role::Server].map(|role| Connection::new(role, Settings::default()));
@@ -15,7 +15,7 @@ fn sides() -> [Connection<()>; 2] {
     sides
 }
 
-/// Lets each side hear what the other one says, until there is nothing left.
+/// Passes each side's output to the other until both are empty.
 fn exchange(client: &mut Connection<()>, server: &mut Connection<()>) {
     while !(client.output().is_empty() && server.output().is_empty()) {
         let taken = server.receive(client.output());
@@ -59,7 +59,7 @@ fn the_window_of_an_upload_grows_as_it_is_taken() {
     let mut client = Connection::new(Role::Client, Settings::default());
     let settings = Settings { growth: 1_000_000, streams: 2, ..Settings::default() };
     let mut server = Connection::new(Role::Server, settings);
-    // The first one ends with a full window, which must not hold up the second.
+    // The first upload ends with a full window, which must not block the second.
     for _ in 0..2 {
         let id = post(&mut client).unwrap();
         for window in [65_535, 131_070, 262_140, 524_280, 1_048_560, 1_065_535, 1_065_535] {
@@ -70,7 +70,7 @@ fn the_window_of_an_upload_grows_as_it_is_taken() {
     }
 }
 
-/// A download from a server at this distance, whose first window has arrived.
+/// A download from a server with this round-trip time, whose first window has arrived.
 fn download(round_trip: u64, total_growth: u32) -> [Connection<()>; 2] {
     let settings = Settings { growth: 1_000_000, total_growth, ..Settings::default() };
     let mut client = Connection::to_server(settings, 1000);
@@ -158,7 +158,7 @@ fn a_hundred_announcements_at_once_do_not_cost_the_answer() {
     let [mut client, mut server] = sides();
     let id = client.open().unwrap();
     let mut request = Head::request(b"GET", b"/", http::Version::Http11);
-    // Without `Connection: upgrade` it asks for nothing.
+    // Without `Connection: upgrade`, this header has no effect.
     request.add(b"upgrade", b"websocket");
     client.send_head(id, &request, true, b"https");
     exchange(&mut client, &mut server);
@@ -189,7 +189,7 @@ fn both_sides_of_ours_understand_each_other() {
     let id = client.open().unwrap();
     let mut request = Head::request(b"POST", b"/x", http::Version::Http11);
     request.add(b"host", b"a.example");
-    // More than a frame.
+    // A large header.
     let long = vec![b'x'; 14_000];
     request.add(b"x-long", &long);
     client.send_head(id, &request, false, b"https");
