@@ -6,7 +6,7 @@ use std::path::Path;
 
 /// `target` also names the folder of its seeds. Each seed is truncated and mutated at up to `positions` offsets.
 pub(crate) fn over_seeds(target: &str, places: usize, run: fn(&[u8])) {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds").join(target);
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../fuzz/seeds").join(target);
     let seeds =
         fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let mut number = 0;
