@@ -14,7 +14,7 @@ thread_local! {
 }
 
 /// The most steps that an order can take.
-const MOST: usize = 3000;
+const MAX_STEPS: usize = 3000;
 
 pub fn run(data: &[u8]) {
     let responses = responses(data);
@@ -37,11 +37,11 @@ pub fn run(data: &[u8]) {
         key,
     });
     let mut next = responses.iter().cycle();
-    for _ in 0..MOST {
+    for _ in 0..MAX_STEPS {
         assert!(!order.activity().is_empty());
-        match order.action().expect("it can be signed") {
+        match order.action().expect("signing succeeds") {
             Action::Send(_) => {
-                let response = next.next().expect("they come again");
+                let response = next.next().expect("the list repeats");
                 if let Err(failure) = order.handle_response(response) {
                     return assert!(!failure.to_string().contains('\n'));
                 }
@@ -56,7 +56,7 @@ pub fn run(data: &[u8]) {
             Action::Done(pem) => return assert!(pem.contains("PRIVATE KEY")),
         }
     }
-    panic!("it never ends: {}", order.activity());
+    panic!("the order does not finish: {}", order.activity());
 }
 
 fn responses(mut data: &[u8]) -> Vec<Response> {

@@ -9,8 +9,8 @@ pub fn run(data: &[u8]) {
             assert!(length <= data.len());
             for order in [ByteOrder::Big, ByteOrder::Little] {
                 let again = message.encode(order);
-                let understood = Message::decode(&again);
-                assert_eq!(understood, Ok(Some((message.clone(), again.len()))), "{order:?}");
+                let decoded = Message::decode(&again);
+                assert_eq!(decoded, Ok(Some((message.clone(), again.len()))), "{order:?}");
             }
         }
         Ok(None) => {}

@@ -10,8 +10,8 @@ pub fn run(data: &[u8]) {
         assert!(signed.content.len() + signed.signature.len() < data.len());
     }
     if let Some(certificate) = Certificate::parse(data) {
-        named(&certificate.issuer);
-        named(&certificate.subject);
+        format_name(&certificate.issuer);
+        format_name(&certificate.subject);
         let _ = (certificate.key_size(), certificate.modulus_bits());
         let _ = (x509::seconds(certificate.not_before), x509::seconds(certificate.not_after));
         let _ =
@@ -38,18 +38,18 @@ pub fn run(data: &[u8]) {
         }
     }
     if let Some(list) = RevocationList::parse(data) {
-        named(&list.name);
+        format_name(&list.name);
         let _ = x509::seconds(list.since);
         assert!(list.revoked().all(|(serial, date)| serial.len() + date.len() < data.len()));
     }
     if let Some(response) = Response::parse(data) {
         if let Ok(name) = &response.responder {
-            named(name);
+            format_name(name);
         }
         assert!(response.id.len() < data.len());
         let _ = response.staple_period();
         assert!(response.signed.len() < data.len());
-        response.delegates().for_each(|it| named(&it.subject));
+        response.delegates().for_each(|it| format_name(&it.subject));
     }
     for name in ["CERTIFICATE", "PUBLIC KEY"] {
         if let Some(der) = x509::block(data, name) {
@@ -64,7 +64,7 @@ pub fn run(data: &[u8]) {
     handshake(data);
 }
 
-fn named(name: &Name<'_>) {
+fn format_name(name: &Name<'_>) {
     let _ = (name.one_line(), name.spaced(), name.rfc2253(), name.plain());
     let _ = (name.entry(b"CN", 1), name.entry(b"CN", -1), name.entry(b"OU", 2));
 }
@@ -73,12 +73,12 @@ fn handshake(data: &[u8]) {
     assert!(ClientHello::name(data).is_none() || RawHello::of(data).extension(0).is_some());
     for kind in [0, 10, 46] {
         assert!(ClientHello::place_of_kind(data, kind).is_none_or(|at| data[at] == kind));
-        let mut places = ClientHello::places_of_kind(data, kind);
-        assert!(places.iter().all(|at| data[*at] == kind));
+        let mut offsets = ClientHello::places_of_kind(data, kind);
+        assert!(offsets.iter().all(|at| data[*at] == kind));
         // Bytes are rewritten as they arrive, so an offset must be known as soon as its byte is present.
         let half = data.len() / 2;
-        places.retain(|at| *at < half);
-        assert_eq!(ClientHello::places_of_kind(&data[..half], kind), places);
+        offsets.retain(|at| *at < half);
+        assert_eq!(ClientHello::places_of_kind(&data[..half], kind), offsets);
     }
     if let Some(mut hello) = ClientHello::read(data) {
         // The result must not change when more data arrives.

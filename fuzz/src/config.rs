@@ -14,9 +14,9 @@ use keepalived_conf::tree::Item;
 use keepalived_conf::{Options, passing};
 
 /// Rendering thousands of findings from a `~SEQ` takes seconds, which slows the fuzzer down.
-const MOST_FINDINGS: usize = 30;
+const MAX_FINDINGS: usize = 30;
 /// Checking thousands of generated lines is slow too, and covers no new code.
-const MOST_ITEMS: usize = 1000;
+const MAX_ITEMS: usize = 1000;
 
 /// Loads, lowers and checks the input, renders the findings, and serialises the model. Returns `false` if the input
 /// exceeds these limits.
@@ -31,7 +31,7 @@ pub fn run(data: &[u8]) -> bool {
     }
     let options = Options { config_id: "one".to_owned(), all_checks: false, seed: 1 };
     let loaded = keepalived_conf::load(&files, path, &options);
-    if loaded.diagnostics.len() > MOST_FINDINGS || count(&loaded.tree.items) > MOST_ITEMS {
+    if loaded.diagnostics.len() > MAX_FINDINGS || count(&loaded.tree.items) > MAX_ITEMS {
         return false;
     }
 
@@ -40,7 +40,7 @@ pub fn run(data: &[u8]) -> bool {
     let mut findings = loaded.diagnostics.clone();
     findings.extend(lowered.diagnostics.iter().cloned());
     findings.extend(check(&loaded.tree, &lowered.model, &loaded.sources, &Elsewhere));
-    findings.truncate(2 * MOST_FINDINGS);
+    findings.truncate(2 * MAX_FINDINGS);
     render::sort(&mut findings, &loaded.sources);
     for finding in &findings {
         let shown = render::text(finding, &loaded.sources, render::Style::default());
@@ -52,12 +52,12 @@ pub fn run(data: &[u8]) -> bool {
     let again = keepalived_conf::load(&files, path, &options);
     assert_eq!(format!("{:?}", again.tree), format!("{:?}", loaded.tree));
     assert_eq!(again.diagnostics.len(), loaded.diagnostics.len());
-    let meaning = lower(&again.tree, &BuiltinNames);
-    assert_eq!(format!("{:?}", meaning.model), format!("{:?}", lowered.model));
+    let relowered = lower(&again.tree, &BuiltinNames);
+    assert_eq!(format!("{:?}", relowered.model), format!("{:?}", lowered.model));
 
     let mut bytes = Vec::new();
-    passing::encode(&meaning.model, passing::Share::Whole, &mut bytes).unwrap();
-    assert_eq!(passing::decode(&bytes).unwrap(), meaning.model);
+    passing::encode(&relowered.model, passing::Share::Whole, &mut bytes).unwrap();
+    assert_eq!(passing::decode(&bytes).unwrap(), relowered.model);
     // The decoder must also survive arbitrary bytes.
     let _ = passing::decode(data);
     true

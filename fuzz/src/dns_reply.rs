@@ -11,7 +11,7 @@ pub fn run(data: &[u8]) {
             assert!(head.code < 16);
         }
         Err(stray) => {
-            assert!(stray != Stray::OtherId, "the id is that of the question");
+            assert!(stray != Stray::OtherId, "the ID matches the query");
             assert!(!stray.to_string().is_empty());
         }
     }

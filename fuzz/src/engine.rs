@@ -32,9 +32,9 @@ const PEER_V6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 2);
 const PASSWORD: [u8; 8] = *b"sealed!!";
 const HMAC_KEY: &[u8] = b"0123456789abcdef0123456789abcdef";
 
-const MEND_IP: u8 = 1;
+const FIX_IP: u8 = 1;
 const FROM_PEER: u8 = 2;
-const MEND_VRRP: u8 = 4;
+const FIX_VRRP: u8 = 4;
 const SIGN: u8 = 8;
 
 /// More records would cover no new code.
@@ -109,7 +109,7 @@ impl Bench {
 
     fn packet(&mut self, flags: u8, datagram: &[u8]) {
         let mut bytes = datagram.to_vec();
-        let signed = mend(flags, &mut bytes, self.now.unix);
+        let signed = repair(flags, &mut bytes, self.now.unix);
         let before = self.engine.snapshot(self.now);
         let due = self.engine.poll_timeout();
 
@@ -148,10 +148,14 @@ impl Bench {
                 .as_ref()
                 .is_some_and(|(id, group)| *id == is.id || group.is_some() && *group == is.group);
             if !concerned {
-                assert_eq!(visible(was), visible(is), "changed by what it did not accept");
+                assert_eq!(
+                    visible(was),
+                    visible(is),
+                    "a router changed without accepting the packet"
+                );
             }
         }
-        sane(&after);
+        check_invariants(&after);
     }
 
     fn stop(&mut self) {
@@ -166,7 +170,7 @@ impl Bench {
 }
 
 /// Checks the invariants of every state.
-fn sane(snapshot: &Snapshot) {
+fn check_invariants(snapshot: &Snapshot) {
     for router in &snapshot.routers {
         let master = router.state == vrrp::State::Master;
         assert!(router.holds || !master, "a MASTER that holds nothing");
@@ -253,19 +257,19 @@ fn well_formed(transmit: &Transmit) {
 }
 
 /// Repairs the datagram as the flags request. Returns whether it was signed.
-fn mend(flags: u8, bytes: &mut [u8], unix: Duration) -> bool {
+fn repair(flags: u8, bytes: &mut [u8], unix: Duration) -> bool {
     if bytes.first().is_some_and(|first| first >> 4 == 6) {
-        mend_v6(flags, bytes, unix)
+        repair_v6(flags, bytes, unix)
     } else {
-        mend_v4(flags, bytes, unix)
+        repair_v4(flags, bytes, unix)
     }
 }
 
-fn mend_v4(flags: u8, bytes: &mut [u8], unix: Duration) -> bool {
+fn repair_v4(flags: u8, bytes: &mut [u8], unix: Duration) -> bool {
     if bytes.len() < ipv4::HEADER_LEN {
         return false;
     }
-    if flags & MEND_IP != 0 {
+    if flags & FIX_IP != 0 {
         bytes[0] = 0x45;
         bytes[6..8].fill(0);
         if bytes[9] != ah::PROTOCOL {
@@ -279,8 +283,8 @@ fn mend_v4(flags: u8, bytes: &mut [u8], unix: Duration) -> bool {
         let to = if unicast { OURS_V4 } else { wire::vrrp::MULTICAST_V4 };
         bytes[16..20].copy_from_slice(&to.octets());
     }
-    if flags & MEND_IP != 0 {
-        seal_length(bytes);
+    if flags & FIX_IP != 0 {
+        fix_length(bytes);
     }
     let Ok(ip) = ipv4::Packet::new_checked(bytes) else { return false };
     let (source, destination) = (ip.source().into(), ip.destination().into());
@@ -290,7 +294,7 @@ fn mend_v4(flags: u8, bytes: &mut [u8], unix: Duration) -> bool {
     if start > end {
         return false;
     }
-    mend_vrrp(flags, &mut bytes[start..end], source, destination);
+    repair_vrrp(flags, &mut bytes[start..end], source, destination);
     if flags & SIGN == 0 {
         return false;
     }
@@ -298,17 +302,17 @@ fn mend_v4(flags: u8, bytes: &mut [u8], unix: Duration) -> bool {
         return ah::Key::new(PASSWORD).seal(bytes).is_ok();
     }
     let signed = sign(&mut bytes[start..end], source, unix);
-    if flags & MEND_IP != 0 {
-        seal_length(bytes);
+    if flags & FIX_IP != 0 {
+        fix_length(bytes);
     }
     signed
 }
 
-fn mend_v6(flags: u8, bytes: &mut [u8], unix: Duration) -> bool {
+fn repair_v6(flags: u8, bytes: &mut [u8], unix: Duration) -> bool {
     if bytes.len() < ipv6::HEADER_LEN {
         return false;
     }
-    if flags & MEND_IP != 0 {
+    if flags & FIX_IP != 0 {
         let len = (bytes.len() - ipv6::HEADER_LEN) as u16;
         bytes[4..6].copy_from_slice(&len.to_be_bytes());
         bytes[6] = wire::vrrp::PROTOCOL;
@@ -322,12 +326,12 @@ fn mend_v6(flags: u8, bytes: &mut [u8], unix: Duration) -> bool {
     let (source, destination) = (ip.source().into(), ip.destination().into());
     let end = ipv6::HEADER_LEN + ip.payload().len();
     let payload = &mut bytes[ipv6::HEADER_LEN..end];
-    mend_vrrp(flags, payload, source, destination);
+    repair_vrrp(flags, payload, source, destination);
     flags & SIGN != 0 && sign(payload, source, unix)
 }
 
 /// Sets the total length and the header checksum.
-fn seal_length(bytes: &mut [u8]) {
+fn fix_length(bytes: &mut [u8]) {
     let len = bytes.len() as u16; // at most 255
     bytes[2..4].copy_from_slice(&len.to_be_bytes());
     let header = usize::from(bytes[0] & 0x0f) * 4;
@@ -339,8 +343,8 @@ fn seal_length(bytes: &mut [u8]) {
     }
 }
 
-fn mend_vrrp(flags: u8, payload: &mut [u8], source: IpAddr, destination: IpAddr) {
-    if flags & MEND_VRRP == 0 {
+fn repair_vrrp(flags: u8, payload: &mut [u8], source: IpAddr, destination: IpAddr) {
+    if flags & FIX_VRRP == 0 {
         return;
     }
     let Ok(packet) = wire::vrrp::Packet::new_checked(payload, wire::Family::of(&source)) else {
@@ -357,12 +361,12 @@ fn sign(payload: &mut [u8], source: IpAddr, unix: Duration) -> bool {
         return false;
     };
     let at = packet.pdu().len();
-    let Some(room) = packet.trailing().first_chunk::<{ hmac_ext::TRAILER_LEN }>() else {
+    let Some(space) = packet.trailing().first_chunk::<{ hmac_ext::TRAILER_LEN }>() else {
         return false;
     };
     // The fuzzer chooses counter and age: fresh, stale or repeated.
-    let age = Duration::from_millis(u64::from(room[11]) * 100);
-    let counter = u16::from_be_bytes([room[10], 0]);
+    let age = Duration::from_millis(u64::from(space[11]) * 100);
+    let counter = u16::from_be_bytes([space[10], 0]);
     let stamp = hmac_ext::Stamp::new(unix.saturating_sub(age), counter);
     let trailer = hmac_ext::Key::new(HMAC_KEY).sign(source, &packet, 1, stamp);
     let mut bytes = Vec::with_capacity(hmac_ext::TRAILER_LEN);

@@ -35,25 +35,25 @@ pub fn run(data: &[u8]) {
     }
 }
 
-fn cookies(field: &[u8]) {
-    let others = |field: &[u8]| {
-        let all = cookie::all(field).filter(|cookie| cookie.name != b"S");
+fn cookies(header: &[u8]) {
+    let others = |header: &[u8]| {
+        let all = cookie::all(header).filter(|cookie| cookie.name != b"S");
         all.map(|cookie| (cookie.name.to_vec(), cookie.value.to_vec())).collect::<Vec<_>>()
     };
-    let has = cookie::find(field, b"S").is_some();
-    let removed = cookie::remove(field, b"S");
+    let has = cookie::find(header, b"S").is_some();
+    let removed = cookie::remove(header, b"S");
     assert_eq!(removed.is_some(), has);
     if let Some(rest) = removed {
         assert_eq!(cookie::find(&rest, b"S"), None);
-        assert_eq!(others(&rest), others(field));
+        assert_eq!(others(&rest), others(header));
     }
-    if let Some(changed) = cookie::replace(field, b"S", |_| b"new") {
+    if let Some(changed) = cookie::replace(header, b"S", |_| b"new") {
         assert_eq!(cookie::find(&changed, b"S"), Some(&b"new"[..]));
-        assert_eq!(others(&changed), others(field));
+        assert_eq!(others(&changed), others(header));
     }
-    if let Some(set) = cookie::set_cookie(field) {
-        let changed = cookie::replace_set(field, b"new").expect("there is one");
-        let now = cookie::set_cookie(&changed).expect("there still is one");
+    if let Some(set) = cookie::set_cookie(header) {
+        let changed = cookie::replace_set(header, b"new").expect("a cookie");
+        let now = cookie::set_cookie(&changed).expect("the cookie remains");
         assert_eq!((now.name, now.value), (set.name, &b"new"[..]));
     }
 }

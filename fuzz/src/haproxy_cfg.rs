@@ -27,6 +27,6 @@ pub fn run(data: &[u8]) {
     if let Some(config) = &loaded.config {
         let _ = outages::find(config, &files);
     }
-    let said = |loaded: &Loaded| (loaded.lines(1), loaded.verdict());
-    assert_eq!(said(&read()), said(&loaded));
+    let summary = |loaded: &Loaded| (loaded.lines(1), loaded.verdict());
+    assert_eq!(summary(&read()), summary(&loaded));
 }

@@ -52,11 +52,11 @@ fn serve(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Request>, bool) {
             requests.push((id, written(&head), Vec::new(), Read::Nothing));
         }
         for (id, _, body, state) in &mut requests {
-            let mut room = [0; 100];
-            while let Read::Data(length) = connection.read(*id, &mut room) {
-                body.extend_from_slice(&room[..length]);
+            let mut chunk = [0; 100];
+            while let Read::Data(length) = connection.read(*id, &mut chunk) {
+                body.extend_from_slice(&chunk[..length]);
             }
-            *state = connection.read(*id, &mut room);
+            *state = connection.read(*id, &mut chunk);
         }
         connection.sent(connection.output().len());
     }

@@ -14,8 +14,8 @@ const LIMITS: Limits = Limits { head: 100_000, fields: 1000 };
 pub fn run(data: &[u8]) {
     let Some((&[one, two], data)) = data.split_first_chunk() else { return };
     let input = frames(data);
-    let whole = ask(&mut [&input[..]].into_iter());
-    assert_eq!(ask(&mut portions(&input, [one, two])), whole);
+    let whole = exchange(&mut [&input[..]].into_iter());
+    assert_eq!(exchange(&mut portions(&input, [one, two])), whole);
 }
 
 /// Builds the server's output, which always starts with a valid `SETTINGS` frame.
@@ -31,12 +31,12 @@ fn frames(mut data: &[u8]) -> Vec<u8> {
 }
 
 /// A response's forwarded heads, body, trailers, and final read result.
-type Answer = (Vec<u8>, Vec<u8>, Vec<u8>, Read);
+type Response = (Vec<u8>, Vec<u8>, Vec<u8>, Read);
 
-fn ask(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Answer>, bool) {
+fn exchange(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Response>, bool) {
     let mut connection = Connection::<()>::new(Role::Client, Settings::default());
     let requests = ["GET", "POST"].map(|method| {
-        let id = connection.open().expect("there is room");
+        let id = connection.open().expect("a free stream");
         let mut head = Head::request(method.as_bytes(), b"/", Version::Http11);
         head.add(b"host", b"a.example");
         connection.send_head(id, &head, method == "GET", b"https");
@@ -44,40 +44,40 @@ fn ask(portions: &mut dyn Iterator<Item = &[u8]>) -> (Vec<Answer>, bool) {
     });
     connection.send(requests[1], b"abc", true);
     connection.sent(connection.output().len());
-    let mut answers = requests.map(|_| (Vec::new(), Vec::new(), Vec::new(), Read::Nothing));
+    let mut responses = requests.map(|_| (Vec::new(), Vec::new(), Vec::new(), Read::Nothing));
     let mut lengths = [None; 2];
     let mut buffer = Vec::new();
     for portion in portions {
         buffer.extend_from_slice(portion);
         let taken = connection.receive(&buffer);
         buffer.drain(..taken);
-        for ((id, answer), length) in requests.into_iter().zip(&mut answers).zip(&mut lengths) {
+        for ((id, response), length) in requests.into_iter().zip(&mut responses).zip(&mut lengths) {
             while let Some((head, parsed)) = connection.take_head(id) {
-                if let Framing::Length(said) = parsed.framing {
-                    *length = Some(said);
+                if let Framing::Length(declared) = parsed.framing {
+                    *length = Some(declared);
                 }
                 let text = written(&head);
                 // Interim responses are dropped while too many are queued.
-                if answer.0.is_empty() || head.status() >= 200 || head.status() == 101 {
-                    answer.0.extend(text);
+                if response.0.is_empty() || head.status() >= 200 || head.status() == 101 {
+                    response.0.extend(text);
                 }
             }
-            let mut room = [0; 100];
-            while let Read::Data(length) = connection.read(id, &mut room) {
-                answer.1.extend_from_slice(&room[..length]);
+            let mut chunk = [0; 100];
+            while let Read::Data(length) = connection.read(id, &mut chunk) {
+                response.1.extend_from_slice(&chunk[..length]);
             }
-            answer.3 = connection.read(id, &mut room);
-            answer.2.extend(connection.trailers(id));
+            response.3 = connection.read(id, &mut chunk);
+            response.2.extend(connection.trailers(id));
         }
         connection.sent(connection.output().len());
     }
-    for (answer, length) in answers.iter().zip(lengths) {
-        if answer.3 == Read::End && !answer.0.is_empty() {
-            assert!(length.is_none_or(|length| length == answer.1.len() as u64), "{answer:?}");
+    for (response, length) in responses.iter().zip(lengths) {
+        if response.3 == Read::End && !response.0.is_empty() {
+            assert!(length.is_none_or(|length| length == response.1.len() as u64), "{response:?}");
         }
     }
     // The data before a reset depends on how fast it was read.
-    let kept = answers.into_iter().filter(|answer| answer.3 != Read::Reset).collect();
+    let kept = responses.into_iter().filter(|response| response.3 != Read::Reset).collect();
     (kept, connection.is_open())
 }
 
@@ -86,7 +86,7 @@ fn written(head: &Head) -> Vec<u8> {
     let mut text = Vec::new();
     write_head(head, &mut text);
     let mut again = Head::default();
-    let parsed = parse_response(&text, &mut again, b"GET", &LIMITS, true).expect("an answer");
+    let parsed = parse_response(&text, &mut again, b"GET", &LIMITS, true).expect("a response");
     assert_eq!(parsed.expect("a whole head").length, text.len());
     assert_eq!((again.status(), again.len()), (head.status(), head.len()));
     text

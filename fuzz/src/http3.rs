@@ -47,9 +47,9 @@ fn request<'a>(portions: impl Iterator<Item = &'a [u8]>) -> Read {
     if let Some((it, _)) = request.take_head() {
         head = written(&it);
     }
-    let mut room = [0; 100];
-    while let length @ 1.. = request.read(&mut room) {
-        body.extend_from_slice(&room[..length]);
+    let mut chunk = [0; 100];
+    while let length @ 1.. = request.read(&mut chunk) {
+        body.extend_from_slice(&chunk[..length]);
     }
     (head, body, request.take_trailers(), ended)
 }

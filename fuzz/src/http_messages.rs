@@ -14,17 +14,17 @@ const LIMITS: Limits = Limits { head: 1000, fields: 20 };
 const WIDER: Limits = Limits { head: 1100, ..LIMITS };
 
 pub fn run(data: &[u8]) {
-    let Some((&[one, two, how], stream)) = data.split_first_chunk() else { return };
-    let (responses, lenient) = (how & 1 != 0, how & 2 != 0);
-    let whole = pass(&mut [stream].into_iter(), &LIMITS, responses, lenient);
-    let parts = pass(&mut portions(stream, [one, two]), &LIMITS, responses, lenient);
+    let Some((&[one, two, flags], stream)) = data.split_first_chunk() else { return };
+    let (responses, lenient) = (flags & 1 != 0, flags & 2 != 0);
+    let whole = forward(&mut [stream].into_iter(), &LIMITS, responses, lenient);
+    let parts = forward(&mut portions(stream, [one, two]), &LIMITS, responses, lenient);
     assert_eq!(parts.messages, whole.messages);
     assert_eq!(parts.refused, whole.refused);
     if !lenient {
         assert_eq!(second_parser(&whole.sent, responses), whole.messages);
         assert_eq!(second_parser(&parts.sent, responses), whole.messages);
         // Forwarding is idempotent: a second proxy changes nothing.
-        let again = pass(&mut [whole.sent.as_slice()].into_iter(), &WIDER, responses, false);
+        let again = forward(&mut [whole.sent.as_slice()].into_iter(), &WIDER, responses, false);
         assert_eq!(again.messages, whole.messages);
         assert_eq!((again.refused, again.sent.len()), (None, whole.sent.len()));
     }
@@ -38,20 +38,20 @@ struct Message {
 }
 
 #[derive(Default)]
-struct Passed {
+struct Forwarded {
     messages: Vec<Message>,
     sent: Vec<u8>,
     refused: Option<&'static str>,
 }
 
 /// Forwards like the proxy: heads are parsed and rewritten, and bodies pass through.
-fn pass(
+fn forward(
     portions: &mut dyn Iterator<Item = &[u8]>,
     limits: &Limits,
     responses: bool,
     lenient: bool,
-) -> Passed {
-    let mut passed = Passed::default();
+) -> Forwarded {
+    let mut forwarded = Forwarded::default();
     let mut buffer = Vec::new();
     let mut body: Option<Body> = None;
     let mut head = Head::default();
@@ -71,15 +71,15 @@ fn pass(
                 match current.advance(input) {
                     Ok(piece) => {
                         assert!(piece.consumed > 0 && piece.consumed <= input.len());
-                        let message = passed.messages.last_mut().expect("a body follows a head");
+                        let message = forwarded.messages.last_mut().expect("a body follows a head");
                         message.body.extend_from_slice(&input[piece.data.clone()]);
                         message.complete = current.may_close();
-                        passed.sent.extend_from_slice(piece.wire(input));
+                        forwarded.sent.extend_from_slice(piece.wire(input));
                         at += piece.consumed;
                     }
                     Err(malformed) => {
-                        passed.refused = Some(malformed.what);
-                        return passed;
+                        forwarded.refused = Some(malformed.what);
+                        return forwarded;
                     }
                 }
                 continue;
@@ -92,8 +92,8 @@ fn pass(
             match parsed {
                 Ok(None) => break,
                 Ok(Some(parsed)) => {
-                    let begin = passed.sent.len();
-                    write_head(&head, &mut passed.sent);
+                    let start = forwarded.sent.len();
+                    write_head(&head, &mut forwarded.sent);
                     for value in head.all(b"cookie") {
                         let without = cookie::remove(value, b"a");
                         assert_eq!(without.is_some(), cookie::find(value, b"a").is_some());
@@ -103,8 +103,8 @@ fn pass(
                         next.is_done()
                             == matches!(parsed.framing, Framing::None | Framing::Length(0))
                     );
-                    passed.messages.push(Message {
-                        head: passed.sent[begin..].to_vec(),
+                    forwarded.messages.push(Message {
+                        head: forwarded.sent[start..].to_vec(),
                         body: Vec::new(),
                         complete: next.may_close(),
                     });
@@ -113,14 +113,14 @@ fn pass(
                 }
                 Err(malformed) => {
                     assert!(head.is_empty() || malformed.at <= input.len());
-                    passed.refused = Some(malformed.what);
-                    return passed;
+                    forwarded.refused = Some(malformed.what);
+                    return forwarded;
                 }
             }
         }
         buffer.drain(..at);
     }
-    passed
+    forwarded
 }
 
 /// A minimal parser without special cases. The proxy must never forward anything that would need one.
@@ -161,9 +161,9 @@ fn second_parser(mut stream: &[u8], responses: bool) -> Vec<Message> {
             (body, complete, stream) = chunks(stream);
         } else {
             let length = length.unwrap_or(0);
-            let here = length.min(stream.len() as u64) as usize;
-            (body, complete) = (stream[..here].to_vec(), here as u64 == length);
-            stream = &stream[here..];
+            let available = length.min(stream.len() as u64) as usize;
+            (body, complete) = (stream[..available].to_vec(), available as u64 == length);
+            stream = &stream[available..];
         }
         messages.push(Message { head: head.to_vec(), body, complete });
     }
@@ -181,9 +181,9 @@ fn chunks(mut stream: &[u8]) -> (Vec<u8>, bool, &[u8]) {
         if size == 0 {
             break;
         }
-        let here = size.min(stream.len());
-        body.extend_from_slice(&stream[..here]);
-        stream = &stream[here..];
+        let available = size.min(stream.len());
+        body.extend_from_slice(&stream[..available]);
+        stream = &stream[available..];
         let Some(after) = stream.strip_prefix(b"\r\n") else {
             assert!(stream.len() < 2);
             return (body, false, b"");

@@ -72,8 +72,8 @@ fn read(page: &Page, portions: &mut dyn Iterator<Item = &[u8]>) -> Read {
     let judged = end.clone().map_err(HttpFailure::from).and_then(|end| {
         judge.status(response.status().expect("headers are complete"))?;
         let Some(search) = judge.body(end)? else { return Ok(()) };
-        let expression = page.regex.as_ref().expect("there is one");
-        let expression = Expression::new(expression).expect("it is fine");
+        let expression = page.regex.as_ref().expect("a regex");
+        let expression = Expression::new(expression).expect("a valid regex");
         let found = expression.find_in_answer(&search.answer, search.head);
         judge.found(found.map_err(Into::into), end)
     });

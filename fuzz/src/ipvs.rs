@@ -9,15 +9,15 @@ pub fn run(data: &[u8]) {
         let key: ServiceKey = key.parse().expect("a service");
         for reply in decode(data, &key) {
             let _ = format!("{reply:?}");
-            again(reply, &key);
+            round_trip(reply, &key);
         }
     }
 }
 
-fn again(reply: Reply, key: &ServiceKey) {
+fn round_trip(reply: Reply, key: &ServiceKey) {
     let (request, expected) = match reply {
         Reply::Service(mut state) => {
-            assert_eq!(state.key.to_string().parse(), Ok(state.key), "shown and read");
+            assert_eq!(state.key.to_string().parse(), Ok(state.key), "the key round-trips as text");
             state.counters = Default::default();
             (Request::NewService(state.key, state.service.clone()), Reply::Service(state))
         }

@@ -30,9 +30,9 @@ fn in_ipv4(data: &[u8]) {
     assert_eq!(packet.header_len(), ipv4::HEADER_LEN + packet.options().len());
     if let Ok(repr) = ipv4::Repr::parse(&packet) {
         let mut out = Vec::new();
-        repr.emit(&mut out).expect("a total length that came in 16 bits goes out in 16");
+        repr.emit(&mut out).expect("a parsed length fits into 16 bits");
         out.extend(packet.payload());
-        let again = ipv4::Packet::new_checked(&out).expect("what we emit");
+        let again = ipv4::Packet::new_checked(&out).expect("an emitted packet parses");
         assert!(again.verify_checksum());
         assert_eq!(ipv4::Repr::parse(&again), Ok(repr));
     }
@@ -49,7 +49,7 @@ fn in_ipv4(data: &[u8]) {
         key.verify(&packet);
         let mut sealed = data.to_vec();
         if key.seal(&mut sealed).is_ok() {
-            assert!(key.verify(&ipv4::Packet::new_checked(&sealed).expect("still what it was")));
+            assert!(key.verify(&ipv4::Packet::new_checked(&sealed).expect("still a valid packet")));
         }
         in_vrrp(header.payload(), source, destination);
     }
@@ -58,7 +58,7 @@ fn in_ipv4(data: &[u8]) {
 fn in_ipv6(data: &[u8]) {
     let Ok(packet) = ipv6::Packet::new_checked(data) else { return };
     let mut out = Vec::new();
-    ipv6::Repr::parse(&packet).emit(&mut out).expect("a length that came in 16 bits");
+    ipv6::Repr::parse(&packet).emit(&mut out).expect("a parsed length fits into 16 bits");
     assert_eq!(out, data[..ipv6::HEADER_LEN]);
     in_vrrp(packet.payload(), packet.source().into(), packet.destination().into());
     in_ndp(packet.payload(), packet.source(), packet.destination());
@@ -80,7 +80,7 @@ fn in_ndp(data: &[u8], source: Ipv6Addr, destination: Ipv6Addr) {
     if let Ok(repr) = ndp::Repr::parse(&packet) {
         let mut out = Vec::new();
         repr.emit(source, destination, &mut out);
-        let again = ndp::Packet::new_checked(&out).expect("what we emit");
+        let again = ndp::Packet::new_checked(&out).expect("an emitted packet parses");
         assert!(again.verify_checksum(source, destination));
         assert_eq!(ndp::Repr::parse(&again), Ok(repr));
     }
@@ -103,7 +103,7 @@ fn in_vrrp(data: &[u8], source: IpAddr, destination: IpAddr) {
             assert_eq!(out, packet.trailing()[..hmac_ext::TRAILER_LEN]);
             let mut signed = packet.pdu().to_vec();
             key.sign(source, &packet, repr.key_id, repr.stamp).emit(&mut signed);
-            let signed = vrrp::Packet::new_checked(&signed, family).expect("still what it was");
+            let signed = vrrp::Packet::new_checked(&signed, family).expect("still a valid packet");
             let trailer = hmac_ext::Trailer::new_checked(signed.trailing()).expect("just emitted");
             assert!(key.verify(source, &signed, &trailer));
         }
@@ -112,7 +112,7 @@ fn in_vrrp(data: &[u8], source: IpAddr, destination: IpAddr) {
     let form = form.unwrap_or(ChecksumForm::usual(packet.version(), packet.family()));
     let mut out = Vec::new();
     repr.emit(form, source, destination, &mut out);
-    let again = vrrp::Packet::new_checked(&out, family).expect("what we emit");
+    let again = vrrp::Packet::new_checked(&out, family).expect("an emitted packet parses");
     assert!(again.check_length().is_ok() && again.trailing().is_empty());
     assert!(again.verify_checksum(form, source, destination));
     assert_eq!(vrrp::Repr::parse(&again), Ok(repr));

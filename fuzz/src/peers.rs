@@ -17,14 +17,14 @@ const NOW: Time = Time::from_millis(100_000);
 
 pub fn run(data: &[u8]) {
     greeting(data);
-    let Some((&[one, two, how], stream)) = data.split_first_chunk() else { return };
-    let whole = hear(&mut [stream].into_iter(), how);
-    let parts = hear(&mut portions(stream, [one, two]), how);
+    let Some((&[one, two, flags], stream)) = data.split_first_chunk() else { return };
+    let whole = receive(&mut [stream].into_iter(), flags);
+    let parts = receive(&mut portions(stream, [one, two]), flags);
     assert_eq!(parts.refused, whole.refused);
     assert_eq!(parts.events, whole.events);
     assert_eq!(parts.positions, whole.positions);
     assert_eq!(rows(&parts.tables), rows(&whole.tables));
-    tell(&whole);
+    check_propagation(&whole);
 }
 
 fn greeting(data: &[u8]) {
@@ -34,7 +34,7 @@ fn greeting(data: &[u8]) {
             let again = greeting.to_string();
             assert_eq!(Greeting::read(again.as_bytes()), Ok(Some((greeting, again.len()))));
         }
-        Ok(None) => assert!(data.len() < 4096, "a greeting without end"),
+        Ok(None) => assert!(data.len() < 4096, "the hello message has no size limit"),
         Err(status) => assert!(status != Status::Welcome),
     }
     if let Ok(Some((status, length))) = Status::read(data) {
@@ -42,29 +42,29 @@ fn greeting(data: &[u8]) {
     }
 }
 
-struct Heard {
+struct Received {
     tables: Arc<[Shared]>,
     refused: Option<Fault>,
     events: Vec<Event>,
     positions: Vec<Position>,
 }
 
-fn hear(portions: &mut dyn Iterator<Item = &[u8]>, how: u8) -> Heard {
+fn receive(portions: &mut dyn Iterator<Item = &[u8]>, flags: u8) -> Received {
     let tables = tables();
-    let mut session = Session::new(Arc::clone(&tables), &[], how & 1 != 0, NOW);
-    if how & 2 != 0 {
+    let mut session = Session::new(Arc::clone(&tables), &[], flags & 1 != 0, NOW);
+    if flags & 2 != 0 {
         session.ask();
     }
     let refused = portions.map(|portion| session.handle(portion, NOW)).find_map(Result::err);
     let events = std::iter::from_fn(|| session.poll_event()).collect();
-    Heard { tables, refused, events, positions: session.positions().to_vec() }
+    Received { tables, refused, events, positions: session.positions().to_vec() }
 }
 
 /// Synchronises the tables to another peer, and checks that it gets the same rows.
-fn tell(heard: &Heard) {
-    let there = tables();
-    let mut session = Session::new(Arc::clone(&heard.tables), &[], true, NOW);
-    let mut other = Session::new(Arc::clone(&there), &[], true, NOW);
+fn check_propagation(received: &Received) {
+    let other_tables = tables();
+    let mut session = Session::new(Arc::clone(&received.tables), &[], true, NOW);
+    let mut other = Session::new(Arc::clone(&other_tables), &[], true, NOW);
     session.teach();
     loop {
         let mut out = Vec::new();
@@ -74,7 +74,7 @@ fn tell(heard: &Heard) {
         }
         assert_eq!(other.handle(&out, NOW), Ok(()));
     }
-    assert_eq!(rows(&there), rows(&heard.tables));
+    assert_eq!(rows(&other_tables), rows(&received.tables));
 }
 
 fn rows(tables: &[Shared]) -> Vec<String> {

@@ -31,7 +31,7 @@ pub fn run(data: &[u8]) {
     let again = |write: fn(&ClientInfo<'_>, &mut Vec<u8>)| {
         let mut out = Vec::new();
         write(&info, &mut out);
-        let read = read(&out).expect("what we write").expect("all of it");
+        let read = read(&out).expect("a written header parses").expect("a complete header");
         assert_eq!(read.length, out.len());
         read
     };

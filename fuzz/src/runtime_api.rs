@@ -42,11 +42,11 @@ resolvers r
 ";
 
 /// More commands would cover no new code.
-const MOST: usize = 30;
+const MAX_COMMANDS: usize = 30;
 
 pub fn run(data: &[u8]) {
-    let proxy = Still::new();
-    for line in data.split(|&byte| byte == b'\n').take(MOST) {
+    let proxy = IdleProxy::new();
+    for line in data.split(|&byte| byte == b'\n').take(MAX_COMMANDS) {
         let text = String::from_utf8_lossy(line);
         let (line, payload) = match text.split_once('\0') {
             Some((line, payload)) => (line, Some(payload.replace('\r', "\n"))),
@@ -70,31 +70,36 @@ pub fn run(data: &[u8]) {
 }
 
 /// A proxy without listeners.
-struct Still(Mutex<Arc<Generation>>);
+struct IdleProxy(Mutex<Arc<Generation>>);
 
 thread_local! {
-    static FIRST: Arc<Config> = Arc::new(first());
+    static INITIAL_CONFIG: Arc<Config> = Arc::new(initial_config());
 }
 
-fn first() -> Config {
+fn initial_config() -> Config {
     let path = PathBuf::from("h.cfg");
     let files = Memory::new()
         .with(&path, CONFIG)
         .with("list", "10.0.0.0/8\n192.0.2.7\n")
         .with("map", "/a b\n/c d\n");
     let loaded = load(&[path], &Options::default(), &files);
-    let said = loaded.lines(1);
-    loaded.config.unwrap_or_else(|| panic!("{said}"))
+    let findings = loaded.lines(1);
+    loaded.config.unwrap_or_else(|| panic!("{findings}"))
 }
 
-impl Still {
+impl IdleProxy {
     fn new() -> Self {
         let process = Arc::new(proxy_admin::new_process());
-        Self(Mutex::new(Arc::new(Generation::new(FIRST.with(Arc::clone), process, None, 1))))
+        Self(Mutex::new(Arc::new(Generation::new(
+            INITIAL_CONFIG.with(Arc::clone),
+            process,
+            None,
+            1,
+        ))))
     }
 }
 
-impl Running for Still {
+impl Running for IdleProxy {
     fn generation(&self) -> Arc<Generation> {
         Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }

@@ -20,7 +20,7 @@ use sample::variables::Variables;
 use sample::{Compiler, Expression, Files, Found};
 
 /// Fetches that inspect the stream. Once they have a result, more bytes must not change it.
-const FIRM: &[&str] = &[
+const STABLE: &[&str] = &[
     "req.ssl_sni",
     "req.ssl_alpn",
     "req.ssl_ver",
@@ -170,33 +170,33 @@ const ANY: &[&str] = &[
 pub fn run(data: &[u8]) {
     let Some((&[which, part], stream)) = data.split_first_chunk() else { return };
     ALL.with(|all| {
-        let which = usize::from(which) % (all.firm.len() + all.pairs.len() + all.any.len());
-        let scene = Scene::new(stream);
-        if let Some(expression) = all.firm.get(which) {
+        let which = usize::from(which) % (all.stable.len() + all.pairs.len() + all.any.len());
+        let context = Context::new(stream);
+        if let Some(expression) = all.stable.get(which) {
             let first = &stream[..stream.len() * usize::from(part) / 256];
             // No HTTP message has been parsed at this stage.
-            let look = |data, complete| {
+            let evaluate = |data, complete| {
                 let payload = Bytes { data, complete };
                 expression.eval(&Inputs {
                     request: None,
                     response: None,
                     payload,
-                    ..scene.inputs()
+                    ..context.inputs()
                 })
             };
-            let (early, late) = (look(first, false), look(stream, true));
+            let (early, late) = (evaluate(first, false), evaluate(stream, true));
             assert_ne!(late, Found::NotYet, "{}", expression.text());
             assert!(early == Found::NotYet || early == late, "{}", expression.text());
-        } else if let Some((one, other)) = all.pairs.get(which - all.firm.len()) {
-            let inputs = scene.inputs();
+        } else if let Some((one, other)) = all.pairs.get(which - all.stable.len()) {
+            let inputs = context.inputs();
             if let (Found::Value(one), Found::Value(other)) =
                 (one.eval(&inputs), other.eval(&inputs))
             {
                 assert_eq!(one, other);
             }
         } else {
-            let expression = &all.any[which - all.firm.len() - all.pairs.len()];
-            if let Found::Value(value) = expression.eval(&scene.inputs()) {
+            let expression = &all.any[which - all.stable.len() - all.pairs.len()];
+            if let Found::Value(value) = expression.eval(&context.inputs()) {
                 let _ = (value.to_int(), value.to_address(), value.into_bytes());
             }
         }
@@ -204,7 +204,7 @@ pub fn run(data: &[u8]) {
 }
 
 struct All {
-    firm: Vec<Expression>,
+    stable: Vec<Expression>,
     pairs: Vec<(Expression, Expression)>,
     any: Vec<Expression>,
 }
@@ -230,7 +230,7 @@ impl All {
             Err(error) => panic!("{text}: {error}"),
         };
         Self {
-            firm: FIRM.iter().map(&mut compile).collect(),
+            stable: STABLE.iter().map(&mut compile).collect(),
             pairs: PAIRS.iter().map(|(one, other)| (compile(one), compile(other))).collect(),
             any: ANY.iter().map(&mut compile).collect(),
         }
@@ -293,7 +293,7 @@ impl ProcessView for Process {
 }
 
 /// The inputs of an expression. If the stream is not an HTTP message, all of it is the body.
-struct Scene<'a> {
+struct Context<'a> {
     process: &'static Process,
     client: Connection,
     request: Option<Head>,
@@ -306,7 +306,7 @@ struct Scene<'a> {
     private: RefCell<Option<Box<dyn Any>>>,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> Context<'a> {
     fn new(stream: &'a [u8]) -> Self {
         let limits = Limits { head: 16 * 1024, fields: 101 };
         let (mut request, mut response) = (Head::default(), Head::default());

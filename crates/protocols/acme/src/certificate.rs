@@ -11,7 +11,7 @@ use crate::key::{Key, KeyError};
 
 const DAY: u64 = 24 * 60 * 60;
 /// Maximum length of a common name.
-const LONGEST_NAME: usize = 64;
+const MAX_COMMON_NAME: usize = 64;
 
 /// A name or address in a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -59,7 +59,7 @@ fn alternative_names(subjects: &[Subject]) -> Vec<AltName<'_>> {
 /// The distinguished name: the first host, if it fits.
 fn distinguished(subjects: &[Subject]) -> Vec<u8> {
     match subjects.first() {
-        Some(Subject::Host(name)) if name.len() <= LONGEST_NAME => issue::name(None, Some(name)),
+        Some(Subject::Host(name)) if name.len() <= MAX_COMMON_NAME => issue::name(None, Some(name)),
         _ => issue::name(None, None),
     }
 }
@@ -158,14 +158,14 @@ mod tests {
         let now = 1_800_000_000;
         let pem = temporary(&key, &subjects(), now).unwrap();
         let der = x509::from_pem(pem.as_bytes()).unwrap();
-        let made = Certificate::parse(&der).unwrap();
-        assert_eq!(made.alternative_hosts(), ["a.example"]);
-        assert_eq!(x509::seconds(made.not_after), Some((now + 30 * DAY) as i64));
+        let certificate = Certificate::parse(&der).unwrap();
+        assert_eq!(certificate.alternative_hosts(), ["a.example"]);
+        assert_eq!(x509::seconds(certificate.not_after), Some((now + 30 * DAY) as i64));
         assert_eq!(Key::from_pem(pem.as_bytes()).unwrap().thumbprint(), key.thumbprint());
     }
 
     #[test]
-    fn a_proof_is_in_an_extension_that_must_be_understood() {
+    fn tls_alpn_certificate_has_the_digest_of_the_key_authorization() {
         let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap();
         let pem = tls_alpn(&key, &subjects()[0], "token.thumbprint", 1_800_000_000).unwrap();
         let der = x509::from_pem(pem.as_bytes()).unwrap();
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_asked_for_by_the_names_of_their_zones() {
+    fn addresses_use_their_reverse_dns_name_for_sni() {
         assert_eq!(subjects()[1].server_name(), "1.2.0.192.in-addr.arpa");
         let v6 = Subject::Address("2001:db8::1".parse().unwrap()).server_name();
         assert!(v6.starts_with("1.0.0.0.") && v6.ends_with(".8.b.d.0.1.0.0.2.ip6.arpa"), "{v6}");

@@ -93,7 +93,7 @@ impl Key {
     /// # Errors
     /// The size is not supported.
     pub fn generate(kind: KeyKind) -> Result<Self, KeyError> {
-        let made = match kind {
+        let result = match kind {
             KeyKind::Ecdsa(curve) => {
                 EcdsaKeyPair::generate(curve.plain()).map(|pair| Inner::Ecdsa(curve, pair))
             }
@@ -108,7 +108,7 @@ impl Key {
                 rsa::KeyPair::generate(size).map(|pair| Inner::Rsa(Box::new(pair)))
             }
         };
-        made.map(Self).map_err(|_| KeyError::Failed)
+        result.map(Self).map_err(|_| KeyError::Failed)
     }
 
     /// Reads the first key of a PEM file.
@@ -131,23 +131,23 @@ impl Key {
 
     /// The key as PKCS #8 in PEM.
     pub fn to_pem(&self) -> Result<String, KeyError> {
-        let made = match &self.0 {
+        let result = match &self.0 {
             Inner::Ecdsa(_, pair) => pair.to_pkcs8v1().map(|document| document.as_ref().to_vec()),
             Inner::Rsa(pair) => {
                 let document: Result<Pkcs8V1Der<'_>, _> = pair.as_der();
                 document.map(|document| document.as_ref().to_vec())
             }
         };
-        made.map(|der| pem::encode("PRIVATE KEY", &der)).map_err(|_| KeyError::Failed)
+        result.map(|der| pem::encode("PRIVATE KEY", &der)).map_err(|_| KeyError::Failed)
     }
 
     /// The public key as a `SubjectPublicKeyInfo`.
     pub(crate) fn public(&self) -> Result<Vec<u8>, KeyError> {
-        let made: Result<PublicKeyX509Der<'_>, _> = match &self.0 {
+        let result: Result<PublicKeyX509Der<'_>, _> = match &self.0 {
             Inner::Ecdsa(_, pair) => pair.public_key().as_der(),
             Inner::Rsa(pair) => pair.public_key().as_der(),
         };
-        made.map(|der| der.as_ref().to_vec()).map_err(|_| KeyError::Failed)
+        result.map(|der| der.as_ref().to_vec()).map_err(|_| KeyError::Failed)
     }
 
     /// The algorithm of [`Self::sign`].
@@ -282,13 +282,13 @@ fn token(
 
 fn rsa_signature(pair: &rsa::KeyPair, content: &[u8]) -> Result<Vec<u8>, KeyError> {
     let mut signature = vec![0; pair.public_modulus_len()];
-    let made = pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), content, &mut signature);
-    made.map(|()| signature).map_err(|_| KeyError::Failed)
+    let result = pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), content, &mut signature);
+    result.map(|()| signature).map_err(|_| KeyError::Failed)
 }
 
 fn ecdsa_signature(pair: &EcdsaKeyPair, content: &[u8]) -> Result<Vec<u8>, KeyError> {
-    let made = pair.sign(&SystemRandom::new(), content);
-    made.map(|signature| signature.as_ref().to_vec()).map_err(|_| KeyError::Failed)
+    let result = pair.sign(&SystemRandom::new(), content);
+    result.map(|signature| signature.as_ref().to_vec()).map_err(|_| KeyError::Failed)
 }
 
 #[cfg(test)]
@@ -296,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_of_every_kind_go_through_a_file_and_come_back() {
+    fn keys_of_every_kind_round_trip_through_pem() {
         let curves = Curve::ALL.map(KeyKind::Ecdsa);
         for kind in curves.into_iter().chain([KeyKind::Rsa(2048)]) {
             let key = Key::generate(kind).unwrap();
@@ -317,7 +317,7 @@ mod tests {
 
     /// The key and the thumbprint of RFC 7638, section 3.1.
     #[test]
-    fn a_thumbprint_is_that_of_the_standard() {
+    fn thumbprint_matches_the_rfc_example() {
         let text = concat!(
             r#"{"e":"AQAB","kty":"RSA","n":"0vx7agoebGcQSuuPiLJXZptN9nndrQmbXEps2aiAFbWhM78LhWx4cbbfAAtVT86z"#,
             "wu1RK7aPFFxuhDR1L6tSoc_BJECPebWKRXjBZCiFV4n3oknjhMstn64tZ_2W-5JsGY4Hc5n9yBXArwl93lqt7_RN5w6Cf0h4QyQ5",

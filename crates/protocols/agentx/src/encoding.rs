@@ -45,7 +45,7 @@ impl Writer {
 
     pub(crate) fn oid(&mut self, oid: &Oid, included: bool) {
         // Truncate an overlong OID, whose length would not fit into the count field.
-        let numbers = &oid[..oid.len().min(Oid::LONGEST)];
+        let numbers = &oid[..oid.len().min(Oid::MAX_LENGTH)];
         self.bytes.extend([numbers.len() as u8, 0, included.into(), 0]);
         numbers.iter().for_each(|number| self.u32(*number));
     }
@@ -145,7 +145,7 @@ impl<'a> Reader<'a> {
         for _ in 0..count {
             numbers.push(self.u32()?);
         }
-        if numbers.len() > Oid::LONGEST {
+        if numbers.len() > Oid::MAX_LENGTH {
             return Err(Malformed::Oid);
         }
         Ok((Oid::from(numbers), included != 0))

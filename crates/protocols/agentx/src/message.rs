@@ -6,7 +6,7 @@ use crate::{Oid, Value};
 /// The size of a header in bytes.
 const HEADER: usize = 20;
 /// The longest accepted payload. A master's requests fit into a datagram.
-const LONGEST: usize = 1 << 20;
+const MAX_PAYLOAD: usize = 1 << 20;
 
 /// Header flag: the payload starts with a context name.
 const HAS_CONTEXT: u8 = 1 << 3;
@@ -150,10 +150,10 @@ impl Message {
             out.u32(number);
         }
         self.body.write(&mut out);
-        let length = out.bytes.split_off(HEADER);
+        let payload = out.bytes.split_off(HEADER);
         out.bytes.truncate(HEADER - 4);
-        out.u32(length.len() as u32);
-        out.bytes.extend(length);
+        out.u32(payload.len() as u32);
+        out.bytes.extend(payload);
         out.bytes
     }
 
@@ -171,7 +171,7 @@ impl Message {
         let mut numbers = Reader { rest: &header[4..], order };
         let (session, transaction, packet) = (numbers.u32()?, numbers.u32()?, numbers.u32()?);
         let length = numbers.u32()? as usize;
-        if length > LONGEST {
+        if length > MAX_PAYLOAD {
             return Err(Malformed::Long(length));
         }
         let Some(payload) = payload.get(..length) else { return Ok(None) };

@@ -10,7 +10,7 @@ pub struct Oid(Vec<u32>);
 
 impl Oid {
     /// The maximum number of sub-identifiers.
-    pub const LONGEST: usize = 128;
+    pub const MAX_LENGTH: usize = 128;
 
     /// Appends sub-identifiers.
     #[must_use]

@@ -8,11 +8,11 @@ use crate::{Oid, Value};
 
 /// How long the master may take to respond. `snmpd` hangs for half a minute on a machine with thousands of addresses,
 /// and a new session would only wait again.
-const ANSWER: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between pings.
-const PING: Duration = Duration::from_secs(15);
+const PING_INTERVAL: Duration = Duration::from_secs(15);
 /// The initial and the maximum delay before reconnecting.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
+const RETRY_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
 /// `reasonShutdown` in a Close PDU.
 const SHUTDOWN: u8 = 5;
 
@@ -59,10 +59,12 @@ pub enum Output {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// Waiting to reconnect.
-    Resting { until: Duration },
+    Disconnected { until: Duration },
+    /// Waiting for [`Input::Connected`].
     Connecting,
     /// The master has yet to accept the session.
     Opening { until: Duration },
+    /// The master has accepted the session.
     Open {
         /// The session ID that the master assigned.
         id: u32,
@@ -84,9 +86,9 @@ pub struct Session {
     registering: Vec<(u32, Oid)>,
     /// Subtrees that another session has registered.
     taken: Vec<Oid>,
-    pause: Duration,
+    retry_delay: Duration,
     /// The current failure has been reported.
-    troubled: bool,
+    is_failure_reported: bool,
     /// When the master last reported its `sysUpTime`, and the value.
     master_uptime: (Duration, u32),
 }
@@ -96,14 +98,14 @@ impl Session {
     pub fn new(settings: Settings, now: Duration) -> Self {
         Self {
             settings,
-            state: State::Resting { until: now },
+            state: State::Disconnected { until: now },
             received: Vec::new(),
             output: VecDeque::new(),
             packet: 0,
             registering: Vec::new(),
             taken: Vec::new(),
-            pause: PAUSE.0,
-            troubled: false,
+            retry_delay: RETRY_DELAY.0,
+            is_failure_reported: false,
             master_uptime: (now, 0),
         }
     }
@@ -113,21 +115,21 @@ impl Session {
             Input::Connected => {
                 let Settings { id, description, .. } = &self.settings;
                 let (id, description) = (id.clone(), description.clone().into_bytes());
-                self.state = State::Opening { until: now + ANSWER };
-                self.say(Body::Open { timeout: 0, id, description });
+                self.state = State::Opening { until: now + RESPONSE_TIMEOUT };
+                self.send_request(Body::Open { timeout: 0, id, description });
             }
             Input::Received(bytes) => {
                 self.received.extend_from_slice(bytes);
                 self.read(now);
             }
-            Input::Lost(why) => self.fail(why, now),
+            Input::Lost(reason) => self.fail(reason, now),
         }
     }
 
     /// Handles expired timers.
     pub fn handle_timeout(&mut self, now: Duration) {
         match self.state {
-            State::Resting { until } if until <= now => {
+            State::Disconnected { until } if until <= now => {
                 self.state = State::Connecting;
                 self.output.push_back(Output::Connect);
             }
@@ -136,8 +138,8 @@ impl Session {
                 self.fail("it has stopped responding", now);
             }
             State::Open { id, next, pinged: false } if next <= now => {
-                self.state = State::Open { id, next: now + ANSWER, pinged: true };
-                self.say(Body::Ping);
+                self.state = State::Open { id, next: now + RESPONSE_TIMEOUT, pinged: true };
+                self.send_request(Body::Ping);
                 // The session that had these subtrees may have closed.
                 self.taken.clone().into_iter().for_each(|subtree| self.register(subtree));
             }
@@ -148,7 +150,7 @@ impl Session {
     /// When [`Self::handle_timeout`] is due.
     pub fn poll_timeout(&self) -> Option<Duration> {
         match self.state {
-            State::Resting { until } | State::Opening { until } => Some(until),
+            State::Disconnected { until } | State::Opening { until } => Some(until),
             State::Open { next, .. } => Some(next),
             State::Connecting => None,
         }
@@ -175,13 +177,13 @@ impl Session {
     }
 
     /// Responds to a request with the values, or with an [`error`] and the index of the variable that caused it.
-    pub fn answer(&mut self, asked: &Message, values: Result<Vec<VarBind>, (u16, u16)>) {
+    pub fn answer(&mut self, request: &Message, values: Result<Vec<VarBind>, (u16, u16)>) {
         let (error, index, values) = match values {
             Ok(values) => (error::NONE, 0, values),
             Err((error, index)) => (error, index, Vec::new()),
         };
         let body = Body::Response { uptime: 0, error, index, values };
-        self.send(&Message { body, ..asked.clone() });
+        self.send(&Message { body, ..request.clone() });
     }
 
     /// Sends a notification with its OID and variables, if the session is open.
@@ -190,19 +192,19 @@ impl Session {
         const NAME: [u32; 11] = [1, 3, 6, 1, 6, 3, 1, 1, 4, 1, 0];
         if self.is_open() {
             let name = VarBind { name: Oid::from(NAME), value: Value::Oid(name.clone()) };
-            self.say(Body::Notify([vec![name], values].concat()));
+            self.send_request(Body::Notify([vec![name], values].concat()));
         }
     }
 
     /// Ends the session.
     pub fn close(&mut self) {
         if self.is_open() {
-            self.say(Body::Close(SHUTDOWN));
+            self.send_request(Body::Close(SHUTDOWN));
         }
         self.output.push_back(Output::Disconnect);
     }
 
-    fn say(&mut self, body: Body) {
+    fn send_request(&mut self, body: Body) {
         self.packet = self.packet.wrapping_add(1);
         let session = if let State::Open { id, .. } = self.state { id } else { 0 };
         self.send(&Message { session, transaction: 0, packet: self.packet, body });
@@ -213,7 +215,7 @@ impl Session {
     }
 
     fn register(&mut self, subtree: Oid) {
-        self.say(Body::Register(subtree.clone()));
+        self.send_request(Body::Register(subtree.clone()));
         self.registering.push((self.packet, subtree));
     }
 
@@ -223,7 +225,7 @@ impl Session {
             match Message::decode(&self.received[read..]) {
                 Ok(Some((message, length))) => {
                     read += length;
-                    self.hear(message, now);
+                    self.handle_message(message, now);
                     // The message may have ended the session, which discards the remaining input.
                     if self.received.is_empty() {
                         return;
@@ -236,28 +238,28 @@ impl Session {
         self.received.drain(..read);
     }
 
-    fn hear(&mut self, message: Message, now: Duration) {
+    fn handle_message(&mut self, message: Message, now: Duration) {
         let Message { session, packet, body, .. } = message;
         match body {
             Body::Response { uptime, error, .. } => {
                 self.master_uptime = (now, uptime);
-                self.hear_answer(session, packet, error, now);
+                self.handle_response(session, packet, error, now);
             }
             Body::Close(_) => self.fail("it closed the session", now),
             body => self.output.push_back(Output::Asked(Message { body, ..message })),
         }
     }
 
-    fn hear_answer(&mut self, session: u32, packet: u32, error: u16, now: Duration) {
+    fn handle_response(&mut self, session: u32, packet: u32, error: u16, now: Duration) {
         if let Some(at) = self.registering.iter().position(|(number, _)| *number == packet) {
             let (_, subtree) = self.registering.swap_remove(at);
-            self.hear_registered(subtree, error);
+            self.handle_registration(subtree, error);
             return;
         }
         match self.state {
             State::Opening { .. } if error == error::NONE => {
-                self.state = State::Open { id: session, next: now + PING, pinged: false };
-                (self.pause, self.troubled) = (PAUSE.0, false);
+                self.state = State::Open { id: session, next: now + PING_INTERVAL, pinged: false };
+                (self.retry_delay, self.is_failure_reported) = (RETRY_DELAY.0, false);
                 self.output.push_back(Output::Opened);
                 self.settings.subtrees.clone().into_iter().for_each(|it| self.register(it));
             }
@@ -266,13 +268,13 @@ impl Session {
                 self.fail("it no longer knows the session", now);
             }
             State::Open { id, .. } => {
-                self.state = State::Open { id, next: now + PING, pinged: false };
+                self.state = State::Open { id, next: now + PING_INTERVAL, pinged: false };
             }
-            State::Resting { .. } | State::Connecting => {}
+            State::Disconnected { .. } | State::Connecting => {}
         }
     }
 
-    fn hear_registered(&mut self, subtree: Oid, error: u16) {
+    fn handle_registration(&mut self, subtree: Oid, error: u16) {
         let known = self.taken.iter().position(|taken| *taken == subtree);
         match (error, known) {
             (error::NONE, Some(at)) => drop(self.taken.remove(at)),
@@ -284,13 +286,13 @@ impl Session {
         }
     }
 
-    fn fail(&mut self, why: &str, now: Duration) {
+    fn fail(&mut self, reason: &str, now: Duration) {
         self.output.push_back(Output::Disconnect);
-        if !std::mem::replace(&mut self.troubled, true) {
-            self.output.push_back(Output::Trouble(why.to_owned()));
+        if !std::mem::replace(&mut self.is_failure_reported, true) {
+            self.output.push_back(Output::Trouble(reason.to_owned()));
         }
-        self.state = State::Resting { until: now + self.pause };
-        self.pause = (2 * self.pause).min(PAUSE.1);
+        self.state = State::Disconnected { until: now + self.retry_delay };
+        self.retry_delay = (2 * self.retry_delay).min(RETRY_DELAY.1);
         self.received.clear();
         self.registering.clear();
         self.taken.clear();

@@ -193,10 +193,7 @@ pub enum Rejection {
     Malformed(#[from] Malformed),
     /// It has passed too many routers.
     #[error("TTL or hop limit {got}, at least {least} required")]
-    Ttl {
-        got: u8,
-        least: u8,
-    },
+    Ttl { got: u8, least: u8 },
     /// Its Your Discriminator matches no session.
     #[error("there is no session with that discriminator")]
     UnknownSession,

@@ -4,7 +4,7 @@
 //! ```text
 //!   datagrams (`handle`) ────┐             ┌─► Transmit: send a packet
 //!   `add`, `change`, `remove`┼─► Sessions ─┼─► Change: a session is up or down, and why
-//!   current time ────────────┘      │      └─► SessionRequest: from a new neighbour; `accept` starts the session
+//!   current time ────────────┘      │      └─► SessionRequest: a neighbour requests a session; see `accept`
 //!                                   └─► poll_timeout: next deadline
 //! ```
 //!

@@ -87,7 +87,7 @@ pub struct Packet {
     /// Poll (P): the sender requests an immediate response.
     pub poll: bool,
     /// Final (F): the response to a poll.
-    pub answer: bool,
+    pub is_final: bool,
     /// The sender's BFD does not share its fate with its control plane (C).
     pub independent: bool,
     /// The sender wants no periodic packets while the session is up (D).
@@ -95,9 +95,9 @@ pub struct Packet {
     /// The sender's detection multiplier.
     pub multiplier: NonZeroU8,
     /// The sender's discriminator.
-    pub mine: NonZeroU32,
+    pub my_discriminator: NonZeroU32,
     /// The receiver's discriminator; `None` if the sender does not know it.
-    pub yours: Option<NonZeroU32>,
+    pub your_discriminator: Option<NonZeroU32>,
     /// Desired Min TX Interval.
     pub min_tx: Interval,
     /// Required Min RX Interval. Zero: the sender wants no periodic packets.
@@ -140,20 +140,20 @@ impl Packet {
             2 => State::Init,
             _ => State::Up,
         };
-        let yours = NonZeroU32::new(word(4));
-        if yours.is_none() && matches!(state, State::Init | State::Up) {
-            return Err(Malformed::Addressee);
+        let your_discriminator = NonZeroU32::new(word(4));
+        if your_discriminator.is_none() && matches!(state, State::Init | State::Up) {
+            return Err(Malformed::YourDiscriminator);
         }
         Ok(Self {
             state,
             diagnostic: Diagnostic(first & 0x1f),
             poll: second & POLL != 0,
-            answer: second & FINAL != 0,
+            is_final: second & FINAL != 0,
             independent: second & CONTROL_PLANE_INDEPENDENT != 0,
             demand: second & DEMAND != 0,
             multiplier: NonZeroU8::new(multiplier).ok_or(Malformed::Multiplier)?,
-            mine: NonZeroU32::new(word(0)).ok_or(Malformed::Sender)?,
-            yours,
+            my_discriminator: NonZeroU32::new(word(0)).ok_or(Malformed::MyDiscriminator)?,
+            your_discriminator,
             min_tx: Interval(word(8)),
             min_rx: Interval(word(12)),
             min_echo_rx: Interval(word(16)),
@@ -169,7 +169,7 @@ impl Packet {
         };
         let flag = |set: bool, bit: u8| if set { bit } else { 0 };
         let flags = flag(self.poll, POLL)
-            | flag(self.answer, FINAL)
+            | flag(self.is_final, FINAL)
             | flag(self.independent, CONTROL_PLANE_INDEPENDENT)
             | flag(self.demand, DEMAND);
         let mut bytes = [0; LENGTH];
@@ -178,14 +178,14 @@ impl Packet {
         bytes[2] = self.multiplier.get();
         bytes[3] = LENGTH as u8;
         let words = [
-            self.mine.get(),
-            self.yours.map_or(0, NonZeroU32::get),
+            self.my_discriminator.get(),
+            self.your_discriminator.map_or(0, NonZeroU32::get),
             self.min_tx.0,
             self.min_rx.0,
             self.min_echo_rx.0,
         ];
-        for (place, word) in bytes[4..].chunks_exact_mut(4).zip(words) {
-            place.copy_from_slice(&word.to_be_bytes());
+        for (slot, word) in bytes[4..].chunks_exact_mut(4).zip(words) {
+            slot.copy_from_slice(&word.to_be_bytes());
         }
         bytes
     }
@@ -247,8 +247,8 @@ pub enum Malformed {
     #[error("detection multiplier 0")]
     Multiplier,
     #[error("My Discriminator 0")]
-    Sender,
+    MyDiscriminator,
     /// The state is Init or Up, but Your Discriminator is zero.
     #[error("Your Discriminator 0 in state Init or Up")]
-    Addressee,
+    YourDiscriminator,
 }

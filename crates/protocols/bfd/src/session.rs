@@ -12,16 +12,16 @@ use crate::io::{Cause, Key, Neighbor, Saved, SessionId, Settings};
 use crate::packet::{Diagnostic, Interval, Packet, State};
 
 /// The minimum transmit interval of a session that is not up (RFC 5880 §6.8.3).
-const SLOW: Interval = Interval::from_millis(1000);
+const SLOW_INTERVAL: Interval = Interval::from_millis(1000);
 /// With [`Settings::sparing`], a packet counts as missing when it is this late. After the same time without a response,
 /// the poll is repeated or the session expires.
-const LATE: Duration = Duration::from_millis(20);
+const POLL_TIMEOUT: Duration = Duration::from_millis(20);
 /// The number of polls for a missing packet.
-const QUESTIONS: u32 = 2;
+const MAX_POLLS: u32 = 2;
 /// The detection time that we request while we are busy, as far as the multiplier can express it.
-const BUSY: Duration = Duration::from_secs(2);
+const BUSY_DETECTION_TIME: Duration = Duration::from_secs(2);
 /// The busy state ends after this time at the latest.
-const BUSY_MOST: Duration = Duration::from_secs(30);
+const MAX_BUSY_TIME: Duration = Duration::from_secs(30);
 
 /// A BFD session. Callers can only read it.
 #[derive(Clone, Debug)]
@@ -35,11 +35,11 @@ pub struct Session {
     /// The neighbour's last state was AdminDown. Kept when the detection time expires.
     neighbor_ended: bool,
     /// When the last packet arrived. Kept when the detection time expires.
-    heard_at: Time,
+    received_at: Time,
     /// When the state last changed.
     since: Time,
     /// Our last packet without its P and F bits, and when the last periodic one was sent.
-    said: Option<Packet>,
+    last_sent: Option<Packet>,
     sent_at: Time,
     /// The fraction of the interval after which the next packet is sent.
     jitter: f64,
@@ -48,14 +48,14 @@ pub struct Session {
     min_rx: Interval,
     poll: Poll,
     /// A received poll awaits our Final packet.
-    asked: bool,
+    owes_final: bool,
     /// The number of polls sent for a missing packet, and the time of the last.
-    questions: u32,
-    questioned_at: Time,
+    polls_sent: u32,
+    polled_at: Time,
     /// Until this time, the process may pause sending and receiving.
     busy_until: Option<Time>,
     /// The detection time was restarted since the last packet, because we were busy.
-    is_excused: bool,
+    is_detection_extended: bool,
     counters: Counters,
     /// The time of this session's entry in the timer queue.
     pub(crate) queued: Option<Time>,
@@ -89,19 +89,19 @@ impl Session {
             diagnostic: Diagnostic::NONE,
             neighbor: None,
             neighbor_ended: false,
-            heard_at: now,
+            received_at: now,
             since: now,
-            said: None,
+            last_sent: None,
             sent_at: now,
             jitter: 1.0,
             min_tx: settings.min_tx,
             min_rx: settings.min_rx,
             poll: Poll::Idle,
-            asked: false,
-            questions: 0,
-            questioned_at: now,
+            owes_final: false,
+            polls_sent: 0,
+            polled_at: now,
             busy_until: None,
-            is_excused: false,
+            is_detection_extended: false,
             counters: Counters::default(),
             queued: None,
         };
@@ -180,15 +180,15 @@ impl Session {
 
     /// The negotiated detection time, or `None` if no packets are arriving.
     pub fn detection_time(&self) -> Option<Duration> {
-        let (interval, multiplier) = (self.expected()?, self.neighbor?.multiplier);
-        Some(match self.misses_one() {
-            true => interval + LATE * (QUESTIONS + 1),
+        let (interval, multiplier) = (self.receive_interval()?, self.neighbor?.multiplier);
+        Some(match self.polls_on_loss() {
+            true => interval + POLL_TIMEOUT * (MAX_POLLS + 1),
             false => interval * u32::from(multiplier.get()),
         })
     }
 
     /// The neighbour's negotiated transmit interval.
-    fn expected(&self) -> Option<Duration> {
+    fn receive_interval(&self) -> Option<Duration> {
         Some(self.min_rx.max(self.neighbor?.min_tx).duration())
     }
 
@@ -201,8 +201,8 @@ impl Session {
     }
 
     /// Whether a single missing packet triggers a poll.
-    fn misses_one(&self) -> bool {
-        self.is_sparing() && self.min_rx < SLOW
+    fn polls_on_loss(&self) -> bool {
+        self.is_sparing() && self.min_rx < SLOW_INTERVAL
     }
 
     /// Whether the neighbour has confirmed the current intervals. If it does not within a round trip, it may have taken
@@ -214,7 +214,8 @@ impl Session {
     /// Whether packets may be read at the [next timeout](crate::Sessions::poll_timeout) instead of on arrival, because
     /// the neighbour needs no earlier response.
     pub fn may_read_late(&self) -> bool {
-        self.misses_one() && self.neighbor.is_some_and(|neighbor| neighbor.min_rx >= SLOW)
+        self.polls_on_loss()
+            && self.neighbor.is_some_and(|neighbor| neighbor.min_rx >= SLOW_INTERVAL)
     }
 
     /// The state that another process needs to resume the session.
@@ -230,7 +231,7 @@ impl Session {
     pub(crate) fn packet(&mut self, packet: &Packet, at: Time) -> Option<Cause> {
         self.counters.received += 1;
         self.neighbor = Some(Neighbor {
-            discriminator: packet.mine,
+            discriminator: packet.my_discriminator,
             state: packet.state,
             multiplier: packet.multiplier,
             min_tx: packet.min_tx,
@@ -238,13 +239,13 @@ impl Session {
             demand: packet.demand,
         });
         self.neighbor_ended = packet.state == State::AdminDown;
-        self.heard_at = at.max(self.heard_at);
-        (self.questions, self.is_excused) = (0, false);
-        if packet.answer {
-            self.answered();
+        self.received_at = at.max(self.received_at);
+        (self.polls_sent, self.is_detection_extended) = (0, false);
+        if packet.is_final {
+            self.handle_final();
         }
-        self.asked |= packet.poll;
-        let heard = Cause::Heard(packet.state);
+        self.owes_final |= packet.poll;
+        let received = Cause::Heard(packet.state);
         let (state, diagnostic, cause) = match (self.state, packet.state) {
             (State::Init | State::Up, State::AdminDown) => {
                 (State::Down, Diagnostic::NEIGHBOR_DOWN, Cause::NeighborAdminDown)
@@ -253,13 +254,13 @@ impl Session {
                 let cause = Cause::NeighborDown(packet.diagnostic);
                 (State::Down, Diagnostic::NEIGHBOR_DOWN, cause)
             }
-            (State::Down, State::Down) => (State::Init, self.diagnostic, heard),
+            (State::Down, State::Down) => (State::Init, self.diagnostic, received),
             (State::Down, State::Init) | (State::Init, State::Init | State::Up) => {
-                (State::Up, Diagnostic::NONE, heard)
+                (State::Up, Diagnostic::NONE, received)
             }
             _ => return None,
         };
-        self.enter(state, diagnostic, self.heard_at);
+        self.enter(state, diagnostic, self.received_at);
         Some(cause)
     }
 
@@ -273,7 +274,7 @@ impl Session {
             return None;
         }
         self.enter(State::Down, Diagnostic::EXPIRED, now);
-        Some(Cause::Expired(now.since(self.heard_at)))
+        Some(Cause::Expired(now.since(self.received_at)))
     }
 
     /// Applies new settings. A session that is up stays up, and informs the neighbour with a poll sequence.
@@ -285,11 +286,14 @@ impl Session {
     /// See [`Sessions::set_busy`](crate::Sessions::set_busy).
     pub(crate) fn set_busy(&mut self, is_busy: bool, now: Time) {
         // Restart the detection time only once: repeated short busy periods must not hide a dead neighbour.
-        if self.busy_until.is_some() && !is_busy && !std::mem::replace(&mut self.is_excused, true) {
-            self.heard_at = now;
+        if self.busy_until.is_some()
+            && !is_busy
+            && !std::mem::replace(&mut self.is_detection_extended, true)
+        {
+            self.received_at = now;
         }
         let is_busy = is_busy && self.state == State::Up && !self.settings.sparing;
-        self.busy_until = is_busy.then(|| now + BUSY_MOST);
+        self.busy_until = is_busy.then(|| now + MAX_BUSY_TIME);
     }
 
     /// Shuts the session down administratively.
@@ -313,16 +317,16 @@ impl Session {
     fn desired_min_tx(&self) -> Interval {
         match self.state {
             State::Up => self.settings.min_tx,
-            _ => self.settings.idle_tx.max(self.settings.min_tx).max(SLOW),
+            _ => self.settings.idle_tx.max(self.settings.min_tx).max(SLOW_INTERVAL),
         }
     }
 
     /// The advertised Required Min RX Interval. A very long one would delay bringing the session up after a lost
     /// packet.
-    fn wanted_min_rx(&self) -> Interval {
+    fn required_min_rx(&self) -> Interval {
         match self.state {
             State::Up => self.settings.min_rx,
-            _ if self.settings.sparing => self.settings.min_rx.min(SLOW),
+            _ if self.settings.sparing => self.settings.min_rx.min(SLOW_INTERVAL),
             _ => self.settings.min_rx,
         }
     }
@@ -332,14 +336,14 @@ impl Session {
         let usual = self.settings.multiplier;
         let is_busy = self.busy_until.is_some_and(|until| now < until);
         let Some(interval) = self.interval().filter(|_| is_busy) else { return usual };
-        let packets = u8::try_from(BUSY.as_micros() / interval.as_micros().max(1));
+        let packets = u8::try_from(BUSY_DETECTION_TIME.as_micros() / interval.as_micros().max(1));
         NonZeroU8::new(packets.unwrap_or(u8::MAX)).map_or(usual, |packets| packets.max(usual))
     }
 
     /// Applies our intervals (§6.8.3). While the session is up, a change that could cause a timeout on either side
     /// waits for the neighbour's Final packet.
     fn negotiate(&mut self) {
-        let wanted = (self.desired_min_tx(), self.wanted_min_rx());
+        let wanted = (self.desired_min_tx(), self.required_min_rx());
         if self.state != State::Up {
             (self.min_tx, self.min_rx) = wanted;
             self.poll = Poll::Idle;
@@ -351,13 +355,13 @@ impl Session {
     }
 
     /// Handles the response to our poll.
-    fn answered(&mut self) {
+    fn handle_final(&mut self) {
         match self.poll {
             Poll::Idle => {}
             Poll::Outdated => self.poll = Poll::Running,
             Poll::Running => {
                 self.poll = Poll::Idle;
-                (self.min_tx, self.min_rx) = (self.desired_min_tx(), self.wanted_min_rx());
+                (self.min_tx, self.min_rx) = (self.desired_min_tx(), self.required_min_rx());
             }
         }
     }
@@ -370,43 +374,43 @@ impl Session {
 
     /// The next deadline.
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        [self.sends_at(), self.asks_at(), self.expires_at()].into_iter().flatten().min()
+        [self.sends_at(), self.polls_at(), self.expires_at()].into_iter().flatten().min()
     }
 
     /// When the session expires. A sparing session always polls first, even if this process has stalled.
     fn expires_at(&self) -> Option<Time> {
-        match self.misses_one() {
-            true => (self.questions == QUESTIONS).then(|| self.questioned_at + LATE),
-            false => Some(self.heard_at + self.detection_time()?),
+        match self.polls_on_loss() {
+            true => (self.polls_sent == MAX_POLLS).then(|| self.polled_at + POLL_TIMEOUT),
+            false => Some(self.received_at + self.detection_time()?),
         }
     }
 
     /// When to poll for a missing packet.
-    fn asks_at(&self) -> Option<Time> {
-        match self.questions {
-            _ if !self.misses_one() => None,
-            0 => Some(self.heard_at + self.expected()? + LATE),
-            QUESTIONS.. => None,
-            _ => Some(self.questioned_at + LATE),
+    fn polls_at(&self) -> Option<Time> {
+        match self.polls_sent {
+            _ if !self.polls_on_loss() => None,
+            0 => Some(self.received_at + self.receive_interval()? + POLL_TIMEOUT),
+            MAX_POLLS.. => None,
+            _ => Some(self.polled_at + POLL_TIMEOUT),
         }
     }
 
     /// Whether the next packet may be sent now, together with others. It may be early by a quarter of the interval
     /// (§6.8.7).
-    pub(crate) fn may_hurry(&self, now: Time) -> bool {
+    pub(crate) fn may_send_early(&self, now: Time) -> bool {
         self.is_sparing()
             && self.interval().is_some_and(|interval| self.sent_at + interval * 3 / 4 <= now)
     }
 
     /// Makes the next packet due as early as allowed.
-    pub(crate) fn hurry(&mut self) {
+    pub(crate) fn advance_transmit(&mut self) {
         self.jitter = 0.75;
     }
 
     /// When the next periodic packet is due.
     fn sends_at(&self) -> Option<Time> {
         let interval = self.interval()?;
-        Some(if self.said.is_none() {
+        Some(if self.last_sent.is_none() {
             self.sent_at
         } else {
             self.sent_at + interval.mul_f64(self.jitter)
@@ -416,43 +420,44 @@ impl Session {
     /// The packet to send now, if any: a response to a poll, a change, or a periodic packet.
     pub(crate) fn transmit(&mut self, now: Time, random: &mut fastrand::Rng) -> Option<Packet> {
         if self.neighbor.is_none() && self.settings.passive {
-            self.asked = false;
+            self.owes_final = false;
             return None;
         }
         let packet = Packet {
             state: self.state,
             diagnostic: self.diagnostic,
             poll: false,
-            answer: false,
+            is_final: false,
             independent: false,
             demand: false,
             multiplier: self.multiplier(now),
-            mine: self.id.0,
-            yours: self.neighbor.map(|neighbor| neighbor.discriminator),
+            my_discriminator: self.id.0,
+            your_discriminator: self.neighbor.map(|neighbor| neighbor.discriminator),
             min_tx: self.desired_min_tx(),
-            min_rx: self.wanted_min_rx(),
+            min_rx: self.required_min_rx(),
             min_echo_rx: Interval::default(),
         };
-        let periodic = self.said != Some(packet) || self.sends_at().is_some_and(|at| at <= now);
-        let answer = std::mem::take(&mut self.asked);
-        let asks = self.asks_at().is_some_and(|at| at <= now);
-        if !periodic && !answer && !asks {
+        let periodic =
+            self.last_sent != Some(packet) || self.sends_at().is_some_and(|at| at <= now);
+        let is_final = std::mem::take(&mut self.owes_final);
+        let is_poll_due = self.polls_at().is_some_and(|at| at <= now);
+        if !periodic && !is_final && !is_poll_due {
             return None;
         }
-        if asks {
-            self.questions += 1;
-            self.questioned_at = now;
+        if is_poll_due {
+            self.polls_sent += 1;
+            self.polled_at = now;
         }
-        self.said = Some(packet);
+        self.last_sent = Some(packet);
         self.counters.sent += 1;
         if periodic {
             self.sent_at = now;
             // §6.8.7: reduce the interval by up to 25%, and by at least 10% if the multiplier is 1.
             let latest = if self.settings.multiplier.get() == 1 { 0.9 } else { 1.0 };
-            let by_chance = 0.75 + (latest - 0.75) * random.f64();
-            self.jitter = if self.is_sparing() { 1.0 } else { by_chance };
+            let random_jitter = 0.75 + (latest - 0.75) * random.f64();
+            self.jitter = if self.is_sparing() { 1.0 } else { random_jitter };
         }
-        Some(Packet { answer, poll: !answer && (asks || self.polling()), ..packet })
+        Some(Packet { is_final, poll: !is_final && (is_poll_due || self.polling()), ..packet })
     }
 }
 

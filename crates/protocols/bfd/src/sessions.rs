@@ -12,14 +12,14 @@ use crate::packet::{Packet, State};
 use crate::session::{Session, discriminator};
 
 /// How often the final AdminDown packet is sent. A neighbour that misses all copies times out.
-const FAREWELLS: usize = 3;
+const ADMIN_DOWN_COPIES: usize = 3;
 
 /// All sessions of a node, with one next timeout.
 #[derive(Debug)]
 pub struct Sessions {
     sessions: BTreeMap<SessionId, Session>,
     /// Sessions by their endpoints, for packets without Your Discriminator.
-    places: HashMap<Key, SessionId>,
+    by_key: HashMap<Key, SessionId>,
     queue: BTreeSet<(Time, SessionId)>,
     outputs: VecDeque<Output>,
     unsaved: bool,
@@ -33,7 +33,7 @@ impl Sessions {
     pub fn new(seed: u64) -> Self {
         Self {
             sessions: BTreeMap::new(),
-            places: HashMap::new(),
+            by_key: HashMap::new(),
             queue: BTreeSet::new(),
             outputs: VecDeque::new(),
             unsaved: false,
@@ -46,7 +46,7 @@ impl Sessions {
 
     /// Starts a session. If one with this key exists, it gets the new settings instead.
     pub fn add(&mut self, key: Key, settings: Settings, now: Time) -> SessionId {
-        if let Some(&id) = self.places.get(&key) {
+        if let Some(&id) = self.by_key.get(&key) {
             self.change(id, settings, now);
             return id;
         }
@@ -60,7 +60,7 @@ impl Sessions {
     /// Resumes a session of an earlier process, with the same discriminator. If it was up and has not timed out, the
     /// neighbour notices nothing.
     pub fn resume(&mut self, saved: &Saved, settings: Settings, now: Time) -> SessionId {
-        if self.places.contains_key(&saved.key) || self.sessions.contains_key(&saved.session) {
+        if self.by_key.contains_key(&saved.key) || self.sessions.contains_key(&saved.session) {
             return self.add(saved.key, settings, now);
         }
         let mut session = Session::resume(saved, settings, now);
@@ -76,19 +76,19 @@ impl Sessions {
     /// The packet's TTL is below the minimum in the settings.
     pub fn welcome(
         &mut self,
-        stranger: &Stranger,
+        request: &Stranger,
         settings: Settings,
         now: Time,
     ) -> Result<SessionId, Rejection> {
-        near_enough(stranger.ttl, &settings)?;
-        let id = self.add(stranger.key, Settings { passive: true, ..settings }, now);
-        self.with(id, now, |session| session.packet(&stranger.packet, now));
+        check_ttl(request.ttl, &settings)?;
+        let id = self.add(request.key, Settings { passive: true, ..settings }, now);
+        self.update(id, now, |session| session.packet(&request.packet, now));
         Ok(id)
     }
 
     /// Changes a session's settings without taking it down.
     pub fn change(&mut self, id: SessionId, settings: Settings, now: Time) {
-        self.with(id, now, |session| {
+        self.update(id, now, |session| {
             session.change(settings);
             None
         });
@@ -100,8 +100,8 @@ impl Sessions {
         let Some(mut session) = self.abandon(id) else { return };
         session.end(now);
         if let Some(packet) = session.transmit(now, &mut self.random) {
-            let farewell = transmit(&session, &packet);
-            self.outputs.extend(std::iter::repeat_n(farewell, FAREWELLS));
+            let admin_down = transmit(&session, &packet);
+            self.outputs.extend(std::iter::repeat_n(admin_down, ADMIN_DOWN_COPIES));
         }
     }
 
@@ -112,7 +112,7 @@ impl Sessions {
         if let Some(at) = session.queued {
             self.queue.remove(&(at, id));
         }
-        self.places.remove(&session.key);
+        self.by_key.remove(&session.key);
         Some(session)
     }
 
@@ -130,37 +130,37 @@ impl Sessions {
             local: arrival.to,
             remote: arrival.from,
         };
-        let id = match packet.yours {
-            Some(yours) => {
-                let session = self.sessions.get(&SessionId(yours));
+        let id = match packet.your_discriminator {
+            Some(your_discriminator) => {
+                let session = self.sessions.get(&SessionId(your_discriminator));
                 let named = session.filter(|it| it.key.hops == key.hops);
-                let session = named.or_else(|| self.waiting_for(&key, &packet));
+                let session = named.or_else(|| self.passive_session_for(&key, &packet));
                 session.ok_or(Rejection::UnknownSession)?.id
             }
             None => match self.find(&key) {
                 Some(session) => session.id,
                 None => {
-                    let stranger = Stranger { key, packet, ttl: arrival.ttl };
-                    self.outputs.push_back(Output::Stranger(stranger));
+                    let request = Stranger { key, packet, ttl: arrival.ttl };
+                    self.outputs.push_back(Output::Stranger(request));
                     return Ok(());
                 }
             },
         };
-        near_enough(arrival.ttl, &self.sessions[&id].settings)?;
+        check_ttl(arrival.ttl, &self.sessions[&id].settings)?;
         // After a stall the oldest packets are read first, and the newest may have been dropped. Only a session that
         // polls before it expires can rely on their arrival time.
         let at = if self.sessions[&id].may_read_late() { arrival.at } else { now };
-        self.with(id, now, |session| session.packet(&packet, at));
+        self.update(id, now, |session| session.packet(&packet, at));
         Ok(())
     }
 
     /// Sends the packets of [sparing](Settings::sparing) sessions that are due soon. Call it when the process is awake
     /// anyway: the wake-up is the main cost of a packet.
     pub fn use_the_moment(&mut self, now: Time) {
-        let soon = self.sessions.values().filter(|session| session.may_hurry(now));
+        let soon = self.sessions.values().filter(|session| session.may_send_early(now));
         for id in soon.map(|session| session.id).collect::<Vec<_>>() {
-            self.with(id, now, |session| {
-                session.hurry();
+            self.update(id, now, |session| {
+                session.advance_transmit();
                 None
             });
         }
@@ -173,7 +173,7 @@ impl Sessions {
     pub fn set_busy(&mut self, is_busy: bool, now: Time) {
         self.is_busy = is_busy;
         for id in self.sessions.keys().copied().collect::<Vec<_>>() {
-            self.with(id, now, |session| {
+            self.update(id, now, |session| {
                 session.set_busy(is_busy, now);
                 None
             });
@@ -185,7 +185,7 @@ impl Sessions {
         while let Some(&(at, id)) = self.queue.first()
             && at <= now
         {
-            self.with(id, now, |session| session.expire(now));
+            self.update(id, now, |session| session.expire(now));
         }
     }
 
@@ -222,7 +222,7 @@ impl Sessions {
         };
         let id = [(key.interface, key.local), (None, key.local), (key.interface, any), (None, any)]
             .into_iter()
-            .find_map(|(interface, local)| self.places.get(&Key { interface, local, ..*key }))?;
+            .find_map(|(interface, local)| self.by_key.get(&Key { interface, local, ..*key }))?;
         self.sessions.get(id)
     }
 
@@ -230,7 +230,7 @@ impl Sessions {
 
     /// The passive session that this packet may start despite its stale discriminator. After AdminDown, FRR keeps our
     /// discriminator until it receives a new one, which a passive session would never send first.
-    fn waiting_for(&self, key: &Key, packet: &Packet) -> Option<&Session> {
+    fn passive_session_for(&self, key: &Key, packet: &Packet) -> Option<&Session> {
         let session = self.find(key)?;
         let are_down = session.state() == State::Down && packet.state == State::Down;
         (session.settings.passive && are_down).then_some(session)
@@ -238,14 +238,19 @@ impl Sessions {
 
     fn insert(&mut self, session: Session, now: Time) {
         let id = session.id;
-        self.places.insert(session.key, id);
+        self.by_key.insert(session.key, id);
         self.sessions.insert(id, session);
         self.unsaved = true;
-        self.with(id, now, |_| None);
+        self.update(id, now, |_| None);
     }
 
     /// Runs `act` on a session, then queues its outputs and updates its timer.
-    fn with(&mut self, id: SessionId, now: Time, act: impl FnOnce(&mut Session) -> Option<Cause>) {
+    fn update(
+        &mut self,
+        id: SessionId,
+        now: Time,
+        act: impl FnOnce(&mut Session) -> Option<Cause>,
+    ) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         if let Some(at) = session.queued {
             self.queue.remove(&(at, id));
@@ -265,7 +270,7 @@ impl Sessions {
     }
 }
 
-fn near_enough(ttl: u8, settings: &Settings) -> Result<(), Rejection> {
+fn check_ttl(ttl: u8, settings: &Settings) -> Result<(), Rejection> {
     let least = settings.least_ttl;
     if ttl < least { Err(Rejection::Ttl { got: ttl, least }) } else { Ok(()) }
 }

@@ -29,15 +29,15 @@ pub fn directives(head: &Head) -> impl Iterator<Item = Directive<'_>> {
         let mut parts = word.splitn(2, |&byte| byte == b'=').map(list::trim);
         let (name, value) = (parts.next()?, parts.next().map(unquoted));
         let is_plain_zero = word[name.len()..] == *b"=0";
-        let life = value.and_then(seconds).filter(|it| *it > 0 || is_plain_zero);
+        let lifetime = value.and_then(seconds).filter(|it| *it > 0 || is_plain_zero);
         let is_garbled = [name, value.unwrap_or_default()].iter().any(|it| it.contains(&b'"'));
         let known: [(&[u8], _); 9] = [
             (b"public", Directive::Public),
             (b"private", Directive::Private(value)),
             (b"no-cache", Directive::NoCache(value)),
             (b"no-store", Directive::NoStore),
-            (b"max-age", Directive::MaxAge(life)),
-            (b"s-maxage", Directive::SharedMaxAge(life)),
+            (b"max-age", Directive::MaxAge(lifetime)),
+            (b"s-maxage", Directive::SharedMaxAge(lifetime)),
             (b"must-revalidate", Directive::MustRevalidate),
             (b"max-stale", Directive::MaxStale),
             (b"min-fresh", Directive::MinFresh),

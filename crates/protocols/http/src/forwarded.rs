@@ -59,11 +59,11 @@ pub fn is_host(host: &[u8]) -> bool {
         Some(colon) if host.last() != Some(&b']') => (&host[..colon], Some(&host[colon + 1..])),
         _ => (host, None),
     };
-    let named = match name {
+    let is_valid_name = match name {
         [b'[', ip @ .., b']'] => text::<Ipv6Addr>(ip).is_some(),
         name => is_hidden(name),
     };
-    named && port.is_none_or(|port| text::<u16>(port).is_some_and(|port| port > 0))
+    is_valid_name && port.is_none_or(|port| text::<u16>(port).is_some_and(|port| port > 0))
 }
 
 impl<'a> Name<'a> {
@@ -131,8 +131,8 @@ impl<'a> Forwarded<'a> {
 }
 
 /// Whether all elements of a header are valid.
-pub fn is_valid(field: &[u8]) -> bool {
-    field.split(|&byte| byte == b',').all(|it| Forwarded::parse(it.trim_ascii()).is_some())
+pub fn is_valid(header: &[u8]) -> bool {
+    header.split(|&byte| byte == b',').all(|it| Forwarded::parse(it.trim_ascii()).is_some())
 }
 
 #[cfg(test)]
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_common_is_valid() {
+    fn only_standard_parameters_are_valid() {
         for valid in [
             "for=192.0.2.43",
             "for=198.51.100.7, for=_lobby;proto=http",

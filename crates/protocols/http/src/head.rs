@@ -50,12 +50,12 @@ impl TextRange {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Field {
+struct Header {
     name: TextRange,
     value: TextRange,
 }
 
-impl Field {
+impl Header {
     /// Compares the name, ignoring case. Most names differ in length, and most callers pass lower case.
     #[inline]
     fn is_named(self, name: &[u8], text: &[u8]) -> bool {
@@ -86,25 +86,25 @@ fn make_lowercase(text: &mut [u8], part: Range<usize>) {
 }
 
 /// The most unused heads that a thread keeps for reuse.
-const SPARE: usize = 256;
+const MAX_POOLED: usize = 256;
 
 thread_local! {
-    static SPARES: RefCell<Vec<Head>> = const { RefCell::new(Vec::new()) };
+    static POOL: RefCell<Vec<Head>> = const { RefCell::new(Vec::new()) };
 }
 
 /// The head of a request or a response.
 #[derive(Clone, Debug, Default)]
 pub struct Head {
     text: Vec<u8>,
-    fields: Vec<Field>,
+    headers: Vec<Header>,
     /// The number of received bytes in `text`. A header whose name lies beyond them was added by the proxy.
     received: u32,
     claimed: Names,
     version: Version,
     /// The method of a request, or the reason phrase of a response.
-    word: TextRange,
+    method_or_reason: TextRange,
     /// The method before a rule changed it; empty if none has.
-    asked: TextRange,
+    original_method: TextRange,
     /// Target of a request.
     target: TextRange,
     /// A rule has set the target, so HTTP/1 servers get it unchanged.
@@ -119,16 +119,16 @@ impl Head {
     /// An empty head that reuses the memory of one [returned](Self::give_back) on this thread.
     pub fn spare() -> Self {
         // The pool is gone while the thread exits.
-        SPARES.try_with(|spares| spares.borrow_mut().pop()).ok().flatten().unwrap_or_default()
+        POOL.try_with(|pool| pool.borrow_mut().pop()).ok().flatten().unwrap_or_default()
     }
 
     /// Returns the head's memory to the thread's pool.
     pub fn give_back(mut self) {
         self.clear();
-        let _ = SPARES.try_with(|spares| {
-            let mut spares = spares.borrow_mut();
-            if spares.len() < SPARE && self.text.capacity() > 0 {
-                spares.push(self);
+        let _ = POOL.try_with(|pool| {
+            let mut pool = pool.borrow_mut();
+            if pool.len() < MAX_POOLED && self.text.capacity() > 0 {
+                pool.push(self);
             }
         });
     }
@@ -151,7 +151,7 @@ impl Head {
     pub fn begin_request(&mut self, method: &[u8], target: &[u8], version: Version) {
         self.clear();
         self.version = version;
-        self.word = self.put(method);
+        self.method_or_reason = self.put(method);
         self.target = self.put(target);
     }
 
@@ -160,18 +160,18 @@ impl Head {
         self.clear();
         self.version = version;
         self.status = status;
-        self.word = self.put(reason);
+        self.method_or_reason = self.put(reason);
     }
 
     /// Clears the head, and keeps its memory.
     pub fn clear(&mut self) {
         self.text.clear();
-        self.fields.clear();
+        self.headers.clear();
         self.received = 0;
         self.claimed.clear();
         self.status = 0;
-        self.word = TextRange::default();
-        self.asked = TextRange::default();
+        self.method_or_reason = TextRange::default();
+        self.original_method = TextRange::default();
         self.target = TextRange::default();
         self.rewritten = false;
         self.was_http = false;
@@ -202,22 +202,22 @@ impl Head {
     }
 
     #[inline]
-    fn at(&self, place: TextRange) -> &[u8] {
-        &self.text[place.range()]
+    fn at(&self, range: TextRange) -> &[u8] {
+        &self.text[range.range()]
     }
 
     // ---- for codecs: set the ranges first, then copy the whole text -----------------------------
 
     /// Sets the start line's ranges in the text that [`Self::take_text`] will copy.
-    pub(crate) fn place_start(&mut self, word: Range<usize>, target: Range<usize>, status: u16) {
-        self.word = TextRange::new(word);
+    pub(crate) fn set_start_line(&mut self, word: Range<usize>, target: Range<usize>, status: u16) {
+        self.method_or_reason = TextRange::new(word);
         self.target = TextRange::new(target);
         self.status = status;
     }
 
     /// Adds a header's ranges in the text that [`Self::take_text`] will copy.
-    pub(crate) fn place_field(&mut self, name: Range<usize>, value: Range<usize>) {
-        self.fields.push(Field { name: TextRange::new(name), value: TextRange::new(value) });
+    pub(crate) fn push_header(&mut self, name: Range<usize>, value: Range<usize>) {
+        self.headers.push(Header { name: TextRange::new(name), value: TextRange::new(value) });
     }
 
     /// Copies the text that the ranges refer to, and lowercases the names. `folded`: some values contain line breaks,
@@ -227,10 +227,10 @@ impl Head {
         self.text.extend_from_slice(text);
         self.received = text.len() as u32;
         let text = &mut self.text[..];
-        for field in &self.fields {
-            make_lowercase(text, field.name.range());
+        for header in &self.headers {
+            make_lowercase(text, header.name.range());
             if folded {
-                for byte in &mut text[field.value.range()] {
+                for byte in &mut text[header.value.range()] {
                     if matches!(byte, b'\r' | b'\n') {
                         *byte = b' ';
                     }
@@ -258,9 +258,9 @@ impl Head {
     }
 
     /// The name and value of the header at `index`. Panics if it is out of range.
-    pub(crate) fn field(&self, index: usize) -> (&[u8], &[u8]) {
-        let field = self.fields[index];
-        (self.at(field.name), self.at(field.value))
+    pub(crate) fn header(&self, index: usize) -> (&[u8], &[u8]) {
+        let header = self.headers[index];
+        (self.at(header.name), self.at(header.value))
     }
 
     /// The size of the buffer, including text that edits have replaced.
@@ -269,32 +269,32 @@ impl Head {
     }
 
     /// Writes all headers as lines. Adjacent unmodified lines are copied in one piece.
-    pub(crate) fn write_fields(&self, out: &mut Vec<u8>) {
-        let mut piece = 0..0;
-        for &Field { name, value } in &self.fields {
+    pub(crate) fn write_headers(&self, out: &mut Vec<u8>) {
+        let mut run = 0..0;
+        for &Header { name, value } in &self.headers {
             let (between, end) = (name.end as usize, value.end as usize);
             let untouched = name.end + 2 == value.start
                 && self.text.get(between..between + 2) == Some(b": ")
                 && self.text.get(end..end + 2) == Some(b"\r\n");
-            if untouched && piece.end == name.start as usize {
-                piece.end = end + 2;
+            if untouched && run.end == name.start as usize {
+                run.end = end + 2;
                 continue;
             }
-            if !piece.is_empty() {
-                out.extend_from_slice(&self.text[piece]);
+            if !run.is_empty() {
+                out.extend_from_slice(&self.text[run]);
             }
-            piece = 0..0;
+            run = 0..0;
             match untouched {
-                true => piece = name.start as usize..end + 2,
-                false => write_field(self.at(name), self.at(value), out),
+                true => run = name.start as usize..end + 2,
+                false => write_header(self.at(name), self.at(value), out),
             }
         }
-        out.extend_from_slice(&self.text[piece]);
+        out.extend_from_slice(&self.text[run]);
     }
 
     /// Removes the header at `index`.
     pub(crate) fn remove_at(&mut self, index: usize) {
-        self.fields.remove(index);
+        self.headers.remove(index);
     }
 
     // ---- start line ---------------------------------------------------------------------------
@@ -310,19 +310,23 @@ impl Head {
 
     /// The method; empty for a response.
     pub fn method(&self) -> &[u8] {
-        if self.status == 0 { self.at(self.word) } else { b"" }
+        if self.status == 0 { self.at(self.method_or_reason) } else { b"" }
     }
 
     /// The method as received, before any [`Self::set_method`].
     pub fn original_method(&self) -> &[u8] {
-        if self.asked == TextRange::default() { self.method() } else { self.at(self.asked) }
+        if self.original_method == TextRange::default() {
+            self.method()
+        } else {
+            self.at(self.original_method)
+        }
     }
 
     pub fn set_method(&mut self, method: &[u8]) {
-        if self.asked == TextRange::default() {
-            self.asked = self.word;
+        if self.original_method == TextRange::default() {
+            self.original_method = self.method_or_reason;
         }
-        self.word = self.put(method);
+        self.method_or_reason = self.put(method);
     }
 
     /// The target as it was sent: `/a?b`, `http://host/a?b`, `*`, `host:443`.
@@ -361,12 +365,12 @@ impl Head {
     /// Sets the status and the reason phrase.
     pub fn set_status(&mut self, status: u16, reason: &[u8]) {
         self.status = status;
-        self.word = self.put(reason);
+        self.method_or_reason = self.put(reason);
     }
 
     /// The reason phrase; empty for a request.
     pub fn reason(&self) -> &[u8] {
-        if self.status == 0 { b"" } else { self.at(self.word) }
+        if self.status == 0 { b"" } else { self.at(self.method_or_reason) }
     }
 
     // ---- the target's parts -------------------------------------------------------------------
@@ -391,11 +395,11 @@ impl Head {
     // ---- headers -------------------------------------------------------------------------------
 
     pub fn len(&self) -> usize {
-        self.fields.len()
+        self.headers.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.fields.is_empty()
+        self.headers.is_empty()
     }
 
     /// The size in HAProxy's internal representation, by which HAProxy counts messages.
@@ -404,30 +408,30 @@ impl Head {
             0 => self.method().len() + self.target().len(),
             _ => 3 + self.reason().len(),
         };
-        let lengths = |Field { name, value }: &Field| {
+        let lengths = |Header { name, value }: &Header| {
             (name.end - name.start + value.end - value.start) as usize
         };
-        let fields: usize = self.fields.iter().map(lengths).sum();
-        21 + "HTTP/1.1".len() + line + fields
+        let headers: usize = self.headers.iter().map(lengths).sum();
+        21 + "HTTP/1.1".len() + line + headers
     }
 
     /// All headers in order, names in lower case.
     pub fn fields(&self) -> impl DoubleEndedIterator<Item = (&[u8], &[u8])> + ExactSizeIterator {
-        self.fields.iter().map(|field| (self.at(field.name), self.at(field.value)))
+        self.headers.iter().map(|header| (self.at(header.name), self.at(header.value)))
     }
 
     /// The unsplit values of all headers with this name, ignoring case.
     #[inline]
     pub fn all<'a>(&'a self, name: &'a [u8]) -> impl DoubleEndedIterator<Item = &'a [u8]> {
-        let named = self.fields.iter().filter(move |field| field.is_named(name, &self.text));
-        named.map(|field| self.at(field.value))
+        let named = self.headers.iter().filter(move |header| header.is_named(name, &self.text));
+        named.map(|header| self.at(header.value))
     }
 
     /// The value of the first header with this name, ignoring case.
     #[inline]
     pub fn get(&self, name: &[u8]) -> Option<&[u8]> {
-        let field = self.fields.iter().find(|field| field.is_named(name, &self.text))?;
-        Some(self.at(field.value))
+        let header = self.headers.iter().find(|header| header.is_named(name, &self.text))?;
+        Some(self.at(header.value))
     }
 
     /// Whether there is a header with this name.
@@ -449,7 +453,7 @@ impl Head {
         let value = self.put(value);
         self.text.extend_from_slice(b"\r\n");
         make_lowercase(&mut self.text, name.range());
-        self.fields.push(Field { name, value });
+        self.headers.push(Header { name, value });
     }
 
     /// Removes all headers of that name, then adds one.
@@ -460,17 +464,17 @@ impl Head {
 
     /// Removes all headers of that name; returns how many there were.
     pub fn remove(&mut self, name: &[u8]) -> usize {
-        let before = self.fields.len();
-        self.fields.retain(|field| !field.is_named(name, &self.text));
-        before - self.fields.len()
+        let before = self.headers.len();
+        self.headers.retain(|header| !header.is_named(name, &self.text));
+        before - self.headers.len()
     }
 
     /// Keeps the headers for which `keep` is true, and returns how many were removed.
     pub fn retain(&mut self, mut keep: impl FnMut(&[u8], &[u8]) -> bool) -> usize {
-        let before = self.fields.len();
+        let before = self.headers.len();
         let text = &self.text;
-        self.fields.retain(|field| keep(&text[field.name.range()], &text[field.value.range()]));
-        before - self.fields.len()
+        self.headers.retain(|header| keep(&text[header.name.range()], &text[header.value.range()]));
+        before - self.headers.len()
     }
 
     /// Makes sure that the server gets this request header as the proxy leaves it: removes the client's other
@@ -498,27 +502,27 @@ impl Head {
         &self.claimed
     }
 
-    /// `own` is the spelling of the configuration, which stays, or `*` for a pattern.
+    /// `own` is the configured spelling, which is kept, or `*` for a pattern.
     fn claim_all(&mut self, mut is_claimed: impl FnMut(&[u8]) -> bool, own: &[u8]) {
         if self.status != 0 {
             return;
         }
         self.claimed.insert(own);
-        for index in (0..self.fields.len()).rev() {
-            if self.fields[index].name.start >= self.received {
+        for index in (0..self.headers.len()).rev() {
+            if self.headers[index].name.start >= self.received {
                 continue;
             }
-            let (name, value) = self.field(index);
+            let (name, value) = self.header(index);
             if is_claimed(name) && !name.eq_ignore_ascii_case(own) {
                 self.remove_at(index);
             } else if name == b"connection" {
                 // `upgrade` asks for a tunnel, also if a rule has rewritten `Upgrade`.
-                let mut stays =
+                let mut is_kept =
                     |word: &[u8]| word.eq_ignore_ascii_case(b"upgrade") || !is_claimed(word);
-                if list::words(value).all(&mut stays) {
+                if list::words(value).all(&mut is_kept) {
                     continue;
                 }
-                let rest: Vec<_> = list::words(value).filter(|word| stays(word)).collect();
+                let rest: Vec<_> = list::words(value).filter(|word| is_kept(word)).collect();
                 let rest = rest.join(&b", "[..]);
                 if rest.is_empty() { self.remove_at(index) } else { self.replace(index, &rest) }
             }
@@ -528,14 +532,14 @@ impl Head {
     /// Replaces the value of the header at `index`.
     pub fn replace(&mut self, index: usize, value: &[u8]) {
         let value = self.put(value);
-        if let Some(field) = self.fields.get_mut(index) {
-            field.value = value;
+        if let Some(header) = self.headers.get_mut(index) {
+            header.value = value;
         }
     }
 }
 
 /// Writes one header as a line.
-pub(crate) fn write_field(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn write_header(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(name);
     out.extend_from_slice(b": ");
     out.extend_from_slice(value);
@@ -547,7 +551,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_capitals_of_a_part_become_lower_case() {
+    fn only_uppercase_letters_in_the_range_are_changed() {
         for byte in 0..=u8::MAX {
             for part in (0..3).flat_map(|start| (start..=20).map(move |end| start..end)) {
                 let (mut text, mut expected) = ([byte; 20], [byte; 20]);
@@ -559,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn no_edit_ends_a_line() {
+    fn edits_cannot_inject_a_line_end() {
         let mut head = Head::request(b"GET", b"/", Version::Http11);
         head.set_target(b"/a b\r\nX: y\x7f");
         head.add(b"X-Path", b"a\r\nSet-Cookie: b\0");

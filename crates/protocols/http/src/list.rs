@@ -20,13 +20,13 @@ pub fn words(value: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// The trimmed values of a header, split at commas outside quotes.
-pub fn values(field: &[u8]) -> impl Iterator<Item = &[u8]> {
-    parts(field).map(<[u8]>::trim_ascii)
+pub fn values(header: &[u8]) -> impl Iterator<Item = &[u8]> {
+    parts(header).map(<[u8]>::trim_ascii)
 }
 
 /// Like [`values`], without trimming.
-pub fn parts(field: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut rest = Some(field);
+pub fn parts(header: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = Some(header);
     std::iter::from_fn(move || {
         let text = rest?;
         let (mut quoted, mut escaped) = (false, false);

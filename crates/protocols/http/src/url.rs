@@ -31,7 +31,7 @@ const FORMS_SIZE: usize = 64 << 10;
 /// This many forms are allowed at any size: ordinary paths have no more, however long their query.
 const FEW_FORMS: usize = 4;
 
-/// The other targets that a server may take this one for: with its path in normal form (RFC 3986, 6.2.2) and without empty
+/// The other targets that a server may interpret this one as: its path in normal form (RFC 3986, 6.2.2), without empty
 /// segments. There may be several, because servers disagree on whether `%2F` and `\` are slashes, on whether `;` starts
 /// parameters of a segment, and on whether `..` removes an empty segment. `None`: they are too large to check.
 pub fn normal_forms(target: &[u8]) -> Option<Vec<Vec<u8>>> {
@@ -142,7 +142,7 @@ fn unescaped(high: u8, low: u8) -> Option<u8> {
 pub(crate) fn without_host(request: &Head) -> Cow<'_, [u8]> {
     let target = request.target();
     let rest: &[u8] = match request.path_and_query() {
-        // `*`, or a path that a rule has left without its first slash. `/` in its place would name another resource.
+        // `*`, or a path that a rule has left without its first slash. Sending `/` instead would name another resource.
         b"" if !target.is_empty() && scheme_end(target).is_none() => target,
         b"" if request.method() == b"OPTIONS" => b"*",
         b"" => b"/",
@@ -176,8 +176,8 @@ pub fn implies_root(request: &Head) -> bool {
 /// Sets the target, and updates `Host` if it is present and the target has a host.
 pub fn set_uri(request: &mut Head, new: &[u8]) {
     request.set_whole_target(new);
-    let field = request.fields().position(|(name, _)| name == b"host");
-    if let Some((index, host)) = field.zip(host(request)) {
+    let position = request.fields().position(|(name, _)| name == b"host");
+    if let Some((index, host)) = position.zip(host(request)) {
         request.replace(index, &host);
     }
 }
@@ -242,7 +242,7 @@ pub fn with_path(request: &Head, path: Option<&[u8]>, query: Option<&[u8]>) -> V
     } else {
         request.path()
     };
-    // The old path must not stay: a rule that takes paths from a map would let all others through.
+    // Do not keep the old path, or a rule that looks paths up in a map would forward all unmapped ones.
     let is_emptied = path.unwrap_or(old_path).is_empty() && (is_bare || old.starts_with(b"/"));
     let path = if is_emptied { Some(&b"/"[..]) } else { path };
     let mut target = authority(request);
@@ -397,7 +397,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_that_rules_set_changes_no_path() {
+    fn setting_host_does_not_change_the_path() {
         for (before, host, after) in [
             ("https://u@a/b?c", "new:81", "https://u@new:81/b?c"),
             ("https://a/b?c", "new/admin?", "/b?c"),
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_as_they_stand() {
+    fn parameters_are_found_undecoded() {
         assert_eq!(parameter(b"a=1&&b&c=x=y&a=2", b"a", b'&'), Some(&b"1"[..]));
         assert_eq!(parameter(b"a=1&&b&c=x=y&a=2", b"c", b'&'), Some(&b"x=y"[..]));
         assert_eq!(parameter(b"a=1&&b&c=x=y", b"b", b'&'), None);
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_path_gets_no_query() {
+    fn asterisk_and_authority_targets_get_no_query() {
         for (target, with_query) in
             [("/a?b", "/a?c"), ("http://h", "http://h?c"), ("*", "*"), ("h:443", "h:443")]
         {
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn the_normal_forms_of_a_target() {
+    fn all_normal_forms_are_listed() {
         for (target, wanted) in [
             ("/%61dmin", "/admin"),
             ("//admin?a=//%61", "/admin?a=//%61"),

@@ -50,13 +50,13 @@ pub const SEARCHED: usize = 1024 * 1024;
 const STEPS: [usize; 2] = [100_000, 10_000_000];
 /// The backtracking limits for request data, where a search blocks other requests: before the [`Fallback`], and in it
 /// (some hundredths of a second).
-const STEPS_IN_REQUESTS: [usize; 2] = [2_000, 1_000_000];
+const REQUEST_STEPS: [usize; 2] = [2_000, 1_000_000];
 /// How many of the [`Scanner`]'s candidates are verified individually.
-const CANDIDATES: usize = STEPS_IN_REQUESTS[1] / STEPS_IN_REQUESTS[0];
+const CANDIDATES: usize = REQUEST_STEPS[1] / REQUEST_STEPS[0];
 /// The step limit of the [`Scanner`], whose steps are several times cheaper.
 const SCANNER_STEPS: usize = 20_000_000;
 /// The longest text, in bytes, that a backtracking expression searches without its own thread.
-const SHORT: usize = 2048;
+const MAX_INLINE_TEXT: usize = 2048;
 
 /// Why a pattern is invalid, if it is: a syntax error, an unsupported PCRE2 feature, or an offset beyond [`SEARCHED`].
 pub fn objection(pattern: &Pattern) -> Option<String> {
@@ -90,7 +90,7 @@ pub struct Expression {
     regex: fancy_regex::Regex,
     /// In that case, the engine for texts with a trailing newline. It is compiled on first use, because paths and
     /// headers have none.
-    ended: Option<OnceLock<Option<fancy_regex::Regex>>>,
+    newline_regex: Option<OnceLock<Option<fancy_regex::Regex>>>,
     /// There is such a `$`, but [`Self::matches`] does not need the second engine: see [`is_dollar_last`].
     is_dollar_last: bool,
     /// Built for the first text that exceeds the step limit.
@@ -103,9 +103,9 @@ pub struct Expression {
     /// The backtracking limit of a search.
     steps: usize,
     /// A search blocks other requests, so a long text gets no more steps than a short one.
-    prompt: bool,
+    is_for_requests: bool,
     /// Every matching text starts with this.
-    beginning: Box<[u8]>,
+    literal_prefix: Box<[u8]>,
     /// Set if the pattern only tests a length.
     run: Option<Box<Run>>,
     min_offset: usize,
@@ -116,7 +116,7 @@ pub struct Expression {
 struct Fallback {
     scanner: Option<Scanner>,
     /// For requests: has a higher backtracking limit, to find groups and what the scanner cannot.
-    patient: Option<fancy_regex::Regex>,
+    high_limit_regex: Option<fancy_regex::Regex>,
 }
 
 impl fmt::Debug for Expression {
@@ -141,7 +141,7 @@ impl Expression {
 
     /// Compiles a pattern for request data. Even long texts are searched on the calling thread, with a low step limit.
     pub fn for_requests(pattern: &Pattern) -> Result<Self, Unusable> {
-        Ok(Self { prompt: true, ..Self::with_steps(pattern, STEPS_IN_REQUESTS[0])? })
+        Ok(Self { is_for_requests: true, ..Self::with_steps(pattern, REQUEST_STEPS[0])? })
     }
 
     fn with_steps(pattern: &Pattern, steps: usize) -> Result<Self, Unusable> {
@@ -155,7 +155,8 @@ impl Expression {
             return Err(Unusable::Offset);
         }
         let compile = |pattern: &str| {
-            compile(pattern, options, steps).map_err(|error| Unusable::Syntax(complaint(&error)))
+            compile(pattern, options, steps)
+                .map_err(|error| Unusable::Syntax(error_message(&error)))
         };
         let max_offset = pattern.max_offset.map(offset);
         let Translated { pattern: translated, slow, dollar } = translate(&pattern.text, options)?;
@@ -171,15 +172,15 @@ impl Expression {
         }
         Ok(Self {
             regex,
-            ended: only_dollar.then(OnceLock::new),
+            newline_regex: only_dollar.then(OnceLock::new),
             is_dollar_last: only_dollar && is_dollar_last(&pattern.text),
             fallback: OnceLock::new(),
             pattern: translated,
             options,
             slow: slow || dollar,
             steps,
-            prompt: false,
-            beginning: beginning(&pattern.text, options).into(),
+            is_for_requests: false,
+            literal_prefix: literal_prefix(&pattern.text, options).into(),
             run: Run::of(pattern).map(Box::new),
             min_offset,
             max_offset,
@@ -193,7 +194,7 @@ impl Expression {
 
     /// Whether the expression matches anywhere in the text.
     pub fn matches(&self, text: &[u8]) -> Result<bool, TooManySteps> {
-        if !text.starts_with(&self.beginning) {
+        if !text.starts_with(&self.literal_prefix) {
             return Ok(false);
         }
         if self.min_offset > 0 || self.max_offset.is_some() || self.options.firstline {
@@ -202,19 +203,21 @@ impl Expression {
         if let Some(run) = &self.run {
             return Ok(run.is_in(text));
         }
-        let text = &*self.readable(text);
+        let text = &*self.sanitized(text);
         if self.is_dollar_last
             && let Some(line) = text.strip_suffix(b"\n")
         {
             let matches = |text: &[u8]| self.regex.is_match(text).map_err(|_| TooManySteps);
             return Ok(matches(line)? || matches(text)?);
         }
-        self.engine(text).is_match(text).or_else(|_| Ok(self.find_again(text, 0)?.is_some()))
+        self.engine(text)
+            .is_match(text)
+            .or_else(|_| Ok(self.find_with_fallback(text, 0)?.is_some()))
     }
 
     /// The start of the first match at or after `from`, in a text on which the engine has exceeded its limit.
     #[cold]
-    fn find_again(&self, text: &[u8], from: usize) -> Result<Option<usize>, TooManySteps> {
+    fn find_with_fallback(&self, text: &[u8], from: usize) -> Result<Option<usize>, TooManySteps> {
         let from = match self.scan(text) {
             Ok(starts) => match self.candidate(text, &starts, from) {
                 Some(at) if !starts.is_exact => at,
@@ -222,7 +225,7 @@ impl Expression {
             },
             Err(TooManySteps) => from,
         };
-        let found = self.patient()?.find_from_pos(text, from).map_err(|_| TooManySteps)?;
+        let found = self.high_limit_regex()?.find_from_pos(text, from).map_err(|_| TooManySteps)?;
         Ok(found.map(|found| found.start()))
     }
 
@@ -239,17 +242,17 @@ impl Expression {
         self.fallback().scanner.as_ref().ok_or(TooManySteps)?.scan(text, SCANNER_STEPS)
     }
 
-    fn patient(&self) -> Result<&fancy_regex::Regex, TooManySteps> {
-        self.fallback().patient.as_ref().ok_or(TooManySteps)
+    fn high_limit_regex(&self) -> Result<&fancy_regex::Regex, TooManySteps> {
+        self.fallback().high_limit_regex.as_ref().ok_or(TooManySteps)
     }
 
     fn fallback(&self) -> &Fallback {
         self.fallback.get_or_init(|| {
-            let patient = || compile(&self.pattern, self.options, STEPS_IN_REQUESTS[1]).ok();
+            let high_limit_regex = || compile(&self.pattern, self.options, REQUEST_STEPS[1]).ok();
             Box::new(Fallback {
                 scanner: Scanner::new(&self.pattern, self.options)
-                    .filter(|it| it.is_exact() || self.prompt),
-                patient: self.prompt.then(patient).flatten(),
+                    .filter(|it| it.is_exact() || self.is_for_requests),
+                high_limit_regex: self.is_for_requests.then(high_limit_regex).flatten(),
             })
         })
     }
@@ -258,10 +261,10 @@ impl Expression {
     /// stack of every thread that has used it, and a hostile text grows each to tens of megabytes.
     fn engine(&self, text: &[u8]) -> Cow<'_, fancy_regex::Regex> {
         let compile = |steps| compile(&self.pattern, self.options, steps).ok();
-        let other = match &self.ended {
+        let other = match &self.newline_regex {
             _ if self.needs_thread(text) => compile(STEPS[1]).map(Cow::Owned),
-            Some(ended) if text.ends_with(b"\n") => {
-                ended.get_or_init(|| compile(self.steps)).as_ref().map(Cow::Borrowed)
+            Some(newline_regex) if text.ends_with(b"\n") => {
+                newline_regex.get_or_init(|| compile(self.steps)).as_ref().map(Cow::Borrowed)
             }
             _ => None,
         };
@@ -276,17 +279,18 @@ impl Expression {
         if self.min_offset > text.len() {
             return Ok(None);
         }
-        let text = &*self.readable(text);
-        let is_within = |byte: &&u8| self.options.utf && matches!(byte, 0x80..0xc0);
-        let from = self.min_offset + text[self.min_offset..].iter().take_while(is_within).count();
+        let text = &*self.sanitized(text);
+        let is_continuation = |byte: &&u8| self.options.utf && matches!(byte, 0x80..0xc0);
+        let from =
+            self.min_offset + text[self.min_offset..].iter().take_while(is_continuation).count();
         let found = match engine.find_from_pos(text, from) {
             Ok(found) => found.map(|found| found.start()),
-            Err(_) => self.find_again(text, from)?,
+            Err(_) => self.find_with_fallback(text, from)?,
         };
         let Some(at) = found else { return Ok(None) };
         let line = || text.iter().position(|byte| *byte == b'\n').unwrap_or(text.len());
         let late =
-            self.max_offset.is_some_and(|most| at > most) || self.options.firstline && at > line();
+            self.max_offset.is_some_and(|max| at > max) || self.options.firstline && at > line();
         Ok((!late).then_some(at))
     }
 
@@ -295,12 +299,12 @@ impl Expression {
     /// page.
     pub fn find_in_answer(
         &self,
-        answer: &[u8],
+        response: &[u8],
         head: usize,
     ) -> Result<Option<usize>, TooManySteps> {
-        let engine = self.engine(answer);
-        match self.find_by(&engine, answer.get(head..).unwrap_or_default())? {
-            None if (1..answer.len()).contains(&head) => self.find_by(&engine, answer),
+        let engine = self.engine(response);
+        match self.find_by(&engine, response.get(head..).unwrap_or_default())? {
+            None if (1..response.len()).contains(&head) => self.find_by(&engine, response),
             found => Ok(found),
         }
     }
@@ -313,12 +317,12 @@ impl Expression {
 
     /// Prepares a search for several matches in one text.
     pub fn search<'a>(&'a self, text: &'a [u8]) -> Search<'a> {
-        Search { expression: self, text: self.readable(text), starts: None }
+        Search { expression: self, text: self.sanitized(text), starts: None }
     }
 
     /// With `utf`, the engine advances by the length in a character's first byte, even past the end. Each invalid byte
     /// is therefore replaced by SUB, which preserves all offsets.
-    fn readable<'a>(&self, text: &'a [u8]) -> Cow<'a, [u8]> {
+    fn sanitized<'a>(&self, text: &'a [u8]) -> Cow<'a, [u8]> {
         const SUB: u8 = 0x1a;
         if !self.options.utf || str::from_utf8(text).is_ok() {
             return Cow::Borrowed(text);
@@ -329,8 +333,8 @@ impl Expression {
 
     /// Whether this text should be searched on another thread.
     pub fn needs_thread(&self, text: &[u8]) -> bool {
-        let is_linear = self.ended.is_some() && !text.ends_with(b"\n");
-        self.slow && !self.prompt && text.len() > SHORT && !is_linear
+        let is_linear = self.newline_regex.is_some() && !text.ends_with(b"\n");
+        self.slow && !self.is_for_requests && text.len() > MAX_INLINE_TEXT && !is_linear
     }
 }
 
@@ -352,7 +356,7 @@ impl Search<'_> {
             else {
                 return Ok(None);
             };
-            expression.patient()?.captures_from_pos(text, from).map_err(|_| TooManySteps)
+            expression.high_limit_regex()?.captures_from_pos(text, from).map_err(|_| TooManySteps)
         })?;
         Ok(found.map(|found| {
             (0..found.len())
@@ -370,30 +374,32 @@ fn is_dollar_last(pattern: &str) -> bool {
 }
 
 /// The literal prefix of every matching text: `/api/v` for `^/api/v[0-9]`.
-fn beginning(pattern: &str, options: Options) -> Vec<u8> {
-    let mut known = Vec::new();
+fn literal_prefix(pattern: &str, options: Options) -> Vec<u8> {
+    let mut prefix = Vec::new();
     let as_written = !options.caseless && !options.multiline && !options.extended;
     let Some(pattern) = pattern.strip_prefix('^').filter(|rest| as_written && !rest.contains('|'))
     else {
-        return known;
+        return prefix;
     };
     let mut rest = pattern.bytes();
     while let Some(byte) = rest.next() {
         match byte {
             b'\\' => match rest.next() {
-                Some(escaped) if escaped.is_ascii_punctuation() => known.push(escaped),
+                Some(escaped) if escaped.is_ascii_punctuation() => prefix.push(escaped),
                 _ => break,
             },
             // The preceding character is optional.
             b'?' | b'*' | b'{' => {
-                known.pop();
+                prefix.pop();
                 break;
             }
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b':' => known.push(byte),
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b':' => {
+                prefix.push(byte);
+            }
             _ => break,
         }
     }
-    known
+    prefix
 }
 
 fn compile(
@@ -447,7 +453,7 @@ fn highest_condition(pattern: &str, options: Options) -> usize {
 }
 
 /// The error as one line. The underlying parser prints a diagram, whose last line is the message.
-fn complaint(error: &fancy_regex::Error) -> String {
+fn error_message(error: &fancy_regex::Error) -> String {
     let mut text = error.to_string();
     if let fancy_regex::Error::CompileError(inner) = error
         && let fancy_regex::CompileError::InnerError(inner) = &**inner

@@ -20,7 +20,7 @@ pub(crate) struct Run {
     word: Vec<u8>,
     caseless: bool,
     class: [bool; 256],
-    least: usize,
+    min_count: usize,
 }
 
 impl Run {
@@ -37,7 +37,12 @@ impl Run {
             word: parts.get(1)?.as_str().replace('\\', "").into_bytes(),
             caseless: !pattern.options.is_empty(),
             class: std::array::from_fn(|byte| class.matches(&[byte as u8]) == Ok(true)),
-            least: parts.get(3)?.as_str().parse::<usize>().ok().filter(|least| *least > 0)?,
+            min_count: parts
+                .get(3)?
+                .as_str()
+                .parse::<usize>()
+                .ok()
+                .filter(|min_count| *min_count > 0)?,
         })
     }
 
@@ -45,7 +50,7 @@ impl Run {
         let mut length = 0;
         (self.word.len()..text.len()).rev().any(|at| {
             length = if self.class[usize::from(text[at])] { length + 1 } else { 0 };
-            length >= self.least && self.is_word(&text[at - self.word.len()..at])
+            length >= self.min_count && self.is_word(&text[at - self.word.len()..at])
         })
     }
 
@@ -64,14 +69,14 @@ mod tests {
     }
 
     #[test]
-    fn counting_finds_what_the_engine_finds() {
+    fn counting_agrees_with_the_engine() {
         let around = ["", "id=", "ID=", "?", "&", "\n", "\naa", "é"];
         for pattern in [".{100,}", "id=[^&]{100}", r"\?\S{100,101}", "[A-Z]{100}"] {
             for expression in [false, true].map(|caseless| compiled(pattern, caseless)) {
                 assert!(expression.run.is_some(), "{pattern}");
-                for (before, behind) in around.iter().flat_map(|a| around.map(|b| (a, b))) {
+                for (before, after) in around.iter().flat_map(|a| around.map(|b| (a, b))) {
                     for length in [0, 98, 99, 100, 102] {
-                        let text = format!("{before}{}{behind}", "a".repeat(length));
+                        let text = format!("{before}{}{after}", "a".repeat(length));
                         let found = expression.find(text.as_bytes()).map(|at| at.is_some());
                         assert_eq!(expression.matches(text.as_bytes()), found, "{pattern} {text}");
                     }

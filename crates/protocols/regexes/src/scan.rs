@@ -13,7 +13,7 @@ use crate::translate::Options;
 use crate::{TooManySteps, compile, parse_bytes};
 
 /// The size limit of an automaton, in pattern nodes with repetitions expanded.
-const MOST_PARTS: usize = 20_000;
+const MAX_PARTS: usize = 20_000;
 /// The index of [`State::Matched`].
 const MATCHED: usize = 0;
 
@@ -42,10 +42,10 @@ enum Direction {
 
 enum State {
     Matched,
-    Byte { among: ByteSet, next: usize },
+    Byte { set: ByteSet, next: usize },
     Either(Vec<usize>),
     Anchor { holds: Anchor, next: usize },
-    Around { pass: usize, wanted: bool, next: usize },
+    LookAround { pass: usize, wanted: bool, next: usize },
 }
 
 /// Tests a position, given the bytes before and after it.
@@ -56,7 +56,7 @@ impl Scanner {
     pub(super) fn new(pattern: &str, options: Options) -> Option<Self> {
         let tree = parse_bytes(pattern, options)?;
         let scanner = Self { states: vec![State::Matched], passes: Vec::new(), widened: 0 };
-        let mut builder = Builder { scanner, classes: HashMap::new(), parts_left: MOST_PARTS };
+        let mut builder = Builder { scanner, classes: HashMap::new(), parts_left: MAX_PARTS };
         builder.pass(&tree, Direction::Backward)?;
         Some(builder.scanner)
     }
@@ -86,31 +86,31 @@ impl Scanner {
         let is_forward = pass.direction == Direction::Forward;
         let mut matched = vec![false; text.len() + 1];
         let mut entered_at = vec![usize::MAX; self.states.len()];
-        let (mut now, mut then) = (Vec::new(), Vec::new());
+        let (mut current, mut following) = (Vec::new(), Vec::new());
         for passed in 0..=text.len() {
             let at = if is_forward { passed } else { text.len() - passed };
             let (before, after) = (text[..at].last(), text.get(at));
             let byte = if is_forward { after } else { before };
-            now.push(pass.first);
-            while let Some(state) = now.pop() {
+            current.push(pass.first);
+            while let Some(state) = current.pop() {
                 *steps = steps.checked_sub(1).ok_or(TooManySteps)?;
                 if std::mem::replace(&mut entered_at[state], at) == at {
                     continue;
                 }
                 match &self.states[state] {
                     State::Matched => matched[at] = true,
-                    State::Either(all) => now.extend(all),
-                    State::Byte { among, next } if byte.is_some_and(|it| among.has(*it)) => {
-                        then.push(*next);
+                    State::Either(all) => current.extend(all),
+                    State::Byte { set, next } if byte.is_some_and(|it| set.has(*it)) => {
+                        following.push(*next);
                     }
-                    State::Anchor { holds, next } if holds(before, after) => now.push(*next),
-                    State::Around { pass, wanted, next } if earlier[*pass][at] == *wanted => {
-                        now.push(*next);
+                    State::Anchor { holds, next } if holds(before, after) => current.push(*next),
+                    State::LookAround { pass, wanted, next } if earlier[*pass][at] == *wanted => {
+                        current.push(*next);
                     }
                     _ => {}
                 }
             }
-            std::mem::swap(&mut now, &mut then);
+            std::mem::swap(&mut current, &mut following);
         }
         Ok(matched)
     }
@@ -191,9 +191,9 @@ impl Builder {
                 if !wanted && self.scanner.widened > widened {
                     return None;
                 }
-                State::Around { pass, wanted, next }
+                State::LookAround { pass, wanted, next }
             }
-            _ => State::Byte { among: self.class(part)?, next },
+            _ => State::Byte { set: self.class(part)?, next },
         };
         Some(self.add(state))
     }

@@ -24,7 +24,7 @@ fn find(pattern: &str, options: &str, text: &[u8]) -> Option<usize> {
 }
 
 #[test]
-fn the_beginning_of_a_match_is_known() {
+fn literal_prefix_is_extracted() {
     let cases = [
         ("^/api/v[0-9]", "/api/v"),
         (r"^www\.example\.com\.?(:[0-9]+)?$", "www.example.com"),
@@ -35,14 +35,18 @@ fn the_beginning_of_a_match_is_known() {
         ("ab", ""),
         (r"^a\d", "a"),
     ];
-    for (pattern, known) in cases {
-        assert_eq!(beginning(pattern, Options::default()), known.as_bytes(), "{pattern}");
-        assert_eq!(beginning(pattern, Options::of(&["caseless".to_owned()])), b"", "{pattern}");
+    for (pattern, prefix) in cases {
+        assert_eq!(literal_prefix(pattern, Options::default()), prefix.as_bytes(), "{pattern}");
+        assert_eq!(
+            literal_prefix(pattern, Options::of(&["caseless".to_owned()])),
+            b"",
+            "{pattern}"
+        );
     }
 }
 
 #[test]
-fn as_pcre2_matches() {
+fn results_match_pcre2() {
     let cases: &[(&str, &str, &[u8], Option<usize>)] = &[
         // Literal braces and brackets.
         (r#"{"status": ?"ok"}"#, "", br#"{"status": "ok"}"#, Some(0)),
@@ -155,7 +159,7 @@ fn as_pcre2_matches() {
 }
 
 #[test]
-fn what_cannot_be_honoured_is_named() {
+fn invalid_patterns_report_their_reason() {
     for (pattern, options, wanted) in [
         ("(?=x", "", "Opening parenthesis without closing parenthesis"),
         ("(*UTF)x", "", "a verb, (*…), is not supported"),
@@ -180,8 +184,8 @@ fn what_cannot_be_honoured_is_named() {
         ("*a", "", "Target of repeat operator is invalid"),
         (r"\x{110000}", "utf", "invalid code point 0x110000"),
     ] {
-        let said = objection(&regex(pattern, options)).unwrap_or_default();
-        assert!(said.contains(wanted), "/{pattern}/ {options}: {said:?}, wanted {wanted:?}");
+        let error = objection(&regex(pattern, options)).unwrap_or_default();
+        assert!(error.contains(wanted), "/{pattern}/ {options}: {error:?}, wanted {wanted:?}");
     }
     assert_eq!(objection(&regex("(fine|well)$", "caseless utf ucp")), None);
 }
@@ -208,11 +212,11 @@ fn offsets() {
 }
 
 #[test]
-fn the_body_comes_first_then_everything() {
-    let answer = b"HTTP/1.0 200 OK\r\n\r\nHTTP";
+fn body_is_searched_before_the_whole_response() {
+    let response = b"HTTP/1.0 200 OK\r\n\r\nHTTP";
     let at = |pattern| {
         let expression = Expression::new(&regex(pattern, "")).expect("an expression");
-        expression.find_in_answer(answer, 19)
+        expression.find_in_answer(response, 19)
     };
     assert_eq!(at("^HTTP$"), Ok(Some(0)));
     assert_eq!(at("^HTTP/1"), Ok(Some(0)));
@@ -227,7 +231,7 @@ fn headers_without_a_body_are_not_searched() {
 }
 
 #[test]
-fn the_longest_text_may_have_no_match() {
+fn longest_text_without_a_match_stays_within_the_limit() {
     let text = vec![b'x'; SEARCHED];
     for pattern in ["end$", "(?<=a)b", "x(?!x)y"] {
         assert_eq!(find(pattern, "", &text), None, "{pattern}");
@@ -242,7 +246,7 @@ fn steps_are_limited() {
 
 /// A search compiles nothing, and a client's text has the same step limit at any length.
 #[test]
-fn a_long_text_of_a_request_is_searched_as_a_short_one() {
+fn long_request_text_has_the_same_step_limit() {
     let expression = Expression::for_requests(&regex(r"(?=a)(a|b|ab)*\1c", ""));
     let expression = expression.expect("an expression");
     let long = [b"ab".repeat(8000), b"xc".to_vec()].concat();
@@ -254,7 +258,7 @@ fn a_long_text_of_a_request_is_searched_as_a_short_one() {
 
 /// Without a trailing newline, `$` needs no backtracking, so paths and headers are searched in linear time.
 #[test]
-fn the_end_of_a_text_without_a_line_end_is_no_step() {
+fn dollar_needs_no_backtracking_without_a_trailing_newline() {
     let find = |pattern: &str, text: &[u8]| {
         Expression::new(&regex(pattern, "")).expect("an expression").find(text)
     };
@@ -268,14 +272,15 @@ fn the_end_of_a_text_without_a_line_end_is_no_step() {
         let slow = compile(&expression.pattern, expression.options, STEPS[0]).expect("an engine");
         let slowly = expression.find_by(&slow, text.as_bytes());
         assert_eq!(expression.find(text.as_bytes()), slowly, "{text:?}");
-        let is_compiled = expression.ended.is_some_and(|ended| ended.get().is_some());
+        let is_compiled =
+            expression.newline_regex.is_some_and(|newline_regex| newline_regex.get().is_some());
         assert_eq!(is_compiled, text.ends_with('\n'), "{text:?}");
     }
 }
 
 /// A client can send a trailing newline (`%0a`), and a list may have thousands of such patterns.
 #[test]
-fn a_last_line_end_needs_no_backtracking_for_a_last_dollar() {
+fn final_dollar_needs_no_backtracking_with_a_trailing_newline() {
     let cases =
         [("^.*a$", true), ("a(/|$)", true), (r"a\s$", true), (r"a$\n$", false), (r"a\z|b$", false)];
     for (pattern, is_linear) in cases {
@@ -284,12 +289,16 @@ fn a_last_line_end_needs_no_backtracking_for_a_last_dollar() {
             let wanted = find(pattern, "", text).is_some();
             assert_eq!(expression.matches(text), Ok(wanted), "{pattern}");
         }
-        assert_eq!(expression.ended.is_some_and(|it| it.get().is_none()), is_linear, "{pattern}");
+        assert_eq!(
+            expression.newline_regex.is_some_and(|it| it.get().is_none()),
+            is_linear,
+            "{pattern}"
+        );
     }
 }
 
 #[test]
-fn padding_hides_no_match() {
+fn padding_does_not_hide_a_match() {
     for (pattern, hit, miss) in [
         (r".*\.php$", "/x.php\n", "/x.html\n"),
         (r"[a-z]+\.(php|asp)(/|$)", "x.asp\n", "x.aspx\n"),
@@ -302,7 +311,8 @@ fn padding_hides_no_match() {
         let expression = Expression::for_requests(&regex(pattern, "")).expect("an expression");
         assert_eq!(expression.matches(&padded(hit)), Ok(true), "{pattern}");
         assert_eq!(expression.matches(&padded(miss)), Ok(false), "{pattern}");
-        let groups = expression.groups(&padded(hit), 0).expect("an answer").expect("a match");
+        let groups =
+            expression.groups(&padded(hit), 0).expect("within the step limit").expect("a match");
         assert_eq!(groups[0].as_ref().map(|it| it.start), Some(6001), "{pattern}");
         assert_eq!(expression.groups(&padded(miss), 0), Ok(None), "{pattern}");
     }
@@ -335,7 +345,7 @@ fn padding_does_not_exhaust_back_references_and_atomic_groups() {
         }
     }
     let negated = Expression::for_requests(&regex("(?!(?>b+)b)bb", "")).expect("an expression");
-    assert_eq!(negated.find_again(b"abb", 0), Ok(Some(1)), "a negated part is not widened");
+    assert_eq!(negated.find_with_fallback(b"abb", 0), Ok(Some(1)), "a negated part is not widened");
 }
 
 /// Patterns that the scanner supports.
@@ -357,7 +367,7 @@ fn regular() -> impl Strategy<Value = String> {
 
 proptest::proptest! {
     #[test]
-    fn the_scanner_finds_what_backtracking_finds(
+    fn scanner_agrees_with_backtracking(
         pattern in regular(),
         option in "|caseless|multiline|dotall",
         text in proptest::collection::vec(proptest::sample::select(&b"aabB \n\xE9"[..]), 1..10),
@@ -371,7 +381,7 @@ proptest::proptest! {
 
     // Any pattern either compiles or is rejected, without a panic.
     #[test]
-    fn any_pattern_is_answered(
+    fn no_pattern_causes_a_panic(
         pattern in r"([\[\](){}|*+?^$.\\QEabkgdhRxo0-9<>='!:#\-,Pimsx é]|\(\?|\\Q|\[\[:alpha:\]){0,16}",
         option in proptest::sample::select(vec!["", "utf", "extended", "multiline", "alt_bsux", "allow_empty_class", "ungreedy", "no_auto_capture"]),
         text in proptest::collection::vec(proptest::num::u8::ANY, 0..20),
@@ -383,7 +393,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn groups_are_found_where_they_are() {
+fn groups_have_the_right_ranges() {
     let find = |pattern: &str, text: &[u8], from| {
         let expression = Expression::new(&regex(pattern, "")).expect("an expression");
         expression.groups(text, from)
@@ -391,8 +401,8 @@ fn groups_are_found_where_they_are() {
     assert_eq!(
         find("(a)|(b)c", b"xbc", 0),
         Ok(Some(vec![Some(1..3), None, Some(1..2)])),
-        "a group that took no part has no place"
+        "a group that did not participate has no range"
     );
     assert_eq!(find("a", b"aba", 1), Ok(Some(vec![Some(2..3)])));
-    assert_eq!(find("^a", b"aba", 1), Ok(None), "the text still begins at its beginning");
+    assert_eq!(find("^a", b"aba", 1), Ok(None), "`^` does not match at the start offset");
 }

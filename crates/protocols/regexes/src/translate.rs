@@ -71,8 +71,9 @@ pub(super) struct Translated {
 }
 
 /// `\b` and `\B` with ASCII word characters, for UTF-8 text.
-const WORD_EDGE: &str = "(?:(?<=[0-9A-Za-z_])(?![0-9A-Za-z_])|(?<![0-9A-Za-z_])(?=[0-9A-Za-z_]))";
-const NO_WORD_EDGE: &str =
+const WORD_BOUNDARY: &str =
+    "(?:(?<=[0-9A-Za-z_])(?![0-9A-Za-z_])|(?<![0-9A-Za-z_])(?=[0-9A-Za-z_]))";
+const NOT_WORD_BOUNDARY: &str =
     "(?:(?<=[0-9A-Za-z_])(?=[0-9A-Za-z_])|(?<![0-9A-Za-z_])(?![0-9A-Za-z_]))";
 
 /// Translates a pattern to fancy-regex syntax.
@@ -153,7 +154,7 @@ impl<'a> Translator<'a> {
                 '(' => self.group()?,
                 ')' => self.close(),
                 '$' => self.dollar(),
-                '^' if self.now().multiline && !self.options.alt_circumflex => {
+                '^' if self.current().multiline && !self.options.alt_circumflex => {
                     // Does not match after a trailing newline.
                     self.slow = true;
                     self.out.push_str(r"(?:\A|^(?!\z))");
@@ -161,14 +162,14 @@ impl<'a> Translator<'a> {
                 }
                 '*' | '+' | '?' => {
                     self.pass(1);
-                    self.greed();
+                    self.quantifier_suffix();
                 }
                 '{' => self.brace(),
                 '}' | ']' => {
                     self.literal(*first);
                     self.rest = rest;
                 }
-                '#' if self.now().extended => {
+                '#' if self.current().extended => {
                     let end = self.rest.iter().position(|c| *c == '\n');
                     self.rest = end.map_or(&[], |end| &self.rest[end..]);
                 }
@@ -182,7 +183,7 @@ impl<'a> Translator<'a> {
         Ok(())
     }
 
-    fn now(&self) -> Settings {
+    fn current(&self) -> Settings {
         self.settings.last().copied().unwrap_or_default()
     }
 
@@ -227,7 +228,7 @@ impl<'a> Translator<'a> {
 
     /// `$` also matches before a trailing newline.
     fn dollar(&mut self) {
-        if self.options.dollar_endonly || self.now().multiline {
+        if self.options.dollar_endonly || self.current().multiline {
             self.out.push('$');
         } else {
             self.dollar = true;
@@ -237,26 +238,26 @@ impl<'a> Translator<'a> {
     }
 
     /// Translates the suffix of a quantifier: `?` inverts its greediness, and `+` makes it possessive.
-    fn greed(&mut self) {
+    fn quantifier_suffix(&mut self) {
         self.skip_comments();
-        match (self.rest.first(), self.now().ungreedy) {
+        match (self.rest.first(), self.current().ungreedy) {
             (Some('+'), _) => {
                 self.slow = true;
                 self.pass(1);
             }
             (Some('?'), true) => {
                 self.rest = &self.rest[1..];
-                self.keep_apart();
+                self.prevent_merge();
             }
             (Some('?'), false) => self.pass(1),
             (_, true) => self.out.push('?'),
-            (_, false) => self.keep_apart(),
+            (_, false) => self.prevent_merge(),
         }
     }
 
     /// Skips comments and other ignored syntax.
     fn skip_comments(&mut self) {
-        let extended = self.now().extended;
+        let extended = self.current().extended;
         loop {
             let through = |end: char| self.rest.iter().position(|c| *c == end).map(|at| at + 1);
             let length = match self.rest {
@@ -274,7 +275,7 @@ impl<'a> Translator<'a> {
 
     /// fancy-regex 0.20 turns `a+b?a+` into `a+(?:ba+)?` and `(?:a+b?a*)+` into `a+(?:ba*)*`, which match more. A
     /// zero-length element after the first repetition prevents that.
-    fn keep_apart(&mut self) {
+    fn prevent_merge(&mut self) {
         let later = self.rest.iter().filter(|c| matches!(c, '*' | '+' | '?' | '{'));
         if (self.out.ends_with('+') || self.out.ends_with("{1,}")) && later.take(2).count() == 2 {
             self.out.push_str("x{0}");
@@ -288,14 +289,12 @@ impl<'a> Translator<'a> {
         let mut parts = inside.split(|c| *c == ',');
         let number = |part: &[char]| part.iter().all(char::is_ascii_digit);
         let quantifier = match (parts.next(), parts.next(), parts.next()) {
-            (Some(least), most, None) => {
-                !least.is_empty() && number(least) && most.is_none_or(number)
-            }
+            (Some(min), max, None) => !min.is_empty() && number(min) && max.is_none_or(number),
             _ => false,
         };
         if quantifier {
             self.pass(inside.len() + 2);
-            self.greed();
+            self.quantifier_suffix();
         } else {
             self.literal('{');
             self.rest = &self.rest[1..];
@@ -304,7 +303,7 @@ impl<'a> Translator<'a> {
 
     fn group(&mut self) -> Result<(), Unusable> {
         let unsupported = |what| Err(Unusable::Unsupported(what));
-        let now = self.now();
+        let now = self.current();
         let all = self.rest;
         match &all[1..] {
             ['*', ..] => return unsupported("a verb, (*…),"),
@@ -366,18 +365,18 @@ impl<'a> Translator<'a> {
 
     /// Opens a group whose opening syntax has `count` characters.
     fn open(&mut self, count: usize) {
-        self.settings.push(self.now());
+        self.settings.push(self.current());
         self.pass(count);
     }
 
     /// Settings end with their group. fancy-regex would keep those of a capturing group or a look-around.
     fn close(&mut self) {
         let flags = |it: Settings| [it.caseless, it.dotall, it.extended, it.multiline];
-        let inner = flags(self.now());
+        let inner = flags(self.current());
         if self.settings.len() > 1 {
             self.settings.pop();
         }
-        for ((letter, inner), outer) in "isxm".chars().zip(inner).zip(flags(self.now())) {
+        for ((letter, inner), outer) in "isxm".chars().zip(inner).zip(flags(self.current())) {
             if inner != outer {
                 self.out.push_str(if outer { "(?" } else { "(?-" });
                 self.out.extend([letter, ')']);
@@ -392,7 +391,7 @@ impl<'a> Translator<'a> {
         let Some(end) = end else {
             return Err(Unusable::Syntax("unclosed group".to_owned()));
         };
-        let (mut on, mut now) = (true, self.now());
+        let (mut on, mut now) = (true, self.current());
         for (at, flag) in flags[..end].iter().enumerate() {
             match flag {
                 '-' => on = false,
@@ -496,7 +495,7 @@ impl<'a> Translator<'a> {
             }
             'b' | 'B' if !in_class && self.options.utf && !unicode => {
                 self.slow = true;
-                self.out.push_str(if *letter == 'b' { WORD_EDGE } else { NO_WORD_EDGE });
+                self.out.push_str(if *letter == 'b' { WORD_BOUNDARY } else { NOT_WORD_BOUNDARY });
             }
             'A' | 'z' | 'b' | 'B' if !in_class => self.out.extend(['\\', *letter]),
             'k' if !in_class => self.named_reference()?,
@@ -552,9 +551,9 @@ impl<'a> Translator<'a> {
     }
 
     /// A code point of up to `max_digits` digits. Without digits it is 0.
-    fn number(&mut self, most: usize, radix: u32) -> Result<(), Unusable> {
+    fn number(&mut self, max_digits: usize, radix: u32) -> Result<(), Unusable> {
         let mut code = 0;
-        for _ in 0..most {
+        for _ in 0..max_digits {
             let Some(digit) = self.rest.first().and_then(|c| c.to_digit(radix)) else { break };
             code = code * radix + digit;
             self.rest = &self.rest[1..];

@@ -16,15 +16,11 @@ use crate::{Family, ah, arp, ethernet, hmac_ext, ipv4, ipv6, ndp, vrrp};
 
 /// Displays an Ethernet frame and its content.
 #[derive(Clone, Copy)]
-pub struct Frame<'a>(
-    pub &'a [u8],
-);
+pub struct Frame<'a>(pub &'a [u8]);
 
 /// Displays an IPv4 or IPv6 datagram and its content.
 #[derive(Clone, Copy)]
-pub struct Datagram<'a>(
-    pub &'a [u8],
-);
+pub struct Datagram<'a>(pub &'a [u8]);
 
 impl fmt::Display for Frame<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

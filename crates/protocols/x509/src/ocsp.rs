@@ -152,8 +152,8 @@ mod tests {
         };
         let next = Some(&b"20261208000000Z"[..]);
         let first = crate::seconds(b"20261201000000Z").unwrap();
-        let counts = response("good", next).staple_period().unwrap();
-        assert_eq!((counts.start, counts.end), (first - 300, first + 7 * 86400 - 300));
+        let period = response("good", next).staple_period().unwrap();
+        assert_eq!((period.start, period.end), (first - 300, first + 7 * 86400 - 300));
         assert_eq!(response("unknown", next).staple_period(), None);
         assert_eq!(response("good", None).staple_period(), None);
     }

@@ -120,7 +120,7 @@ fn run(order: &mut Order, ca: &mut MockCa) -> Result<(String, Vec<Challenge>), F
             Action::Done(pem) => return Ok((pem, provisioned)),
         }
     }
-    panic!("no end: {}", order.activity())
+    panic!("the order does not finish: {}", order.activity())
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn polling_lasts_minutes_even_with_a_zero_retry_after() {
 }
 
 #[test]
-fn a_failure_says_at_which_step_and_why() {
+fn failure_reports_its_step_and_reason() {
     let mut ca = MockCa::default();
     let limited = json!({ "type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many" });
     let retry_after = Some(Duration::from_secs(3600));
@@ -244,12 +244,12 @@ fn a_failed_validation_reports_the_reason_of_the_ca() {
 
 #[test]
 fn a_certificate_that_may_exist_is_not_ordered_again() {
-    let made = response(200, &json!({ "status": "valid", "certificate": "https://ca/crt" }));
-    let making = ("finalize", response(200, &json!({ "status": "processing" })));
+    let issued = response(200, &json!({ "status": "valid", "certificate": "https://ca/crt" }));
+    let processing = ("finalize", response(200, &json!({ "status": "processing" })));
     let status = |status| response(status, &json!(null));
     // The order is polled once before it is finalized.
     let ready = ("order/1", response(200, &json!({ "status": "ready" })));
-    let at_last_poll = |response| vec![ready.clone(), making.clone(), ("order/1", response)];
+    let at_last_poll = |response| vec![ready.clone(), processing.clone(), ("order/1", response)];
     for (overrides, is_resumed) in [
         (vec![("crt", status(503))], true),
         (vec![("crt", status(404))], true),
@@ -268,7 +268,7 @@ fn a_certificate_that_may_exist_is_not_ordered_again() {
         let resumed = order.resumed();
         assert_eq!(resumed.is_some(), is_resumed, "{overrides:?}");
         let Some(mut order) = resumed else { continue };
-        let mut ca = MockCa { overrides: vec![("order/1", made.clone())], ..MockCa::default() };
+        let mut ca = MockCa { overrides: vec![("order/1", issued.clone())], ..MockCa::default() };
         assert!(run(&mut order, &mut ca).unwrap().0.ends_with(&key));
         assert_eq!(ca.requests, ["nonce", "order/1", "crt"]);
     }
@@ -278,8 +278,8 @@ fn a_certificate_that_may_exist_is_not_ordered_again() {
 fn an_order_that_another_client_finalized_is_placed_again() {
     let attempt = |overrides: Vec<(&'static str, Response)>| {
         let mut ca = MockCa { overrides, ..MockCa::default() };
-        let is_made = run(&mut Order::new(plan(&["a.example"])), &mut ca).is_ok();
-        (is_made, ca.requests.iter().filter(|it| *it == "order").count())
+        let is_issued = run(&mut Order::new(plan(&["a.example"])), &mut ca).is_ok();
+        (is_issued, ca.requests.iter().filter(|it| *it == "order").count())
     };
     for status in ["processing", "valid"] {
         let taken = response(200, &json!({ "status": status, "certificate": "https://ca/crt" }));

@@ -25,7 +25,7 @@ fn body(bytes: &[u8]) -> Body {
 }
 
 #[test]
-fn what_snmpd_and_keepalived_say_is_understood() {
+fn captured_messages_are_decoded() {
     let priority = Oid::from(VRRP).with(&[3, 1, 7, 2]);
     let VarBind { name, value } = VarBind { name: priority, value: Value::Integer(77) };
     assert_eq!(body(&seed("test_set")), Body::TestSet(vec![VarBind { name, value }]));
@@ -46,7 +46,7 @@ fn what_snmpd_and_keepalived_say_is_understood() {
 }
 
 #[test]
-fn seeds_and_their_beginnings() {
+fn seeds_and_their_prefixes_pass() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../fuzz/seeds/agentx");
     for seed in fs::read_dir(folder).unwrap() {
         let bytes = fs::read(seed.unwrap().path()).unwrap();
@@ -56,7 +56,7 @@ fn seeds_and_their_beginnings() {
 }
 
 #[test]
-fn nonsense_is_refused() {
+fn invalid_messages_are_rejected() {
     let with = |at: usize, byte: u8| {
         let mut bytes = seed("test_set");
         bytes[at] = byte;
@@ -86,7 +86,7 @@ fn any_value() -> impl Strategy<Value = Value> {
 
 proptest! {
     #[test]
-    fn what_is_said_is_understood(
+    fn messages_round_trip(
         values in prop::collection::vec((any_oid(), any_value()), 0..4),
         (start, end, included) in (any_oid(), any_oid(), any::<bool>()),
         [session, transaction, packet, uptime] in any::<[u32; 4]>(),

@@ -11,19 +11,19 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 /// A session, and the messages that it has sent to the master.
-struct Play {
+struct Harness {
     session: Session,
-    said: Vec<Message>,
+    sent: Vec<Message>,
 }
 
-impl Play {
+impl Harness {
     fn new() -> Self {
         let settings = Settings {
             id: Oid::default(),
             description: "test".into(),
             subtrees: SUBTREES.map(Oid::from).to_vec(),
         };
-        Self { session: Session::new(settings, seconds(0)), said: Vec::new() }
+        Self { session: Session::new(settings, seconds(0)), sent: Vec::new() }
     }
 
     /// Collects sent messages, and returns the other outputs.
@@ -31,7 +31,7 @@ impl Play {
         let mut others = Vec::new();
         while let Some(output) = self.session.poll_output() {
             match output {
-                Output::Send(bytes) => self.said.push(Message::decode(&bytes).unwrap().unwrap().0),
+                Output::Send(bytes) => self.sent.push(Message::decode(&bytes).unwrap().unwrap().0),
                 other => others.push(other),
             }
         }
@@ -43,7 +43,7 @@ impl Play {
         self.outputs()
     }
 
-    fn hear(&mut self, message: &Message, second: u64) -> Vec<Output> {
+    fn receive(&mut self, message: &Message, second: u64) -> Vec<Output> {
         // Deliver it in two parts, as a stream may.
         let bytes = message.encode(ByteOrder::Little);
         self.session.handle(Input::Received(&bytes[..7]), seconds(second));
@@ -52,10 +52,10 @@ impl Play {
     }
 
     /// The master responds to the oldest pending message.
-    fn answer(&mut self, error: u16, second: u64) -> Vec<Output> {
-        let asked = self.said.remove(0);
+    fn respond(&mut self, error: u16, second: u64) -> Vec<Output> {
+        let request = self.sent.remove(0);
         let body = Body::Response { uptime: 500, error, index: 0, values: Vec::new() };
-        self.hear(&Message { session: 42, body, ..asked }, second)
+        self.receive(&Message { session: 42, body, ..request }, second)
     }
 
     /// Opens the session, with all subtrees.
@@ -63,105 +63,105 @@ impl Play {
         assert_eq!(self.at(second), [Output::Connect]);
         self.session.handle(Input::Connected, seconds(second));
         assert_eq!(self.outputs(), []);
-        assert!(matches!(self.said[0].body, Body::Open { .. }));
-        assert_eq!(self.answer(error::NONE, second), [Output::Opened]);
+        assert!(matches!(self.sent[0].body, Body::Open { .. }));
+        assert_eq!(self.respond(error::NONE, second), [Output::Opened]);
         for subtree in SUBTREES {
-            assert_eq!(self.said[0].session, 42);
-            assert_eq!(self.said[0].body, Body::Register(subtree.into()));
-            assert_eq!(self.answer(error::NONE, second), []);
+            assert_eq!(self.sent[0].session, 42);
+            assert_eq!(self.sent[0].body, Body::Register(subtree.into()));
+            assert_eq!(self.respond(error::NONE, second), []);
         }
     }
 }
 
 #[test]
-fn questions_come_out_and_answers_go_in() {
-    let mut play = Play::new();
-    play.open(0);
-    let question = Message { session: 42, transaction: 7, packet: 8, body: Body::CommitSet };
-    assert_eq!(play.hear(&question, 1), [Output::Asked(question.clone())]);
-    play.session.answer(&question, Err((error::COMMIT_FAILED, 1)));
-    play.outputs();
+fn request_is_reported_and_its_response_is_sent() {
+    let mut harness = Harness::new();
+    harness.open(0);
+    let request = Message { session: 42, transaction: 7, packet: 8, body: Body::CommitSet };
+    assert_eq!(harness.receive(&request, 1), [Output::Asked(request.clone())]);
+    harness.session.answer(&request, Err((error::COMMIT_FAILED, 1)));
+    harness.outputs();
     let Message { transaction: 7, packet: 8, body: Body::Response { error, index, .. }, .. } =
-        play.said[0]
+        harness.sent[0]
     else {
-        panic!("{:?}", play.said)
+        panic!("{:?}", harness.sent)
     };
     assert_eq!((error, index), (error::COMMIT_FAILED, 1));
 }
 
 #[test]
-fn a_trouble_is_told_once_and_the_pauses_grow() {
-    let mut play = Play::new();
+fn failure_is_reported_once_and_retries_back_off() {
+    let mut harness = Harness::new();
     let mut attempts = Vec::new();
-    let mut troubles = 0;
+    let mut failures = 0;
     for second in 0..60 {
-        if play.at(second) == [Output::Connect] {
+        if harness.at(second) == [Output::Connect] {
             attempts.push(second);
-            play.session.handle(Input::Lost("nobody is there"), seconds(second));
-            let told = Output::Trouble("nobody is there".into());
-            troubles += play.outputs().iter().filter(|output| **output == told).count();
+            harness.session.handle(Input::Lost("connection refused"), seconds(second));
+            let expected = Output::Trouble("connection refused".into());
+            failures += harness.outputs().iter().filter(|output| **output == expected).count();
         }
     }
     assert_eq!(attempts, [0, 1, 3, 7, 15, 30, 45]);
-    assert_eq!(troubles, 1);
-    play.open(60);
-    play.session.handle(Input::Lost("gone"), seconds(61));
-    assert_eq!(play.outputs(), [Output::Disconnect, Output::Trouble("gone".into())]);
-    play.said.clear();
-    play.open(62);
+    assert_eq!(failures, 1);
+    harness.open(60);
+    harness.session.handle(Input::Lost("gone"), seconds(61));
+    assert_eq!(harness.outputs(), [Output::Disconnect, Output::Trouble("gone".into())]);
+    harness.sent.clear();
+    harness.open(62);
 }
 
 #[test]
-fn a_master_that_hangs_is_left() {
-    let mut play = Play::new();
-    play.open(0);
-    assert_eq!(play.at(14), []);
-    assert_eq!(play.at(15), []);
-    assert_eq!(play.said[0].body, Body::Ping);
-    assert_eq!(play.answer(error::NONE, 16), []);
-    assert_eq!(play.at(30), []);
-    play.at(31);
-    assert_eq!(play.said[0].body, Body::Ping);
-    assert_eq!(play.at(90), []);
-    let outputs = play.at(91);
+fn unresponsive_master_is_disconnected() {
+    let mut harness = Harness::new();
+    harness.open(0);
+    assert_eq!(harness.at(14), []);
+    assert_eq!(harness.at(15), []);
+    assert_eq!(harness.sent[0].body, Body::Ping);
+    assert_eq!(harness.respond(error::NONE, 16), []);
+    assert_eq!(harness.at(30), []);
+    harness.at(31);
+    assert_eq!(harness.sent[0].body, Body::Ping);
+    assert_eq!(harness.at(90), []);
+    let outputs = harness.at(91);
     assert!(matches!(&outputs[..], [Output::Disconnect, Output::Trouble(_)]), "{outputs:?}");
 }
 
 #[test]
-fn what_somebody_else_serves_is_wanted_until_it_is_free() {
-    let mut play = Play::new();
-    play.at(0);
-    play.session.handle(Input::Connected, seconds(0));
-    play.outputs();
-    play.answer(error::NONE, 0);
+fn duplicate_registration_is_retried_until_it_succeeds() {
+    let mut harness = Harness::new();
+    harness.at(0);
+    harness.session.handle(Input::Connected, seconds(0));
+    harness.outputs();
+    harness.respond(error::NONE, 0);
     let taken = Output::Taken(SUBTREES[0].into());
-    assert_eq!(play.answer(error::DUPLICATE_REGISTRATION, 0), [taken]);
-    assert_eq!(play.answer(error::NONE, 0), []);
+    assert_eq!(harness.respond(error::DUPLICATE_REGISTRATION, 0), [taken]);
+    assert_eq!(harness.respond(error::NONE, 0), []);
     for (second, error) in [(15, error::DUPLICATE_REGISTRATION), (30, error::NONE)] {
-        play.at(second);
-        assert_eq!(play.said[1].body, Body::Register(SUBTREES[0].into()));
-        assert_eq!(play.answer(error::NONE, second), []);
-        assert_eq!(play.answer(error, second), []);
+        harness.at(second);
+        assert_eq!(harness.sent[1].body, Body::Register(SUBTREES[0].into()));
+        assert_eq!(harness.respond(error::NONE, second), []);
+        assert_eq!(harness.respond(error, second), []);
     }
-    play.at(45);
-    assert_eq!(play.said.len(), 1, "{:?}", play.said);
+    harness.at(45);
+    assert_eq!(harness.sent.len(), 1, "{:?}", harness.sent);
 }
 
 #[test]
-fn notifications_have_a_name_and_the_time_is_the_masters() {
-    let mut play = Play::new();
-    play.session.notify(&Oid::from([1, 7]), Vec::new());
-    assert!(play.outputs().is_empty() && play.said.is_empty());
-    play.open(0);
-    play.session.notify(&Oid::from([1, 7]), Vec::new());
-    play.outputs();
-    let Body::Notify(values) = &play.said[0].body else { panic!() };
+fn notifications_carry_their_oid_and_uptime_follows_the_master() {
+    let mut harness = Harness::new();
+    harness.session.notify(&Oid::from([1, 7]), Vec::new());
+    assert!(harness.outputs().is_empty() && harness.sent.is_empty());
+    harness.open(0);
+    harness.session.notify(&Oid::from([1, 7]), Vec::new());
+    harness.outputs();
+    let Body::Notify(values) = &harness.sent[0].body else { panic!() };
     assert_eq!(values[0].value, Value::Oid([1, 7].into()));
     // The master had been up for five seconds.
-    assert_eq!(play.session.uptime(seconds(2)), 700);
-    assert_eq!(play.session.uptime(seconds(0) - Duration::from_secs(4)), 100);
-    assert_eq!(play.session.uptime(seconds(0) - Duration::from_secs(9)), 0);
-    play.session.close();
-    assert_eq!(play.outputs(), [Output::Disconnect]);
-    assert!(matches!(play.said[1].body, Body::Close(_)));
+    assert_eq!(harness.session.uptime(seconds(2)), 700);
+    assert_eq!(harness.session.uptime(seconds(0) - Duration::from_secs(4)), 100);
+    assert_eq!(harness.session.uptime(seconds(0) - Duration::from_secs(9)), 0);
+    harness.session.close();
+    assert_eq!(harness.outputs(), [Output::Disconnect]);
+    assert!(matches!(harness.sent[1].body, Body::Close(_)));
 }

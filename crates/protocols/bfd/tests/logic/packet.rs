@@ -25,7 +25,7 @@ fn seeds_pass() {
 }
 
 #[test]
-fn what_a_receiver_must_discard_is_refused_with_its_reason() {
+fn invalid_packets_are_rejected_with_their_reason() {
     let packet = Packet::parse(&UP).unwrap();
     assert_eq!((packet.state, packet.min_tx), (State::Up, bfd::Interval::from_millis(10)));
     let with = |at: usize, byte: u8| {
@@ -40,13 +40,13 @@ fn what_a_receiver_must_discard_is_refused_with_its_reason() {
     assert_eq!(with(1, 0xf0), Malformed::PollAndFinal);
     assert_eq!(with(2, 0), Malformed::Multiplier);
     assert_eq!(with(3, 23), Malformed::Length(23));
-    assert_eq!(with(7, 0), Malformed::Sender);
-    assert_eq!(with(11, 0), Malformed::Addressee);
+    assert_eq!(with(7, 0), Malformed::MyDiscriminator);
+    assert_eq!(with(11, 0), Malformed::YourDiscriminator);
 }
 
 proptest! {
     #[test]
-    fn what_is_accepted_is_given_back(mut bytes: [u8; 30], valid: bool) {
+    fn accepted_packets_round_trip(mut bytes: [u8; 30], valid: bool) {
         if valid {
             // Most random bytes fail at the first checks.
             (bytes[0], bytes[1], bytes[3]) = (0x20 | bytes[0] & 0x1f, bytes[1] & 0xea, 24);

@@ -1,7 +1,7 @@
 //! A FastCGI connection without I/O: converts between bytes and requests.
 //!
 //! ```text
-//!    socket ──► receive ──► take_head, read ──► the requester
+//!    socket ──► receive ──► take_head, read ──► the caller
 //!    socket ◄── output  ◄── begin, send     ◄──
 //! ```
 //!
@@ -10,16 +10,16 @@
 
 mod receiving;
 
-use super::answer;
 use super::record::{self, kind};
+use super::response;
 use crate::Head;
 use crate::h1::{Body, Framing, Limits, Parsed};
 use crate::h2::{MAX_OUTPUT, Read};
 
 /// Reading stops while this many response bytes are buffered.
-const MOST_HELD: usize = 32768;
+const MAX_BUFFERED: usize = 32768;
 /// The maximum size of a record with request body data.
-const PIECE: usize = 32768;
+const STDIN_RECORD_SIZE: usize = 32768;
 
 /// The options of a connection to an application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,26 +52,26 @@ struct Request<W> {
     /// The method is `HEAD`.
     head_only: bool,
     /// The incomplete response head.
-    text: Vec<u8>,
+    head_text: Vec<u8>,
     /// The parsed response head, until the caller takes it.
     head: Option<(Head, Parsed)>,
     /// The response body's framing state, once the head is parsed.
     body: Option<Body>,
     /// Received body data, of which `consumed` bytes were read.
     data: Vec<u8>,
-    taken: usize,
+    consumed: usize,
     /// The response is complete.
-    heard: bool,
+    response_ended: bool,
     /// The application has sent `FCGI_END_REQUEST`.
-    over: bool,
+    finished: bool,
     /// The whole request was sent.
-    said: bool,
+    request_sent: bool,
     /// The request was aborted, or its response was cut short.
     reset: bool,
     /// The response is invalid.
-    broken: bool,
+    malformed: bool,
     /// The caller no longer waits for the response.
-    left: bool,
+    released: bool,
 }
 
 impl<W: Default> Request<W> {
@@ -80,17 +80,17 @@ impl<W: Default> Request<W> {
             id,
             user: W::default(),
             head_only: false,
-            text: answer::START.to_vec(),
+            head_text: response::STATUS_LINE.to_vec(),
             head: None,
             body: None,
             data: Vec::new(),
-            taken: 0,
-            heard: false,
-            over: false,
-            said: false,
+            consumed: 0,
+            response_ended: false,
+            finished: false,
+            request_sent: false,
             reset: false,
-            broken: false,
-            left: false,
+            malformed: false,
+            released: false,
         }
     }
 }
@@ -102,21 +102,21 @@ pub struct Connection<W> {
     /// Active requests, and released ones that the application has not finished.
     requests: Vec<Request<W>>,
     /// The most recently assigned request ID.
-    last: u16,
+    last_id: u16,
     /// Requests whose callers must be notified.
     changed: Vec<u32>,
     /// Requests that wait for space in the output.
-    crowded: Vec<u32>,
+    blocked: Vec<u32>,
     /// The current record, with its remaining content and padding lengths.
-    record: record::Head,
+    record: record::Header,
     /// The content of a record that is processed only when complete.
     content: Vec<u8>,
     /// The scripts' `FCGI_STDERR` output.
     errors: Vec<u8>,
     out: Vec<u8>,
     sent: usize,
-    greeted: bool,
-    parting: bool,
+    has_settings: bool,
+    draining: bool,
     ended: bool,
 }
 
@@ -133,16 +133,16 @@ impl<W: Default> Connection<W> {
         Self {
             settings,
             requests: Vec::new(),
-            last: 0,
+            last_id: 0,
             changed: Vec::new(),
-            crowded: Vec::new(),
-            record: record::Head::default(),
+            blocked: Vec::new(),
+            record: record::Header::default(),
             content: Vec::new(),
             errors: Vec::new(),
             out,
             sent: 0,
-            greeted: !settings.ask,
-            parting: false,
+            has_settings: !settings.ask,
+            draining: false,
             ended: false,
         }
     }
@@ -163,7 +163,7 @@ impl<W: Default> Connection<W> {
     pub fn sent(&mut self, length: usize) {
         self.sent += length;
         if self.output().len() < MAX_OUTPUT / 2 {
-            self.changed.append(&mut self.crowded);
+            self.changed.append(&mut self.blocked);
         }
         if self.sent == self.out.len() {
             self.sent = 0;
@@ -176,8 +176,8 @@ impl<W: Default> Connection<W> {
 
     /// Whether so much data is buffered that reading must pause.
     pub fn is_full(&self) -> bool {
-        let held = |request: &Request<W>| request.data.len() - request.taken;
-        self.requests.iter().map(held).sum::<usize>() >= MOST_HELD
+        let buffered = |request: &Request<W>| request.data.len() - request.consumed;
+        self.requests.iter().map(buffered).sum::<usize>() >= MAX_BUFFERED
     }
 
     /// Whether the connection has not ended.
@@ -187,31 +187,31 @@ impl<W: Default> Connection<W> {
 
     /// The number of requests that were not released.
     pub fn streams(&self) -> usize {
-        self.requests.iter().filter(|request| !request.left).count()
+        self.requests.iter().filter(|request| !request.released).count()
     }
 
     /// Whether the application's request limit is known.
     pub fn has_peer_settings(&self) -> bool {
-        self.greeted
+        self.has_settings
     }
 
     /// How many more requests may be sent now.
     pub fn room_for_streams(&self) -> usize {
-        if self.parting || self.ended {
+        if self.draining || self.ended {
             return 0;
         }
-        let most = if self.settings.multiplexes { self.settings.requests.max(1) } else { 1 };
-        (most as usize).saturating_sub(self.requests.len())
+        let limit = if self.settings.multiplexes { self.settings.requests.max(1) } else { 1 };
+        (limit as usize).saturating_sub(self.requests.len())
     }
 
     /// Refuses new requests. Active ones continue.
     pub fn shut_down(&mut self) {
-        self.parting = true;
+        self.draining = true;
     }
 
     /// Whether new requests are refused.
     pub fn is_parting(&self) -> bool {
-        self.parting
+        self.draining
     }
 
     /// Ends the connection. The current output is the last to be sent.
@@ -219,7 +219,7 @@ impl<W: Default> Connection<W> {
         if !self.ended {
             self.ended = true;
             for request in &mut self.requests {
-                request.reset |= !request.heard;
+                request.reset |= !request.response_ended;
                 self.changed.push(request.id.into());
             }
         }
@@ -233,7 +233,7 @@ impl<W: Default> Connection<W> {
     // ---- requests ---------------------------------------------------------------------------------
 
     fn find(&mut self, id: u32) -> Option<&mut Request<W>> {
-        self.requests.iter_mut().find(|request| u32::from(request.id) == id && !request.left)
+        self.requests.iter_mut().find(|request| u32::from(request.id) == id && !request.released)
     }
 
     /// Allocates a request ID, if one is [available](Self::room_for_streams). IDs rotate: a PHP script may keep writing
@@ -242,9 +242,9 @@ impl<W: Default> Connection<W> {
         if self.room_for_streams() == 0 {
             return None;
         }
-        let mut ids = (self.last..u16::MAX).chain(0..self.last).map(|before| before + 1);
+        let mut ids = (self.last_id..u16::MAX).chain(0..self.last_id).map(|before| before + 1);
         let id = ids.find(|id| self.requests.iter().all(|it| it.id != *id))?;
-        self.last = id;
+        self.last_id = id;
         self.requests.push(Request::new(id));
         Some(id.into())
     }
@@ -263,11 +263,11 @@ impl<W: Default> Connection<W> {
     pub fn begin(&mut self, id: u32, parameters: &[u8], head_only: bool, ends: bool) {
         let keep = u8::from(self.settings.keep);
         let Some(request) = self.find(id) else { return };
-        (request.head_only, request.said) = (head_only, ends);
+        (request.head_only, request.request_sent) = (head_only, ends);
         let id = request.id;
         // Role 1 is `FCGI_RESPONDER`.
         record::write(kind::BEGIN_REQUEST, id, &[0, 1, keep, 0, 0, 0, 0, 0], &mut self.out);
-        for piece in parameters.chunks(record::LARGEST) {
+        for piece in parameters.chunks(record::MAX_LENGTH) {
             record::write(kind::PARAMETERS, id, piece, &mut self.out);
         }
         record::write(kind::PARAMETERS, id, b"", &mut self.out);
@@ -279,19 +279,21 @@ impl<W: Default> Connection<W> {
     /// How many body bytes may be sent now. `None`: the request was reset or has finished.
     pub fn room(&mut self, id: u32) -> Option<usize> {
         let full = self.output().len() >= MAX_OUTPUT;
-        if full && !self.crowded.contains(&id) {
-            self.crowded.push(id);
+        if full && !self.blocked.contains(&id) {
+            self.blocked.push(id);
         }
-        self.find(id).filter(|request| !(request.reset || request.over))?;
-        Some(if full { 0 } else { PIECE })
+        self.find(id).filter(|request| !(request.reset || request.finished))?;
+        Some(if full { 0 } else { STDIN_RECORD_SIZE })
     }
 
     /// Sends a part of the body, which must fit the [capacity](Self::room).
     pub fn send(&mut self, id: u32, data: &[u8], ends: bool) {
-        let Some(request) = self.find(id).filter(|it| !(it.said || it.reset || it.over)) else {
+        let Some(request) =
+            self.find(id).filter(|it| !(it.request_sent || it.reset || it.finished))
+        else {
             return;
         };
-        request.said = ends;
+        request.request_sent = ends;
         let id = request.id;
         if !data.is_empty() {
             record::write(kind::INPUT, id, data, &mut self.out);
@@ -308,49 +310,49 @@ impl<W: Default> Connection<W> {
 
     /// Whether the response is invalid, regardless of other errors.
     pub fn is_broken(&mut self, id: u32) -> bool {
-        self.find(id).is_some_and(|request| request.broken)
+        self.find(id).is_some_and(|request| request.malformed)
     }
 
     /// Takes the response head. A response that is already complete gets a fixed length.
     pub fn take_head(&mut self, id: u32) -> Option<(Head, Parsed)> {
-        let request = self.find(id).filter(|request| !request.broken)?;
+        let request = self.find(id).filter(|request| !request.malformed)?;
         let (mut head, mut parsed) = request.head.take()?;
         parsed.length = 0;
         head.remove(b"transfer-encoding");
         if matches!(parsed.framing, Framing::Chunked | Framing::UntilClose) {
-            let whole = request.heard && !request.reset;
-            let there = (request.data.len() - request.taken) as u64;
-            parsed.framing = if whole { Framing::Length(there) } else { Framing::Chunked };
+            let whole = request.response_ended && !request.reset;
+            let buffered = (request.data.len() - request.consumed) as u64;
+            parsed.framing = if whole { Framing::Length(buffered) } else { Framing::Chunked };
         }
         Some((head, parsed))
     }
 
     /// The number of buffered response bytes.
     pub fn unread(&mut self, id: u32) -> usize {
-        self.find(id).map_or(0, |request| request.data.len() - request.taken)
+        self.find(id).map_or(0, |request| request.data.len() - request.consumed)
     }
 
     /// Reads buffered response data.
-    pub fn read(&mut self, id: u32, room: &mut [u8]) -> Read {
+    pub fn read(&mut self, id: u32, buffer: &mut [u8]) -> Read {
         let Some(request) = self.find(id) else { return Read::Reset };
-        let data = &request.data[request.taken..];
+        let data = &request.data[request.consumed..];
         if data.is_empty() {
             return match request.reset {
                 true => Read::Reset,
-                false if request.heard => Read::End,
+                false if request.response_ended => Read::End,
                 false => Read::Nothing,
             };
         }
-        let length = data.len().min(room.len());
-        room[..length].copy_from_slice(&data[..length]);
-        request.taken += length;
-        if request.taken == request.data.len() {
+        let length = data.len().min(buffer.len());
+        buffer[..length].copy_from_slice(&data[..length]);
+        request.consumed += length;
+        if request.consumed == request.data.len() {
             request.data.clear();
-            request.taken = 0;
-        } else if request.taken >= MOST_HELD {
+            request.consumed = 0;
+        } else if request.consumed >= MAX_BUFFERED {
             // A slow reader may never empty the buffer.
-            request.data.drain(..request.taken);
-            request.taken = 0;
+            request.data.drain(..request.consumed);
+            request.consumed = 0;
         }
         Read::Data(length)
     }
@@ -359,8 +361,8 @@ impl<W: Default> Connection<W> {
     pub fn reset(&mut self, id: u32) {
         let Some(request) = self.find(id).filter(|request| !request.reset) else { return };
         request.reset = true;
-        let (id, over) = (request.id, request.over);
-        if !over {
+        let (id, finished) = (request.id, request.finished);
+        if !finished {
             record::write(kind::ABORT_REQUEST, id, b"", &mut self.out);
         }
         self.changed.push(id.into());
@@ -369,19 +371,19 @@ impl<W: Default> Connection<W> {
     /// Whether the request completed and the connection can be reused. The next request must wait for a [free
     /// slot](Self::room_for_streams), because the application may not have finished this one.
     pub fn is_reusable(&mut self, id: u32) -> bool {
-        let usable = self.settings.keep && !(self.parting || self.ended);
-        usable && self.find(id).is_some_and(|it| it.heard && it.said && !it.reset)
+        let usable = self.settings.keep && !(self.draining || self.ended);
+        usable && self.find(id).is_some_and(|it| it.response_ended && it.request_sent && !it.reset)
     }
 
     /// Releases a request whose response is no longer needed.
     pub fn release(&mut self, id: u32) {
-        if self.find(id).is_some_and(|request| !(request.heard && request.said)) {
+        if self.find(id).is_some_and(|request| !(request.response_ended && request.request_sent)) {
             self.reset(id);
         }
         let Some(request) = self.find(id) else { return };
-        request.left = true;
-        (request.data, request.taken) = (Vec::new(), 0);
+        request.released = true;
+        (request.data, request.consumed) = (Vec::new(), 0);
         // The ID is freed only when the application has finished the request.
-        self.requests.retain(|request| !(request.left && request.over));
+        self.requests.retain(|request| !(request.released && request.finished));
     }
 }

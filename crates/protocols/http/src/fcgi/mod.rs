@@ -3,10 +3,10 @@
 //!
 //! A request has the same interface and body representation as an HTTP/2 stream, so the same code forwards both.
 
-mod answer;
 mod connection;
 mod parameters;
 mod record;
+mod response;
 
 pub use connection::{Connection, Settings};
 pub use parameters::{CgiContext, Login, Refused, Script};

@@ -64,12 +64,12 @@ struct Writer<'a> {
 
 impl Writer<'_> {
     /// The configured value of a parameter, which overrides the default.
-    fn own(&self, name: &str) -> Option<&[u8]> {
+    fn override_for(&self, name: &str) -> Option<&[u8]> {
         self.own.iter().find(|(own, _)| own == name).map(|(_, value)| &value[..])
     }
 
     fn add(&mut self, name: &str, value: &[u8]) {
-        if self.own(name).is_none() {
+        if self.override_for(name).is_none() {
             write_pair(name.as_bytes(), value, &mut self.out);
         }
     }
@@ -83,48 +83,48 @@ impl CgiContext<'_> {
         request: &Head,
         split: impl Fn(&[u8]) -> Option<Script>,
     ) -> Result<Vec<u8>, Refused> {
-        let mut to = Writer { own: &self.own, out: Vec::with_capacity(1024) };
+        let mut writer = Writer { own: &self.own, out: Vec::with_capacity(1024) };
         for (name, value) in request.fields() {
             match name {
                 b"content-length" | b"transfer-encoding" => {}
-                b"content-type" => to.add("CONTENT_TYPE", value),
+                b"content-type" => writer.add("CONTENT_TYPE", value),
                 _ if self
                     .hidden
                     .iter()
                     .any(|hidden| spelling::is_same(hidden.as_bytes(), name)) => {}
-                _ => to.add(&format!("HTTP_{}", named(name)), value),
+                _ => writer.add(&format!("HTTP_{}", cgi_name(name)), value),
             }
         }
         for (name, value) in &self.own {
-            write_pair(name.as_bytes(), value, &mut to.out);
+            write_pair(name.as_bytes(), value, &mut writer.out);
         }
         if let Some(login) = &self.login {
-            to.add("AUTH_TYPE", login.scheme.as_bytes());
+            writer.add("AUTH_TYPE", login.scheme.as_bytes());
             if !login.user.is_empty() {
-                to.add("REMOTE_USER", &login.user);
+                writer.add("REMOTE_USER", &login.user);
             }
         }
-        self.places(request, split, &mut to)?;
-        self.ends(request, &mut to);
-        to.add("CONTENT_LENGTH", self.length.to_string().as_bytes());
-        to.add("SERVER_SOFTWARE", self.software.as_bytes());
-        Ok(to.out)
+        self.add_path(request, split, &mut writer)?;
+        self.add_connection(request, &mut writer);
+        writer.add("CONTENT_LENGTH", self.length.to_string().as_bytes());
+        writer.add("SERVER_SOFTWARE", self.software.as_bytes());
+        Ok(writer.out)
     }
 
     /// Adds the parameters that derive from the path and the query.
-    fn places(
+    fn add_path(
         &self,
         request: &Head,
         split: impl Fn(&[u8]) -> Option<Script>,
-        to: &mut Writer<'_>,
+        writer: &mut Writer<'_>,
     ) -> Result<(), Refused> {
-        let short =
+        let origin_form =
             (request.version() == Version::Http2).then(|| crate::url::without_host(request));
-        let target = short.as_deref().unwrap_or(request.target());
+        let target = origin_form.as_deref().unwrap_or(request.target());
         // A rule has removed the whole path from an HTTP/2 URL.
-        let top = short.as_deref().filter(|_| request.path().is_empty());
+        let root_target = origin_form.as_deref().filter(|_| request.path().is_empty());
         let uri;
-        let request = match to.own("REQUEST_URI").or(top) {
+        let request = match writer.override_for("REQUEST_URI").or(root_target) {
             // The script and the query then come from this URI.
             Some(own) => {
                 uri = Head::request(b"GET", own, Version::Http11);
@@ -136,57 +136,57 @@ impl CgiContext<'_> {
             return Err(Refused::NoPath);
         }
         let path = decoded(request.path()).ok_or(Refused::Path)?;
-        let asked = split(&path).unwrap_or(Script { name: 0..path.len(), rest: None });
-        let own = |name: &str| to.own(name).map(<[u8]>::to_vec);
+        let found = split(&path).unwrap_or(Script { name: 0..path.len(), rest: None });
+        let own = |name: &str| writer.override_for(name).map(<[u8]>::to_vec);
         let root = own("DOCUMENT_ROOT").unwrap_or_else(|| self.root.into());
         let script = own("SCRIPT_NAME");
         // A configured `SCRIPT_NAME` disables the derived `PATH_INFO`.
-        let rest = asked.rest.filter(|_| script.is_none()).map(|rest| path[rest].to_vec());
+        let rest = found.rest.filter(|_| script.is_none()).map(|rest| path[rest].to_vec());
         let rest = own("PATH_INFO").or(rest);
         let script = script.unwrap_or_else(|| {
             // Only the script name gets the index: a trailing slash in `PATH_INFO` is not a directory.
-            let name = &path[asked.name];
+            let name = &path[found.name];
             let index = self.index.filter(|_| name.ends_with(b"/")).unwrap_or_default();
             [name, index.as_bytes()].concat()
         });
-        to.add("GATEWAY_INTERFACE", b"CGI/1.1");
-        to.add("DOCUMENT_ROOT", &root);
-        to.add("SCRIPT_NAME", &script);
-        to.add("SCRIPT_FILENAME", &[&root[..], &script].concat());
+        writer.add("GATEWAY_INTERFACE", b"CGI/1.1");
+        writer.add("DOCUMENT_ROOT", &root);
+        writer.add("SCRIPT_NAME", &script);
+        writer.add("SCRIPT_FILENAME", &[&root[..], &script].concat());
         if let Some(rest) = rest {
-            to.add("PATH_INFO", &rest);
-            to.add("PATH_TRANSLATED", &[&root[..], &rest].concat());
+            writer.add("PATH_INFO", &rest);
+            writer.add("PATH_TRANSLATED", &[&root[..], &rest].concat());
         }
-        to.add("REQUEST_URI", target);
+        writer.add("REQUEST_URI", target);
         if let Some(query) = request.query().filter(|query| !query.is_empty()) {
-            to.add("QUERY_STRING", query);
+            writer.add("QUERY_STRING", query);
         }
         Ok(())
     }
 
     /// Adds the method, the protocol and both addresses.
-    fn ends(&self, request: &Head, to: &mut Writer<'_>) {
-        to.add("REQUEST_METHOD", request.method());
-        to.add("SERVER_PROTOCOL", request.version().name().as_bytes());
+    fn add_connection(&self, request: &Head, writer: &mut Writer<'_>) {
+        writer.add("REQUEST_METHOD", request.method());
+        writer.add("SERVER_PROTOCOL", request.version().name().as_bytes());
         let address = self.server.map(|server| server.ip().to_canonical().to_string());
         match (request.get(b"host"), address) {
-            (Some(host), _) => to.add("SERVER_NAME", host),
-            (None, Some(address)) => to.add("SERVER_NAME", address.as_bytes()),
+            (Some(host), _) => writer.add("SERVER_NAME", host),
+            (None, Some(address)) => writer.add("SERVER_NAME", address.as_bytes()),
             (None, None) => {}
         }
         let port = |end: Option<SocketAddr>| end.map_or(0, |end| end.port()).to_string();
-        to.add("SERVER_PORT", port(self.server).as_bytes());
+        writer.add("SERVER_PORT", port(self.server).as_bytes());
         let client = self.client.map(|client| client.ip().to_canonical().to_string());
-        to.add("REMOTE_ADDR", client.as_deref().unwrap_or("unix").as_bytes());
-        to.add("REMOTE_PORT", port(self.client).as_bytes());
+        writer.add("REMOTE_ADDR", client.as_deref().unwrap_or("unix").as_bytes());
+        writer.add("REMOTE_PORT", port(self.client).as_bytes());
         if self.secure {
-            to.add("HTTPS", b"on");
+            writer.add("HTTPS", b"on");
         }
     }
 }
 
 /// Converts a header name to its CGI form.
-pub(super) fn named(name: &[u8]) -> String {
+pub(super) fn cgi_name(name: &[u8]) -> String {
     let byte = |byte: &u8| match byte.to_ascii_uppercase() {
         byte if byte.is_ascii_alphanumeric() => char::from(byte),
         _ => '_',
@@ -224,7 +224,7 @@ mod tests {
     use super::super::record::pairs;
     use super::*;
 
-    type Found = BTreeMap<String, String>;
+    type Parameters = BTreeMap<String, String>;
 
     /// Splits a path after `.php`.
     fn php(path: &[u8]) -> Option<Script> {
@@ -233,17 +233,17 @@ mod tests {
         (end == path.len() || rest.is_some()).then_some(Script { name: 0..end, rest })
     }
 
-    fn write(request: &Head, told: &CgiContext<'_>) -> Result<Found, Refused> {
+    fn write(request: &Head, context: &CgiContext<'_>) -> Result<Parameters, Refused> {
         let text = |text: &[u8]| String::from_utf8_lossy(text).into_owned();
-        let written = told.write(request, php)?;
-        let mut found = Found::new();
+        let written = context.write(request, php)?;
+        let mut found = Parameters::new();
         for (name, value) in pairs(&written) {
             assert_eq!(found.insert(text(name), text(value)), None, "twice: {}", text(name));
         }
         Ok(found)
     }
 
-    fn told() -> CgiContext<'static> {
+    fn context() -> CgiContext<'static> {
         CgiContext {
             root: "/srv",
             index: Some("index.php"),
@@ -255,14 +255,15 @@ mod tests {
         }
     }
 
-    fn of(target: &str) -> Found {
-        write(&Head::request(b"GET", target.as_bytes(), Version::Http11), &told()).expect("a path")
+    fn parameters_for(target: &str) -> Parameters {
+        write(&Head::request(b"GET", target.as_bytes(), Version::Http11), &context())
+            .expect("a path")
     }
 
     #[test]
-    fn the_path_tells_the_script() {
+    fn script_is_derived_from_the_path() {
         let parts = |target: &str| {
-            let found = of(target);
+            let found = parameters_for(target);
             let get = |name: &str| found.get(name).cloned().unwrap_or_else(|| "-".to_owned());
             ["SCRIPT_NAME", "PATH_INFO", "QUERY_STRING", "REQUEST_URI"].map(get)
         };
@@ -271,14 +272,14 @@ mod tests {
         assert_eq!(parts("/a.php/b%20c?"), ["/a.php", "/b c", "-", "/a.php/b%20c?"]);
         assert_eq!(parts("/a+b??"), ["/a+b", "-", "?", "/a+b??"]);
         assert_eq!(parts("http://h/x?y"), ["/x", "-", "y", "http://h/x?y"]);
-        let found = of("/a.php/b");
+        let found = parameters_for("/a.php/b");
         assert_eq!(found["SCRIPT_FILENAME"], "/srv/a.php");
         assert_eq!(found["PATH_TRANSLATED"], "/srv/b");
     }
 
     #[test]
-    fn paths_that_others_would_read_otherwise_are_refused() {
-        for (target, why) in [
+    fn invalid_paths_are_rejected() {
+        for (target, error) in [
             ("/a.jpg%00.php", Refused::Path),
             ("/a%zz", Refused::Path),
             ("/a%2", Refused::Path),
@@ -287,12 +288,12 @@ mod tests {
             ("h:80", Refused::NoPath),
         ] {
             let request = Head::request(b"GET", target.as_bytes(), Version::Http11);
-            assert_eq!(write(&request, &told()), Err(why), "{target}");
+            assert_eq!(write(&request, &context()), Err(error), "{target}");
         }
     }
 
     #[test]
-    fn fields_become_parameters() {
+    fn headers_become_parameters() {
         let mut request = Head::request(b"POST", b"/a", Version::Http10);
         for (name, value) in [
             ("x-a.b", "1"),
@@ -305,7 +306,7 @@ mod tests {
             request.add(name.as_bytes(), value.as_bytes());
         }
         let login = Some(Login { scheme: "Basic", user: b"me".to_vec() });
-        let found = write(&request, &CgiContext { length: 3, login, ..told() }).unwrap();
+        let found = write(&request, &CgiContext { length: 3, login, ..context() }).unwrap();
         for (name, value) in [
             ("HTTP_X_A_B", "1"),
             ("CONTENT_TYPE", "text/plain"),
@@ -333,23 +334,24 @@ mod tests {
     }
 
     #[test]
-    fn a_url_of_http2_without_a_path_is_the_root() {
-        let ask = |target: &[u8]| write(&Head::request(b"GET", target, Version::Http2), &told());
-        let found = ask(b"https://h").unwrap();
+    fn http2_url_without_a_path_means_the_root() {
+        let write_http2 =
+            |target: &[u8]| write(&Head::request(b"GET", target, Version::Http2), &context());
+        let found = write_http2(b"https://h").unwrap();
         assert_eq!([&found["REQUEST_URI"], &found["SCRIPT_NAME"]], ["/", "/index.php"]);
-        let found = ask(b"https://h?a").unwrap();
+        let found = write_http2(b"https://h?a").unwrap();
         assert_eq!([&found["REQUEST_URI"], &found["SCRIPT_NAME"]], ["/?a", "/index.php"]);
         assert_eq!(found["QUERY_STRING"], "a");
-        assert_eq!(ask(b"items/7"), Err(Refused::NoPath));
+        assert_eq!(write_http2(b"items/7"), Err(Refused::NoPath));
     }
 
     #[test]
-    fn what_is_set_counts_everywhere() {
+    fn overrides_apply_to_derived_parameters() {
         let own = |name: &str, value: &str| {
             let own = vec![(name.to_owned(), value.as_bytes().to_vec())];
             let mut request = Head::request(b"GET", b"/x.php/y?z", Version::Http11);
             request.add(b"host", b"h");
-            write(&request, &CgiContext { own, ..told() }).expect("a path")
+            write(&request, &CgiContext { own, ..context() }).expect("a path")
         };
         assert_eq!(own("DOCUMENT_ROOT", "/o")["SCRIPT_FILENAME"], "/o/x.php");
         assert_eq!(own("DOCUMENT_ROOT", "/o")["PATH_TRANSLATED"], "/o/y");

@@ -1,9 +1,9 @@
 //! Records (section 3.3) and name-value pairs (section 3.4).
 
 /// The size of a record header.
-pub(super) const HEAD: usize = 8;
+pub(super) const HEADER_LEN: usize = 8;
 /// The maximum content length of a record.
-pub(super) const LARGEST: usize = 0xffff;
+pub(super) const MAX_LENGTH: usize = 0xffff;
 
 pub(super) mod kind {
     pub(in super::super) const BEGIN_REQUEST: u8 = 1;
@@ -20,7 +20,7 @@ pub(super) mod kind {
 
 /// A record header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct Header {
     pub(super) kind: u8,
     /// The request ID, or 0 for a management record.
     pub(super) request: u16,
@@ -28,10 +28,11 @@ pub(super) struct Head {
     pub(super) padding: u8,
 }
 
-impl Head {
+impl Header {
     /// Returns `None` if the header is incomplete. The version is ignored, as in other web servers.
     pub(super) fn read(input: &[u8]) -> Option<Self> {
-        let &[_, kind, id1, id0, length1, length0, padding, _] = input.first_chunk::<HEAD>()?;
+        let &[_, kind, id1, id0, length1, length0, padding, _] =
+            input.first_chunk::<HEADER_LEN>()?;
         Some(Self {
             kind,
             request: u16::from_be_bytes([id1, id0]),
@@ -43,8 +44,8 @@ impl Head {
 
 /// Writes one record, which must not be longer than [`MAX_LENGTH`].
 pub(super) fn write(kind: u8, request: u16, content: &[u8], out: &mut Vec<u8>) {
-    debug_assert!(content.len() <= LARGEST);
-    out.reserve(HEAD + content.len());
+    debug_assert!(content.len() <= MAX_LENGTH);
+    out.reserve(HEADER_LEN + content.len());
     out.extend_from_slice(&[1, kind]);
     out.extend_from_slice(&request.to_be_bytes());
     out.extend_from_slice(&(content.len() as u16).to_be_bytes());
@@ -91,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pairs_come_back_as_they_were_written() {
+    fn pairs_round_trip() {
         let long = [b'x'; 300];
         let all: [(&[u8], &[u8]); 4] =
             [(b"A", b"b"), (b"", b""), (&long[..127], &long[..128]), (b"LONG", &long)];
@@ -104,9 +105,10 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_lie_end_the_pairs() {
-        for lie in [&b"\x05\x01ab"[..], b"\xff\xff\xff\xff\x00a", b"\x80", b"\x01\x80\x00\x00"] {
-            assert_eq!(pairs(lie).count(), 0);
+    fn invalid_lengths_end_the_pairs() {
+        for invalid in [&b"\x05\x01ab"[..], b"\xff\xff\xff\xff\x00a", b"\x80", b"\x01\x80\x00\x00"]
+        {
+            assert_eq!(pairs(invalid).count(), 0);
         }
     }
 }

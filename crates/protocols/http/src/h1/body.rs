@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::{Framing, Malformed, lines, tolerant, write_chunk_size};
-use crate::head::write_field;
+use crate::head::write_header;
 use crate::spelling::Names;
 use crate::{Head, list};
 
@@ -12,31 +12,31 @@ use crate::{Head, list};
 pub const LONGEST_CHUNK_LINE: usize = 8192;
 
 /// The maximum for [`Body::tolerant`]: 4096 bytes and the LF.
-const LONGEST_TOLERATED_LINE: usize = 4097;
+const MAX_TOLERATED_LINE: usize = 4097;
 
 /// How many bytes of an incomplete size line are validated.
-const TELLING: usize = 32;
+const EARLY_CHECK_LENGTH: usize = 32;
 
 /// The default limit for all trailers, in bytes, like that for a head. gRPC sends error details in trailers.
-const USUAL_TRAILERS: usize = 16384;
+const DEFAULT_TRAILER_LIMIT: usize = 16384;
 /// The limit for trailers in this process.
-static LONGEST_TRAILERS: AtomicUsize = AtomicUsize::new(USUAL_TRAILERS);
+static TRAILER_LIMIT: AtomicUsize = AtomicUsize::new(DEFAULT_TRAILER_LIMIT);
 
 /// Chunk lines end with CRLF (RFC 9112, section 7.1). A proxy in front may take a bare LF for part of a chunk extension,
 /// and would then see the request end elsewhere.
 const BARE_LINE_FEED: &str = "a chunk line ends with LF instead of CRLF";
 
 /// HAProxy's exclusive limit for a chunk size, far below where any parser overflows.
-const LARGEST: u64 = 1 << 52;
+const CHUNK_SIZE_LIMIT: u64 = 1 << 52;
 
 /// Sets the limit for trailers, in bytes. It never drops below the default.
 pub fn allow_trailers(bytes: usize) {
-    LONGEST_TRAILERS.store(bytes.max(USUAL_TRAILERS), Ordering::Relaxed);
+    TRAILER_LIMIT.store(bytes.max(DEFAULT_TRAILER_LIMIT), Ordering::Relaxed);
 }
 
 /// See [`allow_trailers`].
-pub(crate) fn longest_trailers() -> usize {
-    LONGEST_TRAILERS.load(Ordering::Relaxed)
+pub(crate) fn trailer_limit() -> usize {
+    TRAILER_LIMIT.load(Ordering::Relaxed)
 }
 
 /// The parser state of a body.
@@ -44,7 +44,7 @@ pub(crate) fn longest_trailers() -> usize {
 pub struct Body {
     state: State,
     /// An incomplete size line or trailer section.
-    held: Vec<u8>,
+    partial: Vec<u8>,
     /// The trailers that are checked, but not forwarded.
     dropped_trailers: Names,
     is_tolerant: bool,
@@ -94,7 +94,7 @@ impl Body {
             Framing::Chunked => State::Size,
             Framing::UntilClose => State::UntilClose,
         };
-        Self { state, held: Vec::new(), dropped_trailers: Names::default(), is_tolerant: false }
+        Self { state, partial: Vec::new(), dropped_trailers: Names::default(), is_tolerant: false }
     }
 
     /// A body that is never forwarded (see [`tolerant`]). Its chunk lines may end with a bare LF and have white space
@@ -116,7 +116,7 @@ impl Body {
 
     /// Whether the next byte starts a chunk size line.
     pub fn is_between_chunks(&self) -> bool {
-        self.state == State::Size && self.held.is_empty()
+        self.state == State::Size && self.partial.is_empty()
     }
 
     /// Whether the last chunk has arrived, and only trailers remain.
@@ -195,8 +195,8 @@ impl Body {
 
     #[inline]
     fn data(&mut self, input: &[u8], start: usize) -> Piece {
-        let here = (input.len() - start) as u64;
-        let length = self.plain().min(here);
+        let available = (input.len() - start) as u64;
+        let length = self.plain().min(available);
         self.passed(length);
         let end = start + length as usize;
         Piece { consumed: end, data: start..end, instead: None }
@@ -218,19 +218,19 @@ impl Body {
         let Some(length) = self.line(input)? else {
             // A sender that declares chunks but sends none may never end the line. Its first bytes reveal that.
             if !self.is_tolerant {
-                size_line(self.held.get(..TELLING).unwrap_or(&self.held))?;
+                size_line(self.partial.get(..EARLY_CHECK_LENGTH).unwrap_or(&self.partial))?;
             }
             return Ok(Piece { consumed: input.len(), data: 0..0, instead: Some(Vec::new()) });
         };
-        let whole = self.held.is_empty();
-        let line = if whole { &input[..length] } else { &self.held };
+        let whole = self.partial.is_empty();
+        let line = if whole { &input[..length] } else { &self.partial };
         let (size, plain) = match self.is_tolerant {
             true => {
                 (tolerant::chunk_size(line).ok_or(Malformed::new("invalid chunk size", 0))?, false)
             }
             false => size_line(line)?,
         };
-        self.held.clear();
+        self.partial.clear();
         self.state = if size == 0 { State::Trailers } else { State::Data(size) };
         if !(whole && plain) {
             let mut instead = Vec::with_capacity(18);
@@ -253,47 +253,48 @@ impl Body {
     fn line(&mut self, input: &[u8]) -> Result<Option<usize>, Malformed> {
         let end = input.iter().position(|&byte| byte == b'\n');
         let length = end.map_or(input.len(), |end| end + 1);
-        let longest = if self.is_tolerant { LONGEST_TOLERATED_LINE } else { LONGEST_CHUNK_LINE };
-        if self.held.len() + length > longest {
+        let limit = if self.is_tolerant { MAX_TOLERATED_LINE } else { LONGEST_CHUNK_LINE };
+        if self.partial.len() + length > limit {
             return Err(Malformed::new("a chunk line is too long", 0));
         }
-        if end.is_none() || !self.held.is_empty() {
-            self.held.extend_from_slice(&input[..length]);
+        if end.is_none() || !self.partial.is_empty() {
+            self.partial.extend_from_slice(&input[..length]);
         }
         Ok(end.map(|_| length))
     }
 
     fn trailers(&mut self, input: &[u8]) -> Result<Piece, Malformed> {
-        if self.held.is_empty() && input.starts_with(b"\r\n") {
+        if self.partial.is_empty() && input.starts_with(b"\r\n") {
             self.state = State::Done;
             return Ok(Piece { consumed: 2, ..Piece::default() });
         }
-        self.held.reserve(input.len().min(USUAL_TRAILERS));
+        self.partial.reserve(input.len().min(DEFAULT_TRAILER_LIMIT));
         let mut consumed = 0;
         while let Some(end) = input[consumed..].iter().position(|&byte| byte == b'\n') {
-            self.hold(&input[consumed..=consumed + end])?;
+            self.buffer(&input[consumed..=consumed + end])?;
             consumed += end + 1;
-            if self.is_tolerant && tolerant::ends_trailers(&self.held) {
+            if self.is_tolerant && tolerant::ends_trailers(&self.partial) {
                 self.state = State::Done;
                 return Ok(Piece { consumed, data: 0..0, instead: Some(b"\r\n".to_vec()) });
             }
-            let last = self.held.strip_suffix(b"\r\n").or_else(|| self.held.strip_suffix(b"\n"));
+            let last =
+                self.partial.strip_suffix(b"\r\n").or_else(|| self.partial.strip_suffix(b"\n"));
             if last.is_some_and(|before| before.is_empty() || before.ends_with(b"\n")) {
                 let instead =
-                    Some(trailers(&std::mem::take(&mut self.held), &self.dropped_trailers)?);
+                    Some(trailers(&std::mem::take(&mut self.partial), &self.dropped_trailers)?);
                 self.state = State::Done;
                 return Ok(Piece { consumed, data: 0..0, instead });
             }
         }
-        self.hold(&input[consumed..])?;
+        self.buffer(&input[consumed..])?;
         Ok(Piece { consumed: input.len(), data: 0..0, instead: Some(Vec::new()) })
     }
 
-    fn hold(&mut self, more: &[u8]) -> Result<(), Malformed> {
-        if self.held.len() + more.len() > longest_trailers() {
+    fn buffer(&mut self, more: &[u8]) -> Result<(), Malformed> {
+        if self.partial.len() + more.len() > trailer_limit() {
             return Err(Malformed::new("the trailers are too long", 0));
         }
-        self.held.extend_from_slice(more);
+        self.partial.extend_from_slice(more);
         Ok(())
     }
 }
@@ -304,7 +305,7 @@ fn size_line(line: &[u8]) -> Result<(u64, bool), Malformed> {
     let (mut size, mut digits) = (0_u64, 0);
     for digit in line.iter().map_while(|&byte| char::from(byte).to_digit(16)) {
         (size, digits) = (size << 4 | u64::from(digit), digits + 1);
-        if size >= LARGEST {
+        if size >= CHUNK_SIZE_LIMIT {
             return Err(Malformed::new("the chunk size is too large", 0));
         }
     }
@@ -342,7 +343,7 @@ fn trailers(section: &[u8], dropped: &Names) -> Result<Vec<u8>, Malformed> {
         if !matches!(name, b"content-length" | b"transfer-encoding" | b"host" | b"connection")
             && !dropped.contains(name)
         {
-            write_field(name, value, &mut out);
+            write_header(name, value, &mut out);
         }
     }
     out.extend_from_slice(b"\r\n");

@@ -4,15 +4,15 @@
 //! They do so before they respond, so waiting for a 101 is no protection. The whole body is inspected before
 //! anything is forwarded.
 
-use super::fields::number;
+use super::headers::number;
 use crate::{Head, Version, list};
 
 /// Clients send a few dozen bytes.
-const LONGEST_BODY: u64 = 512;
+const MAX_BODY: u64 = 512;
 
 /// The body length, if this is such a request. Conflicting lengths are rejected later.
 pub(super) fn body_length(head: &Head) -> Option<usize> {
-    let is_asked = head.method() == b"POST"
+    let is_tcp_upgrade = head.method() == b"POST"
         && head.has(b"upgrade")
         && head.all(b"upgrade").all(|value| value.eq_ignore_ascii_case(b"tcp"))
         && head.all(b"connection").any(|value| list::has(value, b"upgrade"))
@@ -20,11 +20,11 @@ pub(super) fn body_length(head: &Head) -> Option<usize> {
         && !head.has(b"transfer-encoding")
         // The client would wait for `100 Continue` before it sends the body.
         && !head.has(b"expect");
-    if !is_asked {
+    if !is_tcp_upgrade {
         return None;
     }
     let length = number(head.get(b"content-length")?)?;
-    (1..=LONGEST_BODY).contains(&length).then_some(length as usize)
+    (1..=MAX_BODY).contains(&length).then_some(length as usize)
 }
 
 /// Whether no part of the body can be a request: it is one line in braces, without a path.

@@ -19,8 +19,8 @@ pub(super) fn check(
 pub fn is_unequivocal(request: &Head) -> bool {
     let (target, host) = (request.target(), request.fields().position(|(name, _)| name == b"host"));
     // An HTTP/2 target is always a URL, even if a rule has removed `Host`.
-    let is_named = host.is_some() || request.version() == Version::Http2;
-    let agrees = || is_named && same_host(&mut request.clone(), host).is_ok();
+    let has_host = host.is_some() || request.version() == Version::Http2;
+    let agrees = || has_host && same_host(&mut request.clone(), host).is_ok();
     !request.all(b"host").any(is_ambiguous)
         && !target.contains(&b'#')
         && (target.starts_with(b"/") || target == b"*" || agrees())
@@ -55,7 +55,7 @@ const DIFFERENT: &str = "the host in the target differs from the Host header";
 
 fn same_host(head: &mut Head, host: Option<usize>) -> Result<(), &'static str> {
     let target = head.target();
-    let field = host.map(|index| head.field(index).1);
+    let header = host.map(|index| head.header(index).1);
     if head.method() == b"CONNECT" {
         let (name, port) = split(target);
         let port = port.filter(|port| !port.is_empty()).ok_or("CONNECT without host and port")?;
@@ -65,17 +65,17 @@ fn same_host(head: &mut Head, host: Option<usize>) -> Result<(), &'static str> {
         if is_ambiguous(name) {
             return Err(AMBIGUOUS);
         }
-        let usual = matches!(port, b"80" | b"443");
-        let Some(field) = field else { return Ok(()) };
-        if field.eq_ignore_ascii_case(target) {
-            if let (Some(index), true) = (host, usual) {
+        let is_default = matches!(port, b"80" | b"443");
+        let Some(header) = header else { return Ok(()) };
+        if header.eq_ignore_ascii_case(target) {
+            if let (Some(index), true) = (host, is_default) {
                 let name = name.to_vec();
                 head.replace(index, &name);
             }
             return Ok(());
         }
-        let bare = field.strip_suffix(b":").unwrap_or(field);
-        return if usual && bare.eq_ignore_ascii_case(name) { Ok(()) } else { Err(DIFFERENT) };
+        let bare = header.strip_suffix(b":").unwrap_or(header);
+        return if is_default && bare.eq_ignore_ascii_case(name) { Ok(()) } else { Err(DIFFERENT) };
     }
     if target == b"*" {
         return Ok(());
@@ -93,8 +93,9 @@ fn same_host(head: &mut Head, host: Option<usize>) -> Result<(), &'static str> {
     }
     let after_user = authority.iter().rposition(|&byte| byte == b'@').map_or(0, |at| at + 1);
     let authority = &authority[after_user..];
-    let name = without_usual_port(scheme, authority);
-    if field.is_some_and(|field| !without_usual_port(scheme, field).eq_ignore_ascii_case(name)) {
+    let name = without_default_port(scheme, authority);
+    if header.is_some_and(|header| !without_default_port(scheme, header).eq_ignore_ascii_case(name))
+    {
         return Err(DIFFERENT);
     }
     if name.len() < authority.len() {
@@ -109,14 +110,18 @@ fn same_host(head: &mut Head, host: Option<usize>) -> Result<(), &'static str> {
 }
 
 /// Removes an empty port, or the scheme's default port. An authority with two ports is invalid, and is left unchanged.
-pub(crate) fn without_usual_port<'a>(scheme: &[u8], authority: &'a [u8]) -> &'a [u8] {
-    let usual: &[u8] = match scheme {
+pub(crate) fn without_default_port<'a>(scheme: &[u8], authority: &'a [u8]) -> &'a [u8] {
+    let default_port: &[u8] = match scheme {
         _ if scheme.eq_ignore_ascii_case(b"http") => b"80",
         _ if scheme.eq_ignore_ascii_case(b"https") => b"443",
         _ => b"",
     };
     match split(authority) {
-        (name, Some(port)) if (port.is_empty() || port == usual) && split(name).1.is_none() => name,
+        (name, Some(port))
+            if (port.is_empty() || port == default_port) && split(name).1.is_none() =>
+        {
+            name
+        }
         _ => authority,
     }
 }
@@ -125,9 +130,9 @@ pub(crate) fn without_usual_port<'a>(scheme: &[u8], authority: &'a [u8]) -> &'a 
 fn scheme(target: &[u8]) -> Option<(&[u8], usize)> {
     let end = crate::url::scheme_end(target)?;
     let scheme = &target[..end];
-    let fine = scheme.first()?.is_ascii_alphabetic()
+    let is_valid = scheme.first()?.is_ascii_alphabetic()
         && scheme.iter().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte));
-    fine.then_some((scheme, end + 3))
+    is_valid.then_some((scheme, end + 3))
 }
 
 /// Splits host and port. Colons in a bracketed IPv6 address do not count.

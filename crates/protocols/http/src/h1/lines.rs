@@ -61,7 +61,7 @@ pub(super) fn read_trailers(section: &[u8], head: &mut Head) -> Result<(), Malfo
     head.clear();
     let mut reader =
         Reader { input: section, at: 0, lenient: false, lenient_response: false, folded: false };
-    match reader.fields(head, usize::MAX) {
+    match reader.headers(head, usize::MAX) {
         Ok(()) => {
             head.take_text(section, reader.folded);
             Ok(())
@@ -148,7 +148,7 @@ impl Reader<'_> {
                 false
             }
         };
-        if only_line { Ok(()) } else { self.fields(head, limits.fields) }
+        if only_line { Ok(()) } else { self.headers(head, limits.fields) }
     }
 
     /// Returns whether the line is the whole request, as in HTTP/0.9.
@@ -172,7 +172,7 @@ impl Reader<'_> {
             {
                 self.line_end()?;
                 head.set_version(Version::Http10);
-                head.place_start(method, target, 0);
+                head.set_start_line(method, target, 0);
                 return Ok(true);
             }
             b'\r' | b'\n' => return self.bad("a request without a version"),
@@ -186,7 +186,7 @@ impl Reader<'_> {
         }
         self.line_end()?;
         head.set_version(version);
-        head.place_start(method, target, 0);
+        head.set_start_line(method, target, 0);
         Ok(false)
     }
 
@@ -205,8 +205,8 @@ impl Reader<'_> {
             return Ok(version);
         }
         // SHOUTcast responds with `ICY 200 OK`, and otherwise behaves like HTTP/1.0.
-        let is_radio = self.lenient_response && self.peek()? == b'I';
-        for expected in if is_radio { &b"ICY"[..] } else { b"HTTP" } {
+        let is_icy = self.lenient_response && self.peek()? == b'I';
+        for expected in if is_icy { &b"ICY"[..] } else { b"HTTP" } {
             if self.peek()? != *expected {
                 return self.bad("the version is not HTTP/x.y");
             }
@@ -264,12 +264,12 @@ impl Reader<'_> {
         }
         self.line_end()?;
         head.set_version(version);
-        head.place_start(reason, 0..0, status);
+        head.set_start_line(reason, 0..0, status);
         Ok(())
     }
 
     /// Parses all headers and the empty line.
-    fn fields(&mut self, head: &mut Head, most: usize) -> Step<()> {
+    fn headers(&mut self, head: &mut Head, limit: usize) -> Step<()> {
         // The start line counts too.
         let mut count = 1;
         loop {
@@ -278,12 +278,12 @@ impl Reader<'_> {
             }
             let name = self.name()?;
             let value = self.value()?;
-            if count == most {
+            if count == limit {
                 return self.bad("too many headers");
             }
             count += 1;
             if let Some(name) = name {
-                head.place_field(name, value);
+                head.push_header(name, value);
             }
         }
     }
@@ -296,12 +296,12 @@ impl Reader<'_> {
     fn name(&mut self) -> Step<Option<Range<usize>>> {
         let mut name = self.long_run(is_token)?;
         if self.lenient && self.peek()? != b':' {
-            let Some(end) = self.odd_name(name.start)? else { return Ok(None) };
+            let Some(end) = self.lenient_name(name.start)? else { return Ok(None) };
             name.end = end;
         }
         match self.peek()? {
             b':' if name.is_empty() => self.bad("a header without a name"),
-            b':' if name.len() > LONGEST_NAME => self.bad("a header name is too long"),
+            b':' if name.len() > MAX_NAME_LENGTH => self.bad("a header name is too long"),
             b':' => {
                 self.at += 1;
                 Ok(Some(name))
@@ -315,13 +315,13 @@ impl Reader<'_> {
     /// Parses the rest of a name that started at `start` and is not a token followed by a colon. Returns its end, or
     /// `None` if the header is dropped.
     #[cold]
-    fn odd_name(&mut self, start: usize) -> Step<Option<usize>> {
+    fn lenient_name(&mut self, start: usize) -> Step<Option<usize>> {
         let end = self.run(|byte| byte > b' ' && byte != b':' && byte != 0x7f)?.end;
         let text = &self.input[start..end];
         let is_length = text.eq_ignore_ascii_case(b"content-length");
-        let hides =
+        let hides_framing =
             is_length && !self.lenient_response || text.eq_ignore_ascii_case(b"transfer-encoding");
-        if !(text.is_empty() || hides) {
+        if !(text.is_empty() || hides_framing) {
             let is_spaced = !self.spaces()?.is_empty() && self.peek()? != b':';
             if is_spaced && !is_length {
                 self.run(|byte| byte >= b' ' && byte != b':')?;
@@ -364,7 +364,7 @@ impl Reader<'_> {
 }
 
 /// The maximum length of a header name in any version. HAProxy has the same limit; some servers store it in a byte.
-pub(crate) const LONGEST_NAME: usize = 255;
+pub(crate) const MAX_NAME_LENGTH: usize = 255;
 
 /// The index of the first CR, LF or NUL from `start` on, or else the length.
 #[inline]

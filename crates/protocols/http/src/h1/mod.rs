@@ -4,19 +4,19 @@
 //! forwarded.
 
 mod body;
-mod fields;
+mod headers;
 mod hijack;
 mod host;
 mod lines;
 pub mod tolerant;
 mod write;
 
-pub(crate) use body::longest_trailers;
+pub(crate) use body::trailer_limit;
 pub use body::{Body, LONGEST_CHUNK_LINE, Piece, allow_trailers};
-pub(crate) use fields::{has_valid_length, names_http2};
-pub(crate) use host::without_usual_port;
+pub(crate) use headers::{has_valid_length, offers_http2};
+pub(crate) use host::without_default_port;
 pub use host::{has_formless_target, is_unequivocal};
-pub(crate) use lines::{LONGEST_NAME, is_token, text_end};
+pub(crate) use lines::{MAX_NAME_LENGTH, is_token, text_end};
 pub(crate) use write::status_digits;
 pub use write::{Writer, write_chunk_size, write_head};
 
@@ -122,7 +122,7 @@ pub fn parse_request(
         };
         harmless = hijack::is_harmless(body);
     }
-    fields::request(head, length, lenient, false, harmless).map(Some)
+    headers::request(head, length, lenient, false, harmless).map(Some)
 }
 
 /// Reads the head of a response to a request with the method `to_method`.
@@ -143,16 +143,16 @@ pub fn parse_response(
     let Some(length) = lines::read(input, head, limits, lines::Kind::Response, lenient)? else {
         return Ok(None);
     };
-    fields::response(head, length, to_method).map(Some)
+    headers::response(head, length, to_method).map(Some)
 }
 
 /// Validates the headers of a request that did not arrive as HTTP/1. The same rules apply, because it may be forwarded
 /// as HTTP/1. `host_matches`: the target and `Host` were built from the same authority.
-pub(crate) fn check_request(head: &mut Head, agreed: bool) -> Result<Parsed, Malformed> {
-    fields::request(head, 0, false, agreed, false)
+pub(crate) fn check_request(head: &mut Head, host_matches: bool) -> Result<Parsed, Malformed> {
+    headers::request(head, 0, false, host_matches, false)
 }
 
 /// Like [`check_request`], for a response to a request with the method `to_method`.
 pub(crate) fn check_response(head: &mut Head, to_method: &[u8]) -> Result<Parsed, Malformed> {
-    fields::response(head, 0, to_method)
+    headers::response(head, 0, to_method)
 }

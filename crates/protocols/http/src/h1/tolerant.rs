@@ -4,7 +4,7 @@
 //! it passes with Keepalived. The body is read with [`Body::tolerant`](super::Body::tolerant). Never use this module
 //! for a message that is forwarded.
 
-use super::{Framing, fields};
+use super::{Framing, headers};
 use crate::{Head, Version};
 
 /// The code in a status line such as `HTTP/1.1 200 OK`, with or without its line end. The reason phrase is optional.
@@ -13,7 +13,7 @@ pub fn status(line: &[u8]) -> Option<u16> {
     let line = line.strip_suffix(b"\r\n").or_else(|| line.strip_suffix(b"\n")).unwrap_or(line);
     let space = line.iter().position(|&byte| byte == b' ')?;
     let code = line[space..].trim_ascii_start().split(|&byte| byte == b' ').next()?;
-    let status = fields::number(code).filter(|status| code.len() == 3 && *status >= 100)?;
+    let status = headers::number(code).filter(|status| code.len() == 3 && *status >= 100)?;
     Some(status as u16)
 }
 
@@ -54,7 +54,7 @@ pub fn framing(head: &Head) -> Framing {
         let is_chunked = coding.eq_ignore_ascii_case(b"chunked");
         return if is_chunked { Framing::Chunked } else { Framing::UntilClose };
     }
-    let mut lengths = elements(b"content-length").map(fields::number);
+    let mut lengths = elements(b"content-length").map(headers::number);
     match lengths.next().flatten() {
         Some(first) if lengths.all(|other| other == Some(first)) => Framing::Length(first),
         _ => Framing::UntilClose,

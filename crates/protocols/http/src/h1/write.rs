@@ -37,10 +37,10 @@ impl Writer<'_> {
         }
         out.extend_from_slice(b"\r\n");
         if self.case.is_empty() {
-            head.write_fields(out);
+            head.write_headers(out);
         } else {
             for (name, value) in head.fields() {
-                crate::head::write_field(self.name(name), value, out);
+                crate::head::write_header(self.name(name), value, out);
             }
         }
         out.extend_from_slice(b"\r\n");

@@ -1,7 +1,7 @@
 //! HTTP/2 frames (RFC 9113, sections 4 and 6): the nine-byte frame header, and the frames that we write.
 
 /// The size of a frame header.
-pub(super) const HEAD: usize = 9;
+pub(super) const HEADER_LEN: usize = 9;
 
 /// The client connection preface.
 pub const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -58,16 +58,16 @@ pub enum Reason {
 
 /// A frame header.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Head {
+pub(super) struct Header {
     pub(super) length: usize,
     pub(super) kind: u8,
     pub(super) flags: u8,
     pub(super) stream: u32,
 }
 
-impl Head {
+impl Header {
     pub(super) fn read(input: &[u8]) -> Option<Self> {
-        let &[a, b, c, kind, flags, ref stream @ ..] = input.first_chunk::<HEAD>()?;
+        let &[a, b, c, kind, flags, ref stream @ ..] = input.first_chunk::<HEADER_LEN>()?;
         Some(Self {
             length: u32::from_be_bytes([0, a, b, c]) as usize,
             kind,
@@ -82,7 +82,7 @@ impl Head {
 }
 
 /// Writes a frame header.
-pub(super) fn begin(length: usize, kind: u8, flags: u8, stream: u32, out: &mut Vec<u8>) {
+pub(super) fn write_header(length: usize, kind: u8, flags: u8, stream: u32, out: &mut Vec<u8>) {
     let [_, a, b, c] = (length as u32).to_be_bytes();
     let [d, e, f, g] = stream.to_be_bytes();
     out.extend_from_slice(&[a, b, c, kind, flags, d, e, f, g]);
@@ -95,39 +95,39 @@ pub(super) fn amend(length: usize, flags: u8, written: &mut [u8]) {
 }
 
 /// Writes a frame that holds one number: RST_STREAM and WINDOW_UPDATE.
-pub(super) fn number(kind: u8, stream: u32, value: u32, out: &mut Vec<u8>) {
-    begin(4, kind, 0, stream, out);
+pub(super) fn write_u32(kind: u8, stream: u32, value: u32, out: &mut Vec<u8>) {
+    write_header(4, kind, 0, stream, out);
     out.extend_from_slice(&value.to_be_bytes());
 }
 
 /// Writes a header block: `HEADERS`, and `CONTINUATION` frames if it exceeds `limit` bytes.
-pub(super) fn fields(
+pub(super) fn write_header_block(
     stream: u32,
     ends: bool,
-    most: usize,
+    limit: usize,
     out: &mut Vec<u8>,
     write: impl FnOnce(&mut Vec<u8>),
 ) {
     let (mut kind, mut flags) = (kind::HEADERS, if ends { flag::END_STREAM } else { 0 });
     let start = out.len();
-    begin(0, kind, flags | flag::END_HEADERS, stream, out);
+    write_header(0, kind, flags | flag::END_HEADERS, stream, out);
     write(out);
-    let length = out.len() - start - HEAD;
-    if length <= most {
+    let length = out.len() - start - HEADER_LEN;
+    if length <= limit {
         let length = (length as u32).to_be_bytes();
         out[start..start + 3].copy_from_slice(&length[1..]);
         return;
     }
-    let block = out.split_off(start + HEAD);
+    let block = out.split_off(start + HEADER_LEN);
     out.truncate(start);
     let mut rest = &block[..];
     loop {
-        let (part, more) = rest.split_at(rest.len().min(most));
+        let (part, more) = rest.split_at(rest.len().min(limit));
         rest = more;
         if rest.is_empty() {
             flags |= flag::END_HEADERS;
         }
-        begin(part.len(), kind, flags, stream, out);
+        write_header(part.len(), kind, flags, stream, out);
         out.extend_from_slice(part);
         if rest.is_empty() {
             return;
@@ -147,7 +147,7 @@ pub(super) mod setting {
 }
 
 /// The protocol's default values (6.5.2).
-const USUAL: [(u16, u32); 4] = [
+const DEFAULTS: [(u16, u32); 4] = [
     (setting::ENABLE_CONNECT_PROTOCOL, 0),
     (setting::HEADER_TABLE_SIZE, 4096),
     (setting::INITIAL_WINDOW_SIZE, 65535),
@@ -156,9 +156,9 @@ const USUAL: [(u16, u32); 4] = [
 
 /// Writes a `SETTINGS` frame with the values that differ from the defaults.
 pub(super) fn settings(all: &[(u16, u32)], out: &mut Vec<u8>) {
-    let told = all.iter().filter(|entry| !USUAL.contains(entry));
-    begin(told.clone().count() * 6, kind::SETTINGS, 0, 0, out);
-    for (name, value) in told {
+    let changed = all.iter().filter(|entry| !DEFAULTS.contains(entry));
+    write_header(changed.clone().count() * 6, kind::SETTINGS, 0, 0, out);
+    for (name, value) in changed {
         out.extend_from_slice(&name.to_be_bytes());
         out.extend_from_slice(&value.to_be_bytes());
     }

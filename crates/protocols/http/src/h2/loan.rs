@@ -43,11 +43,11 @@ impl Loan {
 
     /// Borrows as many bytes as were `consumed`, up to `limit`, so that a window doubles in each round trip. Returns
     /// the amount borrowed.
-    pub(super) fn raise(&mut self, taken: u32, room: u32) -> u32 {
-        let more = taken.min(room);
+    pub(super) fn raise(&mut self, consumed: u32, limit: u32) -> u32 {
+        let more = consumed.min(limit);
         let reserve = RESERVE.load(Ordering::Relaxed);
         let borrow = |lent: u32| lent.checked_add(more).filter(|total| *total <= reserve);
-        if taken < BULK
+        if consumed < BULK
             || more == 0
             || self.lent().fetch_update(Ordering::Relaxed, Ordering::Relaxed, borrow).is_err()
         {
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reserve_ends_refills_and_follows_a_memory_limit() {
+    fn reserve_runs_out_refills_and_follows_the_memory_limit() {
         let [mut first, mut second] = [Role::Server; 2].map(Loan::new);
         assert_eq!(first.raise(100, 64 << 20), 0);
         assert_eq!(first.raise(u32::MAX, 64 << 20), 64 << 20);

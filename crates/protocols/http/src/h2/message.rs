@@ -4,25 +4,25 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
-use super::hpack::Fields;
+use super::hpack::HeaderList;
 use crate::h1::{self, Framing, Parsed, text_end};
 use crate::list::is_token;
 use crate::{Head, Version, list};
 
 /// Why a message is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Flaw {
+pub(crate) enum MessageError {
     /// The message is malformed for HTTP/2 or HTTP/3: the stream is reset.
-    Broken,
+    Malformed,
     /// The message is well-formed but is invalid HTTP: a request gets a 400.
-    Refused,
+    BadRequest,
 }
 
-use Flaw::{Broken, Refused};
+use MessageError::{BadRequest, Malformed};
 
 /// The pseudo-headers of a message.
 #[derive(Default)]
-struct Start<'a> {
+struct PseudoHeaders<'a> {
     method: Option<&'a [u8]>,
     scheme: Option<&'a [u8]>,
     authority: Option<&'a [u8]>,
@@ -32,12 +32,12 @@ struct Start<'a> {
     status: Option<&'a [u8]>,
 }
 
-impl<'a> Start<'a> {
+impl<'a> PseudoHeaders<'a> {
     /// Each must be known, occur once, and precede all regular headers.
-    fn read(fields: &'a Fields) -> Result<Self, Flaw> {
+    fn read(headers: &'a HeaderList) -> Result<Self, MessageError> {
         let mut start = Self::default();
-        let mut over = false;
-        for (name, value) in fields.iter() {
+        let mut has_regular = false;
+        for (name, value) in headers.iter() {
             let slot = match name {
                 b":method" => &mut start.method,
                 b":scheme" => &mut start.scheme,
@@ -45,14 +45,14 @@ impl<'a> Start<'a> {
                 b":path" => &mut start.path,
                 b":protocol" => &mut start.protocol,
                 b":status" => &mut start.status,
-                [b':', ..] => return Err(Broken),
+                [b':', ..] => return Err(Malformed),
                 _ => {
-                    over = true;
+                    has_regular = true;
                     continue;
                 }
             };
-            if over || slot.replace(value).is_some() {
-                return Err(Broken);
+            if has_regular || slot.replace(value).is_some() {
+                return Err(Malformed);
             }
         }
         Ok(start)
@@ -61,28 +61,29 @@ impl<'a> Start<'a> {
 
 /// Whether the text is a lowercase token within the length limit.
 fn is_name(text: &[u8]) -> bool {
-    const FITS: [bool; 256] = byte_class!(|byte| h1::is_token(byte) && !byte.is_ascii_uppercase());
+    const IS_VALID: [bool; 256] =
+        byte_class!(|byte| h1::is_token(byte) && !byte.is_ascii_uppercase());
     // Nearly all names are valid, so scanning every byte is faster than branching after each.
-    (1..=h1::LONGEST_NAME).contains(&text.len())
-        && text.iter().fold(true, |fits, &byte| fits & FITS[usize::from(byte)])
+    (1..=h1::MAX_NAME_LENGTH).contains(&text.len())
+        && text.iter().fold(true, |is_valid, &byte| is_valid & IS_VALID[usize::from(byte)])
 }
 
 /// Whether the text is a host with an optional port, without user information, commas or delimiters.
 fn is_authority(text: &[u8]) -> bool {
     // Most token characters and a few others. Envoy may send a cluster name: `outbound|80||a.example`.
-    const FITS: [bool; 256] = byte_class!(|byte| match byte {
+    const IS_VALID: [bool; 256] = byte_class!(|byte| match byte {
         b'(' | b')' | b';' | b'=' | b':' | b'[' | b']' => true,
         b'#' | b'^' | b'`' => false,
         _ => h1::is_token(byte),
     });
-    text.iter().all(|&byte| FITS[usize::from(byte)])
+    text.iter().all(|&byte| IS_VALID[usize::from(byte)])
 }
 
 /// A gRPC client with several addresses lists them all. Only the first is forwarded, because rules and servers might
 /// use different parts of a list.
-fn first_of_addresses<'a>(authority: &'a [u8], fields: &Fields) -> &'a [u8] {
+fn first_of_addresses<'a>(authority: &'a [u8], headers: &HeaderList) -> &'a [u8] {
     let Some(comma) = memchr::memchr(b',', authority) else { return authority };
-    let is_grpc = fields
+    let is_grpc = headers
         .iter()
         .any(|(name, value)| name == b"content-type" && value.starts_with(b"application/grpc"));
     let is_list = comma > 0 && authority.split(|&byte| byte == b',').all(is_authority);
@@ -90,20 +91,20 @@ fn first_of_addresses<'a>(authority: &'a [u8], fields: &Fields) -> &'a [u8] {
 }
 
 fn is_scheme(text: &[u8]) -> bool {
-    let fits = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
-    text.first().is_some_and(u8::is_ascii_alphabetic) && text.iter().all(fits)
+    let is_valid = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
+    text.first().is_some_and(u8::is_ascii_alphabetic) && text.iter().all(is_valid)
 }
 
 /// Whether the text is a path with its query, or the `*` of `OPTIONS`. Spaces and line ends would end it in HTTP/1, and
 /// fragments must not be sent to servers.
 fn is_path(text: &[u8]) -> bool {
-    const FITS: [bool; 256] = byte_class!(|byte| byte > b' ' && !matches!(byte, b'#' | 0x7f));
+    const IS_VALID: [bool; 256] = byte_class!(|byte| byte > b' ' && !matches!(byte, b'#' | 0x7f));
     (text.first() == Some(&b'/') || text == b"*")
-        && text.iter().all(|&byte| FITS[usize::from(byte)])
+        && text.iter().all(|&byte| IS_VALID[usize::from(byte)])
 }
 
 /// Whether this is a connection-specific HTTP/1 header.
-fn is_of_connection(name: &[u8]) -> bool {
+fn is_connection_specific(name: &[u8]) -> bool {
     matches!(
         name,
         b"connection" | b"keep-alive" | b"proxy-connection" | b"transfer-encoding" | b"upgrade"
@@ -112,39 +113,39 @@ fn is_of_connection(name: &[u8]) -> bool {
 
 /// Whether the recipient would treat a message with this header as malformed.
 fn is_forbidden(name: &[u8], value: &[u8]) -> bool {
-    is_of_connection(name) || name == b"te" && value != b"trailers"
+    is_connection_specific(name) || name == b"te" && value != b"trailers"
 }
 
 /// Adds all regular headers to a head that already has [their text](Head::take_lines). Cookies are joined, because
 /// HTTP/1 allows only one `Cookie` header.
-fn place(fields: &Fields, head: &mut Head, skip_host: bool) -> Result<(), Flaw> {
-    let text = fields.text();
+fn add_headers(headers: &HeaderList, head: &mut Head, skip_host: bool) -> Result<(), MessageError> {
+    let text = headers.text();
     // The joined cookie line, at the end of the head's text.
     let mut cookies: Option<Range<usize>> = None;
-    for (name, value) in fields.places() {
+    for (name, value) in headers.ranges() {
         let (word, whole) = (&text[name.clone()], &text[value.clone()]);
         if word.first() == Some(&b':') {
             continue;
         }
-        if !is_name(word) || is_of_connection(word) || text_end(whole, 0) < whole.len() {
-            return Err(Broken);
+        if !is_name(word) || is_connection_specific(word) || text_end(whole, 0) < whole.len() {
+            return Err(Malformed);
         }
         let trimmed = list::trim(whole);
         let before = whole.iter().take_while(|byte| matches!(byte, b' ' | b'\t')).count();
         let value = value.start + before..value.start + before + trimmed.len();
         match word {
-            b"te" if head.status() == 0 && trimmed != b"trailers" => return Err(Broken),
+            b"te" if head.status() == 0 && trimmed != b"trailers" => return Err(Malformed),
             b"host" if skip_host => {}
             b"cookie" if head.status() == 0 => match &mut cookies {
                 Some(line) => line.end = head.put_parts(&[b"; ", trimmed]).end,
                 None => cookies = Some(head.put_parts(&[b"cookie: ", trimmed])),
             },
-            _ => head.place_field(name, value),
+            _ => head.push_header(name, value),
         }
     }
     if let Some(Range { start, end }) = cookies {
         head.put_parts(&[b"\r\n"]);
-        head.place_field(start..start + "cookie".len(), start + "cookie: ".len()..end);
+        head.push_header(start..start + "cookie".len(), start + "cookie: ".len()..end);
     }
     Ok(())
 }
@@ -154,65 +155,65 @@ pub const NO_KEY: &[u8; 24] = b"AAAAAAAAAAAAAAAAAAAAAA==";
 
 /// Builds a request head. `ended`: there is no body.
 pub(crate) fn request(
-    fields: &Fields,
+    headers: &HeaderList,
     ended: bool,
     version: Version,
     head: &mut Head,
-) -> Result<Parsed, Flaw> {
-    let start = Start::read(fields)?;
-    let (Some(method), None) = (start.method, start.status) else { return Err(Broken) };
-    let authority = first_of_addresses(start.authority.unwrap_or_default(), fields);
+) -> Result<Parsed, MessageError> {
+    let start = PseudoHeaders::read(headers)?;
+    let (Some(method), None) = (start.method, start.status) else { return Err(Malformed) };
+    let authority = first_of_addresses(start.authority.unwrap_or_default(), headers);
     let tunnel = method == b"CONNECT" && start.protocol.is_none();
     // As in HAProxy, the target is a full URL only in HTTP/2.
     let whole = !authority.is_empty() && version == Version::Http2 && !tunnel;
     let (scheme, path) = if tunnel {
         if authority.is_empty() || start.scheme.is_some() || start.path.is_some() {
-            return Err(Broken);
+            return Err(Malformed);
         }
         (&b""[..], &b""[..])
     } else {
-        let (Some(scheme), Some(path)) = (start.scheme, start.path) else { return Err(Broken) };
+        let (Some(scheme), Some(path)) = (start.scheme, start.path) else { return Err(Malformed) };
         if !is_path(path) || start.protocol.is_some() && method != b"CONNECT" {
-            return Err(Broken);
+            return Err(Malformed);
         }
         if !is_scheme(scheme) {
-            return Err(Refused);
+            return Err(BadRequest);
         }
         (scheme, if path == b"*" && whole { b"" } else { path })
     };
     if !is_token(method) || !is_authority(authority) {
-        return Err(Refused);
+        return Err(BadRequest);
     }
     // The target and `Host` get the same spelling of the authority.
-    let named = if whole { h1::without_usual_port(scheme, authority) } else { authority };
+    let named = if whole { h1::without_default_port(scheme, authority) } else { authority };
     let around = "://host: \r\n".len() + method.len();
-    head.take_lines(fields.text(), version, 2 * named.len() + scheme.len() + path.len() + around);
+    head.take_lines(headers.text(), version, 2 * named.len() + scheme.len() + path.len() + around);
     let method = head.put_parts(&[if start.protocol.is_some() { b"GET" } else { method }]);
     let target = match whole {
         true => head.put_parts(&[scheme, b"://", named, path]),
         false if tunnel => head.put_parts(&[named]),
         false => head.put_parts(&[path]),
     };
-    head.place_start(method, target, 0);
+    head.set_start_line(method, target, 0);
     if version == Version::Http3 {
-        let hosts = || fields.iter().filter(|(name, _)| *name == b"host").map(|(_, value)| value);
+        let hosts = || headers.iter().filter(|(name, _)| *name == b"host").map(|(_, value)| value);
         // `:authority` or `Host` is required, and they must match if both are present (RFC 9114, section 4.3.1).
         let named = !authority.is_empty() || hosts().any(|host| !host.is_empty());
         if !named
             || start.authority.is_some()
                 && hosts().any(|host| !host.eq_ignore_ascii_case(authority))
         {
-            return Err(Broken);
+            return Err(Malformed);
         }
     }
     if !authority.is_empty() {
         head.add(b"host", named);
     }
-    place(fields, head, !authority.is_empty())?;
+    add_headers(headers, head, !authority.is_empty())?;
     if let Some(protocol) = start.protocol {
         // A protocol name with an optional version: `SPDY/3.1`.
-        if !protocol.splitn(2, |&byte| byte == b'/').all(is_token) || h1::names_http2(protocol) {
-            return Err(Refused);
+        if !protocol.splitn(2, |&byte| byte == b'/').all(is_token) || h1::offers_http2(protocol) {
+            return Err(BadRequest);
         }
         head.add(b"connection", b"upgrade");
         head.add(b"upgrade", protocol);
@@ -223,37 +224,37 @@ pub(crate) fn request(
     }
     let parsed = h1::check_request(head, whole)
         // An invalid length is a framing error (RFC 9113, section 8.1.1).
-        .map_err(|_| if h1::has_valid_length(head) { Refused } else { Broken })?;
+        .map_err(|_| if h1::has_valid_length(head) { BadRequest } else { Malformed })?;
     framed(parsed, ended)
 }
 
 /// Builds the head of a response to a request with this method. `upgrade`: the request asked for another protocol.
 pub(super) fn response(
-    fields: &Fields,
+    headers: &HeaderList,
     ended: bool,
     (method, upgrade): (&[u8], bool),
     head: &mut Head,
-) -> Result<Parsed, Flaw> {
-    let start = Start::read(fields)?;
+) -> Result<Parsed, MessageError> {
+    let start = PseudoHeaders::read(headers)?;
     let status = match start.status {
         Some(&[a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9']) => {
             [a, b, c].iter().fold(0, |sum, digit| sum * 10 + u16::from(digit - b'0'))
         }
-        _ => return Err(Broken),
+        _ => return Err(Malformed),
     };
-    let of_requests = [start.method, start.scheme, start.authority, start.path, start.protocol];
+    let request_only = [start.method, start.scheme, start.authority, start.path, start.protocol];
     // There is no 101 in HTTP/2.
-    if status == 101 || of_requests != [None; 5] {
-        return Err(Broken);
+    if status == 101 || request_only != [None; 5] {
+        return Err(Malformed);
     }
-    let agreed = upgrade && status / 100 == 2;
-    head.take_lines(fields.text(), Version::Http2, 0);
-    head.place_start(0..0, 0..0, if agreed { 101 } else { status });
-    place(fields, head, false)?;
-    if agreed {
+    let is_upgraded = upgrade && status / 100 == 2;
+    head.take_lines(headers.text(), Version::Http2, 0);
+    head.set_start_line(0..0, 0..0, if is_upgraded { 101 } else { status });
+    add_headers(headers, head, false)?;
+    if is_upgraded {
         head.add(b"connection", b"upgrade");
     }
-    let parsed = h1::check_response(head, method).map_err(|_| Broken)?;
+    let parsed = h1::check_response(head, method).map_err(|_| Malformed)?;
     match parsed.framing {
         _ if parsed.upgrade => Ok(parsed),
         // A response that cannot have a body may still declare a length.
@@ -263,9 +264,9 @@ pub(super) fn response(
 }
 
 /// Determines the framing. A body without a length lasts until the stream ends, and is chunked in HTTP/1.
-fn framed(parsed: Parsed, ended: bool) -> Result<Parsed, Flaw> {
+fn framed(parsed: Parsed, ended: bool) -> Result<Parsed, MessageError> {
     let framing = match (parsed.framing, ended) {
-        (Framing::Length(1..), true) => return Err(Broken),
+        (Framing::Length(1..), true) => return Err(Malformed),
         (_, true) => Framing::None,
         // A length of 0 does not apply to the upgraded protocol.
         (_, false) if parsed.upgrade => Framing::None,
@@ -290,8 +291,8 @@ pub(crate) fn write_response(head: &Head, mut put: impl FnMut(&[u8], &[u8])) {
 /// The protocol that a request wants to upgrade to. `Upgrade` counts only with `Connection: upgrade`. HTTP/2 allows one
 /// protocol, so of a list this is the first, which the client prefers.
 pub fn protocol(head: &Head) -> Option<&[u8]> {
-    let is_asked = head.all(b"connection").any(|value| list::has(value, b"upgrade"));
-    let offered = head.get(b"upgrade").filter(|value| is_asked && !value.is_empty())?;
+    let is_requested = head.all(b"connection").any(|value| list::has(value, b"upgrade"));
+    let offered = head.get(b"upgrade").filter(|value| is_requested && !value.is_empty())?;
     Some(list::words(offered).next().unwrap_or(offered))
 }
 
@@ -319,12 +320,13 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
     }
     // As in HAProxy, `Host` stays a regular header if the client sent only a path: servers may look for it, and another
     // proxy's rules would see a full URL instead of that path.
-    let is_field = absolute.is_none() && method != b"CONNECT" && head.version() != Version::Http3;
+    let keeps_host_header =
+        absolute.is_none() && method != b"CONNECT" && head.version() != Version::Http3;
     // Only a rule can add a second `Host`. As in HAProxy, that one becomes the authority.
-    let host = if is_field { head.get(b"host") } else { head.all(b"host").next_back() };
+    let host = if keeps_host_header { head.get(b"host") } else { head.all(b"host").next_back() };
     let authority = host.filter(|_| !tunnel).unwrap_or(authority);
     if !authority.is_empty() {
-        put(if is_field { b"host" } else { b":authority" }, authority);
+        put(if keeps_host_header { b"host" } else { b":authority" }, authority);
     }
     if let Some(protocol) = protocol {
         put(b":protocol", protocol);
@@ -337,16 +339,16 @@ pub(super) fn write_request(head: &Head, scheme: &[u8], mut put: impl FnMut(&[u8
 }
 
 /// Converts trailers to HTTP/1 header lines, without those that affect framing or routing.
-pub(crate) fn trailers(fields: &Fields, out: &mut Vec<u8>) -> Result<(), Flaw> {
+pub(crate) fn trailers(headers: &HeaderList, out: &mut Vec<u8>) -> Result<(), MessageError> {
     let mut head = Head::spare();
-    head.take_lines(fields.text(), Version::Http2, 0);
-    place(fields, &mut head, true)?;
-    if fields.iter().any(|(name, _)| name.first() == Some(&b':')) {
-        return Err(Broken);
+    head.take_lines(headers.text(), Version::Http2, 0);
+    add_headers(headers, &mut head, true)?;
+    if headers.iter().any(|(name, _)| name.first() == Some(&b':')) {
+        return Err(Malformed);
     }
-    out.reserve(fields.text().len());
+    out.reserve(headers.text().len());
     for (name, value) in head.fields().filter(|(name, _)| *name != b"content-length") {
-        crate::head::write_field(name, value, out);
+        crate::head::write_header(name, value, out);
     }
     head.give_back();
     Ok(())

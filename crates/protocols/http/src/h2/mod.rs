@@ -5,18 +5,18 @@
 //! as the RFC allows.
 
 mod connection;
+mod counters;
 mod frame;
 pub(crate) mod hpack;
 mod loan;
 pub(crate) mod message;
-mod pace;
-mod spare;
+mod pool;
+mod reset_allowance;
 mod stream;
-mod tally;
 
 pub use connection::{Connection, MAX_OUTPUT, Malformed, Read, Role, Settings, WAITED};
+pub use counters::Tally;
 pub use frame::{PREFACE, Reason};
 pub use loan::limit_window_growth;
 pub use message::{NO_KEY, protocol};
-pub use pace::Pace;
-pub use tally::Tally;
+pub use reset_allowance::Pace;

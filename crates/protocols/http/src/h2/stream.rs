@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::Role;
 use super::frame::Reason;
 use super::loan::Loan;
-use super::spare;
+use super::pool;
 use crate::Head;
 use crate::h1::Parsed;
 
@@ -20,10 +20,10 @@ pub(super) struct Stream<W> {
     /// Later heads: interim responses may precede the final one.
     heads: VecDeque<(Head, Parsed)>,
     /// The head that precedes the body has arrived.
-    pub(super) begun: bool,
+    pub(super) has_final_head: bool,
     /// Received data, of which `consumed` bytes were read.
     pub(super) data: Vec<u8>,
-    pub(super) taken: usize,
+    pub(super) consumed: usize,
     /// If the data is being discarded: how many bytes were. They count against the windows as if they were buffered.
     pub(super) ignored: Option<usize>,
     /// The trailers, as HTTP/1 header lines.
@@ -31,35 +31,35 @@ pub(super) struct Stream<W> {
     /// The remaining data bytes according to `Content-Length`.
     pub(super) expected: Option<u64>,
     /// The peer has sent `END_STREAM`.
-    pub(super) heard: bool,
+    pub(super) recv_closed: bool,
     /// We have sent `END_STREAM`.
-    pub(super) said: bool,
+    pub(super) send_closed: bool,
     /// Why the stream was reset.
     pub(super) reset: Option<Reason>,
     /// The peer has sent `RST_STREAM`.
-    pub(super) left: bool,
+    pub(super) reset_by_peer: bool,
     /// The error code of the peer's `RST_STREAM`.
     pub(super) reset_code: u32,
     /// From this time on, a client may cancel the stream without penalty: see [`super::WAITED`].
-    pub(super) due: u64,
+    pub(super) cancel_allowed_at: u64,
     /// We reset it because of invalid or oversized headers, or one of its frames has ended the connection.
-    pub(super) broken: bool,
+    pub(super) malformed: bool,
     /// How many bytes we may send. `SETTINGS` can make it negative.
     pub(super) window: i64,
     /// How many bytes the peer may send.
-    pub(super) allowed: i64,
+    pub(super) recv_window: i64,
     /// Bytes that were consumed but not yet granted again.
-    pub(super) owed: u32,
+    pub(super) pending_credit: u32,
     /// The growth of the receive window beyond its initial size.
     pub(super) loan: Loan,
     /// Bytes consumed since the reader last caught up with the peer.
-    pub(super) taken_behind: u32,
+    pub(super) consumed_behind: u32,
     /// How many bytes of data it has sent.
     pub(super) sent: usize,
     /// The connection's turn in which it last sent data.
     pub(super) turn: u32,
     /// Determines which responses have a body.
-    pub(super) asked: RequestKind,
+    pub(super) request_kind: RequestKind,
 }
 
 /// The properties of a request that affect its response.
@@ -82,33 +82,33 @@ impl RequestKind {
 }
 
 impl<W: Default> Stream<W> {
-    pub(super) fn new(role: Role, id: u32, window: i64, allowed: i64) -> Self {
+    pub(super) fn new(role: Role, id: u32, window: i64, recv_window: i64) -> Self {
         Self {
             id,
             user: W::default(),
             head: None,
             heads: VecDeque::new(),
-            begun: false,
+            has_final_head: false,
             data: Vec::new(),
-            taken: 0,
+            consumed: 0,
             ignored: None,
             trailers: Vec::new(),
             expected: None,
-            heard: false,
-            said: false,
+            recv_closed: false,
+            send_closed: false,
             reset: None,
-            left: false,
+            reset_by_peer: false,
             reset_code: 0,
-            due: 0,
-            broken: false,
+            cancel_allowed_at: 0,
+            malformed: false,
             window,
-            allowed,
-            owed: 0,
+            recv_window,
+            pending_credit: 0,
             loan: Loan::new(role),
-            taken_behind: 0,
+            consumed_behind: 0,
             sent: 0,
             turn: 0,
-            asked: RequestKind::default(),
+            request_kind: RequestKind::default(),
         }
     }
 }
@@ -139,39 +139,41 @@ impl<W> Stream<W> {
             return;
         }
         // A slow reader may never empty the buffer. Drop the consumed part once that is worth moving the rest.
-        if self.taken >= self.unread().len() / 4 {
-            self.data.drain(..std::mem::take(&mut self.taken));
+        if self.consumed >= self.unread().len() / 4 {
+            self.data.drain(..std::mem::take(&mut self.consumed));
         }
-        spare::make_room(&mut self.data, data.len());
+        pool::reserve(&mut self.data, data.len());
         self.data.extend_from_slice(data);
     }
 
     /// Adapts the window to the reader, and returns how many bytes to grant for the pending credit. The window started
     /// at `initial`, and may grow by `limit` more.
-    pub(super) fn adapt_window(&mut self, initial: u32, room: u32) -> u32 {
-        let (owed, size) = (std::mem::take(&mut self.owed), initial + self.loan.size());
-        self.taken_behind = self.taken_behind.saturating_add(owed);
-        let granted = if self.heard {
-            owed
+    pub(super) fn adapt_window(&mut self, initial: u32, limit: u32) -> u32 {
+        let (pending_credit, size) =
+            (std::mem::take(&mut self.pending_credit), initial + self.loan.size());
+        self.consumed_behind = self.consumed_behind.saturating_add(pending_credit);
+        let granted = if self.recv_closed {
+            pending_credit
         } else if self.unread().is_empty() {
             // The reader has to wait, so the window may be the limit.
-            owed + self.loan.raise(std::mem::take(&mut self.taken_behind).min(size), room)
-        } else if self.taken_behind > size && self.loan.size() > 0 {
+            pending_credit
+                + self.loan.raise(std::mem::take(&mut self.consumed_behind).min(size), limit)
+        } else if self.consumed_behind > size && self.loan.size() > 0 {
             // The peer has refilled the whole window before the reader caught up, so the reader is the limit.
             if self.data.capacity() / 2 > size as usize {
-                self.data.drain(..std::mem::take(&mut self.taken));
+                self.data.drain(..std::mem::take(&mut self.consumed));
                 self.data.shrink_to(size as usize);
             }
-            owed - self.loan.repay(owed)
+            pending_credit - self.loan.repay(pending_credit)
         } else {
-            owed
+            pending_credit
         };
-        self.allowed += i64::from(granted);
+        self.recv_window += i64::from(granted);
         granted
     }
 
     /// The buffered data.
     pub(super) fn unread(&self) -> &[u8] {
-        &self.data[self.taken..]
+        &self.data[self.consumed..]
     }
 }

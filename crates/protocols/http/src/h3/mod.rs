@@ -99,7 +99,7 @@ mod setting {
 }
 
 /// Decodes a variable-length integer (RFC 9000, section 16). Returns `None` if it is incomplete.
-fn number(input: &mut &[u8]) -> Option<u64> {
+fn read_varint(input: &mut &[u8]) -> Option<u64> {
     let length = 1 << (input.first()? >> 6);
     let (bytes, rest) = input.split_at_checked(length)?;
     *input = rest;
@@ -107,7 +107,7 @@ fn number(input: &mut &[u8]) -> Option<u64> {
     Some(bytes[1..].iter().fold(first, |sum, byte| sum << 8 | u64::from(*byte)))
 }
 
-fn write_number(value: u64, out: &mut Vec<u8>) {
+fn write_varint(value: u64, out: &mut Vec<u8>) {
     match value {
         0..0x40 => out.push(value as u8),
         0x40..0x4000 => out.extend_from_slice(&(0x4000 | value as u16).to_be_bytes()),
@@ -118,7 +118,7 @@ fn write_number(value: u64, out: &mut Vec<u8>) {
 
 /// Writes a frame, and fills in its length afterwards.
 fn frame(kind: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    write_number(kind, out);
+    write_varint(kind, out);
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
     write(out);
@@ -129,40 +129,40 @@ fn frame(kind: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 /// Writes the start of our control stream. `head` is the size limit of a head; `connect` enables extended `CONNECT`
 /// (RFC 9220).
 pub fn write_settings(head: usize, connect: bool, out: &mut Vec<u8>) {
-    write_number(0, out);
+    write_varint(0, out);
     frame(kind::SETTINGS, out, |out| {
-        write_number(setting::MAX_FIELD_SECTION_SIZE, out);
-        write_number(head as u64, out);
+        write_varint(setting::MAX_FIELD_SECTION_SIZE, out);
+        write_varint(head as u64, out);
         if connect {
-            write_number(setting::ENABLE_CONNECT_PROTOCOL, out);
-            write_number(1, out);
+            write_varint(setting::ENABLE_CONNECT_PROTOCOL, out);
+            write_varint(1, out);
         }
     });
 }
 
 /// Writes `GOAWAY`: streams from this ID on are not served.
 pub fn write_go_away(stream: u64, out: &mut Vec<u8>) {
-    frame(kind::GOAWAY, out, |out| write_number(stream, out));
+    frame(kind::GOAWAY, out, |out| write_varint(stream, out));
 }
 
 /// Writes the head of a response.
 pub fn write_response(head: &Head, out: &mut Vec<u8>) {
     frame(kind::HEADERS, out, |out| {
-        qpack::begin(out);
+        qpack::write_prefix(out);
         message::write_response(head, |name, value| qpack::write(name, value, out));
     });
 }
 
 /// Writes the header of a `DATA` frame.
 pub fn write_data(length: usize, out: &mut Vec<u8>) {
-    write_number(kind::DATA, out);
-    write_number(length as u64, out);
+    write_varint(kind::DATA, out);
+    write_varint(length as u64, out);
 }
 
 /// Writes trailers that are given as HTTP/1 header lines.
 pub fn write_trailers(lines: &[u8], out: &mut Vec<u8>) {
     frame(kind::HEADERS, out, |out| {
-        qpack::begin(out);
+        qpack::write_prefix(out);
         message::write_trailers(lines, |name, value| qpack::write(name, value, out));
     });
 }
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_those_of_the_rfc() {
+    fn varints_match_the_rfc_examples() {
         // RFC 9000, A.1
         for (value, bytes) in [
             (151_288_809_941_952_652, &[0xc2, 0x19, 0x7c, 0x5e, 0xff, 0x14, 0xe8, 0x8c][..]),
@@ -181,11 +181,11 @@ mod tests {
             (37, &[0x25]),
         ] {
             let mut out = Vec::new();
-            write_number(value, &mut out);
+            write_varint(value, &mut out);
             assert_eq!(out, bytes);
-            assert_eq!(number(&mut &out[..]), Some(value));
-            assert_eq!(number(&mut &out[..out.len() - 1]), None);
+            assert_eq!(read_varint(&mut &out[..]), Some(value));
+            assert_eq!(read_varint(&mut &out[..out.len() - 1]), None);
         }
-        assert_eq!(number(&mut &[0x40, 0x25][..]), Some(37), "longer than it need be");
+        assert_eq!(read_varint(&mut &[0x40, 0x25][..]), Some(37), "not the shortest encoding");
     }
 }

@@ -1,9 +1,9 @@
 //! The client's control and QPACK streams (RFC 9114, section 6.2; RFC 9204, section 4.2).
 
-use super::{Code, kind, number};
+use super::{Code, kind, read_varint};
 
 /// The size limit of a control frame. Real clients' settings are far shorter.
-const MOST: u64 = 4096;
+const MAX_CONTROL_FRAME: u64 = 4096;
 
 /// The state that a client's unidirectional streams share. The client may open each type once.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub struct Seen {
 
 /// The type of a unidirectional stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Use {
+enum StreamType {
     /// Carries `SETTINGS` and `GOAWAY`.
     Control,
     /// Would fill our dynamic table, which has size 0.
@@ -32,61 +32,61 @@ enum Use {
 /// The parser of one unidirectional stream.
 #[derive(Debug, Default)]
 pub struct Peer {
-    what: Option<Use>,
-    part: Vec<u8>,
+    stream_type: Option<StreamType>,
+    partial: Vec<u8>,
     /// The remaining bytes of an ignored frame.
     skipped: u64,
-    greeted: bool,
+    has_settings: bool,
     /// The parser is inside a multi-byte integer.
-    inside: bool,
+    in_integer: bool,
     /// The last `MAX_PUSH_ID`.
-    pushes: u64,
+    max_push_id: u64,
 }
 
 impl Peer {
     /// Processes received bytes. An error ends the connection.
-    pub fn receive(&mut self, mut input: &[u8], seen: &mut Seen) -> Result<(), Code> {
-        if self.what.is_none() {
-            let whole = [&self.part[..], input].concat();
+    pub fn receive(&mut self, mut input: &[u8], state: &mut Seen) -> Result<(), Code> {
+        if self.stream_type.is_none() {
+            let whole = [&self.partial[..], input].concat();
             let mut rest = &whole[..];
-            let Some(what) = number(&mut rest) else {
-                self.part = whole;
+            let Some(stream_type) = read_varint(&mut rest) else {
+                self.partial = whole;
                 return Ok(());
             };
-            let known = match what {
-                0 => Some((Use::Control, &mut seen.control)),
-                2 => Some((Use::Encoder, &mut seen.encoder)),
-                3 => Some((Use::Decoder, &mut seen.decoder)),
+            let known = match stream_type {
+                0 => Some((StreamType::Control, &mut state.control)),
+                2 => Some((StreamType::Encoder, &mut state.encoder)),
+                3 => Some((StreamType::Decoder, &mut state.decoder)),
                 // Only servers push.
                 1 => return Err(Code::StreamCreation),
                 _ => None,
             };
-            self.what = Some(match known {
-                Some((what, before)) => {
+            self.stream_type = Some(match known {
+                Some((stream_type, before)) => {
                     if std::mem::replace(before, true) {
                         return Err(Code::StreamCreation);
                     }
-                    what
+                    stream_type
                 }
-                None => Use::Unknown,
+                None => StreamType::Unknown,
             });
-            self.part.clear();
+            self.partial.clear();
             input = &input[input.len() - rest.len()..];
         }
-        match self.what {
-            Some(Use::Control) => self.control(input, seen),
+        match self.stream_type {
+            Some(StreamType::Control) => self.control(input, state),
             // The only valid instruction sets the table capacity to 0.
-            Some(Use::Encoder) if input.iter().any(|byte| *byte != 0x20) => {
+            Some(StreamType::Encoder) if input.iter().any(|byte| *byte != 0x20) => {
                 Err(Code::EncoderStream)
             }
-            Some(Use::Decoder) => self.decoder(input),
+            Some(StreamType::Decoder) => self.decoder(input),
             _ => Ok(()),
         }
     }
 
     /// Whether the stream has an unknown type, and is ignored.
     pub fn is_unknown(&self) -> bool {
-        self.what == Some(Use::Unknown)
+        self.stream_type == Some(StreamType::Unknown)
     }
 
     /// Handles the end of the stream.
@@ -94,8 +94,8 @@ impl Peer {
     /// # Errors
     /// Control and QPACK streams must stay open.
     pub fn end(&self) -> Result<(), Code> {
-        match self.what {
-            Some(Use::Unknown) | None => Ok(()),
+        match self.stream_type {
+            Some(StreamType::Unknown) | None => Ok(()),
             _ => Err(Code::ClosedCriticalStream),
         }
     }
@@ -103,7 +103,7 @@ impl Peer {
     /// Only stream cancellations are valid, because our field sections use no dynamic table.
     fn decoder(&mut self, input: &[u8]) -> Result<(), Code> {
         for &byte in input {
-            self.inside = match (self.inside, byte) {
+            self.in_integer = match (self.in_integer, byte) {
                 (true, _) => byte >= 0x80,
                 (false, 0x40..0x80) => byte == 0x7f,
                 _ => return Err(Code::DecoderStream),
@@ -112,23 +112,24 @@ impl Peer {
         Ok(())
     }
 
-    fn control(&mut self, input: &[u8], seen: &mut Seen) -> Result<(), Code> {
-        let mut part = std::mem::take(&mut self.part);
-        part.extend_from_slice(input);
-        let mut rest = &part[..];
+    fn control(&mut self, input: &[u8], state: &mut Seen) -> Result<(), Code> {
+        let mut partial = std::mem::take(&mut self.partial);
+        partial.extend_from_slice(input);
+        let mut rest = &partial[..];
         loop {
-            let passed = (rest.len() as u64).min(self.skipped);
-            rest = &rest[passed as usize..];
-            self.skipped -= passed;
+            let skip = (rest.len() as u64).min(self.skipped);
+            rest = &rest[skip as usize..];
+            self.skipped -= skip;
             let mut after = rest;
-            let (Some(kind), Some(length)) = (number(&mut after), number(&mut after)) else {
+            let (Some(kind), Some(length)) = (read_varint(&mut after), read_varint(&mut after))
+            else {
                 break;
             };
-            if !self.greeted && kind != kind::SETTINGS {
+            if !self.has_settings && kind != kind::SETTINGS {
                 return Err(Code::MissingSettings);
             }
             let known = match kind {
-                kind::SETTINGS if self.greeted => return Err(Code::FrameUnexpected),
+                kind::SETTINGS if self.has_settings => return Err(Code::FrameUnexpected),
                 kind::DATA | kind::HEADERS | kind::PUSH_PROMISE => {
                     return Err(Code::FrameUnexpected);
                 }
@@ -137,32 +138,32 @@ impl Peer {
                 _ => false,
             };
             if !known {
-                seen.nuisance += 1;
+                state.nuisance += 1;
                 (rest, self.skipped) = (after, length);
                 continue;
             }
-            if length > MOST {
+            if length > MAX_CONTROL_FRAME {
                 return Err(Code::ExcessiveLoad);
             }
             let Some((payload, next)) = after.split_at_checked(length as usize) else { break };
             rest = next;
             if kind == kind::SETTINGS {
-                self.greeted = true;
+                self.has_settings = true;
                 settings(payload)?;
                 continue;
             }
-            seen.nuisance += 1;
-            let mut number = payload;
-            let value = super::number(&mut number).filter(|_| number.is_empty());
+            state.nuisance += 1;
+            let mut bytes = payload;
+            let value = read_varint(&mut bytes).filter(|_| bytes.is_empty());
             let value = value.ok_or(Code::Frame)?;
             match kind {
-                kind::GOAWAY => seen.leaving = true,
-                kind::MAX_PUSH_ID if value >= self.pushes => self.pushes = value,
+                kind::GOAWAY => state.leaving = true,
+                kind::MAX_PUSH_ID if value >= self.max_push_id => self.max_push_id = value,
                 // We never push, and `MAX_PUSH_ID` must not decrease.
                 _ => return Err(Code::Id),
             }
         }
-        self.part = rest.to_vec();
+        self.partial = rest.to_vec();
         Ok(())
     }
 }
@@ -170,8 +171,8 @@ impl Peer {
 fn settings(mut payload: &[u8]) -> Result<(), Code> {
     let mut names = Vec::new();
     while !payload.is_empty() {
-        let name = number(&mut payload).ok_or(Code::Frame)?;
-        number(&mut payload).ok_or(Code::Frame)?;
+        let name = read_varint(&mut payload).ok_or(Code::Frame)?;
+        read_varint(&mut payload).ok_or(Code::Frame)?;
         // These identifiers are reserved from HTTP/2.
         if matches!(name, 2..=5) || names.contains(&name) {
             return Err(Code::Settings);
@@ -186,26 +187,26 @@ mod tests {
     use super::*;
 
     /// Parses the input at once and byte by byte, and checks that both agree.
-    fn after(input: &[u8]) -> Result<Seen, Code> {
-        let (mut seen, mut peer) = (Seen::default(), Peer::default());
-        let whole = peer.receive(input, &mut seen).map(|()| seen);
-        let (mut seen, mut peer) = (Seen::default(), Peer::default());
-        let apart = input.iter().try_for_each(|byte| peer.receive(&[*byte], &mut seen));
-        assert_eq!(whole.as_ref().err(), apart.as_ref().err(), "{input:x?}");
+    fn parse(input: &[u8]) -> Result<Seen, Code> {
+        let (mut state, mut peer) = (Seen::default(), Peer::default());
+        let whole = peer.receive(input, &mut state).map(|()| state);
+        let (mut state, mut peer) = (Seen::default(), Peer::default());
+        let bytewise = input.iter().try_for_each(|byte| peer.receive(&[*byte], &mut state));
+        assert_eq!(whole.as_ref().err(), bytewise.as_ref().err(), "{input:x?}");
         whole
     }
 
     #[test]
-    fn a_client_speaks_of_its_connection() {
-        assert!(!after(&[0, 4, 2, 6, 37]).unwrap().leaving);
-        assert!(after(&[0, 4, 0, 0x40, 0x21, 3, 1, 2, 3, 13, 1, 5, 7, 1, 0]).unwrap().leaving);
-        assert!(after(&[2, 0x20]).is_ok());
-        assert!(after(&[3, 0x44, 0x7f, 0x80, 1, 0x41]).is_ok());
-        assert!(after(&[0x21, 1, 2, 3]).is_ok(), "a stream that nobody knows");
+    fn valid_streams_are_accepted() {
+        assert!(!parse(&[0, 4, 2, 6, 37]).unwrap().leaving);
+        assert!(parse(&[0, 4, 0, 0x40, 0x21, 3, 1, 2, 3, 13, 1, 5, 7, 1, 0]).unwrap().leaving);
+        assert!(parse(&[2, 0x20]).is_ok());
+        assert!(parse(&[3, 0x44, 0x7f, 0x80, 1, 0x41]).is_ok());
+        assert!(parse(&[0x21, 1, 2, 3]).is_ok(), "an unknown stream type");
     }
 
     #[test]
-    fn rules_are_kept() {
+    fn violations_get_their_error_codes() {
         for (input, code) in [
             (&[1, 0][..], Code::StreamCreation),
             (&[0, 7, 1, 0], Code::MissingSettings),
@@ -223,15 +224,15 @@ mod tests {
             (&[3, 0x80], Code::DecoderStream),
             (&[3, 1], Code::DecoderStream),
         ] {
-            assert_eq!(after(input).unwrap_err(), code, "{input:x?}");
+            assert_eq!(parse(input).unwrap_err(), code, "{input:x?}");
         }
     }
 
     #[test]
-    fn streams_come_once_and_stay() {
-        let (mut seen, mut first) = (Seen::default(), Peer::default());
-        first.receive(&[0, 4, 0], &mut seen).unwrap();
+    fn critical_streams_cannot_be_closed_or_repeated() {
+        let (mut state, mut first) = (Seen::default(), Peer::default());
+        first.receive(&[0, 4, 0], &mut state).unwrap();
         assert_eq!(first.end(), Err(Code::ClosedCriticalStream));
-        assert_eq!(Peer::default().receive(&[0], &mut seen), Err(Code::StreamCreation));
+        assert_eq!(Peer::default().receive(&[0], &mut state), Err(Code::StreamCreation));
     }
 }

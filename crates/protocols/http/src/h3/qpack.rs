@@ -1,10 +1,10 @@
 //! QPACK (RFC 9204) without a dynamic table: known names are static table indexes, and everything else is a
 //! literal. No head ever waits for another.
 
-use crate::h2::hpack::{Broken, Fields, end_name, integer, string, write_integer};
+use crate::h2::hpack::{DecodeError, HeaderList, end_name, integer, string, write_integer};
 
 /// The static table (appendix A).
-const KNOWN: [(&str, &str); 99] = [
+const STATIC_TABLE: [(&str, &str); 99] = [
     (":authority", ""),
     (":path", "/"),
     ("age", "0"),
@@ -109,36 +109,36 @@ const KNOWN: [(&str, &str); 99] = [
 /// For each length of a name, the indexes into [`STATIC_TABLE`] as a bit set.
 const BY_LENGTH: [u128; 33] = {
     let (mut sets, mut index) = ([0; 33], 0);
-    while index < KNOWN.len() {
-        sets[KNOWN[index].0.len()] |= 1 << index;
+    while index < STATIC_TABLE.len() {
+        sets[STATIC_TABLE[index].0.len()] |= 1 << index;
         index += 1;
     }
     sets
 };
 
-/// The entries of [`KNOWN`] with this name, and their indexes.
+/// The entries of [`STATIC_TABLE`] with this name, and their indexes.
 fn entries(name: &[u8]) -> impl Iterator<Item = (usize, (&'static str, &'static str))> {
     let mut set = BY_LENGTH.get(name.len()).copied().unwrap_or(0);
     let candidates = std::iter::from_fn(move || {
         let index = set.trailing_zeros() as usize;
         set &= set.wrapping_sub(1);
-        Some((index, *KNOWN.get(index)?))
+        Some((index, *STATIC_TABLE.get(index)?))
     });
-    candidates.filter(move |(_, known)| known.0.as_bytes() == name)
+    candidates.filter(move |(_, entry)| entry.0.as_bytes() == name)
 }
 
 /// Writes the prefix of a field section that uses no dynamic table.
-pub(super) fn begin(out: &mut Vec<u8>) {
+pub(super) fn write_prefix(out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, 0]);
 }
 
 /// Writes one header.
 pub(super) fn write(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     let mut same = entries(name).peekable();
-    match same.peek().map(|(number, _)| *number) {
+    match same.peek().map(|(index, _)| *index) {
         Some(first) => {
-            if let Some((number, _)) = same.find(|(_, known)| known.1.as_bytes() == value) {
-                return write_integer(0xc0, 6, number, out);
+            if let Some((index, _)) = same.find(|(_, entry)| entry.1.as_bytes() == value) {
+                return write_integer(0xc0, 6, index, out);
             }
             write_integer(0x50, 4, first, out);
         }
@@ -152,29 +152,30 @@ pub(super) fn write(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Decodes a field section. Fails if it is invalid or refers to the dynamic table.
-pub(super) fn read(block: &[u8], out: &mut Fields) -> Result<(), Broken> {
+pub(super) fn read(block: &[u8], out: &mut HeaderList) -> Result<(), DecodeError> {
     let mut input = block;
     // Without dynamic table references, the base may be any non-negative value (4.5.1.2).
     if integer(&mut input, 8)? != 0 || matches!(input.first(), Some(0x80..)) {
-        return Err(Broken);
+        return Err(DecodeError);
     }
     integer(&mut input, 7)?;
     while let Some(&first) = input.first() {
         out.add(|text| {
             match first {
                 0xc0.. => {
-                    let (name, value) = KNOWN.get(integer(&mut input, 6)?).ok_or(Broken)?;
+                    let (name, value) =
+                        STATIC_TABLE.get(integer(&mut input, 6)?).ok_or(DecodeError)?;
                     text.extend_from_slice(name.as_bytes());
                     let middle = end_name(text);
                     text.extend_from_slice(value.as_bytes());
                     return Ok(middle);
                 }
                 0x50..0x60 | 0x70..0x80 => {
-                    let (name, _) = KNOWN.get(integer(&mut input, 4)?).ok_or(Broken)?;
+                    let (name, _) = STATIC_TABLE.get(integer(&mut input, 4)?).ok_or(DecodeError)?;
                     text.extend_from_slice(name.as_bytes());
                 }
                 0x20..0x40 => string(&mut input, 3, text)?,
-                _ => return Err(Broken),
+                _ => return Err(DecodeError),
             }
             let middle = end_name(text);
             string(&mut input, 7, text)?;
@@ -188,17 +189,17 @@ pub(super) fn read(block: &[u8], out: &mut Fields) -> Result<(), Broken> {
 mod tests {
     use super::*;
 
-    fn lines(block: &[u8]) -> Result<String, Broken> {
-        let mut fields = Fields::default();
-        fields.restart(65536, 100);
-        read(block, &mut fields)?;
+    fn lines(block: &[u8]) -> Result<String, DecodeError> {
+        let mut headers = HeaderList::default();
+        headers.restart(65536, 100);
+        read(block, &mut headers)?;
         let lines: Vec<_> =
-            fields.iter().map(|(name, value)| [name, b"=", value].concat()).collect();
+            headers.iter().map(|(name, value)| [name, b"=", value].concat()).collect();
         Ok(String::from_utf8(lines.join(&b'|')).unwrap())
     }
 
     #[test]
-    fn fields_come_back() {
+    fn headers_round_trip() {
         let all = [
             (":status", "200"),
             (":status", "418"),
@@ -207,24 +208,25 @@ mod tests {
             ("etag", ""),
         ];
         let mut out = Vec::new();
-        begin(&mut out);
+        write_prefix(&mut out);
         for (name, value) in all {
             write(name.as_bytes(), value.as_bytes(), &mut out);
         }
         assert_eq!(lines(&out).unwrap(), ":status=200|:status=418|vary=origin|x-own=a b|etag=");
-        assert_eq!(out[2], 0xc0 | 25, "a known value is a number");
+        assert_eq!(out[2], 0xc0 | 25, "a static table entry is encoded as its index");
     }
 
     #[test]
-    fn the_index_finds_what_a_linear_search_finds() {
-        for name in KNOWN.iter().map(|known| known.0).chain(["", "x-own", &"x".repeat(33)]) {
-            let expected = KNOWN.into_iter().enumerate().filter(|(_, known)| known.0 == name);
+    fn index_lookup_agrees_with_a_linear_search() {
+        for name in STATIC_TABLE.iter().map(|entry| entry.0).chain(["", "x-own", &"x".repeat(33)]) {
+            let expected =
+                STATIC_TABLE.into_iter().enumerate().filter(|(_, entry)| entry.0 == name);
             assert!(entries(name.as_bytes()).eq(expected), "{name}");
         }
     }
 
     #[test]
-    fn fields_are_those_of_the_rfc() {
+    fn decoding_matches_the_rfc_example() {
         // B.1
         let path = [&[0, 0, 0x51, 0x0b][..], b"/index.html"].concat();
         assert_eq!(lines(&path).unwrap(), ":path=/index.html");
@@ -233,14 +235,14 @@ mod tests {
     }
 
     #[test]
-    fn the_base_is_anything_but_negative() {
+    fn negative_base_is_rejected() {
         assert_eq!(lines(&[0, 5, 0xc1]).unwrap(), ":path=/");
         assert_eq!(lines(&[0, 0x7f, 1, 0xc1]).unwrap(), ":path=/");
-        assert_eq!(lines(&[0, 0x80, 0xc1]), Err(Broken));
+        assert_eq!(lines(&[0, 0x80, 0xc1]), Err(DecodeError));
     }
 
     #[test]
-    fn a_table_is_refused() {
+    fn dynamic_table_references_are_rejected() {
         for block in [
             &[2, 0, 0x80][..], // a dynamic table entry
             &[0, 0, 0x80],
@@ -250,7 +252,7 @@ mod tests {
             &[0, 0, 0x51, 5, b'/'],
             &[0],
         ] {
-            assert_eq!(lines(block), Err(Broken), "{block:x?}");
+            assert_eq!(lines(block), Err(DecodeError), "{block:x?}");
         }
     }
 }

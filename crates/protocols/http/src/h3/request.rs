@@ -1,9 +1,9 @@
 //! Parses a request stream (RFC 9114, section 4.1): a head, data and trailers.
 
-use super::{Code, Failure, kind, number, qpack};
+use super::{Code, Failure, kind, qpack, read_varint};
 use crate::h1::{Framing, Limits, Parsed};
-use crate::h2::hpack::Fields;
-use crate::h2::message::{self, Flaw};
+use crate::h2::hpack::HeaderList;
+use crate::h2::message::{self, MessageError};
 use crate::{Head, Version};
 
 /// The decoding state that the requests of a connection share.
@@ -12,7 +12,7 @@ pub struct Reader {
     limits: Limits,
     /// The number of frames that made no progress.
     pub nuisance: u32,
-    fields: Fields,
+    headers: HeaderList,
 }
 
 /// The frame that is being received.
@@ -26,7 +26,7 @@ enum Frame {
     /// An ignored frame, with this many bytes remaining.
     Skipped(u64),
     /// `HEADERS` of this length.
-    Fields(usize),
+    Headers(usize),
 }
 
 /// The part of the request that is being received.
@@ -42,14 +42,14 @@ enum Phase {
 #[derive(Debug, Default)]
 pub struct Request {
     /// The start of an incomplete frame.
-    part: Vec<u8>,
+    partial: Vec<u8>,
     frame: Frame,
     phase: Phase,
     /// The encoded head, until it is known whether a body follows. `Some(None)`: it is too large.
     block: Option<Option<Vec<u8>>>,
     head: Option<(Head, Parsed)>,
     data: Vec<u8>,
-    taken: usize,
+    consumed: usize,
     /// The remaining data bytes according to `Content-Length`.
     expected: Option<u64>,
     trailers: Vec<u8>,
@@ -61,26 +61,26 @@ impl Request {
     pub fn receive(&mut self, mut input: &[u8], reader: &mut Reader) -> Result<(), Failure> {
         while !input.is_empty() {
             match self.frame {
-                Frame::Next => input = self.next(input, reader)?,
+                Frame::Next => input = self.frame_header(input, reader)?,
                 Frame::Skipped(left) => {
                     let (_, rest) = split(input, left);
-                    self.go_on(Frame::Skipped(left - (input.len() - rest.len()) as u64));
+                    self.set_frame(Frame::Skipped(left - (input.len() - rest.len()) as u64));
                     input = rest;
                 }
                 Frame::Data(left) => {
                     let (data, rest) = split(input, left);
                     self.data.extend_from_slice(data);
-                    self.go_on(Frame::Data(left - data.len() as u64));
+                    self.set_frame(Frame::Data(left - data.len() as u64));
                     input = rest;
                 }
-                Frame::Fields(length) => {
-                    let (text, rest) = split(input, (length - self.part.len()) as u64);
-                    self.part.extend_from_slice(text);
+                Frame::Headers(length) => {
+                    let (text, rest) = split(input, (length - self.partial.len()) as u64);
+                    self.partial.extend_from_slice(text);
                     input = rest;
-                    if self.part.len() == length {
+                    if self.partial.len() == length {
                         self.frame = Frame::Next;
-                        let block = std::mem::take(&mut self.part);
-                        self.fields(block, reader)?;
+                        let block = std::mem::take(&mut self.partial);
+                        self.handle_headers(block, reader)?;
                     }
                 }
             }
@@ -89,22 +89,26 @@ impl Request {
     }
 
     /// Sets the current frame, or moves on to the next if nothing of it remains.
-    fn go_on(&mut self, frame: Frame) {
-        let over = matches!(frame, Frame::Data(0) | Frame::Skipped(0) | Frame::Fields(0));
-        self.frame = if over { Frame::Next } else { frame };
+    fn set_frame(&mut self, frame: Frame) {
+        let is_done = matches!(frame, Frame::Data(0) | Frame::Skipped(0) | Frame::Headers(0));
+        self.frame = if is_done { Frame::Next } else { frame };
     }
 
     /// Parses a frame header, and returns the rest of the input.
-    fn next<'a>(&mut self, input: &'a [u8], reader: &mut Reader) -> Result<&'a [u8], Failure> {
-        let before = self.part.len();
+    fn frame_header<'a>(
+        &mut self,
+        input: &'a [u8],
+        reader: &mut Reader,
+    ) -> Result<&'a [u8], Failure> {
+        let before = self.partial.len();
         // Type and length have 16 bytes at most.
-        self.part.extend_from_slice(&input[..input.len().min(16)]);
-        let mut rest = &self.part[..];
-        let (Some(kind), Some(length)) = (number(&mut rest), number(&mut rest)) else {
+        self.partial.extend_from_slice(&input[..input.len().min(16)]);
+        let mut rest = &self.partial[..];
+        let (Some(kind), Some(length)) = (read_varint(&mut rest), read_varint(&mut rest)) else {
             return Ok(&input[input.len().min(16)..]);
         };
-        let input = &input[self.part.len() - rest.len() - before..];
-        self.part.clear();
+        let input = &input[self.partial.len() - rest.len() - before..];
+        self.partial.clear();
         let unexpected = Err(Failure::Connection(Code::FrameUnexpected));
         let frame = match (kind, self.phase) {
             (kind::DATA, Phase::Data) => {
@@ -129,7 +133,7 @@ impl Request {
                 } else if length == 0 {
                     return Err(Failure::Connection(Code::Decompression));
                 } else {
-                    Frame::Fields(length as usize)
+                    Frame::Headers(length as usize)
                 }
             }
             (kind::DATA | kind::HEADERS, _) => return unexpected,
@@ -148,20 +152,20 @@ impl Request {
                 Frame::Skipped(length)
             }
         };
-        self.go_on(frame);
+        self.set_frame(frame);
         Ok(input)
     }
 
-    fn fields(&mut self, block: Vec<u8>, reader: &mut Reader) -> Result<(), Failure> {
+    fn handle_headers(&mut self, block: Vec<u8>, reader: &mut Reader) -> Result<(), Failure> {
         if self.phase == Phase::Head {
             (self.phase, self.block) = (Phase::Data, Some(Some(block)));
             return Ok(());
         }
         self.phase = Phase::Trailers;
         reader.read(&block)?;
-        let read = message::trailers(&reader.fields, &mut self.trailers);
+        let read = message::trailers(&reader.headers, &mut self.trailers);
         match read {
-            Ok(()) if reader.fields.overflow => Err(Failure::Stream(Code::ExcessiveLoad)),
+            Ok(()) if reader.headers.overflow => Err(Failure::Stream(Code::ExcessiveLoad)),
             Ok(()) => Ok(()),
             Err(_) => Err(Failure::Stream(Code::Message)),
         }
@@ -174,14 +178,16 @@ impl Request {
         let read = match &block {
             Some(block) => {
                 reader.read(block)?;
-                message::request(&reader.fields, self.ended, Version::Http3, &mut head)
+                message::request(&reader.headers, self.ended, Version::Http3, &mut head)
             }
-            None => Err(Flaw::Refused),
+            None => Err(MessageError::BadRequest),
         };
-        let overflow = block.is_none() || reader.fields.overflow;
+        let overflow = block.is_none() || reader.headers.overflow;
         let parsed = match read {
             Ok(parsed) if !overflow => parsed,
-            Err(Flaw::Broken) if !overflow => return Err(Failure::Stream(Code::Message)),
+            Err(MessageError::Malformed) if !overflow => {
+                return Err(Failure::Stream(Code::Message));
+            }
             // A head without a method makes the handler reject the request.
             _ => {
                 head.clear();
@@ -198,7 +204,7 @@ impl Request {
     /// Handles the end of the stream. Fails if the request is incomplete.
     pub fn end(&mut self, reader: &mut Reader) -> Result<(), Failure> {
         self.ended = true;
-        if self.frame != Frame::Next || !self.part.is_empty() {
+        if self.frame != Frame::Next || !self.partial.is_empty() {
             return Err(Failure::Connection(Code::Frame));
         }
         if self.phase == Phase::Head {
@@ -223,18 +229,18 @@ impl Request {
 
     /// The number of buffered data bytes.
     pub fn unread(&self) -> usize {
-        self.data.len() - self.taken
+        self.data.len() - self.consumed
     }
 
     /// Reads buffered data, and returns the number of bytes.
-    pub fn read(&mut self, room: &mut [u8]) -> usize {
-        let data = &self.data[self.taken..];
-        let length = data.len().min(room.len());
-        room[..length].copy_from_slice(&data[..length]);
-        self.taken += length;
-        if self.taken == self.data.len() {
+    pub fn read(&mut self, buffer: &mut [u8]) -> usize {
+        let data = &self.data[self.consumed..];
+        let length = data.len().min(buffer.len());
+        buffer[..length].copy_from_slice(&data[..length]);
+        self.consumed += length;
+        if self.consumed == self.data.len() {
             self.data = Vec::new();
-            self.taken = 0;
+            self.consumed = 0;
         }
         length
     }
@@ -256,8 +262,8 @@ impl Reader {
     }
 
     fn read(&mut self, block: &[u8]) -> Result<(), Failure> {
-        self.fields.restart(self.limits.head, self.limits.fields);
-        let read = qpack::read(block, &mut self.fields);
+        self.headers.restart(self.limits.head, self.limits.fields);
+        let read = qpack::read(block, &mut self.headers);
         read.map_err(|_| Failure::Connection(Code::Decompression))
     }
 }
@@ -271,11 +277,11 @@ fn split(input: &[u8], at: u64) -> (&[u8], &[u8]) {
 mod tests {
     use super::*;
 
-    fn fields(fields: &[(&str, &str)]) -> Vec<u8> {
+    fn headers_frame(headers: &[(&str, &str)]) -> Vec<u8> {
         let mut out = Vec::new();
         super::super::frame(kind::HEADERS, &mut out, |out| {
-            qpack::begin(out);
-            for (name, value) in fields {
+            qpack::write_prefix(out);
+            for (name, value) in headers {
                 qpack::write(name.as_bytes(), value.as_bytes(), out);
             }
         });
@@ -286,7 +292,7 @@ mod tests {
         [(":method", "POST"), (":scheme", "https"), (":path", "/a"), (":authority", "a.example")];
 
     /// Parses the input at once and byte by byte, and checks that both agree.
-    fn after(input: &[u8]) -> Result<(Request, Reader), Failure> {
+    fn parse(input: &[u8]) -> Result<(Request, Reader), Failure> {
         let mut results = [input.len(), 1].map(|piece| {
             let (mut request, mut reader) = (Request::default(), Reader::default());
             input.chunks(piece).try_for_each(|piece| request.receive(piece, &mut reader))?;
@@ -298,43 +304,43 @@ mod tests {
     }
 
     #[test]
-    fn head_data_and_trailers() {
+    fn head_data_and_trailers_are_parsed() {
         let input = [
-            fields(&START),
+            headers_frame(&START),
             vec![0, 2, b'a', b'b', 0x21, 1, 9, 0, 1, b'c'],
-            fields(&[("x-sum", "3")]),
+            headers_frame(&[("x-sum", "3")]),
         ];
-        let (mut request, reader) = after(&input.concat()).unwrap();
+        let (mut request, reader) = parse(&input.concat()).unwrap();
         let (head, parsed) = request.take_head().unwrap();
         assert_eq!((head.method(), head.target()), (&b"POST"[..], &b"/a"[..]));
         assert_eq!((head.version(), head.get(b"host")), (Version::Http3, Some(&b"a.example"[..])));
         assert_eq!(parsed.framing, Framing::Chunked);
-        let mut room = [0; 9];
-        assert_eq!((request.read(&mut room), &room[..3]), (3, &b"abc"[..]));
+        let mut buffer = [0; 9];
+        assert_eq!((request.read(&mut buffer), &buffer[..3]), (3, &b"abc"[..]));
         assert_eq!(request.take_trailers(), b"x-sum: 3\r\n");
-        assert_eq!(reader.nuisance, 1, "a frame that nobody knows");
+        assert_eq!(reader.nuisance, 1, "an unknown frame type");
     }
 
     #[test]
     fn a_request_without_data_has_no_body() {
-        let (mut request, _) = after(&fields(&START)).unwrap();
+        let (mut request, _) = parse(&headers_frame(&START)).unwrap();
         assert_eq!(request.take_head().unwrap().1.framing, Framing::None);
     }
 
     #[test]
-    fn too_much_is_refused_and_not_kept() {
+    fn oversized_head_is_rejected() {
         let long = "x".repeat(40_000);
         let head = [&START[..], &[("x-long", &long)]].concat();
-        let (mut request, _) = after(&fields(&head)).unwrap();
+        let (mut request, _) = parse(&headers_frame(&head)).unwrap();
         assert_eq!(request.take_head().unwrap().0.method(), b"");
         let (mut request, _) =
-            after(&fields(&[&START[..], &[("x", &long[..20_000])]].concat())).unwrap();
+            parse(&headers_frame(&[&START[..], &[("x", &long[..20_000])]].concat())).unwrap();
         assert_eq!(request.take_head().unwrap().0.method(), b"");
     }
 
     #[test]
-    fn frames_stand_in_their_order() {
-        let (head, trailers) = (fields(&START), fields(&[("x", "1")]));
+    fn invalid_frame_sequences_are_rejected() {
+        let (head, trailers) = (headers_frame(&START), headers_frame(&[("x", "1")]));
         let connection = Failure::Connection;
         for (input, failure) in [
             (vec![0, 1, b'a'], connection(Code::FrameUnexpected)),
@@ -348,16 +354,16 @@ mod tests {
             (vec![0x21, 0], Failure::Stream(Code::RequestIncomplete)),
             (vec![1, 3, 0, 0, 0x80], connection(Code::Decompression)),
         ] {
-            assert_eq!(after(&input).unwrap_err(), failure, "{input:x?}");
+            assert_eq!(parse(&input).unwrap_err(), failure, "{input:x?}");
         }
-        let length = fields(&[&START[..], &[("content-length", "2")]].concat());
+        let length = headers_frame(&[&START[..], &[("content-length", "2")]].concat());
         for (data, good) in [
             (&[0, 2, 1, 1][..], true),
             (&[0, 1, 1], false),
             (&[0, 3, 1, 1, 1], false),
             (&[], false),
         ] {
-            let read = after(&[&length[..], data].concat());
+            let read = parse(&[&length[..], data].concat());
             assert_eq!(
                 read.map(drop),
                 if good { Ok(()) } else { Err(Failure::Stream(Code::Message)) }

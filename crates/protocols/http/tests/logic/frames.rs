@@ -31,7 +31,7 @@ fn seeds(target: &str) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn all_seeds_in_all_portions() {
+fn seeds_pass_with_every_split() {
     for (target, run) in TARGETS {
         let seeds = seeds(target);
         assert!(seeds.len() >= 5);
@@ -49,7 +49,7 @@ proptest! {
 
     /// Concatenates seeds on one connection or stream, and mutates some bytes.
     #[test]
-    fn seeds_that_were_changed(
+    fn mutated_seeds_pass(
         which in prop::collection::vec(0..1000_usize, 1..4),
         changes in prop::collection::vec((any::<Index>(), any::<u8>()), 0..5),
         portions: [u8; 2],

@@ -7,7 +7,7 @@ extern crate standfast_http as http;
 #[path = "../../../../../fuzz/src/portions.rs"]
 mod portions;
 
-mod applications;
+mod fastcgi;
 mod frames;
 mod http2;
 mod requests;

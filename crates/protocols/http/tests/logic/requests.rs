@@ -75,8 +75,8 @@ fn a_fragment_is_refused() {
 
 /// CVE-2023-25725: an empty name ended the header list, and later headers were lost.
 #[test]
-fn names_of_fields() {
-    for field in [
+fn header_names() {
+    for header in [
         ": x",
         "X : a",
         " X: a",
@@ -88,18 +88,18 @@ fn names_of_fields() {
         "X a: b",
         "Transfer-Encoding : chunked",
     ] {
-        refused(&format!("POST / HTTP/1.1\r\n{field}\r\nContent-Length: 3\r\n\r\nabc"));
+        refused(&format!("POST / HTTP/1.1\r\n{header}\r\nContent-Length: 3\r\n\r\nabc"));
     }
     assert!(parse("GET / HTTP/1.1\r\nX-Old : 1\r\n\r\n", true).unwrap().1.contains("x-old: 1\r\n"));
     // In lenient mode HAProxy forwards a name with a trailing space, and servers then expect chunks.
-    for field in [": x", "Transfer-Encoding : chunked", "Transfer-Encoding\t: chunked"] {
-        assert!(parse(&format!("POST / HTTP/1.1\r\n{field}\r\n\r\n"), true).is_err());
+    for header in [": x", "Transfer-Encoding : chunked", "Transfer-Encoding\t: chunked"] {
+        assert!(parse(&format!("POST / HTTP/1.1\r\n{header}\r\n\r\n"), true).is_err());
     }
-    for field in ["Transfer-Encoding x: chunked", "Content-Length x: 1", "Content-Length : 1"] {
-        assert!(parse(&format!("POST / HTTP/1.1\r\n{field}\r\n\r\n"), true).is_err());
+    for header in ["Transfer-Encoding x: chunked", "Content-Length x: 1", "Content-Length : 1"] {
+        assert!(parse(&format!("POST / HTTP/1.1\r\n{header}\r\n\r\n"), true).is_err());
     }
-    for field in ["Device Id: 1", "X Transfer-Encoding: chunked"] {
-        let (parsed, out) = parse(&format!("POST / HTTP/1.1\r\n{field}\r\n\r\n"), true).unwrap();
+    for header in ["Device Id: 1", "X Transfer-Encoding: chunked"] {
+        let (parsed, out) = parse(&format!("POST / HTTP/1.1\r\n{header}\r\n\r\n"), true).unwrap();
         assert_eq!((parsed.framing, &*out), (Framing::None, "POST / HTTP/1.1\r\n\r\n"));
     }
     assert!(parse("POST / HTTP/1.1\r\nX@: a\r\n\r\n", true).is_ok());
@@ -110,8 +110,8 @@ fn names_of_fields() {
 }
 
 #[test]
-fn values_of_fields() {
-    for (field, becomes) in [
+fn header_values() {
+    for (header, expected) in [
         ("X:  a \t ", "x: a"),
         ("X:", "x: "),
         ("X: a\r\n b", "x: a   b"),
@@ -122,19 +122,19 @@ fn values_of_fields() {
         ("X: a\nY: b", "x: a\r\ny: b"),
     ] {
         passes(
-            &format!("GET / HTTP/1.1\r\n{field}\r\n\r\n"),
-            &format!("GET / HTTP/1.1\r\n{becomes}\r\n\r\n"),
+            &format!("GET / HTTP/1.1\r\n{header}\r\n\r\n"),
+            &format!("GET / HTTP/1.1\r\n{expected}\r\n\r\n"),
         );
     }
     // HAProxy accepts a NUL.
-    for field in ["X: a\rb", "X: a\r", "X: a long value with\0 in it"] {
-        refused(&format!("GET / HTTP/1.1\r\n{field}\r\n\r\n"));
+    for header in ["X: a\rb", "X: a\r", "X: a long value with\0 in it"] {
+        refused(&format!("GET / HTTP/1.1\r\n{header}\r\n\r\n"));
     }
 }
 
 #[test]
 fn content_length() {
-    for (fields, becomes, length) in [
+    for (headers, expected, length) in [
         ("Content-Length: 3", "content-length: 3", 3),
         ("Content-Length: 003", "content-length: 3", 3),
         ("Content-Length: 03\r\nContent-Length: 3", "content-length: 3", 3),
@@ -152,8 +152,8 @@ fn content_length() {
             i64::MAX as u64,
         ),
     ] {
-        let input = format!("POST / HTTP/1.1\r\n{fields}\r\n\r\n");
-        let parsed = passes(&input, &format!("POST / HTTP/1.1\r\n{becomes}\r\n\r\n"));
+        let input = format!("POST / HTTP/1.1\r\n{headers}\r\n\r\n");
+        let parsed = passes(&input, &format!("POST / HTTP/1.1\r\n{expected}\r\n\r\n"));
         assert_eq!((parsed.framing, parsed.keep_alive), (Framing::Length(length), true));
     }
     // CVE-2023-40225: an empty value was forwarded unchanged.
@@ -185,7 +185,7 @@ fn content_length() {
 #[test]
 fn transfer_encoding() {
     let chunked = "POST / HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n";
-    for (fields, keep_alive) in [
+    for (headers, keep_alive) in [
         ("Transfer-Encoding: chunked", true),
         ("Transfer-Encoding: Chunked", true),
         ("Transfer-Encoding:\r\n chunked", true),
@@ -193,8 +193,12 @@ fn transfer_encoding() {
         ("Content-Length: 3\r\nTransfer-Encoding: chunked", false),
         ("Transfer-Encoding: chunked\r\nContent-Length: 3", false),
     ] {
-        let parsed = passes(&format!("POST / HTTP/1.1\r\n{fields}\r\n\r\n"), chunked);
-        assert_eq!((parsed.framing, parsed.keep_alive), (Framing::Chunked, keep_alive), "{fields}");
+        let parsed = passes(&format!("POST / HTTP/1.1\r\n{headers}\r\n\r\n"), chunked);
+        assert_eq!(
+            (parsed.framing, parsed.keep_alive),
+            (Framing::Chunked, keep_alive),
+            "{headers}"
+        );
     }
     let old = passes(&chunked.replace("1.1", "1.0"), &chunked.replace("1.1", "1.0"));
     assert!(!old.keep_alive);
@@ -225,7 +229,7 @@ fn transfer_encoding() {
 /// The class of CVE-2021-39241 and 39242: target and `Host` name different hosts.
 #[test]
 fn hosts() {
-    for (line, host, becomes, host_becomes) in [
+    for (line, host, expected, expected_host) in [
         ("GET http://a/x", "a", "GET http://a/x", "a"),
         ("GET http://A/x", "a", "GET http://A/x", "a"),
         ("GET http://a:80/x", "a", "GET http://a/x", "a"),
@@ -246,7 +250,7 @@ fn hosts() {
     ] {
         passes(
             &format!("{line} HTTP/1.1\r\nHost: {host}\r\n\r\n"),
-            &format!("{becomes} HTTP/1.1\r\nhost: {host_becomes}\r\n\r\n"),
+            &format!("{expected} HTTP/1.1\r\nhost: {expected_host}\r\n\r\n"),
         );
     }
     for (line, host) in [
@@ -284,7 +288,7 @@ fn hosts() {
 
 #[test]
 fn connections() {
-    for (version, field, becomes, keep_alive) in [
+    for (version, header, expected, keep_alive) in [
         ("1.1", "", "", true),
         ("1.1", "Connection: close\r\n", "", false),
         ("1.1", "Connection: close, keep-alive\r\n", "", false),
@@ -294,27 +298,27 @@ fn connections() {
         ("1.0", "Connection: Keep-Alive\r\n", "", true),
     ] {
         let parsed = passes(
-            &format!("GET / HTTP/{version}\r\n{field}\r\n"),
-            &format!("GET / HTTP/{version}\r\n{becomes}\r\n"),
+            &format!("GET / HTTP/{version}\r\n{header}\r\n"),
+            &format!("GET / HTTP/{version}\r\n{expected}\r\n"),
         );
-        assert_eq!((parsed.keep_alive, parsed.framing), (keep_alive, Framing::None), "{field}");
+        assert_eq!((parsed.keep_alive, parsed.framing), (keep_alive, Framing::None), "{header}");
     }
-    let (parsed, _) =
-        parse("GET / HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: x\r\n\r\n", false).expect("fine");
+    let (parsed, _) = parse("GET / HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: x\r\n\r\n", false)
+        .expect("a valid head");
     assert!(parsed.upgrade);
-    let (parsed, _) = parse("GET / HTTP/1.1\r\nUpgrade: x\r\n\r\n", false).expect("fine");
+    let (parsed, _) = parse("GET / HTTP/1.1\r\nUpgrade: x\r\n\r\n", false).expect("a valid head");
     assert!(!parsed.upgrade);
     refused("GET / HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n");
     let (parsed, _) =
         parse("POST / HTTP/1.1\r\nExpect: 100-Continue\r\nContent-Length: 3\r\n\r\n", false)
-            .expect("fine");
+            .expect("a valid head");
     assert!(parsed.expects_continue);
     let connect = "CONNECT a:1 HTTP/1.1\r\nContent-Length: 3\r\n\r\n";
     let parsed = passes(connect, "CONNECT a:1 HTTP/1.1\r\n\r\n");
     assert_eq!(
         (parsed.framing, parsed.upgrade, parsed.keep_alive),
         (Framing::None, true, true),
-        "what follows waits for the answer"
+        "the following bytes wait for the response"
     );
     refused(
         "GET / HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Key: x\r\n\r\n",
@@ -328,13 +332,13 @@ fn connections() {
 
 /// HAProxy 2.6.12 removes `Upgrade` from all of these, and 3.2 from none.
 #[test]
-fn only_a_body_that_holds_no_request_keeps_its_upgrade() {
-    let request = |fields: &str, body: &str| {
+fn upgrade_is_kept_only_if_the_body_cannot_hold_a_request() {
+    let request = |headers: &str, body: &str| {
         let start = "POST / HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n";
-        format!("{start}Content-Length: {}\r\n{fields}\r\n{body}", body.len())
+        format!("{start}Content-Length: {}\r\n{headers}\r\n{body}", body.len())
     };
     let long = format!("{{{}}}", " ".repeat(511));
-    for (fields, body, keeps) in [
+    for (headers, body, keeps) in [
         ("", "{\"Detach\":false,\"Tty\":false}\n", true),
         ("", "{\"Tty\": false}", true),
         ("", "{GET /a?}\n", false),
@@ -346,8 +350,8 @@ fn only_a_body_that_holds_no_request_keeps_its_upgrade() {
         ("Transfer-Encoding: chunked\r\n", "{}", false),
         ("Expect: 100-continue\r\n", "{}", false),
     ] {
-        let (parsed, out) = parse(&request(fields, body), false).expect("a request");
-        assert_eq!((parsed.upgrade, out.contains("upgrade: ")), (keeps, keeps), "{fields}{body}");
+        let (parsed, out) = parse(&request(headers, body), false).expect("a request");
+        assert_eq!((parsed.upgrade, out.contains("upgrade: ")), (keeps, keeps), "{headers}{body}");
     }
     refused(&request("Content-Length: 40\r\n", "{}"));
     let whole = request("", "{}\n").into_bytes();
@@ -359,13 +363,14 @@ fn only_a_body_that_holds_no_request_keeps_its_upgrade() {
 
 /// Removing earlier headers must not make the check use a stale index for `Host`.
 #[test]
-fn host_is_found_after_fields_have_gone() {
+fn host_is_found_after_headers_are_removed() {
     let both = "Content-Length: 3\r\nTransfer-Encoding: chunked\r\n";
     let upgrade = "Connection: upgrade\r\nUpgrade: x\r\nContent-Length: 3\r\n";
-    for gone in [both, upgrade] {
+    for removed in [both, upgrade] {
         for after in ["", "X: b\r\n"] {
-            let request =
-                |host| format!("POST http://a:80/ HTTP/1.1\r\n{gone}Host: {host}\r\n{after}\r\n");
+            let request = |host| {
+                format!("POST http://a:80/ HTTP/1.1\r\n{removed}Host: {host}\r\n{after}\r\n")
+            };
             let (_, out) = parse(&request("a:80"), false).expect("the same host");
             assert!(out.contains("\r\nhost: a\r\n"), "{out}");
             refused(&request("b"));
@@ -375,17 +380,17 @@ fn host_is_found_after_fields_have_gone() {
 
 /// Only spaces and tabs may surround a value. Trimming more would give a different number than the next parser sees.
 #[test]
-fn a_form_feed_is_no_space() {
-    for field in [
+fn form_feed_is_not_trimmed() {
+    for header in [
         "Content-Length: 3\x0c",
         "Content-Length: 3,\x0c3",
         "Transfer-Encoding: chunked\x0c",
         "Transfer-Encoding: \x0cchunked",
     ] {
-        refused(&format!("POST / HTTP/1.1\r\n{field}\r\n\r\n"));
+        refused(&format!("POST / HTTP/1.1\r\n{header}\r\n\r\n"));
     }
     let close = "GET / HTTP/1.1\r\nConnection: close\x0c\r\n\r\n";
-    assert!(parse(close, false).expect("fine").0.keep_alive);
+    assert!(parse(close, false).expect("a valid head").0.keep_alive);
 }
 
 #[test]
@@ -407,8 +412,8 @@ fn limits() {
     assert!(parse(&"\r\n".repeat(40)).is_err());
 }
 
-/// Runs the fuzz target `fields` over its seeds.
+/// Runs the fuzz target `headers` over its seeds.
 #[test]
-fn rules_may_change_any_field() {
+fn header_edits_pass_the_fuzz_seeds() {
     over_seeds::over_seeds("fields", 300, fields::run);
 }

@@ -15,11 +15,11 @@ fn parse(input: &str, method: &str) -> Result<(Parsed, String), Malformed> {
 }
 
 #[test]
-fn where_bodies_end() {
+fn framing_follows_method_status_and_headers() {
     use Framing::{Chunked, Length, None, UntilClose};
     let length = "Content-Length: 3\r\n";
     let chunked = "Transfer-Encoding: chunked\r\n";
-    for (method, status, fields, becomes, framing, keep_alive) in [
+    for (method, status, headers, expected, framing, keep_alive) in [
         ("GET", "200", length, "content-length: 3\r\n", Length(3), true),
         ("GET", "200", chunked, "transfer-encoding: chunked\r\n", Chunked, true),
         ("GET", "200", "", "", UntilClose, false),
@@ -44,12 +44,12 @@ fn where_bodies_end() {
         ("CONNECT", "403", length, "content-length: 3\r\n", Length(3), true),
     ] {
         let (parsed, out) =
-            parse(&format!("HTTP/1.1 {status} X\r\n{fields}\r\n"), method).expect(status);
-        assert_eq!(out, format!("HTTP/1.1 {status} X\r\n{becomes}\r\n"), "{method} {fields}");
+            parse(&format!("HTTP/1.1 {status} X\r\n{headers}\r\n"), method).expect(status);
+        assert_eq!(out, format!("HTTP/1.1 {status} X\r\n{expected}\r\n"), "{method} {headers}");
         assert_eq!(
             (parsed.framing, parsed.keep_alive),
             (framing, keep_alive),
-            "{method} {status} {fields}"
+            "{method} {status} {headers}"
         );
         assert_eq!(
             parsed.upgrade,
@@ -58,13 +58,13 @@ fn where_bodies_end() {
     }
     let (parsed, _) =
         parse("HTTP/1.0 200 OK\r\nConnection: keep-alive\r\nContent-Length: 3\r\n\r\n", "GET")
-            .expect("fine");
+            .expect("a valid head");
     assert!(parsed.keep_alive);
 }
 
 #[test]
 fn status_lines() {
-    for (line, becomes) in [
+    for (line, expected) in [
         ("HTTP/1.1 200", "HTTP/1.1 200 "),
         ("HTTP/1.1 200 ", "HTTP/1.1 200 "),
         ("HTTP/1.1  200  All is well", "HTTP/1.1 200 All is well"),
@@ -72,7 +72,7 @@ fn status_lines() {
         ("\r\nHTTP/1.0 404 No", "HTTP/1.0 404 No"),
     ] {
         let (_, out) = parse(&format!("{line}\r\n\r\n"), "GET").expect(line);
-        assert_eq!(out, format!("{becomes}\r\n\r\n"));
+        assert_eq!(out, format!("{expected}\r\n\r\n"));
     }
     for line in [
         "ICY 200 OK",
@@ -85,13 +85,13 @@ fn status_lines() {
     ] {
         assert!(parse(&format!("{line}\r\n\r\n"), "GET").is_err(), "{line}");
     }
-    for field in [
+    for header in [
         "Content-Length: 3\r\nContent-Length: 4",
         "Content-Length:",
         "Transfer-Encoding: gzip",
         "Transfer-Encoding: gzip, chunked",
     ] {
-        assert!(parse(&format!("HTTP/1.1 200 OK\r\n{field}\r\n\r\n"), "GET").is_err(), "{field}");
+        assert!(parse(&format!("HTTP/1.1 200 OK\r\n{header}\r\n\r\n"), "GET").is_err(), "{header}");
     }
 }
 
@@ -110,9 +110,9 @@ fn chunks(input: &[u8]) -> Result<(Vec<u8>, Vec<u8>, usize), Malformed> {
 }
 
 #[test]
-fn chunks_go_on_without_doubt() {
+fn chunks_are_forwarded_in_canonical_form() {
     let plain = "3\r\nabc\r\n0\r\n\r\n";
-    for (input, becomes) in [
+    for (input, expected) in [
         (plain, plain),
         ("3;x=y\r\nabc\r\n0;a\r\n\r\n", plain),
         ("3 \r\nabc\r\n0\r\n\r\n", plain),
@@ -122,7 +122,7 @@ fn chunks_go_on_without_doubt() {
     ] {
         let (data, sent, left) = chunks(&[input.as_bytes(), b"GET"].concat()).expect(input);
         assert_eq!((data.as_slice(), left), (&b"abc"[..], 3), "{input:?}");
-        assert_eq!(String::from_utf8(sent).as_deref(), Ok(becomes), "{input:?}");
+        assert_eq!(String::from_utf8(sent).as_deref(), Ok(expected), "{input:?}");
     }
 }
 
@@ -160,7 +160,7 @@ fn broken_chunks_are_refused() {
     let mut body = Body::new(Framing::Chunked);
     body.advance(b"0\r\n").expect("the last chunk");
     body.advance(b"GET / HTTP/1.1\r\n\r\n").expect_err("no trailers");
-    assert!(!body.is_done(), "what follows is no message");
+    assert!(!body.is_done(), "the following bytes are not a new message");
     let mut body = Body::new(Framing::Chunked);
     let endless = (0..100_000).find_map(|at| body.advance(if at == 0 { b"3" } else { b";" }).err());
     assert_eq!(endless.map(|error| error.what), Some("a chunk line is too long"));
@@ -172,7 +172,7 @@ fn broken_chunks_are_refused() {
 }
 
 #[test]
-fn data_may_pass_unseen() {
+fn data_can_bypass_the_parser() {
     let mut body = Body::new(Framing::Length(10));
     assert_eq!(body.plain(), 10);
     body.passed(4);
@@ -203,25 +203,25 @@ fn sizes_and_names_are_written() {
 }
 
 #[test]
-fn a_lenient_reader_leaves_out_a_field_with_a_space_in_its_name() {
-    let read = |field: &str, lenient| {
-        let input = format!("HTTP/1.1 200 OK\r\nA: 1\r\n{field}\r\nB: 2\r\n\r\n");
+fn lenient_parser_drops_a_header_with_a_space_in_its_name() {
+    let read = |header: &str, lenient| {
+        let input = format!("HTTP/1.1 200 OK\r\nA: 1\r\n{header}\r\nB: 2\r\n\r\n");
         let (mut head, mut out) = (Head::default(), Vec::new());
         parse_response(input.as_bytes(), &mut head, b"GET", &Limits::default(), lenient).ok()??;
         write_head(&head, &mut out);
         String::from_utf8(out).ok()
     };
-    for field in ["Content Type: a", "X Transfer-Encoding: chunked", "A b c : d\r\n e"] {
-        assert_eq!(read(field, true).as_deref(), Some("HTTP/1.1 200 OK\r\na: 1\r\nb: 2\r\n\r\n"));
-        assert_eq!(read(field, false), None);
+    for header in ["Content Type: a", "X Transfer-Encoding: chunked", "A b c : d\r\n e"] {
+        assert_eq!(read(header, true).as_deref(), Some("HTTP/1.1 200 OK\r\na: 1\r\nb: 2\r\n\r\n"));
+        assert_eq!(read(header, false), None);
     }
-    for field in ["No colon", "Transfer-Encoding : chunked", "Content-Length x: 1"] {
-        assert_eq!(read(field, true), None, "{field}");
+    for header in ["No colon", "Transfer-Encoding : chunked", "Content-Length x: 1"] {
+        assert_eq!(read(header, true), None, "{header}");
     }
 }
 
 #[test]
-fn a_lenient_reader_takes_half_a_version() {
+fn lenient_parser_accepts_an_incomplete_version() {
     for (written, version) in
         [("HTTP", "1.0"), ("ICY", "1.0"), ("HTTP/1", "1.0"), ("HTTP/2", "1.1")]
     {

@@ -41,7 +41,7 @@ const STATUS_LINES: [&str; 6] = [
     "HTTP/1.1 204 No\r\n",
     "HTTP/1.1 304\r\n",
 ];
-const FIELDS: [&str; 9] = [
+const HEADERS: [&str; 9] = [
     "Host: a\r\n",
     "Connection: close, x\r\n",
     "Connection: upgrade\r\nUpgrade: x\r\n",
@@ -53,7 +53,7 @@ const FIELDS: [&str; 9] = [
     "X: y\r\n z\n\t\r\n",
 ];
 /// Most of these must be rejected, and none may give the next parser a different message boundary.
-const ODD_FIELDS: [&str; 20] = [
+const SUSPICIOUS_HEADERS: [&str; 20] = [
     "Host: b\r\n",
     "Content-Length: 3\r\n",
     "Content-Length: 3, 3\r\n",
@@ -115,11 +115,11 @@ fn framed() -> impl Strategy<Value = (String, String)> {
 }
 
 fn message(lines: &'static [&'static str]) -> impl Strategy<Value = String> {
-    let fields = prop::collection::vec(one_of(&FIELDS), 0..4);
-    let odd = prop::option::weighted(0.3, one_of(&ODD_FIELDS));
-    (one_of(lines), fields, odd, framed(), one_of(&["\r\n", "\n"])).prop_map(
-        |(line, fields, odd, (framing, body), end)| {
-            format!("{line}{}{framing}{}{end}{body}", fields.concat(), odd.unwrap_or_default())
+    let headers = prop::collection::vec(one_of(&HEADERS), 0..4);
+    let odd = prop::option::weighted(0.3, one_of(&SUSPICIOUS_HEADERS));
+    (one_of(lines), headers, odd, framed(), one_of(&["\r\n", "\n"])).prop_map(
+        |(line, headers, odd, (framing, body), end)| {
+            format!("{line}{}{framing}{}{end}{body}", headers.concat(), odd.unwrap_or_default())
         },
     )
 }
@@ -137,7 +137,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 3000, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_cut_gives_the_same_messages(
+    fn any_split_gives_the_same_messages(
         (responses, mut stream) in streams(),
         (one, two, lenient) in (0_u8..40, 0_u8..40, prop::bool::weighted(0.2)),
         odd in prop::option::weighted(0.3, (any::<prop::sample::Index>(), any::<u8>())),

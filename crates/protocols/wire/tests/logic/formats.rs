@@ -117,7 +117,7 @@ fn an_advert_carries_255_addresses_of_one_family() {
 }
 
 #[test]
-fn what_fits_into_an_mtu_fits() {
+fn capacity_is_the_most_addresses_that_fit_the_mtu() {
     for family in [Family::V4, Family::V6] {
         for version in [2, 3] {
             for mtu in 0..5000 {
@@ -136,7 +136,7 @@ fn what_fits_into_an_mtu_fits() {
 }
 
 #[test]
-fn the_receiver_learns_which_checksum_a_peer_makes() {
+fn checksum_form_is_detected() {
     let form_of = |bytes: &[u8], destination: Ipv4Addr| {
         let packet = Packet::new_checked(bytes, Family::V4).unwrap();
         packet.checksum_form(SOURCE.into(), destination.into())
@@ -155,7 +155,7 @@ fn the_receiver_learns_which_checksum_a_peer_makes() {
 }
 
 #[test]
-fn both_zeroes_of_ones_complement_are_right() {
+fn both_ones_complement_zeroes_are_valid() {
     // Priority and VRID chosen so that everything but the checksum sums to 0xffff.
     let bytes = [0x31, 0xff, 0xce, 0x00, 0x00, 0x00, 0, 0];
     for checksum in [[0, 0], [0xff, 0xff]] {
@@ -246,7 +246,7 @@ fn ipv4_bytes(payload_len: usize) -> Vec<u8> {
 }
 
 #[test]
-fn ipv4_refuses_what_contradicts_itself() {
+fn inconsistent_ipv4_headers_are_rejected() {
     let refused = |change: fn(&mut Vec<u8>)| {
         let mut bytes = ipv4_bytes(8);
         change(&mut bytes);
@@ -262,7 +262,7 @@ fn ipv4_refuses_what_contradicts_itself() {
 }
 
 #[test]
-fn fragments_are_seen_but_have_no_repr() {
+fn fragments_have_a_view_but_no_repr() {
     for flags in [[0x20, 0x00], [0x00, 0x05]] {
         let mut bytes = ipv4_bytes(8);
         bytes[6..8].copy_from_slice(&flags);
@@ -296,7 +296,7 @@ fn over_long_datagrams_are_not_emitted() {
 }
 
 #[test]
-fn ah_knows_only_its_own_length_and_protocol() {
+fn ah_rejects_other_lengths_and_protocols() {
     let mut bytes = Vec::new();
     ah::Repr::of_advert(SOURCE, 1).emit(&mut bytes);
     bytes[1] = 5;
@@ -311,7 +311,7 @@ fn ah_knows_only_its_own_length_and_protocol() {
 }
 
 #[test]
-fn a_trailer_with_odd_fixed_fields_is_not_well_formed() {
+fn trailer_with_invalid_fixed_fields_is_not_well_formed() {
     let mut good = Vec::new();
     hmac_ext::Repr { key_id: 1, stamp: hmac_ext::Stamp::default(), mac: [0; 16] }.emit(&mut good);
     assert!(hmac_ext::Trailer::new_checked(&good).unwrap().is_well_formed());
@@ -369,7 +369,7 @@ fn arp_announcements() {
 }
 
 #[test]
-fn arp_of_other_lengths_is_viewed_only() {
+fn arp_with_other_lengths_has_a_view_but_no_repr() {
     let bytes = [0, 1, 8, 0, 1, 2, 0, 9, 0xa, 0xb, 0xc, 0xd, 0xe, 0xf];
     let packet = arp::Packet::new_checked(&bytes).unwrap();
     assert_eq!(packet.operation(), arp::Operation::Unknown(9));
@@ -381,7 +381,7 @@ fn arp_of_other_lengths_is_viewed_only() {
 }
 
 #[test]
-fn infiniband_announces_by_a_padded_option() {
+fn infiniband_address_option_is_padded() {
     let target = "2001:db8::9".parse().unwrap();
     let repr = ndp::Repr::unsolicited(target, HardwareAddress::Infiniband([7; 20]), true);
     let mut out = Vec::new();
@@ -438,7 +438,7 @@ fn group_addresses_on_ethernet() {
 }
 
 #[test]
-fn a_capture_file_byte_for_byte() {
+fn capture_file_has_the_expected_bytes() {
     let mut writer = pcap::Writer::new(Vec::new(), pcap::LinkType::Raw).unwrap();
     writer.packet(Duration::new(0x0102_0304, 999_999_999), b"abc").unwrap();
     let file = writer.finish().unwrap();
@@ -453,7 +453,7 @@ fn a_capture_file_byte_for_byte() {
 
 /// The whole stack, as the simulator's captures and `explain` print it.
 #[test]
-fn packets_read_well() {
+fn packets_are_printed_layer_by_layer() {
     let advert = emitted(&advert(v2_pass()), ChecksumForm::Plain);
     let mut datagram = ipv4_bytes(advert.len());
     datagram.truncate(20);
@@ -490,7 +490,7 @@ fn packets_read_well() {
 }
 
 #[test]
-fn a_capture_of_rfc_9568_says_so() {
+fn rfc_9568_checksum_form_is_printed() {
     let advert = emitted(&advert(v3()), ChecksumForm::Plain);
     let mut datagram = ipv4_bytes(advert.len());
     datagram.truncate(20);

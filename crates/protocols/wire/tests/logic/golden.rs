@@ -29,7 +29,7 @@ fn v3(centiseconds: u16) -> Body {
 
 /// Checks that the bytes parse to `expected`, and that `expected` emits the same bytes.
 #[track_caller]
-fn both_ways(
+fn assert_round_trip(
     bytes: &[u8],
     source: IpAddr,
     destination: IpAddr,
@@ -51,7 +51,7 @@ fn both_ways(
 
 #[test]
 fn v2_pass() {
-    both_ways(
+    assert_round_trip(
         &hex("21339602 0101c56f 0a090064 0a090065 7365637265743132"),
         SOURCE.into(),
         vrrp::MULTICAST_V4.into(),
@@ -67,7 +67,7 @@ fn v2_pass() {
 
 #[test]
 fn v2_owner_without_authentication_still_has_its_data() {
-    both_ways(
+    assert_round_trip(
         &hex("213aff01 0001d54d 0a09006c 0000000000000000"),
         SOURCE.into(),
         vrrp::MULTICAST_V4.into(),
@@ -83,7 +83,7 @@ fn v2_owner_without_authentication_still_has_its_data() {
 
 #[test]
 fn v2_ah_payload() {
-    both_ways(
+    assert_round_trip(
         &hex("21376401 02016e54 0a090069 0000000000000000"),
         SOURCE.into(),
         vrrp::MULTICAST_V4.into(),
@@ -112,7 +112,7 @@ fn v2_ah_header() {
 
 #[test]
 fn v3_multicast() {
-    both_ways(
+    assert_round_trip(
         &hex("31356401 0064755c 0a090067"),
         SOURCE.into(),
         vrrp::MULTICAST_V4.into(),
@@ -123,7 +123,7 @@ fn v3_multicast() {
 
 #[test]
 fn v3_unicast() {
-    both_ways(
+    assert_round_trip(
         &hex("31396401 00644b5c 0a09006b"),
         SOURCE.into(),
         PEER.into(),
@@ -134,7 +134,7 @@ fn v3_unicast() {
 
 #[test]
 fn v3_checksum_as_v2() {
-    both_ways(
+    assert_round_trip(
         &hex("31366401 00645ff4 0a090067"),
         SOURCE.into(),
         vrrp::MULTICAST_V4.into(),
@@ -145,7 +145,7 @@ fn v3_checksum_as_v2() {
 
 #[test]
 fn v3_ipv6() {
-    both_ways(
+    assert_round_trip(
         &hex("31349602 0032f6ae fe800000000000000000000000090001 20010db8000000000000000000000009"),
         "fe80::eceb:c8ff:fe99:62e7".parse().unwrap(),
         vrrp::MULTICAST_V6.into(),
@@ -166,7 +166,7 @@ fn v3_ipv6() {
 #[test]
 fn v3_with_hmac_trailer() {
     let pdu = hex("313c6401 0064754e 0a09006e");
-    both_ways(
+    assert_round_trip(
         &pdu,
         SOURCE.into(),
         vrrp::MULTICAST_V4.into(),
@@ -234,7 +234,7 @@ fn ah_multicast_datagram() {
 
 /// Checks that the frame's header, followed by the output of `emit`, reproduces the frame.
 #[track_caller]
-fn frame_both_ways(frame: &[u8], emit: impl FnOnce(&mut Vec<u8>)) {
+fn assert_frame_round_trip(frame: &[u8], emit: impl FnOnce(&mut Vec<u8>)) {
     let mut emitted = Vec::new();
     ethernet::Repr::parse(&ethernet::Packet::new_checked(frame).unwrap()).emit(&mut emitted);
     emit(&mut emitted);
@@ -254,9 +254,9 @@ fn ah_frame(frame: &[u8], password: [u8; 8], advert: &Repr) {
     let ah = ah::Packet::new_checked(ip.payload()).unwrap();
     assert_eq!(ah.sequence(), 1);
     let (source, destination) = (ip.source().into(), ip.destination().into());
-    both_ways(ah.payload(), source, destination, ChecksumForm::Plain, advert);
+    assert_round_trip(ah.payload(), source, destination, ChecksumForm::Plain, advert);
 
-    frame_both_ways(frame, |out| {
+    assert_frame_round_trip(frame, |out| {
         header.emit(out).unwrap();
         ah::Repr::of_advert(header.source, 1).emit(out);
         advert.emit(ChecksumForm::Plain, source, destination, out);
@@ -282,7 +282,7 @@ fn ah_multicast_frame_keeps_the_ttl() {
 }
 
 #[test]
-fn ah_unicast_frame_mutes_the_ttl() {
+fn ah_unicast_frame_zeroes_the_ttl() {
     ah_frame(
         &hex("b6853a71f68f d29b97f296f5 0800
               45c0004000010000ff33665fc6336401c6336402
@@ -308,8 +308,8 @@ fn v3_unicast_frame() {
     let advert =
         Repr { vrid: 58, priority: 120, addresses: v4(&["198.51.100.108"]), body: v3(100) };
     let (source, destination) = (ip.source().into(), ip.destination().into());
-    both_ways(ip.payload(), source, destination, ChecksumForm::PseudoHeader, &advert);
-    frame_both_ways(&frame, |out| {
+    assert_round_trip(ip.payload(), source, destination, ChecksumForm::PseudoHeader, &advert);
+    assert_frame_round_trip(&frame, |out| {
         ipv4::Repr::parse(&ip).unwrap().emit(out).unwrap();
         advert.emit(ChecksumForm::PseudoHeader, source, destination, out);
     });
@@ -339,8 +339,8 @@ fn v3_ipv6_frame() {
         body: v3(100),
     };
     let (source, destination) = (ip.source().into(), ip.destination().into());
-    both_ways(ip.payload(), source, destination, ChecksumForm::PseudoHeader, &advert);
-    frame_both_ways(&frame, |out| {
+    assert_round_trip(ip.payload(), source, destination, ChecksumForm::PseudoHeader, &advert);
+    assert_frame_round_trip(&frame, |out| {
         ipv6::Repr::parse(&ip).emit(out).unwrap();
         advert.emit(ChecksumForm::PseudoHeader, source, destination, out);
     });
@@ -357,7 +357,7 @@ fn gratuitous_arp_frame() {
     let packet = arp::Packet::new_checked(&frame[14..]).unwrap();
     assert_eq!(arp::Repr::parse(&packet).unwrap(), expected);
     assert_eq!(expected.buffer_len(), 28);
-    frame_both_ways(&frame, |out| expected.emit(out));
+    assert_frame_round_trip(&frame, |out| expected.emit(out));
 }
 
 #[test]
@@ -377,7 +377,7 @@ fn unsolicited_neighbor_advertisement_frame() {
     assert_eq!((header.source, header.destination), (vip, ndp::ALL_NODES));
     assert_eq!((header.next_header, header.hop_limit), (ndp::PROTOCOL, 255));
     assert_eq!(header.payload_len, expected.buffer_len());
-    frame_both_ways(&frame, |out| {
+    assert_frame_round_trip(&frame, |out| {
         header.emit(out).unwrap();
         expected.emit(vip, ndp::ALL_NODES, out);
     });

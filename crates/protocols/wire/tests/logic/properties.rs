@@ -22,9 +22,9 @@ fn hardware() -> impl Strategy<Value = HardwareAddress> {
     ]
 }
 
-fn addresses(most: usize) -> impl Strategy<Value = Addresses> {
-    let v4 = vec(any::<Ipv4Addr>().prop_map(IpAddr::from), 0..=most);
-    let v6 = vec(any::<Ipv6Addr>().prop_map(IpAddr::from), 0..=most);
+fn addresses(max: usize) -> impl Strategy<Value = Addresses> {
+    let v4 = vec(any::<Ipv4Addr>().prop_map(IpAddr::from), 0..=max);
+    let v6 = vec(any::<Ipv6Addr>().prop_map(IpAddr::from), 0..=max);
     prop_oneof![
         v4.prop_map(|list| Addresses::new(Family::V4, list).unwrap()),
         v6.prop_map(|list| Addresses::new(Family::V6, list).unwrap()),
@@ -44,8 +44,8 @@ fn advert() -> impl Strategy<Value = vrrp::Repr> {
     advert_of(255)
 }
 
-fn advert_of(most: usize) -> impl Strategy<Value = vrrp::Repr> {
-    (any::<u8>(), any::<u8>(), addresses(most), body()).prop_map(
+fn advert_of(max: usize) -> impl Strategy<Value = vrrp::Repr> {
+    (any::<u8>(), any::<u8>(), addresses(max), body()).prop_map(
         |(vrid, priority, addresses, mut body)| {
             // IPv6 adverts have no authentication data.
             if let (Body::V2 { auth_data, .. }, Family::V6) = (&mut body, addresses.family()) {
@@ -79,7 +79,7 @@ fn ipv4_header(payload_len: usize) -> impl Strategy<Value = ipv4::Repr> {
 }
 
 /// Two addresses of `family` from one pool of bytes.
-fn ends(family: Family, bytes: [[u8; 16]; 2]) -> (IpAddr, IpAddr) {
+fn endpoints(family: Family, bytes: [[u8; 16]; 2]) -> (IpAddr, IpAddr) {
     let address = |bytes: [u8; 16]| match family {
         Family::V4 => IpAddr::from([bytes[0], bytes[1], bytes[2], bytes[3]]),
         Family::V6 => IpAddr::from(bytes),
@@ -140,7 +140,7 @@ proptest! {
         bytes in any::<[[u8; 16]; 2]>(),
         before in vec(any::<u8>(), 0..3),
     ) {
-        let (source, destination) = ends(advert.addresses.family(), bytes);
+        let (source, destination) = endpoints(advert.addresses.family(), bytes);
         let mut out = before.clone();
         advert.emit(form, source, destination, &mut out);
         prop_assert_eq!(&out[..before.len()], &before);
@@ -156,7 +156,7 @@ proptest! {
     fn vrrp_checksum_is_the_naive_one(
         advert in advert(), bytes in any::<[[u8; 16]; 2]>(),
     ) {
-        let (source, destination) = ends(advert.addresses.family(), bytes);
+        let (source, destination) = endpoints(advert.addresses.family(), bytes);
         let mut out = Vec::new();
         advert.emit(ChecksumForm::PseudoHeader, source, destination, &mut out);
         let mut whole = written_pseudo_header(source, destination, 112, out.len());
@@ -173,7 +173,7 @@ proptest! {
         advert in advert(), padding in vec(any::<u8>(), 1..40), bytes in any::<[[u8; 16]; 2]>(),
     ) {
         let family = advert.addresses.family();
-        let (source, destination) = ends(family, bytes);
+        let (source, destination) = endpoints(family, bytes);
         let form = ChecksumForm::PseudoHeader;
         let mut out = Vec::new();
         advert.emit(form, source, destination, &mut out);
@@ -190,7 +190,7 @@ proptest! {
         advert in advert(), form in form(), bytes in any::<[[u8; 16]; 2]>(), at in any::<prop::sample::Index>(),
     ) {
         let family = advert.addresses.family();
-        let (source, destination) = ends(family, bytes);
+        let (source, destination) = endpoints(family, bytes);
         let mut out = Vec::new();
         advert.emit(form, source, destination, &mut out);
         // Skip the version and the count, which determine what the checksum covers.
@@ -204,7 +204,7 @@ proptest! {
     #[test]
     fn vrrp_prefixes_are_refused(advert in advert_of(12)) {
         let family = advert.addresses.family();
-        let (source, destination) = ends(family, [[1; 16], [2; 16]]);
+        let (source, destination) = endpoints(family, [[1; 16], [2; 16]]);
         let mut out = Vec::new();
         advert.emit(ChecksumForm::Plain, source, destination, &mut out);
         refuses_prefixes(&out, |bytes| {
@@ -287,9 +287,9 @@ proptest! {
         (sender_address, target_address) in any::<(Ipv4Addr, Ipv4Addr)>(),
         padding in 0..20usize,
     ) {
-        let made = arp::Repr::new(operation.into(), (sender, sender_address), (target, target_address));
-        prop_assert_eq!(made.is_some(), sender.arp_type() == target.arp_type());
-        let Some(repr) = made else { return Ok(()) };
+        let built = arp::Repr::new(operation.into(), (sender, sender_address), (target, target_address));
+        prop_assert_eq!(built.is_some(), sender.arp_type() == target.arp_type());
+        let Some(repr) = built else { return Ok(()) };
         let mut out = Vec::new();
         repr.emit(&mut out);
         prop_assert_eq!(out.len(), repr.buffer_len());
@@ -392,7 +392,7 @@ proptest! {
         at in any::<prop::sample::Index>(),
     ) {
         let family = advert.addresses.family();
-        let (source, destination) = ends(family, bytes);
+        let (source, destination) = endpoints(family, bytes);
         let key = hmac_ext::Key::new(key);
         let mut out = Vec::new();
         advert.emit(ChecksumForm::PseudoHeader, source, destination, &mut out);
@@ -476,11 +476,11 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_seen_without_panic(bytes in vec(any::<u8>(), 0..400), v6 in any::<bool>()) {
+    fn arbitrary_bytes_cause_no_panic(bytes in vec(any::<u8>(), 0..400), v6 in any::<bool>()) {
         let family = if v6 { Family::V6 } else { Family::V4 };
         if let Ok(packet) = vrrp::Packet::new_checked(&bytes, family) {
             let _ = vrrp::Repr::parse(&packet);
-            let (source, destination) = ends(family, [[1; 16], [2; 16]]);
+            let (source, destination) = endpoints(family, [[1; 16], [2; 16]]);
             packet.checksum_form(source, destination);
             packet.auth_data_is(&[0; 8]);
             prop_assert_eq!([packet.pdu(), packet.trailing()].concat(), bytes.clone());

@@ -94,8 +94,9 @@ impl<'a> PathBuilder<'a> {
                     && it.certificate.may_have_key_id(key_id)
             });
             let is_self_signed = self.top().names_issuer(self.top());
-            let signer =
-                issuers.iter().position(|it| self.pay(it) && is_signed(&signed, &it.certificate));
+            let signer = issuers
+                .iter()
+                .position(|it| self.spend_budget(it) && is_signed(&signed, &it.certificate));
             if signer.is_none() {
                 if issuers.is_empty() || is_self_signed {
                     break;
@@ -152,7 +153,7 @@ impl<'a> PathBuilder<'a> {
     }
 
     /// Deducts a signature check with this key from the budget. False if too little is left.
-    fn pay(&mut self, issuer: &Link<'_>) -> bool {
+    fn spend_budget(&mut self, issuer: &Link<'_>) -> bool {
         let cost = if issuer.is_trusted { 1 } else { UNTRUSTED_KEY_COST };
         self.budget.checked_sub(cost).map(|rest| self.budget = rest).is_some()
     }
@@ -164,7 +165,9 @@ impl<'a> PathBuilder<'a> {
         }
         let signed = self.top().signed;
         for issuer in self.issuers().into_iter().filter(Link::is_ca) {
-            if self.best.as_ref().is_some_and(|best| best.errors.is_empty()) || !self.pay(&issuer) {
+            if self.best.as_ref().is_some_and(|best| best.errors.is_empty())
+                || !self.spend_budget(&issuer)
+            {
                 return;
             }
             if is_signed(&signed, &issuer.certificate) {

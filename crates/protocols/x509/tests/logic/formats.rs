@@ -67,7 +67,7 @@ fn the_suggested_command_converts_each_format() {
 }
 
 #[test]
-fn formats_of_java_are_named() {
+fn java_formats_are_recognized() {
     let indefinite = b"\x30\x80\x02\x01\x03\x30\x80\x06\x09";
     assert_eq!(pem::read(indefinite), Err(Unusable::Format(Format::Pkcs12)));
     assert_eq!(

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 /// The number of stream IDs that are remembered individually.
-const MOST: usize = 256;
+const CAPACITY: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Abandoned {
@@ -15,7 +15,7 @@ pub(super) struct Abandoned {
 
 impl Abandoned {
     pub(super) fn add(&mut self, id: u32) {
-        if self.ids.len() == MOST {
+        if self.ids.len() == CAPACITY {
             let oldest = self.ids.pop_front().unwrap_or_default();
             self.forgotten = self.forgotten.max(oldest);
         }
@@ -24,11 +24,11 @@ impl Abandoned {
 
     /// Whether frames may still arrive for this stream. `ends`: this frame is the last one.
     pub(super) fn expects(&mut self, id: u32, ends: bool) -> bool {
-        let Some(place) = self.ids.iter().position(|known| *known == id) else {
+        let Some(index) = self.ids.iter().position(|known| *known == id) else {
             return id <= self.forgotten;
         };
         if ends {
-            self.ids.remove(place);
+            self.ids.remove(index);
         }
         true
     }
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_late_is_expected_until_its_end() {
+    fn late_frames_are_expected_until_the_stream_ends() {
         let mut abandoned = Abandoned::default();
         abandoned.add(5);
         assert!(abandoned.expects(5, false) && abandoned.expects(5, true));
@@ -47,9 +47,9 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_nobody_knows() {
+    fn evicted_streams_always_expect_frames() {
         let mut abandoned = Abandoned::default();
-        (0..=MOST as u32).for_each(|at| abandoned.add(at * 2 + 1));
+        (0..=CAPACITY as u32).for_each(|at| abandoned.add(at * 2 + 1));
         assert!(abandoned.expects(1, true) && abandoned.expects(1, true));
         assert!(abandoned.expects(3, true) && !abandoned.expects(3, true));
     }

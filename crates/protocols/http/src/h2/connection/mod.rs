@@ -11,45 +11,45 @@
 
 mod abandoned;
 mod receiving;
-mod using;
+mod streams;
 
+use super::counters::Tally;
 use super::frame::{self, PREFACE, Reason, kind, setting};
-use super::hpack::{Decoder, Fields};
-use super::pace::Pace;
-use super::spare;
+use super::hpack::{Decoder, HeaderList};
+use super::pool;
+use super::reset_allowance::Pace;
 use super::stream::Stream;
-use super::tally::Tally;
 use crate::h1::Limits;
 
 use abandoned::Abandoned;
 
 /// The minimum receive window of the connection.
-const WINDOW: u32 = 1 << 20;
+const MIN_CONNECTION_WINDOW: u32 = 1 << 20;
 /// The protocol's initial window for connections and streams.
-const FIRST_WINDOW: u32 = 65535;
+const INITIAL_WINDOW: u32 = 65535;
 /// No data is added while this many bytes wait to be sent. Reading from a client pauses while this many wait behind the
 /// data.
 pub const MAX_OUTPUT: usize = 65536;
 /// A body up to this size need not wait for its turn, until the output reaches twice [`MAX_OUTPUT`]: behind many
 /// downloads on a slow path, a round takes seconds. A long body in short pieces must wait, or it would keep the output
 /// full and block the next round.
-const SHORT: usize = 4096;
+const SHORT_BODY: usize = 4096;
 /// The output size at which reading from a server pauses. The heads of all its requests may be queued.
-const MOST_OUTPUT_TO_SERVERS: usize = 4 * MAX_OUTPUT;
+const MAX_OUTPUT_TO_SERVERS: usize = 4 * MAX_OUTPUT;
 /// The limit for client frames that make no progress (empty frames, pings, settings). Each frame with data cancels one,
 /// and time resets the score: see [`Connection::calm_down`]. At half the limit, the client gets a `GOAWAY`.
-const MAX_NUISANCE: u32 = 10_000;
+const MAX_FLOOD_SCORE: u32 = 10_000;
 /// The flood score of an aborted stream. A stream that ends normally subtracts the same amount.
-const BROKEN_OFF: u32 = 10;
+const ABORT_SCORE: u32 = 10;
 /// A stream that the client cancels after this many milliseconds, or after its response head, counts as ended normally:
 /// it has occupied its slot as long as other streams do. This must cover calls with a deadline of 50 ms.
 pub const WAITED: u64 = 40;
 /// The most response heads queued per stream. Further interim responses are dropped.
-const MOST_HEADS: usize = 32;
+const MAX_QUEUED_HEADS: usize = 32;
 /// The largest flow control window.
-const LARGEST: i64 = 0x7fff_ffff;
+const MAX_WINDOW: i64 = 0x7fff_ffff;
 /// The largest stream ID.
-const LAST_STREAM: u32 = 0x7fff_ffff;
+const MAX_STREAM_ID: u32 = 0x7fff_ffff;
 /// For each millisecond of round trip, a response's window may grow by this much: enough for 1 Gbit/s. From a near
 /// server, a larger window would only fill up for each slow client.
 const GROWTH_PER_MILLISECOND: u64 = 128 << 10;
@@ -113,7 +113,7 @@ struct PeerSettings {
     frame: usize,
     table: u32,
     /// The peer has reduced the header table size. We use no table, but must acknowledge that (RFC 7541, section 4.2).
-    shrinks: bool,
+    table_reduced: bool,
     /// The peer supports extended `CONNECT` (RFC 8441).
     connect: bool,
 }
@@ -135,7 +135,7 @@ pub enum Read {
 
 /// A header block that awaits `CONTINUATION` frames.
 #[derive(Debug)]
-struct Block {
+struct HeaderBlock {
     stream: u32,
     ends: bool,
     text: Vec<u8>,
@@ -146,34 +146,34 @@ struct Block {
 #[derive(Debug)]
 pub struct Connection<W> {
     role: Role,
-    ours: Settings,
-    theirs: PeerSettings,
+    local_settings: Settings,
+    peer_settings: PeerSettings,
     decoder: Decoder,
-    fields: Fields,
+    headers: HeaderList,
     /// Sorted by ID. Boxed, because removing a stream moves all later ones.
     streams: Vec<Box<Stream<W>>>,
     /// The highest stream ID opened so far.
     last: u32,
     /// Streams that were opened and not [accepted](Self::accept) yet.
-    fresh: Vec<u32>,
+    unaccepted: Vec<u32>,
     /// Streams whose handlers must be notified.
     changed: Vec<u32>,
     /// Streams that wait for space in the output, or for the connection's window.
-    crowded: Vec<u32>,
+    blocked: Vec<u32>,
     /// How many streams at the front of `blocked` have sent nothing in this turn.
-    hungry: usize,
+    unserved: usize,
     /// Counts how often the blocked streams were woken.
     turn: u32,
     abandoned: Abandoned,
     /// Streams whose response is in the output, and that need a reset to stop the rest of the request. The reset goes
     /// in the next write: curl 7.88 drops a response that it reads together with the reset.
-    answered: Vec<u32>,
-    block: Option<Block>,
+    pending_resets: Vec<u32>,
+    block: Option<HeaderBlock>,
     window: i64,
     /// The full size of the connection's receive window.
-    most: u32,
-    allowed: i64,
-    owed: u32,
+    max_recv_window: u32,
+    recv_window: i64,
+    pending_credit: u32,
     out: Vec<u8>,
     sent: usize,
     /// The offset in the output at which the last `DATA` frame ends.
@@ -181,23 +181,23 @@ pub struct Connection<W> {
     /// The stream ID and length of that frame.
     last_data: (u32, usize),
     /// Whether the preface and the first `SETTINGS` have been received.
-    greeted: [bool; 2],
+    preface_received: [bool; 2],
     /// Neither side may open new streams.
-    parting: bool,
+    draining: bool,
     /// The peer has sent `GOAWAY`.
-    leaving: bool,
+    goaway_received: bool,
     /// The peer has closed its side, but may still be reading.
-    silent: bool,
+    eof_received: bool,
     ended: bool,
-    nuisance: u32,
-    pace: Pace,
+    flood_score: u32,
+    reset_allowance: Pace,
     /// See [`Self::set_time`].
     now: u64,
     /// See [`Self::take_malformed`].
     malformed: Malformed,
     /// See [`Self::glitches`].
     glitches: u32,
-    tally: Tally,
+    counters: Tally,
     /// How many streams the client has opened.
     opened: u32,
     /// The last stream that our `GOAWAY` admits.
@@ -209,7 +209,7 @@ pub struct Connection<W> {
     /// By how much a stream's window may grow on this path.
     growth: u32,
     /// When our `SETTINGS` were sent, until a server acknowledges them.
-    greeted_at: Option<u64>,
+    settings_sent_at: Option<u64>,
     /// A [ping](Self::ping) is not acknowledged yet.
     awaits_pong: bool,
 }
@@ -245,63 +245,64 @@ impl<W: Default> Connection<W> {
         );
         // One stream whose data is not read must not block the others.
         let widest = settings.window.saturating_add(settings.growth);
-        let most = widest.saturating_mul(settings.streams).clamp(WINDOW, 1 << 30);
+        let max_recv_window =
+            widest.saturating_mul(settings.streams).clamp(MIN_CONNECTION_WINDOW, 1 << 30);
         Self {
             role,
-            ours: settings,
-            theirs: PeerSettings {
-                window: FIRST_WINDOW.into(),
+            local_settings: settings,
+            peer_settings: PeerSettings {
+                window: INITIAL_WINDOW.into(),
                 streams: 100,
                 frame: 16384,
                 table: 4096,
-                shrinks: false,
+                table_reduced: false,
                 connect: false,
             },
             decoder: Decoder::new(settings.table as usize),
-            fields: Fields::default(),
+            headers: HeaderList::default(),
             streams: Vec::new(),
             last: 0,
-            fresh: Vec::new(),
+            unaccepted: Vec::new(),
             changed: Vec::new(),
-            crowded: Vec::new(),
-            hungry: 0,
+            blocked: Vec::new(),
+            unserved: 0,
             turn: 1,
             abandoned: Abandoned::default(),
-            answered: Vec::new(),
+            pending_resets: Vec::new(),
             block: None,
-            window: FIRST_WINDOW.into(),
-            allowed: FIRST_WINDOW.into(),
+            window: INITIAL_WINDOW.into(),
+            recv_window: INITIAL_WINDOW.into(),
             // The rest of our window is announced when the first data arrives.
-            owed: most - FIRST_WINDOW,
-            most,
+            pending_credit: max_recv_window - INITIAL_WINDOW,
+            max_recv_window,
             out,
             sent: 0,
             data_end: 0,
             last_data: (0, 0),
-            greeted: [role == Role::Client, false],
-            parting: false,
-            leaving: false,
-            silent: false,
+            preface_received: [role == Role::Client, false],
+            draining: false,
+            goaway_received: false,
+            eof_received: false,
             ended: false,
-            nuisance: 0,
-            pace: Pace::since(0),
+            flood_score: 0,
+            reset_allowance: Pace::since(0),
             now: 0,
             malformed: Malformed::default(),
             glitches: 0,
-            tally: Tally::default(),
+            counters: Tally::default(),
             opened: 0,
-            last_admitted: LAST_STREAM,
+            last_admitted: MAX_STREAM_ID,
             owes_goaway: false,
             lent: 0,
             growth: if role == Role::Server { settings.growth } else { 0 },
-            greeted_at: None,
+            settings_sent_at: None,
             awaits_pong: false,
         }
     }
 
     /// A connection to a server that starts at [this time](Self::set_time). Its windows grow with its round trip.
     pub fn to_server(settings: Settings, now: u64) -> Self {
-        Self { greeted_at: Some(now), now, ..Self::new(Role::Client, settings) }
+        Self { settings_sent_at: Some(now), now, ..Self::new(Role::Client, settings) }
     }
 
     // ---- connection -------------------------------------------------------------------------------
@@ -315,16 +316,16 @@ impl<W: Default> Connection<W> {
     pub fn sent(&mut self, length: usize) {
         self.sent += length;
         self.data_end = self.data_end.saturating_sub(length);
-        if !self.answered.is_empty() {
-            self.reset_answered();
+        if !self.pending_resets.is_empty() {
+            self.send_pending_resets();
         }
         if self.output().len() < MAX_OUTPUT / 2 {
-            self.tell_crowded();
+            self.wake_blocked();
         }
         if self.sent == self.out.len() {
             self.sent = 0;
             // An idle connection holds almost no memory.
-            spare::empty(&mut self.out);
+            pool::clear(&mut self.out);
         } else if self.sent >= MAX_OUTPUT {
             // With a slow reader, the output may never become empty.
             self.out.drain(..self.sent);
@@ -333,22 +334,22 @@ impl<W: Default> Connection<W> {
     }
 
     /// Sends the resets in [`Self::pending_resets`].
-    fn reset_answered(&mut self) {
-        for id in std::mem::take(&mut self.answered) {
+    fn send_pending_resets(&mut self) {
+        for id in std::mem::take(&mut self.pending_resets) {
             self.send_reset(id, Reason::NoError);
         }
     }
 
     fn send_reset(&mut self, id: u32, reason: Reason) {
-        self.tally.resets_sent += 1;
-        frame::number(kind::RST_STREAM, id, reason as u32, &mut self.out);
+        self.counters.resets_sent += 1;
+        frame::write_u32(kind::RST_STREAM, id, reason as u32, &mut self.out);
     }
 
     /// Wakes the blocked streams, if the connection's window is open.
-    fn tell_crowded(&mut self) {
-        if self.window > 0 && !self.crowded.is_empty() {
-            self.changed.append(&mut self.crowded);
-            self.hungry = 0;
+    fn wake_blocked(&mut self) {
+        if self.window > 0 && !self.blocked.is_empty() {
+            self.changed.append(&mut self.blocked);
+            self.unserved = 0;
             self.turn = self.turn.wrapping_add(1).max(1);
         }
     }
@@ -356,12 +357,12 @@ impl<W: Default> Connection<W> {
     /// Whether so much output is queued that reading must pause. `DATA` has its own limit and does not count: the peer
     /// may read only after it has used up its send window.
     pub fn is_full(&self) -> bool {
-        let most = if self.role == Role::Server { MAX_OUTPUT } else { MOST_OUTPUT_TO_SERVERS };
-        self.output().len() - self.data_end >= most
+        let limit = if self.role == Role::Server { MAX_OUTPUT } else { MAX_OUTPUT_TO_SERVERS };
+        self.output().len() - self.data_end >= limit
     }
 
     /// Whether the output has space for `DATA` frames.
-    fn takes_data(&self) -> bool {
+    fn accepts_data(&self) -> bool {
         self.output().len() < MAX_OUTPUT
     }
 
@@ -377,17 +378,17 @@ impl<W: Default> Connection<W> {
 
     /// Whether the peer's first `SETTINGS` have arrived.
     pub fn has_peer_settings(&self) -> bool {
-        self.greeted[1]
+        self.preface_received[1]
     }
 
     /// Whether the peer supports extended `CONNECT` (RFC 8441).
     pub fn tunnels(&self) -> bool {
-        self.theirs.connect
+        self.peer_settings.connect
     }
 
     /// How many more requests may be sent now (as client).
     pub fn room_for_streams(&self) -> usize {
-        if self.parting || self.ended || self.last >= 1 << 30 {
+        if self.draining || self.ended || self.last >= 1 << 30 {
             return 0;
         }
         (self.max_streams() as usize).saturating_sub(self.streams.len())
@@ -396,25 +397,25 @@ impl<W: Default> Connection<W> {
     /// The limit of concurrent streams.
     pub fn max_streams(&self) -> u32 {
         match self.role {
-            Role::Client => self.theirs.streams.min(self.ours.streams),
-            Role::Server => self.ours.streams,
+            Role::Client => self.peer_settings.streams.min(self.local_settings.streams),
+            Role::Server => self.local_settings.streams,
         }
     }
 
     /// Starts a graceful shutdown; active streams continue. A server gets no `GOAWAY`, because some then end all
     /// streams.
     pub fn shut_down(&mut self) {
-        if !(self.parting || self.ended) && self.role == Role::Server {
-            self.go_away(LAST_STREAM, Reason::NoError);
+        if !(self.draining || self.ended) && self.role == Role::Server {
+            self.go_away(MAX_STREAM_ID, Reason::NoError);
         }
-        self.parting = true;
+        self.draining = true;
     }
 
     /// Like [`Self::shut_down`], but a client can open only as many more streams as it may have in flight.
     pub fn retire(&mut self) {
-        let last = self.last.saturating_add(self.ours.streams.saturating_mul(2));
+        let last = self.last.saturating_add(self.local_settings.streams.saturating_mul(2));
         if self.role == Role::Server && !self.ended && last < self.last_admitted {
-            (self.last_admitted, self.parting) = (last, true);
+            (self.last_admitted, self.draining) = (last, true);
             self.go_away(last, Reason::NoError);
         }
         self.shut_down();
@@ -434,19 +435,19 @@ impl<W: Default> Connection<W> {
         if std::mem::replace(&mut self.awaits_pong, true) {
             return false;
         }
-        frame::begin(8, kind::PING, 0, 0, &mut self.out);
+        frame::write_header(8, kind::PING, 0, 0, &mut self.out);
         self.out.extend_from_slice(&[0; 8]);
         true
     }
 
     /// Whether [`Self::shut_down`] was called, or the peer has sent `GOAWAY`.
     pub fn is_parting(&self) -> bool {
-        self.parting
+        self.draining
     }
 
     /// Records that the peer has closed its side. A client may still want its responses.
     pub fn hang_up(&mut self) {
-        self.silent = true;
+        self.eof_received = true;
         if self.role == Role::Client {
             return self.end(Reason::NoError);
         }
@@ -455,26 +456,26 @@ impl<W: Default> Connection<W> {
 
     /// Whether [`Self::hang_up`] was called, so that the socket has no more input.
     pub fn is_silent(&self) -> bool {
-        self.silent
+        self.eof_received
     }
 
     /// Whether the peer is closing and no streams remain.
     pub fn is_left(&self) -> bool {
-        let goes = self.silent || self.leaving && self.role == Role::Server;
-        goes && self.streams.is_empty()
+        let is_closing = self.eof_received || self.goaway_received && self.role == Role::Server;
+        is_closing && self.streams.is_empty()
     }
 
     /// Ends the connection. The current output is the last to be sent.
     pub fn end(&mut self, reason: Reason) {
         if !self.ended {
             self.ended = true;
-            self.reset_answered();
+            self.send_pending_resets();
             // A peer that has already finished needs no `GOAWAY`.
             if reason != Reason::NoError || !self.is_left() {
                 self.go_away(self.last.min(self.last_admitted), reason);
             }
             for stream in &mut self.streams {
-                if !(stream.heard && stream.said) {
+                if !(stream.recv_closed && stream.send_closed) {
                     stream.reset.get_or_insert(reason);
                 }
                 self.changed.push(stream.id);
@@ -484,8 +485,8 @@ impl<W: Default> Connection<W> {
 
     fn go_away(&mut self, last: u32, reason: Reason) {
         let last = if self.role == Role::Server { last } else { 0 };
-        self.tally.goaways_sent += 1;
-        frame::begin(8, kind::GOAWAY, 0, 0, &mut self.out);
+        self.counters.goaways_sent += 1;
+        frame::write_header(8, kind::GOAWAY, 0, 0, &mut self.out);
         self.out.extend_from_slice(&last.to_be_bytes());
         self.out.extend_from_slice(&(reason as u32).to_be_bytes());
     }
@@ -502,7 +503,7 @@ impl<W: Default> Connection<W> {
 
     /// The counts since the last call.
     pub fn take_tally(&mut self) -> Tally {
-        std::mem::take(&mut self.tally)
+        std::mem::take(&mut self.counters)
     }
 
     /// Sets the time for input [received](Self::receive) from now on, in milliseconds since any fixed moment.
@@ -512,6 +513,6 @@ impl<W: Default> Connection<W> {
 
     /// Resets the flood score. Call it periodically.
     pub fn calm_down(&mut self) {
-        self.nuisance = 0;
+        self.flood_score = 0;
     }
 }

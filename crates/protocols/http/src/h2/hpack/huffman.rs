@@ -14,17 +14,17 @@ const LENGTHS: [u8; 257] = [
     21, 26, 27, 27, 26, 27, 24, 21, 21, 26, 26, 28, 27, 27, 27, 20, 24, 20, 21, 22, 21, 21, 23, 22,
     22, 25, 25, 24, 24, 26, 23, 26, 27, 26, 26, 27, 27, 27, 27, 27, 28, 27, 27, 27, 27, 27, 26, 30,
 ];
-const LONGEST: usize = 30;
-const END: u16 = 256;
+const MAX_CODE_LENGTH: usize = 30;
+const EOS: u16 = 256;
 
 /// Decoding tables derived from the lengths. Codes are left-aligned in 32 bits.
 struct Table {
     /// Symbols in the order of their codes.
     symbols: [u16; 257],
     /// For each length: the first code after those of that length.
-    ends: [u64; LONGEST + 1],
+    ends: [u64; MAX_CODE_LENGTH + 1],
     /// For each length: where its symbols end in `symbols`.
-    places: [u16; LONGEST + 1],
+    symbol_ends: [u16; MAX_CODE_LENGTH + 1],
     /// The symbol and length of codes of up to 8 bits, indexed by the next 8 bits. Length 0 marks a longer code.
     short: [(u8, u8); 256],
 }
@@ -34,12 +34,12 @@ static TABLE: Table = table();
 const fn table() -> Table {
     let mut table = Table {
         symbols: [0; 257],
-        ends: [0; LONGEST + 1],
-        places: [0; LONGEST + 1],
+        ends: [0; MAX_CODE_LENGTH + 1],
+        symbol_ends: [0; MAX_CODE_LENGTH + 1],
         short: [(0, 0); 256],
     };
-    let (mut code, mut place, mut length) = (0_u64, 0, 1);
-    while length <= LONGEST {
+    let (mut code, mut index, mut length) = (0_u64, 0, 1);
+    while length <= MAX_CODE_LENGTH {
         let mut symbol = 0;
         while symbol < LENGTHS.len() {
             if LENGTHS[symbol] as usize == length {
@@ -49,14 +49,14 @@ const fn table() -> Table {
                     table.short[byte as usize] = (symbol as u8, length as u8);
                     byte += 1;
                 }
-                table.symbols[place] = symbol as u16;
-                place += 1;
+                table.symbols[index] = symbol as u16;
+                index += 1;
                 code += step;
             }
             symbol += 1;
         }
         table.ends[length] = code;
-        table.places[length] = place as u16;
+        table.symbol_ends[length] = index as u16;
         length += 1;
     }
     table
@@ -73,7 +73,7 @@ fn next(window: u32) -> (u16, u32) {
         length += 1;
     }
     let back = (TABLE.ends[length] - 1 - u64::from(window)) >> (32 - length);
-    (TABLE.symbols[usize::from(TABLE.places[length]) - 1 - back as usize], length as u32)
+    (TABLE.symbols[usize::from(TABLE.symbol_ends[length]) - 1 - back as usize], length as u32)
 }
 
 /// Appends the decoded text to `out`. Returns `None` if the input is invalid.
@@ -107,7 +107,7 @@ pub(crate) fn decode(mut input: &[u8], out: &mut Vec<u8>) -> Option<()> {
             // Valid padding is fewer than eight bits, all ones.
             return (count < 8 && window == u32::MAX).then_some(());
         }
-        if symbol == END {
+        if symbol == EOS {
             return None;
         }
         out.push(symbol as u8);
@@ -124,11 +124,11 @@ pub(super) mod tests {
         let (mut out, mut bits, mut count) = (Vec::new(), 0_u64, 0);
         for byte in text {
             let length = usize::from(LENGTHS[usize::from(*byte)]);
-            let from = usize::from(TABLE.places[length - 1]);
-            let till = usize::from(TABLE.places[length]);
-            let symbols = &TABLE.symbols[from..till];
-            let place = symbols.iter().position(|it| *it == u16::from(*byte)).unwrap();
-            let code = (TABLE.ends[length] >> (32 - length)) - (till - from - place) as u64;
+            let from = usize::from(TABLE.symbol_ends[length - 1]);
+            let to = usize::from(TABLE.symbol_ends[length]);
+            let symbols = &TABLE.symbols[from..to];
+            let index = symbols.iter().position(|it| *it == u16::from(*byte)).unwrap();
+            let code = (TABLE.ends[length] >> (32 - length)) - (to - from - index) as u64;
             bits = bits << length | code;
             count += length;
             while count >= 8 {
@@ -148,7 +148,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn every_byte_comes_back() {
+    fn every_byte_round_trips() {
         let all: Vec<u8> = (0..=255).chain((0..=255).rev()).collect();
         assert_eq!(text(&encode(&all)).unwrap(), all);
         for byte in 0..=255 {
@@ -157,7 +157,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn long_codes_stand_anywhere_among_short_ones() {
+    fn long_codes_decode_at_any_offset() {
         for (before, byte) in (0..20).flat_map(|before| (0..=255).map(move |it| (before, it))) {
             let all = [&b"a-0B/a-0B/a-0B/a-0B/"[..before], &[byte, b'e', byte]].concat();
             assert_eq!(text(&encode(&all)).unwrap(), all);
@@ -166,7 +166,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn codes_are_those_of_the_rfc() {
+    fn codes_match_the_rfc_example() {
         // C.4.1
         let host = [0xf1, 0xe3, 0xc2, 0xe5, 0xf2, 0x3a, 0x6b, 0xa0, 0xab, 0x90, 0xf4, 0xff];
         assert_eq!(text(&host).unwrap(), b"www.example.com");
@@ -174,10 +174,10 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_last_byte_is_filled_with_ones_and_nothing_else() {
+    fn invalid_padding_is_rejected() {
         assert_eq!(text(&[0b0001_1111]).unwrap(), b"a");
         assert_eq!(text(&[0b0001_1110]), None, "a zero");
         assert_eq!(text(&[0b0001_1111, 0xff]), None, "a whole byte");
-        assert_eq!(text(&[0xff; 4]), None, "the end of a string");
+        assert_eq!(text(&[0xff; 4]), None, "EOS");
     }
 }

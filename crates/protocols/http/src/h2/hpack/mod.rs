@@ -7,16 +7,16 @@ mod decoder;
 pub(crate) mod huffman;
 
 pub(super) use decoder::Decoder;
-pub(crate) use decoder::{Broken, Fields, end_name, integer, string};
+pub(crate) use decoder::{DecodeError, HeaderList, end_name, integer, string};
 
-macro_rules! known {
+macro_rules! static_table {
     ($(($name:literal, $value:literal),)*) => {
         [$(($name, $value, concat!($name, ": ", $value, "\r\n"))),*]
     };
 }
 
 /// The static table, from index 1 (appendix A), with each entry's HTTP/1 header line.
-const KNOWN: [(&str, &str, &str); 61] = known![
+const STATIC_TABLE: [(&str, &str, &str); 61] = static_table![
     (":authority", ""),
     (":method", "GET"),
     (":method", "POST"),
@@ -81,20 +81,20 @@ const KNOWN: [(&str, &str, &str); 61] = known![
 ];
 
 /// The length of the longest name in the static table.
-const LONGEST: usize = 27;
+const LONGEST_NAME: usize = 27;
 
 /// Static table indexes by name length, terminated by 0. A name with several values has its first index.
-static BY_LENGTH: [[u8; 8]; LONGEST + 1] = by_length();
+static BY_LENGTH: [[u8; 8]; LONGEST_NAME + 1] = by_length();
 
-const fn by_length() -> [[u8; 8]; LONGEST + 1] {
-    let mut all = [[0; 8]; LONGEST + 1];
+const fn by_length() -> [[u8; 8]; LONGEST_NAME + 1] {
+    let mut all = [[0; 8]; LONGEST_NAME + 1];
     let mut index = 0;
-    while index < KNOWN.len() {
-        let name = KNOWN[index].0.as_bytes();
+    while index < STATIC_TABLE.len() {
+        let name = STATIC_TABLE[index].0.as_bytes();
         // Entries with the same name are adjacent. Adjacent different pseudo-headers differ in length or in the third
         // byte.
         let repeated = index > 0 && {
-            let before = KNOWN[index - 1].0.as_bytes();
+            let before = STATIC_TABLE[index - 1].0.as_bytes();
             name[0] == b':' && before.len() == name.len() && before[2] == name[2]
         };
         let mut free = 0;
@@ -110,9 +110,9 @@ const fn by_length() -> [[u8; 8]; LONGEST + 1] {
 }
 
 /// The static table index of a name.
-fn number(name: &[u8]) -> Option<usize> {
-    let same = BY_LENGTH.get(name.len())?.iter().map(|number| usize::from(*number));
-    same.take_while(|number| *number > 0).find(|number| KNOWN[number - 1].0.as_bytes() == name)
+fn static_index(name: &[u8]) -> Option<usize> {
+    let same = BY_LENGTH.get(name.len())?.iter().map(|index| usize::from(*index));
+    same.take_while(|index| *index > 0).find(|index| STATIC_TABLE[index - 1].0.as_bytes() == name)
 }
 
 /// Writes a dynamic table size update to 0. It must precede all headers of a block.
@@ -122,19 +122,19 @@ pub(super) fn write_no_table(out: &mut Vec<u8>) {
 
 /// Writes one header.
 pub(super) fn write(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
-    let number = number(name);
+    let index = static_index(name);
     if name.first() == Some(&b':')
-        && let Some(number) = number
-        && let Some(more) = KNOWN[number - 1..]
+        && let Some(index) = index
+        && let Some(more) = STATIC_TABLE[index - 1..]
             .iter()
-            .take_while(|known| known.0.as_bytes() == name)
-            .position(|known| known.1.as_bytes() == value && !value.is_empty())
+            .take_while(|entry| entry.0.as_bytes() == name)
+            .position(|entry| entry.1.as_bytes() == value && !value.is_empty())
     {
-        return out.push(0x80 | (number + more) as u8);
+        return out.push(0x80 | (index + more) as u8);
     }
     // Literals without indexing (6.2.2).
-    match number {
-        Some(number) => write_integer(0, 4, number, out),
+    match index {
+        Some(index) => write_integer(0, 4, index, out),
         None => {
             out.push(0);
             write_integer(0, 7, name.len(), out);
@@ -147,12 +147,12 @@ pub(super) fn write(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
 
 /// Encodes an integer with a prefix of `bits` bits (5.1). `first` has the other bits of the first byte.
 pub(crate) fn write_integer(first: u8, bits: u32, mut value: usize, out: &mut Vec<u8>) {
-    let most = (1_usize << bits) - 1;
-    if value < most {
+    let mask = (1_usize << bits) - 1;
+    if value < mask {
         return out.push(first | value as u8);
     }
-    out.push(first | most as u8);
-    value -= most;
+    out.push(first | mask as u8);
+    value -= mask;
     while value >= 128 {
         out.push(value as u8 | 0x80);
         value >>= 7;

@@ -7,12 +7,12 @@ use http::h2::{Connection, Read, Role, Settings};
 use crate::http2::{CONTINUATION, DATA, END_STREAM, HEADERS, PING, frame, frames};
 
 /// A client and a server that have exchanged their settings.
-fn sides() -> [Connection<()>; 2] {
-    let mut sides =
+fn connect() -> [Connection<()>; 2] {
+    let mut pair =
         [Role::Client, Role::Server].map(|role| Connection::new(role, Settings::default()));
-    let [client, server] = &mut sides;
+    let [client, server] = &mut pair;
     exchange(client, server);
-    sides
+    pair
 }
 
 /// Passes each side's output to the other until both are empty.
@@ -35,15 +35,15 @@ fn post(client: &mut Connection<()>) -> Option<u32> {
 /// Sends as much as the windows allow.
 fn upload(client: &mut Connection<()>, server: &mut Connection<()>, id: u32) {
     exchange(client, server);
-    while let Some(room @ 1..) = client.room(id) {
-        client.send(id, &vec![0; room], false);
+    while let Some(capacity @ 1..) = client.room(id) {
+        client.send(id, &vec![0; capacity], false);
         exchange(client, server);
     }
 }
 
 #[test]
-fn one_upload_goes_on_while_all_others_wait() {
-    let [mut client, mut server] = sides();
+fn one_upload_continues_while_all_others_are_unread() {
+    let [mut client, mut server] = connect();
     while let Some(id) = post(&mut client) {
         upload(&mut client, &mut server, id);
     }
@@ -55,7 +55,7 @@ fn one_upload_goes_on_while_all_others_wait() {
 }
 
 #[test]
-fn the_window_of_an_upload_grows_as_it_is_taken() {
+fn upload_window_grows_as_data_is_read() {
     let mut client = Connection::new(Role::Client, Settings::default());
     let settings = Settings { growth: 1_000_000, streams: 2, ..Settings::default() };
     let mut server = Connection::new(Role::Server, settings);
@@ -93,44 +93,47 @@ fn consume([client, server]: &mut [Connection<()>; 2], bytes: usize) -> usize {
 }
 
 #[test]
-fn the_window_of_a_download_grows_with_the_distance_of_its_server() {
+fn download_window_grows_with_the_round_trip_time() {
     for (round_trip, total_growth, growth) in
         [(1, u32::MAX, 0), (3, u32::MAX, 256 << 10), (50, u32::MAX, 1_000_000), (50, 9000, 9000)]
     {
-        let mut sides = download(round_trip, total_growth);
-        let windows = [(); 6].map(|()| consume(&mut sides, 2 << 20));
+        let mut pair = download(round_trip, total_growth);
+        let windows = [(); 6].map(|()| consume(&mut pair, 2 << 20));
         assert_eq!(windows[5], 65_535 + growth, "{round_trip} ms: {windows:?}");
     }
 }
 
 #[test]
 fn the_window_of_a_download_shrinks_when_its_reader_falls_behind() {
-    let mut sides = download(50, u32::MAX);
-    assert_eq!([(); 6].map(|()| consume(&mut sides, 2 << 20))[5], 1_065_535);
-    assert_eq!([(); 200].map(|()| consume(&mut sides, 16384))[199], 65_535);
-    assert_eq!([(); 6].map(|()| consume(&mut sides, 2 << 20))[5], 1_065_535);
+    let mut pair = download(50, u32::MAX);
+    assert_eq!([(); 6].map(|()| consume(&mut pair, 2 << 20))[5], 1_065_535);
+    assert_eq!([(); 200].map(|()| consume(&mut pair, 16384))[199], 65_535);
+    assert_eq!([(); 6].map(|()| consume(&mut pair, 2 << 20))[5], 1_065_535);
 }
 
 #[test]
-fn sides_that_both_have_much_to_say_do_not_wait_for_each_other() {
-    let [mut client, mut server] = sides();
+fn full_windows_in_both_directions_do_not_deadlock() {
+    let [mut client, mut server] = connect();
     let id = post(&mut client).unwrap();
     exchange(&mut client, &mut server);
     server.send_head(id, &Head::response(200, b"", http::Version::Http11), false, b"");
     for side in [&mut client, &mut server] {
-        while let Some(room @ 1..) = side.room(id) {
-            side.send(id, &vec![0; room], false);
+        while let Some(capacity @ 1..) = side.room(id) {
+            side.send(id, &vec![0; capacity], false);
         }
     }
     assert_eq!(server.receive(client.output()), client.output().len());
     assert_eq!(client.receive(server.output()), server.output().len());
     let pings = frame(PING, 0, 0, &[0; 8]).repeat(9000);
-    assert!(server.receive(&pings) < 70_000 && server.is_full(), "answers still have a limit");
+    assert!(
+        server.receive(&pings) < 70_000 && server.is_full(),
+        "replies to frames are still limited"
+    );
 }
 
 #[test]
-fn a_server_is_not_told_to_go_away_while_it_has_streams() {
-    let [mut client, mut server] = sides();
+fn shutdown_sends_no_goaway_to_a_server() {
+    let [mut client, mut server] = connect();
     post(&mut client);
     exchange(&mut client, &mut server);
     client.shut_down();
@@ -139,7 +142,7 @@ fn a_server_is_not_told_to_go_away_while_it_has_streams() {
 }
 
 #[test]
-fn trailers_come_whole_or_not_at_all() {
+fn oversized_trailers_reset_the_stream() {
     for (length, is_whole) in [(16_000, true), (17_000, false)] {
         let head = Limits { head: 15_360, ..Limits::default() };
         let mut server = Connection::new(Role::Server, Settings { head, ..Settings::default() });
@@ -154,8 +157,8 @@ fn trailers_come_whole_or_not_at_all() {
 }
 
 #[test]
-fn a_hundred_announcements_at_once_do_not_cost_the_answer() {
-    let [mut client, mut server] = sides();
+fn final_response_survives_a_hundred_interim_responses() {
+    let [mut client, mut server] = connect();
     let id = client.open().unwrap();
     let mut request = Head::request(b"GET", b"/", http::Version::Http11);
     // Without `Connection: upgrade`, this header has no effect.
@@ -173,19 +176,19 @@ fn a_hundred_announcements_at_once_do_not_cost_the_answer() {
 }
 
 #[test]
-fn an_answer_that_ends_the_connection_is_told_from_none() {
-    let [mut client, _] = sides();
-    let [answered, other] = [(); 2].map(|()| client.open().unwrap());
+fn only_the_stream_that_ended_the_connection_is_malformed() {
+    let [mut client, _] = connect();
+    let [oversized, other] = [(); 2].map(|()| client.open().unwrap());
     // A head that is far too large.
-    client.receive(&frame(HEADERS, 0, answered, b""));
-    client.receive(&frame(CONTINUATION, 0, answered, &[0; 16_000]).repeat(8));
+    client.receive(&frame(HEADERS, 0, oversized, b""));
+    client.receive(&frame(CONTINUATION, 0, oversized, &[0; 16_000]).repeat(8));
     assert!(!client.is_open() && client.is_reset(other));
-    assert_eq!((client.is_broken(answered), client.is_broken(other)), (true, false));
+    assert_eq!((client.is_broken(oversized), client.is_broken(other)), (true, false));
 }
 
 #[test]
-fn both_sides_of_ours_understand_each_other() {
-    let [mut client, mut server] = sides();
+fn request_and_response_round_trip() {
+    let [mut client, mut server] = connect();
     let id = client.open().unwrap();
     let mut request = Head::request(b"POST", b"/x", http::Version::Http11);
     request.add(b"host", b"a.example");
@@ -201,16 +204,16 @@ fn both_sides_of_ours_understand_each_other() {
     assert_eq!((head.target(), parsed.framing), (&b"/x"[..], Framing::Chunked));
     assert_eq!(head.get(b"host"), Some(&b"a.example"[..]));
     assert_eq!(head.get(b"x-long"), Some(&long[..]));
-    let mut room = [0; 9];
-    assert_eq!(server.read(id, &mut room), Read::Data(4));
-    assert_eq!(server.read(id, &mut room), Read::End);
+    let mut buffer = [0; 9];
+    assert_eq!(server.read(id, &mut buffer), Read::Data(4));
+    assert_eq!(server.read(id, &mut buffer), Read::End);
     assert_eq!(server.trailers(id), b"x-end: 1\r\n");
     server.send_head(id, &Head::response(103, b"", http::Version::Http11), false, b"");
     server.send_head(id, &Head::response(204, b"", http::Version::Http11), true, b"");
     exchange(&mut client, &mut server);
     assert_eq!(client.take_head(id).unwrap().0.status(), 103);
     assert_eq!(client.take_head(id).unwrap().0.status(), 204);
-    assert_eq!(client.read(id, &mut room), Read::End);
+    assert_eq!(client.read(id, &mut buffer), Read::End);
     client.release(id);
     server.release(id);
     server.shut_down();
@@ -220,35 +223,35 @@ fn both_sides_of_ours_understand_each_other() {
 
 #[test]
 fn a_closed_stream_gets_no_more_window() {
-    let [mut client, mut server] = sides();
+    let [mut client, mut server] = connect();
     let id = post(&mut client).unwrap();
     client.send(id, b"", true);
     exchange(&mut client, &mut server);
     server.send_head(id, &Head::response(200, b"", http::Version::Http11), false, b"");
-    server.send(id, b"answer", true);
+    server.send(id, b"result", true);
     exchange(&mut client, &mut server);
     assert_eq!(client.read(id, &mut [0; 10]), Read::Data(6));
     assert!(frames(client.output()).iter().all(|(_, _, stream, _)| *stream == 0));
 }
 
 #[test]
-fn values_go_without_the_space_that_rules_leave_around_them() {
-    let [mut client, mut server] = sides();
+fn header_values_are_trimmed_before_sending() {
+    let [mut client, mut server] = connect();
     let mut request = Head::request(b"GET", b"/", http::Version::Http11);
-    let mut answer = Head::response(200, b"", http::Version::Http11);
+    let mut response = Head::response(200, b"", http::Version::Http11);
     request.add(b"x", b" a; b; ");
-    answer.add(b"x", b"a; b;\t");
+    response.add(b"x", b"a; b;\t");
     let id = client.open().unwrap();
     client.send_head(id, &request, true, b"https");
     assert!(client.output().ends_with(b"x\x05a; b;"));
     exchange(&mut client, &mut server);
-    server.send_head(id, &answer, true, b"");
+    server.send_head(id, &response, true, b"");
     assert!(server.output().ends_with(b"x\x05a; b;"));
 }
 
 #[test]
-fn pieces_share_a_frame_while_it_is_the_last_one_and_has_room() {
-    let [mut client, mut server] = sides();
+fn small_writes_are_merged_into_the_last_unsent_frame() {
+    let [mut client, mut server] = connect();
     let [first, second] = [(); 2].map(|()| post(&mut client).unwrap());
     exchange(&mut client, &mut server);
     client.send(first, b"begun", false);

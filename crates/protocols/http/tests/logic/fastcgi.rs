@@ -21,7 +21,7 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn all_seeds_in_all_portions() {
+fn seeds_pass_with_every_split() {
     let seeds = seeds();
     assert!(seeds.len() >= 10);
     for mut data in seeds {
@@ -37,7 +37,7 @@ proptest! {
 
     /// Concatenates seeds on one connection, and mutates some bytes.
     #[test]
-    fn seeds_that_were_changed(
+    fn mutated_seeds_pass(
         which in prop::collection::vec(0..1000_usize, 1..4),
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..5),
         portions: [u8; 2],
@@ -60,20 +60,20 @@ fn record(kind: u8, request: u8, content: &[u8]) -> Vec<u8> {
 }
 
 fn read(connection: &mut Connection<()>, id: u32) -> (Vec<u8>, Read) {
-    let (mut room, mut data) = ([0; 64], Vec::new());
+    let (mut buffer, mut data) = ([0; 64], Vec::new());
     loop {
-        match connection.read(id, &mut room) {
-            Read::Data(length) => data.extend_from_slice(&room[..length]),
+        match connection.read(id, &mut buffer) {
+            Read::Data(length) => data.extend_from_slice(&buffer[..length]),
             other => return (data, other),
         }
     }
 }
 
 #[test]
-fn a_request_goes_out_record_by_record() {
+fn request_is_sent_as_records() {
     let mut connection = Connection::<()>::new(Settings::default());
-    let id = connection.open().expect("there is room");
-    assert_eq!(connection.open(), None, "one after the other");
+    let id = connection.open().expect("a free request ID");
+    assert_eq!(connection.open(), None, "no multiplexing");
     connection.begin(id, b"\x01\x01ab", false, false);
     connection.send(id, b"body", false);
     connection.send(id, b"", true);
@@ -88,13 +88,13 @@ fn a_request_goes_out_record_by_record() {
 }
 
 #[test]
-fn a_connection_goes_on_when_the_application_is_done() {
+fn connection_is_reused_after_end_request() {
     let mut connection = Connection::<()>::new(Settings::default());
-    let id = connection.open().expect("there is room");
+    let id = connection.open().expect("a free request ID");
     connection.begin(id, b"", false, true);
     connection.receive(&record(6, 1, b"a: b\r\n\r\nhello"));
     connection.receive(&record(6, 1, b""));
-    let (_, parsed) = connection.take_head(id).expect("an answer");
+    let (_, parsed) = connection.take_head(id).expect("a response");
     assert_eq!(parsed.framing, Framing::Length(5));
     assert_eq!(read(&mut connection, id), (b"hello".to_vec(), Read::End));
     connection.sent(connection.output().len());
@@ -102,18 +102,18 @@ fn a_connection_goes_on_when_the_application_is_done() {
     connection.release(id);
     assert_eq!(connection.open(), None, "the application is not done yet");
     connection.receive(&record(3, 1, &[0; 8]));
-    assert_eq!(connection.output(), b"", "nothing is given up");
+    assert_eq!(connection.output(), b"", "no request is aborted");
     assert_eq!(connection.open(), Some(id + 1));
 }
 
 #[test]
-fn what_a_script_writes_after_its_end_is_not_the_next_answer() {
+fn late_script_output_does_not_reach_the_next_request() {
     let mut connection = Connection::<()>::new(Settings::default());
-    let first = connection.open().expect("there is room");
+    let first = connection.open().expect("a free request ID");
     connection.begin(first, b"", false, true);
     connection.receive(&[record(6, 1, b"\r\nfirst"), record(3, 1, &[0; 8])].concat());
     connection.release(first);
-    let second = connection.open().expect("there is room");
+    let second = connection.open().expect("a free request ID");
     connection.begin(second, b"", false, true);
     connection.receive(&[record(6, 1, b"\r\nsecret"), record(3, 1, &[0; 8])].concat());
     assert!(!connection.has_head(second));
@@ -122,7 +122,7 @@ fn what_a_script_writes_after_its_end_is_not_the_next_answer() {
 }
 
 #[test]
-fn numbers_begin_anew_and_pass_over_those_in_use() {
+fn request_ids_wrap_and_skip_those_in_use() {
     let settings = Settings { multiplexes: true, requests: 2, ..Settings::default() };
     let mut connection = Connection::<()>::new(settings);
     assert_eq!(connection.open(), Some(1));
@@ -136,69 +136,69 @@ fn numbers_begin_anew_and_pass_over_those_in_use() {
 }
 
 #[test]
-fn who_leaves_early_aborts_and_the_number_stays_taken() {
+fn early_release_aborts_the_request_and_keeps_its_id() {
     let settings = Settings { multiplexes: true, requests: 2, ..Settings::default() };
     let mut connection = Connection::<()>::new(settings);
-    let id = connection.open().expect("there is room");
+    let id = connection.open().expect("a free request ID");
     connection.begin(id, b"", false, true);
     connection.sent(connection.output().len());
     connection.release(id);
     assert_eq!(connection.output(), record(2, 1, b""));
     assert_eq!((connection.streams(), connection.room_for_streams()), (0, 1));
     assert_eq!(connection.open(), Some(2));
-    connection.receive(&record(6, 1, b"a: b\r\n\r\nfor nobody"));
+    connection.receive(&record(6, 1, b"a: b\r\n\r\ndiscarded"));
     connection.receive(&record(3, 1, &[0; 8]));
     assert_eq!(connection.room_for_streams(), 1);
     assert!(!connection.is_full());
 }
 
 #[test]
-fn an_answer_that_is_cut_off_is_noticed() {
+fn truncated_response_is_reset() {
     let mut connection = Connection::<()>::new(Settings::default());
-    let id = connection.open().expect("there is room");
+    let id = connection.open().expect("a free request ID");
     connection.begin(id, b"", false, true);
     connection.receive(&record(6, 1, b"a: b\r\n\r\nhel"));
-    let (_, parsed) = connection.take_head(id).expect("an answer");
+    let (_, parsed) = connection.take_head(id).expect("a response");
     assert_eq!(parsed.framing, Framing::Chunked);
     connection.end();
     assert_eq!(read(&mut connection, id), (b"hel".to_vec(), Read::Reset));
 }
 
 #[test]
-fn a_script_that_ends_without_a_head_is_told_from_one_that_has_not_run() {
-    let is_broken = |said: &[u8]| {
+fn script_without_a_head_is_distinguished_from_a_rejected_request() {
+    let is_broken = |output: &[u8]| {
         let mut connection = Connection::<()>::new(Settings::default());
-        let id = connection.open().expect("there is room");
+        let id = connection.open().expect("a free request ID");
         connection.begin(id, b"", false, true);
-        connection.receive(said);
+        connection.receive(output);
         connection.end();
         connection.is_broken(id)
     };
     assert!(is_broken(&[record(6, 1, b"a: b\r\n"), record(6, 1, b"")].concat()));
     assert!(is_broken(&record(3, 1, &[0; 8])));
-    assert!(!is_broken(&record(3, 1, &[0, 0, 0, 0, 2, 0, 0, 0])), "it has too much to do");
+    assert!(!is_broken(&record(3, 1, &[0, 0, 0, 0, 2, 0, 0, 0])), "FCGI_OVERLOADED");
     assert!(!is_broken(b""));
 }
 
 #[test]
-fn the_application_says_how_much_it_takes() {
+fn get_values_result_sets_the_request_limit() {
     let settings = Settings { ask: true, multiplexes: true, requests: 3, ..Settings::default() };
-    let told = |values: &[u8]| {
+    let streams_after = |values: &[u8]| {
         let mut connection = Connection::<()>::new(settings);
         assert!(!connection.has_peer_settings());
         connection.receive(&record(10, 0, values));
         assert!(connection.has_peer_settings());
         connection.room_for_streams()
     };
-    assert_eq!(told(b"\x0d\x02FCGI_MAX_REQS50\x0f\x01FCGI_MPXS_CONNS1"), 50);
-    assert_eq!(told(b"\x0f\x01FCGI_MPXS_CONNS0"), 1);
-    assert_eq!(told(b""), 3);
+    assert_eq!(streams_after(b"\x0d\x02FCGI_MAX_REQS50\x0f\x01FCGI_MPXS_CONNS1"), 50);
+    assert_eq!(streams_after(b"\x0f\x01FCGI_MPXS_CONNS0"), 1);
+    assert_eq!(streams_after(b""), 3);
 }
 
 #[test]
-fn who_reads_nothing_holds_up_the_connection() {
+fn unread_response_pauses_the_connection() {
     let mut connection = Connection::<()>::new(Settings::default());
-    let id = connection.open().expect("there is room");
+    let id = connection.open().expect("a free request ID");
     connection.begin(id, b"", false, true);
     connection.receive(&record(6, 1, b"\r\n"));
     let mut sent = 0;

@@ -3,43 +3,44 @@
 use super::super::frame::{self, Reason, flag, kind};
 use super::super::hpack;
 use super::super::message;
-use super::super::spare;
+use super::super::pool;
 use super::super::stream::{RequestKind, Stream};
-use super::{BROKEN_OFF, Connection, MAX_OUTPUT, Read, Role, SHORT, Settings};
+use super::{ABORT_SCORE, Connection, MAX_OUTPUT, Read, Role, SHORT_BODY, Settings};
 use crate::Head;
 use crate::h1::Parsed;
 
 /// The output capacity to reserve for stream frames, since more follow in the same turn. It exceeds what an idle
 /// connection keeps.
-const TURN: usize = 2 * spare::SMALL;
+const OUTPUT_RESERVE: usize = 2 * pool::SMALL;
 /// Small writes are merged up to the frame size that every peer accepts.
-const JOINED: usize = 16384;
+const MAX_MERGED_FRAME: usize = 16384;
 
 impl<W: Default> Connection<W> {
     // ---- streams ----------------------------------------------------------------------------------
 
-    pub(super) fn place(&self, id: u32) -> Result<usize, usize> {
+    pub(super) fn index_of(&self, id: u32) -> Result<usize, usize> {
         self.streams.binary_search_by_key(&id, |stream| stream.id)
     }
 
     pub(super) fn find(&mut self, id: u32) -> Option<&mut Stream<W>> {
-        let place = self.place(id).ok()?;
-        self.streams.get_mut(place).map(|stream| &mut **stream)
+        let index = self.index_of(id).ok()?;
+        self.streams.get_mut(index).map(|stream| &mut **stream)
     }
 
     /// The next stream that the peer has opened. Its head is available.
     pub fn accept(&mut self) -> Option<u32> {
-        let id = *self.fresh.first()?;
-        (!self.must_wait(id)).then(|| self.fresh.remove(0))
+        let id = *self.unaccepted.first()?;
+        (!self.must_wait(id)).then(|| self.unaccepted.remove(0))
     }
 
     /// Whether the maximum number of earlier streams is still being served. A reset stream counts until its handler
     /// ends, or a client could cause unlimited work.
     fn must_wait(&self, id: u32) -> bool {
-        let most = self.ours.streams as usize;
+        let limit = self.local_settings.streams as usize;
         let served = self.streams.iter().take_while(|it| it.id < id);
-        let unanswered = served.filter(|it| !(it.said && (it.heard || it.left)));
-        self.streams.len() > most && unanswered.count() >= most
+        let in_progress =
+            served.filter(|it| !(it.send_closed && (it.recv_closed || it.reset_by_peer)));
+        self.streams.len() > limit && in_progress.count() >= limit
     }
 
     /// Opens a stream, if one is [available](Self::room_for_streams). Its head must be sent before the next one is
@@ -49,8 +50,13 @@ impl<W: Default> Connection<W> {
             return None;
         }
         self.last = if self.last == 0 { 1 } else { self.last + 2 };
-        self.tally.streams += 1;
-        let stream = Stream::new(self.role, self.last, self.theirs.window, self.ours.window.into());
+        self.counters.streams += 1;
+        let stream = Stream::new(
+            self.role,
+            self.last,
+            self.peer_settings.window,
+            self.local_settings.window.into(),
+        );
         self.streams.push(Box::new(stream));
         Some(self.last)
     }
@@ -62,11 +68,11 @@ impl<W: Default> Connection<W> {
 
     /// Calls `notify` for each changed stream in order, with its data and whether it was reset. A stream may be
     /// reported several times.
-    pub fn notify_changed(&mut self, mut tell: impl FnMut(&mut W, bool)) {
+    pub fn notify_changed(&mut self, mut notify: impl FnMut(&mut W, bool)) {
         let mut changed = std::mem::take(&mut self.changed);
         for id in changed.drain(..) {
             if let Some(stream) = self.find(id) {
-                tell(&mut stream.user, stream.reset.is_some());
+                notify(&mut stream.user, stream.reset.is_some());
             }
         }
         self.changed = changed;
@@ -79,29 +85,30 @@ impl<W: Default> Connection<W> {
 
     /// Whether the stream was reset or released.
     pub fn is_reset(&self, id: u32) -> bool {
-        self.place(id).map_or(true, |place| self.streams[place].reset.is_some())
+        self.index_of(id).map_or(true, |index| self.streams[index].reset.is_some())
     }
 
     /// Whether the server's `GOAWAY` guarantees that it has not processed this request (6.8). A reset with
     /// `REFUSED_STREAM` does not count: proxies also send it for requests that they have forwarded.
     pub fn is_turned_away(&self, id: u32) -> bool {
-        self.place(id).is_ok_and(|place| self.streams[place].reset == Some(Reason::RefusedStream))
+        self.index_of(id)
+            .is_ok_and(|index| self.streams[index].reset == Some(Reason::RefusedStream))
     }
 
     /// Whether the stream ended with `INTERNAL_ERROR`, as when a server's handler fails midway.
     pub fn has_failed(&self, id: u32) -> bool {
-        self.place(id).is_ok_and(|place| self.streams[place].reset == Some(Reason::Internal))
+        self.index_of(id).is_ok_and(|index| self.streams[index].reset == Some(Reason::Internal))
     }
 
     /// The error code with which the peer has reset the stream.
     pub fn reset_code(&self, id: u32) -> Option<u32> {
-        let stream = &self.streams[self.place(id).ok()?];
-        stream.left.then_some(stream.reset_code)
+        let stream = &self.streams[self.index_of(id).ok()?];
+        stream.reset_by_peer.then_some(stream.reset_code)
     }
 
     /// Whether the peer sent an invalid response.
     pub fn is_broken(&self, id: u32) -> bool {
-        self.place(id).is_ok_and(|place| self.streams[place].broken)
+        self.index_of(id).is_ok_and(|index| self.streams[index].malformed)
     }
 
     /// Takes the next received head. A request without a method must be rejected.
@@ -111,48 +118,49 @@ impl<W: Default> Connection<W> {
 
     /// The number of buffered data bytes.
     pub fn unread(&self, id: u32) -> usize {
-        self.place(id).map_or(0, |place| self.streams[place].unread().len())
+        self.index_of(id).map_or(0, |index| self.streams[index].unread().len())
     }
 
     /// Reads buffered data.
-    pub fn read(&mut self, id: u32, room: &mut [u8]) -> Read {
-        let Settings { window, total_growth, .. } = self.ours;
+    pub fn read(&mut self, id: u32, buffer: &mut [u8]) -> Read {
+        let Settings { window, total_growth, .. } = self.local_settings;
         let (growth, unlent) = (self.growth, total_growth - self.lent);
-        let (client, silent) = (self.role == Role::Client, self.silent);
+        let (client, eof_received) = (self.role == Role::Client, self.eof_received);
         let Some(stream) = self.find(id) else { return Read::Reset };
         let data = stream.unread();
         if data.is_empty() {
             return match stream.reset {
                 // A server that has responded may reset the stream to stop the rest of the request (8.1).
-                _ if client && stream.heard => Read::End,
+                _ if client && stream.recv_closed => Read::End,
                 Some(_) => Read::Reset,
-                None if stream.heard => Read::End,
-                None if silent => Read::Gone,
+                None if stream.recv_closed => Read::End,
+                None if eof_received => Read::Gone,
                 None => Read::Nothing,
             };
         }
-        let length = data.len().min(room.len());
-        room[..length].copy_from_slice(&data[..length]);
-        stream.taken += length;
-        if stream.taken == stream.data.len() {
-            spare::empty(&mut stream.data);
-            stream.taken = 0;
+        let length = data.len().min(buffer.len());
+        buffer[..length].copy_from_slice(&data[..length]);
+        stream.consumed += length;
+        if stream.consumed == stream.data.len() {
+            pool::clear(&mut stream.data);
+            stream.consumed = 0;
         }
-        stream.owed += length as u32;
-        let owed = stream.owed;
-        let (is_closed, is_empty) = (stream.heard && stream.said, stream.data.is_empty());
+        stream.pending_credit += length as u32;
+        let pending_credit = stream.pending_credit;
+        let (is_closed, is_empty) =
+            (stream.recv_closed && stream.send_closed, stream.data.is_empty());
         // No frame may follow on a stream that both sides have ended (5.1).
-        if (owed > window / 4 || is_empty) && !is_closed {
+        if (pending_credit > window / 4 || is_empty) && !is_closed {
             let before = stream.loan.size();
             let granted = stream.adapt_window(window, unlent.min(growth - before));
             let after = stream.loan.size();
             self.lent = self.lent - before + after;
             if granted > 0 {
-                spare::make_room(&mut self.out, TURN);
-                frame::number(kind::WINDOW_UPDATE, id, granted, &mut self.out);
+                pool::reserve(&mut self.out, OUTPUT_RESERVE);
+                frame::write_u32(kind::WINDOW_UPDATE, id, granted, &mut self.out);
             }
         }
-        self.owe(length);
+        self.add_credit(length);
         if is_closed && is_empty {
             self.confirm_upload();
         }
@@ -163,21 +171,21 @@ impl<W: Default> Connection<W> {
     pub fn ignore_data(&mut self, id: u32) {
         let Some(stream) = self.find(id) else { return };
         stream.ignored = Some(stream.ignored.unwrap_or(0) + stream.unread().len());
-        spare::empty(&mut stream.data);
-        stream.taken = 0;
+        pool::clear(&mut stream.data);
+        stream.consumed = 0;
     }
 
     /// Sends a `WINDOW_UPDATE` after the last bytes of an upload that got an early response. curl 7.88 notices that it
     /// is done only when another frame follows.
     fn confirm_upload(&mut self) {
-        if self.role == Role::Server && self.owed > 0 {
-            self.pay();
+        if self.role == Role::Server && self.pending_credit > 0 {
+            self.send_credit();
         }
     }
 
     /// Whether trailers have arrived, or still may.
     pub fn may_have_trailers(&mut self, id: u32) -> bool {
-        self.find(id).is_some_and(|stream| !(stream.heard && stream.trailers.is_empty()))
+        self.find(id).is_some_and(|stream| !(stream.recv_closed && stream.trailers.is_empty()))
     }
 
     /// Takes the trailers, as HTTP/1 header lines.
@@ -187,37 +195,37 @@ impl<W: Default> Connection<W> {
 
     /// Sends a head. `ends`: nothing follows it. `scheme`: for a request whose target has none.
     pub fn send_head(&mut self, id: u32, head: &Head, ends: bool, scheme: &[u8]) {
-        let Ok(place) = self.place(id) else { return };
-        let stream = &mut self.streams[place];
-        if stream.said || stream.reset.is_some() {
+        let Ok(index) = self.index_of(id) else { return };
+        let stream = &mut self.streams[index];
+        if stream.send_closed || stream.reset.is_some() {
             return;
         }
-        stream.said = ends;
+        stream.send_closed = ends;
         if head.status() >= 200 {
-            stream.due = 0;
+            stream.cancel_allowed_at = 0;
         }
-        let asks = head.status() == 0;
-        if asks {
-            stream.asked = RequestKind {
+        let is_request = head.status() == 0;
+        if is_request {
+            stream.request_kind = RequestKind {
                 head_only: head.method() == b"HEAD",
                 connect: head.method() == b"CONNECT",
                 upgrade: message::protocol(head).is_some(),
             };
         }
-        self.fields(id, ends, |out| {
+        self.write_headers(id, ends, |out| {
             let put = |name: &[u8], value: &[u8]| hpack::write(name, value, out);
-            match asks {
+            match is_request {
                 true => message::write_request(head, scheme, put),
                 false => message::write_response(head, put),
             }
         });
     }
 
-    fn fields(&mut self, id: u32, ends: bool, write: impl FnOnce(&mut Vec<u8>)) {
-        let shrinks = std::mem::take(&mut self.theirs.shrinks);
-        spare::make_room(&mut self.out, TURN);
-        frame::fields(id, ends, self.theirs.frame, &mut self.out, |out| {
-            if shrinks {
+    fn write_headers(&mut self, id: u32, ends: bool, write: impl FnOnce(&mut Vec<u8>)) {
+        let table_reduced = std::mem::take(&mut self.peer_settings.table_reduced);
+        pool::reserve(&mut self.out, OUTPUT_RESERVE);
+        frame::write_header_block(id, ends, self.peer_settings.frame, &mut self.out, |out| {
+            if table_reduced {
                 hpack::write_no_table(out);
             }
             write(out);
@@ -232,57 +240,58 @@ impl<W: Default> Connection<W> {
     /// Like [`Self::room`], for a caller that has at most `length` bytes to send.
     pub fn room_for(&mut self, id: u32, length: usize) -> Option<usize> {
         let waiting = self.output().len();
-        let (window, frame, turn) = (self.window, self.theirs.frame, self.turn);
+        let (window, frame, turn) = (self.window, self.peer_settings.frame, self.turn);
         let stream = self.find(id).filter(|stream| stream.reset.is_none())?;
-        let is_short = length <= SHORT && stream.sent < SHORT;
+        let is_short = length <= SHORT_BODY && stream.sent < SHORT_BODY;
         let full = waiting >= if is_short { 2 * MAX_OUTPUT } else { MAX_OUTPUT };
         let had_its_turn = stream.turn == turn;
-        let room = stream.window.min(window).clamp(0, frame as i64) as usize;
-        if (full || window <= 0) && !self.crowded.contains(&id) {
+        let capacity = stream.window.min(window).clamp(0, frame as i64) as usize;
+        if (full || window <= 0) && !self.blocked.contains(&id) {
             // Streams that sent nothing in this turn are woken first.
-            let place = if had_its_turn { self.crowded.len() } else { self.hungry };
-            self.crowded.insert(place, id);
-            self.hungry += usize::from(!had_its_turn);
+            let index = if had_its_turn { self.blocked.len() } else { self.unserved };
+            self.blocked.insert(index, id);
+            self.unserved += usize::from(!had_its_turn);
         }
-        Some(if full { 0 } else { room })
+        Some(if full { 0 } else { capacity })
     }
 
     /// Whether the stream can never [send data](Self::room) again: its window is empty and the peer has closed. Ending
     /// a stream needs no window.
     pub fn is_starved(&self, id: u32) -> bool {
-        self.silent && self.place(id).is_ok_and(|at| self.streams[at].window.min(self.window) <= 0)
+        self.eof_received
+            && self.index_of(id).is_ok_and(|at| self.streams[at].window.min(self.window) <= 0)
     }
 
     /// Whether the stream's window is open, but the connection had no [capacity](Self::room).
     pub fn waits_for_turn(&self, id: u32) -> bool {
-        self.crowded.contains(&id) && self.place(id).is_ok_and(|at| self.streams[at].window > 0)
+        self.blocked.contains(&id) && self.index_of(id).is_ok_and(|at| self.streams[at].window > 0)
     }
 
     /// Sends data, which must fit the [capacity](Self::room).
     pub fn send(&mut self, id: u32, data: &[u8], ends: bool) {
         let turn = self.turn;
-        let Some(stream) = self.find(id).filter(|it| !it.said && it.reset.is_none()) else {
+        let Some(stream) = self.find(id).filter(|it| !it.send_closed && it.reset.is_none()) else {
             return;
         };
-        stream.said = ends;
+        stream.send_closed = ends;
         stream.turn = turn;
         stream.sent = stream.sent.saturating_add(data.len());
         stream.window -= data.len() as i64;
         self.window -= data.len() as i64;
-        self.nuisance = self.nuisance.saturating_sub(1);
+        self.flood_score = self.flood_score.saturating_sub(1);
         let flags = if ends { flag::END_STREAM } else { 0 };
-        spare::make_room(&mut self.out, TURN.max(data.len() + 64));
+        pool::reserve(&mut self.out, OUTPUT_RESERVE.max(data.len() + 64));
         // An empty final frame needs no capacity, so there may be any number of them.
         if data.is_empty() {
-            return frame::begin(0, kind::DATA, flags, id, &mut self.out);
+            return frame::write_header(0, kind::DATA, flags, id, &mut self.out);
         }
         if self.joins_last_frame(id, data.len()) {
-            let start = self.out.len() - self.last_data.1 - frame::HEAD;
+            let start = self.out.len() - self.last_data.1 - frame::HEADER_LEN;
             self.last_data.1 += data.len();
             frame::amend(self.last_data.1, flags, &mut self.out[start..]);
         } else {
             self.last_data = (id, data.len());
-            frame::begin(data.len(), kind::DATA, flags, id, &mut self.out);
+            frame::write_header(data.len(), kind::DATA, flags, id, &mut self.out);
         }
         self.out.extend_from_slice(data);
         self.data_end = self.output().len();
@@ -294,8 +303,8 @@ impl<W: Default> Connection<W> {
         let (stream, length) = self.last_data;
         stream == id
             && self.data_end == self.output().len()
-            && self.data_end >= frame::HEAD + length
-            && length + more <= JOINED
+            && self.data_end >= frame::HEADER_LEN + length
+            && length + more <= MAX_MERGED_FRAME
     }
 
     /// Ends a stream with trailers, given as HTTP/1 header lines.
@@ -306,11 +315,11 @@ impl<W: Default> Connection<W> {
         if is_empty {
             return self.send(id, &[], true);
         }
-        let Some(stream) = self.find(id).filter(|it| !it.said && it.reset.is_none()) else {
+        let Some(stream) = self.find(id).filter(|it| !it.send_closed && it.reset.is_none()) else {
             return;
         };
-        stream.said = true;
-        self.fields(id, true, |out| {
+        stream.send_closed = true;
+        self.write_headers(id, true, |out| {
             message::write_trailers(lines, |name, value| hpack::write(name, value, out));
         });
     }
@@ -325,34 +334,44 @@ impl<W: Default> Connection<W> {
 
     /// Removes a stream that its handler no longer uses.
     pub fn release(&mut self, id: u32) {
-        let Ok(place) = self.place(id) else { return };
-        let Stream { heard, said, reset, left, ref data, taken, ignored, .. } =
-            *self.streams[place];
-        let unread = data.len() - taken + ignored.unwrap_or(0);
-        if !(heard || left || self.silent) {
+        let Ok(index) = self.index_of(id) else { return };
+        let Stream {
+            recv_closed,
+            send_closed,
+            reset,
+            reset_by_peer,
+            ref data,
+            consumed,
+            ignored,
+            ..
+        } = *self.streams[index];
+        let unread = data.len() - consumed + ignored.unwrap_or(0);
+        if !(recv_closed || reset_by_peer || self.eof_received) {
             self.abandoned.add(id);
         }
         match reset {
-            None if heard && said => self.nuisance = self.nuisance.saturating_sub(BROKEN_OFF),
+            None if recv_closed && send_closed => {
+                self.flood_score = self.flood_score.saturating_sub(ABORT_SCORE);
+            }
             // The response is complete, so the rest of the request is not needed (8.1).
-            None if said && self.silent => {}
-            None if said && self.role == Role::Server => {
-                self.answered.push(id);
+            None if send_closed && self.eof_received => {}
+            None if send_closed && self.role == Role::Server => {
+                self.pending_resets.push(id);
                 if self.output().is_empty() {
-                    self.reset_answered();
+                    self.send_pending_resets();
                 }
             }
             None => self.reset(id, Reason::Cancel),
             Some(_) => {}
         }
-        if let Some(at) = self.crowded.iter().position(|it| *it == id) {
-            self.crowded.remove(at);
-            self.hungry -= usize::from(at < self.hungry);
+        if let Some(at) = self.blocked.iter().position(|it| *it == id) {
+            self.blocked.remove(at);
+            self.unserved -= usize::from(at < self.unserved);
         }
-        self.lent -= self.streams[place].loan.size();
-        spare::give_back(self.streams.remove(place).data);
-        self.owe(unread);
-        if heard && said && unread > 0 {
+        self.lent -= self.streams[index].loan.size();
+        pool::recycle(self.streams.remove(index).data);
+        self.add_credit(unread);
+        if recv_closed && send_closed && unread > 0 {
             self.confirm_upload();
         }
     }
