@@ -2,15 +2,15 @@
 
 use agentx::{ByteOrder, Message};
 
-/// The bytes as the beginning of a stream.
+/// Decodes the bytes as the start of a stream.
 pub fn run(data: &[u8]) {
     match Message::decode(data) {
         Ok(Some((message, length))) => {
             assert!(length <= data.len());
             for order in [ByteOrder::Big, ByteOrder::Little] {
                 let again = message.encode(order);
-                let understood = Message::decode(&again);
-                assert_eq!(understood, Ok(Some((message.clone(), again.len()))), "{order:?}");
+                let decoded = Message::decode(&again);
+                assert_eq!(decoded, Ok(Some((message.clone(), again.len()))), "{order:?}");
             }
         }
         Ok(None) => {}

@@ -3,21 +3,21 @@
 
 use netlink::ipvs::{Reply, Request, ServiceKey, decode, encode};
 
-/// The bytes as a datagram, once for a service of each family.
+/// Decodes the bytes as a datagram, once for a service of each family.
 pub fn run(data: &[u8]) {
     for key in ["TCP 198.51.100.1:80", "FWM 1 IPv6"] {
         let key: ServiceKey = key.parse().expect("a service");
         for reply in decode(data, &key) {
             let _ = format!("{reply:?}");
-            again(reply, &key);
+            round_trip(reply, &key);
         }
     }
 }
 
-fn again(reply: Reply, key: &ServiceKey) {
+fn round_trip(reply: Reply, key: &ServiceKey) {
     let (request, expected) = match reply {
         Reply::Service(mut state) => {
-            assert_eq!(state.key.to_string().parse(), Ok(state.key), "shown and read");
+            assert_eq!(state.key.to_string().parse(), Ok(state.key), "the key round-trips as text");
             state.counters = Default::default();
             (Request::NewService(state.key, state.service.clone()), Reply::Service(state))
         }
@@ -32,7 +32,7 @@ fn again(reply: Reply, key: &ServiceKey) {
         Reply::Timeouts(timeouts) => (Request::SetTimeouts(timeouts), Reply::Timeouts(timeouts)),
         Reply::Info(_) => return,
     };
-    // Names that are too long for the kernel are all that it can say and we cannot.
+    // The only decoded values that cannot be encoded are names that are too long for the kernel.
     let Ok(bytes) = encode(&request) else { return };
     assert_eq!(decode(&bytes, key), [expected], "{request:?}");
 }

@@ -19,8 +19,8 @@ use sample::users::{Password, User, UserList};
 use sample::variables::Variables;
 use sample::{Compiler, Expression, Files, Found};
 
-/// What looks at the stream. Once it has found something, more bytes change nothing.
-const FIRM: &[&str] = &[
+/// Fetches that inspect the stream. Once they have a result, more bytes must not change it.
+const STABLE: &[&str] = &[
     "req.ssl_sni",
     "req.ssl_alpn",
     "req.ssl_ver",
@@ -47,7 +47,7 @@ const PAIRS: &[(&str, &str)] = &[
     ("req.body,url_enc,url_dec,upper", "req.body,upper"),
 ];
 
-/// What must not panic.
+/// Expressions that only must not panic.
 const ANY: &[&str] = &[
     "req.payload(0,0),mqtt_is_valid",
     "req.payload(0,0),fix_is_valid",
@@ -166,37 +166,37 @@ const ANY: &[&str] = &[
     "status",
 ];
 
-/// Looks at the stream, and at what a parser of messages makes of it.
+/// Evaluates an expression on the stream, and on the HTTP message parsed from it.
 pub fn run(data: &[u8]) {
     let Some((&[which, part], stream)) = data.split_first_chunk() else { return };
     ALL.with(|all| {
-        let which = usize::from(which) % (all.firm.len() + all.pairs.len() + all.any.len());
-        let scene = Scene::new(stream);
-        if let Some(expression) = all.firm.get(which) {
+        let which = usize::from(which) % (all.stable.len() + all.pairs.len() + all.any.len());
+        let context = Context::new(stream);
+        if let Some(expression) = all.stable.get(which) {
             let first = &stream[..stream.len() * usize::from(part) / 256];
-            // Nobody has read a message yet.
-            let look = |data, complete| {
+            // No HTTP message has been parsed at this stage.
+            let evaluate = |data, complete| {
                 let payload = Bytes { data, complete };
                 expression.eval(&Inputs {
                     request: None,
                     response: None,
                     payload,
-                    ..scene.inputs()
+                    ..context.inputs()
                 })
             };
-            let (early, late) = (look(first, false), look(stream, true));
+            let (early, late) = (evaluate(first, false), evaluate(stream, true));
             assert_ne!(late, Found::NotYet, "{}", expression.text());
             assert!(early == Found::NotYet || early == late, "{}", expression.text());
-        } else if let Some((one, other)) = all.pairs.get(which - all.firm.len()) {
-            let inputs = scene.inputs();
+        } else if let Some((one, other)) = all.pairs.get(which - all.stable.len()) {
+            let inputs = context.inputs();
             if let (Found::Value(one), Found::Value(other)) =
                 (one.eval(&inputs), other.eval(&inputs))
             {
                 assert_eq!(one, other);
             }
         } else {
-            let expression = &all.any[which - all.firm.len() - all.pairs.len()];
-            if let Found::Value(value) = expression.eval(&scene.inputs()) {
+            let expression = &all.any[which - all.stable.len() - all.pairs.len()];
+            if let Found::Value(value) = expression.eval(&context.inputs()) {
                 let _ = (value.to_int(), value.to_address(), value.into_bytes());
             }
         }
@@ -204,7 +204,7 @@ pub fn run(data: &[u8]) {
 }
 
 struct All {
-    firm: Vec<Expression>,
+    stable: Vec<Expression>,
     pairs: Vec<(Expression, Expression)>,
     any: Vec<Expression>,
 }
@@ -230,7 +230,7 @@ impl All {
             Err(error) => panic!("{text}: {error}"),
         };
         Self {
-            firm: FIRM.iter().map(&mut compile).collect(),
+            stable: STABLE.iter().map(&mut compile).collect(),
             pairs: PAIRS.iter().map(|(one, other)| (compile(one), compile(other))).collect(),
             any: ANY.iter().map(&mut compile).collect(),
         }
@@ -292,8 +292,8 @@ impl ProcessView for Process {
     }
 }
 
-/// What parsers of messages make of the stream; all of it is the body if it is none.
-struct Scene<'a> {
+/// The inputs of an expression. If the stream is not an HTTP message, all of it is the body.
+struct Context<'a> {
     process: &'static Process,
     client: Connection,
     request: Option<Head>,
@@ -306,7 +306,7 @@ struct Scene<'a> {
     private: RefCell<Option<Box<dyn Any>>>,
 }
 
-impl<'a> Scene<'a> {
+impl<'a> Context<'a> {
     fn new(stream: &'a [u8]) -> Self {
         let limits = Limits { head: 16 * 1024, fields: 101 };
         let (mut request, mut response) = (Head::default(), Head::default());

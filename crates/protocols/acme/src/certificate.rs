@@ -11,14 +11,13 @@ use crate::key::{Key, KeyError};
 
 const DAY: u64 = 24 * 60 * 60;
 /// Maximum length of a common name.
-const LONGEST_NAME: usize = 64;
+const MAX_COMMON_NAME: usize = 64;
 
 /// A name or address in a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Subject {
     /// A host name, or a wildcard such as `*.example.com`.
     Host(String),
-    /// An address.
     Address(IpAddr),
 }
 
@@ -60,7 +59,7 @@ fn alternative_names(subjects: &[Subject]) -> Vec<AltName<'_>> {
 /// The distinguished name: the first host, if it fits.
 fn distinguished(subjects: &[Subject]) -> Vec<u8> {
     match subjects.first() {
-        Some(Subject::Host(name)) if name.len() <= LONGEST_NAME => issue::name(None, Some(name)),
+        Some(Subject::Host(name)) if name.len() <= MAX_COMMON_NAME => issue::name(None, Some(name)),
         _ => issue::name(None, None),
     }
 }
@@ -70,9 +69,6 @@ fn signed(key: &Key, content: &[u8]) -> Result<Vec<u8>, KeyError> {
 }
 
 /// A certificate signing request (PKCS #10), as DER.
-///
-/// # Errors
-/// Out of memory.
 pub fn request(key: &Key, subjects: &[Subject]) -> Result<Vec<u8>, KeyError> {
     let names = alternative_names(subjects);
     let extensions = [Extension::AltNames(&names)];
@@ -102,17 +98,11 @@ pub(crate) fn self_signed(
 }
 
 /// The certificate to serve until the CA has issued one, as PEM with its key.
-///
-/// # Errors
-/// Out of memory.
 pub fn temporary(key: &Key, subjects: &[Subject], now: u64) -> Result<String, KeyError> {
     Ok(pem::encode("CERTIFICATE", &self_signed(key, subjects, &[], now)?) + &key.to_pem()?)
 }
 
 /// The `tls-alpn-01` certificate for one name (RFC 8737, section 3), as PEM with its key.
-///
-/// # Errors
-/// Out of memory.
 pub fn tls_alpn(
     key: &Key,
     subject: &Subject,
@@ -168,14 +158,14 @@ mod tests {
         let now = 1_800_000_000;
         let pem = temporary(&key, &subjects(), now).unwrap();
         let der = x509::from_pem(pem.as_bytes()).unwrap();
-        let made = Certificate::parse(&der).unwrap();
-        assert_eq!(made.alternative_hosts(), ["a.example"]);
-        assert_eq!(x509::seconds(made.not_after), Some((now + 30 * DAY) as i64));
+        let certificate = Certificate::parse(&der).unwrap();
+        assert_eq!(certificate.alternative_hosts(), ["a.example"]);
+        assert_eq!(x509::seconds(certificate.not_after), Some((now + 30 * DAY) as i64));
         assert_eq!(Key::from_pem(pem.as_bytes()).unwrap().thumbprint(), key.thumbprint());
     }
 
     #[test]
-    fn a_proof_is_in_an_extension_that_must_be_understood() {
+    fn tls_alpn_certificate_has_the_digest_of_the_key_authorization() {
         let key = Key::generate(KeyKind::Ecdsa(Curve::P256)).unwrap();
         let pem = tls_alpn(&key, &subjects()[0], "token.thumbprint", 1_800_000_000).unwrap();
         let der = x509::from_pem(pem.as_bytes()).unwrap();
@@ -201,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_asked_for_by_the_names_of_their_zones() {
+    fn addresses_use_their_reverse_dns_name_for_sni() {
         assert_eq!(subjects()[1].server_name(), "1.2.0.192.in-addr.arpa");
         let v6 = Subject::Address("2001:db8::1".parse().unwrap()).server_name();
         assert!(v6.starts_with("1.0.0.0.") && v6.ends_with(".8.b.d.0.1.0.0.2.ip6.arpa"), "{v6}");

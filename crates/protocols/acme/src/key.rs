@@ -21,7 +21,6 @@ use crate::base64url;
 pub enum KeyKind {
     /// The size in bits: 2048, 3072, 4096 or 8192.
     Rsa(u32),
-    /// The curve.
     Ecdsa(Curve),
 }
 
@@ -45,7 +44,6 @@ pub enum Curve {
 /// Why a key cannot be read, generated or used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// The file has no private key.
     #[error("the file contains no private key")]
     Missing,
     /// The key has another type or size.
@@ -53,7 +51,6 @@ pub enum KeyError {
         "the private key is neither RSA (2048 to 8192 bits) nor ECDSA on P-256, P-384 or P-521"
     )]
     Unsupported,
-    /// The cryptographic library reported an error.
     #[error("key generation or signing failed")]
     Failed,
 }
@@ -80,7 +77,7 @@ impl Curve {
         }
     }
 
-    /// For signed requests, where both numbers of a signature have a fixed length.
+    /// For signed requests, where both integers of a signature have a fixed length.
     fn fixed(self) -> &'static EcdsaSigningAlgorithm {
         match self {
             Self::P256 => &ECDSA_P256_SHA256_FIXED_SIGNING,
@@ -96,7 +93,7 @@ impl Key {
     /// # Errors
     /// The size is not supported.
     pub fn generate(kind: KeyKind) -> Result<Self, KeyError> {
-        let made = match kind {
+        let result = match kind {
             KeyKind::Ecdsa(curve) => {
                 EcdsaKeyPair::generate(curve.plain()).map(|pair| Inner::Ecdsa(curve, pair))
             }
@@ -111,7 +108,7 @@ impl Key {
                 rsa::KeyPair::generate(size).map(|pair| Inner::Rsa(Box::new(pair)))
             }
         };
-        made.map(Self).map_err(|_| KeyError::Failed)
+        result.map(Self).map_err(|_| KeyError::Failed)
     }
 
     /// Reads the first key of a PEM file.
@@ -133,27 +130,24 @@ impl Key {
     }
 
     /// The key as PKCS #8 in PEM.
-    ///
-    /// # Errors
-    /// Out of memory.
     pub fn to_pem(&self) -> Result<String, KeyError> {
-        let made = match &self.0 {
+        let result = match &self.0 {
             Inner::Ecdsa(_, pair) => pair.to_pkcs8v1().map(|document| document.as_ref().to_vec()),
             Inner::Rsa(pair) => {
                 let document: Result<Pkcs8V1Der<'_>, _> = pair.as_der();
                 document.map(|document| document.as_ref().to_vec())
             }
         };
-        made.map(|der| pem::encode("PRIVATE KEY", &der)).map_err(|_| KeyError::Failed)
+        result.map(|der| pem::encode("PRIVATE KEY", &der)).map_err(|_| KeyError::Failed)
     }
 
     /// The public key as a `SubjectPublicKeyInfo`.
     pub(crate) fn public(&self) -> Result<Vec<u8>, KeyError> {
-        let made: Result<PublicKeyX509Der<'_>, _> = match &self.0 {
+        let result: Result<PublicKeyX509Der<'_>, _> = match &self.0 {
             Inner::Ecdsa(_, pair) => pair.public_key().as_der(),
             Inner::Rsa(pair) => pair.public_key().as_der(),
         };
-        made.map(|der| der.as_ref().to_vec()).map_err(|_| KeyError::Failed)
+        result.map(|der| der.as_ref().to_vec()).map_err(|_| KeyError::Failed)
     }
 
     /// The algorithm of [`Self::sign`].
@@ -256,9 +250,7 @@ impl Key {
 pub struct ExternalAccount {
     /// The key identifier.
     pub id: String,
-    /// The MAC key.
     pub key: Vec<u8>,
-    /// The MAC algorithm.
     pub mac: Mac,
 }
 
@@ -271,12 +263,9 @@ impl std::fmt::Debug for ExternalAccount {
 /// `eab-mac-alg`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mac {
-    /// HMAC with SHA-256.
     #[default]
     Hs256,
-    /// HMAC with SHA-384.
     Hs384,
-    /// HMAC with SHA-512.
     Hs512,
 }
 
@@ -293,13 +282,13 @@ fn token(
 
 fn rsa_signature(pair: &rsa::KeyPair, content: &[u8]) -> Result<Vec<u8>, KeyError> {
     let mut signature = vec![0; pair.public_modulus_len()];
-    let made = pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), content, &mut signature);
-    made.map(|()| signature).map_err(|_| KeyError::Failed)
+    let result = pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), content, &mut signature);
+    result.map(|()| signature).map_err(|_| KeyError::Failed)
 }
 
 fn ecdsa_signature(pair: &EcdsaKeyPair, content: &[u8]) -> Result<Vec<u8>, KeyError> {
-    let made = pair.sign(&SystemRandom::new(), content);
-    made.map(|signature| signature.as_ref().to_vec()).map_err(|_| KeyError::Failed)
+    let result = pair.sign(&SystemRandom::new(), content);
+    result.map(|signature| signature.as_ref().to_vec()).map_err(|_| KeyError::Failed)
 }
 
 #[cfg(test)]
@@ -307,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_of_every_kind_go_through_a_file_and_come_back() {
+    fn keys_of_every_kind_round_trip_through_pem() {
         let curves = Curve::ALL.map(KeyKind::Ecdsa);
         for kind in curves.into_iter().chain([KeyKind::Rsa(2048)]) {
             let key = Key::generate(kind).unwrap();
@@ -328,7 +317,7 @@ mod tests {
 
     /// The key and the thumbprint of RFC 7638, section 3.1.
     #[test]
-    fn a_thumbprint_is_that_of_the_standard() {
+    fn thumbprint_matches_the_rfc_example() {
         let text = concat!(
             r#"{"e":"AQAB","kty":"RSA","n":"0vx7agoebGcQSuuPiLJXZptN9nndrQmbXEps2aiAFbWhM78LhWx4cbbfAAtVT86z"#,
             "wu1RK7aPFFxuhDR1L6tSoc_BJECPebWKRXjBZCiFV4n3oknjhMstn64tZ_2W-5JsGY4Hc5n9yBXArwl93lqt7_RN5w6Cf0h4QyQ5",
@@ -337,7 +326,7 @@ mod tests {
         );
         let digest = digest::digest(&digest::SHA256, text.as_bytes());
         assert_eq!(base64url(digest.as_ref()), "NzbLsXh8uDCcd-6MNwXF4W_7noWXFZAfHkxZsRGC9Xs");
-        // Ours has the same form.
+        // Our JWK has the same form.
         let own = Key::generate(KeyKind::Rsa(2048)).unwrap().public_json();
         assert!(own.starts_with(r#"{"e":"AQAB","kty":"RSA","n":""#) && own.ends_with(r#""}"#));
         assert_eq!(own.len(), text.len());

@@ -6,39 +6,38 @@ use std::time::Duration;
 use crate::message::{Body, ByteOrder, Message, VarBind, error};
 use crate::{Oid, Value};
 
-/// The master has so long to answer. `snmpd` hangs for half a minute on a machine with thousands of
-/// addresses, and a new session would only wait again.
-const ANSWER: Duration = Duration::from_secs(60);
-/// How often the master is asked whether it is alive.
-const PING: Duration = Duration::from_secs(15);
-/// The first pause before another attempt, and the longest.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
-/// Reason of a close: the program ends.
+/// How long the master may take to respond. `snmpd` hangs for half a minute on a machine with thousands of addresses,
+/// and a new session would only wait again.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval between pings.
+const PING_INTERVAL: Duration = Duration::from_secs(15);
+/// The initial and the maximum delay before reconnecting.
+const RETRY_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
+/// `reasonShutdown` in a Close PDU.
 const SHUTDOWN: u8 = 5;
 
-/// Who we are, and what we serve.
+/// The subagent's identity and subtrees.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Who it is; may be empty.
+    /// The subagent's OID; may be empty.
     pub id: Oid,
-    /// Who it is, in words.
     pub description: String,
-    /// The objects below these are ours.
+    /// The subtrees to register.
     pub subtrees: Vec<Oid>,
 }
 
-/// What happens to a session.
+/// An event on the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Input<'a> {
-    /// The connection is there.
+    /// The connection is established.
     Connected,
-    /// Bytes have come.
+    /// Bytes have arrived.
     Received(&'a [u8]),
-    /// There is no connection, or no longer, and why.
+    /// The connection failed or was lost, for this reason.
     Lost(&'a str),
 }
 
-/// What a session wants.
+/// An action or event for the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Connect to the master.
@@ -47,51 +46,50 @@ pub enum Output {
     Send(Vec<u8>),
     /// Close the connection.
     Disconnect,
-    /// The master asks; [`Session::answer`] has to follow.
+    /// A request from the master. The caller must call [`Session::answer`].
     Asked(Message),
     /// The master has opened the session.
     Opened,
-    /// The session cannot be opened, or is lost, and why. Told once until it is open again.
+    /// The session could not be opened or was lost, for this reason. Reported once until it is open again.
     Trouble(String),
-    /// Somebody else serves this subtree. Told once.
+    /// Another session has registered this subtree. Reported once.
     Taken(Oid),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Without a connection, until it is time for another attempt.
-    Resting { until: Duration },
-    /// The connection is being made.
+    /// Waiting to reconnect.
+    Disconnected { until: Duration },
+    /// Waiting for [`Input::Connected`].
     Connecting,
     /// The master has yet to accept the session.
     Opening { until: Duration },
-    /// It is open.
+    /// The master has accepted the session.
     Open {
-        /// The master's number.
+        /// The session ID that the master assigned.
         id: u32,
-        /// When a ping is due, or its answer if one has been sent.
+        /// When the next ping is due, or its response if one was sent.
         next: Duration,
         pinged: bool,
     },
 }
 
-/// A session.
 #[derive(Debug)]
 pub struct Session {
     settings: Settings,
     state: State,
     received: Vec<u8>,
     output: VecDeque<Output>,
-    /// Number of the last message.
+    /// The packet ID of the last message sent.
     packet: u32,
-    /// Registrations without an answer.
+    /// Registrations that await a response.
     registering: Vec<(u32, Oid)>,
-    /// Subtrees that somebody else has.
+    /// Subtrees that another session has registered.
     taken: Vec<Oid>,
-    pause: Duration,
-    /// A trouble has been told.
-    troubled: bool,
-    /// What the master said last about its `sysUpTime`, and when.
+    retry_delay: Duration,
+    /// The current failure has been reported.
+    is_failure_reported: bool,
+    /// When the master last reported its `sysUpTime`, and the value.
     master_uptime: (Duration, u32),
 }
 
@@ -100,39 +98,38 @@ impl Session {
     pub fn new(settings: Settings, now: Duration) -> Self {
         Self {
             settings,
-            state: State::Resting { until: now },
+            state: State::Disconnected { until: now },
             received: Vec::new(),
             output: VecDeque::new(),
             packet: 0,
             registering: Vec::new(),
             taken: Vec::new(),
-            pause: PAUSE.0,
-            troubled: false,
+            retry_delay: RETRY_DELAY.0,
+            is_failure_reported: false,
             master_uptime: (now, 0),
         }
     }
 
-    /// Something has happened.
     pub fn handle(&mut self, input: Input<'_>, now: Duration) {
         match input {
             Input::Connected => {
                 let Settings { id, description, .. } = &self.settings;
                 let (id, description) = (id.clone(), description.clone().into_bytes());
-                self.state = State::Opening { until: now + ANSWER };
-                self.say(Body::Open { timeout: 0, id, description });
+                self.state = State::Opening { until: now + RESPONSE_TIMEOUT };
+                self.send_request(Body::Open { timeout: 0, id, description });
             }
             Input::Received(bytes) => {
                 self.received.extend_from_slice(bytes);
                 self.read(now);
             }
-            Input::Lost(why) => self.fail(why, now),
+            Input::Lost(reason) => self.fail(reason, now),
         }
     }
 
-    /// Does what is due.
+    /// Handles expired timers.
     pub fn handle_timeout(&mut self, now: Duration) {
         match self.state {
-            State::Resting { until } if until <= now => {
+            State::Disconnected { until } if until <= now => {
                 self.state = State::Connecting;
                 self.output.push_back(Output::Connect);
             }
@@ -141,9 +138,9 @@ impl Session {
                 self.fail("it has stopped responding", now);
             }
             State::Open { id, next, pinged: false } if next <= now => {
-                self.state = State::Open { id, next: now + ANSWER, pinged: true };
-                self.say(Body::Ping);
-                // Whoever had these may have gone.
+                self.state = State::Open { id, next: now + RESPONSE_TIMEOUT, pinged: true };
+                self.send_request(Body::Ping);
+                // The session that had these subtrees may have closed.
                 self.taken.clone().into_iter().for_each(|subtree| self.register(subtree));
             }
             _ => {}
@@ -153,13 +150,13 @@ impl Session {
     /// When [`Self::handle_timeout`] is due.
     pub fn poll_timeout(&self) -> Option<Duration> {
         match self.state {
-            State::Resting { until } | State::Opening { until } => Some(until),
+            State::Disconnected { until } | State::Opening { until } => Some(until),
             State::Open { next, .. } => Some(next),
             State::Connecting => None,
         }
     }
 
-    /// The next thing to do.
+    /// The next action or event.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.output.pop_front()
     }
@@ -179,35 +176,35 @@ impl Session {
         }
     }
 
-    /// Answers what the master asked: the values, or an [`error`] and the variable that it concerns.
-    pub fn answer(&mut self, asked: &Message, values: Result<Vec<VarBind>, (u16, u16)>) {
+    /// Responds to a request with the values, or with an [`error`] and the index of the variable that caused it.
+    pub fn answer(&mut self, request: &Message, values: Result<Vec<VarBind>, (u16, u16)>) {
         let (error, index, values) = match values {
             Ok(values) => (error::NONE, 0, values),
             Err((error, index)) => (error, index, Vec::new()),
         };
         let body = Body::Response { uptime: 0, error, index, values };
-        self.send(&Message { body, ..asked.clone() });
+        self.send(&Message { body, ..request.clone() });
     }
 
-    /// Sends a notification, unless the session is not open: its name, and what it tells.
+    /// Sends a notification with its OID and variables, if the session is open.
     pub fn notify(&mut self, name: &Oid, values: Vec<VarBind>) {
         /// `snmpTrapOID.0`
         const NAME: [u32; 11] = [1, 3, 6, 1, 6, 3, 1, 1, 4, 1, 0];
         if self.is_open() {
             let name = VarBind { name: Oid::from(NAME), value: Value::Oid(name.clone()) };
-            self.say(Body::Notify([vec![name], values].concat()));
+            self.send_request(Body::Notify([vec![name], values].concat()));
         }
     }
 
     /// Ends the session.
     pub fn close(&mut self) {
         if self.is_open() {
-            self.say(Body::Close(SHUTDOWN));
+            self.send_request(Body::Close(SHUTDOWN));
         }
         self.output.push_back(Output::Disconnect);
     }
 
-    fn say(&mut self, body: Body) {
+    fn send_request(&mut self, body: Body) {
         self.packet = self.packet.wrapping_add(1);
         let session = if let State::Open { id, .. } = self.state { id } else { 0 };
         self.send(&Message { session, transaction: 0, packet: self.packet, body });
@@ -218,7 +215,7 @@ impl Session {
     }
 
     fn register(&mut self, subtree: Oid) {
-        self.say(Body::Register(subtree.clone()));
+        self.send_request(Body::Register(subtree.clone()));
         self.registering.push((self.packet, subtree));
     }
 
@@ -228,8 +225,8 @@ impl Session {
             match Message::decode(&self.received[read..]) {
                 Ok(Some((message, length))) => {
                     read += length;
-                    self.hear(message, now);
-                    // The session may have ended with it, and what follows.
+                    self.handle_message(message, now);
+                    // The message may have ended the session, which discards the remaining input.
                     if self.received.is_empty() {
                         return;
                     }
@@ -241,28 +238,28 @@ impl Session {
         self.received.drain(..read);
     }
 
-    fn hear(&mut self, message: Message, now: Duration) {
+    fn handle_message(&mut self, message: Message, now: Duration) {
         let Message { session, packet, body, .. } = message;
         match body {
             Body::Response { uptime, error, .. } => {
                 self.master_uptime = (now, uptime);
-                self.hear_answer(session, packet, error, now);
+                self.handle_response(session, packet, error, now);
             }
             Body::Close(_) => self.fail("it closed the session", now),
             body => self.output.push_back(Output::Asked(Message { body, ..message })),
         }
     }
 
-    fn hear_answer(&mut self, session: u32, packet: u32, error: u16, now: Duration) {
+    fn handle_response(&mut self, session: u32, packet: u32, error: u16, now: Duration) {
         if let Some(at) = self.registering.iter().position(|(number, _)| *number == packet) {
             let (_, subtree) = self.registering.swap_remove(at);
-            self.hear_registered(subtree, error);
+            self.handle_registration(subtree, error);
             return;
         }
         match self.state {
             State::Opening { .. } if error == error::NONE => {
-                self.state = State::Open { id: session, next: now + PING, pinged: false };
-                (self.pause, self.troubled) = (PAUSE.0, false);
+                self.state = State::Open { id: session, next: now + PING_INTERVAL, pinged: false };
+                (self.retry_delay, self.is_failure_reported) = (RETRY_DELAY.0, false);
                 self.output.push_back(Output::Opened);
                 self.settings.subtrees.clone().into_iter().for_each(|it| self.register(it));
             }
@@ -271,13 +268,13 @@ impl Session {
                 self.fail("it no longer knows the session", now);
             }
             State::Open { id, .. } => {
-                self.state = State::Open { id, next: now + PING, pinged: false };
+                self.state = State::Open { id, next: now + PING_INTERVAL, pinged: false };
             }
-            State::Resting { .. } | State::Connecting => {}
+            State::Disconnected { .. } | State::Connecting => {}
         }
     }
 
-    fn hear_registered(&mut self, subtree: Oid, error: u16) {
+    fn handle_registration(&mut self, subtree: Oid, error: u16) {
         let known = self.taken.iter().position(|taken| *taken == subtree);
         match (error, known) {
             (error::NONE, Some(at)) => drop(self.taken.remove(at)),
@@ -289,13 +286,13 @@ impl Session {
         }
     }
 
-    fn fail(&mut self, why: &str, now: Duration) {
+    fn fail(&mut self, reason: &str, now: Duration) {
         self.output.push_back(Output::Disconnect);
-        if !std::mem::replace(&mut self.troubled, true) {
-            self.output.push_back(Output::Trouble(why.to_owned()));
+        if !std::mem::replace(&mut self.is_failure_reported, true) {
+            self.output.push_back(Output::Trouble(reason.to_owned()));
         }
-        self.state = State::Resting { until: now + self.pause };
-        self.pause = (2 * self.pause).min(PAUSE.1);
+        self.state = State::Disconnected { until: now + self.retry_delay };
+        self.retry_delay = (2 * self.retry_delay).min(RETRY_DELAY.1);
         self.received.clear();
         self.registering.clear();
         self.taken.clear();

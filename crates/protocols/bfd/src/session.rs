@@ -11,19 +11,19 @@ use vrrp::Time;
 use crate::io::{Cause, Key, Neighbor, Saved, SessionId, Settings};
 use crate::packet::{Diagnostic, Interval, Packet, State};
 
-/// Who is not up sends no more often (RFC 5880 §6.8.3).
-const SLOW: Interval = Interval::from_millis(1000);
-/// [`Settings::sparing`]: a packet is missing when it is so late. After as long without an answer it is
-/// asked for again, or the neighbour is given up.
-const LATE: Duration = Duration::from_millis(20);
-/// How often a missing packet is asked for.
-const QUESTIONS: u32 = 2;
-/// How long a neighbour is asked to wait while we are busy, as far as a multiplier can say it.
-const BUSY: Duration = Duration::from_secs(2);
-/// Nobody is busy for longer.
-const BUSY_MOST: Duration = Duration::from_secs(30);
+/// The minimum transmit interval of a session that is not up (RFC 5880 §6.8.3).
+const SLOW_INTERVAL: Interval = Interval::from_millis(1000);
+/// With [`Settings::sparing`], a packet counts as missing when it is this late. After the same time without a response,
+/// the poll is repeated or the session expires.
+const POLL_TIMEOUT: Duration = Duration::from_millis(20);
+/// The number of polls for a missing packet.
+const MAX_POLLS: u32 = 2;
+/// The detection time that we request while we are busy, as far as the multiplier can express it.
+const BUSY_DETECTION_TIME: Duration = Duration::from_secs(2);
+/// The busy state ends after this time at the latest.
+const MAX_BUSY_TIME: Duration = Duration::from_secs(30);
 
-/// A session, to look at.
+/// A BFD session. Callers can only read it.
 #[derive(Clone, Debug)]
 pub struct Session {
     pub(crate) id: SessionId,
@@ -32,52 +32,50 @@ pub struct Session {
     state: State,
     diagnostic: Diagnostic,
     neighbor: Option<Neighbor>,
-    /// Its last packet said AdminDown. Kept when the neighbour is given up.
+    /// The neighbour's last state was AdminDown. Kept when the detection time expires.
     neighbor_ended: bool,
-    /// When the neighbour was heard last. Kept when the neighbour is given up.
-    heard_at: Time,
-    /// Since when the session has its state.
+    /// When the last packet arrived. Kept when the detection time expires.
+    received_at: Time,
+    /// When the state last changed.
     since: Time,
-    /// What our last packet said, P and F apart, and when the last periodic one was sent.
-    said: Option<Packet>,
+    /// Our last packet without its P and F bits, and when the last periodic one was sent.
+    last_sent: Option<Packet>,
     sent_at: Time,
-    /// The part of the interval after which the next packet is sent.
+    /// The fraction of the interval after which the next packet is sent.
     jitter: f64,
-    /// The intervals in force. They follow those that packets tell once the neighbour knows them.
+    /// The active intervals. They follow the advertised ones once the neighbour has confirmed those.
     min_tx: Interval,
     min_rx: Interval,
     poll: Poll,
-    /// A packet with P waits for its answer.
-    asked: bool,
-    /// How often the neighbour was asked for a missing packet, and when last.
-    questions: u32,
-    questioned_at: Time,
-    /// Until then there may be moments in which nothing is sent or read.
+    /// A received poll awaits our Final packet.
+    owes_final: bool,
+    /// The number of polls sent for a missing packet, and the time of the last.
+    polls_sent: u32,
+    polled_at: Time,
+    /// Until this time, the process may pause sending and receiving.
     busy_until: Option<Time>,
-    /// The neighbour has got another detection time since its last packet, because we were busy.
-    is_excused: bool,
+    /// The detection time was restarted since the last packet, because we were busy.
+    is_detection_extended: bool,
     counters: Counters,
-    /// The time for which the set of sessions has it in its queue.
+    /// The time of this session's entry in the timer queue.
     pub(crate) queued: Option<Time>,
 }
 
-/// Packets of a session.
+/// The counters of a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Packets sent.
     pub sent: u64,
-    /// Packets taken.
     pub received: u64,
     /// How often the session went down after it had been up.
     pub failures: u64,
 }
 
-/// Whether we want to know that the neighbour has heard our intervals.
+/// The state of our poll sequence, which confirms changed intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Poll {
     Idle,
     Running,
-    /// The intervals have changed again: the next answer may be to those before.
+    /// The intervals have changed again, so the next Final packet may confirm the previous ones.
     Outdated,
 }
 
@@ -91,19 +89,19 @@ impl Session {
             diagnostic: Diagnostic::NONE,
             neighbor: None,
             neighbor_ended: false,
-            heard_at: now,
+            received_at: now,
             since: now,
-            said: None,
+            last_sent: None,
             sent_at: now,
             jitter: 1.0,
             min_tx: settings.min_tx,
             min_rx: settings.min_rx,
             poll: Poll::Idle,
-            asked: false,
-            questions: 0,
-            questioned_at: now,
+            owes_final: false,
+            polls_sent: 0,
+            polled_at: now,
             busy_until: None,
-            is_excused: false,
+            is_detection_extended: false,
             counters: Counters::default(),
             queued: None,
         };
@@ -111,7 +109,7 @@ impl Session {
         session
     }
 
-    /// The session of a process that has ended. It goes on where that one stopped.
+    /// Resumes a session that an earlier process saved.
     pub(crate) fn resume(saved: &Saved, settings: Settings, now: Time) -> Self {
         let mut session = Self::new(saved.session, saved.key, settings, now);
         session.neighbor_ended = saved.neighbor_ended;
@@ -125,55 +123,51 @@ impl Session {
         session
     }
 
-    // ---- what others may see ----------------------------------------------------------------
+    // ---- accessors --------------------------------------------------------------------------
 
     /// Our discriminator.
     pub fn id(&self) -> SessionId {
         self.id
     }
 
-    /// What it is between.
     pub fn key(&self) -> &Key {
         &self.key
     }
 
-    /// How it is run.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// Its state.
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// Since when it has that state.
+    /// When the state last changed.
     pub fn since(&self) -> Time {
         self.since
     }
 
-    /// Why it went down last.
+    /// Why the session last went down.
     pub fn diagnostic(&self) -> Diagnostic {
         self.diagnostic
     }
 
-    /// What the neighbour said last; `None` if it is not heard.
+    /// The values in the neighbour's last packet, or `None` if none arrived within the detection time.
     pub fn neighbor(&self) -> Option<&Neighbor> {
         self.neighbor.as_ref()
     }
 
-    /// The neighbour ended the session on purpose, and has not spoken since. While that is so, a
-    /// session that is down says nothing about the path (RFC 5882 §3.2).
+    /// Whether the neighbour's last packet had the state AdminDown. If so, a session that is down does not indicate a
+    /// path failure (RFC 5882 §3.2).
     pub fn neighbor_ended(&self) -> bool {
         self.neighbor_ended
     }
 
-    /// Packets.
     pub fn counters(&self) -> Counters {
         self.counters
     }
 
-    /// The longest time between two of our packets, as negotiated; `None`: none are sent.
+    /// The negotiated transmit interval, or `None` if no periodic packets are sent.
     pub fn interval(&self) -> Option<Duration> {
         let Some(neighbor) = &self.neighbor else {
             return (!self.settings.passive).then(|| self.min_tx.duration());
@@ -184,22 +178,21 @@ impl Session {
         wanted.then(|| self.min_tx.max(neighbor.min_rx).duration())
     }
 
-    /// After how long without a packet the neighbour is given up, as negotiated; `None`: it is not
-    /// heard.
+    /// The negotiated detection time, or `None` if no packets are arriving.
     pub fn detection_time(&self) -> Option<Duration> {
-        let (interval, multiplier) = (self.expected()?, self.neighbor?.multiplier);
-        Some(match self.misses_one() {
-            true => interval + LATE * (QUESTIONS + 1),
+        let (interval, multiplier) = (self.receive_interval()?, self.neighbor?.multiplier);
+        Some(match self.polls_on_loss() {
+            true => interval + POLL_TIMEOUT * (MAX_POLLS + 1),
             false => interval * u32::from(multiplier.get()),
         })
     }
 
-    /// The longest time between two packets of the neighbour.
-    fn expected(&self) -> Option<Duration> {
+    /// The neighbour's negotiated transmit interval.
+    fn receive_interval(&self) -> Option<Duration> {
         Some(self.min_rx.max(self.neighbor?.min_tx).duration())
     }
 
-    /// Whether the neighbour does the same as [`Settings::sparing`] says.
+    /// Whether [`Settings::sparing`] is in effect, which requires a neighbour with the same intervals.
     fn is_sparing(&self) -> bool {
         let ours = (self.settings.min_tx, self.settings.multiplier);
         self.settings.sparing
@@ -207,24 +200,25 @@ impl Session {
             && self.neighbor.is_some_and(|it| (it.min_tx, it.multiplier) == ours)
     }
 
-    /// Whether a single missing packet is asked for.
-    fn misses_one(&self) -> bool {
-        self.is_sparing() && self.min_rx < SLOW
+    /// Whether a single missing packet triggers a poll.
+    fn polls_on_loss(&self) -> bool {
+        self.is_sparing() && self.min_rx < SLOW_INTERVAL
     }
 
-    /// Whether the neighbour has confirmed the present intervals. If it does not within a round trip, it may
-    /// have given the session up without our hearing of it.
+    /// Whether the neighbour has confirmed the current intervals. If it does not within a round trip, it may have taken
+    /// the session down without our knowledge.
     pub fn is_confirmed(&self) -> bool {
         !self.polling()
     }
 
-    /// Whether packets may be read when [something is due](crate::Sessions::poll_timeout), and not as they
-    /// come: the neighbour asks for nothing that must be answered sooner.
+    /// Whether packets may be read at the [next timeout](crate::Sessions::poll_timeout) instead of on arrival, because
+    /// the neighbour needs no earlier response.
     pub fn may_read_late(&self) -> bool {
-        self.misses_one() && self.neighbor.is_some_and(|neighbor| neighbor.min_rx >= SLOW)
+        self.polls_on_loss()
+            && self.neighbor.is_some_and(|neighbor| neighbor.min_rx >= SLOW_INTERVAL)
     }
 
-    /// What another process needs to go on with it.
+    /// The state that another process needs to resume the session.
     pub fn save(&self) -> Saved {
         let neighbor = self.neighbor.filter(|_| self.state == State::Up);
         let neighbor_ended = self.neighbor_ended;
@@ -233,11 +227,11 @@ impl Session {
 
     // ---- inputs -----------------------------------------------------------------------------
 
-    /// Takes a packet that came at that time (RFC 5880 §6.8.6). Returns why the state changed, if it did.
+    /// Handles a packet that arrived at `at` (RFC 5880 §6.8.6). Returns the cause if the state changed.
     pub(crate) fn packet(&mut self, packet: &Packet, at: Time) -> Option<Cause> {
         self.counters.received += 1;
         self.neighbor = Some(Neighbor {
-            discriminator: packet.mine,
+            discriminator: packet.my_discriminator,
             state: packet.state,
             multiplier: packet.multiplier,
             min_tx: packet.min_tx,
@@ -245,13 +239,13 @@ impl Session {
             demand: packet.demand,
         });
         self.neighbor_ended = packet.state == State::AdminDown;
-        self.heard_at = at.max(self.heard_at);
-        (self.questions, self.is_excused) = (0, false);
-        if packet.answer {
-            self.answered();
+        self.received_at = at.max(self.received_at);
+        (self.polls_sent, self.is_detection_extended) = (0, false);
+        if packet.is_final {
+            self.handle_final();
         }
-        self.asked |= packet.poll;
-        let heard = Cause::Heard(packet.state);
+        self.owes_final |= packet.poll;
+        let received = Cause::Heard(packet.state);
         let (state, diagnostic, cause) = match (self.state, packet.state) {
             (State::Init | State::Up, State::AdminDown) => {
                 (State::Down, Diagnostic::NEIGHBOR_DOWN, Cause::NeighborAdminDown)
@@ -260,17 +254,17 @@ impl Session {
                 let cause = Cause::NeighborDown(packet.diagnostic);
                 (State::Down, Diagnostic::NEIGHBOR_DOWN, cause)
             }
-            (State::Down, State::Down) => (State::Init, self.diagnostic, heard),
+            (State::Down, State::Down) => (State::Init, self.diagnostic, received),
             (State::Down, State::Init) | (State::Init, State::Init | State::Up) => {
-                (State::Up, Diagnostic::NONE, heard)
+                (State::Up, Diagnostic::NONE, received)
             }
             _ => return None,
         };
-        self.enter(state, diagnostic, self.heard_at);
+        self.enter(state, diagnostic, self.received_at);
         Some(cause)
     }
 
-    /// Gives the neighbour up if it was silent for too long.
+    /// Takes the session down if the detection time has expired.
     pub(crate) fn expire(&mut self, now: Time) -> Option<Cause> {
         if self.expires_at()? > now {
             return None;
@@ -280,10 +274,10 @@ impl Session {
             return None;
         }
         self.enter(State::Down, Diagnostic::EXPIRED, now);
-        Some(Cause::Expired(now.since(self.heard_at)))
+        Some(Cause::Expired(now.since(self.received_at)))
     }
 
-    /// Other settings. A session that is up stays so: a poll sequence tells the neighbour.
+    /// Applies new settings. A session that is up stays up, and informs the neighbour with a poll sequence.
     pub(crate) fn change(&mut self, settings: Settings) {
         self.settings = settings;
         self.negotiate();
@@ -291,17 +285,20 @@ impl Session {
 
     /// See [`Sessions::set_busy`](crate::Sessions::set_busy).
     pub(crate) fn set_busy(&mut self, is_busy: bool, now: Time) {
-        // Only once: a row of short works must not hide that it is dead.
-        if self.busy_until.is_some() && !is_busy && !std::mem::replace(&mut self.is_excused, true) {
-            self.heard_at = now;
+        // Restart the detection time only once: repeated short busy periods must not hide a dead neighbour.
+        if self.busy_until.is_some()
+            && !is_busy
+            && !std::mem::replace(&mut self.is_detection_extended, true)
+        {
+            self.received_at = now;
         }
         let is_busy = is_busy && self.state == State::Up && !self.settings.sparing;
-        self.busy_until = is_busy.then(|| now + BUSY_MOST);
+        self.busy_until = is_busy.then(|| now + MAX_BUSY_TIME);
     }
 
-    /// Ends the session on purpose.
+    /// Shuts the session down administratively.
     pub(crate) fn end(&mut self, now: Time) {
-        // The neighbour names this session for a detection time more: keep that short.
+        // The neighbour keeps our discriminator for one more detection time, so make that short.
         self.settings.multiplier = NonZeroU8::MIN;
         self.enter(State::AdminDown, Diagnostic::ADMIN_DOWN, now);
     }
@@ -316,37 +313,37 @@ impl Session {
 
     // ---- intervals --------------------------------------------------------------------------
 
-    /// What our packets tell as Desired Min TX Interval: slow while the session is not up.
+    /// The advertised Desired Min TX Interval. It is slow while the session is not up.
     fn desired_min_tx(&self) -> Interval {
         match self.state {
             State::Up => self.settings.min_tx,
-            _ => self.settings.idle_tx.max(self.settings.min_tx).max(SLOW),
+            _ => self.settings.idle_tx.max(self.settings.min_tx).max(SLOW_INTERVAL),
         }
     }
 
-    /// What our packets tell as Required Min RX Interval. A neighbour that may speak very seldom would need as
-    /// long to bring the session up, if a packet is lost.
-    fn wanted_min_rx(&self) -> Interval {
+    /// The advertised Required Min RX Interval. A very long one would delay bringing the session up after a lost
+    /// packet.
+    fn required_min_rx(&self) -> Interval {
         match self.state {
             State::Up => self.settings.min_rx,
-            _ if self.settings.sparing => self.settings.min_rx.min(SLOW),
+            _ if self.settings.sparing => self.settings.min_rx.min(SLOW_INTERVAL),
             _ => self.settings.min_rx,
         }
     }
 
-    /// What our packets tell as Detect Mult. The neighbour takes a new one at once (§6.8.12).
+    /// The advertised Detect Mult. The neighbour applies a change at once (§6.8.12).
     fn multiplier(&self, now: Time) -> NonZeroU8 {
         let usual = self.settings.multiplier;
         let is_busy = self.busy_until.is_some_and(|until| now < until);
         let Some(interval) = self.interval().filter(|_| is_busy) else { return usual };
-        let packets = u8::try_from(BUSY.as_micros() / interval.as_micros().max(1));
+        let packets = u8::try_from(BUSY_DETECTION_TIME.as_micros() / interval.as_micros().max(1));
         NonZeroU8::new(packets.unwrap_or(u8::MAX)).map_or(usual, |packets| packets.max(usual))
     }
 
-    /// Lets our intervals take effect (§6.8.3). While the session is up, what could make the
-    /// neighbour miss packets, or us, waits until it has answered.
+    /// Applies our intervals (§6.8.3). While the session is up, a change that could cause a timeout on either side
+    /// waits for the neighbour's Final packet.
     fn negotiate(&mut self) {
-        let wanted = (self.desired_min_tx(), self.wanted_min_rx());
+        let wanted = (self.desired_min_tx(), self.required_min_rx());
         if self.state != State::Up {
             (self.min_tx, self.min_rx) = wanted;
             self.poll = Poll::Idle;
@@ -357,14 +354,14 @@ impl Session {
         }
     }
 
-    /// The neighbour has answered a poll.
-    fn answered(&mut self) {
+    /// Handles the response to our poll.
+    fn handle_final(&mut self) {
         match self.poll {
             Poll::Idle => {}
             Poll::Outdated => self.poll = Poll::Running,
             Poll::Running => {
                 self.poll = Poll::Idle;
-                (self.min_tx, self.min_rx) = (self.desired_min_tx(), self.wanted_min_rx());
+                (self.min_tx, self.min_rx) = (self.desired_min_tx(), self.required_min_rx());
             }
         }
     }
@@ -375,96 +372,96 @@ impl Session {
 
     // ---- time and packets -------------------------------------------------------------------
 
-    /// When something is due.
+    /// The next deadline.
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        [self.sends_at(), self.asks_at(), self.expires_at()].into_iter().flatten().min()
+        [self.sends_at(), self.polls_at(), self.expires_at()].into_iter().flatten().min()
     }
 
-    /// When the neighbour is given up: never before it was asked, even if we stood still meanwhile.
+    /// When the session expires. A sparing session always polls first, even if this process has stalled.
     fn expires_at(&self) -> Option<Time> {
-        match self.misses_one() {
-            true => (self.questions == QUESTIONS).then(|| self.questioned_at + LATE),
-            false => Some(self.heard_at + self.detection_time()?),
+        match self.polls_on_loss() {
+            true => (self.polls_sent == MAX_POLLS).then(|| self.polled_at + POLL_TIMEOUT),
+            false => Some(self.received_at + self.detection_time()?),
         }
     }
 
-    /// When the neighbour is asked for a missing packet.
-    fn asks_at(&self) -> Option<Time> {
-        match self.questions {
-            _ if !self.misses_one() => None,
-            0 => Some(self.heard_at + self.expected()? + LATE),
-            QUESTIONS.. => None,
-            _ => Some(self.questioned_at + LATE),
+    /// When to poll for a missing packet.
+    fn polls_at(&self) -> Option<Time> {
+        match self.polls_sent {
+            _ if !self.polls_on_loss() => None,
+            0 => Some(self.received_at + self.receive_interval()? + POLL_TIMEOUT),
+            MAX_POLLS.. => None,
+            _ => Some(self.polled_at + POLL_TIMEOUT),
         }
     }
 
-    /// Whether the next packet may leave now, since others do: up to a quarter of the interval early
+    /// Whether the next packet may be sent now, together with others. It may be early by a quarter of the interval
     /// (§6.8.7).
-    pub(crate) fn may_hurry(&self, now: Time) -> bool {
+    pub(crate) fn may_send_early(&self, now: Time) -> bool {
         self.is_sparing()
             && self.interval().is_some_and(|interval| self.sent_at + interval * 3 / 4 <= now)
     }
 
-    /// Lets it leave.
-    pub(crate) fn hurry(&mut self) {
+    /// Makes the next packet due as early as allowed.
+    pub(crate) fn advance_transmit(&mut self) {
         self.jitter = 0.75;
     }
 
     /// When the next periodic packet is due.
     fn sends_at(&self) -> Option<Time> {
         let interval = self.interval()?;
-        Some(if self.said.is_none() {
+        Some(if self.last_sent.is_none() {
             self.sent_at
         } else {
             self.sent_at + interval.mul_f64(self.jitter)
         })
     }
 
-    /// The packet to send now, if there is one: an answer, something new, or what is due.
+    /// The packet to send now, if any: a response to a poll, a change, or a periodic packet.
     pub(crate) fn transmit(&mut self, now: Time, random: &mut fastrand::Rng) -> Option<Packet> {
         if self.neighbor.is_none() && self.settings.passive {
-            self.asked = false;
+            self.owes_final = false;
             return None;
         }
         let packet = Packet {
             state: self.state,
             diagnostic: self.diagnostic,
             poll: false,
-            answer: false,
+            is_final: false,
             independent: false,
             demand: false,
             multiplier: self.multiplier(now),
-            mine: self.id.0,
-            yours: self.neighbor.map(|neighbor| neighbor.discriminator),
+            my_discriminator: self.id.0,
+            your_discriminator: self.neighbor.map(|neighbor| neighbor.discriminator),
             min_tx: self.desired_min_tx(),
-            min_rx: self.wanted_min_rx(),
+            min_rx: self.required_min_rx(),
             min_echo_rx: Interval::default(),
         };
-        let periodic = self.said != Some(packet) || self.sends_at().is_some_and(|at| at <= now);
-        let answer = std::mem::take(&mut self.asked);
-        let asks = self.asks_at().is_some_and(|at| at <= now);
-        if !periodic && !answer && !asks {
+        let periodic =
+            self.last_sent != Some(packet) || self.sends_at().is_some_and(|at| at <= now);
+        let is_final = std::mem::take(&mut self.owes_final);
+        let is_poll_due = self.polls_at().is_some_and(|at| at <= now);
+        if !periodic && !is_final && !is_poll_due {
             return None;
         }
-        if asks {
-            self.questions += 1;
-            self.questioned_at = now;
+        if is_poll_due {
+            self.polls_sent += 1;
+            self.polled_at = now;
         }
-        self.said = Some(packet);
+        self.last_sent = Some(packet);
         self.counters.sent += 1;
         if periodic {
             self.sent_at = now;
-            // §6.8.7: up to 25 % earlier; where one packet is all that the neighbour waits for, at
-            // least 10 %.
+            // §6.8.7: reduce the interval by up to 25%, and by at least 10% if the multiplier is 1.
             let latest = if self.settings.multiplier.get() == 1 { 0.9 } else { 1.0 };
-            let by_chance = 0.75 + (latest - 0.75) * random.f64();
-            self.jitter = if self.is_sparing() { 1.0 } else { by_chance };
+            let random_jitter = 0.75 + (latest - 0.75) * random.f64();
+            self.jitter = if self.is_sparing() { 1.0 } else { random_jitter };
         }
-        Some(Packet { answer, poll: !answer && (asks || self.polling()), ..packet })
+        Some(Packet { is_final, poll: !is_final && (is_poll_due || self.polling()), ..packet })
     }
 }
 
-/// A discriminator that nobody can guess.
+/// A random discriminator.
 pub(crate) fn discriminator(random: &mut fastrand::Rng) -> SessionId {
     SessionId(NonZeroU32::MIN.saturating_add(random.u32(..u32::MAX)))
 }

@@ -11,15 +11,15 @@ use crate::io::{
 use crate::packet::{Packet, State};
 use crate::session::{Session, discriminator};
 
-/// How often a session that ends says so: who misses all of them notices by the silence.
-const FAREWELLS: usize = 3;
+/// How often the final AdminDown packet is sent. A neighbour that misses all copies times out.
+const ADMIN_DOWN_COPIES: usize = 3;
 
 /// All sessions of a node, with one next timeout.
 #[derive(Debug)]
 pub struct Sessions {
     sessions: BTreeMap<SessionId, Session>,
-    /// Sessions by what they are between, for packets that name no session yet.
-    places: HashMap<Key, SessionId>,
+    /// Sessions by their endpoints, for packets without Your Discriminator.
+    by_key: HashMap<Key, SessionId>,
     queue: BTreeSet<(Time, SessionId)>,
     outputs: VecDeque<Output>,
     unsaved: bool,
@@ -29,11 +29,11 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// No sessions. The seed decides discriminators and jitter: it should be random.
+    /// Creates an empty set. The seed determines discriminators and jitter, and should be random.
     pub fn new(seed: u64) -> Self {
         Self {
             sessions: BTreeMap::new(),
-            places: HashMap::new(),
+            by_key: HashMap::new(),
             queue: BTreeSet::new(),
             outputs: VecDeque::new(),
             unsaved: false,
@@ -42,11 +42,11 @@ impl Sessions {
         }
     }
 
-    // ---- sessions come and go ---------------------------------------------------------------
+    // ---- adding and removing sessions -------------------------------------------------------
 
-    /// Starts a session. One that exists with this key gets the settings.
+    /// Starts a session. If one with this key exists, it gets the new settings instead.
     pub fn add(&mut self, key: Key, settings: Settings, now: Time) -> SessionId {
-        if let Some(&id) = self.places.get(&key) {
+        if let Some(&id) = self.by_key.get(&key) {
             self.change(id, settings, now);
             return id;
         }
@@ -57,10 +57,10 @@ impl Sessions {
         id
     }
 
-    /// Goes on with a session of a process that has ended, with the same discriminator: if that was
-    /// up and the neighbour has missed nothing, it notices nothing.
+    /// Resumes a session of an earlier process, with the same discriminator. If it was up and has not timed out, the
+    /// neighbour notices nothing.
     pub fn resume(&mut self, saved: &Saved, settings: Settings, now: Time) -> SessionId {
-        if self.places.contains_key(&saved.key) || self.sessions.contains_key(&saved.session) {
+        if self.by_key.contains_key(&saved.key) || self.sessions.contains_key(&saved.session) {
             return self.add(saved.key, settings, now);
         }
         let mut session = Session::resume(saved, settings, now);
@@ -69,59 +69,59 @@ impl Sessions {
         saved.session
     }
 
-    /// Answers a neighbour that asked for a session, and takes what it has sent. The session is
-    /// passive: once it is down, it waits without a word until somebody removes it.
+    /// Accepts a neighbour's session request, and processes its packet. The session is passive: once it is down, it
+    /// sends nothing and remains until the caller removes it.
     ///
     /// # Errors
-    /// The neighbour is further away than the settings allow.
+    /// The packet's TTL is below the minimum in the settings.
     pub fn welcome(
         &mut self,
-        stranger: &Stranger,
+        request: &Stranger,
         settings: Settings,
         now: Time,
     ) -> Result<SessionId, Rejection> {
-        near_enough(stranger.ttl, &settings)?;
-        let id = self.add(stranger.key, Settings { passive: true, ..settings }, now);
-        self.with(id, now, |session| session.packet(&stranger.packet, now));
+        check_ttl(request.ttl, &settings)?;
+        let id = self.add(request.key, Settings { passive: true, ..settings }, now);
+        self.update(id, now, |session| session.packet(&request.packet, now));
         Ok(id)
     }
 
-    /// Other settings for a session. It does not go down for that.
+    /// Changes a session's settings without taking it down.
     pub fn change(&mut self, id: SessionId, settings: Settings, now: Time) {
-        self.with(id, now, |session| {
+        self.update(id, now, |session| {
             session.change(settings);
             None
         });
     }
 
-    /// Ends a session and tells the neighbour that this says nothing about the path (AdminDown).
-    /// No [`Output::Change`] follows.
+    /// Ends a session with AdminDown, so that the neighbour does not assume a path failure. No [`Output::Change`]
+    /// follows.
     pub fn remove(&mut self, id: SessionId, now: Time) {
         let Some(mut session) = self.abandon(id) else { return };
         session.end(now);
         if let Some(packet) = session.transmit(now, &mut self.random) {
-            let farewell = transmit(&session, &packet);
-            self.outputs.extend(std::iter::repeat_n(farewell, FAREWELLS));
+            let admin_down = transmit(&session, &packet);
+            self.outputs.extend(std::iter::repeat_n(admin_down, ADMIN_DOWN_COPIES));
         }
     }
 
-    /// Ends a session without a word: for the neighbour the path fails.
+    /// Ends a session without notifying the neighbour, which sees a path failure.
     pub fn abandon(&mut self, id: SessionId) -> Option<Session> {
         let session = self.sessions.remove(&id)?;
         self.unsaved = true;
         if let Some(at) = session.queued {
             self.queue.remove(&(at, id));
         }
-        self.places.remove(&session.key);
+        self.by_key.remove(&session.key);
         Some(session)
     }
 
-    // ---- the machine ------------------------------------------------------------------------
+    // ---- inputs and outputs -----------------------------------------------------------------
 
-    /// Takes a datagram.
+    /// Handles a datagram.
     ///
     /// # Errors
-    /// It was for no session, and for nobody who wants one.
+    /// It is neither a valid packet for a session nor a session request.
     pub fn handle(&mut self, arrival: &Arrival<'_>, now: Time) -> Result<(), Rejection> {
         let packet = Packet::parse(arrival.payload)?;
         let key = Key {
@@ -130,62 +130,62 @@ impl Sessions {
             local: arrival.to,
             remote: arrival.from,
         };
-        let id = match packet.yours {
-            Some(yours) => {
-                let session = self.sessions.get(&SessionId(yours));
+        let id = match packet.your_discriminator {
+            Some(your_discriminator) => {
+                let session = self.sessions.get(&SessionId(your_discriminator));
                 let named = session.filter(|it| it.key.hops == key.hops);
-                let session = named.or_else(|| self.waiting_for(&key, &packet));
+                let session = named.or_else(|| self.passive_session_for(&key, &packet));
                 session.ok_or(Rejection::UnknownSession)?.id
             }
             None => match self.find(&key) {
                 Some(session) => session.id,
                 None => {
-                    let stranger = Stranger { key, packet, ttl: arrival.ttl };
-                    self.outputs.push_back(Output::Stranger(stranger));
+                    let request = Stranger { key, packet, ttl: arrival.ttl };
+                    self.outputs.push_back(Output::Stranger(request));
                     return Ok(());
                 }
             },
         };
-        near_enough(arrival.ttl, &self.sessions[&id].settings)?;
-        // After a standstill the oldest packets are read first, and the newest may have found no room. Only a session
-        // that asks before it gives its neighbour up can go by their age.
+        check_ttl(arrival.ttl, &self.sessions[&id].settings)?;
+        // After a stall the oldest packets are read first, and the newest may have been dropped. Only a session that
+        // polls before it expires can rely on their arrival time.
         let at = if self.sessions[&id].may_read_late() { arrival.at } else { now };
-        self.with(id, now, |session| session.packet(&packet, at));
+        self.update(id, now, |session| session.packet(&packet, at));
         Ok(())
     }
 
-    /// Lets packets of [sparing](Settings::sparing) sessions leave that are due soon. Call it when you are
-    /// awake anyway: that is what a packet costs most.
+    /// Sends the packets of [sparing](Settings::sparing) sessions that are due soon. Call it when the process is awake
+    /// anyway: the wake-up is the main cost of a packet.
     pub fn use_the_moment(&mut self, now: Time) {
-        let soon = self.sessions.values().filter(|session| session.may_hurry(now));
+        let soon = self.sessions.values().filter(|session| session.may_send_early(now));
         for id in soon.map(|session| session.id).collect::<Vec<_>>() {
-            self.with(id, now, |session| {
-                session.hurry();
+            self.update(id, now, |session| {
+                session.advance_transmit();
                 None
             });
         }
     }
 
-    /// Call it before and after work that may take longer than a detection time. Neighbours are asked to wait
-    /// meanwhile, and have a whole detection time afterwards. Not for [sparing](Settings::sparing) sessions.
-    /// Without the second call, the usual multiplier is told again after 30 s.
-    /// A session that is [resumed](Sessions::resume) between the calls asks with its first packet.
+    /// Call it before and after work that may exceed a detection time. Meanwhile the advertised multiplier is raised,
+    /// and afterwards neighbours get a full detection time. [Sparing](Settings::sparing) sessions are not affected.
+    /// Without the second call, the usual multiplier returns after 30 s. A session that is [resumed](Sessions::resume)
+    /// between the calls advertises the raised multiplier in its first packet.
     pub fn set_busy(&mut self, is_busy: bool, now: Time) {
         self.is_busy = is_busy;
         for id in self.sessions.keys().copied().collect::<Vec<_>>() {
-            self.with(id, now, |session| {
+            self.update(id, now, |session| {
                 session.set_busy(is_busy, now);
                 None
             });
         }
     }
 
-    /// Does what is due. Call it at [`Sessions::poll_timeout`]; an earlier call does nothing.
+    /// Handles expired timers. Call it at [`Sessions::poll_timeout`]; an earlier call does nothing.
     pub fn handle_timeout(&mut self, now: Time) {
         while let Some(&(at, id)) = self.queue.first()
             && at <= now
         {
-            self.with(id, now, |session| session.expire(now));
+            self.update(id, now, |session| session.expire(now));
         }
     }
 
@@ -194,32 +194,27 @@ impl Sessions {
         self.queue.first().map(|&(at, _)| at)
     }
 
-    /// The next output.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    // ---- to look at -------------------------------------------------------------------------
+    // ---- accessors --------------------------------------------------------------------------
 
-    /// All sessions.
     pub fn iter(&self) -> impl Iterator<Item = &Session> {
         self.sessions.values()
     }
 
-    /// Whether sessions came, went, or would [save](Session::save) something else than at the last
-    /// call.
+    /// Whether sessions were added or removed, or their [saved state](Session::save) has changed, since the last call.
     pub fn unsaved(&mut self) -> bool {
         std::mem::take(&mut self.unsaved)
     }
 
-    /// That session.
     pub fn session(&self, id: SessionId) -> Option<&Session> {
         self.sessions.get(&id)
     }
 
-    /// The session that looks after this path: the one with this key, or one that leaves the
-    /// interface or our address to the kernel. Who needs a session asks first: between two
-    /// addresses there should be only one (RFC 5881 §2).
+    /// The session that covers this path: the one with this key, or one that leaves the interface or our address to the
+    /// kernel. Check it before adding a session: two addresses should have only one (RFC 5881 §2).
     pub fn find(&self, key: &Key) -> Option<&Session> {
         let any = match key.remote {
             IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
@@ -227,15 +222,15 @@ impl Sessions {
         };
         let id = [(key.interface, key.local), (None, key.local), (key.interface, any), (None, any)]
             .into_iter()
-            .find_map(|(interface, local)| self.places.get(&Key { interface, local, ..*key }))?;
+            .find_map(|(interface, local)| self.by_key.get(&Key { interface, local, ..*key }))?;
         self.sessions.get(id)
     }
 
-    // ---- inner workings ---------------------------------------------------------------------
+    // ---- internals --------------------------------------------------------------------------
 
-    /// The passive session that this packet may begin, although it names one that is gone. After AdminDown FRR keeps
-    /// our discriminator until it hears another one, which a passive session would never tell it.
-    fn waiting_for(&self, key: &Key, packet: &Packet) -> Option<&Session> {
+    /// The passive session that this packet may start despite its stale discriminator. After AdminDown, FRR keeps our
+    /// discriminator until it receives a new one, which a passive session would never send first.
+    fn passive_session_for(&self, key: &Key, packet: &Packet) -> Option<&Session> {
         let session = self.find(key)?;
         let are_down = session.state() == State::Down && packet.state == State::Down;
         (session.settings.passive && are_down).then_some(session)
@@ -243,14 +238,19 @@ impl Sessions {
 
     fn insert(&mut self, session: Session, now: Time) {
         let id = session.id;
-        self.places.insert(session.key, id);
+        self.by_key.insert(session.key, id);
         self.sessions.insert(id, session);
         self.unsaved = true;
-        self.with(id, now, |_| None);
+        self.update(id, now, |_| None);
     }
 
-    /// Lets a session act; then it sends what it has to say, and its timeout is noted.
-    fn with(&mut self, id: SessionId, now: Time, act: impl FnOnce(&mut Session) -> Option<Cause>) {
+    /// Runs `act` on a session, then queues its outputs and updates its timer.
+    fn update(
+        &mut self,
+        id: SessionId,
+        now: Time,
+        act: impl FnOnce(&mut Session) -> Option<Cause>,
+    ) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
         if let Some(at) = session.queued {
             self.queue.remove(&(at, id));
@@ -270,7 +270,7 @@ impl Sessions {
     }
 }
 
-fn near_enough(ttl: u8, settings: &Settings) -> Result<(), Rejection> {
+fn check_ttl(ttl: u8, settings: &Settings) -> Result<(), Rejection> {
     let least = settings.least_ttl;
     if ttl < least { Err(Rejection::Ttl { got: ttl, least }) } else { Ok(()) }
 }

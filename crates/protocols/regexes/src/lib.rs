@@ -30,95 +30,93 @@ use run::Run;
 use scan::{Scanner, Starts};
 use translate::{Options, Translated, translate};
 
-/// An expression as it is written.
+/// The source of an expression, with its options.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Pattern {
-    /// In the language of PCRE2.
+    /// In PCRE2 syntax.
     pub text: String,
-    /// Names of PCRE2's options, in small letters: `caseless`.
+    /// PCRE2 option names in lower case, such as `caseless`.
     pub options: Vec<String>,
-    /// The match may begin here.
+    /// The earliest offset at which a match may start.
     pub min_offset: u64,
-    /// The match must begin here at the latest.
+    /// The latest offset at which a match may start.
     pub max_offset: Option<u64>,
 }
 
-/// So much of an answer is searched, in bytes; the rest is ignored (and a failure says so).
+/// How many bytes of a response are searched. The rest is ignored, and a failed check mentions that.
 pub const SEARCHED: usize = 1024 * 1024;
 
-/// Steps back that an expression may take in a short text, and on a thread of its own; PCRE2 has a
-/// similar limit.
+/// The backtracking limits for a short text, and for a search on its own thread. PCRE2 has a similar limit.
 const STEPS: [usize; 2] = [100_000, 10_000_000];
-/// Steps back in a text of a request, while others wait: before the [`Fallback`] is asked, and in that
+/// The backtracking limits for request data, where a search blocks other requests: before the [`Fallback`], and in it
 /// (some hundredths of a second).
-const STEPS_IN_REQUESTS: [usize; 2] = [2_000, 1_000_000];
-/// So many candidates of the [`Scanner`] are tried one by one.
-const CANDIDATES: usize = STEPS_IN_REQUESTS[1] / STEPS_IN_REQUESTS[0];
-/// Steps of the [`Scanner`], which are several times cheaper.
+const REQUEST_STEPS: [usize; 2] = [2_000, 1_000_000];
+/// How many of the [`Scanner`]'s candidates are verified individually.
+const CANDIDATES: usize = REQUEST_STEPS[1] / REQUEST_STEPS[0];
+/// The step limit of the [`Scanner`], whose steps are several times cheaper.
 const SCANNER_STEPS: usize = 20_000_000;
-/// The greatest text, in bytes, that an expression which may take long is tried on without a thread
-/// of its own.
-const SHORT: usize = 2048;
+/// The longest text, in bytes, that a backtracking expression searches without its own thread.
+const MAX_INLINE_TEXT: usize = 2048;
 
-/// Why an expression cannot be used, if it cannot: a syntax error, something that PCRE2 has and we
-/// have not, an offset beyond [`SEARCHED`].
+/// Why a pattern is invalid, if it is: a syntax error, an unsupported PCRE2 feature, or an offset beyond [`SEARCHED`].
 pub fn objection(pattern: &Pattern) -> Option<String> {
     Expression::new(pattern).err().map(|error| error.to_string())
 }
 
-/// An expression cannot be used.
+/// Why a pattern cannot be compiled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
-    /// PCRE2 would understand it.
+    /// The pattern uses an unsupported PCRE2 feature.
     #[error("{0} is not supported")]
     Unsupported(&'static str),
-    /// `ucp` without `utf`: bytes would be letters of Latin-1.
+    /// `ucp` without `utf`, which would treat bytes as Latin-1 characters.
     #[error("`ucp` needs `utf`")]
     LatinOne,
     /// `never_backslash_c` and `\C`.
     #[error("`never_backslash_c` forbids \\C")]
     BackslashC,
-    /// A match would have to begin beyond what is searched.
+    /// The minimum offset lies beyond the searched part.
     #[error("only the first {} bytes of a response are searched", SEARCHED)]
     Offset,
-    /// Nobody understands it.
+    /// The pattern has a syntax error.
     #[error("{0}")]
     Syntax(String),
 }
 
 /// A compiled expression with its options.
 pub struct Expression {
-    /// If only `$` makes the pattern slow, this one takes it for the end of the text. That is right for all texts
-    /// without a line end at their end.
+    /// If only `$` needs backtracking, this engine treats it as the end of the text. That is correct for all texts
+    /// without a trailing newline.
     regex: fancy_regex::Regex,
-    /// Then this one is for the other texts. It is compiled for the first of them: paths and fields are none.
-    ended: Option<OnceLock<Option<fancy_regex::Regex>>>,
-    /// There is such a `$`, and whether a text matches can be told without that one: see [`is_dollar_last`].
+    /// In that case, the engine for texts with a trailing newline. It is compiled on first use, because paths and
+    /// headers have none.
+    newline_regex: Option<OnceLock<Option<fancy_regex::Regex>>>,
+    /// There is such a `$`, but [`Self::matches`] does not need the second engine: see [`is_dollar_last`].
     is_dollar_last: bool,
-    /// Made for the first text that takes too many steps.
+    /// Built for the first text that exceeds the step limit.
     fallback: OnceLock<Box<Fallback>>,
-    /// In the words of fancy-regex.
+    /// In fancy-regex syntax.
     pattern: String,
     options: Options,
-    /// The whole subject must be searched by steps: it may take long.
+    /// The pattern needs backtracking, so a search may be slow.
     slow: bool,
-    /// Steps back that a search may take.
+    /// The backtracking limit of a search.
     steps: usize,
-    /// Others wait for the search: a long text gets no more steps than a short one.
-    prompt: bool,
-    /// Every text that matches begins with this.
-    beginning: Box<[u8]>,
-    /// If the pattern is such a one.
+    /// A search blocks other requests, so a long text gets no more steps than a short one.
+    is_for_requests: bool,
+    /// Every matching text starts with this.
+    literal_prefix: Box<[u8]>,
+    /// Set if the pattern only tests a length.
     run: Option<Box<Run>>,
     min_offset: usize,
     max_offset: Option<usize>,
 }
 
-/// What goes on with a search that has taken too many steps.
+/// The engines that continue a search that has exceeded its step limit.
 struct Fallback {
     scanner: Option<Scanner>,
-    /// For requests: backtracks for longer, to find groups and what the scanner cannot.
-    patient: Option<fancy_regex::Regex>,
+    /// For requests: has a higher backtracking limit, to find groups and what the scanner cannot.
+    high_limit_regex: Option<fancy_regex::Regex>,
 }
 
 impl fmt::Debug for Expression {
@@ -127,7 +125,7 @@ impl fmt::Debug for Expression {
     }
 }
 
-/// Places of a match and its groups in the text.
+/// The ranges of a match and its groups in the text.
 pub type Groups = Vec<Option<Range<usize>>>;
 
 /// A search took too many steps.
@@ -136,20 +134,14 @@ pub type Groups = Vec<Option<Range<usize>>>;
 pub struct TooManySteps;
 
 impl Expression {
-    /// Compiles it.
-    ///
-    /// # Errors
-    /// It cannot be used.
+    /// Compiles a pattern.
     pub fn new(pattern: &Pattern) -> Result<Self, Unusable> {
         Self::with_steps(pattern, STEPS[0])
     }
 
-    /// Compiles it for texts of requests: long ones too are searched at once, and for a short time only.
-    ///
-    /// # Errors
-    /// It cannot be used.
+    /// Compiles a pattern for request data. Even long texts are searched on the calling thread, with a low step limit.
     pub fn for_requests(pattern: &Pattern) -> Result<Self, Unusable> {
-        Ok(Self { prompt: true, ..Self::with_steps(pattern, STEPS_IN_REQUESTS[0])? })
+        Ok(Self { is_for_requests: true, ..Self::with_steps(pattern, REQUEST_STEPS[0])? })
     }
 
     fn with_steps(pattern: &Pattern, steps: usize) -> Result<Self, Unusable> {
@@ -163,7 +155,8 @@ impl Expression {
             return Err(Unusable::Offset);
         }
         let compile = |pattern: &str| {
-            compile(pattern, options, steps).map_err(|error| Unusable::Syntax(complaint(&error)))
+            compile(pattern, options, steps)
+                .map_err(|error| Unusable::Syntax(error_message(&error)))
         };
         let max_offset = pattern.max_offset.map(offset);
         let Translated { pattern: translated, slow, dollar } = translate(&pattern.text, options)?;
@@ -179,35 +172,29 @@ impl Expression {
         }
         Ok(Self {
             regex,
-            ended: only_dollar.then(OnceLock::new),
+            newline_regex: only_dollar.then(OnceLock::new),
             is_dollar_last: only_dollar && is_dollar_last(&pattern.text),
             fallback: OnceLock::new(),
             pattern: translated,
             options,
             slow: slow || dollar,
             steps,
-            prompt: false,
-            beginning: beginning(&pattern.text, options).into(),
+            is_for_requests: false,
+            literal_prefix: literal_prefix(&pattern.text, options).into(),
             run: Run::of(pattern).map(Box::new),
             min_offset,
             max_offset,
         })
     }
 
-    /// Where the first match begins, if there is one that begins within the offsets.
-    ///
-    /// # Errors
-    /// It would take too long.
+    /// The start of the first match within the offsets, if any.
     pub fn find(&self, text: &[u8]) -> Result<Option<usize>, TooManySteps> {
         self.find_by(&self.engine(text), text)
     }
 
-    /// Whether it matches somewhere.
-    ///
-    /// # Errors
-    /// It would take too long.
+    /// Whether the expression matches anywhere in the text.
     pub fn matches(&self, text: &[u8]) -> Result<bool, TooManySteps> {
-        if !text.starts_with(&self.beginning) {
+        if !text.starts_with(&self.literal_prefix) {
             return Ok(false);
         }
         if self.min_offset > 0 || self.max_offset.is_some() || self.options.firstline {
@@ -216,19 +203,21 @@ impl Expression {
         if let Some(run) = &self.run {
             return Ok(run.is_in(text));
         }
-        let text = &*self.readable(text);
+        let text = &*self.sanitized(text);
         if self.is_dollar_last
             && let Some(line) = text.strip_suffix(b"\n")
         {
             let matches = |text: &[u8]| self.regex.is_match(text).map_err(|_| TooManySteps);
             return Ok(matches(line)? || matches(text)?);
         }
-        self.engine(text).is_match(text).or_else(|_| Ok(self.find_again(text, 0)?.is_some()))
+        self.engine(text)
+            .is_match(text)
+            .or_else(|_| Ok(self.find_with_fallback(text, 0)?.is_some()))
     }
 
-    /// Where the first match at or after `from` begins, in a text for which the engine has given up.
+    /// The start of the first match at or after `from`, in a text on which the engine has exceeded its limit.
     #[cold]
-    fn find_again(&self, text: &[u8], from: usize) -> Result<Option<usize>, TooManySteps> {
+    fn find_with_fallback(&self, text: &[u8], from: usize) -> Result<Option<usize>, TooManySteps> {
         let from = match self.scan(text) {
             Ok(starts) => match self.candidate(text, &starts, from) {
                 Some(at) if !starts.is_exact => at,
@@ -236,7 +225,7 @@ impl Expression {
             },
             Err(TooManySteps) => from,
         };
-        let found = self.patient()?.find_from_pos(text, from).map_err(|_| TooManySteps)?;
+        let found = self.high_limit_regex()?.find_from_pos(text, from).map_err(|_| TooManySteps)?;
         Ok(found.map(|found| found.start()))
     }
 
@@ -253,30 +242,29 @@ impl Expression {
         self.fallback().scanner.as_ref().ok_or(TooManySteps)?.scan(text, SCANNER_STEPS)
     }
 
-    fn patient(&self) -> Result<&fancy_regex::Regex, TooManySteps> {
-        self.fallback().patient.as_ref().ok_or(TooManySteps)
+    fn high_limit_regex(&self) -> Result<&fancy_regex::Regex, TooManySteps> {
+        self.fallback().high_limit_regex.as_ref().ok_or(TooManySteps)
     }
 
     fn fallback(&self) -> &Fallback {
         self.fallback.get_or_init(|| {
-            let patient = || compile(&self.pattern, self.options, STEPS_IN_REQUESTS[1]).ok();
+            let high_limit_regex = || compile(&self.pattern, self.options, REQUEST_STEPS[1]).ok();
             Box::new(Fallback {
                 scanner: Scanner::new(&self.pattern, self.options)
-                    .filter(|it| it.is_exact() || self.prompt),
-                patient: self.prompt.then(patient).flatten(),
+                    .filter(|it| it.is_exact() || self.is_for_requests),
+                high_limit_regex: self.is_for_requests.then(high_limit_regex).flatten(),
             })
         })
     }
 
-    /// What searches this text. The one with more steps, for long texts, is made for each
-    /// search: fancy-regex keeps the stacks of all threads that ever searched, and those of a
-    /// hostile text are tens of megabytes each.
+    /// The engine for this text. The one for long texts is compiled for each search, because fancy-regex keeps the
+    /// stack of every thread that has used it, and a hostile text grows each to tens of megabytes.
     fn engine(&self, text: &[u8]) -> Cow<'_, fancy_regex::Regex> {
         let compile = |steps| compile(&self.pattern, self.options, steps).ok();
-        let other = match &self.ended {
+        let other = match &self.newline_regex {
             _ if self.needs_thread(text) => compile(STEPS[1]).map(Cow::Owned),
-            Some(ended) if text.ends_with(b"\n") => {
-                ended.get_or_init(|| compile(self.steps)).as_ref().map(Cow::Borrowed)
+            Some(newline_regex) if text.ends_with(b"\n") => {
+                newline_regex.get_or_init(|| compile(self.steps)).as_ref().map(Cow::Borrowed)
             }
             _ => None,
         };
@@ -291,55 +279,50 @@ impl Expression {
         if self.min_offset > text.len() {
             return Ok(None);
         }
-        let text = &*self.readable(text);
-        let is_within = |byte: &&u8| self.options.utf && matches!(byte, 0x80..0xc0);
-        let from = self.min_offset + text[self.min_offset..].iter().take_while(is_within).count();
+        let text = &*self.sanitized(text);
+        let is_continuation = |byte: &&u8| self.options.utf && matches!(byte, 0x80..0xc0);
+        let from =
+            self.min_offset + text[self.min_offset..].iter().take_while(is_continuation).count();
         let found = match engine.find_from_pos(text, from) {
             Ok(found) => found.map(|found| found.start()),
-            Err(_) => self.find_again(text, from)?,
+            Err(_) => self.find_with_fallback(text, from)?,
         };
         let Some(at) = found else { return Ok(None) };
         let line = || text.iter().position(|byte| *byte == b'\n').unwrap_or(text.len());
         let late =
-            self.max_offset.is_some_and(|most| at > most) || self.options.firstline && at > line();
+            self.max_offset.is_some_and(|max| at > max) || self.options.firstline && at > line();
         Ok((!late).then_some(at))
     }
 
-    /// Where the first match begins in an answer: in the body, or else anywhere. `head` bytes of
-    /// the answer are headers. Without a body they are not searched, as in Keepalived: `OK` must not
-    /// be found in the status line of an empty page.
-    ///
-    /// # Errors
-    /// It would take too long.
+    /// The start of the first match in a response's body, or else in the whole response. The first `head` bytes are
+    /// headers. As in Keepalived, they are not searched without a body: `OK` must not match the status line of an empty
+    /// page.
     pub fn find_in_answer(
         &self,
-        answer: &[u8],
+        response: &[u8],
         head: usize,
     ) -> Result<Option<usize>, TooManySteps> {
-        let engine = self.engine(answer);
-        match self.find_by(&engine, answer.get(head..).unwrap_or_default())? {
-            None if (1..answer.len()).contains(&head) => self.find_by(&engine, answer),
+        let engine = self.engine(response);
+        match self.find_by(&engine, response.get(head..).unwrap_or_default())? {
+            None if (1..response.len()).contains(&head) => self.find_by(&engine, response),
             found => Ok(found),
         }
     }
 
-    /// Where the first match at or after `from` stands, and the groups in it: the whole match first,
-    /// `None` for a group that took no part.
-    ///
-    /// # Errors
-    /// It would take too long.
+    /// The ranges of the first match at or after `from` and of its groups. The whole match comes first; a group that
+    /// did not participate is `None`.
     pub fn groups(&self, text: &[u8], from: usize) -> Result<Option<Groups>, TooManySteps> {
         self.search(text).groups(from)
     }
 
-    /// For who wants several matches in one text.
+    /// Prepares a search for several matches in one text.
     pub fn search<'a>(&'a self, text: &'a [u8]) -> Search<'a> {
-        Search { expression: self, text: self.readable(text), starts: None }
+        Search { expression: self, text: self.sanitized(text), starts: None }
     }
 
-    /// With `utf` the engine steps by the length that the first byte of a character announces, also beyond the end.
-    /// So each byte that is no part of a character becomes SUB, which keeps all places.
-    fn readable<'a>(&self, text: &'a [u8]) -> Cow<'a, [u8]> {
+    /// With `utf`, the engine advances by the length in a character's first byte, even past the end. Each invalid byte
+    /// is therefore replaced by SUB, which preserves all offsets.
+    fn sanitized<'a>(&self, text: &'a [u8]) -> Cow<'a, [u8]> {
         const SUB: u8 = 0x1a;
         if !self.options.utf || str::from_utf8(text).is_ok() {
             return Cow::Borrowed(text);
@@ -348,14 +331,14 @@ impl Expression {
         parts.flat_map(|it| it.valid().bytes().chain(it.invalid().iter().map(|_| SUB))).collect()
     }
 
-    /// Whether this text is better searched on another thread.
+    /// Whether this text should be searched on another thread.
     pub fn needs_thread(&self, text: &[u8]) -> bool {
-        let is_linear = self.ended.is_some() && !text.ends_with(b"\n");
-        self.slow && !self.prompt && text.len() > SHORT && !is_linear
+        let is_linear = self.newline_regex.is_some() && !text.ends_with(b"\n");
+        self.slow && !self.is_for_requests && text.len() > MAX_INLINE_TEXT && !is_linear
     }
 }
 
-/// An expression at work on one text, which it scans once at most.
+/// A search in one text, which is scanned at most once.
 #[derive(Debug)]
 pub struct Search<'a> {
     expression: &'a Expression,
@@ -365,9 +348,6 @@ pub struct Search<'a> {
 
 impl Search<'_> {
     /// See [`Expression::groups`].
-    ///
-    /// # Errors
-    /// It would take too long.
     pub fn groups(&mut self, from: usize) -> Result<Option<Groups>, TooManySteps> {
         let (expression, text) = (self.expression, &*self.text);
         let found = expression.engine(text).captures_from_pos(text, from).or_else(|_| {
@@ -376,7 +356,7 @@ impl Search<'_> {
             else {
                 return Ok(None);
             };
-            expression.patient()?.captures_from_pos(text, from).map_err(|_| TooManySteps)
+            expression.high_limit_regex()?.captures_from_pos(text, from).map_err(|_| TooManySteps)
         })?;
         Ok(found.map(|found| {
             (0..found.len())
@@ -386,38 +366,40 @@ impl Search<'_> {
     }
 }
 
-/// Whether nothing follows `$`, and nothing else asks for the end. Then a text matches if it does so with or without
-/// its last line end.
+/// Whether `$` ends the pattern and nothing else matches the end. If so, a text matches if it does with or without its
+/// trailing newline.
 fn is_dollar_last(pattern: &str) -> bool {
     let before = pattern.trim_end_matches(')').strip_suffix('$');
     before.is_some_and(|it| !it.contains('$') && !it.contains(r"\z"))
 }
 
-/// What a match of `^/api/v[0-9]` begins with, and with it the text: `/api/v`.
-fn beginning(pattern: &str, options: Options) -> Vec<u8> {
-    let mut known = Vec::new();
+/// The literal prefix of every matching text: `/api/v` for `^/api/v[0-9]`.
+fn literal_prefix(pattern: &str, options: Options) -> Vec<u8> {
+    let mut prefix = Vec::new();
     let as_written = !options.caseless && !options.multiline && !options.extended;
     let Some(pattern) = pattern.strip_prefix('^').filter(|rest| as_written && !rest.contains('|'))
     else {
-        return known;
+        return prefix;
     };
     let mut rest = pattern.bytes();
     while let Some(byte) = rest.next() {
         match byte {
             b'\\' => match rest.next() {
-                Some(escaped) if escaped.is_ascii_punctuation() => known.push(escaped),
+                Some(escaped) if escaped.is_ascii_punctuation() => prefix.push(escaped),
                 _ => break,
             },
-            // The character before it may be missing.
+            // The preceding character is optional.
             b'?' | b'*' | b'{' => {
-                known.pop();
+                prefix.pop();
                 break;
             }
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b':' => known.push(byte),
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b':' => {
+                prefix.push(byte);
+            }
             _ => break,
         }
     }
-    known
+    prefix
 }
 
 fn compile(
@@ -452,8 +434,8 @@ fn parse_bytes(pattern: &str, options: Options) -> Option<Expr> {
     Some(Expr::parse_tree_with_flags(&(flags + pattern), 0).ok()?.expr)
 }
 
-/// The highest group that a condition asks for: `(?(1)yes|no)`. fancy-regex panics in a search if there is no such
-/// group, so it is asked how it has read the pattern.
+/// The highest group that a condition such as `(?(1)yes|no)` refers to. fancy-regex panics during a search if that
+/// group does not exist, so this inspects its parse tree.
 fn highest_condition(pattern: &str, options: Options) -> usize {
     if !pattern.contains("?(") {
         return 0;
@@ -470,9 +452,8 @@ fn highest_condition(pattern: &str, options: Options) -> usize {
     highest
 }
 
-/// What is wrong, in one line. The parser of the crate below fancy-regex draws a picture, whose last
-/// line says it.
-fn complaint(error: &fancy_regex::Error) -> String {
+/// The error as one line. The underlying parser prints a diagram, whose last line is the message.
+fn error_message(error: &fancy_regex::Error) -> String {
     let mut text = error.to_string();
     if let fancy_regex::Error::CompileError(inner) = error
         && let fancy_regex::CompileError::InnerError(inner) = &**inner

@@ -1,11 +1,10 @@
 //! Records (section 3.3) and name-value pairs (section 3.4).
 
-/// Bytes before the content of a record.
-pub(super) const HEAD: usize = 8;
-/// No record has more content.
-pub(super) const LARGEST: usize = 0xffff;
+/// The size of a record header.
+pub(super) const HEADER_LEN: usize = 8;
+/// The maximum content length of a record.
+pub(super) const MAX_LENGTH: usize = 0xffff;
 
-/// What a record is.
 pub(super) mod kind {
     pub(in super::super) const BEGIN_REQUEST: u8 = 1;
     pub(in super::super) const ABORT_REQUEST: u8 = 2;
@@ -19,20 +18,21 @@ pub(super) mod kind {
     pub(in super::super) const UNKNOWN_TYPE: u8 = 11;
 }
 
-/// What stands before the content.
+/// A record header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct Header {
     pub(super) kind: u8,
-    /// Which request it belongs to; 0: the connection.
+    /// The request ID, or 0 for a management record.
     pub(super) request: u16,
     pub(super) length: u16,
     pub(super) padding: u8,
 }
 
-impl Head {
-    /// `None`: not all of it is there. The version is not looked at, as in other web servers.
+impl Header {
+    /// Returns `None` if the header is incomplete. The version is ignored, as in other web servers.
     pub(super) fn read(input: &[u8]) -> Option<Self> {
-        let &[_, kind, id1, id0, length1, length0, padding, _] = input.first_chunk::<HEAD>()?;
+        let &[_, kind, id1, id0, length1, length0, padding, _] =
+            input.first_chunk::<HEADER_LEN>()?;
         Some(Self {
             kind,
             request: u16::from_be_bytes([id1, id0]),
@@ -42,10 +42,10 @@ impl Head {
     }
 }
 
-/// Writes one record, which must not be longer than [`LARGEST`].
+/// Writes one record, which must not be longer than [`MAX_LENGTH`].
 pub(super) fn write(kind: u8, request: u16, content: &[u8], out: &mut Vec<u8>) {
-    debug_assert!(content.len() <= LARGEST);
-    out.reserve(HEAD + content.len());
+    debug_assert!(content.len() <= MAX_LENGTH);
+    out.reserve(HEADER_LEN + content.len());
     out.extend_from_slice(&[1, kind]);
     out.extend_from_slice(&request.to_be_bytes());
     out.extend_from_slice(&(content.len() as u16).to_be_bytes());
@@ -53,7 +53,7 @@ pub(super) fn write(kind: u8, request: u16, content: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(content);
 }
 
-/// Writes a name with its value.
+/// Writes a name-value pair.
 pub(super) fn write_pair(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     for length in [name.len(), value.len()] {
         match u8::try_from(length) {
@@ -65,7 +65,7 @@ pub(super) fn write_pair(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(value);
 }
 
-/// Names with their values, up to the first one that is not whole.
+/// Parses name-value pairs, up to the first incomplete one.
 pub(super) fn pairs(mut input: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || {
         let (name, value) = (length(&mut input)?, length(&mut input)?);
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pairs_come_back_as_they_were_written() {
+    fn pairs_round_trip() {
         let long = [b'x'; 300];
         let all: [(&[u8], &[u8]); 4] =
             [(b"A", b"b"), (b"", b""), (&long[..127], &long[..128]), (b"LONG", &long)];
@@ -105,9 +105,10 @@ mod tests {
     }
 
     #[test]
-    fn lengths_that_lie_end_the_pairs() {
-        for lie in [&b"\x05\x01ab"[..], b"\xff\xff\xff\xff\x00a", b"\x80", b"\x01\x80\x00\x00"] {
-            assert_eq!(pairs(lie).count(), 0);
+    fn invalid_lengths_end_the_pairs() {
+        for invalid in [&b"\x05\x01ab"[..], b"\xff\xff\xff\xff\x00a", b"\x80", b"\x01\x80\x00\x00"]
+        {
+            assert_eq!(pairs(invalid).count(), 0);
         }
     }
 }

@@ -4,50 +4,49 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::{Framing, Malformed, lines, tolerant, write_chunk_size};
-use crate::head::write_field;
+use crate::head::write_header;
 use crate::spelling::Names;
 use crate::{Head, list};
 
-/// Bytes of a line with the size of a chunk. More is no chunk but an attack.
+/// The maximum length of a chunk size line, in bytes. A longer one is treated as an attack.
 pub const LONGEST_CHUNK_LINE: usize = 8192;
 
-/// The same for [`Body::tolerant`]: 4096 bytes and the LF.
-const LONGEST_TOLERATED_LINE: usize = 4097;
+/// The maximum for [`Body::tolerant`]: 4096 bytes and the LF.
+const MAX_TOLERATED_LINE: usize = 4097;
 
-/// Bytes of such a line that are judged before it has ended.
-const TELLING: usize = 32;
+/// How many bytes of an incomplete size line are validated.
+const EARLY_CHECK_LENGTH: usize = 32;
 
-/// Bytes of all trailers: as many as a head usually may have. gRPC tells the details of an error there.
-const USUAL_TRAILERS: usize = 16384;
-/// The same for this process.
-static LONGEST_TRAILERS: AtomicUsize = AtomicUsize::new(USUAL_TRAILERS);
+/// The default limit for all trailers, in bytes, like that for a head. gRPC sends error details in trailers.
+const DEFAULT_TRAILER_LIMIT: usize = 16384;
+/// The limit for trailers in this process.
+static TRAILER_LIMIT: AtomicUsize = AtomicUsize::new(DEFAULT_TRAILER_LIMIT);
 
 /// Chunk lines end with CRLF (RFC 9112, section 7.1). A proxy in front may take a bare LF for part of a chunk extension,
 /// and would then see the request end elsewhere.
 const BARE_LINE_FEED: &str = "a chunk line ends with LF instead of CRLF";
 
-/// No chunk is as large: HAProxy's limit, far from where any parser's number overflows.
-const LARGEST: u64 = 1 << 52;
+/// HAProxy's exclusive limit for a chunk size, far below where any parser overflows.
+const CHUNK_SIZE_LIMIT: u64 = 1 << 52;
 
-/// From now on trailers may have so many bytes, if that is more than usual.
+/// Sets the limit for trailers, in bytes. It never drops below the default.
 pub fn allow_trailers(bytes: usize) {
-    LONGEST_TRAILERS.store(bytes.max(USUAL_TRAILERS), Ordering::Relaxed);
+    TRAILER_LIMIT.store(bytes.max(DEFAULT_TRAILER_LIMIT), Ordering::Relaxed);
 }
 
 /// See [`allow_trailers`].
-pub(crate) fn longest_trailers() -> usize {
-    LONGEST_TRAILERS.load(Ordering::Relaxed)
+pub(crate) fn trailer_limit() -> usize {
+    TRAILER_LIMIT.load(Ordering::Relaxed)
 }
 
-/// A body on its way.
+/// The parser state of a body.
 #[derive(Debug)]
 pub struct Body {
     state: State,
-    /// The begin of a size line or of the trailers, until the rest comes.
-    held: Vec<u8>,
+    /// An incomplete size line or trailer section.
+    partial: Vec<u8>,
     /// The trailers that are checked, but not forwarded.
     dropped_trailers: Names,
-    /// See [`Self::tolerant`].
     is_tolerant: bool,
 }
 
@@ -56,9 +55,9 @@ enum State {
     Done,
     Length(u64),
     UntilClose,
-    /// At the size of a chunk.
+    /// Before a chunk size line.
     Size,
-    /// In a chunk with so many bytes to come.
+    /// In a chunk, with this many bytes remaining.
     Data(u64),
     /// After the data of a chunk.
     End,
@@ -68,28 +67,26 @@ enum State {
     Trailers,
 }
 
-/// One step through a body.
+/// The result of one [`Body::advance`].
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Piece {
-    /// How many bytes of the input belong to this step.
+    /// The number of input bytes consumed.
     pub consumed: usize,
-    /// Where in the input the data of this step lies.
+    /// The range of body data in the input.
     pub data: Range<usize>,
-    /// What goes on in place of these bytes. `None`: they go on as they are. Only chunk lines that
-    /// another parser might read in another way are written anew, and lines that came in parts;
-    /// then `data` is empty.
+    /// The bytes to forward instead of the consumed ones, or `None` to forward those unchanged. Only chunk lines that
+    /// are ambiguous or arrived in parts are rewritten; `data` is then empty.
     pub instead: Option<Vec<u8>>,
 }
 
 impl Piece {
-    /// What to send on for this step.
+    /// The bytes to forward for this step.
     pub fn wire<'a>(&'a self, input: &'a [u8]) -> &'a [u8] {
         self.instead.as_deref().unwrap_or(&input[..self.consumed])
     }
 }
 
 impl Body {
-    /// A body of which nothing has come.
     pub fn new(framing: Framing) -> Self {
         let state = match framing {
             Framing::None | Framing::Length(0) => State::Done,
@@ -97,7 +94,7 @@ impl Body {
             Framing::Chunked => State::Size,
             Framing::UntilClose => State::UntilClose,
         };
-        Self { state, held: Vec::new(), dropped_trailers: Names::default(), is_tolerant: false }
+        Self { state, partial: Vec::new(), dropped_trailers: Names::default(), is_tolerant: false }
     }
 
     /// A body that is never forwarded (see [`tolerant`]). Its chunk lines may end with a bare LF and have white space
@@ -106,23 +103,23 @@ impl Body {
         Self { is_tolerant: true, ..Self::new(framing) }
     }
 
-    /// Leaves out the trailers with these names.
+    /// Drops the trailers with these names.
     pub fn drop_trailers(&mut self, names: Names) {
         self.dropped_trailers = names;
     }
 
-    /// Whether all of it has come. A body that lasts until the sender closes is never done.
+    /// Whether the body is complete. A close-delimited body never is.
     #[inline]
     pub fn is_done(&self) -> bool {
         self.state == State::Done
     }
 
-    /// Whether the next byte is the first of a chunk's line.
+    /// Whether the next byte starts a chunk size line.
     pub fn is_between_chunks(&self) -> bool {
-        self.state == State::Size && self.held.is_empty()
+        self.state == State::Size && self.partial.is_empty()
     }
 
-    /// Whether the last chunk has come, and only trailers are missing.
+    /// Whether the last chunk has arrived, and only trailers remain.
     pub fn is_at_trailers(&self) -> bool {
         self.state == State::Trailers
     }
@@ -132,8 +129,8 @@ impl Body {
         matches!(self.state, State::Done | State::UntilClose)
     }
 
-    /// How many bytes of data come before anything else does: these may pass unseen (`splice`),
-    /// then [`Self::passed`] is told. `u64::MAX`: all until the sender closes.
+    /// How many data bytes precede the next framing. They may bypass the parser (`splice`) if the caller reports them
+    /// to [`Self::passed`]. `u64::MAX`: everything until the sender closes.
     #[inline]
     pub fn plain(&self) -> u64 {
         match self.state {
@@ -143,7 +140,7 @@ impl Body {
         }
     }
 
-    /// So many bytes of what [`Self::plain`] promised have passed.
+    /// Records that `count` of the bytes in [`Self::plain`] were forwarded.
     #[inline]
     pub fn passed(&mut self, count: u64) {
         self.state = match self.state {
@@ -155,13 +152,12 @@ impl Body {
         };
     }
 
-    /// Takes the next step: at most one run of data, with the chunk's lines around it. Call it until
-    /// the input is used up or the body is done; it takes at least one byte each time. What then is
-    /// left in the input belongs to the next message.
+    /// Consumes at most one run of data with its chunk framing, and at least one byte. Call it until the input is empty
+    /// or the body is done. The remaining input belongs to the next message.
     ///
     /// # Errors
     ///
-    /// The chunks are broken: nobody knows where the body ends, so the connection must close.
+    /// The chunk framing is invalid. The end of the body is unknown, so the connection must close.
     #[inline]
     pub fn advance(&mut self, input: &[u8]) -> Result<Piece, Malformed> {
         if input.is_empty() {
@@ -199,14 +195,14 @@ impl Body {
 
     #[inline]
     fn data(&mut self, input: &[u8], start: usize) -> Piece {
-        let here = (input.len() - start) as u64;
-        let length = self.plain().min(here);
+        let available = (input.len() - start) as u64;
+        let length = self.plain().min(available);
         self.passed(length);
         let end = start + length as usize;
         Piece { consumed: end, data: start..end, instead: None }
     }
 
-    /// Data, and the line end after it if it is there as it should be.
+    /// Consumes chunk data, and the CRLF after it if present.
     #[inline]
     fn chunk_data(&mut self, input: &[u8], start: usize) -> Piece {
         let mut piece = self.data(input, start);
@@ -220,21 +216,21 @@ impl Body {
     #[inline]
     fn size(&mut self, input: &[u8]) -> Result<Piece, Malformed> {
         let Some(length) = self.line(input)? else {
-            // A sender that announces chunks and makes none may never end the line. Its begin tells enough.
+            // A sender that declares chunks but sends none may never end the line. Its first bytes reveal that.
             if !self.is_tolerant {
-                size_line(self.held.get(..TELLING).unwrap_or(&self.held))?;
+                size_line(self.partial.get(..EARLY_CHECK_LENGTH).unwrap_or(&self.partial))?;
             }
             return Ok(Piece { consumed: input.len(), data: 0..0, instead: Some(Vec::new()) });
         };
-        let whole = self.held.is_empty();
-        let line = if whole { &input[..length] } else { &self.held };
+        let whole = self.partial.is_empty();
+        let line = if whole { &input[..length] } else { &self.partial };
         let (size, plain) = match self.is_tolerant {
             true => {
                 (tolerant::chunk_size(line).ok_or(Malformed::new("invalid chunk size", 0))?, false)
             }
             false => size_line(line)?,
         };
-        self.held.clear();
+        self.partial.clear();
         self.state = if size == 0 { State::Trailers } else { State::Data(size) };
         if !(whole && plain) {
             let mut instead = Vec::with_capacity(18);
@@ -252,63 +248,64 @@ impl Body {
         Ok(Piece { consumed, ..Piece::default() })
     }
 
-    /// Where the line ends in `input`. A line that does not end yet, or began earlier, is in `held`.
+    /// The end of the line in `input`. A line that is incomplete, or started in earlier input, is copied to `partial`.
     #[inline]
     fn line(&mut self, input: &[u8]) -> Result<Option<usize>, Malformed> {
         let end = input.iter().position(|&byte| byte == b'\n');
         let length = end.map_or(input.len(), |end| end + 1);
-        let longest = if self.is_tolerant { LONGEST_TOLERATED_LINE } else { LONGEST_CHUNK_LINE };
-        if self.held.len() + length > longest {
+        let limit = if self.is_tolerant { MAX_TOLERATED_LINE } else { LONGEST_CHUNK_LINE };
+        if self.partial.len() + length > limit {
             return Err(Malformed::new("a chunk line is too long", 0));
         }
-        if end.is_none() || !self.held.is_empty() {
-            self.held.extend_from_slice(&input[..length]);
+        if end.is_none() || !self.partial.is_empty() {
+            self.partial.extend_from_slice(&input[..length]);
         }
         Ok(end.map(|_| length))
     }
 
     fn trailers(&mut self, input: &[u8]) -> Result<Piece, Malformed> {
-        if self.held.is_empty() && input.starts_with(b"\r\n") {
+        if self.partial.is_empty() && input.starts_with(b"\r\n") {
             self.state = State::Done;
             return Ok(Piece { consumed: 2, ..Piece::default() });
         }
-        self.held.reserve(input.len().min(USUAL_TRAILERS));
+        self.partial.reserve(input.len().min(DEFAULT_TRAILER_LIMIT));
         let mut consumed = 0;
         while let Some(end) = input[consumed..].iter().position(|&byte| byte == b'\n') {
-            self.hold(&input[consumed..=consumed + end])?;
+            self.buffer(&input[consumed..=consumed + end])?;
             consumed += end + 1;
-            if self.is_tolerant && tolerant::ends_trailers(&self.held) {
+            if self.is_tolerant && tolerant::ends_trailers(&self.partial) {
                 self.state = State::Done;
                 return Ok(Piece { consumed, data: 0..0, instead: Some(b"\r\n".to_vec()) });
             }
-            let last = self.held.strip_suffix(b"\r\n").or_else(|| self.held.strip_suffix(b"\n"));
+            let last =
+                self.partial.strip_suffix(b"\r\n").or_else(|| self.partial.strip_suffix(b"\n"));
             if last.is_some_and(|before| before.is_empty() || before.ends_with(b"\n")) {
                 let instead =
-                    Some(trailers(&std::mem::take(&mut self.held), &self.dropped_trailers)?);
+                    Some(trailers(&std::mem::take(&mut self.partial), &self.dropped_trailers)?);
                 self.state = State::Done;
                 return Ok(Piece { consumed, data: 0..0, instead });
             }
         }
-        self.hold(&input[consumed..])?;
+        self.buffer(&input[consumed..])?;
         Ok(Piece { consumed: input.len(), data: 0..0, instead: Some(Vec::new()) })
     }
 
-    fn hold(&mut self, more: &[u8]) -> Result<(), Malformed> {
-        if self.held.len() + more.len() > longest_trailers() {
+    fn buffer(&mut self, more: &[u8]) -> Result<(), Malformed> {
+        if self.partial.len() + more.len() > trailer_limit() {
             return Err(Malformed::new("the trailers are too long", 0));
         }
-        self.held.extend_from_slice(more);
+        self.partial.extend_from_slice(more);
         Ok(())
     }
 }
 
-/// The size in a line, and whether the line is nothing but that size.
+/// Parses a chunk size, and returns whether the line contains nothing else.
 #[inline]
 fn size_line(line: &[u8]) -> Result<(u64, bool), Malformed> {
     let (mut size, mut digits) = (0_u64, 0);
     for digit in line.iter().map_while(|&byte| char::from(byte).to_digit(16)) {
         (size, digits) = (size << 4 | u64::from(digit), digits + 1);
-        if size >= LARGEST {
+        if size >= CHUNK_SIZE_LIMIT {
             return Err(Malformed::new("the chunk size is too large", 0));
         }
     }
@@ -337,8 +334,7 @@ fn check_after_size(line: &[u8], digits: usize) -> Result<(), Malformed> {
     Ok(())
 }
 
-/// Checks the trailers and writes them anew, without those that would change the message's border or
-/// its way.
+/// Validates and rewrites the trailers, without those that affect framing or routing.
 fn trailers(section: &[u8], dropped: &Names) -> Result<Vec<u8>, Malformed> {
     let mut head = Head::spare();
     lines::read_trailers(section, &mut head)?;
@@ -347,7 +343,7 @@ fn trailers(section: &[u8], dropped: &Names) -> Result<Vec<u8>, Malformed> {
         if !matches!(name, b"content-length" | b"transfer-encoding" | b"host" | b"connection")
             && !dropped.contains(name)
         {
-            write_field(name, value, &mut out);
+            write_header(name, value, &mut out);
         }
     }
     out.extend_from_slice(b"\r\n");

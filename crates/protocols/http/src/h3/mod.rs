@@ -14,47 +14,45 @@ pub use request::{Reader, Request};
 use crate::Head;
 use crate::h2::{Reason, message};
 
-/// Why a stream or a connection ends (RFC 9114, section 8.1; RFC 9204, section 6).
+/// The error code of a stream or connection (RFC 9114, section 8.1; RFC 9204, section 6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Code {
-    /// Nothing is wrong.
     NoError = 0x100,
-    /// The other side does not keep to the protocol.
+    /// The peer violated the protocol.
     Protocol = 0x101,
-    /// We failed.
     Internal = 0x102,
-    /// Nobody takes a stream of this kind.
+    /// The peer opened a stream that is not accepted.
     StreamCreation = 0x103,
-    /// A stream was closed that must stay.
+    /// A control or QPACK stream was closed.
     ClosedCriticalStream = 0x104,
-    /// A frame where it must not be.
+    /// A frame is not allowed in this state or on this stream.
     FrameUnexpected = 0x105,
-    /// A frame of an impossible form or size.
+    /// A frame has an invalid layout or size.
     Frame = 0x106,
-    /// The other side makes more work than it is worth.
+    /// The peer causes excessive load.
     ExcessiveLoad = 0x107,
-    /// A number that was not given, or went down.
+    /// An ID was never assigned, or has decreased.
     Id = 0x108,
-    /// Settings that cannot be.
+    /// The `SETTINGS` frame is invalid.
     Settings = 0x109,
-    /// No settings at the beginning.
+    /// The control stream does not start with `SETTINGS`.
     MissingSettings = 0x10a,
-    /// Nothing was done with the request: it may be tried again.
+    /// The request was not processed, and may be retried.
     RequestRejected = 0x10b,
-    /// Nobody needs the request or its response any more.
+    /// The request or its response is no longer needed.
     RequestCancelled = 0x10c,
-    /// The request ended in the middle.
+    /// The stream ended before the request was complete.
     RequestIncomplete = 0x10d,
-    /// No message of HTTP.
+    /// The HTTP message is malformed.
     Message = 0x10e,
-    /// The connection of a `CONNECT` broke.
+    /// The connection of a `CONNECT` request failed.
     Connect = 0x10f,
-    /// Fields cannot be read.
+    /// A field section cannot be decoded.
     Decompression = 0x200,
-    /// The client wants to fill a table that we do not keep.
+    /// The client tries to fill a dynamic table, which we do not allow.
     EncoderStream = 0x201,
-    /// It speaks of a table that it does not keep for us.
+    /// The client acknowledges dynamic table entries that we never sent.
     DecoderStream = 0x202,
 }
 
@@ -72,16 +70,13 @@ impl From<Reason> for Code {
     }
 }
 
-/// What a failure ends.
+/// A stream error or a connection error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The stream.
     Stream(Code),
-    /// The connection.
     Connection(Code),
 }
 
-/// Types of frames (7.2).
 mod kind {
     pub(super) const DATA: u64 = 0;
     pub(super) const HEADERS: u64 = 1;
@@ -91,7 +86,7 @@ mod kind {
     pub(super) const GOAWAY: u64 = 7;
     pub(super) const MAX_PUSH_ID: u64 = 13;
 
-    /// Those of HTTP/2 that have no place here.
+    /// HTTP/2 frame types that are forbidden in HTTP/3.
     pub(super) fn is_reserved(kind: u64) -> bool {
         matches!(kind, 2 | 6 | 8 | 9)
     }
@@ -103,8 +98,8 @@ mod setting {
     pub(super) const ENABLE_CONNECT_PROTOCOL: u64 = 8;
 }
 
-/// Reads a number of one to eight bytes (RFC 9000, section 16). `None`: more bytes are needed.
-fn number(input: &mut &[u8]) -> Option<u64> {
+/// Decodes a variable-length integer (RFC 9000, section 16). Returns `None` if it is incomplete.
+fn read_varint(input: &mut &[u8]) -> Option<u64> {
     let length = 1 << (input.first()? >> 6);
     let (bytes, rest) = input.split_at_checked(length)?;
     *input = rest;
@@ -112,7 +107,7 @@ fn number(input: &mut &[u8]) -> Option<u64> {
     Some(bytes[1..].iter().fold(first, |sum, byte| sum << 8 | u64::from(*byte)))
 }
 
-fn write_number(value: u64, out: &mut Vec<u8>) {
+fn write_varint(value: u64, out: &mut Vec<u8>) {
     match value {
         0..0x40 => out.push(value as u8),
         0x40..0x4000 => out.extend_from_slice(&(0x4000 | value as u16).to_be_bytes()),
@@ -121,9 +116,9 @@ fn write_number(value: u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes a frame whose length is known when it is written.
+/// Writes a frame, and fills in its length afterwards.
 fn frame(kind: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    write_number(kind, out);
+    write_varint(kind, out);
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
     write(out);
@@ -131,43 +126,43 @@ fn frame(kind: u64, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     out[start..start + 4].copy_from_slice(&(0x8000_0000 | length).to_be_bytes());
 }
 
-/// Writes the beginning of our control stream. `head`: heads that are larger are refused; `connect`: other protocols
-/// may be asked for (RFC 9220).
+/// Writes the start of our control stream. `head` is the size limit of a head; `connect` enables extended `CONNECT`
+/// (RFC 9220).
 pub fn write_settings(head: usize, connect: bool, out: &mut Vec<u8>) {
-    write_number(0, out);
+    write_varint(0, out);
     frame(kind::SETTINGS, out, |out| {
-        write_number(setting::MAX_FIELD_SECTION_SIZE, out);
-        write_number(head as u64, out);
+        write_varint(setting::MAX_FIELD_SECTION_SIZE, out);
+        write_varint(head as u64, out);
         if connect {
-            write_number(setting::ENABLE_CONNECT_PROTOCOL, out);
-            write_number(1, out);
+            write_varint(setting::ENABLE_CONNECT_PROTOCOL, out);
+            write_varint(1, out);
         }
     });
 }
 
-/// Asks for no more requests: streams from this one on are not served.
+/// Writes `GOAWAY`: streams from this ID on are not served.
 pub fn write_go_away(stream: u64, out: &mut Vec<u8>) {
-    frame(kind::GOAWAY, out, |out| write_number(stream, out));
+    frame(kind::GOAWAY, out, |out| write_varint(stream, out));
 }
 
 /// Writes the head of a response.
 pub fn write_response(head: &Head, out: &mut Vec<u8>) {
     frame(kind::HEADERS, out, |out| {
-        qpack::begin(out);
+        qpack::write_prefix(out);
         message::write_response(head, |name, value| qpack::write(name, value, out));
     });
 }
 
-/// Writes the beginning of data.
+/// Writes the header of a `DATA` frame.
 pub fn write_data(length: usize, out: &mut Vec<u8>) {
-    write_number(kind::DATA, out);
-    write_number(length as u64, out);
+    write_varint(kind::DATA, out);
+    write_varint(length as u64, out);
 }
 
-/// Writes trailers that stand there as lines of HTTP/1.
+/// Writes trailers that are given as HTTP/1 header lines.
 pub fn write_trailers(lines: &[u8], out: &mut Vec<u8>) {
     frame(kind::HEADERS, out, |out| {
-        qpack::begin(out);
+        qpack::write_prefix(out);
         message::write_trailers(lines, |name, value| qpack::write(name, value, out));
     });
 }
@@ -177,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_those_of_the_rfc() {
+    fn varints_match_the_rfc_examples() {
         // RFC 9000, A.1
         for (value, bytes) in [
             (151_288_809_941_952_652, &[0xc2, 0x19, 0x7c, 0x5e, 0xff, 0x14, 0xe8, 0x8c][..]),
@@ -186,11 +181,11 @@ mod tests {
             (37, &[0x25]),
         ] {
             let mut out = Vec::new();
-            write_number(value, &mut out);
+            write_varint(value, &mut out);
             assert_eq!(out, bytes);
-            assert_eq!(number(&mut &out[..]), Some(value));
-            assert_eq!(number(&mut &out[..out.len() - 1]), None);
+            assert_eq!(read_varint(&mut &out[..]), Some(value));
+            assert_eq!(read_varint(&mut &out[..out.len() - 1]), None);
         }
-        assert_eq!(number(&mut &[0x40, 0x25][..]), Some(37), "longer than it need be");
+        assert_eq!(read_varint(&mut &[0x40, 0x25][..]), Some(37), "not the shortest encoding");
     }
 }

@@ -1,5 +1,4 @@
-//! Packets that real Keepalived put on the wire (2.2.7: PASS and IPv6; 2.4.3: the rest), read and
-//! written. Every byte counts.
+//! Packets captured from Keepalived (2.2.7: PASS and IPv6; 2.4.3: the rest), parsed and emitted byte for byte.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -28,9 +27,9 @@ fn v3(centiseconds: u16) -> Body {
     Body::V3 { max_adver_int: Centiseconds::new(centiseconds).unwrap() }
 }
 
-/// One row: these bytes between these addresses mean this, and this gives these bytes.
+/// Checks that the bytes parse to `expected`, and that `expected` emits the same bytes.
 #[track_caller]
-fn both_ways(
+fn assert_round_trip(
     bytes: &[u8],
     source: IpAddr,
     destination: IpAddr,
@@ -52,7 +51,7 @@ fn both_ways(
 
 #[test]
 fn v2_pass() {
-    both_ways(
+    assert_round_trip(
         &hex("21339602 0101c56f 0a090064 0a090065 7365637265743132"),
         SOURCE.into(),
         vrrp::MULTICAST_V4.into(),
@@ -68,7 +67,7 @@ fn v2_pass() {
 
 #[test]
 fn v2_owner_without_authentication_still_has_its_data() {
-    both_ways(
+    assert_round_trip(
         &hex("213aff01 0001d54d 0a09006c 0000000000000000"),
         SOURCE.into(),
         vrrp::MULTICAST_V4.into(),
@@ -84,7 +83,7 @@ fn v2_owner_without_authentication_still_has_its_data() {
 
 #[test]
 fn v2_ah_payload() {
-    both_ways(
+    assert_round_trip(
         &hex("21376401 02016e54 0a090069 0000000000000000"),
         SOURCE.into(),
         vrrp::MULTICAST_V4.into(),
@@ -113,7 +112,7 @@ fn v2_ah_header() {
 
 #[test]
 fn v3_multicast() {
-    both_ways(
+    assert_round_trip(
         &hex("31356401 0064755c 0a090067"),
         SOURCE.into(),
         vrrp::MULTICAST_V4.into(),
@@ -124,7 +123,7 @@ fn v3_multicast() {
 
 #[test]
 fn v3_unicast() {
-    both_ways(
+    assert_round_trip(
         &hex("31396401 00644b5c 0a09006b"),
         SOURCE.into(),
         PEER.into(),
@@ -135,7 +134,7 @@ fn v3_unicast() {
 
 #[test]
 fn v3_checksum_as_v2() {
-    both_ways(
+    assert_round_trip(
         &hex("31366401 00645ff4 0a090067"),
         SOURCE.into(),
         vrrp::MULTICAST_V4.into(),
@@ -146,7 +145,7 @@ fn v3_checksum_as_v2() {
 
 #[test]
 fn v3_ipv6() {
-    both_ways(
+    assert_round_trip(
         &hex("31349602 0032f6ae fe800000000000000000000000090001 20010db8000000000000000000000009"),
         "fe80::eceb:c8ff:fe99:62e7".parse().unwrap(),
         vrrp::MULTICAST_V6.into(),
@@ -167,7 +166,7 @@ fn v3_ipv6() {
 #[test]
 fn v3_with_hmac_trailer() {
     let pdu = hex("313c6401 0064754e 0a09006e");
-    both_ways(
+    assert_round_trip(
         &pdu,
         SOURCE.into(),
         vrrp::MULTICAST_V4.into(),
@@ -198,7 +197,7 @@ fn v3_with_hmac_trailer() {
     repr.emit(&mut emitted);
     assert_eq!(emitted, trailer);
 
-    // Another sender, another key, a priority forged on the way: no.
+    // Verification fails for another sender, another key, or a forged priority.
     assert!(!key.verify(PEER.into(), &packet, &view));
     assert!(!hmac_ext::Key::new(*b"0123456789abcdef").verify(SOURCE.into(), &packet, &view));
     let mut forged = bytes.clone();
@@ -207,7 +206,7 @@ fn v3_with_hmac_trailer() {
     assert!(!key.verify(SOURCE.into(), &forged, &view));
 }
 
-/// The AH row as the datagram it came in: the first of its sender, password "secret12".
+/// The full datagram of the AH test above: its sender's first, with the password "secret12".
 #[test]
 fn ah_multicast_datagram() {
     let key = ah::Key::new(*b"secret12");
@@ -231,11 +230,11 @@ fn ah_multicast_datagram() {
     assert!(key.verify(&ipv4::Packet::new_checked(&datagram).unwrap()));
 }
 
-// Whole frames, heard from 2.2.7.
+// Whole frames, captured from Keepalived 2.2.7.
 
-/// The frame's header, and the rest emitted by `emit` must give the frame again.
+/// Checks that the frame's header, followed by the output of `emit`, reproduces the frame.
 #[track_caller]
-fn frame_both_ways(frame: &[u8], emit: impl FnOnce(&mut Vec<u8>)) {
+fn assert_frame_round_trip(frame: &[u8], emit: impl FnOnce(&mut Vec<u8>)) {
     let mut emitted = Vec::new();
     ethernet::Repr::parse(&ethernet::Packet::new_checked(frame).unwrap()).emit(&mut emitted);
     emit(&mut emitted);
@@ -255,9 +254,9 @@ fn ah_frame(frame: &[u8], password: [u8; 8], advert: &Repr) {
     let ah = ah::Packet::new_checked(ip.payload()).unwrap();
     assert_eq!(ah.sequence(), 1);
     let (source, destination) = (ip.source().into(), ip.destination().into());
-    both_ways(ah.payload(), source, destination, ChecksumForm::Plain, advert);
+    assert_round_trip(ah.payload(), source, destination, ChecksumForm::Plain, advert);
 
-    frame_both_ways(frame, |out| {
+    assert_frame_round_trip(frame, |out| {
         header.emit(out).unwrap();
         ah::Repr::of_advert(header.source, 1).emit(out);
         advert.emit(ChecksumForm::Plain, source, destination, out);
@@ -283,7 +282,7 @@ fn ah_multicast_frame_keeps_the_ttl() {
 }
 
 #[test]
-fn ah_unicast_frame_mutes_the_ttl() {
+fn ah_unicast_frame_zeroes_the_ttl() {
     ah_frame(
         &hex("b6853a71f68f d29b97f296f5 0800
               45c0004000010000ff33665fc6336401c6336402
@@ -309,8 +308,8 @@ fn v3_unicast_frame() {
     let advert =
         Repr { vrid: 58, priority: 120, addresses: v4(&["198.51.100.108"]), body: v3(100) };
     let (source, destination) = (ip.source().into(), ip.destination().into());
-    both_ways(ip.payload(), source, destination, ChecksumForm::PseudoHeader, &advert);
-    frame_both_ways(&frame, |out| {
+    assert_round_trip(ip.payload(), source, destination, ChecksumForm::PseudoHeader, &advert);
+    assert_frame_round_trip(&frame, |out| {
         ipv4::Repr::parse(&ip).unwrap().emit(out).unwrap();
         advert.emit(ChecksumForm::PseudoHeader, source, destination, out);
     });
@@ -340,8 +339,8 @@ fn v3_ipv6_frame() {
         body: v3(100),
     };
     let (source, destination) = (ip.source().into(), ip.destination().into());
-    both_ways(ip.payload(), source, destination, ChecksumForm::PseudoHeader, &advert);
-    frame_both_ways(&frame, |out| {
+    assert_round_trip(ip.payload(), source, destination, ChecksumForm::PseudoHeader, &advert);
+    assert_frame_round_trip(&frame, |out| {
         ipv6::Repr::parse(&ip).emit(out).unwrap();
         advert.emit(ChecksumForm::PseudoHeader, source, destination, out);
     });
@@ -358,7 +357,7 @@ fn gratuitous_arp_frame() {
     let packet = arp::Packet::new_checked(&frame[14..]).unwrap();
     assert_eq!(arp::Repr::parse(&packet).unwrap(), expected);
     assert_eq!(expected.buffer_len(), 28);
-    frame_both_ways(&frame, |out| expected.emit(out));
+    assert_frame_round_trip(&frame, |out| expected.emit(out));
 }
 
 #[test]
@@ -378,14 +377,14 @@ fn unsolicited_neighbor_advertisement_frame() {
     assert_eq!((header.source, header.destination), (vip, ndp::ALL_NODES));
     assert_eq!((header.next_header, header.hop_limit), (ndp::PROTOCOL, 255));
     assert_eq!(header.payload_len, expected.buffer_len());
-    frame_both_ways(&frame, |out| {
+    assert_frame_round_trip(&frame, |out| {
         header.emit(out).unwrap();
         expected.emit(vip, ndp::ALL_NODES, out);
     });
 }
 
-/// Version 2 over IPv6, which no RFC describes, as Keepalived 2.2.7 sends it when told
-/// `version 2`: an authentication type without data, and the kernel's checksum.
+/// Version 2 over IPv6, which no RFC describes, as Keepalived 2.2.7 sends it with `version 2`: an authentication type
+/// without data, and the kernel's checksum.
 #[test]
 fn version_2_over_ipv6() {
     let bytes = [
