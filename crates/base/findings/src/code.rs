@@ -1,6 +1,6 @@
 //! Finding codes: a closed list per configuration language, built from one enum per family.
 
-/// What there is to know about a code.
+/// The identifier, name and explanation of a code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CodeInfo {
     /// The stable identifier, as in `SF0101`.
@@ -91,7 +91,7 @@ macro_rules! codes {
                 self.info().explanation
             }
 
-            /// Every code there is, by family.
+            /// All codes, by family.
             pub fn all() -> impl Iterator<Item = Self> {
                 std::iter::empty()
                     $(.chain($family::ALL.iter().map(|code| Self::$family(*code))))+

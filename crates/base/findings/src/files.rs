@@ -17,7 +17,7 @@ pub enum ReadError {
     Missing,
     /// It is a directory.
     Directory,
-    /// It is no regular file, and no pipe that was passed on.
+    /// It is neither a regular file nor an inherited pipe.
     NotRegular,
     /// It is larger than [`textfile::MAX_BYTES`].
     TooLarge,
@@ -55,12 +55,9 @@ impl From<textfile::NulByte> for ReadError {
     }
 }
 
-/// Everything outside that decides what a configuration says.
+/// The external inputs of a configuration: files and the environment.
 pub trait FileSystem {
-    /// Reads the bytes of a regular file; [`textfile::decode`] makes text of them.
-    ///
-    /// # Errors
-    /// When it cannot be read or is not such a file.
+    /// Reads the bytes of a regular file. [`textfile::decode`] converts them to text.
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError>;
 
     /// The paths that match a `*`, `?`, `[…]` pattern, sorted; braces are expanded by the caller.
@@ -80,12 +77,12 @@ pub struct RealFiles;
 
 impl FileSystem for RealFiles {
     fn read(&self, path: &Path) -> Result<Vec<u8>, ReadError> {
-        // Asked before it is opened: opening a FIFO would wait for somebody to write to it.
+        // Check the type first: opening a FIFO would block until it has a writer.
         let metadata = std::fs::metadata(path)?;
         if metadata.is_dir() {
             return Err(ReadError::Directory);
         }
-        // What the shell passes by `<(…)` or `/dev/stdin` has its writer already.
+        // A pipe that the shell passes as `<(…)` or `/dev/stdin` already has its writer.
         let is_passed =
             ["/dev/fd", "/dev/stdin", "/proc/self/fd"].iter().any(|it| path.starts_with(it));
         if !(metadata.is_file() || is_passed && metadata.file_type().is_fifo()) {
@@ -95,18 +92,18 @@ impl FileSystem for RealFiles {
     }
 
     fn glob(&self, pattern: &str) -> Vec<PathBuf> {
-        // `**` means no more than `*` here, as in the C library's glob.
+        // `**` is the same as `*` here, as in the C library's glob.
         let mut pattern = pattern.to_owned();
         while pattern.contains("**") {
             pattern = pattern.replace("**", "*");
         }
-        // Not by the library, which panics in a directory where any name is no UTF-8.
+        // The `glob` crate's walker is not used, because it panics in a directory with a non-UTF-8 name.
         let mut found = vec![PathBuf::from(if pattern.starts_with('/') { "/" } else { "" })];
         for part in pattern.split('/') {
             found = found.iter().flat_map(|directory| entries(directory, part)).collect();
         }
         found.retain(|path| path.symlink_metadata().is_ok());
-        // Paths are passed on as text. One that is none is told as a file that cannot be read.
+        // Paths are passed on as text, so a non-UTF-8 path is later reported as an unreadable file.
         for path in &mut found {
             *path = PathBuf::from(path.to_string_lossy().into_owned());
         }
@@ -124,14 +121,14 @@ impl FileSystem for RealFiles {
     }
 }
 
-/// As the C library's glob matches.
+/// The options that match the C library's glob.
 const MATCHING: glob::MatchOptions = glob::MatchOptions {
     case_sensitive: true,
     require_literal_separator: true,
     require_literal_leading_dot: true,
 };
 
-/// What one part of a pattern stands for in a directory. A plain name stands for itself, even if it is not there.
+/// Expands one component of a pattern in a directory. A literal name is returned even if it does not exist.
 fn entries(directory: &Path, part: &str) -> Vec<PathBuf> {
     if !part.contains(['*', '?', '[']) {
         return vec![directory.join(part)];
@@ -154,7 +151,6 @@ pub struct MemoryFiles {
 }
 
 impl MemoryFiles {
-    /// No files.
     #[must_use]
     pub fn new() -> Self {
         Self::default()

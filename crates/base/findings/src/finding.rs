@@ -4,66 +4,60 @@ use crate::Language;
 use crate::meant::Guess;
 use crate::source::Span;
 
-/// How bad it is.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Severity {
-    /// Works, and could be better.
+    /// It works, but could be improved.
     Advice,
-    /// Works, by a word that has been replaced by another.
+    /// It works, but uses a keyword that has been replaced.
     Deprecated,
-    /// Probably not what was meant; the daemon goes on.
+    /// Probably a mistake; the daemon continues.
     Warning,
-    /// Wrong: the line, the value or the block is not taken as written.
+    /// The line, value or block cannot be used as written.
     Error,
 }
 
-/// A place and what is there.
+/// A source location with a short description.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Label {
-    /// The place.
     pub span: Span,
     /// A few words beside the underline; may be empty.
     pub text: String,
 }
 
-/// Text that would put it right.
+/// A replacement that would fix the problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Suggestion {
     /// What to replace; an empty span inserts.
     pub span: Span,
-    /// By what.
     pub replacement: String,
 }
 
-/// One finding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding<L: Language> {
-    /// Which kind of finding.
     pub code: L::Code,
-    /// How bad.
     pub severity: Severity,
-    /// What the program that the language comes from makes of it.
+    /// How the original program (Keepalived or HAProxy) treats it.
     pub class: L::Class,
     /// One sentence without a full stop.
     pub message: String,
-    /// Where.
     pub primary: Option<Label>,
-    /// Other places that explain it.
+    /// Related locations.
     pub secondary: Vec<Label>,
-    /// What to know or to do, a sentence each.
+    /// Hints, one sentence each.
     pub help: Vec<String>,
     /// A replacement that can be shown, and applied by an editor.
     pub suggestion: Option<Suggestion>,
-    /// Other replacements that belong to it: all are made, or none.
+    /// Further replacements of the same fix: all are applied, or none.
     pub further: Vec<Suggestion>,
-    /// The replacement is a guess: somebody has to look at it first.
+    /// The replacement is a guess that a person must review.
     pub is_guess: bool,
-    /// What its sentences quote that is no value, and so may appear in a log: see [`Self::naming`].
+    /// Quoted names that are not values, and so may appear in a log: see [`Self::naming`].
     pub names: Vec<String>,
 }
 
 impl<L: Language> Finding<L> {
-    /// A finding without a place yet.
+    /// A finding without a location yet.
     #[must_use]
     pub fn new(severity: Severity, code: impl Into<L::Code>, message: impl Into<String>) -> Self {
         Self::of(severity, code.into(), message.into())
@@ -85,66 +79,63 @@ impl<L: Language> Finding<L> {
         }
     }
 
-    /// An error.
     #[must_use]
     pub fn error(code: impl Into<L::Code>, message: impl Into<String>) -> Self {
         Self::new(Severity::Error, code, message)
     }
 
-    /// A warning.
     #[must_use]
     pub fn warning(code: impl Into<L::Code>, message: impl Into<String>) -> Self {
         Self::new(Severity::Warning, code, message)
     }
 
-    /// A deprecated word.
     #[must_use]
     pub fn deprecated(code: impl Into<L::Code>, message: impl Into<String>) -> Self {
         Self::new(Severity::Deprecated, code, message)
     }
 
-    /// Advice of our own.
+    /// Advice that the original program does not give.
     #[must_use]
     pub fn advice(code: impl Into<L::Code>, message: impl Into<String>) -> Self {
         Self::new(Severity::Advice, code, message)
     }
 
-    /// Sets what the original program makes of it, where the severity does not tell.
+    /// Sets how the original program treats it, if the severity does not imply that.
     #[must_use]
     pub fn class(mut self, class: L::Class) -> Self {
         self.class = class;
         self
     }
 
-    /// The original program does not mention this.
+    /// Marks it as something that the original program does not report.
     #[must_use]
     pub fn unnoticed(self) -> Self {
         self.class(L::Class::default())
     }
 
-    /// Points at the place; `text` stands beside the underline and may be empty.
+    /// Sets the primary location. `text` is shown beside the underline and may be empty.
     #[must_use]
     pub fn at(mut self, span: Span, text: impl Into<String>) -> Self {
         self.primary = Some(Label { span, text: text.into() });
         self
     }
 
-    /// Points at another place that explains it.
+    /// Adds a related location.
     #[must_use]
     pub fn also(mut self, span: Span, text: impl Into<String>) -> Self {
         self.secondary.push(Label { span, text: text.into() });
         self
     }
 
-    /// Adds a sentence on what to know or to do.
+    /// Adds a hint of one sentence.
     #[must_use]
     pub fn help(mut self, text: impl Into<String>) -> Self {
         self.help.push(text.into());
         self
     }
 
-    /// Declares a text of its sentences to be a name: a path, an address, a section, a user or one of our own words.
-    /// A URL or a login in place of a name is still a value.
+    /// Declares that a quoted text is a name: a path, an address, a section, a user or one of our keywords. A URL or a
+    /// text with credentials still counts as a value.
     #[must_use]
     pub fn naming(mut self, name: impl Into<String>) -> Self {
         let name = name.into();
@@ -155,10 +146,9 @@ impl<L: Language> Finding<L> {
         self
     }
 
-    /// Offers text to put instead of `span`. A second one belongs to the first: both are needed.
+    /// Suggests a replacement for `span`. Further calls add edits to the same fix.
     ///
-    /// `standfast check --fix` writes it: say with [`Self::unsure`] what nobody would take without a
-    /// second thought.
+    /// `standfast check --fix` applies it, so mark a fix that needs review with [`Self::unsure`].
     #[must_use]
     pub fn suggest(mut self, span: Span, replacement: impl Into<String>) -> Self {
         let suggestion = Suggestion { span, replacement: replacement.into() };
@@ -166,32 +156,32 @@ impl<L: Language> Finding<L> {
         if self.suggestion.is_none() {
             self.suggestion = Some(suggestion);
         } else if self.edits().all(|it| place(it) != place(&suggestion)) {
-            // What a definition says is written in one place, however often it is used.
+            // A definition is edited only once, however often it is used.
             self.further.push(suggestion);
         }
         self
     }
 
-    /// Offers a word that was probably meant.
+    /// Suggests the word that was probably intended.
     #[must_use]
     pub fn suggest_guess(self, span: Span, guess: Guess<'_>) -> Self {
         let finding = self.suggest(span, guess.word).naming(guess.word);
         if guess.is_certain { finding } else { finding.unsure() }
     }
 
-    /// What is offered may be wrong: it is shown, and only people write it.
+    /// Marks the suggestion as a guess: it is shown, but never applied automatically.
     #[must_use]
     pub fn unsure(mut self) -> Self {
         self.is_guess = true;
         self
     }
 
-    /// Every replacement, in the order in which they were offered.
+    /// All replacements, in the order in which they were suggested.
     pub fn edits(&self) -> impl Iterator<Item = &Suggestion> {
         self.suggestion.iter().chain(&self.further)
     }
 
-    /// Hands it to whoever collects findings.
+    /// Passes the finding to a collector.
     pub fn report_to(self, collector: &mut impl Collector<L>) {
         collector.report(self);
     }
@@ -199,7 +189,6 @@ impl<L: Language> Finding<L> {
 
 /// Collects findings.
 pub trait Collector<L: Language> {
-    /// Takes one more.
     fn report(&mut self, finding: Finding<L>);
 }
 

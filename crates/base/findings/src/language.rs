@@ -6,16 +6,16 @@ use std::path::Path;
 
 use crate::{CodeInfo, Severity};
 
-/// A configuration language, taken over from a program whose users know its messages.
+/// The configuration language of an existing program, whose messages its users know.
 pub trait Language: Copy + Debug + Eq + 'static {
     /// The closed list of codes; [`codes!`](crate::codes) makes it.
     type Code: Copy + Debug + Eq + Into<CodeInfo>;
 
-    /// What the program that the language comes from makes of a finding. The default is that it does
-    /// not mention it; `From` tells what it makes of most findings of a severity.
+    /// How the original program treats a finding. The default means that it does not report it; `From` gives the usual
+    /// class for a severity.
     type Class: Copy + Debug + Default + Eq + From<Severity>;
 
-    /// The name of that program. In JSON, the field of this name tells whether it complains too.
+    /// The name of that program. In JSON, the field of this name is true if the program reports the finding too.
     const PROGRAM: &'static str;
 
     /// The keywords whose argument names something, such as a section. Names appear in logs and metrics.
@@ -35,9 +35,9 @@ pub trait Language: Copy + Debug + Eq + 'static {
         false
     }
 
-    /// Where a line has the value of a keyword that takes a password. Terminals show stars there.
+    /// The range of a password in a line. Terminals show asterisks instead.
     fn password(line: &str) -> Option<Range<usize>>;
 
-    /// A finding in one line of a log, in the form that the program's users look for.
+    /// Formats a finding as one log line, in the format that the program's users search for.
     fn log_line(path: &Path, line: u32, message: &str) -> String;
 }

@@ -2,16 +2,15 @@
 
 use sorting::Arrange as _;
 
-/// What somebody may have wanted to write.
+/// A known word that the user may have intended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guess<'a> {
-    /// One of the known words.
     pub word: &'a str,
-    /// One slip of the hand explains it, and no other known word is as close.
+    /// A single typo explains the difference, and no other known word is as close.
     pub is_certain: bool,
 }
 
-/// In a shorter word, one letter says too much.
+/// In a shorter word, a difference of one letter is too large to be certain.
 const LONG_ENOUGH: usize = 4;
 /// Time and memory of a comparison grow with the square of the length.
 const LONGEST: usize = 128;
@@ -31,8 +30,8 @@ pub fn guess<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> O
     let mut close: Vec<(usize, &str)> = candidates
         .into_iter()
         .filter(|candidate| candidate.chars().count().abs_diff(length) <= allowed)
-        // Each line of a reloaded file comes here, to have its secrets masked. A slip takes one letter at most, and
-        // brings one at most: that rules out nearly all candidates before the comparison, which is dear.
+        // This runs for each line of a reloaded file, to mask its secrets. One edit removes and adds at most one
+        // letter, which rules out nearly all candidates before the expensive comparison.
         .filter(|candidate| {
             let theirs = letters_of(candidate);
             (letters & !theirs).count_ones().max((theirs & !letters).count_ones()) as usize
@@ -62,7 +61,7 @@ pub fn closest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     guess(word, candidates).map(|guess| guess.word)
 }
 
-/// Letters of other alphabets that look like Latin ones, replaced by these.
+/// Replaces letters of other alphabets with the Latin letters that they look like.
 #[must_use]
 pub fn ascii_twin(word: &str) -> String {
     word.chars()
@@ -112,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn one_slip_of_the_hand_is_certain_and_more_is_a_guess() {
+    fn only_a_single_typo_gives_a_certain_guess() {
         let known = ["src_conn_cnt", "src_conn_cur", "priority", "rr", "wrr"];
         let certain = |word| guess(word, known).map(|guess| guess.is_certain);
         assert_eq!(["prioritty", "Priority"].map(certain), [Some(true); 2]);
@@ -122,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_letters_are_seen_through() {
+    fn homoglyphs_are_replaced_with_ascii() {
         assert_eq!(ascii_twin("\u{440}\u{43e}rt\u{ff3f}1"), "port_1");
     }
 }

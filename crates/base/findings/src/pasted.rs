@@ -39,7 +39,7 @@ pub fn occurs_in(line: &str) -> bool {
     !line.is_ascii() && line.chars().any(|c| Character::of(c).is_some())
 }
 
-/// What a part of a line is for.
+/// The role of a part of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Words and the gaps between them.
@@ -181,7 +181,7 @@ impl<'l> Pasted<'l> {
         self.replaced(|it| (it.outcome == Outcome::Separates).then(|| &"    "[..it.place.len()]))
     }
 
-    /// What to report. `span` locates bytes of the line; the first code is for spaces that separate words, and the
+    /// The findings for the line. `span` locates its bytes. The first code is for spaces that separate words, and the
     /// second for all other characters.
     pub fn findings<L: Language>(
         &self,
@@ -235,7 +235,7 @@ impl<'l> Pasted<'l> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Quoting {
     Bare,
-    /// Behind a backslash outside quotes.
+    /// After a backslash outside quotes.
     Escaped,
     /// In a quotation, or the quote that opens it.
     Inside(char),

@@ -1,9 +1,9 @@
 //! Findings for logs, the journal and the API: file, line and message, without configuration values.
 //!
-//! Any value may be a secret, so none is searched for. A word of a message that is in quotes, or that appears on a line
-//! the finding points at, is replaced by `…` unless it is known to be no value: a word of the language's tables, an IP
-//! address, or a name. The code that builds a message knows what it quotes, and declares the names: all at once by the
-//! finding's code ([`Language::is_logged_whole`]), or one by one ([`Finding::naming`]).
+//! Any value may be a secret, so values are hidden by default. A word of a message that is in quotes, or that appears
+//! on a line the finding points at, is replaced by `…` unless it is known to be safe: a word of the language's tables,
+//! an IP address, or a name. The code that builds a message knows what it quotes, and declares the names: all at once
+//! by the finding's code ([`Language::is_logged_whole`]), or one by one ([`Finding::naming`]).
 
 use std::cell::{LazyCell, OnceCell};
 use std::collections::HashSet;
@@ -14,7 +14,7 @@ use crate::render::{located, password};
 use crate::source::{SourceMap, Span};
 use crate::{Finding, Language};
 
-/// Bytes of a line that count on each side of a place. A long list may have a finding for each of its values.
+/// How many bytes of a line are examined on each side of a span. A long list may have a finding for each value.
 const NEAR: usize = 1024;
 
 /// Renders the findings of one configuration for publication.
@@ -33,7 +33,7 @@ impl<'s, L: Language> Public<'s, L> {
         Self { sources, names: OnceCell::new(), language: PhantomData }
     }
 
-    /// A finding in one line of a log.
+    /// Formats a finding as one log line.
     #[must_use]
     pub fn line(&self, finding: &Finding<L>) -> String {
         match L::is_logged_whole(finding.code) {
@@ -42,19 +42,19 @@ impl<'s, L: Language> Public<'s, L> {
         }
     }
 
-    /// The help of a finding, a line of a log for each sentence.
+    /// Formats the hints of a finding, one log line each.
     pub fn help(&self, finding: &Finding<L>) -> impl Iterator<Item = String> {
         finding.help.iter().map(|help| format!("   | {}", self.text(finding, help)))
     }
 
     /// A sentence of a finding without configuration values.
     fn text(&self, finding: &Finding<L>, mut text: &str) -> String {
-        // Without a place it is about a file of the command line, or about the whole configuration.
+        // A finding without a location concerns a file on the command line, or the whole configuration.
         let Some(primary) = &finding.primary else { return text.to_owned() };
         let uses = self.sources.trail(primary.span).map(|step| step.used_at);
         let places = finding.secondary.iter().chain([primary]).map(|it| it.span).chain(uses);
         let written: HashSet<&str> = places.flat_map(|it| words(self.line_at(it))).collect();
-        // The first word of a line is its keyword, also if it is misspelt.
+        // The first word of a line is its keyword, even if it is misspelt.
         let is_letter = |c: char| c.is_ascii_lowercase() || "_-.".contains(c);
         let keyword = self.line_at(primary.span).split_whitespace().next();
         let keyword = keyword.filter(|word| word.chars().all(is_letter));
@@ -72,7 +72,7 @@ impl<'s, L: Language> Public<'s, L> {
                 let is_value = |word| (is_quoted || written.contains(word)) && !is_public(word);
                 for token in part.split_inclusive(' ') {
                     let core = token.trim_matches(|c| " ()[],.:;'`\"".contains(c));
-                    // One character alone gives nothing away, and is often the cause.
+                    // A single character reveals no secret, and is often the cause of the finding.
                     let is_word = core.chars().nth(1).is_some() || is_quoted && part.contains(' ');
                     match is_word && words(core).any(is_value) && !is_name(core) {
                         true => out.push_str(&token.replacen(core, "…", 1)),
@@ -85,7 +85,7 @@ impl<'s, L: Language> Public<'s, L> {
         out
     }
 
-    /// The line on which a span starts, without a comment behind the span.
+    /// The line on which a span starts, without a comment after the span.
     fn line_at(&self, span: Span) -> &'s str {
         let text = self.sources.file(span.file).text();
         let at = text.floor_char_boundary(span.start as usize);

@@ -16,9 +16,9 @@ use crate::{CodeInfo, Finding, Label, Language, Severity, Suggestion};
 /// How findings are shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Style {
-    /// With colours, as terminals understand them.
+    /// Whether to use ANSI colours.
     pub colour: bool,
-    /// Greatest width in columns, at least 40.
+    /// The maximum width in columns, at least 40.
     pub width: usize,
 }
 
@@ -28,7 +28,7 @@ impl Default for Style {
     }
 }
 
-/// As many steps of a chain of expansions or includes are shown.
+/// The maximum number of steps shown for a chain of expansions or includes.
 const MOST_STEPS: usize = 3;
 
 /// One finding as text, without a newline at the end.
@@ -37,7 +37,7 @@ pub fn text<L: Language>(finding: &Finding<L>, sources: &SourceMap, style: Style
     group(&Repeated { first: finding, others: Vec::new() }, sources, style)
 }
 
-/// A finding with all its places as text, without a newline at the end.
+/// A finding with all its locations as text, without a newline at the end.
 #[must_use]
 pub fn group<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap, style: Style) -> String {
     let finding = &*without_password(group.first, sources);
@@ -47,7 +47,7 @@ pub fn group<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap, style: S
     let title = wrap(&finding.message, width.saturating_sub(20));
     let fits = finding.primary.as_ref().is_none_or(|label| fits(label, sources, width));
     let mut report = level.primary_title(title).id(info.id).elements(
-        // Without a place there is no snippet, and then the title stands alone.
+        // Without a location there is no snippet, and only the title is shown.
         snippets(finding, sources, fits),
     );
     if let Some(label) = &finding.primary {
@@ -89,7 +89,7 @@ pub fn group<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap, style: S
     renderer.term_width(width).render(&parts)
 }
 
-/// Where else it is so.
+/// Notes that list the group's other locations.
 fn others<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<String> {
     if group.is_literal() {
         let places = repeated::places(group, sources);
@@ -152,7 +152,7 @@ fn snippets<'a, L: Language>(
     }
     if let Some(label) = &finding.primary {
         let mut steps: Vec<_> = sources.trail(label.span).collect();
-        // Of a long chain the use that is outermost tells most.
+        // In a long chain, the outermost use is the most informative.
         if steps.len() > MOST_STEPS {
             steps.drain(MOST_STEPS - 1..steps.len() - 1);
         }
@@ -203,7 +203,7 @@ fn nearby((file, marks): (FileId, Marks<'_>)) -> Vec<(FileId, Marks<'_>)> {
     groups
 }
 
-/// How the file of a span came to be read.
+/// Notes for the `include` lines that led to a span's file.
 fn chain(span: Span, sources: &SourceMap) -> Vec<String> {
     let mut notes: Vec<String> = sources
         .includes(span)
@@ -239,8 +239,8 @@ fn lines(
     (start..end.max(start), first as usize)
 }
 
-/// Where a span is within whole lines of a text. A line ends before its carriage returns, a span may not. The
-/// drawing stumbles over a span that ends before it starts, or within a character.
+/// The range of a span within whole lines of a text. A line excludes its carriage returns, but a span may not. The
+/// renderer cannot handle a span that ends before it starts, or within a character.
 fn within(text: &str, span: Span, lines: &Range<usize>) -> Range<usize> {
     let place = |at: usize| at.clamp(lines.start, lines.end) - lines.start;
     let start = text.floor_char_boundary(span.start as usize);
@@ -248,9 +248,9 @@ fn within(text: &str, span: Span, lines: &Range<usize>) -> Range<usize> {
     place(start)..place(end.max(start))
 }
 
-/// Whole lines of a file for a terminal, byte for byte as long as before: with stars for passwords, and with a space
-/// for each vertical tab, which has no width of its own and would make the drawing stumble. Quotes, braces, comment
-/// signs and spaces stay, because they can be the cause of a finding.
+/// Prepares whole lines for a terminal, keeping their byte length. Passwords become asterisks. A vertical tab becomes a
+/// space, because its zero width breaks the renderer. Quotes, braces, comment signs and spaces stay, because they can
+/// be the cause of a finding.
 #[must_use]
 pub fn shown<L: Language>(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
@@ -267,7 +267,7 @@ pub fn shown<L: Language>(text: &str) -> String {
     out
 }
 
-/// A whole file as [`shown`] shows it, each line with a newline.
+/// Applies [`shown`] to a whole file, and ends each line with a newline.
 #[must_use]
 pub fn whole<L: Language>(text: &str) -> String {
     shown::<L>(text).lines().flat_map(|line| [line, "\n"]).collect()
@@ -284,7 +284,7 @@ pub(crate) fn password<'s, L: Language>(
     Some(&line[L::password(line)?])
 }
 
-/// A finding that points at a password, with stars where its sentences quote it.
+/// A copy of a finding that points at a password, with asterisks where its texts quote the password.
 fn without_password<'f, L: Language>(
     finding: &'f Finding<L>,
     sources: &SourceMap,
@@ -340,21 +340,17 @@ pub fn wrap(text: &str, width: usize) -> String {
     result
 }
 
-/// A source range in JSON output. Lines and columns count from 1, columns in characters; the end is
-/// behind the last character.
+/// A source range in JSON output. Lines and columns count from 1, columns in characters; the end is exclusive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SourceRange {
     /// The file, as it was opened.
     pub path: String,
-    /// First line.
     pub line: u32,
-    /// First column.
     pub column: u32,
-    /// Last line.
     pub end_line: u32,
-    /// Column behind the last character.
+    /// The column after the last character.
     pub end_column: u32,
-    /// What is there; may be empty.
+    /// The label or replacement; may be empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub text: String,
 }
@@ -374,7 +370,7 @@ impl SourceRange {
     }
 }
 
-/// A finding, for programs: one record of `--format json`.
+/// A machine-readable finding: one record of `--format json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Record {
     /// Stable identifier, as in `SF0101`.
@@ -383,30 +379,29 @@ pub struct Record {
     pub name: &'static str,
     /// `error`, `warning`, `deprecated` or `advice`.
     pub severity: &'static str,
-    /// A field with the name of the program that the language comes from: whether it complains too.
+    /// A field named after the original program: whether that program reports the finding too.
     #[serde(flatten)]
     pub complains: BTreeMap<&'static str, bool>,
     /// One sentence.
     pub message: String,
-    /// Where.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub place: Option<SourceRange>,
-    /// Other places that explain it.
+    /// Related locations.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub related: Vec<SourceRange>,
-    /// Where text that came by `$NAME` or `~SEQ` was asked for, innermost first.
+    /// The sites of the `$NAME` or `~SEQ` expansions that produced the text, innermost first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub expanded_from: Vec<SourceRange>,
     /// The include lines that led to the file, innermost first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub included_from: Vec<SourceRange>,
-    /// What to know or to do.
+    /// Hints, one sentence each.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub help: Vec<String>,
-    /// What to replace, and by what (`text`).
+    /// The range to replace, with the replacement in `text`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suggestion: Option<SourceRange>,
-    /// Other replacements that belong to it.
+    /// Further replacements of the same fix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub further_suggestions: Vec<SourceRange>,
     /// The suggestion is a guess, which `check --fix` does not write.
@@ -450,7 +445,7 @@ pub fn record<L: Language>(finding: &Finding<L>, sources: &SourceMap) -> Record 
     }
 }
 
-/// The word for a severity.
+/// The name of a severity.
 #[must_use]
 pub const fn severity(severity: Severity) -> &'static str {
     match severity {
@@ -465,7 +460,7 @@ pub const fn severity(severity: Severity) -> &'static str {
 #[must_use]
 pub fn json<L: Language>(findings: &[Finding<L>], sources: &SourceMap) -> String {
     let records: Vec<Record> = findings.iter().map(|d| record(d, sources)).collect();
-    // Strings and numbers only: there is nothing that could fail.
+    // Serializing strings and numbers cannot fail.
     let mut text = serde_json::to_string_pretty(&records).unwrap_or_default();
     text.push('\n');
     text
@@ -478,7 +473,7 @@ pub fn line<L: Language>(finding: &Finding<L>, sources: &SourceMap) -> String {
     located(finding, sources, &without_password(finding, sources).message)
 }
 
-/// A message with the place of its finding. For text that was expanded, the line that asked for it.
+/// A message with the location of its finding. For expanded text, that is the line of the outermost expansion.
 pub(crate) fn located<L: Language>(
     finding: &Finding<L>,
     sources: &SourceMap,
@@ -489,7 +484,7 @@ pub(crate) fn located<L: Language>(
     L::log_line(sources.file(span.file).path(), sources.location(span).line, message)
 }
 
-/// Puts findings in the order of the text, those without a place first.
+/// Sorts findings by location, those without one first.
 pub fn sort<L: Language>(findings: &mut [Finding<L>], sources: &SourceMap) {
     findings.arrange_by_key(|d| {
         d.primary.as_ref().map(|label| {
@@ -499,7 +494,7 @@ pub fn sort<L: Language>(findings: &mut [Finding<L>], sources: &SourceMap) {
     });
 }
 
-/// How many of each severity, as in `2 errors, 1 warning`. What repeats counts once.
+/// Counts the findings by severity, as in `2 errors, 1 warning`. A repeated finding counts once.
 #[must_use]
 pub fn summary<L: Language>(findings: &[Finding<L>]) -> String {
     let groups = repeated::repeated(findings);

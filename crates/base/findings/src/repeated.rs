@@ -6,28 +6,25 @@ use std::collections::hash_map::Entry;
 use crate::source::SourceMap;
 use crate::{CodeInfo, Finding, Language, Severity};
 
-/// Warnings and pieces of advice that differ only in names and numbers are put together if there are
-/// more than so many.
+/// Warnings and advice that differ only in names and numbers are grouped if there are more than this many.
 const FEW: usize = 3;
 
-/// A finding, with others that say the same of other places.
+/// A finding, and others that report the same problem at other locations.
 #[derive(Clone, Debug)]
 pub struct Repeated<'a, L: Language> {
-    /// The first one.
     pub first: &'a Finding<L>,
-    /// The others, in their order.
     pub others: Vec<&'a Finding<L>>,
 }
 
 impl<L: Language> Repeated<'_, L> {
-    /// Whether the sentence is the same for every place.
+    /// Whether all findings of the group have the same message.
     #[must_use]
     pub fn is_literal(&self) -> bool {
         self.others.iter().all(|other| other.message == self.first.message)
     }
 }
 
-/// Puts together what repeats; the order is that of the first of each.
+/// Groups repeated findings, in the order of their first occurrence.
 #[must_use]
 pub fn repeated<L: Language>(findings: &[Finding<L>]) -> Vec<Repeated<'_, L>> {
     let mut shapes: HashMap<Key, usize> = HashMap::new();
@@ -38,7 +35,7 @@ pub fn repeated<L: Language>(findings: &[Finding<L>]) -> Vec<Repeated<'_, L>> {
     let mut known: HashMap<Key, usize> = HashMap::new();
     for finding in findings {
         let alike = Key::new(finding, shape(&finding.message));
-        // Each error has to be mended in its own way.
+        // Each error needs its own fix, so only identical errors are grouped.
         let many = finding.severity < Severity::Error && shapes[&alike] > FEW;
         let key = if many { alike } else { Key::new(finding, finding.message.clone()) };
         match known.entry(key) {
@@ -66,14 +63,14 @@ impl Key {
     }
 }
 
-/// A sentence without its names, numbers and addresses.
+/// A message without its names, numbers and addresses.
 fn shape(message: &str) -> String {
     let (mut out, mut rest) = (String::with_capacity(message.len()), message);
     while let Some(at) = rest.find(['`', '\'']) {
         let (before, quoted) = rest.split_at(at);
         let (sign, quoted) = quoted.split_at(1);
         out.push_str(before);
-        // An apostrophe stands behind a letter.
+        // A quote after a letter is an apostrophe.
         let end = quoted.find(sign).filter(|_| before.is_empty() || before.ends_with(' '));
         match end {
             Some(end) => {
@@ -91,8 +88,8 @@ fn shape(message: &str) -> String {
     out.split(' ').map(|word| if varies(word) { "…" } else { word }).collect::<Vec<_>>().join(" ")
 }
 
-/// The lines of these findings, as in `lines 3 to 8, 12 and 15`; one text for each file. A file has its
-/// name before it unless it is that of `first`.
+/// Lists the lines of the other findings, as in `lines 3 to 8, 12 and 15`, with one text for each file. The path is
+/// omitted for the file of `first`.
 #[must_use]
 pub fn places<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<String> {
     let place = |finding: &Finding<L>| {

@@ -9,27 +9,26 @@ use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// One reading of one file. A file that is included twice has two of them.
+/// Identifies one read of a file. A file that is included twice has two IDs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FileId(u32);
 
-/// A chain of expansions; [`TrailId::NONE`] for text that stands where it is used.
+/// A chain of expansions; [`TrailId::NONE`] for text that was not expanded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct TrailId(u32);
 
 impl TrailId {
-    /// Text that stands where it is used.
+    /// Text that was not expanded.
     pub const NONE: Self = Self(0);
 }
 
-/// A range of bytes in a file, and how they came to take part.
+/// A byte range in a file, and the expansions that led to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Span {
-    /// The file.
     pub file: FileId,
     /// First byte, from 0.
     pub start: u32,
-    /// One past the last byte; `start == end` is a place between two characters.
+    /// One past the last byte; `start == end` is a position between two characters.
     pub end: u32,
     /// The expansions that brought the text in.
     pub trail: TrailId,
@@ -42,7 +41,7 @@ impl Default for Span {
 }
 
 impl Span {
-    /// The place of what came without its text.
+    /// A placeholder for values that have no source text.
     pub const NOWHERE: Self = Self::new(FileId(0), 0, 0);
 
     /// Bytes `start..end` of `file`, not expanded from anything.
@@ -77,8 +76,8 @@ impl Span {
     }
 }
 
-/// Places are not written when a model is passed on: they mean nothing without the text, and what is
-/// written elsewhere in it, but the same, is then the same to the byte.
+/// Spans are not serialized. They are meaningless without the text, and omitting them makes equal models serialize to
+/// the same bytes, wherever they were written.
 impl Serialize for Span {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_unit()
@@ -91,12 +90,12 @@ impl<'de> Deserialize<'de> for Span {
     }
 }
 
-/// What replaced text by other text.
+/// The construct that produced expanded text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expander {
-    /// A name that stands for text: `$NAME` or `${NAME}`.
+    /// A definition: `$NAME` or `${NAME}`.
     Definition(Arc<str>),
-    /// A round of a repetition: which one, as in `i=3` or `2 of 5`.
+    /// An iteration of a repetition, as in `i=3` or `2 of 5`.
     Round(Arc<str>),
 }
 
@@ -105,16 +104,14 @@ pub enum Expander {
 pub struct Expansion {
     /// What was expanded.
     pub expander: Expander,
-    /// The characters that asked for it; their own `trail` continues the chain.
+    /// The site of the expansion. Its own `trail` continues the chain.
     pub used_at: Span,
 }
 
 /// Line and column, both from 1. The column counts characters, a tab as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Location {
-    /// Line, from 1.
     pub line: u32,
-    /// Column, from 1.
     pub column: u32,
 }
 
@@ -122,9 +119,9 @@ pub struct Location {
 #[derive(Clone, Debug)]
 pub struct SourceFile {
     path: PathBuf,
-    /// Not an `Arc<str>`: what was read becomes this without being copied.
+    /// Not an `Arc<str>`, which would copy the text that was read.
     text: Arc<String>,
-    /// Only who points at a place needs to know where lines start.
+    /// Computed lazily: only diagnostics need line numbers.
     line_starts: OnceLock<Vec<u32>>,
     included_from: Option<Span>,
 }
@@ -149,7 +146,7 @@ impl SourceFile {
         &self.text
     }
 
-    /// The `include` line that asked for this file.
+    /// The `include` line that included this file.
     #[must_use]
     pub fn included_from(&self) -> Option<Span> {
         self.included_from
@@ -166,7 +163,7 @@ impl SourceFile {
         Some(start..start + line.trim_end_matches(['\n', '\r']).len())
     }
 
-    /// Where byte `position` is.
+    /// The line and column of a byte offset.
     #[must_use]
     pub fn location(&self, position: u32) -> Location {
         let starts = self.line_starts();
@@ -186,7 +183,6 @@ pub struct SourceMap {
 }
 
 impl SourceMap {
-    /// An empty map.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -209,14 +205,13 @@ impl SourceMap {
         id
     }
 
-    /// Adds a step that leads from text to the place that asked for it.
+    /// Records an expansion and the site at which it was used.
     pub fn add_expansion(&mut self, expander: Expander, used_at: Span) -> TrailId {
         self.expansions.push(Expansion { expander, used_at });
         TrailId(offset(self.expansions.len()))
     }
 
-    /// Takes over all files and expansions of another map, so that spans of both can stand in one
-    /// finding.
+    /// Appends all files and expansions of another map, so that one finding can have spans from both.
     pub fn append(&mut self, other: &Self) -> Shift {
         let shift =
             Shift { files: offset(self.files.len()), trails: offset(self.expansions.len()) };
@@ -286,7 +281,7 @@ impl SourceMap {
         })
     }
 
-    /// The outermost characters behind a span: those that stand in the file where they are used.
+    /// The outermost expansion site of a span, or the span itself if it was not expanded.
     #[must_use]
     pub fn outermost(&self, span: Span) -> Span {
         self.trail(span).last().map_or(span, |step| step.used_at)
@@ -303,7 +298,7 @@ impl SourceMap {
     }
 }
 
-/// How far the files of a map moved when it was appended to another.
+/// The offsets added to the IDs of a map that was appended to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shift {
     files: u32,
@@ -311,7 +306,7 @@ pub struct Shift {
 }
 
 impl Shift {
-    /// Where a span of the appended map is now.
+    /// Translates a span of the appended map.
     #[must_use]
     pub const fn span(&self, span: Span) -> Span {
         let trail = match span.trail.0 {

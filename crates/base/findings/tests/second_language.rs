@@ -1,6 +1,5 @@
-//! All that a second language needs to have findings drawn: the part above the tests. Its
-//! configuration is a folder of files with one statement a line, words may be quoted, and what is
-//! wrong may be one argument within a word.
+//! A minimal second configuration language, to show what rendering findings requires. Its configuration is a directory
+//! of files with one statement per line. Words may be quoted, and a finding may point at one argument within a word.
 
 use std::ops::Range;
 use std::path::Path;
@@ -11,7 +10,7 @@ use findings::source::{SourceMap, Span};
 use findings::{Finding, Severity, meant};
 
 findings::family! {
-    /// What is wrong with a statement.
+    /// Errors in a statement.
     Statements {
         UnknownWord = "SP0101" "unknown-word": "No statement begins with this word.";
         UnknownOption = "SP0102" "unknown-option": "The option is none of those of `ssl`.";
@@ -109,7 +108,7 @@ warning[SP0102]: `ssl` has no option `no-tsl`
 }
 
 #[test]
-fn a_misspelt_word_of_the_second_file_has_its_remedy() {
+fn misspelt_word_in_the_second_file_gets_a_suggested_fix() {
     let (sources, found) = check(&two_files());
     let text = render::text(&found[1], &sources, Style::default());
     assert!(text.contains("--> /etc/proxy/20-site.cfg:2:1\n"), "{text}");
@@ -128,7 +127,7 @@ fn one_finding_may_point_into_several_files_and_shows_no_secret() {
 }
 
 #[test]
-fn programs_and_logs_get_the_languages_own_words() {
+fn json_and_log_lines_use_the_format_of_the_language() {
     let (sources, found) = check(&two_files());
     assert_eq!(
         findings::Public::new(&sources).line(&found[1]),

@@ -4,23 +4,18 @@ use std::any::Any;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// A value.
+/// A Lua value, copied out of the interpreter.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Datum {
-    /// `nil`, and everything that has no meaning outside of the script, such as a function.
+    /// `nil`, or a value that has no meaning outside the script, such as a function.
     #[default]
     Nil,
-    /// A truth value.
     Bool(bool),
-    /// A whole number.
     Int(i64),
-    /// Another number.
     Number(f64),
-    /// Text or bytes.
     Text(Vec<u8>),
-    /// A table: keys and values.
     Table(Vec<(Datum, Datum)>),
-    /// Something of the proxy's that a script can only keep and give back.
+    /// An opaque proxy object, which a script can only store and pass back.
     Handle(Handle),
     /// Becomes a table in the script. Scripts do not return it.
     Headers(Box<Headers>),
@@ -55,7 +50,7 @@ impl Headers {
     }
 }
 
-/// A share in something. That of a script ends when its garbage is collected.
+/// A shared reference to a proxy object. A script's reference is dropped when it is garbage-collected.
 #[derive(Clone, Debug)]
 pub struct Handle(pub Arc<dyn Any + Send + Sync>);
 
@@ -66,12 +61,12 @@ impl PartialEq for Handle {
 }
 
 impl Datum {
-    /// A list: its first element has the number 1.
+    /// A Lua sequence, indexed from 1.
     pub fn list(all: impl IntoIterator<Item = Datum>) -> Self {
         Self::Table((1..).map(Datum::Int).zip(all).collect())
     }
 
-    /// As text; numbers as they are written. `None`: it has none.
+    /// The value as text, if it is a string or a number.
     pub fn text(&self) -> Option<Vec<u8>> {
         self.as_text().map(Cow::into_owned)
     }
@@ -94,26 +89,26 @@ impl Datum {
         }
     }
 
-    /// As a whole number, also of text with one in it.
+    /// The value as an integer, if it is a number or a string that contains an integer.
     pub fn int(&self) -> Option<i64> {
         match self {
             Self::Int(number) => Some(*number),
             Self::Number(number) => Some(*number as i64),
             Self::Text(text) => {
                 let text = std::str::from_utf8(text).ok()?.trim();
-                // So Lua writes a number that came from JSON or from a division.
+                // Lua appends `.0` to a whole number that came from JSON or from a division.
                 text.strip_suffix(".0").unwrap_or(text).parse().ok()
             }
             Self::Nil | Self::Bool(_) | Self::Table(_) | Self::Handle(_) | Self::Headers(_) => None,
         }
     }
 
-    /// Whether Lua takes it for true.
+    /// Whether the value is truthy in Lua.
     pub fn is_true(&self) -> bool {
         !matches!(self, Self::Nil | Self::Bool(false))
     }
 
-    /// What a table has under this key.
+    /// A table's value for this key.
     pub fn get(&self, key: &str) -> Option<&Datum> {
         let Self::Table(all) = self else { return None };
         let found = |known: &Datum| matches!(known, Self::Text(text) if text == key.as_bytes());
@@ -177,13 +172,13 @@ pub(crate) mod engine {
 
     use super::{Datum, Handle, Headers};
 
-    /// Tables in tables, at most: a table may contain itself.
+    /// The maximum nesting of tables. A table may contain itself.
     const DEEPEST: u32 = 8;
     /// The largest copy in bytes, without its longest string. A table can hold another table, or one string, many times
     /// over, and each occurrence is copied.
     const MAX_SIZE: usize = 4 << 20;
     pub(crate) const TOO_LARGE: &str = "a value is too large to pass to the proxy (over 4 MiB)";
-    /// What each key and each value counts, beside the bytes of a string.
+    /// The size charged for each key and value, in addition to the bytes of a string.
     const VALUE_SIZE: usize = 32;
 
     /// Copies the values of one call out of the interpreter, and limits their total size.

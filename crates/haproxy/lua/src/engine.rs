@@ -23,12 +23,12 @@ pub use turn::Driven;
 use turn::Turn;
 use watch::Watch;
 
-/// How the name of a chunk of [`CLASSES`] begins. Of a frame of the stack nothing else tells whose code it runs.
+/// The prefix of the chunk names of [`CLASSES`]. It is the only way to recognize their stack frames.
 const CLASS: &str = "(HAProxy ";
 /// The globals that each chunk of [`CLASSES`] keeps as locals: scripts use such names for variables of their own.
 const STANDARD: &str = "assert, collectgarbage, coroutine, error, getmetatable, io, ipairs, math, next, \
     package, pairs, rawset, select, setmetatable, string, table, tonumber, tostring, type";
-/// The classes that scripts see, in this order.
+/// The classes that scripts use, in load order.
 const CLASSES: &[(&str, &str)] = &[
     ("base", include_str!("script/base.lua")),
     ("older", include_str!("script/older.lua")),
@@ -44,7 +44,7 @@ const CLASSES: &[(&str, &str)] = &[
     ("filter", include_str!("script/filter.lua")),
 ];
 
-/// What a script's `__gc` asks while no script runs.
+/// The host for `__gc` finalizers that run outside any script call.
 struct NoHost;
 
 impl Host for NoHost {
@@ -53,38 +53,38 @@ impl Host for NoHost {
     }
 }
 
-/// Everything that was loaded.
+/// All loaded scripts and their interpreters.
 #[derive(Debug, Default)]
 pub struct Scripts {
     settings: Settings,
-    /// `lua-load`: one for all threads.
+    /// `lua-load`: the interpreter that all threads share.
     shared: Option<Arc<State>>,
-    /// `lua-load-per-thread`: that of the first thread, then the others.
+    /// `lua-load-per-thread`: the first thread's interpreter. `others` has the rest.
     first: Option<Arc<State>>,
     others: OnceLock<Vec<Arc<State>>>,
-    /// What each thread loads.
+    /// The files that each thread loads.
     files: Vec<(String, Vec<u8>, Vec<String>)>,
-    /// And the lines `filter` that it reads then.
+    /// The `filter` lines that each thread applies after loading them.
     lines: Mutex<Vec<(String, Vec<String>)>>,
     functions: Vec<Function>,
     /// For each [`Kind`], the indexes into `functions` by name.
     by_name: [FxHashMap<Arc<str>, usize>; KINDS.len()],
-    /// Each of them that runs has a share.
+    /// Each running call holds a clone.
     calls: Arc<()>,
 }
 
-/// One interpreter. One thread at a time is in it.
+/// One interpreter. Only one thread runs in it at a time.
 struct State {
-    /// 0: all threads have it.
+    /// The `state-id`; 0: shared by all threads.
     number: u32,
     lua: Lua,
-    /// What the classes and we know of each other.
+    /// The private table that the Lua classes and the Rust code share.
     inner: Table,
     /// `inner.enter`, where the coroutines of registered functions start.
     entry: mlua::Function,
     /// Locked by the thread that is in the interpreter. It holds finished coroutines for reuse.
     busy: Mutex<Vec<Thread>>,
-    /// Values that nobody outside holds any more, until somebody is in the interpreter again.
+    /// Values that the proxy has dropped. They are released when the interpreter is next entered.
     dropped: Dropped,
     watch: Arc<Watch>,
 }
@@ -97,7 +97,7 @@ impl fmt::Debug for State {
     }
 }
 
-/// A value of a script that the proxy keeps for it.
+/// A Lua value that the proxy stores on behalf of a script.
 #[derive(Debug)]
 pub struct Kept {
     value: Value,
@@ -105,12 +105,12 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// Whether the value is one of the interpreter that has this list.
+    /// Whether the value belongs to the interpreter that owns this list.
     fn belongs_to(&self, dropped: &Dropped) -> bool {
         Arc::ptr_eq(&self.dropped, dropped)
     }
 
-    /// The value, for a caller that is in its interpreter.
+    /// Returns the value. The caller must hold its interpreter's lock.
     fn take(mut self) -> Value {
         std::mem::take(&mut self.value)
     }
@@ -125,15 +125,11 @@ impl Drop for Kept {
 }
 
 impl Scripts {
-    /// Nothing is loaded yet.
     pub fn new(settings: Settings) -> Self {
         Self { settings, ..Self::default() }
     }
 
-    /// Loads and runs a file with its arguments: for all threads together, or for each.
-    ///
-    /// # Errors
-    /// What is wrong with it.
+    /// Loads and runs a file with its arguments, in the `shared` interpreter or in each thread's own.
     pub fn load(
         &mut self,
         shared: bool,
@@ -162,7 +158,7 @@ impl Scripts {
         Ok(())
     }
 
-    /// Gives each of so many threads the state that `lua-load-per-thread` promises.
+    /// Creates the interpreters of `lua-load-per-thread` for the remaining threads.
     fn spread(&self, threads: u32, host: &mut dyn Host) -> Result<(), String> {
         if self.first.is_none() || self.others.get().is_some() {
             return Ok(());
@@ -182,19 +178,16 @@ impl Scripts {
         Ok(())
     }
 
-    /// The configuration is read: loads the files of the other threads, and runs what was registered for this moment.
-    ///
-    /// # Errors
-    /// What went wrong.
+    /// Call this once the configuration is parsed. Loads the other threads' files, and runs the init functions.
     pub fn initialize(&self, threads: u32, host: &mut dyn Host) -> Result<(), String> {
         self.spread(threads, host)?;
         self.states().try_for_each(|state| state.initialize(host))
     }
 
-    /// Reads a line `filter lua.name`.
+    /// Applies a `filter lua.name` line.
     ///
     /// # Errors
-    /// There is no such filter, or it does not want these arguments.
+    /// The filter is not registered, or rejects these arguments.
     pub fn configure(
         &self,
         name: &str,
@@ -211,13 +204,13 @@ impl Scripts {
         Ok(Filter { name: Arc::clone(&known.name), number })
     }
 
-    /// Begins a filter for a stream. The first [`Run::go`] gets its number, and whether it is HTTP; then each wait
-    /// ends with the next thing that happens.
+    /// Starts a filter for a stream. The first [`Run::go`] passes its number, and whether the stream is HTTP. Each
+    /// later one passes the next event.
     pub fn filter(&self, filter: &Filter, thread: u32) -> Option<Run> {
         self.prepare(Kind::Filter, &filter.name, thread)
     }
 
-    /// Whether one has opened a file or run a command by itself: with fewer rights it would not load in the same way.
+    /// Whether a script has opened a file or run a command directly. It might load differently with fewer privileges.
     pub fn have_used_system(&self) -> bool {
         self.states().any(|state| {
             let _busy = lock(&state.busy);
@@ -225,17 +218,16 @@ impl Scripts {
         })
     }
 
-    /// What scripts have registered.
+    /// The functions that scripts have registered.
     pub fn functions(&self) -> &[Function] {
         &self.functions
     }
 
-    /// The function of this name.
     pub fn find(&self, kind: Kind, name: &str) -> Option<&Function> {
         self.functions.get(*self.by_name[kind as usize].get(name)?)
     }
 
-    /// Tasks that were registered and do not run yet.
+    /// Takes the tasks that are registered but not yet started.
     pub fn tasks(&self) -> Vec<Run> {
         let mut runs = Vec::new();
         for state in self.states() {
@@ -248,11 +240,11 @@ impl Scripts {
         runs
     }
 
-    /// Begins a function on a thread, counted from 0. Fetches and converters cannot wait. The first
-    /// [`Run::go`] gets its arguments.
+    /// Starts a function on a thread, counted from 0. Fetches and converters cannot wait. The first [`Run::go`] passes
+    /// its arguments.
     pub fn begin(&self, kind: Kind, name: &str, thread: u32) -> Option<Run> {
         if bridge::is_running() {
-            // What a script looks at asks for another one: that would wait for itself.
+            // A script evaluates an expression that calls another script, which would deadlock.
             return None;
         }
         self.prepare(kind, name, thread)
@@ -271,10 +263,10 @@ impl Scripts {
         Some(run)
     }
 
-    /// Collects all garbage: the [`crate::Handle`]s that no script has any more are dropped.
+    /// Runs a full garbage collection, which drops the [`crate::Handle`]s that no script references.
     pub fn collect(&self) {
         for state in self.states() {
-            // A script's `__gc` that fails has nobody to tell.
+            // An error in a script's `__gc` has no caller to report to.
             let _ = state.enter(&Turn::new(state), &mut NoHost, &mut Frame::default(), || {
                 let until = self.settings.session.map(|limit| Instant::now() + limit);
                 state.watch.begin(until, false, 0);
@@ -283,17 +275,17 @@ impl Scripts {
         }
     }
 
-    /// As long as the result lives, a call counts as under way.
+    /// Returns a guard. A call counts as in progress while the guard exists.
     pub fn expect_call(&self) -> Arc<()> {
         Arc::clone(&self.calls)
     }
 
-    /// Whether an action, a service or a command is under way: it may be waiting for a task.
+    /// Whether an action, a service or a command is in progress. It may be waiting for a task.
     pub fn are_called(&self) -> bool {
         Arc::strong_count(&self.calls) > 1
     }
 
-    /// The interpreter that all threads have, or that of a thread.
+    /// The shared interpreter, or a thread's own.
     fn state(&self, shared: bool, thread: u32) -> Option<&Arc<State>> {
         if shared {
             return self.shared.as_ref();
@@ -320,7 +312,8 @@ impl State {
                 lua.set_memory_limit(settings.memory)?;
             }
             watch.look_at(&lua, settings.forced_yield)?;
-            // Scripts count on HAProxy for this: without it each start, on each node, draws the same numbers.
+            // Scripts rely on HAProxy to seed the generator. Otherwise every start on every node gives the same
+            // numbers.
             let seed = RandomState::new().hash_one(number) as u32;
             lua.load("math.randomseed(...)").call::<()>(seed)?;
             let inner = lua.create_table()?;
@@ -383,7 +376,7 @@ impl State {
         Ok(Arc::new(Self { number, lua, inner, entry, busy: Mutex::default(), dropped, watch }))
     }
 
-    /// Leaves to the collector what nobody outside holds. The caller has `busy`.
+    /// Releases the values that the proxy has dropped to the garbage collector. The caller holds `busy`.
     fn release_dropped(&self) {
         let forgotten = std::mem::take(&mut *lock(&self.dropped));
         drop(forgotten);
@@ -393,7 +386,7 @@ impl State {
         Kept { value: Value::Thread(thread), dropped: Arc::clone(&self.dropped) }
     }
 
-    /// Does something in the interpreter, where `host` answers.
+    /// Calls `run` inside the interpreter, with `host` serving the script's calls.
     fn enter<R>(
         &self,
         turn: &Turn<'_>,
@@ -405,7 +398,7 @@ impl State {
             return Err("a script cannot run within another one".to_owned());
         }
         turn.take();
-        // What earlier requests have left may take all of `tune.lua.maxmem`.
+        // Values left by earlier requests may use up all of `tune.lua.maxmem`.
         self.release_dropped();
         bridge::serve(host, frame, run).map_err(|error| self.failure(&error))
     }
@@ -438,7 +431,7 @@ impl State {
             if self.number > 1 {
                 return Ok(None);
             }
-            // Its own errors do not count: a script may have changed what it rests on.
+            // Errors of the check itself are ignored: a script may have replaced the functions that it uses.
             let look: mlua::Function = self.inner.raw_get("look_ahead")?;
             Ok(look.call((self.lua.create_string(text)?, name)).unwrap_or_default())
         })?;
@@ -463,7 +456,7 @@ impl State {
         self.inner.raw_set("is_initialized", true).map_err(|error| describe(&error))
     }
 
-    /// What was put into a list by scripts; it is empty then.
+    /// Takes the functions that scripts have added to a list, and leaves it empty.
     fn take(&self, list: &str) -> Result<Vec<mlua::Function>, String> {
         let _busy = lock(&self.busy);
         let take = || {
@@ -498,7 +491,7 @@ impl State {
     }
 }
 
-/// `debug.getinfo` for a level of the stack: by it scripts find their own folder, and logs the line that wrote them.
+/// `debug.getinfo` for a stack level. Scripts use it to find their own directory, and the line of a log call.
 fn caller(lua: &Lua, level: usize) -> mlua::Result<Option<Table>> {
     let about = lua.inspect_stack(level, |frame| {
         let (about, source) = (lua.create_table()?, frame.source());
@@ -516,12 +509,12 @@ fn caller(lua: &Lua, level: usize) -> mlua::Result<Option<Table>> {
     about.transpose()
 }
 
-/// A text, a pattern, from which character on, only from there, where no match may end, and whether groups may be
-/// open: they are `false`.
+/// The subject, the pattern, the start position, whether the match is anchored there, a position at which it must not
+/// end, and whether unfinished captures are allowed (as `false`).
 type SearchArgs = (mlua::String, mlua::String, usize, bool, Option<usize>, bool);
 
-/// Looks for a pattern. Answers with `true`, where the match begins and ends, and its groups; or with `false` and
-/// what is wrong.
+/// Searches for a pattern. Returns `true`, the start and end of the match, and its captures; or `false` and an error
+/// message.
 pub(crate) fn search(
     lua: &Lua,
     (text, pattern, from, only_here, last, lenient): SearchArgs,
@@ -552,7 +545,7 @@ pub(crate) fn search(
 const KINDS: [Kind; 6] =
     [Kind::Action, Kind::Fetch, Kind::Converter, Kind::Service, Kind::Command, Kind::Filter];
 
-/// What the classes call a kind of function.
+/// The name of a function kind in the Lua classes.
 pub(crate) fn word(kind: Kind) -> &'static str {
     match kind {
         Kind::Action => "action",
@@ -564,7 +557,7 @@ pub(crate) fn word(kind: Kind) -> &'static str {
     }
 }
 
-/// A text to be run. As for Lua itself a first line that begins with `#` is for the shell.
+/// A chunk to run. As in standalone Lua, a first line that starts with `#` (a shebang) is skipped.
 fn chunk<'a>(lua: &Lua, text: &[u8], name: &str) -> mlua::Chunk<'a> {
     let begin = if text.starts_with(b"#") {
         text.iter().position(|&byte| byte == b'\n').unwrap_or(text.len())
@@ -574,7 +567,7 @@ fn chunk<'a>(lua: &Lua, text: &[u8], name: &str) -> mlua::Chunk<'a> {
     lua.load(text[begin..].to_vec()).set_name(format!("@{name}")).set_mode(ChunkMode::Text)
 }
 
-/// What went wrong, in one line: the message, then where the script was.
+/// Formats an error as one line: the message, then the traceback.
 fn describe(error: &mlua::Error) -> String {
     match error {
         mlua::Error::CallbackError { cause, .. } => describe(cause),
@@ -588,7 +581,7 @@ fn describe(error: &mlua::Error) -> String {
     }
 }
 
-/// Where a script was, of a text that ends with a traceback.
+/// Extracts the script's frames from a text that ends with a traceback.
 fn trace(text: &str) -> String {
     let Some((_, lines)) = text.split_once("stack traceback:") else { return String::new() };
     let own = |line: &str| line.starts_with(CLASS) || line == "(...tail calls...)";

@@ -11,7 +11,7 @@ use sample::raw;
 
 use crate::{Datum, Handle};
 
-/// So many compiled expressions are kept by each thread, for scripts that call `Regex.new` for each request.
+/// The size of each thread's cache of compiled expressions, for scripts that call `Regex.new` for each request.
 const KEPT: usize = 256;
 
 type Answer = Result<Vec<Datum>, String>;
@@ -20,7 +20,7 @@ thread_local! {
     static COMPILED: RefCell<HashMap<(String, bool), Arc<Expression>>> = RefCell::default();
 }
 
-/// Answers a call. `None`: that is for the host.
+/// Handles a call. `None`: the host must handle it.
 pub(crate) fn call(name: &str, args: &[Datum]) -> Option<Answer> {
     let text = |at: usize| {
         let text = args.get(at).and_then(Datum::text).unwrap_or_default();
@@ -47,7 +47,7 @@ pub(crate) fn call(name: &str, args: &[Datum]) -> Option<Answer> {
                 let subject = args.get(1).and_then(Datum::text).unwrap_or_default();
                 let groups = regex.groups(&subject, 0).map_err(|error| error.to_string())?;
                 let Some(groups) = groups else { return Ok(vec![Datum::Nil]) };
-                // As in HAProxy the list ends before the first group that took no part.
+                // As in HAProxy, the list ends before the first unmatched group.
                 let ranges = groups.iter().map_while(Clone::clone);
                 Ok(vec![Datum::list(ranges.map(|range| subject[range].into()))])
             })
@@ -60,7 +60,7 @@ fn is_case(sensitive: Option<&Datum>) -> bool {
     sensitive.is_some_and(Datum::is_true)
 }
 
-/// Seconds since 1970 of a date as HTTP writes it, in one of its three forms or in any.
+/// Parses an HTTP date into Unix seconds. `form` names one of the three formats, or is empty for any.
 fn date(text: &str, form: &str) -> Option<i64> {
     let own = match (text.contains(','), text.contains('-')) {
         (true, true) => "rfc850",
@@ -86,7 +86,7 @@ fn held(datum: Option<&Datum>) -> Option<&Expression> {
     handle.downcast_ref()
 }
 
-/// An expression, and whether it was compiled just now.
+/// Returns the compiled expression, and whether it was missing from the cache.
 fn compiled(text: String, case: bool) -> Result<(Arc<Expression>, bool), String> {
     let key = (text, case);
     if let Some(known) = COMPILED.with_borrow(|all| all.get(&key).cloned()) {

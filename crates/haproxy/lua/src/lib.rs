@@ -2,9 +2,9 @@
 //! for, and resumes with the result.
 //!
 //! ```text
-//!   file ──load──► states: one for all threads, one for each ──► functions that it registered
+//!   file ──load──► states: one shared, and one per thread ──► functions that it registered
 //!                     │
-//!    Run::go(host, answers) ──► Done(values) | Wait(for what) | Yield | Failed(why)
+//!    Run::go(host, values) ──► Done(values) | Wait(for what) | Yield | Failed(why)
 //!        ▲    │ calls
 //!        │    └──► Host: calls into the proxy, which return immediately
 //!        └──────── the caller waits, then resumes the script
@@ -35,23 +35,23 @@ pub use engine::{Driven, Kept, Run, Scripts};
 
 /// Whether the program was built with the interpreter.
 pub const IS_THERE: bool = cfg!(feature = "engine");
-/// What [`Step::Failed`] says of a module that HAProxy would have loaded: the function fails only here.
+/// Part of the [`Step::Failed`] message for a C module that HAProxy would have loaded.
 pub const ONLY_IN_C: &str = "is there, but modules in C are not supported";
 
 /// The standard libraries that `tune.lua.openlibs` may leave out.
 pub const LIBRARIES: [&str; 8] =
     ["table", "io", "os", "string", "math", "utf8", "package", "debug"];
 
-/// What a script asks of its surroundings.
+/// The proxy functions that scripts can call.
 pub trait Host {
-    /// Answers a call by its name.
+    /// Handles the call `name`.
     ///
     /// # Errors
-    /// What the script is told: it ends there unless it catches that.
+    /// The message is raised as a Lua error in the script.
     fn call(&mut self, name: &str, args: Vec<Datum>) -> Result<Vec<Datum>, String>;
 }
 
-/// Writes a message of a script to standard error, while there is no log yet. `level`: as syslog has it.
+/// Writes a script's message to standard error, before logging is set up. `level` is a syslog severity.
 pub fn say(level: i64, text: &str) {
     match level {
         ..=3 => log::error!("{text}"),
@@ -61,7 +61,7 @@ pub fn say(level: i64, text: &str) {
     }
 }
 
-/// What scripts register functions for.
+/// The kinds of functions that scripts can register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A rule: `http-request lua.name`.
@@ -78,44 +78,43 @@ pub enum Kind {
     Filter,
 }
 
-/// What a script has made of a line `filter lua.name`.
+/// A configured instance of `filter lua.name`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Filter {
     /// Its name, without `lua.`.
     pub name: Arc<str>,
-    /// Its number among those of its interpreter.
+    /// Its number among the filters of its interpreter.
     pub number: i64,
 }
 
 /// A function that a script registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Function {
-    /// For what.
     pub kind: Kind,
-    /// Its name, without `lua.`; an action has its place before that (`http-req name`), a command its words.
+    /// Its name, without `lua.`. An action has its rule set as a prefix (`http-req name`); a command is its keywords.
     pub name: Arc<str>,
-    /// Where an action may stand (`tcp-req`, `http-req`, …), the mode of a service (`tcp`, `http`).
+    /// The rule sets of an action (`tcp-req`, `http-req`, …), or the mode of a service (`tcp`, `http`).
     pub places: Vec<String>,
     /// How many arguments an action takes.
     pub arguments: usize,
-    /// What help says of a command.
+    /// The help text of a command.
     pub usage: String,
-    /// All threads have one (`lua-load`), or each has its own.
+    /// It is in the shared interpreter (`lua-load`), not in the per-thread ones.
     pub shared: bool,
 }
 
 /// `tune.lua.*`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Others have their turn after so many instructions.
+    /// The number of instructions after which a script yields.
     pub forced_yield: u32,
     /// Bytes that each state may use; 0: without limit.
     pub memory: usize,
-    /// How long fetches, converters and actions may compute. `None`: without limit, for all three.
+    /// The execution time limit of fetches, converters and actions. `None`: unlimited, here and below.
     pub session: Option<Duration>,
-    /// Likewise, services.
+    /// The execution time limit of services.
     pub service: Option<Duration>,
-    /// Likewise, tasks.
+    /// The execution time limit of tasks.
     pub task: Option<Duration>,
     /// `lua-prepend-path`: patterns, and whether they are for `package.cpath`.
     pub paths: Vec<(String, bool)>,
@@ -141,15 +140,14 @@ impl Default for Settings {
     }
 }
 
-/// How far a script got.
+/// The result of running a script for one step.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
-    /// It is over, with these values.
+    /// The function returned these values.
     Done(Vec<Datum>),
-    /// It waits for this, and wants its answer.
+    /// The script waits for the result of this operation.
     Wait(String, Vec<Datum>),
-    /// It has computed long enough for now.
+    /// The script has used up its time slice.
     Yield,
-    /// It failed.
     Failed(String),
 }

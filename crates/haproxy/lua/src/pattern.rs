@@ -3,19 +3,19 @@
 //!
 //! Matches and pattern errors are the same as in Lua 5.3; a test compares the two.
 
-/// Groups of a pattern, at most.
+/// The maximum number of captures in a pattern.
 const GROUPS: usize = 32;
-/// How deep items may lie in each other, as Lua has it.
+/// The maximum recursion depth, as in Lua.
 const DEEPEST: u32 = 200;
-/// So many steps lie between two looks at the clock.
+/// The number of steps between two checks of the deadline.
 const STEPS: u32 = 4096;
-/// Lua's own functions may take so many steps: some hundredths of a second.
+/// The number of steps that Lua's own functions may take: a few hundredths of a second.
 const SHORT: f64 = 1e7;
 
-/// Why there is no answer.
+/// The message for an invalid pattern or a timeout.
 pub(crate) type PatternError = String;
 
-/// Where a group begins, and how long it is.
+/// A capture: its start and its length.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Group {
     pub(crate) start: usize,
@@ -24,22 +24,22 @@ pub(crate) struct Group {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Length {
-    /// It has not ended.
+    /// The capture is not closed yet.
     Open,
-    /// `()`: only its place counts.
+    /// `()`: a position capture.
     Place,
     Bytes(usize),
 }
 
-/// A text in which a pattern is looked for.
+/// A search for a pattern in a subject string.
 pub(crate) struct Search<'a, T> {
     text: &'a [u8],
     pattern: &'a [u8],
-    /// Of what matched last.
+    /// The captures of the last match.
     pub(crate) groups: Vec<Group>,
     depth: u32,
     steps: u32,
-    /// Whether there is time left, or why not.
+    /// Returns an error once the deadline has passed.
     time: T,
 }
 
@@ -48,10 +48,10 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
         Self { text, pattern, groups: Vec::new(), depth: 0, steps: 0, time }
     }
 
-    /// The first match that begins at `from` or behind it, and does not end at `last`; `only_here`: not behind it.
+    /// The first match that starts at or after `from` (exactly there if `anchored`), and does not end at `last`.
     ///
     /// # Errors
-    /// The pattern is wrong, or takes too long.
+    /// The pattern is invalid, or the search takes too long.
     pub(crate) fn find(
         &mut self,
         from: usize,
@@ -71,7 +71,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
         Ok(None)
     }
 
-    /// Matches the pattern from `p` on with the text from `s` on. Says where that ends.
+    /// Matches the pattern from offset `p` against the text from offset `s`. Returns the end of the match.
     fn run(&mut self, s: usize, p: usize) -> Result<Option<usize>, PatternError> {
         if self.depth == DEEPEST {
             return Err("pattern too complex".to_owned());
@@ -132,7 +132,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
         }
     }
 
-    /// As many as possible.
+    /// Greedy repetition: `*` and `+`.
     fn most(&mut self, s: usize, p: usize, end: usize) -> Result<Option<usize>, PatternError> {
         let mut last = s;
         while self.fits(last, p, end) {
@@ -147,7 +147,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
         Ok(None)
     }
 
-    /// As few as possible.
+    /// Lazy repetition: `-`.
     fn fewest(
         &mut self,
         mut s: usize,
@@ -211,7 +211,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
         Ok(None)
     }
 
-    /// `%1`: the same text as in a group.
+    /// `%1`: a back-reference to a capture.
     fn again(&mut self, s: usize, digit: u8) -> Result<Option<usize>, PatternError> {
         let number = i32::from(digit) - i32::from(b'0');
         let group = usize::try_from(number - 1).ok().and_then(|at| self.groups.get(at));
@@ -230,7 +230,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
         self.pattern.get(p).copied()
     }
 
-    /// Whether one character fits to the class between these places.
+    /// Whether the character at `s` matches the class at `p..end` of the pattern.
     fn fits(&self, s: usize, p: usize, end: usize) -> bool {
         let Some(&byte) = self.text.get(s) else { return false };
         match self.pattern[p] {
@@ -255,7 +255,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
     }
 }
 
-/// Where a class of characters ends that begins at `p`.
+/// The end of the character class that starts at `p`.
 fn class_end(pattern: &[u8], p: usize) -> Result<usize, PatternError> {
     match pattern[p] {
         b'%' if p + 1 == pattern.len() => Err("malformed pattern (ends with '%')".to_owned()),
@@ -265,7 +265,7 @@ fn class_end(pattern: &[u8], p: usize) -> Result<usize, PatternError> {
             if pattern.get(at) == Some(&b'^') {
                 at += 1;
             }
-            // The first one is always a member, also `]`.
+            // The first character is always a member, even `]`.
             loop {
                 match pattern.get(at) {
                     None => return Err("malformed pattern (missing ']')".to_owned()),
@@ -331,10 +331,10 @@ fn in_class(byte: u8, class: u8) -> bool {
     belongs == class.is_ascii_lowercase()
 }
 
-/// How long a text may be that Lua's own functions get with this pattern. `None`: the pattern is wrong.
+/// The maximum subject length for which Lua's own functions may run this pattern. `None`: the pattern is invalid.
 pub(crate) fn longest(pattern: &[u8]) -> Option<usize> {
     let anchored = pattern.first() == Some(&b'^');
-    // Each place from which it is tried, and each item that takes more or less, multiplies the ways.
+    // Each start position and each repetition multiplies the number of paths to try.
     let (mut loops, mut doubles, mut p) = (i32::from(!anchored), 0, usize::from(anchored));
     while p < pattern.len() {
         match &pattern[p..] {
@@ -352,7 +352,7 @@ pub(crate) fn longest(pattern: &[u8]) -> Option<usize> {
             _ => {
                 p = class_end(pattern, p).ok()?;
                 match pattern.get(p) {
-                    // Nothing behind the last item can fail, so it never gives back what it took.
+                    // Nothing after the last item can fail, so it never backtracks.
                     Some(b'*' | b'+' | b'-') if pattern[p + 1..].iter().all(|&it| it == b')') => {}
                     Some(b'*' | b'+' | b'-') => loops += 1,
                     Some(b'?') => doubles += 1,
@@ -370,7 +370,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_texts_are_for_lua_itself() {
+    fn native_subject_limit_shrinks_with_backtracking() {
         assert_eq!(longest(b"^[a-z-]+$"), Some(10_000_000));
         assert_eq!(longest(b"%s+"), Some(10_000_000));
         assert_eq!(longest(b"([^;]*)"), Some(10_000_000));

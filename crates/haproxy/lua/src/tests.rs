@@ -1,10 +1,10 @@
-//! What scripts can and cannot do.
+//! Tests of the script engine and the classes, with a mock host.
 
 use std::time::{Duration, Instant};
 
 use super::{Datum, Headers, Host, Kept, Kind, Run, Scripts, Settings, Step};
 
-/// Answers `echo`, and has a few modules.
+/// A mock host that echoes some calls, and provides a few modules.
 struct Echo;
 
 impl Host for Echo {
@@ -48,7 +48,7 @@ fn a_module_is_read_as_a_text_file() {
     );
 }
 
-/// Runs an action to its end; waits are answered at once with their own arguments.
+/// Runs an action to completion. Each wait returns its own arguments immediately.
 fn run(scripts: &Scripts, name: &str) -> (Step, usize) {
     let name = &format!("http-req {name}");
     let mut run: Run = scripts.begin(Kind::Action, name, 0).unwrap();
@@ -65,7 +65,7 @@ fn run(scripts: &Scripts, name: &str) -> (Step, usize) {
 }
 
 #[test]
-fn a_script_waits_also_where_it_catches_errors_and_in_its_own_coroutines() {
+fn script_can_wait_inside_pcall_and_its_own_coroutines() {
     let scripts = load(
         "core.register_action('deep', { 'http-req' }, function(txn)
             local ok, first = pcall(function() core.msleep(1) return 'a' end)
@@ -82,7 +82,7 @@ fn a_script_waits_also_where_it_catches_errors_and_in_its_own_coroutines() {
 }
 
 #[test]
-fn real_time_a_loop_without_end_ends_whatever_it_catches() {
+fn real_time_endless_loop_times_out_even_if_it_catches_errors() {
     let scripts = load(
         "local function spin() while true do end end
         core.register_action('plain', { 'http-req' }, spin)
@@ -99,12 +99,12 @@ fn real_time_a_loop_without_end_ends_whatever_it_catches() {
             "{step:?}"
         );
         assert!(began.elapsed() < Duration::from_secs(20));
-        assert!(name == "own" || steps > 0, "{name}: others have had no turn");
+        assert!(name == "own" || steps > 0, "{name}: the script never yielded");
     }
 }
 
 #[test]
-fn what_went_wrong_is_said_with_its_place() {
+fn error_messages_include_file_and_line() {
     let scripts = load(
         "core.register_action('boom', { 'http-req' }, function()
             local missing
@@ -145,7 +145,7 @@ fn modules_come_from_the_host_and_each_thread_has_its_own_globals() {
 }
 
 #[test]
-fn a_script_may_be_stopped_between_any_two_instructions() {
+fn script_can_yield_between_any_two_instructions() {
     let settings = Settings { forced_yield: 1, ..Settings::default() };
     let mut scripts = Scripts::new(settings);
     let text = "core.register_action('asks', { 'http-req' }, function()
@@ -179,7 +179,7 @@ fn files_are_read_by_the_host() {
 
 /// Libraries for HAProxy (hashes, tokens, networks) are older than the operators of Lua 5.3.
 #[test]
-fn functions_of_lua_5_2_are_there() {
+fn lua_5_2_functions_are_available() {
     let scripts = load(
         "core.register_action('bits', { 'http-req' }, function()
             return bit32.band(0xff, -16, 0x3c), bit32.arshift(0x80000000, 4), bit32.lrotate(0x80000001, 1),
@@ -193,7 +193,7 @@ fn functions_of_lua_5_2_are_there() {
 }
 
 #[test]
-fn what_a_script_keeps_comes_back() {
+fn get_priv_returns_the_value_of_set_priv() {
     let scripts = load(
         "core.register_action('keep', { 'http-req' }, function(txn)
             local seen = txn:get_priv() or {}
@@ -278,7 +278,7 @@ fn the_values_of_a_header_keep_their_order() {
 }
 
 #[test]
-fn memory_has_a_limit() {
+fn memory_limit_stops_a_script() {
     let text = "core.register_action('eat', { 'http-req' }, function()
             local all = {}
             while true do all[#all + 1] = string.rep('x', 10000) .. #all end
@@ -288,7 +288,7 @@ fn memory_has_a_limit() {
     assert!(matches!(run(&scripts, "eat").0, Step::Failed(why) if why.contains("memory")));
 }
 
-/// Random patterns on random texts, with Lua's own functions and with those that end in time.
+/// Compares Lua's own functions with the time-limited ones, on random patterns and texts.
 #[test]
 fn patterns_match_as_in_lua_itself() {
     let lua = mlua::Lua::new();
@@ -305,7 +305,7 @@ fn patterns_match_as_in_lua_itself() {
 }
 
 #[test]
-fn real_time_a_pattern_without_end_ends() {
+fn real_time_backtracking_pattern_times_out() {
     let scripts = load(
         "local text = ('a'):rep(60)
         local function spin() return text:find(('a?'):rep(60) .. text) end
@@ -358,7 +358,7 @@ fn a_filter_lives_as_long_as_its_stream() {
 }
 
 #[test]
-fn nobody_sees_the_list_of_proxies_while_another_script_makes_it() {
+fn partly_built_proxy_list_is_not_visible_to_other_scripts() {
     let text = "core.register_action('finds', { 'http-req' }, function() return core.proxies.web.name end)";
     for steps in 1.. {
         let mut scripts = Scripts::new(Settings { forced_yield: 1, ..Settings::default() });
@@ -374,7 +374,7 @@ fn nobody_sees_the_list_of_proxies_while_another_script_makes_it() {
 }
 
 #[test]
-fn a_short_script_keeps_its_turn_through_the_work_of_our_classes() {
+fn instructions_of_built_in_classes_do_not_force_a_short_script_to_yield() {
     let text = "core.register_action('splits', { 'http-req' }, function()
             return #core.tokenize(('name=value;'):rep(4000), ';', true)
         end)";
@@ -417,7 +417,7 @@ fn done_does_nothing_before_the_proxy_runs() {
 }
 
 #[test]
-fn programs_are_started_after_the_load_only_if_that_is_wanted() {
+fn starting_programs_after_load_requires_insecure_fork_wanted() {
     let text = "assert(os.execute('true'))
         core.register_init(function() assert(io.popen('true')):close() end)
         local execute = os.execute

@@ -1,7 +1,7 @@
 //! Runs the fuzz target `lua_json` on its seeds.
 #![cfg(feature = "engine")]
 
-// By the name that the fuzz crate knows it by.
+// The name that the shared fuzz target uses.
 extern crate standfast_lua as lua;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
@@ -11,6 +11,6 @@ mod lua_json;
 mod over_seeds;
 
 #[test]
-fn what_scripts_decode() {
+fn lua_json_seeds_pass() {
     over_seeds::over_seeds("lua_json", 20, lua_json::run);
 }

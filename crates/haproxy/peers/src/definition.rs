@@ -10,17 +10,17 @@ use crate::encoding::{Reader, put, put_bytes};
 /// A table as its sender describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Definition {
-    /// The sender's number of it.
+    /// The sender's ID for the table.
     pub(crate) number: u32,
     pub(crate) name: String,
     pub(crate) key: (u64, u64),
-    /// What each entry has, in this order.
+    /// The data types of each entry, in wire order.
     pub(crate) store: Vec<Store>,
-    /// All kinds of data as bits, also those that are not known here.
+    /// The bit mask of data types, including those unknown to us.
     pub(crate) bits: u64,
 }
 
-/// The type of a key and its length. Texts end with a zero that is not sent.
+/// The wire type and length of a key. The length of a string includes a NUL that is not sent.
 pub(crate) fn key(kind: KeyType) -> (u64, u64) {
     match kind {
         KeyType::Integer => (2, 4),
@@ -31,14 +31,14 @@ pub(crate) fn key(kind: KeyType) -> (u64, u64) {
     }
 }
 
-/// What a table stores in the order of the bits.
+/// A table's data types in the order of their bits.
 fn sorted(settings: &Settings) -> Vec<Store> {
     let mut store = settings.store.clone();
     store.sort_by_key(|store| store.data);
     store
 }
 
-/// Writes the definition of a table of ours.
+/// Writes the definition of a local table.
 pub(crate) fn put_definition(out: &mut Vec<u8>, number: u32, name: &str, settings: &Settings) {
     let store = sorted(settings);
     put(out, u64::from(number));
@@ -67,7 +67,6 @@ fn millis(time: Duration) -> u64 {
 }
 
 impl Definition {
-    /// Reads one.
     pub(crate) fn read(body: &[u8]) -> Result<Self, Fault> {
         let mut reader = Reader(body);
         let number = u32::try_from(reader.number()?);
@@ -75,7 +74,7 @@ impl Definition {
         let name = String::from_utf8_lossy(reader.bytes()?).into_owned();
         let key = (reader.number()?, reader.number()?);
         let bits = reader.number()?;
-        // Older versions say nothing of times.
+        // Older versions omit the expiry time and the periods.
         let _expires = reader.try_number();
         let mut store = Vec::new();
         for data in Data::ALL.iter().copied().filter(|data| bits & 1 << *data as u64 != 0) {
@@ -106,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn definitions_are_haproxys() {
+    fn definitions_match_haproxys_encoding() {
         // stick-table type ipv6 size 1k store gpt(3),gpc(4),gpc_rate(4,19s)
         let haproxy = [
             3, 3, b'a', b'r', b'r', 5, 16, 0xf0, 0xf1, 0xfe, 0x6e, 0, 22, 3, 23, 4, 24, 4, 0xf8,
@@ -134,7 +133,7 @@ mod tests {
         assert_eq!((read.number, &*read.name, read.key), (3, "arr", key(KeyType::Ipv6)));
         assert_eq!(read.store, [store[1], store[2], store[0]]);
         for length in 0..haproxy.len() {
-            // It may miss its times, but never panics.
+            // A truncated definition may parse without its periods, but must never panic.
             let _ = Definition::read(&haproxy[..length]);
         }
         let rate = [5, 1, b'x', 4, 4, 8, 0, 3, 0xf0, 0xe2, 3];

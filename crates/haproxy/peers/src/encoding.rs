@@ -2,7 +2,7 @@
 
 use crate::Fault;
 
-/// Writes a number.
+/// Writes a variable-length integer.
 pub(crate) fn put(out: &mut Vec<u8>, number: u64) {
     if number < 240 {
         return out.push(number as u8);
@@ -16,18 +16,18 @@ pub(crate) fn put(out: &mut Vec<u8>, number: u64) {
     out.push(rest as u8);
 }
 
-/// Writes bytes with their number before them.
+/// Writes a length-prefixed byte string.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
-/// Reads what is left of a message.
+/// A cursor over the unread part of a message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// A number; `None`: there is not all of it. Bits beyond 64 are lost.
+    /// Reads a variable-length integer. `None`: it is incomplete. Bits beyond 64 are discarded.
     pub(crate) fn try_number(&mut self) -> Option<u64> {
         let (&first, mut rest) = self.0.split_first()?;
         let mut number = u64::from(first);
@@ -51,14 +51,13 @@ impl<'a> Reader<'a> {
         self.try_number().ok_or(SHORT)
     }
 
-    /// So many bytes.
     pub(crate) fn take(&mut self, length: usize) -> Result<&'a [u8], Fault> {
         let (taken, rest) = self.0.split_at_checked(length).ok_or(SHORT)?;
         self.0 = rest;
         Ok(taken)
     }
 
-    /// Bytes with their number before them.
+    /// Reads a length-prefixed byte string.
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], Fault> {
         let length = self.number()?;
         self.take(usize::try_from(length).map_err(|_| SHORT)?)
@@ -70,7 +69,7 @@ impl<'a> Reader<'a> {
         Ok(array)
     }
 
-    /// Four bytes, the highest first.
+    /// Reads a big-endian `u32`.
     pub(crate) fn word(&mut self) -> Result<u32, Fault> {
         self.array().map(u32::from_be_bytes)
     }
@@ -83,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_take_as_many_bytes_as_the_manual_says() {
+    fn integer_lengths_match_the_specification() {
         for (number, length) in [
             (0, 1),
             (239, 1),
@@ -109,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn endless_numbers_end_with_the_message() {
+    fn unterminated_integer_stops_at_the_end_of_the_message() {
         assert_eq!(Reader(&[0xff; 40]).try_number(), None);
         let mut long = [0xff; 40];
         long[39] = 0;

@@ -41,14 +41,14 @@ pub(crate) fn key(kind: KeyType, reader: &mut Reader<'_>) -> Result<Key, Fault> 
     })
 }
 
-/// Passes over a key of a table that we do not have.
+/// Skips a key of a table that we do not have.
 pub(crate) fn skip_key((kind, length): (u64, u64), reader: &mut Reader<'_>) -> Result<(), Fault> {
     let is_text = kind == crate::definition::key(KeyType::Text(0)).0;
     let key = if is_text { reader.bytes() } else { reader.take(length as usize) };
     key.map(|_| ())
 }
 
-/// Reads values; those that a table of ours has in the same way are `wanted`.
+/// Reads an entry's values, and returns those of the `wanted` fields.
 pub(crate) fn values(
     fields: &[Field],
     names: &mut ReceivedNames,
@@ -73,7 +73,7 @@ pub(crate) fn values(
     Ok(values)
 }
 
-/// A number that is the same when an entry of this table is told again without a change.
+/// A hash that stays the same when an unchanged entry of this table is resent.
 pub(crate) fn digest(table: usize, key: &Key, values: &[(Data, u32, Datum)]) -> u64 {
     let mut hasher = DefaultHasher::new();
     (table, key).hash(&mut hasher);
@@ -87,11 +87,11 @@ pub(crate) fn digest(table: usize, key: &Key, values: &[(Data, u32, Datum)]) -> 
     hasher.finish()
 }
 
-/// One kind of data that the other side sends.
+/// One data type that the peer sends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Field {
     store: Store,
-    /// Our table stores it as well, and a rate over the same period.
+    /// The local table stores it too, with the same period if it is a rate.
     wanted: bool,
 }
 
@@ -103,7 +103,7 @@ impl Field {
     }
 }
 
-/// Both mean the same keys.
+/// Whether the peer's key type and length match the local table's.
 pub(crate) fn fits(theirs: (u64, u64), ours: &Settings) -> bool {
     theirs == crate::definition::key(ours.kind)
 }

@@ -2,36 +2,36 @@
 
 use std::fmt;
 
-/// The first three lines of who connects.
+/// The hello that the connecting peer sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    /// The minor number of its version 2.
+    /// The minor protocol version. The major version is 2.
     pub minor: u32,
-    /// Who is called.
+    /// The name of the receiving peer.
     pub to: String,
-    /// Who calls.
+    /// The name of the connecting peer.
     pub from: String,
-    /// The process that calls.
+    /// The process ID of the connecting peer.
     pub process: u32,
 }
 
-/// The longest greeting; names of peers are names of hosts.
+/// The maximum length of a hello. Peer names are host names.
 const LONGEST: usize = 2048;
 
-/// What the other side says to a greeting.
+/// The response to a hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// The session begins.
+    /// The session is established.
     Welcome,
-    /// There is one already.
+    /// A session already exists.
     Later,
-    /// This is no greeting.
+    /// The hello is malformed.
     Protocol,
-    /// The version is not spoken.
+    /// The version is not supported.
     Version,
-    /// Somebody else was called.
+    /// The hello is addressed to another peer name.
     NotMe,
-    /// The caller is not known.
+    /// The connecting peer is not configured.
     Unknown,
 }
 
@@ -45,15 +45,11 @@ impl Status {
         (Self::Unknown, 504),
     ];
 
-    /// Its number.
     pub fn code(self) -> u16 {
         Self::ALL.iter().find(|(status, _)| *status == self).map_or(501, |(_, code)| *code)
     }
 
-    /// Reads a status with its end of line, and returns how long it is. `None`: it is not complete.
-    ///
-    /// # Errors
-    /// It is no status.
+    /// Parses a status line, and returns it with its length. `None`: it is incomplete.
     pub fn read(input: &[u8]) -> Result<Option<(Self, usize)>, crate::Fault> {
         let Some(end) = input.iter().position(|&byte| byte == b'\n') else {
             let whole = input.len() < 16;
@@ -67,7 +63,6 @@ impl Status {
 }
 
 impl fmt::Display for Status {
-    /// Why a session does not begin.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Welcome => "accepted",
@@ -83,10 +78,10 @@ impl fmt::Display for Status {
 }
 
 impl Greeting {
-    /// Reads a greeting, and returns how long it is. `None`: it is not complete.
+    /// Parses a hello, and returns it with its length. `None`: it is incomplete.
     ///
     /// # Errors
-    /// It is none, or of another version.
+    /// The status to respond with if it is malformed or has an unsupported version.
     pub fn read(input: &[u8]) -> Result<Option<(Self, usize)>, Status> {
         let mut ends = input.iter().enumerate().filter(|(_, byte)| **byte == b'\n');
         let Some((end, _)) = ends.nth(2) else {
@@ -111,7 +106,6 @@ impl Greeting {
 }
 
 impl fmt::Display for Greeting {
-    /// As it is sent.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { minor, to, from, process } = self;
         write!(f, "HAProxyS 2.{minor}\n{to}\n{from} {process} 1\n")
@@ -123,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn greetings_read_as_they_are_written() {
+    fn hello_round_trips() {
         let text = "HAProxyS 2.1\nA\nB 14540 1\n";
         let (greeting, length) = Greeting::read(text.as_bytes()).unwrap().unwrap();
         assert_eq!((greeting.to_string().as_str(), length), (text, text.len()));
@@ -141,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn status_codes() {
+    fn status_codes_round_trip() {
         for (status, code) in Status::ALL {
             assert_eq!(status.code(), code);
             assert_eq!(Status::read(format!("{code}\nrest").as_bytes()), Ok(Some((status, 4))));

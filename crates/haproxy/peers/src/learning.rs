@@ -5,39 +5,38 @@ use std::time::Duration;
 
 use proxy_select::Time;
 
-/// How long it waits for the process before it, and then for a peer that knows all.
+/// How long to wait for the previous process, and then for a fully synchronized peer.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The state of a section.
+/// The resync state of a `peers` section.
 #[derive(Clone, Debug)]
 pub struct Learning {
     state: State,
     peers: Vec<Peer>,
 }
 
-/// What is known of a peer.
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
-    /// It knows no more than we do.
+    /// The peer has no more data than we do.
     is_useless: bool,
-    /// It has asked us, so no process before it has told it all.
+    /// The peer has requested a resync from us, so it got no full resync from its previous process.
     has_asked: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The process before us is to tell, until then.
+    /// Waiting for a resync from the previous process.
     Predecessor { until: Time },
-    /// A peer is to tell, until then.
+    /// Waiting for a resync from a remote peer.
     Peer { asked: Option<usize>, until: Time },
-    /// Nobody could tell. The first peer that comes and is not new itself is asked.
+    /// No peer provided a resync in time. It is requested from the first peer that connects and is not new itself.
     Alone { asked: Option<usize> },
-    /// We know all.
+    /// Fully synchronized.
     Done,
 }
 
 impl Learning {
-    /// A new process among so many peers. `succeeds`: it takes the place of another one on this machine.
+    /// The state of a new process with this many peers. `has_predecessor`: it replaces another local process.
     pub fn new(peers: usize, succeeds: bool, now: Time) -> Self {
         let until = now + RESYNC_TIMEOUT;
         let state = match succeeds {
@@ -47,7 +46,7 @@ impl Learning {
         Self { state, peers: vec![Peer::default(); peers] }
     }
 
-    /// The same with other peers, after a reload. `places`: where each of them stood until now.
+    /// Replaces the list of peers after a reload. `indexes` has each peer's previous index.
     #[must_use]
     pub fn among(mut self, places: impl Iterator<Item = Option<usize>>) -> Self {
         self.peers = places.map(|at| at.map(|at| self.peers[at]).unwrap_or_default()).collect();
@@ -57,25 +56,26 @@ impl Learning {
         self
     }
 
-    /// What was changed here so far can no longer be told. Who was alone then asks nobody: older copies would replace it.
+    /// Notes that local changes can no longer be sent. An isolated node then requests no resync, which would overwrite
+    /// them with older copies.
     pub fn lose_changes(&mut self) {
         if matches!(self.state, State::Alone { asked: None }) {
             self.state = State::Done;
         }
     }
 
-    /// This process knows all that can be known, and says so when it teaches.
+    /// Whether the tables are as complete as they can be. The end of each resync that we send reports this.
     pub fn is_complete(&self) -> bool {
         matches!(self.state, State::Alone { .. } | State::Done)
     }
 
-    /// Somebody is telling what was before us, or will do so in a moment. Until then our own counts are none.
+    /// Whether a resync is in progress or imminent. Local counts are not valid until it ends.
     pub fn is_taught(&self) -> bool {
         matches!(self.state, State::Predecessor { .. } | State::Peer { asked: Some(_), .. })
     }
 
-    /// Whether to ask this peer for everything now. `is_settled`: it has said something in this session, and has been
-    /// told our changes: what we did alone is newer than its copies.
+    /// Whether to request a resync from this peer now. `is_settled`: it has sent something in this session and has
+    /// received our changes, which are newer than its copies.
     pub fn asks(&mut self, peer: usize, is_settled: bool) -> bool {
         let useful = self.peers.get(peer).is_some_and(|it| !it.is_useless);
         match &mut self.state {
@@ -86,7 +86,7 @@ impl Learning {
         true
     }
 
-    /// A peer asks us: it is new itself.
+    /// Notes that a peer has requested a resync, and so is new itself.
     pub fn is_asked(&mut self, peer: usize) {
         if let Some(peer) = self.peers.get_mut(peer) {
             peer.has_asked = true;
@@ -94,7 +94,7 @@ impl Learning {
         }
     }
 
-    /// The process before us has told what it knows.
+    /// Notes the end of the resync from the previous process.
     pub fn succeeded(&mut self, complete: bool, now: Time) {
         match (&mut self.state, complete) {
             (State::Predecessor { .. }, false) => self.ask_peers(now),
@@ -103,7 +103,7 @@ impl Learning {
         }
     }
 
-    /// A peer has told what it knows.
+    /// Notes the end of the resync from a remote peer.
     pub fn taught(&mut self, peer: usize, complete: bool, now: Time) {
         let asked = match self.state {
             State::Peer { asked, .. } | State::Alone { asked } => asked,
@@ -120,7 +120,7 @@ impl Learning {
         }
     }
 
-    /// The session with a peer has ended: somebody else may be asked.
+    /// Notes that the session with a peer has ended, so that another peer may be asked.
     pub fn lost(&mut self, peer: usize, now: Time) {
         match &mut self.state {
             State::Peer { asked, until } if *asked == Some(peer) => {
@@ -131,16 +131,16 @@ impl Learning {
         }
     }
 
-    /// When [`Self::handle_timeout`] has something to do.
+    /// The next deadline for [`Self::handle_timeout`].
     pub fn poll_timeout(&self) -> Option<Time> {
         match self.state {
-            // Who is asked has all the time it needs: its session has time-outs of its own.
+            // A requested resync has no deadline here: its session has its own timeouts.
             State::Predecessor { until } | State::Peer { asked: None, until } => Some(until),
             _ => None,
         }
     }
 
-    /// Goes on when nobody came.
+    /// Moves to the next state if no resync has started in time.
     pub fn handle_timeout(&mut self, now: Time) {
         if self.poll_timeout().is_none_or(|until| now < until) {
             return;
@@ -149,7 +149,7 @@ impl Learning {
             return self.ask_peers(now);
         }
         self.state = State::Alone { asked: None };
-        // Who knew only a part, and has not asked us, was getting the rest from the process before it.
+        // A peer that sent a partial resync without requesting one was still learning from its previous process.
         self.peers.iter_mut().for_each(|peer| peer.is_useless &= peer.has_asked);
     }
 
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_successor_waits_for_the_process_before_it() {
+    fn new_process_waits_for_its_predecessor() {
         let mut learning = Learning::new(2, true, at(0));
         assert!(!learning.asks(0, true) && !learning.is_complete());
         assert!(learning.is_taught());
@@ -177,7 +177,7 @@ mod tests {
 
         let mut learning = Learning::new(2, true, at(0));
         learning.succeeded(false, at(1));
-        assert!(learning.asks(1, false), "it did not know all itself");
+        assert!(learning.asks(1, false), "the predecessor's resync was partial");
 
         let mut learning = Learning::new(2, true, at(0));
         assert_eq!(learning.poll_timeout(), Some(at(5)));
@@ -188,12 +188,12 @@ mod tests {
     }
 
     #[test]
-    fn one_peer_after_the_other_is_asked() {
+    fn peers_are_asked_one_at_a_time() {
         let mut learning = Learning::new(3, false, at(0));
-        assert!(!learning.is_taught(), "nobody may ever come");
+        assert!(!learning.is_taught(), "no peer may ever connect");
         assert!(learning.asks(1, false) && !learning.asks(0, false) && learning.is_taught());
         learning.taught(0, true, at(1));
-        assert!(!learning.is_complete(), "nobody asked that one");
+        assert!(!learning.is_complete(), "that peer was not asked");
         learning.taught(1, false, at(1));
         assert!(!learning.asks(1, true) && learning.asks(2, false));
         learning.lost(2, at(2));
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_in_the_middle_of_a_reload_is_asked_once_more() {
+    fn peer_that_was_reloading_is_asked_again() {
         let mut learning = Learning::new(2, false, at(0));
         learning.is_asked(1);
         for peer in [0, 1] {
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_learnt_from_us_is_not_asked_after_a_reload() {
+    fn peer_that_learned_from_us_is_not_asked_after_a_reload() {
         let mut learning = Learning::new(1, false, at(0));
         learning.handle_timeout(at(5));
         learning.is_asked(0);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_tell_what_it_did_alone_asks_nobody() {
+    fn isolated_node_with_unsendable_changes_requests_no_resync() {
         let mut learning = Learning::new(1, false, at(0));
         learning.lose_changes();
         assert!(learning.clone().asks(0, false), "it has only just started");
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_alone_asks_the_first_that_is_not_new() {
+    fn isolated_node_asks_the_first_peer_that_is_not_new() {
         let mut learning = Learning::new(2, false, at(0));
         learning.handle_timeout(at(5));
         assert!(learning.is_complete() && learning.poll_timeout().is_none());

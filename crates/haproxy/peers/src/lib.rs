@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!             bytes of a connection          ┌──────────┐   entries    ┌────────────────┐
-//!   ───────► Session::handle ───────────────►│ Session  │◄────────────►│ proxy_select::Table │
+//!   ───────► Session::handle ───────────────►│ Session  │◄────────────►│  stick::Table  │
 //!   ◄─────── Session::poll_output ◄──────────│          │   changes    └────────────────┘
 //!             deadlines: poll_timeout        └────┬─────┘
 //!                                                 │ events: resync requested, resync finished

@@ -3,37 +3,35 @@
 use crate::Fault;
 use crate::encoding::{Reader, put};
 
-/// The longest body: the longest key, and values.
+/// The maximum length of a body. It fits the longest key with its values.
 const LONGEST: u64 = 128 * 1024;
 
-/// One message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Message<'a> {
-    /// Teach me everything.
+    /// Requests a full resync.
     Ask,
-    /// That was everything that is known anywhere, as far as the sender knows.
+    /// Ends a resync from a sender that is fully synchronized.
     Finished,
-    /// That was everything, but the sender is new itself.
+    /// Ends a resync from a sender that is not fully synchronized itself.
     Partial,
-    /// The answer to both.
+    /// Confirms `Finished` or `Partial`.
     Confirm,
-    /// The sender is there.
     Heartbeat,
-    /// An entry. `counted`: its number is one more than the last; `timed`: it says how long it stays.
+    /// An entry. `incremental`: its update ID is the previous one plus 1; `timed`: it has a remaining lifetime.
     Update { counted: bool, timed: bool, body: &'a [u8] },
-    /// Which table is meant from here on, and what its entries store.
+    /// Defines a table and makes it the current one.
     Define(&'a [u8]),
-    /// Which table is meant from here on, by the number of an earlier definition.
+    /// Makes a table current by the ID of an earlier definition.
     Switch(&'a [u8]),
-    /// The last update that was taken in.
+    /// Acknowledges the last update that was applied.
     Acknowledge(&'a [u8]),
-    /// The sender found a fault.
+    /// The sender detected a protocol error.
     Error,
-    /// Something newer.
+    /// An unknown message, probably of a later version.
     Other,
 }
 
-/// Class and type of a message of a table.
+/// The class of stick table messages, followed by their types.
 const TABLE: u8 = 10;
 const UPDATE: u8 = 0x80;
 const COUNTED: u8 = 0x81;
@@ -44,7 +42,7 @@ const TIMED: u8 = 0x85;
 const COUNTED_TIMED: u8 = 0x86;
 
 impl<'a> Message<'a> {
-    /// The first message, and what follows it. `None`: it is not complete.
+    /// Parses the first message, and returns it with the remaining input. `None`: it is incomplete.
     pub(crate) fn first(input: &'a [u8]) -> Result<Option<(Self, &'a [u8])>, Fault> {
         let [class, kind, rest @ ..] = input else { return Ok(None) };
         if *kind < 128 {
@@ -59,7 +57,7 @@ impl<'a> Message<'a> {
             };
             return Ok(Some((message, rest)));
         }
-        // No number is longer.
+        // A 64-bit integer takes at most 10 bytes.
         let mut reader = Reader(&rest[..rest.len().min(10)]);
         let Some(length) = reader.try_number() else {
             return if rest.len() < 10 { Ok(None) } else { Err(Fault::TooLong) };
@@ -85,7 +83,7 @@ impl<'a> Message<'a> {
         Ok(Some((message, rest)))
     }
 
-    /// Writes it.
+    /// Appends the encoded message to `out`.
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         let (kind, body) = match self {
             Self::Ask => return out.extend([0, 0]),
@@ -113,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_read_as_they_are_written() {
+    fn messages_round_trip() {
         let body = &[7; 300][..];
         let update = |counted, timed| Message::Update { counted, timed, body };
         let all = [
@@ -143,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_have_a_limit() {
+    fn excessive_lengths_are_rejected() {
         assert_eq!(Message::first(&[10, 0x80, 0xff, 0xff, 0xff, 0xff, 0x7f]), Err(Fault::TooLong));
         assert_eq!(
             Message::first(&[[10, 0x80].as_slice(), &[0xff; 12]].concat()),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::Fault;
 use crate::encoding::{Reader, put, put_bytes};
 
-/// How many names both sides remember.
+/// The size of the dictionary on both sides.
 const MOST: usize = 128;
 
 /// Names that were sent.
@@ -14,7 +14,7 @@ const MOST: usize = 128;
 pub(crate) struct SentNames {
     places: HashMap<Arc<str>, usize>,
     names: Vec<Arc<str>>,
-    /// The next one to be forgotten.
+    /// The index of the next name to evict.
     oldest: usize,
 }
 

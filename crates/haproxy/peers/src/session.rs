@@ -20,21 +20,20 @@ use crate::names::{ReceivedNames, SentNames};
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// A heartbeat is sent after this long without other output.
 const HEARTBEAT: Duration = Duration::from_secs(3);
-/// A change that is told within this time is told as happening now.
+/// A change that is sent within this time is sent without a remaining lifetime, as if it had just happened.
 const PROMPT: Duration = Duration::from_secs(1);
-/// Entries that are written at once.
+/// The number of entries per batch of output.
 const BATCH: usize = 200;
-/// Tables that a peer may define.
+/// The maximum number of tables that a peer may define.
 const TABLES: usize = 4096;
-/// So many of the first updates are recognized when a renewed session says them again.
+/// The number of initial updates that are recognized when a replacement session resends them.
 const DIGESTS: usize = 4096;
 
-/// A table that is shared, and its name among peers.
+/// A shared table, and its name in the protocol.
 #[derive(Clone, Debug)]
 pub struct Shared {
-    /// `t1`, or `/t1` for one that stands in the `peers` section.
+    /// `t1`, or `/t1` for a table declared in the `peers` section.
     pub name: Arc<str>,
-    /// The table.
     pub table: Arc<Table>,
     /// `write-to`: another table that gets the received values that are not counters.
     pub write_to: Option<Arc<Table>>,
@@ -47,17 +46,17 @@ impl Shared {
     }
 }
 
-/// How far the other side is with a table of ours.
+/// The peer's synchronization progress for one local table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// The last change that it has confirmed.
+    /// The last change that the peer has acknowledged.
     pub confirmed: u64,
     /// The last change that was sent.
     pub sent: u64,
-    /// Its own number of the table, its last update, and the kinds of data that it stores, as bits; 0: it
-    /// has not defined the table.
+    /// The peer's ID for the table, its last update ID, and its bit mask of data types; 0: it has not defined the
+    /// table.
     pub theirs: (u32, u32, u64),
-    /// Its updates up to this one are known from an earlier session: see [`Self::renewed`].
+    /// The peer's updates up to this ID were applied in an earlier session: see [`Self::renewed`].
     pub known: Option<u32>,
 }
 
@@ -71,41 +70,41 @@ impl Position {
     }
 }
 
-/// What the other side did.
+/// A resync event caused by the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// It wants everything, and gets it.
+    /// The peer has requested a full resync, which is now being sent.
     Asked,
-    /// It has told everything that it knows or is going to tell; `true`: and knows all.
+    /// The peer's resync has ended or timed out. `true`: the peer is fully synchronized.
     Taught(bool),
-    /// It has everything that we know.
+    /// The peer has confirmed our resync.
     Learned,
 }
 
-/// See the module.
+/// The protocol state of one established connection.
 #[derive(Debug)]
 pub struct Session {
     tables: Arc<[Shared]>,
     positions: Vec<Position>,
     /// See [`Self::digests`].
     digests: Vec<u64>,
-    /// It understands how long entries stay.
+    /// The peer supports updates with a remaining lifetime.
     timed: bool,
     input: Vec<u8>,
     theirs: BTreeMap<u32, RemoteTable>,
     current: Option<u32>,
     received_names: ReceivedNames,
     sent_names: SentNames,
-    /// Tables that were defined, and the one that is meant now.
+    /// Which local tables we have defined in this session.
     defined: Vec<bool>,
     meant: Option<usize>,
-    /// Tables of which the other side has acknowledged an entry. It may not have the others yet.
+    /// The tables of which the peer has acknowledged an entry. It may not have the other tables yet.
     taken: Vec<bool>,
     teaching: Teaching,
     asks: bool,
-    /// The other side was asked and has not told everything yet.
+    /// We have requested a resync, and it has not ended yet.
     learns: bool,
-    /// When it was asked, or has told an entry since.
+    /// When the resync was requested, or when the last entry arrived.
     progress: Time,
     /// See [`Self::hold_back`].
     holds_back: bool,
@@ -114,37 +113,36 @@ pub struct Session {
     confirms: u32,
     events: VecDeque<Event>,
     began: Time,
-    /// When the peer last sent something, or made room for more of a full resync.
+    /// When the peer last sent something, or accepted more of a full resync.
     last_alive: Time,
     last_sent: Time,
     heartbeats: (u32, u32),
 }
 
-/// A table of the other side.
+/// A table that the peer has defined.
 #[derive(Debug)]
 struct RemoteTable {
-    /// Ours of the same name, if it has the same keys.
+    /// The index of the local table with the same name and key type.
     table: Option<usize>,
-    /// The type of its keys, and their length.
+    /// The key type and length.
     key: (u64, u64),
     fields: Vec<Field>,
     last: u32,
     acknowledged: Option<u32>,
 }
 
-/// Whether the other side is being told everything.
+/// The progress of a full resync that we send.
 #[derive(Debug)]
 enum Teaching {
     No,
-    /// The table and the place in it; what is left of the numbers for the entries of each table.
+    /// The current table, the cursor in it, and the unused update numbers of each table.
     Copying(usize, DumpCursor, Vec<Range<u64>>),
     /// The peer has not confirmed the resync yet, which covers each table up to this update number.
     Waiting(Vec<u64>),
 }
 
 impl Session {
-    /// Begins. `positions`: how far an earlier session came, if there was one. `timed`: the other side speaks
-    /// version 2.1.
+    /// `positions`: the progress of an earlier session, if any. `timed`: the peer supports version 2.1.
     pub fn new(tables: Arc<[Shared]>, positions: &[Position], timed: bool, now: Time) -> Self {
         let positions = (0..tables.len()).map(|place| {
             let Position { confirmed, known, .. } =
@@ -179,26 +177,26 @@ impl Session {
         }
     }
 
-    /// Asks the other side for everything. Until it has told that, it hears no changes: our counts begin at zero, and
-    /// it would take them for newer than its own.
+    /// Requests a full resync. No changes are sent until it ends: our counts start at zero, and the peer would treat
+    /// them as newer than its own.
     pub fn ask(&mut self) {
         (self.asks, self.learns) = (true, true);
-        // Everything comes with old numbers.
+        // A resync reuses old update numbers.
         self.positions.iter_mut().for_each(|position| position.known = None);
     }
 
-    /// Keeps changes back, or no longer: for as long as somebody else is to tell us what was before.
+    /// Pauses or resumes the sending of changes, while a resync from another source is pending.
     pub fn hold_back(&mut self, holds_back: bool) {
         self.holds_back = holds_back;
     }
 
-    /// Tells the other side everything, as it does when that asks.
+    /// Starts sending a full resync without a request.
     pub fn teach(&mut self) {
         let numbers = self.tables.iter().map(|shared| shared.table.reserve_numbers()).collect();
         self.teaching = Teaching::Copying(0, DumpCursor::default(), numbers);
     }
 
-    /// How far the other side is, in the order of the tables.
+    /// The peer's progress, in the order of the tables.
     pub fn positions(&self) -> &[Position] {
         &self.positions
     }
@@ -213,20 +211,20 @@ impl Session {
         self.digests = digests.to_vec();
     }
 
-    /// All that had changed here before this session has been told.
+    /// Whether all local changes from before this session have been sent.
     pub fn has_caught_up(&self) -> bool {
         self.has_caught_up
     }
 
-    /// Heartbeats that were sent, and that came.
+    /// The numbers of heartbeats sent and received.
     pub fn heartbeats(&self) -> (u32, u32) {
         self.heartbeats
     }
 
-    /// Takes in what came.
+    /// Processes received bytes.
     ///
     /// # Errors
-    /// The other side broke the protocol, and the connection is of no use any more.
+    /// The peer violated the protocol. The caller must close the connection.
     pub fn handle(&mut self, bytes: &[u8], now: Time) -> Result<(), Fault> {
         self.last_alive = now;
         let mut input = std::mem::take(&mut self.input);
@@ -239,7 +237,7 @@ impl Session {
         let read = input.len() - rest.len();
         input.drain(..read);
         self.input = input;
-        // A program that only listens to tables may never answer, and nobody hears our changes while we wait.
+        // A listen-only peer may never respond to the request, and our changes are paused while we wait.
         if self.learns && !self.asks && now >= self.progress + TIMEOUT {
             self.learns = false;
             self.events.push_back(Event::Taught(false));
@@ -302,7 +300,7 @@ impl Session {
         let table = named.filter(|&at| entry::fits(key, self.tables[at].table.settings()));
         let ours = table.map(|at| &*self.tables[at].table);
         let fields = store.into_iter().map(|store| Field::new(store, ours)).collect();
-        // It defines a table again whenever it comes back to it.
+        // A peer repeats a table's definition each time that it switches to the table.
         let before = self.theirs.remove(&number).filter(|before| before.table == table);
         let (last, acknowledged) = before.map_or((0, None), |it| (it.last, it.acknowledged));
         if let Some(at) = table {
@@ -318,9 +316,9 @@ impl Session {
         let theirs = self.current.and_then(|number| self.theirs.get_mut(&number));
         let theirs = theirs.ok_or(Fault::Protocol("an entry before any table definition"))?;
         let mut reader = Reader(body);
-        // Who shares another table under this name is left alone with it.
+        // Updates of an unknown or incompatible table are ignored.
         let Some(at) = theirs.table else {
-            // But the name of a server is told only once for all tables.
+            // They are still parsed, because all tables share the dictionary of server names.
             let _ = reader
                 .take(4 * (usize::from(!counted) + usize::from(timed)))
                 .and_then(|_| entry::skip_key(theirs.key, &mut reader))
@@ -355,7 +353,7 @@ impl Session {
                 };
                 target.learn(&key, expires, values.iter().filter(|it| is_set(it.0)).cloned(), now);
             }
-            // A full table forgets old entries, or does not want new ones.
+            // A full table evicts an old entry, or with `nopurge` drops this one.
             table.learn(&key, expires, values, now);
         }
         Ok(())
@@ -368,7 +366,7 @@ impl Session {
         if !matches!(self.teaching, Teaching::No) {
             return;
         }
-        // Only the lower half of a number is sent.
+        // The wire format has only the low 32 bits of an update number.
         let high = position.sent & !u64::from(u32::MAX);
         let number = high | u64::from(number);
         let number =
@@ -376,7 +374,7 @@ impl Session {
         position.confirmed = position.confirmed.max(number.unwrap_or(0));
     }
 
-    /// What has happened since the last call.
+    /// Returns the next pending event.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
@@ -422,11 +420,11 @@ impl Session {
         if out.len() > before {
             self.last_sent = now;
         }
-        // During a long lesson there is always input, and no timer runs out.
+        // Input never pauses during a long resync, so the heartbeat timer would not fire.
         self.beat(now, out);
     }
 
-    /// The next entries of everything.
+    /// Writes the next batch of a full resync.
     fn tell_all(
         &mut self,
         table: usize,
@@ -455,7 +453,7 @@ impl Session {
         Teaching::Waiting(numbers.iter().map(|it| it.end).collect())
     }
 
-    /// The next changes of the first table that has any.
+    /// Writes the next batch of changes from the first table that has any.
     fn tell_changes(&mut self, now: Time, out: &mut Vec<u8>) {
         // Tables take turns: one that changes all the time must not hold up the others.
         let (first, count) = (self.meant.map_or(0, |last| last + 1), self.tables.len());
@@ -471,7 +469,8 @@ impl Session {
             self.mean(place, out);
             let mut before = None;
             for change in &mut changes {
-                // The other side goes by its own `expire`, which may be another. What comes late gains no time.
+                // The peer applies its own `expire`, which may differ. Only a delayed update carries its remaining
+                // lifetime.
                 change.expires = change.expires.filter(|left| Some(*left + PROMPT) <= expire);
                 let next = before.is_some_and(|before| change.number == before + 1);
                 self.put(change, (!next).then_some(change.number), out);
@@ -482,7 +481,7 @@ impl Session {
         self.has_caught_up = true;
     }
 
-    /// The next entries are of this table.
+    /// Makes this the current table for the entries that follow.
     fn mean(&mut self, place: usize, out: &mut Vec<u8>) {
         if self.meant == Some(place) {
             return;
@@ -495,13 +494,13 @@ impl Session {
         self.defined[place] = true;
     }
 
-    /// Writes an entry. Without a number it has the next one.
+    /// Writes an entry. Without a `number`, the update is incremental.
     fn put(&mut self, entry: &Changed, number: Option<u64>, out: &mut Vec<u8>) {
         let mut body = Vec::new();
         if let Some(number) = number {
             body.extend((number as u32).to_be_bytes());
         }
-        // There is no number for "for ever": the other side then goes by its own `expire`.
+        // The protocol cannot express "never expires", so the peer then applies its own `expire`.
         let expires = entry.expires.filter(|_| self.timed);
         if let Some(expires) = expires {
             body.extend(u32::try_from(expires.as_millis()).unwrap_or(u32::MAX).to_be_bytes());
@@ -511,7 +510,7 @@ impl Session {
             .put(out);
     }
 
-    /// When [`Self::handle_timeout`] is to be called, if nothing comes before.
+    /// The next deadline for [`Self::handle_timeout`].
     pub fn poll_timeout(&self) -> Time {
         (self.last_sent + HEARTBEAT).min(self.last_alive + TIMEOUT)
     }

@@ -12,18 +12,16 @@ use crate::users::UserList;
 use crate::value::Type;
 use crate::variables::Name;
 
-/// What an argument is.
+/// The type of an argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Any text.
     Text,
-    /// Text that is looked up in lower case: the name of a header field.
+    /// A header name, which is converted to lower case.
     Field,
-    /// A whole number.
     Int,
     /// A number or a variable.
     Operand,
-    /// A variable.
     Variable,
     /// A variable, which may belong to a parent stream.
     AnyVariable,
@@ -35,7 +33,7 @@ pub(crate) enum Kind {
     Jwk,
     /// A stick table; the current proxy's if it is left out.
     Table,
-    /// Another stick table than the one that is followed.
+    /// A stick table to use instead of the tracked one.
     OtherTable,
     /// A proxy; the current one if it is left out.
     Proxy,
@@ -45,27 +43,26 @@ pub(crate) enum Kind {
     Sink,
     /// A `userlist`.
     Users,
-    /// A regular expression. The flags stand in the third argument.
+    /// A regular expression. Its flags are the third argument.
     Regex,
     /// A map file for a matching method, with values of a type.
     Map(Method, Type),
-    /// A mask of IPv4, of IPv6.
+    /// An IPv4 mask.
     Mask4,
-    /// See [`Self::Mask4`].
+    /// An IPv6 mask.
     Mask6,
     /// Bytes in hexadecimal digits.
     Hex,
     /// `true`, `false`, `yes`, `no`, `1`, `0`
     Bool,
-    /// An address.
     Address,
     /// One of these words, separated by spaces.
     Word(&'static str),
-    /// The name of a variable of the environment: its value.
+    /// The name of an environment variable, which is replaced by its value.
     Environment,
-    /// The kind of an option of a PROXY header: its number or its name.
+    /// The type of a PROXY protocol TLV, by number or name.
     ProxyOption,
-    /// The name of an ACL, perhaps with `!` before it.
+    /// The name of an ACL, optionally preceded by `!`.
     Acl,
 }
 
@@ -76,10 +73,10 @@ impl Kind {
     }
 }
 
-/// An argument, ready for use.
+/// A parsed argument.
 #[derive(Clone, Debug)]
 pub(crate) enum Arg {
-    /// It was left out.
+    /// The argument was omitted.
     None,
     Text(Box<[u8]>),
     /// Follows the arguments where one is a [`Kind::Secret`].
@@ -89,7 +86,7 @@ pub(crate) enum Arg {
     Variable(Name),
     /// The name of a proxy, a table or a sink.
     Name(Arc<str>),
-    /// A server, with its backend before it.
+    /// A backend and one of its servers.
     Server(Arc<str>, Arc<str>),
     Users(Arc<UserList>),
     Regex(Regex),
@@ -107,7 +104,7 @@ pub(crate) struct Raw {
     pub(crate) at: Range<usize>,
 }
 
-/// Reads arguments from the byte after `(` on. Returns them and the place after `)`.
+/// Splits the arguments that start at `open`, just after `(`. Returns them and the offset after `)`.
 pub(crate) fn split(text: &str, open: usize) -> Result<(Vec<Raw>, usize)> {
     let mut all = Vec::new();
     let mut word = String::new();
@@ -146,7 +143,7 @@ pub(crate) fn split(text: &str, open: usize) -> Result<(Vec<Raw>, usize)> {
         .help("quote arguments that contain a comma, a quote or a parenthesis"))
 }
 
-/// What functions of the tables read their arguments with.
+/// Typed accessors for the arguments of fetches and converters.
 pub(crate) trait Args<'a> {
     fn text(self, at: usize) -> &'a [u8];
     fn int(self, at: usize) -> Option<i64>;

@@ -18,18 +18,15 @@ use crate::users::UserList;
 use crate::value::Type;
 use crate::variables::Name;
 
-/// The world outside, as far as expressions ask for it when they are compiled.
+/// The files, environment and name resolution that expressions need at compile time.
 pub trait Files {
-    /// The text of a file of patterns or of a map.
-    ///
-    /// # Errors
-    /// Why it cannot be read.
+    /// Reads a pattern file or a map.
     fn read(&self, path: &str) -> Result<String, String>;
 
     /// The text of a list named with `opt@`; empty if it cannot be opened.
     ///
     /// # Errors
-    /// The file is there, and is refused.
+    /// The file exists, but is refused.
     fn read_optional(&self, path: &str) -> Result<String, String> {
         Ok(self.read(path).unwrap_or_default())
     }
@@ -37,7 +34,7 @@ pub trait Files {
     /// The PEM text of a public key; `None` if `path` names no file.
     ///
     /// # Errors
-    /// The file is there, and is not PEM.
+    /// The file exists, but is not PEM.
     fn read_key(&self, path: &str) -> Result<Option<Vec<u8>>, String> {
         Ok(self.read(path).ok().map(String::into_bytes))
     }
@@ -45,18 +42,18 @@ pub trait Files {
     /// Receives the text of each list or map that was read, to report doubtful entries.
     fn check_entries(&self, _path: &str, _text: &str, _layout: Layout) {}
 
-    /// A variable of the environment, for `env()`.
+    /// An environment variable, for `env()`.
     fn environment(&self, _name: &str) -> Option<String> {
         None
     }
 
-    /// The addresses of a host, for patterns of addresses that are names.
+    /// Resolves a host name that is used as an address pattern.
     fn addresses(&self, _host: &str) -> Vec<IpAddr> {
         Vec::new()
     }
 }
 
-/// There are no files.
+/// An implementation without any files.
 pub struct NoFiles;
 
 impl Files for NoFiles {
@@ -65,28 +62,25 @@ impl Files for NoFiles {
     }
 }
 
-/// Something of the configuration that an expression names, or means by naming nothing.
+/// A configuration object that an expression refers to, explicitly or by default, or a problem to report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mention {
-    /// A stick table.
     Table(Arc<str>),
-    /// A proxy.
     Proxy(Arc<str>),
-    /// A proxy that an ACL takes for a frontend.
+    /// A proxy that an ACL uses as a frontend.
     Frontend(Arc<str>),
-    /// A proxy that an ACL takes for a backend.
+    /// A proxy that an ACL uses as a backend.
     Backend(Arc<str>),
-    /// A server, with its backend before it.
+    /// A backend and one of its servers.
     Server(Arc<str>, Arc<str>),
-    /// A ring.
     Ring(Arc<str>),
     /// A fetch whose value is constant or missing, with the reason.
     NoEffect(Arc<str>, &'static str),
-    /// A criterion whose method HAProxy forgets, since a converter follows: `path_beg,lower`.
+    /// A criterion whose match method HAProxy ignores, because a converter follows: `path_beg,lower`.
     ForgottenMethod(Arc<str>),
-    /// A criterion that needs patterns, with nothing behind it.
+    /// A criterion that needs patterns but has none.
     NoPattern(Arc<str>),
-    /// What is wrong with a key that HAProxy takes without a word.
+    /// A problem with a key that HAProxy accepts silently.
     WeakKey(String),
     /// A certificate that verifies or decrypts JWTs.
     JwtCertificate {
@@ -95,11 +89,11 @@ pub enum Mention {
         /// Its private key is needed.
         decrypts: bool,
     },
-    /// What is wrong with a group in `defaults`, whose rules perhaps nobody runs.
+    /// A problem with a group in `defaults`, whose rules may never run.
     UnknownGroup(String),
 }
 
-/// See above. One for a whole configuration; [`Self::begin`] says when another proxy begins.
+/// The compiler for a whole configuration. Call [`Self::begin`] at the start of each proxy.
 pub struct Compiler<'a> {
     pub(crate) files: &'a dyn Files,
     pub(crate) users: Vec<Arc<UserList>>,
@@ -110,15 +104,15 @@ pub struct Compiler<'a> {
     /// Those of [`PREDEFINED`] that the proxy has used.
     predefined: BTreeMap<&'static str, Arc<Acl>>,
     lists: Vec<Arc<Reference>>,
-    /// Those of them that came from a file, by its path and each layout that gives the same entries.
+    /// The lists loaded from files, by path and by each layout that gives the same entries.
     loaded: BTreeMap<(String, Layout), Arc<Reference>>,
-    /// Those in which addresses have replaced the file's names of hosts, by its path. They are only for ACLs of
-    /// addresses: others need the names.
+    /// The lists whose host names were replaced by addresses, by path. Only address ACLs use them: the others need the
+    /// names.
     resolved: BTreeMap<String, Arc<Reference>>,
     /// Servers that expressions name, with their backends.
     pub(crate) servers: BTreeSet<(Arc<str>, Arc<str>)>,
     pub(crate) variables: HashSet<Name>,
-    /// What all expressions together look at.
+    /// The combined needs of all expressions.
     pub(crate) needs: Needs,
     pub(crate) mentions: Vec<Mention>,
     pub(crate) scripts: script::Names,
@@ -155,12 +149,12 @@ const PREDEFINED: &[(&str, &[&str])] = &[
     ("WAIT_END", &["wait_end"]),
 ];
 
-/// These methods of HTTP are what they are, whatever `-i` or `set-method` says.
+/// The standard HTTP methods. Neither `-i` nor `set-method` changes how they match.
 pub(crate) const USUAL_METHODS: [&str; 8] =
     ["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "POST", "PUT", "TRACE"];
 
 impl<'a> Compiler<'a> {
-    /// A compiler that knows these user lists.
+    /// Creates a compiler with these user lists.
     pub fn new(files: &'a dyn Files, users: Vec<Arc<UserList>>) -> Self {
         let (acls, lists, servers) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
         let scripts = script::Names::default();
@@ -184,7 +178,7 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// The same, with lists that were read before.
+    /// Reuses lists that were loaded earlier.
     #[must_use]
     pub fn with_lists(mut self, lists: Vec<Arc<Reference>>) -> Self {
         for list in &lists {
@@ -196,7 +190,7 @@ impl<'a> Compiler<'a> {
         self
     }
 
-    /// The same, with keys that were read before. It adds to them.
+    /// Reuses keys that were loaded earlier, and adds new ones to the same set.
     #[must_use]
     pub fn with_keys(mut self, keys: PublicKeys) -> Self {
         self.keys = keys;
@@ -208,14 +202,13 @@ impl<'a> Compiler<'a> {
         &self.keys
     }
 
-    /// Expressions may use these functions of scripts, as `lua.name`.
+    /// Declares the script functions that expressions may call as `lua.name`.
     pub fn know_scripts(&mut self, fetches: Vec<String>, converters: Vec<String>) {
         self.scripts = script::Names { fetches, converters };
     }
 
-    /// Another proxy begins: ACLs of the one before are forgotten, and tables and backends that are
-    /// not named are its own. Without a name: `defaults`, where they are those of the proxy that runs
-    /// the rule.
+    /// Starts a new proxy. The previous proxy's ACLs are dropped, and omitted table and backend names refer to this
+    /// proxy. An empty name means `defaults`, where they refer to the proxy that runs the rule.
     pub fn begin(&mut self, proxy: &str) {
         self.proxy = proxy.into();
         self.is_disabled = false;
@@ -223,7 +216,7 @@ impl<'a> Compiler<'a> {
         self.predefined.clear();
     }
 
-    /// Whether the current proxy is disabled: a `userlist` that it names may be gone then.
+    /// Sets whether the current proxy is disabled. If so, a `userlist` that it names need not exist.
     pub fn set_disabled(&mut self, is_disabled: bool) {
         self.is_disabled = is_disabled;
     }
@@ -233,7 +226,7 @@ impl<'a> Compiler<'a> {
         std::mem::swap(&mut self.acls, &mut acls.0);
     }
 
-    /// A `userlist` section was read.
+    /// Adds a `userlist` section.
     pub fn add_users(&mut self, list: Arc<UserList>) {
         self.users.push(list);
     }
@@ -243,8 +236,8 @@ impl<'a> Compiler<'a> {
         &self.lists
     }
 
-    /// Numbers all lists for the runtime API: as in HAProxy they count up, and pass over those that `-u` gives away, be it
-    /// in a later line.
+    /// Numbers all lists for the runtime API. As in HAProxy, the numbers count up and skip those assigned with `-u`,
+    /// even on a later line.
     pub fn number_lists(&self) {
         let given: HashSet<u32> = self.lists.iter().filter_map(|list| list.id()).collect();
         let free = (0..).filter(|number| !given.contains(number));
@@ -263,12 +256,12 @@ impl<'a> Compiler<'a> {
         &self.variables
     }
 
-    /// What expressions have named since somebody asked last: it must be there in the end.
+    /// Takes the references collected since the last call. The caller checks that they exist once all is parsed.
     pub fn mentions(&mut self) -> Vec<Mention> {
         std::mem::take(&mut self.mentions)
     }
 
-    /// What all expressions so far look at.
+    /// The combined needs of all expressions so far.
     pub fn needs(&self) -> Needs {
         self.needs
     }
@@ -278,7 +271,7 @@ impl<'a> Compiler<'a> {
         self.acls.keys().map(String::as_str)
     }
 
-    /// Those that no condition has, of all that were compiled and are still there.
+    /// The ACLs of the current proxy that no existing condition uses.
     pub fn unused_acls(&self) -> impl Iterator<Item = &str> {
         let unused = self.acls.iter().filter(|(_, acl)| Arc::strong_count(acl) == 1);
         unused.map(|(name, _)| name.as_str())
@@ -291,9 +284,6 @@ impl<'a> Compiler<'a> {
     }
 
     /// Compiles one word: `src,ipmask(24)`.
-    ///
-    /// # Errors
-    /// What is wrong with it, and where.
     pub fn expression(&mut self, word: &str) -> Result<Expression> {
         let parsed = self.parse(word, false)?;
         if parsed.end < word.len() {
@@ -304,11 +294,7 @@ impl<'a> Compiler<'a> {
         Ok(parsed.program.into())
     }
 
-    /// Compiles a log-format string. `http`: for a header or a body, where spaces stay as they are;
-    /// otherwise for a log line.
-    ///
-    /// # Errors
-    /// What is wrong with it, and where.
+    /// Compiles a log-format string for the given kind of output.
     pub fn format(&mut self, text: &str, makes: Makes) -> Result<Format> {
         let format = Format::parse(text, makes, &mut |text| {
             let parsed = self.parse(text, false)?;
@@ -318,10 +304,7 @@ impl<'a> Compiler<'a> {
         Ok(format)
     }
 
-    /// Adds a line to a named ACL: `words` are what follows the name.
-    ///
-    /// # Errors
-    /// What is wrong with it, and where.
+    /// Adds a line to a named ACL. `words` are the words after the name.
     pub fn acl<W: AsRef<str>>(&mut self, name: &str, words: &[W]) -> Result<()> {
         let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
         let test = self.test(&words)?;
@@ -330,16 +313,13 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// Lines of this name are to extend the predefined ACL, and not to replace it. `false`: there is none.
+    /// Makes later lines with this name extend the predefined ACL instead of replacing it. `false`: there is none.
     pub fn declare_predefined(&mut self, name: &str) -> bool {
         let found = PREDEFINED.iter().find(|(known, _)| *known == name);
         found.is_some_and(|(_, words)| self.acl(name, words).is_ok())
     }
 
     /// Compiles a condition. The first word may be `if` or `unless`.
-    ///
-    /// # Errors
-    /// What is wrong with it, and where.
     pub fn condition<W: AsRef<str>>(&mut self, words: &[W]) -> Result<Condition> {
         let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
         let unless = words.first() == Some(&"unless");
@@ -381,9 +361,9 @@ impl<'a> Compiler<'a> {
                 all.push(Term { negated: std::mem::take(&mut negated), acl });
             }
         }
-        // As in HAProxy nothing need stand on one side of an "or", or behind a "!": templates write one with each ACL.
+        // As in HAProxy, either side of an "or" may be empty, and a "!" may dangle: templates emit one with each ACL.
         any.retain(|all| !all.is_empty());
-        // Nor behind "if", where their list is empty: then it never holds.
+        // A template's empty list may also leave a bare "if", which is never true.
         if any.is_empty() && !matches!(words[..], ["if" | "unless"]) {
             let last = words.len().saturating_sub(1);
             let end = words.last().map_or(0, |word| word.len());
@@ -505,7 +485,7 @@ impl<'a> Compiler<'a> {
             && matches!(criterion.trim_end_matches(','), "req.ssl_ver" | "req_ssl_ver");
         let method = match (method, expression.fixed_kind()) {
             (Some(method), _) => method,
-            // Only the old names of bytes have a method of their own.
+            // Among binary fetches, only the legacy `payload` names have a default method.
             (None, Some(kind)) if kind != Type::Binary || criterion.starts_with("payload") => {
                 Method::of(kind)
             }
@@ -523,7 +503,7 @@ impl<'a> Compiler<'a> {
         if words.len() == 1 && !matches!(method, Method::Bool | Method::Found) {
             self.mentions.push(Mention::NoPattern(keyword.into()));
         }
-        // Addresses have no case, and so one index. Groups whose names differ in case are different groups.
+        // Addresses have no case, so one index is enough. Groups whose names differ in case are different groups.
         fold &= method != Method::Ip && users.is_none();
         let (mut lists, mut origins) = (Vec::new(), Vec::new());
         for (file, place) in files {
@@ -541,14 +521,14 @@ impl<'a> Compiler<'a> {
         }
         let (mut patterns, mut places) =
             self.patterns(method, &words[at..], at, resolve, of_versions);
-        // The other methods of such a line count in capitals too, as clients send them.
+        // The other methods on such a line also match in upper case, which is how clients send them.
         for (place, word) in words.iter().enumerate().skip(at) {
             if is_mixed && !is_usual(word) && word.contains(|c: char| c.is_ascii_lowercase()) {
                 patterns.push(word.to_ascii_uppercase());
                 places.push(place);
             }
         }
-        // Also without patterns: `add acl` may bring some, and numbers of lists are HAProxy's.
+        // Create the list even without patterns: `add acl` may add some, and list numbers must match HAProxy's.
         let patterns = patterns.into_iter().map(|pattern| (pattern, None));
         let about = format!("acl '{keyword}'");
         let list = Arc::new(Reference::new(id, None, about, false, patterns));
@@ -577,8 +557,8 @@ impl<'a> Compiler<'a> {
         (is_plain && !self.is_disabled).then(|| Arc::clone(list))
     }
 
-    /// Refuses a name that is no group of the list: a `deny` for it would let everybody pass. `word` is the name,
-    /// or the file that has it.
+    /// Rejects a name that is not a group of the list, because a `deny` for it would never match. `word` is the name,
+    /// or the file that contains it.
     fn known_group(&mut self, list: &UserList, name: &str, word: &str, place: usize) -> Result<()> {
         if list.groups.iter().any(|group| group == name) {
             return Ok(());
@@ -591,7 +571,7 @@ impl<'a> Compiler<'a> {
         self.refuse_group(error.in_word(place))
     }
 
-    /// In `defaults` it is only mentioned.
+    /// In `defaults`, the error is only recorded as a mention.
     fn refuse_group(&mut self, error: Error) -> Result<()> {
         if !self.proxy.is_empty() {
             return Err(error);
@@ -600,7 +580,7 @@ impl<'a> Compiler<'a> {
         Ok(())
     }
 
-    /// Patterns of a line, with their places. Comparisons stay with their numbers: `gt 5`.
+    /// The patterns of a line, with their word indexes. Operators stay with their numbers: `gt 5`.
     fn patterns(
         &self,
         method: Method,
@@ -620,7 +600,7 @@ impl<'a> Compiler<'a> {
                 let plain = operator.is_empty() || operator == "eq";
                 let number = match word.split_once('.') {
                     _ if of_versions => with_minors(word),
-                    // As in HAProxy a comparison leaves a fraction out.
+                    // As in HAProxy, a comparison ignores the fractional part.
                     Some((whole, _)) if !plain => whole.to_owned(),
                     _ => (*word).to_owned(),
                 };
@@ -638,29 +618,26 @@ impl<'a> Compiler<'a> {
         (patterns, places)
     }
 
-    /// What a pattern of addresses stands for: itself, or the addresses of a host, with the mask that follows its
-    /// name. `None`: it is neither.
+    /// Expands an address pattern: a network as is, or a host name into its addresses with the mask that follows it.
+    /// `None`: it is neither.
     fn nets(&self, pattern: &str) -> Option<Vec<String>> {
         if pattern.parse::<Net>().is_ok() {
             return Some(vec![pattern.to_owned()]);
         }
         let (host, mask) = pattern.split_at(pattern.find('/').unwrap_or(pattern.len()));
-        // The mask behind a name is one of IPv4.
+        // A mask after a host name is an IPv4 mask.
         let addresses = self.files.addresses(host).into_iter();
         let addresses = addresses.filter(|address| mask.is_empty() || address.is_ipv4());
         let nets: Vec<String> = addresses.map(|address| format!("{address}{mask}")).collect();
         (!nets.is_empty()).then_some(nets)
     }
 
-    /// The map in a file, read when it is first named.
-    ///
-    /// # Errors
-    /// Why the file cannot be read.
+    /// Loads a map file, or returns it if it is already loaded.
     pub fn map(&mut self, path: &str) -> Result<Arc<Reference>, String> {
         self.load(path, Layout::Map, false)
     }
 
-    /// A map or a list; `resolve`: it has addresses, and names of hosts stand for theirs.
+    /// Loads a map or a list. With `resolve` it holds addresses, and host names are resolved.
     fn load(
         &mut self,
         name: &str,
@@ -688,7 +665,7 @@ impl<'a> Compiler<'a> {
         // One at a time: there may be millions.
         let patterns = lines.clone().map(|it| (it.key(), it.value()));
         let mut list = Reference::new(None, file.clone(), about.clone(), is_map, patterns);
-        // Few files have names of hosts. The index of all others is made here, and the ACL finds it.
+        // Few files contain host names. For all others this builds the index that the ACL will use.
         let has_names = resolve && !list.has_only_addresses();
         if has_names {
             let mut patterns = Vec::new();
@@ -714,7 +691,7 @@ impl<'a> Compiler<'a> {
     }
 }
 
-/// A version or a range of them, each with both of its numbers: `2:3.1` is `2.0:3.1`.
+/// Adds missing minor numbers to a version or a range of versions: `2:3.1` becomes `2.0:3.1`.
 fn with_minors(word: &str) -> String {
     let versions = word.split([':', '-']).map(|version| match version {
         _ if version.is_empty() || version.contains('.') => version.to_owned(),

@@ -11,14 +11,12 @@ use crate::path_forms::test_form;
 use crate::pattern::{Method, Patterns};
 use crate::value::Value;
 
-/// Whether a condition holds.
+/// The result of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holds {
-    /// It does.
     Yes,
-    /// It does not.
     No,
-    /// More bytes of the stream may tell.
+    /// The result depends on data that has not arrived yet.
     NotYet,
 }
 
@@ -34,7 +32,7 @@ impl Not for Holds {
     }
 }
 
-/// What follows `if` or `unless`. Copies share it.
+/// The condition after `if` or `unless`. Clones share it.
 #[derive(Clone)]
 pub struct Condition(pub(crate) Arc<Inner>);
 
@@ -42,18 +40,18 @@ pub(crate) struct Inner {
     pub(crate) text: String,
     /// `unless`
     pub(crate) unless: bool,
-    /// One of these must hold: each a list of terms that all must.
+    /// A disjunction of conjunctions of terms.
     pub(crate) any: Vec<Vec<Term>>,
 }
 
-/// An ACL, or its opposite.
+/// An ACL, possibly negated.
 #[derive(Clone)]
 pub(crate) struct Term {
     pub(crate) negated: bool,
     pub(crate) acl: Arc<Acl>,
 }
 
-/// All lines of a named ACL, or what stands between braces. One of them must match.
+/// All lines of a named ACL, or an anonymous ACL in braces. One of the lines must match.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Acl {
     pub(crate) tests: Vec<Test>,
@@ -73,14 +71,13 @@ impl fmt::Debug for Condition {
 }
 
 impl PartialEq for Condition {
-    /// Equal texts: ACLs of the same name may differ.
+    /// Compares only the text: ACLs of the same name may differ.
     fn eq(&self, other: &Self) -> bool {
         self.0.text == other.0.text
     }
 }
 
 impl Condition {
-    /// Whether it holds.
     pub fn holds(&self, inputs: &Inputs<'_>) -> Holds {
         match inputs.form {
             None => Series::new(inputs).holds(self),
@@ -88,8 +85,8 @@ impl Condition {
         }
     }
 
-    /// A term is looked at only when those before it hold: it may count something (`sc0_inc_gpc0`). And later rules rely
-    /// on the bytes that a term has waited for.
+    /// A term is evaluated only if the previous ones are true, because it may have side effects (`sc0_inc_gpc0`). Later
+    /// rules also rely on the bytes that a term has waited for.
     pub(crate) fn evaluate<'a>(&'a self, mut test: impl FnMut(&'a Test) -> Holds) -> Holds {
         let mut term = |term: &'a Term| {
             let holds = either(term.acl.tests.iter().map(&mut test));
@@ -102,13 +99,13 @@ impl Condition {
         if self.0.unless { !result } else { result }
     }
 
-    /// Whether the client's addresses alone make it hold, whatever its other tests would say.
+    /// Whether the client's address alone makes it true, regardless of its other tests.
     pub fn holds_by_addresses(&self, inputs: &Inputs<'_>) -> bool {
         let Inner { unless, any, .. } = &*self.0;
         let holds = |Term { negated, acl }: &Term| {
             let matches = |test: &Test| match test.expression.is_of_addresses() {
                 true => Series::new(inputs).test(test) == Holds::Yes,
-                // The answer that speaks against the condition.
+                // Assume the result that makes the condition false.
                 false => unless != negated,
             };
             acl.tests.iter().any(matches) != *negated
@@ -121,7 +118,7 @@ impl Condition {
         &self.0.text
     }
 
-    /// The same where some things are not there: what looks at them never matches.
+    /// A copy in which tests that need any of the `missing` inputs never match.
     #[must_use]
     pub fn without(&self, missing: Needs) -> Self {
         let there = |test: &&Test| !test.expression.needs().intersects(missing);
@@ -136,19 +133,19 @@ impl Condition {
         Self(Arc::new(Inner { text, unless, any: any.collect() }))
     }
 
-    /// The lines of its ACLs: what each looks at, and what it compares that with.
+    /// The lines of its ACLs: each expression with its patterns.
     pub fn tests(&self) -> impl Iterator<Item = (&Expression, &Patterns)> {
         let tests = self.0.any.iter().flatten().flat_map(|term| &term.acl.tests);
         tests.map(|test| (&test.expression, &test.patterns))
     }
 
-    /// What its expressions look at.
+    /// The inputs that its expressions read.
     pub fn needs(&self) -> Needs {
         self.tests().fold(Needs::empty(), |needs, (expression, _)| needs | expression.needs())
     }
 }
 
-/// Judges conditions one after the other by the same inputs. A hundred lines that compare `hdr(host)` fetch it once.
+/// Evaluates several conditions on the same inputs. A hundred lines that compare `hdr(host)` fetch it once.
 pub struct Series<'i, 'a> {
     inputs: &'i Inputs<'a>,
     /// The last stable expression that had exactly one value.
@@ -162,12 +159,10 @@ impl fmt::Debug for Series<'_, '_> {
 }
 
 impl<'i, 'a> Series<'i, 'a> {
-    /// One that has fetched nothing yet.
     pub fn new(inputs: &'i Inputs<'a>) -> Self {
         Self { inputs, last: None }
     }
 
-    /// Whether a condition holds.
     pub fn holds(&mut self, condition: &'a Condition) -> Holds {
         condition.evaluate(|test| self.test(test))
     }
@@ -193,7 +188,7 @@ impl<'i, 'a> Series<'i, 'a> {
         }
     }
 
-    /// The same as [`Expression::any`], and keeps the value for the next test.
+    /// Like [`Expression::any`], but caches the value for the next test.
     fn fetch(
         &mut self,
         expression: &'a Expression,
@@ -212,7 +207,7 @@ impl<'i, 'a> Series<'i, 'a> {
     }
 }
 
-/// Whether one of them holds. Those after it are not looked at.
+/// A short-circuiting "or".
 pub(crate) fn either(all: impl Iterator<Item = Holds>) -> Holds {
     let mut result = Holds::No;
     for holds in all {
@@ -226,7 +221,7 @@ pub(crate) fn either(all: impl Iterator<Item = Holds>) -> Holds {
 }
 
 impl Test {
-    /// The same as [`Expression::any`], and tells what was looked at.
+    /// Like [`Expression::any`], but records each value in the trace.
     fn watched<'a>(
         &'a self,
         inputs: &Inputs<'a>,

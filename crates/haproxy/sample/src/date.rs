@@ -23,12 +23,12 @@ pub(crate) struct Date {
     year_shift: i64,
 }
 
-/// `Thu, 01 Jan 1970 00:00:00`, so many seconds after 1970, in UTC.
+/// Formats a Unix time as `Thu, 01 Jan 1970 00:00:00`, in UTC.
 pub fn http_date(seconds: i64) -> String {
     Date::new(seconds, 0).http()
 }
 
-/// `01/Jan/1970:00:00:00 +0000`, so many seconds after 1970.
+/// Formats a Unix time as `01/Jan/1970:00:00:00 +0000`.
 pub fn log_date(seconds: i64) -> String {
     Date::new(seconds, 0).log_with_zone()
 }
@@ -49,7 +49,7 @@ pub(crate) fn with_fraction(format: &str, nanos: i64) -> String {
 }
 
 impl Date {
-    /// The date so many seconds after 1970, `offset` seconds ahead of UTC.
+    /// The date of a Unix time, in a zone that is `offset` seconds ahead of UTC.
     pub(crate) fn new(seconds: i64, offset: i32) -> Self {
         let local = seconds.saturating_add(i64::from(offset));
         let in_cycle = Timestamp::from_second(local.rem_euclid(CYCLE_SECONDS));

@@ -2,19 +2,18 @@
 
 use std::ops::Range;
 
-/// Something cannot be compiled.
+/// A compile error.
 #[derive(Clone, Debug, Default, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// Which of the words that were given, from 0.
+    /// The index of the word that has the error.
     pub word: usize,
-    /// The place in that word, in bytes.
+    /// The byte range within that word.
     pub at: Range<usize>,
-    /// What is wrong.
     pub message: String,
-    /// What to do about it.
+    /// A hint on how to fix it.
     pub help: Option<String>,
-    /// What the texts quote that is no value: see [`findings::Finding::naming`].
+    /// Quoted names that may appear in logs: see [`findings::Finding::naming`].
     pub names: Vec<String>,
 }
 
@@ -33,7 +32,7 @@ impl Error {
         self
     }
 
-    /// "did you mean", if a known word is close. Then `word` is a misspelt name, and no value.
+    /// Adds "did you mean" if a known word is similar. `word` is then a misspelt name, not a value.
     pub(crate) fn meant<'a>(
         mut self,
         word: &str,

@@ -12,7 +12,7 @@ use crate::value::{Found, Type, Value};
 use crate::variables::Name;
 
 bitflags::bitflags! {
-    /// What an expression looks at. Where that is not there, it finds nothing.
+    /// The inputs that an expression reads. If one is unavailable, the expression has no value.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct Needs: u32 {
         /// The head of the request.
@@ -21,29 +21,29 @@ bitflags::bitflags! {
         const RESPONSE = 1 << 1;
         /// The body of the request or the response.
         const BODY = 1 << 2;
-        /// Bytes of the stream that `tcp-request content` and its like inspect.
+        /// The bytes that `tcp-request content` and similar rules inspect.
         const PAYLOAD = 1 << 3;
-        /// The backend is chosen.
+        /// The selected backend.
         const BACKEND = 1 << 4;
-        /// The server is chosen, or the connection to it stands.
+        /// The selected server, or the connection to it.
         const SERVER = 1 << 5;
         /// The client's TLS session.
         const TLS = 1 << 6;
-        /// What it finds may change with more bytes of the stream.
+        /// The value may change when more bytes arrive.
         const MAY_CHANGE = 1 << 7;
-        /// It changes something: a variable, a counter.
+        /// It has a side effect on a variable or a counter.
         const EFFECT = 1 << 8;
         /// The client's connection.
         const CLIENT = 1 << 9;
-        /// Where it finds something, that does not change any more.
+        /// Once there is a value, it is final.
         const DECIDES = 1 << 10;
-        /// What the system knows of a connection.
+        /// The kernel's information about a socket.
         const SOCKET = 1 << 11;
         /// Random values and secrets of TLS sessions.
         const KEYS = 1 << 12;
-        /// The head of the message that is worked on, whichever it is.
+        /// The head of the current message, whether request or response.
         const MESSAGE = 1 << 13;
-        /// Whatever a fetch in Lua, or `unique-id-format`, asks for.
+        /// Anything that a Lua fetch or `unique-id-format` may read.
         const SCRIPT = 1 << 14;
         /// The path of the request.
         const PATH = 1 << 15;
@@ -55,12 +55,12 @@ bitflags::bitflags! {
         const STREAM = 1 << 18;
         /// Whether the request's password is correct.
         const PASSWORD = 1 << 24;
-        /// A head that may have to be looked for in a stream.
+        /// A head that may have to be parsed from a TCP stream.
         const HEAD = Self::REQUEST.bits() | Self::MESSAGE.bits();
     }
 }
 
-/// A fetch and converters. Copies share it.
+/// A fetch and its converters. Clones share it.
 #[derive(Clone)]
 pub struct Expression(Arc<Program>);
 
@@ -69,7 +69,7 @@ pub(crate) struct Program {
     pub(crate) source: Source,
     pub(crate) args: Vec<Arg>,
     pub(crate) steps: Vec<Step>,
-    /// `None`: it depends on what is found.
+    /// `None`: the type is known only at run time.
     pub(crate) kind: Option<Type>,
     pub(crate) needs: Needs,
 }
@@ -93,7 +93,7 @@ impl fmt::Display for Expression {
 }
 
 impl PartialEq for Expression {
-    /// Equal texts: files and lists behind them may differ.
+    /// Compares only the text: the files and lists behind it may differ.
     fn eq(&self, other: &Self) -> bool {
         self.0.text == other.0.text
     }
@@ -106,7 +106,6 @@ impl From<Program> for Expression {
 }
 
 impl Expression {
-    /// What it finds.
     pub fn eval<'a>(&'a self, inputs: &Inputs<'a>) -> Found<'a> {
         match self.0.source.get(inputs, &self.0.args) {
             Found::Value(value) => self.0.convert(value, inputs).into(),
@@ -121,15 +120,15 @@ impl Expression {
         is_constant.then(|| std::str::from_utf8(self.0.args[..].text(0)).ok()).flatten()
     }
 
-    /// What its converters make of a value, in place of what it would find.
+    /// Applies its converters to `value` instead of to the fetched value.
     pub fn convert<'a>(&'a self, value: Value<'a>, inputs: &Inputs<'a>) -> Option<Value<'a>> {
         self.0.convert(value, inputs)
     }
 
-    /// What the map of its first converter says to a key. That needs no connection.
+    /// Looks a key up in the map of its first converter. This needs no connection.
     ///
     /// # Errors
-    /// A regular expression gave up.
+    /// A regular expression exceeded its step limit.
     pub fn look_up<'a>(&'a self, key: &'a [u8]) -> Result<Option<Value<'a>>, TooManySteps> {
         let args = self.0.steps.first().map_or(&[][..], |step| &step.args);
         crate::convert::look_up(Value::text(key), args)
@@ -146,8 +145,8 @@ impl Expression {
         Some((patterns.lists().next()?, default))
     }
 
-    /// Gives all values to `visit` until it says `true`: conditions look at each field of a name, while
-    /// [`Self::eval`] has the last one. `None`: there may be more later.
+    /// Passes each value to `visit` until it returns `true`. Conditions test every header of a name, whereas
+    /// [`Self::eval`] returns the last. `None`: more values may arrive later.
     ///
     /// As in HAProxy, the search ends at a value for which a converter finds nothing, and after a lookup in a stick
     /// table. Otherwise a client could append an address of an allow list to its own.
@@ -172,17 +171,17 @@ impl Expression {
         &self.0.text
     }
 
-    /// The type of what it finds. A variable may have another one than text.
+    /// The result type. For a variable this is `Text`, although its value may have another type.
     pub fn kind(&self) -> Type {
         self.0.kind.unwrap_or(Type::Text)
     }
 
-    /// The type, if it is known before something is found.
+    /// The result type, if it is known at compile time.
     pub(crate) fn fixed_kind(&self) -> Option<Type> {
         self.0.kind
     }
 
-    /// It is a part of the message or stream, and so finds the same as long as the inputs are the same.
+    /// Whether it only extracts a part of the message or stream, so that the same inputs give the same value.
     pub(crate) fn is_stable(&self) -> bool {
         let Program { args, steps, needs, .. } = &*self.0;
         steps.is_empty()
@@ -191,8 +190,8 @@ impl Expression {
             && !args.iter().any(|arg| matches!(arg, Arg::Condition(_)))
     }
 
-    /// It only looks at the client's address, perhaps through masks and maps. Nothing that the client does later
-    /// changes what it finds. The destination does not count: `set-dst` may have changed it since a rule saw it.
+    /// Whether it reads only the client's address, possibly through masks and maps, so that its value cannot change
+    /// later. The destination does not qualify: `set-dst` may have changed it since a rule read it.
     pub(crate) fn is_of_addresses(&self) -> bool {
         let looks_up =
             |step: &Step| matches!(step.args.first(), Some(Arg::Map(..) | Arg::Mask4(_)));
@@ -229,7 +228,7 @@ impl Expression {
         self.0.source.is_known_at_end()
     }
 
-    /// What it looks at.
+    /// The inputs that it reads.
     pub fn needs(&self) -> Needs {
         self.0.needs
     }

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::LazyLock;
 
-/// The host that an SNI name or a `Host` header stands for: in lower case, without port, brackets or trailing dot.
+/// Normalizes an SNI name or a `Host` header: lower case, without port, brackets or trailing dot.
 pub fn host_name(name: &str) -> Cow<'_, str> {
     let has_port = |(host, port): &(&str, &str)| {
         port.bytes().all(|it| it.is_ascii_digit()) && (host.ends_with(']') || !host.contains(':'))
@@ -20,47 +20,45 @@ pub fn host_name(name: &str) -> Cow<'_, str> {
     }
 }
 
-/// The first message of a client.
+/// A parsed ClientHello.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientHello {
-    /// The version that it names, which is that of TLS 1.2 for everything newer.
+    /// `legacy_version`, which is TLS 1.2 for all later versions.
     pub version: u16,
-    /// Random bytes.
     pub random: Vec<u8>,
     /// Ciphers, two bytes each.
     pub ciphers: Vec<u8>,
-    /// Kinds of extensions in their order, two bytes each.
+    /// Extension types in order, two bytes each.
     pub extensions: Vec<u8>,
-    /// Groups for the exchange of keys, two bytes each.
+    /// Supported groups, two bytes each.
     pub groups: Vec<u8>,
-    /// Forms in which it takes points of curves, a byte each.
+    /// EC point formats, one byte each.
     pub formats: Vec<u8>,
-    /// Versions of TLS, two bytes each.
+    /// Supported versions, two bytes each.
     pub versions: Vec<u8>,
-    /// Algorithms of signatures, two bytes each.
+    /// Signature algorithms, two bytes each.
     pub signatures: Vec<u8>,
 }
 
-/// The first message of a client as it was sent, for a few questions: unlike [`ClientHello`] it copies no lists.
+/// An unparsed ClientHello, for single lookups. Unlike [`ClientHello`], it copies no lists.
 #[derive(Debug)]
 pub struct RawHello(Vec<u8>);
 
-/// The first message of a server.
+/// A parsed ServerHello.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerHello {
-    /// Random bytes.
     pub random: Vec<u8>,
-    /// How the session is called; up to 32 bytes.
+    /// The session ID, up to 32 bytes.
     pub session: Vec<u8>,
 }
 
-/// This random value says that the client shall begin again (RFC 8446, 4.1.3).
+/// The start of the random value that marks a HelloRetryRequest (RFC 8446, 4.1.3).
 const AGAIN: [u8; 4] = [0xcf, 0x21, 0xad, 0x74];
 
-/// The kind of the records that carry a handshake.
+/// The content type of handshake records.
 const HANDSHAKE: u8 = 22;
 
-/// Each record, of which the last may be cut off: its kind, and where its content stands.
+/// The type and content range of each record. The last one may be truncated.
 fn records(stream: &[u8]) -> impl Iterator<Item = (u8, Range<usize>)> {
     let mut end = 0;
     std::iter::from_fn(move || {
@@ -71,13 +69,13 @@ fn records(stream: &[u8]) -> impl Iterator<Item = (u8, Range<usize>)> {
     })
 }
 
-/// The handshake messages at the beginning of a connection, without the frames of records.
+/// The handshake messages at the start of a connection, without record framing.
 fn messages(stream: &[u8]) -> Vec<u8> {
     let mut all = Vec::new();
     for (kind, content) in records(stream) {
         match kind {
             HANDSHAKE => all.extend_from_slice(&stream[content]),
-            // A change of ciphers that means nothing may stand between them.
+            // A dummy ChangeCipherSpec may appear between them.
             20 => {}
             _ => break,
         }
@@ -85,7 +83,7 @@ fn messages(stream: &[u8]) -> Vec<u8> {
     all
 }
 
-/// Each message: its kind and its content.
+/// The type and content of each handshake message.
 fn each(all: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     let mut rest = all;
     std::iter::from_fn(move || {
@@ -97,8 +95,8 @@ fn each(all: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     })
 }
 
-/// The first answer of a server of TLS 1.2 with each message in a record of its own, or in several of at most `longest`
-/// bytes. All from the first record of another kind on stays as it is: it may be encrypted.
+/// Reframes a TLS 1.2 server's first flight so that each message has its own records, of at most `max_length` bytes.
+/// Everything from the first non-handshake record on is unchanged: it may be encrypted.
 pub fn in_own_records(answer: &[u8], longest: u16) -> Vec<u8> {
     let clear = records(answer).take_while(|(kind, _)| *kind == HANDSHAKE);
     let (clear, rest) = answer.split_at(clear.last().map_or(0, |(_, content)| content.end));
@@ -127,7 +125,7 @@ pub fn cipher_name(id: u16) -> Option<&'static str> {
     NAMES.get(&id).copied()
 }
 
-/// Takes a vector out whose length stands before it in so many bytes.
+/// Reads a vector with a length prefix of `size` bytes.
 fn vector<'a>(rest: &mut &'a [u8], size: usize) -> Option<&'a [u8]> {
     let (length, after) = rest.split_at_checked(size)?;
     let length = length.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte));
@@ -136,7 +134,7 @@ fn vector<'a>(rest: &mut &'a [u8], size: usize) -> Option<&'a [u8]> {
     Some(content)
 }
 
-/// The first message of a client among `all`: its version with the random bytes, its ciphers, and its extensions.
+/// Splits the first ClientHello in `all` into version and random, ciphers, and extensions.
 fn client_parts(all: &[u8]) -> Option<[&[u8]; 3]> {
     let (_, content) = each(all).find(|(kind, _)| *kind == 1)?;
     let (start, mut rest) = content.split_at_checked(34)?;
@@ -146,7 +144,7 @@ fn client_parts(all: &[u8]) -> Option<[&[u8]; 3]> {
     Some([start, ciphers, vector(&mut rest, 2).unwrap_or_default()])
 }
 
-/// Each extension: its kind and its content.
+/// The type and content of each extension.
 fn each_extension(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let (kind, after) = rest.split_first_chunk()?;
@@ -161,13 +159,13 @@ impl RawHello {
         Self(messages(stream))
     }
 
-    /// The content of its extension of this kind.
+    /// The content of the extension of this type.
     pub fn extension(&self, kind: u16) -> Option<&[u8]> {
         let [.., extensions] = client_parts(&self.0)?;
         each_extension(extensions).find(|it| it.0 == kind).map(|(_, content)| content)
     }
 
-    /// The most bytes that it wants in a record (`max_fragment_length`, RFC 6066).
+    /// The maximum record size that the client requests (`max_fragment_length`, RFC 6066).
     pub fn longest_record(&self) -> Option<u16> {
         let [code @ 1..=4] = *self.extension(1)? else { return None };
         Some(256_u16 << code)
@@ -180,16 +178,16 @@ impl RawHello {
 }
 
 impl ClientHello {
-    /// The name that the one in what the client has sent asks for (SNI), letter by letter.
+    /// The SNI name in the client's stream, exactly as it was sent.
     pub fn name(stream: &[u8]) -> Option<Vec<u8>> {
         let hello = RawHello::of(stream);
         let mut content = hello.extension(0)?;
-        // The only kind of name that there is.
+        // `host_name` is the only defined name type.
         let mut names = vector(&mut content, 2)?.strip_prefix(&[0])?;
         vector(&mut names, 2).map(<[u8]>::to_vec)
     }
 
-    /// Where the low byte of this kind of extension stands in the hello that `messages` begin with. It may be cut off.
+    /// The offset of the low byte of this extension type in the hello that starts `messages`, which may be truncated.
     pub fn place_of_kind(messages: &[u8], kind: u8) -> Option<usize> {
         let [1, a, b, c, ..] = *messages else { return None };
         let end = messages.len().min(4 + u32::from_be_bytes([0, a, b, c]) as usize);
@@ -206,7 +204,7 @@ impl ClientHello {
         Some(end - rest.len() + 1)
     }
 
-    /// The same in what the client has sent so far, for its first hello and for a second one.
+    /// Like [`Self::place_of_kind`], as offsets in the client's stream, for its first hello and a second one.
     pub fn places_of_kind(stream: &[u8], kind: u8) -> Vec<usize> {
         let parts = records(stream).filter(|(kind, _)| *kind == HANDSHAKE);
         let places: Vec<usize> = parts.flat_map(|(_, content)| content).collect();
@@ -216,7 +214,7 @@ impl ClientHello {
         std::iter::once(0).chain(second).filter_map(find).collect()
     }
 
-    /// Finds it in what the client has sent.
+    /// Parses the ClientHello in the client's stream.
     pub fn read(stream: &[u8]) -> Option<Self> {
         let all = messages(stream);
         let [start, ciphers, extensions] = client_parts(&all)?;
@@ -241,7 +239,7 @@ impl ClientHello {
         if self.versions.chunks(2).any(|version| version == [3, 4]) { 0x304 } else { self.version }
     }
 
-    /// Keeps so many bytes of its lists, the first of them first.
+    /// Truncates its lists to `max` bytes in total. Earlier lists take priority.
     pub fn cut(&mut self, most: usize) {
         let mut left = most;
         for (list, unit) in [
@@ -259,7 +257,7 @@ impl ClientHello {
 }
 
 impl ServerHello {
-    /// Finds it in what the server has sent.
+    /// Parses the ServerHello in the server's stream, skipping a HelloRetryRequest.
     pub fn read(stream: &[u8]) -> Option<Self> {
         let all = messages(stream);
         let contents = each(&all).filter(|(kind, _)| *kind == 2).map(|(_, content)| content);
@@ -299,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_read_from_one_record_or_from_many() {
+    fn client_hello_is_parsed_from_one_record_or_many() {
         let message = client();
         let hello = ClientHello::read(&record(&message)).unwrap();
         assert_eq!((hello.version, &hello.random[..]), (0x303, &[7; 32][..]));
@@ -316,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kind_of_an_extension_is_found_as_soon_as_it_has_come() {
+    fn extension_type_is_found_as_soon_as_it_arrives() {
         let parts: Vec<u8> = client().chunks(1).flat_map(record).collect();
         // With early data between two hellos.
         let stream = [&parts[..], &[23, 3, 3, 0, 1, 11], &record(&client())].concat();
@@ -329,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_get_records_of_their_own_until_the_change_of_ciphers() {
+    fn messages_are_reframed_until_change_cipher_spec() {
         let frame = |part: &[u8]| [&[22, 3, 3, 0, part.len() as u8][..], part].concat();
         let two = [2, 0, 0, 3, 7, 8, 9, 14, 0, 0, 0];
         let secret = [vec![20, 3, 3, 0, 1, 1], frame(&two)].concat();
@@ -339,14 +337,14 @@ mod tests {
     }
 
     #[test]
-    fn only_the_name_of_a_host_is_a_name() {
+    fn only_host_name_entries_count_as_sni() {
         let name =
             |kind| ClientHello::name(&record(&client_with(&[0, 0, 0, 6, 0, 4, kind, 0, 1, b'a'])));
         assert_eq!([name(0), name(1)], [Some(b"a".to_vec()), None]);
     }
 
     #[test]
-    fn what_is_kept_of_a_client_has_a_limit() {
+    fn client_hello_lists_are_truncated_to_the_limit() {
         let whole = ClientHello::read(&record(&client())).unwrap();
         let mut hello = whole.clone();
         hello.cut(7);
@@ -372,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_asks_the_client_to_begin_again_has_not_begun() {
+    fn hello_retry_request_is_not_a_server_hello() {
         let hello = |random: [u8; 32]| {
             let body = [&[3, 3][..], &random, &[2, 8, 9], &[0x13, 1, 0]].concat();
             record(&[&[2, 0, 0, body.len() as u8][..], &body].concat())

@@ -22,11 +22,10 @@ use crate::value::Value;
 use crate::variables::{Conditions, Name, Room, Scope, Variables};
 use crate::{JweAlgorithms, JwtCertificate, NoJwtCertificate};
 
-/// The ring that is always there. The converter `debug` writes to it unless it names another place.
+/// The built-in ring. The converter `debug` writes to it unless it names another sink.
 pub const USUAL_RING: &str = "buf0";
 
-/// Everything that an expression can look at. Parts that are not there yet, or not any more, are
-/// `None`.
+/// Everything that an expression can read. Parts that are not available at this point are `None`.
 #[derive(Clone, Copy)]
 pub struct Inputs<'a> {
     /// The process: proxies, servers, tables.
@@ -35,7 +34,7 @@ pub struct Inputs<'a> {
     pub client: &'a Connection,
     /// The connection to the server.
     pub server: Option<&'a Connection>,
-    /// Name of the frontend (or `listen`) that accepted.
+    /// The name of the frontend (or `listen`) that accepted the connection.
     pub frontend: &'a str,
     /// Name of the backend, once it is chosen.
     pub backend: Option<&'a str>,
@@ -43,23 +42,23 @@ pub struct Inputs<'a> {
     pub server_name: Option<&'a str>,
     /// The request, as it is after the rules so far.
     pub request: Option<&'a Head>,
-    /// Another form of its path, which fetches read in its place.
+    /// A normalized form of the path, which fetches read instead of the original.
     pub form: Option<PathForm<'a>>,
-    /// There is no request yet, but the stream may begin with one: what looks at it waits.
+    /// There is no request yet, but the stream may start with one, so fetches of the request wait.
     pub request_follows: bool,
-    /// Its body, that of its response, or the end of `inspect-delay`, may still be waited for: `wait_end` does so.
+    /// More of a body may arrive, or `inspect-delay` has not expired, so `wait_end` waits.
     pub body_follows: bool,
-    /// The response, likewise.
+    /// The response, as it is after the rules so far.
     pub response: Option<&'a Head>,
-    /// The first bytes of the body of the request, or in rules on responses that of the response.
+    /// The first bytes of the request body or, in response rules, of the response body.
     pub body: Bytes<'a>,
     /// Bytes of the stream that are inspected by `tcp-request content` and `tcp-response content`.
     pub payload: Bytes<'a>,
     /// Variables of all scopes.
     pub variables: &'a RefCell<Variables>,
-    /// Entries that `track-sc0` to `track-sc2` follow (more where `tune.stick-counters` says so).
+    /// The entries tracked by `track-sc0` to `track-sc2`, or more with `tune.stick-counters`.
     pub tracked: &'a [Option<Tracked>],
-    /// What logs tell of this request so far.
+    /// The request's log record so far.
     pub record: &'a Record,
     /// Values of `capture request header` and `http-request capture`, by slot.
     pub captured_request: &'a [Option<Vec<u8>>],
@@ -67,11 +66,11 @@ pub struct Inputs<'a> {
     pub captured_response: &'a [Option<Vec<u8>>],
     /// It is the first request of its connection.
     pub first_request: bool,
-    /// Somebody wants to know what conditions look at: `standfast try`.
+    /// Collects the values that conditions test, for `standfast try`.
     pub acl_trace: Option<&'a RefCell<Vec<AclTrace>>>,
-    /// What rules asked for besides changes of messages.
+    /// The per-request settings that rules have changed.
     pub overrides: &'a Overrides,
-    /// What scripts keep with the request.
+    /// The data that scripts store with the request.
     pub private: &'a RefCell<Option<Box<dyn Any>>>,
     /// The log line that is being written, if any.
     pub log_line: Option<&'a LogLine>,
@@ -111,7 +110,7 @@ impl Inputs<'_> {
         })
     }
 
-    /// The result of a search. If it gave up, [`Record::rule_error`] is set.
+    /// Unwraps the result of a search. If it exceeded its step limit, sets [`Record::rule_error`].
     pub fn checked<T>(&self, result: Result<T, TooManySteps>) -> Option<T> {
         result.inspect_err(|_| self.record.rule_error.set(Some(RuleError::Regex))).ok()
     }
@@ -133,11 +132,11 @@ impl Inputs<'_> {
 
     /// `unique-id`
     pub fn unique_id(&self) -> Option<Vec<u8>> {
-        // While it is made it has none: a format that asks for itself ends there.
+        // The ID is absent while it is generated, so a format that refers to itself does not recurse.
         let mut id = self.record.unique_id.take();
         if let UniqueId::From(format) = &id {
             let mut made = Vec::new();
-            // It is the request's, also where it is made late: `hdr()` must not look at the response.
+            // The ID belongs to the request, even if it is generated late: `hdr()` must not read the response.
             format.render(&Inputs { response: None, ..*self }, &mut made);
             id = UniqueId::Made(made);
         }
@@ -150,14 +149,13 @@ impl Inputs<'_> {
     }
 }
 
-/// What one line of an ACL looked at.
+/// One value that an ACL line tested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclTrace {
     /// The criterion, as in `path_beg`.
     pub criterion: String,
-    /// What it found; `None`: nothing.
+    /// The fetched value, if any.
     pub found: Option<Vec<u8>>,
-    /// Whether that matches.
     pub matches: bool,
     /// The pattern that matches it.
     pub pattern: Option<String>,
@@ -168,7 +166,7 @@ pub struct AclTrace {
 pub struct Call<'a> {
     /// Its name, without `lua.`.
     pub name: &'a str,
-    /// What a converter is to convert; a fetch has none.
+    /// The input of a converter; `None` for a fetch.
     pub input: Option<Value<'a>>,
     /// The arguments, as they are written.
     pub args: Vec<Vec<u8>>,
@@ -185,20 +183,20 @@ pub enum Waiting {
     Agent,
 }
 
-/// What rules set for one request, beside its messages.
+/// The settings that rules have changed for one request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Overrides {
     /// `set-priority-class` and `set-priority-offset`
     pub priority: (i32, i32),
     /// `set-timeout server` and `set-timeout tunnel`, in milliseconds.
     pub timeouts: (Option<u64>, Option<u64>),
-    /// `set-timeout client`, likewise.
+    /// `set-timeout client`, in milliseconds.
     pub client_timeout: Option<u64>,
-    /// `set-timeout connect`, likewise.
+    /// `set-timeout connect`, in milliseconds.
     pub connect_timeout: Option<u64>,
-    /// `set-timeout queue`, likewise.
+    /// `set-timeout queue`, in milliseconds.
     pub queue_timeout: Option<u64>,
-    /// `set-timeout tarpit`, likewise.
+    /// `set-timeout tarpit`, in milliseconds.
     pub tarpit_timeout: Option<u64>,
     /// `disable-l7-retry`
     pub no_retry: bool,
@@ -212,43 +210,41 @@ pub struct Overrides {
     pub last_rule: Option<Span>,
     /// What the request is waiting for (`waiting_entity`).
     pub waiting: Option<Waiting>,
-    /// The room that the body of the request, and that of the response, had when agents of SPOE were told of it.
+    /// The size limits of the request body and the response body at the time that they were sent to SPOE agents.
     pub body_rooms: [Option<usize>; 2],
 }
 
 /// Bytes, and whether more may follow.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Bytes<'a> {
-    /// Those that are there.
+    /// The bytes received so far.
     pub data: &'a [u8],
-    /// No more will come.
+    /// No more bytes will arrive.
     pub complete: bool,
 }
 
-/// An entry of a stick table that a connection follows.
+/// A stick table entry that a connection tracks.
 #[derive(Clone, Debug)]
 pub struct Tracked {
-    /// The table.
     pub table: Arc<Table>,
-    /// Its key.
     pub key: proxy_select::stick::Key,
 }
 
 /// One connection, on either side.
 #[derive(Clone, Debug, Default)]
 pub struct Connection {
-    /// The other end on the side of clients, ours on the side of servers. `None` for unix sockets. A
-    /// PROXY header or a rule may say something else than the connection: see [`Self::origin`].
+    /// The client's address, or ours on a server connection. `None` for Unix sockets. A PROXY header or a rule may have
+    /// replaced the real address: see [`Self::origin`].
     pub source: Option<SocketAddr>,
-    /// Where it leads to; likewise.
+    /// The destination address, which may have been replaced in the same way.
     pub destination: Option<SocketAddr>,
-    /// The address of a client of IPv4 that came to a socket of IPv6.
+    /// The address of an IPv4 client that connected to an IPv6 socket.
     pub mapped: Option<Ipv4Addr>,
-    /// What the connection itself and its PROXY header say; `None`: nothing but the above.
+    /// The real addresses and the PROXY header's data. `None`: the addresses above are the real ones.
     pub origin: Option<Box<Origin>>,
-    /// `id` of the `bind` line that it came through.
+    /// The `id` of the `bind` line that accepted it.
     pub listener: u32,
-    /// `name` of that line. The pointer is a thin one: each idle client has it.
+    /// The `name` of that line. A thin pointer, because each idle client stores one.
     pub listener_name: Option<Arc<String>>,
     /// A PROXY protocol header was received.
     pub proxied: bool,
@@ -256,9 +252,9 @@ pub struct Connection {
     pub tls: Option<Arc<Tls>>,
     /// Number of the error that ended its handshake, 0 if none did (`fc_err`).
     pub error: u8,
-    /// Likewise, OpenSSL's number for what TLS found wrong (`ssl_fc_err`).
+    /// OpenSSL's error code for the handshake, 0 if there was none (`ssl_fc_err`).
     pub tls_error: u32,
-    /// What carries it, where an expression asks for its times or losses.
+    /// The transport, if an expression reads its round-trip times or losses.
     pub transport: Option<Box<TransportInfo>>,
 }
 
@@ -305,7 +301,7 @@ pub struct Streams {
     pub server: Option<Arc<dyn StreamProbe>>,
 }
 
-/// What a client's connection was before a PROXY header or a rule changed its addresses.
+/// A client connection's real addresses, from before a PROXY header or a rule changed them, and the header's data.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
     /// `fc_src`
@@ -318,12 +314,12 @@ pub struct Origin {
     pub unique_id: Option<Vec<u8>>,
     /// The network namespace in which the client is.
     pub namespace: Option<String>,
-    /// `fc_pp_tlv`: the options of the PROXY header as they came. The streams of a connection share them.
+    /// `fc_pp_tlv`: the raw TLVs of the PROXY header. The streams of a connection share them.
     pub options: Option<Arc<[u8]>>,
 }
 
 impl Connection {
-    /// Both ends of the connection itself.
+    /// The real source and destination addresses.
     pub fn ends(&self) -> (Option<SocketAddr>, Option<SocketAddr>) {
         match &self.origin {
             Some(origin) => (origin.source, origin.destination),
@@ -331,7 +327,7 @@ impl Connection {
         }
     }
 
-    /// To be called before `source` or `destination` gets a value that is not the connection's own.
+    /// Saves the real addresses. Call this before overwriting `source` or `destination`.
     pub fn keep_origin(&mut self) -> &mut Origin {
         let Self { source, destination, origin, .. } = self;
         origin.get_or_insert_with(|| {
@@ -340,64 +336,64 @@ impl Connection {
     }
 }
 
-/// What is known of a TLS session.
+/// The properties of a TLS session.
 #[derive(Clone, Debug, Default)]
 pub struct Tls {
     /// `TLSv1.3`, `TLSv1.2`, `TLSv1.1`, `TLSv1`
     pub version: &'static str,
-    /// In OpenSSL's words: `TLS_AES_256_GCM_SHA384`, `ECDHE-RSA-AES128-GCM-SHA256`.
+    /// OpenSSL's name: `TLS_AES_256_GCM_SHA384`, `ECDHE-RSA-AES128-GCM-SHA256`.
     pub cipher: String,
     /// Bits of the cipher's key.
     pub key_bits: u32,
     /// The group of the key exchange, by OpenSSL's name in capitals; empty: there was none.
     pub curve: &'static str,
-    /// The protocol that was agreed on.
+    /// The negotiated protocol.
     pub alpn: Option<Vec<u8>>,
     /// The name that the client asked for.
     pub sni: Option<String>,
-    /// It goes on with an earlier session.
+    /// The handshake resumed an earlier session.
     pub resumed: bool,
-    /// The other side's certificates in DER, its own first.
+    /// The peer's certificates in DER, leaf first.
     pub peer: Vec<Vec<u8>>,
     /// Our own certificate in DER.
     pub own: Arc<[u8]>,
-    /// Its name in `show ssl cert`; none if it was made for this client.
+    /// Our certificate's name in `show ssl cert`; `None` if it was generated for this client.
     pub own_name: Option<Arc<str>>,
-    /// What the client offered; nothing without `tune.ssl.capture-buffer-size`.
+    /// The client's hello; `None` without `tune.ssl.capture-buffer-size`.
     pub hello: Option<Box<Offer>>,
-    /// Random values and secrets, where an expression asks for them.
+    /// Random values and secrets, if an expression reads them.
     pub keys: Option<Box<Keys>>,
-    /// What is wrong with its certificate, and with those of its authorities.
+    /// The verification errors of the peer's certificate chain.
     pub verified: Verified,
-    /// Who has judged the client's certificate.
+    /// The CAs that verified the client's certificate.
     pub trust: Option<Arc<Trust>>,
 }
 
-/// OpenSSL's numbers for what is wrong with a chain of certificates; 0 if all is well.
+/// OpenSSL's verification error codes for a certificate chain; 0: no error.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Verified {
-    /// `ssl_c_err`: the first flaw of the other side's own certificate.
+    /// `ssl_c_err`: the first error of the leaf certificate.
     pub own: u32,
-    /// `ssl_c_ca_err`: the first flaw of its authorities.
+    /// `ssl_c_ca_err`: the first error of a CA certificate.
     pub authority: u32,
-    /// `ssl_c_ca_err_depth`: which of them has that one.
+    /// `ssl_c_ca_err_depth`: the depth of that CA certificate.
     pub depth: u8,
-    /// `ssl_c_verify`: the last flaw of all.
+    /// `ssl_c_verify`: the last error in the chain.
     pub last: u32,
-    /// That one is an authority's.
+    /// The last error belongs to a CA certificate.
     pub is_last_above: bool,
 }
 
-/// The authorities of `ca-file`.
+/// The CAs of `ca-file`.
 pub trait Authorities: fmt::Debug + Send + Sync {
-    /// The name of the one with which the chain of a client's certificates ends, in DER.
+    /// The name of the CA at which a client's chain ends, in DER.
     fn root(&self, chain: &[Vec<u8>]) -> Option<Vec<u8>>;
 
     /// Whether a client's chain is valid, without ignoring any error.
     fn is_valid(&self, chain: &[Vec<u8>]) -> bool;
 }
 
-/// The authorities of one session. Its root is looked for when an expression asks, and once: that checks signatures.
+/// The CAs of one session. The root is looked up lazily and only once, because that verifies signatures.
 #[derive(Debug)]
 pub struct Trust {
     authorities: Arc<dyn Authorities>,
@@ -407,14 +403,13 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Nobody has asked yet.
     pub fn new(authorities: Arc<dyn Authorities>) -> Self {
         Self { authorities, root: OnceLock::new(), others: Mutex::default() }
     }
 }
 
 impl Tls {
-    /// `ssl_c_r_dn`: the name of the authority in `ca-file` that the other side's certificate leads to, in DER.
+    /// `ssl_c_r_dn`: the name of the CA in `ca-file` at which the peer's chain ends, in DER.
     pub fn root(&self) -> Option<&[u8]> {
         let Trust { authorities, root, .. } = self.trust.as_deref()?;
         root.get_or_init(|| authorities.root(&self.peer)).as_deref()
@@ -439,16 +434,16 @@ impl Tls {
     }
 }
 
-/// What a client offered when it began its TLS session.
+/// The parameters that a client offered in its TLS handshake.
 #[derive(Clone, Debug, Default)]
 pub struct Offer {
-    /// Its first message, as far as `tune.ssl.capture-buffer-size` goes.
+    /// The ClientHello, truncated to `tune.ssl.capture-buffer-size`.
     pub hello: ClientHello,
-    /// `ssl_fc_cipherlist_xxh`: of all ciphers.
+    /// `ssl_fc_cipherlist_xxh`: the hash of the untruncated cipher list.
     pub digest: u64,
 }
 
-/// What a TLS session is made of, for those who read along with its keys.
+/// The random values and secrets of a TLS session, for decrypting captured traffic.
 #[derive(Clone, Default)]
 pub struct Keys {
     /// `ssl_fc_client_random`
@@ -457,8 +452,8 @@ pub struct Keys {
     pub server: Vec<u8>,
     /// `ssl_fc_session_id`
     pub session: Vec<u8>,
-    /// Secrets by their labels in a file of keys (`CLIENT_TRAFFIC_SECRET_0`); `CLIENT_RANDOM` is the master secret
-    /// of TLS 1.2.
+    /// Secrets by their labels in a key log file (`CLIENT_TRAFFIC_SECRET_0`). `CLIENT_RANDOM` is the master secret of
+    /// TLS 1.2.
     pub secrets: Vec<(String, Vec<u8>)>,
 }
 
@@ -476,35 +471,35 @@ impl Keys {
     }
 }
 
-/// What the system knows of a TCP connection (`TCP_INFO`); times in microseconds.
+/// The kernel's statistics for a TCP connection (`TCP_INFO`). Times are in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TcpState {
-    /// Time of a round trip, and how much it varies.
+    /// The round-trip time and its variance.
     pub round_trip: (u32, u32),
-    /// Segments that nobody has acknowledged.
+    /// Unacknowledged segments.
     pub unacknowledged: u32,
-    /// Segments that were acknowledged out of order.
+    /// Selectively acknowledged segments.
     pub selective: u32,
-    /// Segments that were sent again and are under way.
+    /// Retransmitted segments in flight.
     pub sent_again: u32,
-    /// Segments between those that were acknowledged.
+    /// Forward-acknowledged segments (`tcpi_fackets`).
     pub forward: u32,
-    /// Segments that are thought to be lost.
+    /// Segments that are presumed lost.
     pub lost: u32,
-    /// How far segments may come out of order.
+    /// The reordering distance, in segments.
     pub reordering: u32,
 }
 
 /// The transport of a connection, for fetches such as `fc_rtt`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransportInfo {
-    /// A socket, about which the system can be asked.
+    /// A TCP socket, whose statistics the kernel provides.
     Socket(SocketId),
-    /// QUIC, with the microseconds that a round trip took when the session or the request began.
+    /// QUIC, with the round-trip time in microseconds at the start of the session or request.
     Quic(u32),
 }
 
-/// A socket by its descriptor and the number that the system gives each one only once.
+/// Identifies a socket by its descriptor and its cookie, which the kernel never reuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SocketId {
     /// The descriptor; another socket may have it later.
@@ -532,7 +527,7 @@ pub trait ProcessView {
     fn has_frontend(&self, _name: &str) -> bool {
         false
     }
-    /// What the servers of a backend could take yet. This looks at each of them.
+    /// The spare capacity of a backend. This iterates over all its servers.
     fn capacity(&self, _backend: &str) -> Option<Capacity> {
         None
     }
@@ -540,16 +535,16 @@ pub trait ProcessView {
     fn server(&self, backend: &str, server: &str) -> Option<ServerStatus>;
     /// A stick table by the name of its proxy, `peers` section or `section/name`.
     fn table(&self, name: &str) -> Option<Arc<Table>>;
-    /// The time as stick tables count it: without that in which the process stood still.
+    /// The time on the stick tables' clock, which excludes periods in which the process was suspended.
     fn table_time(&self) -> Time;
     /// Variables of scope `proc`.
     fn process_variables(&self) -> &std::sync::Mutex<Variables>;
-    /// How many of the bytes that came of a body count for `req.body_len` before agents of SPOE are asked: no more than
-    /// they would get. Rules tell by it whether those see all.
+    /// How many of the `received` body bytes count for `req.body_len` before SPOE agents are called: no more than the
+    /// agents would get. Rules use it to detect that agents see only part of a body.
     fn body_length(&self, _head: &Head, came: usize) -> usize {
         came
     }
-    /// How much variables may take.
+    /// The size limits for variables.
     fn room(&self) -> Room {
         Room::default()
     }
@@ -557,17 +552,17 @@ pub trait ProcessView {
     fn conversions(&self) -> Conversions {
         Conversions::default()
     }
-    /// Facts of the process itself.
+    /// The state of the process itself.
     fn process(&self) -> ProcessStatus;
-    /// How often the request had its turn, and how many nanoseconds that took while they are measured.
+    /// How often the request's task was polled, and the nanoseconds that this took, if profiling is on.
     fn work(&self) -> (u64, u64) {
         (0, 0)
     }
-    /// How many nanoseconds it was ready and had to wait for its turns, while they are measured.
+    /// The nanoseconds that the task was runnable but waiting, if profiling is on.
     fn waited(&self) -> u64 {
         0
     }
-    /// What the system knows of a connection.
+    /// The kernel's statistics for a connection.
     fn tcp(&self, _socket: SocketId) -> Option<TcpState> {
         None
     }
@@ -590,29 +585,28 @@ pub trait ProcessView {
     fn is_local(&self, address: SocketAddr) -> bool {
         address.ip().to_canonical().is_loopback()
     }
-    /// The time.
     fn now(&self) -> SystemTime;
     /// How far local time is ahead of UTC at a moment, in seconds.
     fn utc_offset(&self, at: SystemTime) -> i32;
-    /// File and line of a place in the configuration.
+    /// The file and line of a span in the configuration.
     fn line(&self, _place: Span) -> Option<(String, u32)> {
         None
     }
-    /// Runs a function of a script. `None`: it finds nothing.
+    /// Calls a Lua fetch or converter. `None`: it returned no value.
     fn script(&self, _call: Call<'_>, _scene: &Inputs<'_>) -> Option<Value<'static>> {
         None
     }
     /// Writes a line of the converter `debug` to `stdout`, `stderr` or a ring.
     fn debug(&self, _sink: &str, _line: &[u8]) {}
-    /// Document root and index of the application that a proxy uses.
+    /// The document root and index of a proxy's FastCGI application.
     fn application(&self, _proxy: &str) -> Option<[Arc<str>; 2]> {
         None
     }
-    /// How much fits into a slot of captures of a frontend. `None`: there is no such slot.
+    /// The size of a frontend's capture slot. `None`: there is no such slot.
     fn slot(&self, _frontend: &str, _of_response: bool, _slot: usize) -> Option<usize> {
         None
     }
-    /// How many lines of a frontend had a number before this one, which `counts` if it is written now.
+    /// The number of earlier log lines of a frontend (`%lc`). With `counts`, the counter is incremented.
     fn line_number(&self, _frontend: &str, _counts: bool) -> u64 {
         0
     }
@@ -622,30 +616,25 @@ pub trait ProcessView {
     }
 }
 
-/// The state of a proxy, both of its sides. They may be two sections of the same name.
+/// The state of a proxy's frontend and backend, which may be two sections of the same name.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ProxyStatus {
-    /// The number of its frontend.
     pub frontend_id: u32,
-    /// The number of its backend.
     pub backend_id: u32,
-    /// Sessions that its frontend has now, and those of its backend.
+    /// Current sessions.
     pub frontend_sessions: u32,
-    /// See [`Self::frontend_sessions`].
     pub backend_sessions: u32,
-    /// Sessions and requests that its frontend began in the last second.
+    /// Frontend sessions started in the last second.
     pub frontend_session_rate: u32,
-    /// See [`Self::frontend_session_rate`].
     pub frontend_request_rate: u32,
-    /// Sessions that its backend began in the last second.
+    /// Backend sessions started in the last second.
     pub backend_session_rate: u32,
     /// Servers that can be used.
     pub usable_servers: u32,
-    /// Requests that wait, in the backend and at its servers.
+    /// Queued requests, in the backend and at its servers.
     pub queued: u32,
     /// Sum of the weights of servers in use.
     pub total_weight: u32,
-    /// Its timeouts.
     pub timeouts: Timeouts,
 }
 
@@ -668,52 +657,49 @@ pub struct Timeouts {
     pub backend_tarpit: u64,
 }
 
-/// What the servers of a backend could take yet.
+/// The spare capacity of a backend's servers.
 #[derive(Clone, Copy, Debug)]
 pub struct Capacity {
-    /// Connections, from the sum of their `maxconn`; `None`: without limit.
+    /// Free connection slots, from the sum of their `maxconn`. `None`: unlimited.
     pub free_slots: Option<u32>,
-    /// The same and what their queues could take, from `maxqueue`; `None`: one of them is without limit.
+    /// Free connection and queue slots, including `maxqueue`. `None`: one of them is unlimited.
     pub free_capacity: Option<u32>,
 }
 
 /// The state of a server.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ServerStatus {
-    /// Its number.
     pub id: u32,
-    /// It can be used.
+    /// The server is usable.
     pub up: bool,
-    /// Requests that it has now.
+    /// Current requests.
     pub sessions: u32,
-    /// Requests that wait for it.
+    /// Queued requests.
     pub queued: u32,
-    /// Sessions that began in the last second.
+    /// Sessions started in the last second.
     pub session_rate: u32,
-    /// The weight that counts now: less than it was given during `slowstart`.
+    /// The effective weight, which is reduced during `slowstart`.
     pub weight: u32,
-    /// The weight that it was given last.
+    /// The weight that was last set.
     pub user_weight: u32,
     /// The weight in the configuration.
     pub initial_weight: u32,
-    /// Connections that are kept open for later.
+    /// Idle connections kept for reuse.
     pub idle: u32,
-    /// Requests that it could take yet; `None`: without limit.
+    /// Free connection slots. `None`: unlimited.
     pub free: Option<u32>,
 }
 
-/// Facts of the process.
+/// The state of the process.
 #[derive(Clone, Debug, Default)]
 pub struct ProcessStatus {
-    /// It is ending.
+    /// The process is shutting down.
     pub stopping: bool,
-    /// Threads.
     pub threads: u32,
-    /// The one that asks, from 0.
+    /// The index of the calling thread.
     pub thread: u32,
-    /// The name of this machine.
     pub host: Arc<str>,
-    /// Connections now.
+    /// Current connections.
     pub connections: u32,
     /// It was built with HTTP/3, and no `no-quic` turns that off.
     pub quic: bool,

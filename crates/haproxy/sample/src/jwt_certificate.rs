@@ -34,7 +34,7 @@ impl JwtCertificate {
     }
 }
 
-/// Why a name gives no [`JwtCertificate`].
+/// Why no [`JwtCertificate`] is available under a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoJwtCertificate {
     /// No stored certificate has the name.

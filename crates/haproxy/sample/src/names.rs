@@ -18,7 +18,7 @@ pub fn converter_called(name: &str) -> Option<String> {
     convert::names().find(|known| is_written(known, name)).map(str::to_owned)
 }
 
-/// Scripts have no names with dots, dashes and plus signs.
+/// In scripts, underscores replace the dots, dashes and plus signs of a name.
 fn is_written(known: &str, name: &str) -> bool {
     let plain = |byte: u8| if matches!(byte, b'.' | b'-' | b'+') { b'_' } else { byte };
     known.len() == name.len() && known.bytes().map(plain).eq(name.bytes())

@@ -13,7 +13,7 @@ use crate::raw::show;
 use crate::script;
 use crate::variables::{Name, Scope};
 
-/// Fetches of which ACLs know names with a method behind them, such as `hdr_beg`.
+/// The fetches that ACLs accept with a match method as a suffix, such as `hdr_beg`.
 pub(crate) const WITH_METHODS: &[&str] = &[
     "base",
     "cook",
@@ -31,7 +31,7 @@ pub(crate) const WITH_METHODS: &[&str] = &[
     "ssl_fc_sni",
 ];
 
-/// The methods that such names end on.
+/// The suffixes of such names, with their methods.
 pub(crate) const METHODS: [(&str, Method); 7] = [
     ("_beg", Method::Beg),
     ("_end", Method::End),
@@ -46,7 +46,7 @@ pub(crate) const METHODS: [(&str, Method); 7] = [
 const NO_PARENT: &str =
     "only connections to SPOE agents have a parent stream, and they run no rules";
 
-/// What was read, and where it ended.
+/// A parsed expression, and the offset of its end.
 pub(crate) struct Parsed {
     pub(crate) program: Program,
     pub(crate) end: usize,
@@ -71,7 +71,7 @@ impl Compiler<'_> {
     pub(crate) fn parse(&mut self, text: &str, in_acl: bool) -> Result<Parsed> {
         let name = word_at(text, 0);
         let mut method = None;
-        // As in HAProxy, `hdr` and its kin mean the request in an ACL, also in rules on responses.
+        // As in HAProxy, `hdr` and its variants read the request in an ACL, even in response rules.
         let find = |name: &str| match name {
             "hdr" | "hdr_cnt" | "hdr_ip" | "hdr_val" if in_acl => {
                 fetch::find(&format!("req.{name}"))
@@ -126,13 +126,13 @@ impl Compiler<'_> {
         }
         let mut needs = source.needs();
         if matches!(args.get(1), Some(Arg::Int(1..))) {
-            // So many bytes of the stream are final once they are there.
+            // A fixed number of bytes is final once it has arrived.
             needs.remove(Needs::MAY_CHANGE);
         }
         let mut kind = source.kind();
         let mut steps = Vec::new();
         while text[end..].starts_with(',') {
-            // As in HAProxy, commas may be doubled, and stand at the end.
+            // As in HAProxy, repeated and trailing commas are allowed.
             let start = text.len() - text[end..].trim_start_matches(',').len();
             if start == text.len() {
                 end = start;
@@ -176,7 +176,7 @@ impl Compiler<'_> {
         }
         for arg in args.iter().chain(steps.iter().flat_map(|step| &step.args)) {
             if let Arg::Condition(condition) = arg {
-                // The condition itself tells whether it has to wait.
+                // The nested condition itself reports whether it has to wait.
                 needs |= condition.needs().difference(Needs::MAY_CHANGE | Needs::DECIDES);
             }
         }
@@ -202,7 +202,7 @@ impl Compiler<'_> {
         } else {
             (Vec::new(), start)
         };
-        // `name()` has no argument, but for texts, which may be empty.
+        // `name()` has no argument, unless the first one is a string, which may be empty.
         if raw.len() == 1 && raw[0].text.is_empty() && kinds.first() != Some(&Kind::Text) {
             raw.clear();
         }
@@ -251,7 +251,7 @@ impl Compiler<'_> {
                 }
                 Some(Arg::Name(name))
                     if *kind == Kind::Sink && matches!(&**name, "stdout" | "stderr") => {}
-                // Rules of `defaults` mean the proxy that runs them.
+                // In `defaults`, an omitted name refers to the proxy that runs the rule.
                 Some(Arg::Name(name)) if !name.is_empty() => self.mentions.push(match kind {
                     Kind::Proxy => Mention::Proxy(Arc::clone(name)),
                     Kind::Sink => Mention::Ring(Arc::clone(name)),
@@ -401,7 +401,7 @@ impl Compiler<'_> {
     }
 }
 
-/// The number of an option of a PROXY header, as `fc_pp_tlv` takes it.
+/// Parses a PROXY protocol TLV type for `fc_pp_tlv`: a name or a number.
 fn option_kind(text: &str) -> Option<u8> {
     const NAMES: [(&str, u8); 12] = [
         ("ALPN", 0x01),

@@ -1,4 +1,4 @@
-//! The forms of a request's path: what servers may take it for. Access rules are evaluated for each of them.
+//! The forms of a request's path: the ways in which servers may normalize it. Access rules are evaluated for each form.
 //!
 //! A form also has the values that `set-var` rules would have given their variables, had the client sent that form. So a
 //! rule sees the same through `var(txn.path)` as through `path`.
@@ -39,7 +39,7 @@ struct Variable {
     value: Option<Value<'static>>,
     /// Its value for the path as sent. Once a script or an agent changes that, the change applies to all forms.
     as_sent: Option<Value<'static>>,
-    /// The value is text of the path, not a conclusion from it.
+    /// The value is text of the path, not a result derived from it.
     is_path: bool,
 }
 

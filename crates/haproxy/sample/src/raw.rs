@@ -3,11 +3,11 @@
 
 use std::borrow::Cow;
 
-/// The character for byte 0: only those from 0x80 on are needed.
+/// The code point for byte 0. Only those for bytes from 0x80 on are used.
 const FIRST: u32 = 0xf700;
 
-/// The text for some bytes. No other bytes have the same one: where they spell one of these characters, as a client may
-/// do in the key of a map, they are hidden too.
+/// Encodes bytes as text, reversibly. Bytes that spell one of the reserved characters, as a client may send in a map
+/// key, are encoded too.
 pub fn hide(bytes: &[u8]) -> String {
     let hidden = |byte: u8| char::from_u32(FIRST + u32::from(byte));
     let mut text = String::with_capacity(bytes.len());
@@ -30,7 +30,7 @@ pub fn hide(bytes: &[u8]) -> String {
     text
 }
 
-/// The bytes that a text stands for.
+/// The inverse of [`hide`].
 pub fn show(text: &[u8]) -> Cow<'_, [u8]> {
     // The characters are 0xEF 0x9E 0x80 to 0xEF 0x9F 0xBF in UTF-8.
     let is_hidden = |part: &[u8]| matches!(part, [0xef, 0x9e | 0x9f, 0x80..=0xbf, ..]);
@@ -51,7 +51,7 @@ pub fn show(text: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(bytes)
 }
 
-/// The text with `\xE0` for such bytes, as regular expressions name them.
+/// Replaces the reserved characters with escapes such as `\xE0`, for regular expressions.
 pub fn escaped(text: &str) -> String {
     if text.is_ascii() {
         return text.to_owned();
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_hidden_comes_back() {
+    fn arbitrary_bytes_round_trip() {
         let odd: Vec<u8> =
             (0..=255).chain(*b"\xc3\xa4\xef\xbf\xbd-\xe0-\xff\xef\x9f\x83").collect();
         assert_eq!(*show(hide(&odd).as_bytes()), odd);

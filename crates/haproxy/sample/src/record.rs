@@ -10,10 +10,10 @@ use crate::format::Format;
 use crate::trace_context::TraceContext;
 use crate::users::Checks;
 
-/// Why a rule could not judge a message.
+/// Why a rule could not be evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RuleError {
-    /// A regular expression gave up.
+    /// A regular expression exceeded its step limit.
     Regex,
     /// A Lua function failed.
     Script,
@@ -25,37 +25,34 @@ pub enum RuleError {
     PathForms,
 }
 
-/// The name of a request: made when somebody first asks for it.
+/// A request's unique ID, which is generated on first use.
 #[derive(Clone, Debug, Default)]
 pub enum UniqueId {
-    /// It has none.
     #[default]
     None,
-    /// `unique-id-format`
+    /// Not yet generated from this `unique-id-format`.
     From(Arc<Format>),
-    /// This.
     Made(Vec<u8>),
 }
 
-/// One line of the traffic log, as facts. Times are in milliseconds; −1: this phase was not reached.
+/// The fields of one traffic log line. Times are in milliseconds; −1: this phase was not reached.
 #[derive(Clone, Debug)]
 pub struct Record {
     /// The client, `%ci:%cp`.
     pub client: Option<SocketAddr>,
-    /// The address that it asked, `%fi:%fp`.
+    /// The address that the client connected to, `%fi:%fp`.
     pub frontend_address: Option<SocketAddr>,
-    /// Our address towards the server, `%bi:%bp`, and the server's, `%si:%sp`.
+    /// Our address towards the server, `%bi:%bp`.
     pub backend_address: Option<SocketAddr>,
-    /// See [`Self::backend_address`].
+    /// The server's address, `%si:%sp`.
     pub server_address: Option<SocketAddr>,
-    /// When the connection was accepted or its last request ended (`%t`), and when the first byte of this
-    /// request came (`%tr`).
+    /// `%t`: when the connection was accepted, or its previous request ended.
     pub accepted: SystemTime,
-    /// See [`Self::accepted`].
+    /// `%tr`: when the first byte of this request arrived.
     pub requested: SystemTime,
     /// `%f`; `%ft` adds `~` for TLS.
     pub frontend: Arc<str>,
-    /// The client speaks TLS.
+    /// The client uses TLS.
     pub tls: bool,
     /// `%b`: the backend; `None`: none was chosen, and the frontend is named.
     pub backend: Option<Arc<str>>,
@@ -69,9 +66,9 @@ pub struct Record {
     pub request: i64,
     /// `%Tw`: in queues.
     pub queue: i64,
-    /// `%Tc`: until the connection to the server stood, retries included.
+    /// `%Tc`: until the server connection was established, including retries.
     pub connect: i64,
-    /// `%Tr`: until the head of the response was there.
+    /// `%Tr`: until the response head arrived.
     pub response: i64,
     /// `%Td`: the transfer of the body.
     pub data: i64,
@@ -81,29 +78,29 @@ pub struct Record {
     pub total: i64,
     /// `%ST`; 0 prints as `-1` in HTTP when no response was sent.
     pub status: u16,
-    /// The status that the server sent, whatever rules have made of it; 0: none.
+    /// The status that the server sent, before rules changed it; 0: none.
     pub server_status: u16,
-    /// `%B`: bytes to the client; `%U`: bytes from it.
+    /// `%B`: bytes sent to the client.
     pub bytes_read: u64,
-    /// See [`Self::bytes_read`].
+    /// `%U`: bytes received from the client.
     pub bytes_uploaded: u64,
-    /// `%CC` and `%CS`: captured cookies.
+    /// `%CC`: the captured request cookie.
     pub request_cookie: Option<Vec<u8>>,
-    /// See [`Self::request_cookie`].
+    /// `%CS`: the captured response cookie.
     pub response_cookie: Option<Vec<u8>>,
     /// `%ts` (two letters) and `%tsc` (four).
     pub termination: [u8; 4],
     /// `%ac/%fc/%bc/%sc`: connections of the process, the frontend, the backend, the server.
     pub connections: [u32; 4],
-    /// `%rc`, and whether the last attempt went to another server (`+`).
+    /// `%rc`
     pub retries: u32,
-    /// See [`Self::retries`].
+    /// The last attempt went to another server (`+` in `%rc`).
     pub redispatched: bool,
     /// The connection to the server had carried other requests.
     pub reused: bool,
-    /// `%sq/%bq`: which turn this one had among those that waited, at the server and in the backend.
+    /// `%sq/%bq`: the request's position in the server's queue and in the backend's.
     pub queued: [u32; 2],
-    /// The start line of the request as it came; `None`: `<BADREQ>`.
+    /// The request line as it was received; `None`: `<BADREQ>`.
     pub request_line: Option<Vec<u8>>,
     /// `%ID`
     pub unique_id: RefCell<UniqueId>,
@@ -113,7 +110,7 @@ pub struct Record {
     pub rule_error: Cell<Option<RuleError>>,
     /// The hashes that `http_auth` and `http_auth_group` need.
     pub password_checks: Checks,
-    /// A rule has examined who the client is: by a password, a token or an authentication service.
+    /// A rule has authenticated the client: by a password, a token or an authentication service.
     pub has_credentials: Cell<bool>,
     /// `%rt`: number of the request in this process.
     pub number: u64,
@@ -121,25 +118,25 @@ pub struct Record {
     pub early: bool,
     /// It is a session of `mode http`.
     pub http: bool,
-    /// The client takes us for its proxy: it names a whole URL, with `option http-use-proxy-header`.
+    /// The client uses us as a forward proxy: it sent an absolute URL, and `option http-use-proxy-header` is set.
     pub to_proxy: bool,
     /// How the response was compressed.
     pub compression: Option<&'static str>,
     /// The cache that the response came from.
     pub cache: Option<Arc<str>>,
-    /// What converters have captured: of a response, the slot, the value.
+    /// The values that converters have captured: whether for the response, the slot, and the value.
     pub late_captures: RefCell<Vec<(bool, usize, Vec<u8>)>>,
     /// Set only if the configuration [reads them](crate::Needs::STREAM).
     pub streams: Option<Box<crate::inputs::Streams>>,
 }
 
 impl Record {
-    /// The field in which this client tells its name and password.
+    /// The header that carries this client's credentials.
     pub fn login_field(&self) -> &'static [u8] {
         if self.to_proxy { b"proxy-authorization" } else { b"authorization" }
     }
 
-    /// Something went wrong: it is logged despite `option dontlog-normal`.
+    /// Whether there was an error, so that it is logged despite `option dontlog-normal`.
     pub fn has_failed(&self) -> bool {
         let cause = self.termination[0];
         self.redispatched
@@ -148,12 +145,12 @@ impl Record {
             || self.status >= 500
     }
 
-    /// HTTP was expected, and what came was no request.
+    /// Whether HTTP was expected but no valid request arrived.
     pub fn is_malformed(&self) -> bool {
         self.http && self.request_line.is_none()
     }
 
-    /// The slots of captures with what converters have put into them.
+    /// The capture slots, including the values that converters have stored.
     pub fn slots<'a>(
         &self,
         of_response: bool,
@@ -169,7 +166,6 @@ impl Record {
         all
     }
 
-    /// Nothing has happened yet.
     #[inline]
     pub fn new(frontend: Arc<str>, accepted: SystemTime, http: bool) -> Self {
         Self {

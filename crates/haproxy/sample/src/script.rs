@@ -6,7 +6,7 @@ use crate::args::{Arg, Kind};
 use crate::inputs::{Call, Inputs};
 use crate::value::Value;
 
-/// They take texts, any number up to this.
+/// Script functions take up to 12 string arguments.
 pub(crate) const ARGS: &[Kind] = &[Kind::Text; 12];
 
 /// Names of functions that a configuration may use, without `lua.`.
@@ -16,13 +16,13 @@ pub(crate) struct Names {
     pub(crate) converters: Vec<String>,
 }
 
-/// What is kept of a call: its name, then its arguments.
+/// The stored arguments of a call: the function's name, then its own arguments.
 pub(crate) fn args(name: &str, given: Vec<Arg>) -> Vec<Arg> {
     let texts = given.into_iter().take_while(|arg| !matches!(arg, Arg::None));
     std::iter::once(Arg::Name(Arc::from(name))).chain(texts).collect()
 }
 
-/// Calls it. `input`: of a converter.
+/// Calls the function. `input` is set for a converter.
 pub(crate) fn call(
     inputs: &Inputs<'_>,
     args: &[Arg],

@@ -54,17 +54,14 @@ impl TraceContext {
         Self { span_id, flags: self.flags & !SAMPLED | u8::from(is_sampled), ..self }
     }
 
-    /// The id of the trace.
     pub fn trace_id(&self) -> [u8; 16] {
         self.trace_id
     }
 
-    /// The id of the span.
     pub fn span_id(&self) -> [u8; 8] {
         self.span_id.get().to_be_bytes()
     }
 
-    /// The trace flags.
     pub fn flags(&self) -> u8 {
         self.flags
     }

@@ -8,50 +8,39 @@ use proxy_select::stick::{Key, KeyType};
 /// The types of values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Type {
-    /// A truth value.
     Bool,
-    /// A whole number, 64 bits.
+    /// A signed 64-bit integer.
     Int,
-    /// An IPv4 or IPv6 address.
     Address,
-    /// Text.
     Text,
-    /// Bytes that are no text.
+    /// Binary data.
     Binary,
-    /// A method of HTTP: text, compared in upper case.
+    /// An HTTP method: text, compared in upper case.
     Method,
 }
 
-/// A value. Text and bytes are borrowed from the message where that is possible.
+/// A sample value. Text and bytes are borrowed from the message where possible.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value<'a> {
-    /// A truth value.
     Bool(bool),
-    /// A whole number.
     Int(i64),
-    /// An address.
     Address(IpAddr),
-    /// Text.
     Text(Cow<'a, [u8]>),
-    /// Bytes.
     Binary(Cow<'a, [u8]>),
-    /// A method.
     Method(Cow<'a, [u8]>),
 }
 
-/// What came of looking.
+/// The result of evaluating an expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found<'a> {
-    /// This.
     Value(Value<'a>),
-    /// There is no such thing: no condition holds, text is empty.
+    /// There is no value: no pattern matches, and formats write an empty string.
     Nothing,
-    /// It may come with more bytes of the stream (`tcp-request content`, bodies).
+    /// A value may appear when more bytes arrive (`tcp-request content`, bodies).
     NotYet,
 }
 
 impl Value<'_> {
-    /// Its type.
     pub fn kind(&self) -> Type {
         match self {
             Self::Bool(_) => Type::Bool,
@@ -63,7 +52,6 @@ impl Value<'_> {
         }
     }
 
-    /// The same, borrowing nothing.
     pub fn into_owned(self) -> Value<'static> {
         match self {
             Self::Bool(it) => Value::Bool(it),
@@ -77,7 +65,7 @@ impl Value<'_> {
 }
 
 impl<'a> Value<'a> {
-    /// As text, the way that log lines and headers have it: `1` for true.
+    /// Converts to text as in log lines and headers: `1` for true.
     pub fn into_bytes(self) -> Cow<'a, [u8]> {
         match self {
             Self::Text(it) | Self::Binary(it) | Self::Method(it) => it,
@@ -87,7 +75,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// As text, without taking the value.
+    /// Like [`Self::into_bytes`], but borrows the value.
     pub fn bytes(&self) -> Cow<'_, [u8]> {
         match self {
             Self::Text(it) | Self::Binary(it) | Self::Method(it) => Cow::Borrowed(it),
@@ -95,8 +83,8 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// As a number: of text the digits at its beginning count, and 0 if there are none. Empty text and
-    /// IPv6 addresses are no numbers.
+    /// Converts to an integer. Text gives its leading digits, or 0 without any. Empty text and IPv6 addresses give
+    /// `None`.
     pub fn to_int(&self) -> Option<i64> {
         match self {
             Self::Bool(it) => Some(i64::from(*it)),
@@ -107,7 +95,6 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// As an address.
     pub fn to_address(&self) -> Option<IpAddr> {
         match self {
             Self::Address(it) => Some(*it),
@@ -119,7 +106,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// As a key of a stick table, if it can be one.
+    /// Converts to a stick table key of this type, if possible.
     pub fn key(&self, kind: KeyType) -> Option<Key> {
         match (self, kind) {
             (Self::Address(it), _) => Key::from_address(kind, *it),
@@ -130,7 +117,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// As bytes for digests and keys: numbers and addresses as they stand in memory of the network.
+    /// Converts to bytes for digests and keys. Numbers and addresses are in network byte order.
     pub fn into_binary(self) -> Cow<'a, [u8]> {
         match self {
             Self::Text(it) | Self::Binary(it) | Self::Method(it) => it,
@@ -141,7 +128,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// As another type, if there is a way.
+    /// Casts to another type, if possible.
     pub fn cast(self, kind: Type) -> Option<Self> {
         Some(match kind {
             _ if self.kind() == kind => self,
@@ -154,7 +141,7 @@ impl<'a> Value<'a> {
         })
     }
 
-    /// The same as another type, borrowed where that is possible.
+    /// Like [`Self::cast`], but borrows where possible.
     pub(crate) fn view_as(&self, kind: Type) -> Option<Value<'_>> {
         match self {
             Self::Text(it) => Value::Text(Cow::Borrowed(it)).cast(kind),
@@ -166,7 +153,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Text that is made of bytes ends at their first NUL.
+    /// Converts to text. Binary data ends at its first NUL.
     fn into_bytes_of_text(self) -> Cow<'a, [u8]> {
         let bytes = match self {
             Self::Binary(bytes) => bytes,
@@ -208,8 +195,8 @@ impl<'a> From<Value<'a>> for Found<'a> {
     }
 }
 
-/// The address that a text consists of, perhaps with a port. One of IPv6 may stand in brackets. As in HAProxy, the
-/// parts of one of IPv4 may have leading zeros, and are decimal all the same.
+/// Parses a text that is exactly an address, with an optional port. An IPv6 address may be in brackets. As in HAProxy,
+/// IPv4 octets may have leading zeros, and are still decimal.
 pub fn whole_address(text: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(text).ok()?;
     let (host, port) = text.split_once(':').unwrap_or((text, "0"));
@@ -223,7 +210,7 @@ pub fn whole_address(text: &[u8]) -> Option<IpAddr> {
     plain.or_else(|| text.parse().ok().map(|it: SocketAddr| it.ip()))
 }
 
-/// The IPv4 address that a text begins with: some proxies write its port behind it.
+/// The IPv4 address at the start of a text: some proxies append a port.
 pub(crate) fn leading_ipv4(text: &[u8]) -> Option<Ipv4Addr> {
     let end = text.iter().position(|byte| !matches!(byte, b'0'..=b'9' | b'.'));
     let mut octets = [0; 4];
@@ -244,7 +231,7 @@ impl<'a> From<Option<Value<'a>>> for Found<'a> {
 }
 
 impl<'a> Found<'a> {
-    /// The value, if there is one by now.
+    /// The value, if it is available.
     pub fn value(self) -> Option<Value<'a>> {
         match self {
             Self::Value(value) => Some(value),

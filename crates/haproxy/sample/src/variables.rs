@@ -24,7 +24,7 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// The scope that variables with this word before their names have.
+    /// Parses the scope prefix of a variable name.
     pub fn named(word: &str) -> Option<Self> {
         Some(match word {
             "proc" => Self::Process,
@@ -41,7 +41,6 @@ impl Scope {
 /// Scope and name, as in `txn.user`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Name {
-    /// Its scope.
     pub scope: Scope,
     /// The name, without the scope.
     pub name: Arc<str>,
@@ -62,7 +61,7 @@ impl fmt::Display for Name {
 }
 
 impl Name {
-    /// The variable that `txn.user` names, if that is a name.
+    /// Parses a name such as `txn.user`.
     pub fn parse(text: &str) -> Option<Self> {
         let (scope, name) = text.split_once('.')?;
         let scope = Scope::named(scope)?;
@@ -71,10 +70,10 @@ impl Name {
     }
 }
 
-/// `tune.vars.…-max-size`: how many bytes variables may take, with all that is narrower; `None`: any number.
+/// `tune.vars.…-max-size`: the byte limit of each scope, including narrower scopes. `None`: unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Room {
-    /// All of a session and of the process.
+    /// The session and the process together.
     pub global: Option<usize>,
     /// The process.
     pub process: Option<usize>,
@@ -88,7 +87,7 @@ pub struct Room {
     pub check: Option<usize>,
 }
 
-/// What HAProxy counts for each variable beside texts.
+/// The overhead that HAProxy counts for each variable, in bytes.
 const EACH: usize = 80;
 
 fn size(value: &Value<'_>) -> usize {
@@ -99,24 +98,24 @@ fn size(value: &Value<'_>) -> usize {
     }
 }
 
-/// When `set-var` sets a variable: all of these must hold.
+/// The conditions of `set-var`. All must be true for the variable to be set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Conditions(Vec<usize>);
 
 impl Conditions {
-    /// The words for them, in the order of their numbers.
+    /// The condition keywords. Each condition is stored as its index here.
     pub const WORDS: &str = "ifexists ifnotexists ifempty ifnotempty ifset ifnotset ifgt iflt";
 
-    /// From such words.
+    /// Parses condition keywords.
     ///
     /// # Errors
-    /// The one that is none.
+    /// The first unknown keyword.
     pub fn parse<'a>(words: impl Iterator<Item = &'a str>) -> Result<Self, &'a str> {
         let number = |word| Self::WORDS.split(' ').position(|known| known == word).ok_or(word);
         words.map(number).collect::<Result<_, _>>().map(Self)
     }
 
-    /// From their numbers.
+    /// Builds the conditions from their indexes.
     pub(crate) fn of(numbers: impl Iterator<Item = i64>) -> Self {
         Self(numbers.filter_map(|number| usize::try_from(number).ok()).collect())
     }
@@ -130,7 +129,7 @@ impl Conditions {
             _ => None,
         };
         let is_empty = matches!(new, Value::Text(it) | Value::Binary(it) if it.is_empty());
-        // Variables of the process are there from the start.
+        // Process variables exist from startup.
         let exists = name.scope == Scope::Process || all.list.iter().any(|(it, _)| it == name);
         let holds = self.0.iter().all(|condition| match condition {
             0 => exists,
@@ -154,7 +153,7 @@ impl Conditions {
 pub struct Variables {
     /// `None`: it exists, but is not set.
     list: Vec<(Name, Option<Value<'static>>)>,
-    /// Of a connection and its streams: the variables of the session, as any of them has set them last.
+    /// The session variables that a connection shares with its streams. The last write wins.
     shared: Option<Arc<Mutex<Self>>>,
 }
 
@@ -164,17 +163,14 @@ impl Variables {
         self.list.iter().find(|(found, _)| found == name).and_then(|(_, value)| value.as_ref())
     }
 
-    /// There is none.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// All of them.
     pub fn iter(&self) -> impl Iterator<Item = (&Name, &Value<'static>)> {
         self.list.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)))
     }
 
-    /// Sets a variable.
     pub fn set(&mut self, name: &Name, value: Value<'static>) {
         if let Some(mut shared) = self.shared(name.scope) {
             shared.set(name, value.clone());
@@ -185,7 +181,7 @@ impl Variables {
         }
     }
 
-    /// Whether there is room for a value. Scopes hold each other: a request is part of its session.
+    /// Whether a value fits the size limits. Scopes are nested: a request counts towards its session.
     pub fn has_room(&self, name: &Name, value: &Value<'_>, room: &Room) -> bool {
         if *room == Room::default() {
             return true;
@@ -215,7 +211,7 @@ impl Variables {
             .all(|(least, most)| most.is_none_or(|most| used(least) <= most))
     }
 
-    /// Forgets a variable.
+    /// Removes a variable.
     pub fn unset(&mut self, name: &Name) {
         if let Some(mut shared) = self.shared(name.scope) {
             shared.unset(name);
@@ -228,18 +224,18 @@ impl Variables {
         Some(shared.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Forgets all variables of a scope whose names begin so.
+    /// Removes all variables of a scope whose names have this prefix.
     pub fn unset_all(&mut self, scope: Scope, begin: &str) {
         self.list.retain(|(it, _)| it.scope != scope || !it.name.starts_with(begin));
     }
 
-    /// A copy whose changes nobody else sees.
+    /// A copy that shares no changes with the connection.
     #[must_use]
     pub fn detached(&self) -> Self {
         Self { list: self.list.clone(), shared: None }
     }
 
-    /// What this stream sets for the session reaches the connection and its other streams when they
+    /// Shares session variables: this stream's changes reach the connection and its other streams when they
     /// [refresh](Self::refresh).
     pub fn share_with(&mut self, connection: &mut Self) {
         if connection.shared.is_none() {
@@ -248,14 +244,14 @@ impl Variables {
         self.shared.clone_from(&connection.shared);
     }
 
-    /// Takes over what streams have set for the session until now.
+    /// Loads the latest shared session variables.
     pub fn refresh(&mut self) {
         let Some(list) = self.shared(Scope::Session).map(|it| it.list.clone()) else { return };
         self.end(Scope::Session);
         self.list.extend(list.into_iter().filter(|(name, _)| name.scope == Scope::Session));
     }
 
-    /// Takes over what was set or forgotten in a copy since it was like `before`.
+    /// Applies the differences between `before` and its modified `copy`.
     pub fn take_changes(&mut self, before: &Self, copy: &Self) {
         for (name, value) in copy.iter().filter(|(name, value)| before.get(name) != Some(*value)) {
             self.set(name, value.clone());
@@ -265,7 +261,7 @@ impl Variables {
         }
     }
 
-    /// Forgets all variables of a scope, at its end.
+    /// Removes all variables of a scope when it ends.
     #[inline]
     pub fn end(&mut self, scope: Scope) {
         if !self.list.is_empty() {
@@ -279,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scope_has_room_for_so_much_and_no_more() {
+    fn size_limit_of_a_scope_includes_narrower_scopes() {
         let name = |text: &str| Name::parse(text).unwrap();
         let text = |length: usize| Value::Text(vec![b'x'; length].into());
         let mut all = Variables::default();
@@ -289,7 +285,7 @@ mod tests {
         all.set(&name("txn.a"), Value::Int(1));
         assert!(all.has_room(&name("req.b"), &text(40), &room));
         assert!(!all.has_room(&name("req.b"), &text(41), &room), "it is part of the transaction");
-        assert!(all.has_room(&name("txn.a"), &text(120), &room), "it takes its own place");
+        assert!(all.has_room(&name("txn.a"), &text(120), &room), "it replaces the old value");
         assert!(all.has_room(&name("sess.b"), &text(1000), &room));
         assert!(all.has_room(&name("txn.b"), &text(1000), &Room::default()));
     }

@@ -6,15 +6,13 @@ use std::net::IpAddr;
 /// `hash-type`
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HashType {
-    /// `consistent`: a server that goes takes only its own clients with it. Otherwise `map-based`.
+    /// `consistent`: removing a server remaps only its own clients. Otherwise `map-based`.
     pub consistent: bool,
-    /// The function.
     pub function: Function,
-    /// `avalanche`: spreads keys that differ little. `consistent` without a function has it too.
+    /// `avalanche`: spreads similar keys. Implied by `consistent` without a function.
     pub avalanche: bool,
 }
 
-/// A hash function.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Function {
     /// `sdbm`
@@ -31,7 +29,6 @@ pub enum Function {
 }
 
 impl HashType {
-    /// The number of a key.
     pub fn hash(&self, key: &[u8]) -> u32 {
         self.spread(match self.function {
             Function::Sdbm => sdbm(key),
@@ -42,7 +39,7 @@ impl HashType {
         })
     }
 
-    /// The number of a client's address (`balance source`), whatever the function.
+    /// Hashes a client's address (`balance source`). The configured function does not apply.
     pub fn hash_address(&self, address: IpAddr) -> u32 {
         self.spread(match address {
             IpAddr::V4(it) => it.to_bits(),
@@ -58,7 +55,7 @@ impl HashType {
     }
 }
 
-/// `sdbm`: the function of the database of that name.
+/// `sdbm`: the hash function of the SDBM database library.
 pub fn sdbm(key: &[u8]) -> u32 {
     key.iter().fold(0, |hash: u32, &byte| hash.wrapping_mul(65599).wrapping_add(u32::from(byte)))
 }
@@ -68,7 +65,7 @@ pub fn djb2(key: &[u8]) -> u32 {
     key.iter().fold(5381, |hash: u32, &byte| hash.wrapping_mul(33).wrapping_add(u32::from(byte)))
 }
 
-/// `wt6`: two halves, turned by as many bits as the key says.
+/// `wt6`: two 32-bit halves, rotated by amounts that depend on the key.
 pub fn wt6(key: &[u8]) -> u32 {
     let (mut left, mut right) = (0xa53c_965a_u32, 0x5ca6_953a_u32);
     let mut turns = (6, 18);
@@ -82,7 +79,7 @@ pub fn wt6(key: &[u8]) -> u32 {
     left ^ right
 }
 
-/// `crc32`: the one of Ethernet and gzip.
+/// `crc32`: the CRC-32 of Ethernet and gzip.
 pub fn crc32(key: &[u8]) -> u32 {
     !key.iter().fold(!0, |sum: u32, &byte| {
         (0..8).fold(sum ^ u32::from(byte), |sum, _| {
@@ -91,14 +88,14 @@ pub fn crc32(key: &[u8]) -> u32 {
     })
 }
 
-/// Digits at the beginning of `key`, as a number of which the low 32 bits stay.
+/// Parses the leading digits of `key`, modulo 2^32.
 fn number(key: &[u8]) -> u32 {
     let digits = key.iter().take_while(|byte| byte.is_ascii_digit());
     digits.fold(0, |sum: u32, &byte| sum.wrapping_mul(10).wrapping_add(u32::from(byte - b'0')))
 }
 
-/// A number that equal values have in common, and others seldom. It is none of HAProxy's, and another build may make
-/// another one: it is not for files or peers.
+/// A hash for detecting equal values. It is not one of HAProxy's and may differ between builds, so do not store it or
+/// send it to peers.
 pub fn digest(of: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(of)
 }
@@ -119,7 +116,7 @@ pub fn avalanche(hash: u32) -> u32 {
 mod tests {
     use super::*;
 
-    /// Which servers HAProxy's hashes lead to is tested in `select`; these are values known elsewhere.
+    /// Published test vectors. The tests of `select` compare the resulting servers with HAProxy's.
     #[test]
     fn functions_have_their_known_values() {
         assert_eq!(crc32(b"123456789"), 0xcbf4_3926);

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use crate::Time;
 
-/// Events in a sliding period. All its users give the same period. Threads may count at the same time.
+/// Events in a sliding period. All callers must pass the same period. Threads may count concurrently.
 #[derive(Debug, Default)]
 pub struct Rate {
-    /// When the running period began, in milliseconds that wrap around. Its lowest bit says that a
-    /// thread is turning the page just now.
+    /// The start of the current period, in wrapping milliseconds. The lowest bit is set while a thread is rotating the
+    /// periods.
     began: AtomicU32,
     now: AtomicU32,
     before: AtomicU32,
@@ -21,9 +21,9 @@ fn millis(period: Duration) -> u32 {
     u32::try_from(period.as_millis()).unwrap_or(u32::MAX).max(1)
 }
 
-/// How long ago a period began. A thread may have read the clock before another one, which has begun the period.
+/// The time since a period started. A thread may have read the clock before another thread started the period.
 fn age(began: u32, now: u32) -> u32 {
-    /// No thread is so late.
+    /// The longest assumed delay of such a thread, in milliseconds.
     const LATE: u32 = 60_000;
     let began = began & !1;
     // 0: nothing was counted yet.
@@ -31,7 +31,7 @@ fn age(began: u32, now: u32) -> u32 {
 }
 
 impl Rate {
-    /// Counts `events`. Returns how many the running period has.
+    /// Counts `events`. Returns the total of the current period.
     pub fn add(&self, events: u32, period: Duration, now: Time) -> u32 {
         let period = millis(period);
         let now = now.as_millis() as u32;
@@ -39,7 +39,7 @@ impl Rate {
         // The first period begins with the first event, not with the clock.
         let is_new = began == 0 && self.now.load(Relaxed) == 0;
         let over = is_new || age(began, now) >= period;
-        // Who finds the page being turned adds to either side: that is exact enough.
+        // During a rotation the events may go to either period, which is accurate enough.
         if !over
             || began & 1 == 1
             || self.began.compare_exchange(began, began | 1, Relaxed, Relaxed).is_err()
@@ -59,7 +59,7 @@ impl Rate {
         events
     }
 
-    /// How many there were in the last `period`.
+    /// The number of events in the last `period`.
     pub fn read(&self, period: Duration, now: Time) -> u32 {
         match self.weighed(period, now) {
             // A single event does not flicker between 0 and 1.
@@ -68,14 +68,14 @@ impl Rate {
         }
     }
 
-    /// Whether there were so many in the last `period`. The single event of a limit of 1 counts for one period, not
-    /// for two as in [`Self::read`].
+    /// Whether the last `period` had at least `limit` events. With a limit of 1, a single event counts for one period,
+    /// not for two as in [`Self::read`].
     pub fn reaches(&self, limit: u32, period: Duration, now: Time) -> bool {
         self.weighed(period, now).2 >= limit
     }
 
-    /// Events of the running period, of the one before, and of the last `period` up to now: those before count for
-    /// the part that it covers of their time.
+    /// The events of the current period, of the previous period, and of the sliding window. The window includes the
+    /// previous period in proportion to their overlap.
     fn weighed(&self, period: Duration, now: Time) -> (u32, u32, u32) {
         let period = i64::from(millis(period));
         let age = i64::from(age(self.began.load(Relaxed), now.as_millis() as u32));
@@ -90,24 +90,24 @@ impl Rate {
         (current, past, u32::try_from(sum).unwrap_or(u32::MAX))
     }
 
-    /// For another process: how long ago the running period began in milliseconds, its events, and those
-    /// of the period before.
+    /// The state to send to a peer: the age of the current period in milliseconds, its events, and those of the
+    /// previous period.
     pub fn parts(&self, now: Time) -> [u32; 3] {
         let age = age(self.began.load(Relaxed), now.as_millis() as u32);
         [age, self.now.load(Relaxed), self.before.load(Relaxed)]
     }
 
-    /// Goes on where another process was.
+    /// Adopts the [`Self::parts`] of a peer.
     pub fn follow(&self, [age, current, before]: [u32; 3], now: Time) {
         self.before.store(before, Relaxed);
         self.now.store(current, Relaxed);
-        // Without events no period has begun, and the age says only what the other clock shows.
+        // Without events no period has started, and the age only reflects the peer's clock.
         let is_new = current == 0 && before == 0;
         let began = if is_new { 0 } else { (now.as_millis() as u32).wrapping_sub(age) & !1 };
         self.began.store(began, Relaxed);
     }
 
-    /// Forgets all, and counts from `value` on.
+    /// Discards all events and starts a new period with `value`.
     pub fn reset(&self, value: u32, now: Time) {
         self.before.store(0, Relaxed);
         self.now.store(value, Relaxed);
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_read_the_clock_before_the_period_began_loses_no_event() {
+    fn stale_clock_reading_loses_no_event() {
         let (rate, second) = (Rate::default(), Duration::from_secs(1));
         let at = |ms: u64| Time::from_millis(10_000 + ms);
         rate.add(500, second, at(0));
@@ -142,9 +142,9 @@ mod tests {
         }
     }
 
-    /// HAProxy 3.0 tells of one as if it had begun when its clock is 0, which is 20 seconds after its start.
+    /// HAProxy 3.0 sends an empty rate as if its period had started at clock 0, which is 20 seconds after startup.
     #[test]
-    fn a_rate_in_which_a_peer_has_counted_nothing_begins_with_the_first_event() {
+    fn empty_rate_from_peer_starts_with_first_event() {
         let (rate, second) = (Rate::default(), Duration::from_secs(1));
         let at = |seconds: u64| Time::from_millis(10_000 + 1000 * seconds);
         rate.follow([15_000_u32.wrapping_neg(), 0, 0], at(0));
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_of_one_lets_one_through_each_period() {
+    fn limit_of_one_allows_one_event_per_period() {
         let (rate, second) = (Rate::default(), Duration::from_secs(1));
         let at = |ms: u64| Time::from_millis(10_000 + ms);
         rate.add(1, second, at(0));

@@ -2,30 +2,26 @@
 
 use std::time::Duration;
 
-/// Milliseconds since some moment before the first use, the same moment for all calls (the start of
-/// the process).
+/// Milliseconds since a fixed origin (the start of the process).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(u64);
 
 impl Time {
-    /// So many milliseconds after the start.
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis)
     }
 
-    /// Milliseconds since the start.
     pub const fn as_millis(self) -> u64 {
         self.0
     }
 
-    /// How long after `earlier` it is; nothing if it is not.
+    /// The time elapsed since `earlier`, or zero if that is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 }
 
 impl From<Duration> for Time {
-    /// So long after the start.
     fn from(since_start: Duration) -> Self {
         Self(u64::try_from(since_start.as_millis()).unwrap_or(u64::MAX))
     }

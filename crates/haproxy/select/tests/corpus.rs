@@ -1,6 +1,6 @@
 //! Runs the fuzz target `agent_reply` on its seeds.
 
-// By the name that the fuzz crate knows it by.
+// The name that the shared fuzz target uses.
 extern crate standfast_proxy_select as proxy_select;
 
 #[allow(unreachable_pub, reason = "public in the fuzz crate, from where it is shared")]
@@ -12,6 +12,6 @@ mod over_seeds;
 use over_seeds::over_seeds;
 
 #[test]
-fn what_agents_say() {
+fn agent_reply_seeds_pass() {
     over_seeds("agent_reply", 300, agent_reply::run);
 }

@@ -21,7 +21,7 @@ pub(super) struct Character {
 
 impl Character {
     pub(super) fn of(c: char) -> Option<Self> {
-        // U+F791 to U+F7AD stand for the bytes that Windows-1252 has for the same characters.
+        // U+F791 to U+F7AD represent the Windows-1252 bytes for the same characters.
         let (name, replacement) = match c {
             _ if c.is_ascii() => return None,
             '\u{a0}' | '\u{2007}' | '\u{202f}' | '\u{f7a0}' => ("a no-break space", " "),

@@ -13,7 +13,7 @@ use crate::{Datum, Host, Kind, Step};
 /// How many finished coroutines an interpreter keeps for later calls.
 const MAX_IDLE_COROUTINES: usize = 16;
 
-/// A function that runs.
+/// One call of a Lua function.
 #[derive(Debug)]
 pub struct Run {
     pub(super) state: Arc<State>,
@@ -27,10 +27,10 @@ pub(super) struct Call {
     entry: Option<(Kind, Arc<str>)>,
     /// The coroutine, between two steps.
     suspended: Option<Kept>,
-    /// How long it may compute in all, and how much of that is left.
+    /// The limit on its total execution time.
     limit: Option<Duration>,
     left: Option<Duration>,
-    /// How many coroutines of its own it is in.
+    /// The nesting depth of the script's own coroutines.
     nested: i32,
     may_wait: bool,
     /// The arguments of its wait were too large, so the next step raises an error in it.
@@ -58,18 +58,17 @@ impl Run {
         Self { state: Arc::clone(state), call }
     }
 
-    /// It does not yield to other tasks, because no caller would resume it.
+    /// Disables forced yields, for a caller that would not resume the script.
     pub fn hurry(&mut self) {
         self.call.may_wait = false;
     }
 
-    /// It may compute as long as at its beginning.
+    /// Resets the execution time budget.
     pub fn renew(&mut self) {
         self.call.left = self.call.limit;
     }
 
-    /// Runs until it is over, waits, or has computed long enough. `own`: what the script keeps with the
-    /// request.
+    /// Runs until the function returns, waits or is forced to yield. `private`: the request's `set_priv` value.
     pub fn go(&mut self, host: &mut dyn Host, own: &mut Option<Kept>, answers: Vec<Datum>) -> Step {
         self.call.step(&Turn::new(&self.state), host, own, answers)
     }

@@ -13,7 +13,7 @@ use super::run::Call;
 use super::{Kept, Run, State, lock};
 use crate::{Datum, Host, Step};
 
-/// The turn of one script, once it is taken.
+/// A script's lock on its interpreter, acquired on first use.
 #[derive(Debug)]
 pub(super) struct Turn<'s> {
     pub(super) state: &'s State,
@@ -25,7 +25,7 @@ impl<'s> Turn<'s> {
         Self { state, taken: RefCell::default() }
     }
 
-    /// Waits for it, unless it goes on.
+    /// Acquires the lock, unless this turn already holds it.
     pub(super) fn take(&self) {
         drop(self.idle_coroutines());
     }
@@ -42,7 +42,7 @@ impl<'s> Turn<'s> {
     }
 }
 
-/// A function that stays in its interpreter over waits that are answered at once.
+/// A call that keeps its interpreter locked across waits that complete immediately.
 #[derive(Debug)]
 pub struct Driven<'s> {
     call: Call,
@@ -57,8 +57,8 @@ impl Driven<'_> {
 }
 
 impl Run {
-    /// Hands it to `driver`, which runs it and answers its waits. Other scripts get in only while the driver is
-    /// pending, so the driver itself must run none.
+    /// Passes the call to `driver`, which runs it and serves its waits. Other scripts run only while the driver is
+    /// pending, so the driver itself must not run any.
     pub async fn drive<T>(self, driver: impl AsyncFnOnce(Driven<'_>) -> T) -> T {
         let Self { state, call } = self;
         let turn = Rc::new(Turn::new(&state));

@@ -8,31 +8,31 @@ use mlua::{HookTriggers, Lua, VmState};
 
 use super::CLASS;
 
-/// What others wait for takes no longer, also where a script may compute without limit.
+/// The time limit for an operation that blocks other scripts. It applies to scripts without a limit of their own.
 const LONGEST: Duration = Duration::from_secs(4);
-/// So many instructions of our classes count as one of a script. In HAProxy they are C, and do not count at all; here
-/// a loop must end its turn also if each look finds it in one of them.
+/// This many instructions of our classes count as one of a script. In HAProxy they are C and do not count at all. Here
+/// a loop must yield even if the hook always fires inside a class.
 const WEIGHT: u32 = 16;
 
-/// What is known of the script that is in an interpreter now.
+/// The time limit and yield state of the script that is running in an interpreter.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
-    /// Its time is over then.
     until: Mutex<Option<Instant>>,
     expired: AtomicBool,
     /// Its time ran out in the built-in JSON code.
     in_json: AtomicBool,
-    /// It may stop for others.
+    /// The hook may force the script to yield.
     may_yield: AtomicBool,
-    /// The looks at it in this turn, by their [`WEIGHT`]. The count of instructions goes on over a wait: the first
-    /// look may come at once.
+    /// The hook calls in this turn, weighted by [`WEIGHT`]. The instruction count continues across a wait, so the first
+    /// call may come immediately.
     seen: AtomicU32,
-    /// In how many coroutines of its own it is: who stops there stops for the script, not for us.
+    /// The nesting depth of the script's own coroutines. A yield inside one would return to the script, not to the
+    /// proxy.
     nested: AtomicI32,
 }
 
 impl Watch {
-    /// Looks after so many instructions each time.
+    /// Installs the hook, which runs after `every` instructions.
     pub(super) fn look_at(self: &Arc<Self>, lua: &Lua, every: u32) -> mlua::Result<()> {
         let watch = Arc::clone(self);
         let triggers = HookTriggers::new().every_nth_instruction(every.max(1));
@@ -51,12 +51,12 @@ impl Watch {
         })
     }
 
-    /// A script enters the interpreter.
+    /// Called when a script acquires the interpreter.
     pub(super) fn begin_turn(&self) {
         self.seen.store(0, Ordering::Relaxed);
     }
 
-    /// A script begins or goes on.
+    /// Called when a script starts or resumes.
     pub(super) fn begin(&self, until: Option<Instant>, may_yield: bool, nested: i32) {
         *self.until.lock().unwrap_or_else(PoisonError::into_inner) = until;
         self.expired.store(false, Ordering::Relaxed);
@@ -65,7 +65,7 @@ impl Watch {
         self.nested.store(nested, Ordering::Relaxed);
     }
 
-    /// Whether what begins now may go on: to be asked now and then by what the interpreter cannot stop.
+    /// Returns a deadline check, for native code that the hook cannot interrupt to call periodically.
     pub(super) fn deadline_check(self: &Arc<Self>) -> impl FnMut() -> Result<(), String> + use<> {
         let watch = Arc::clone(self);
         let own = *watch.until.lock().unwrap_or_else(PoisonError::into_inner);
@@ -80,7 +80,6 @@ impl Watch {
         }
     }
 
-    /// Its time was over.
     pub(super) fn is_expired(&self) -> bool {
         self.expired.load(Ordering::Relaxed)
     }
@@ -94,7 +93,7 @@ impl Watch {
         self.in_json.load(Ordering::Relaxed)
     }
 
-    /// It enters a coroutine of its own, or leaves it.
+    /// Records that the script enters (1) or leaves (-1) one of its own coroutines.
     pub(super) fn nest(&self, by: i32) {
         self.nested.fetch_add(by, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
--- The classes `AppletHTTP` and `AppletTCP`: services that answer in a server's place, and commands.
+-- The classes `AppletHTTP` and `AppletTCP`, for services and runtime API commands.
 local inner = ...
 local await, unpack, number_type = inner.await, table.unpack, math.type
 
@@ -12,8 +12,8 @@ for _, class in ipairs { HTTP, TCP } do
     function class:getline() return await("line") end
 end
 
--- A number as Lua writes it: the script has taken `content-length` from that. The `nil` of a read that has failed is an
--- error, or the answer would look whole without that part.
+-- Numbers are formatted as Lua does, because the script computed `content-length` that way. The `nil` of a failed read
+-- is an error, or the response would appear complete without that part.
 local function text_of(value, at, name)
     local kind = type(value)
     -- The proxy writes an integer as Lua does, and faster.

@@ -1,4 +1,4 @@
--- What all classes rest on: calls of the proxy, waits, modules, and time limits that no script escapes.
+-- The base of all classes: host calls, waits, module loading, and time limits that no script can escape.
 local inner = ...
 local raw = {
     pcall = pcall, xpcall = xpcall, resume = coroutine.resume, yield = coroutine.yield, searchpath = package.searchpath,
@@ -8,9 +8,9 @@ local raw = {
 inner.functions = { action = {}, fetch = {}, converter = {}, service = {}, command = {}, filter = {} }
 inner.resume, inner.pcall = raw.resume, raw.pcall
 inner.inits, inner.tasks = {}, {}
--- How functions of each kind are called.
+-- The entry point for each kind of function.
 inner.begin = {}
--- What is yielded with it is for the proxy.
+-- `WAIT` marks a yield that is meant for the proxy.
 local WAIT, yield, expired = inner.wait, raw.yield, inner.expired
 
 local function checked(status, ...)
@@ -24,12 +24,12 @@ local host = setmetatable({}, { __index = function(known, name)
     return known[name]
 end })
 
--- Asks the proxy, which answers at once.
+-- Calls a proxy function, which returns immediately.
 function inner.call(name, ...)
     return checked(host[name](...))
 end
 
--- A method that asks the proxy, with the arguments given here and then its own. It has one result at most.
+-- Creates a method that calls the proxy with the arguments given here and then its own. It has at most one result.
 function inner.method(name, ...)
     local ask = inner.bind(name, ...)
     return function(_, ...)
@@ -45,32 +45,32 @@ local function unless_refused(...)
     return ...
 end
 
--- Stops until the proxy has the answer.
+-- Suspends the script until the proxy has the result.
 function inner.await(...)
     return unless_refused(yield(WAIT, ...))
 end
 
--- Ends the function that the proxy has called. What `string.gsub` or `table.sort` calls cannot stop: it leaves by an
--- error, and the proxy finds here what it meant.
+-- Ends the function that the proxy has called. A callback of `string.gsub` or `table.sort` cannot yield, so it stores
+-- the values for the proxy and exits with an error.
 function inner.finish(...)
     if coroutine.isyieldable() then return inner.await(...) end
     inner.set_ending(WAIT, ...)
     error("done", 0)
 end
 
--- Where each function begins that the proxy calls.
+-- The entry point of every function that the proxy calls.
 function inner.enter(kind, name, ...)
     return inner.begin[kind](inner.functions[kind][name].func, ...)
 end
 
--- A class: its objects have its functions, and say what they are. Returns the class, a constructor and the metatable.
+-- Defines a class whose objects print its name. Returns the class, a constructor and the metatable.
 function inner.class(name)
     local class = {}
     local meta = { __index = class, __tostring = function() return "HAProxy class " .. name end }
     return class, function(object) return setmetatable(object, meta) end, meta
 end
 
--- Whose time is over cannot go on by catching that.
+-- A script that has timed out cannot continue by catching the error.
 local function in_time(...)
     if expired() then error("execution timeout", 0) end
     return ...
@@ -79,7 +79,7 @@ end
 function pcall(...) return in_time(raw.pcall(...)) end
 function xpcall(...) return in_time(raw.xpcall(...)) end
 
--- Waits in a coroutine of the script's own are those of the script.
+-- Forwards waits from a script's own coroutines to the proxy.
 local function relay(thread, ok, ...)
     if ok and (...) == WAIT then
         return relay(thread, raw.resume(thread, raw.yield(...)))
@@ -93,7 +93,7 @@ function coroutine.resume(thread, ...)
     return relay(thread, raw.resume(thread, ...))
 end
 
--- Whether the proxy does not run yet: files and init functions run in the main thread.
+-- Whether the proxy is still starting: files and init functions run in the main thread.
 function inner.is_starting() return (select(2, raw.running())) end
 
 -- A coroutine that a script has seen is not reused for another request.
@@ -114,7 +114,7 @@ end
 
 debug = {}
 
--- As the handler of `xpcall` it gets whatever was thrown. The stack of another coroutine is not shown.
+-- As an `xpcall` handler it receives any error value. The stack of another coroutine is not shown.
 function debug.traceback(message, level)
     if type(message) == "thread" then return level or "" end
     if message ~= nil and type(message) ~= "string" and type(message) ~= "number" then return message end
@@ -124,7 +124,7 @@ end
 debug.getinfo = inner.getinfo
 package.loaded.debug = debug
 
--- Modules are files of Lua, found as all files that scripts read. The HAProxy of newer distributions has them under 5.4.
+-- Modules are Lua files, read like all other files. Newer distributions install HAProxy's modules under 5.4.
 local paths = {}
 for _, root in ipairs {
     "/usr/local/share/lua/5.3/", "/usr/local/lib/lua/5.3/", "/usr/share/lua/5.3/", "./",
@@ -140,7 +140,7 @@ for _, added in ipairs(inner.paths) do
     package[kind] = added[1] .. ";" .. (package[kind] or "")
 end
 
--- The text of a module and its file; or nothing, and where it is not.
+-- Returns a module's source and path; or nil and the paths that were tried.
 local function find(name, patterns)
     local place = name:gsub("%.", "/"):gsub("%%", "%%%%")
     local tried = {}
@@ -153,8 +153,8 @@ local function find(name, patterns)
     return nil, table.concat(tried)
 end
 
--- The library in C that HAProxy would load for a module, by a function that looks for files. One library may hold all
--- modules below its name.
+-- The C library that HAProxy would load for a module, found with the function `locate`. One library may contain all
+-- submodules of its name.
 local function library(name, look)
     local patterns = { package.cpath }
     for _, root in ipairs { "/usr/local/lib", "/usr/lib/" .. inner.machine .. "-linux-gnu", "/usr/lib64", "/usr/lib" } do
@@ -164,13 +164,14 @@ local function library(name, look)
     return look(name, all) or look(name:match("^[^.]*"), all)
 end
 
--- Looks for a file as the proxy reads them: a worker that loads the same configuration again finds the same.
+-- Finds a file through the proxy, so that a worker that loads the same configuration again gets the same result.
 local function recorded(name, patterns)
     local is_there, path = find(name, patterns)
     return is_there and path
 end
 
--- The loader of what is built in for a module, if HAProxy would load just that one. `text`: its file of Lua, if any.
+-- The loader of a built-in replacement, if HAProxy would load the module that it imitates. `text`: its Lua file, if
+-- any.
 local function stand_in(name, text)
     local loader = inner.built_in[name]
     if not loader then return nil end
@@ -179,11 +180,11 @@ local function stand_in(name, text)
         return is_lua_json and not (package.loaded.lpeg or package.preload.lpeg or find("lpeg")) and loader
     end
     local path = not text and library(name, recorded)
-    -- OpenResty's module of the same name reads and writes otherwise.
+    -- OpenResty's module of the same name encodes and decodes differently.
     return path and not inner.read(path):find("empty_array", 1, true) and loader
 end
 
--- The modules that were required in vain. A file that is loaded all the same can do without them.
+-- The modules that `require` did not find. A file that still loads does not need them.
 local optional = {}
 
 local function search(name)
@@ -198,26 +199,26 @@ end
 
 package.searchers = { package.searchers[1], search }
 
--- Whether what follows this beginning of a line is neither in a comment nor in a string, nor the name of a field.
+-- Whether the text after this line prefix is code: not in a comment or a string, and not a field name.
 local function begins_code(before)
     local bare = before:gsub("([\"']).-%1", "")
     return not (bare:find("--", 1, true) or bare:find("[\"']") or bare:find("[%.:]$"))
 end
 
--- Whether a function of this text requires the module. The compiler knows: it refuses a `...` there.
+-- Whether the module is required inside a function. The compiler detects that, because it rejects a `...` there.
 local function is_in_function(text, name)
     local argument = "%s*%(?%s*[\"']" .. name:gsub("%p", "%%%0") .. "[\"']"
     local marked = text:gsub("%.%.%.", " _"):gsub("require(" .. argument .. ")", "require[...]%1")
     return not raw.pcall(inner.load, marked, name)
 end
 
--- Adds to `names` the modules that this text requires and that are not there. Of modules only the lines without
--- indentation count: what they require in a function or on a condition, they can often do without. Of a
--- file that is loaded only the functions count: the rest has run.
+-- Adds to `names` the missing modules that this text requires. In modules only unindented lines count, because a
+-- `require` in a function or a condition is often optional. In a loaded file only functions count, because the rest has
+-- already run.
 local function missing(text, is_module, seen, names)
     if not text:find("require", 1, true) then return end
     local code = text:gsub("%-%-%[(=*)%[.-%]%1%]", "")
-    -- Who only tries a module can do without it. A `pcall` around more than that hides the failure of it all.
+    -- A `pcall` around just the `require` makes a module optional. A wider `pcall` only hides the failure.
     for name in code:gmatch("pcall%s*%(%s*require%s*,%s*[\"']([%w_%.%-/]+)") do seen[name] = true end
     code = code:gsub("(pcall%s*%(%s*function%s*%(%s*%))%s*([^\n]*)\n%s*end%s*[,)]", "%1 %2")
     for line in code:gmatch("[^\n]+") do
@@ -236,8 +237,8 @@ local function missing(text, is_module, seen, names)
     end
 end
 
--- A file that requires a module only within a function is loaded without it, and each call fails. Where HAProxy would
--- have the module, returns why the file is refused. Else it fails there too, and a warning is enough.
+-- A file that requires a missing module only inside a function loads, but each call fails. If HAProxy would find the
+-- module, returns the reason to refuse the file. Otherwise it fails there too, and a warning is enough.
 function inner.look_ahead(text, file)
     local names = {}
     missing(text, false, {}, names)

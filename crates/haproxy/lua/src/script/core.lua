@@ -33,7 +33,7 @@ local PLACES = {
     ["tcp-req"] = true, ["tcp-res"] = true, ["http-req"] = true, ["http-res"] = true, ["http-after-res"] = true,
 }
 
--- One name may mean something else at each place.
+-- The same name may refer to a different action in each rule set.
 function core.register_action(name, places, func, arguments)
     for _, place in ipairs(places) do
         if not PLACES[place] then
@@ -172,7 +172,7 @@ function core.parse_addr(text)
     return known and address { known } or nil
 end
 
--- What `parse_addr` could not read matches nothing: it may come from a client.
+-- An address that `parse_addr` rejected matches nothing: it may come from a client.
 function core.match_addr(one, other)
     if type(one) ~= "table" or type(other) ~= "table" then return false end
     return call("same net", one[1], other[1])
@@ -196,6 +196,6 @@ function core.event_sub()
     return { unsub = function() end }
 end
 
--- A script could not send the letters in the proxy's place, without events.
+-- Without events, a script cannot take over the sending of e-mail alerts.
 function core.disable_legacy_mailers() end
 function core.use_native_mailers_config() end

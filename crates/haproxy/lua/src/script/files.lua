@@ -1,7 +1,7 @@
--- Files that scripts read while the configuration is read: the proxy reads them, and has them again where
--- it may open none. Whatever else scripts do with files goes to the system, and is noted.
+-- File access. The proxy records the files that scripts read while the configuration loads, and replays them where it
+-- cannot open files. All other file operations go to the operating system, and set `has_used_system`.
 local inner = ...
--- As `setenv` and its like have left the environment.
+-- Includes the changes made by `setenv` and related keywords.
 function os.getenv(name) return inner.call("environment", name) end
 
 local raw = {
@@ -33,7 +33,7 @@ for _, name in ipairs { "execute", "remove", "rename", "tmpname" } do os[name] =
 for _, name in ipairs { "popen", "output", "tmpfile" } do io[name] = noted(io[name]) end
 package.searchpath = noted(package.searchpath)
 
--- What is not there is missed with any rights.
+-- A missing file is missing with any privileges, so only a successful open is noted.
 local function open(path, mode)
     local opened, why, code = raw.open(path, mode)
     if not opened then return nil, why, code end
@@ -104,7 +104,7 @@ function File:write() return nil, "Bad file descriptor", 9 end
 function File:flush() return self end
 function File:setvbuf() return true end
 
--- The whole text of a file, or nothing.
+-- The whole text of a file, or nil.
 function inner.read(path)
     local text = inner.call("file", path)
     local opened = not text and open(path)
@@ -115,10 +115,10 @@ function inner.read(path)
     return text
 end
 
--- It looks like any file, but must never say the same twice.
+-- This looks like a regular file, but each read must return a new value.
 local RANDOM = "/proc/sys/kernel/random/uuid"
 
--- The file as the proxy has read it, if it has.
+-- The proxy's recorded copy of a file, if any.
 local function recorded(path)
     local text = path ~= RANDOM and inner.call("file", path)
     return text and file { text = text, at = 1 }
@@ -142,7 +142,7 @@ function io.type(it)
     return raw.type(it)
 end
 
--- The default input, while it is one of ours.
+-- The default input, while it is a recorded file.
 local input
 
 function io.input(source)
@@ -156,7 +156,7 @@ function io.read(...) return io.input():read(...) end
 function io.lines(path, ...)
     local ours = path and recorded(path) or not path and input
     if ours then return ours:lines(...) end
-    -- Unlike the method of a file, this closes it at its end.
+    -- Unlike `file:lines`, this closes the file at its end.
     local lines = raw.lines(path, ...)
     if path then inner.has_used_system = true end
     return lines

@@ -1,11 +1,11 @@
--- Filters: what `core.register_filter` registers, and the classes `filter` and `HTTPMessage` that they see.
+-- Filters registered with `core.register_filter`, and the classes `filter` and `HTTPMessage`.
 local inner = ...
 local call, await = inner.call, inner.await
 local resume, create, status = coroutine.resume, coroutine.create, coroutine.status
 
 filter = { CONTINUE = 1, WAIT = 0, ERROR = -1, FLT_CFG_FL_HTX = 1 }
 
--- A line `filter lua.name` has a copy of the class, to which the script gives what the line says.
+-- Each `filter lua.name` line gets a copy of the class, which the script configures from the line's arguments.
 inner.lines = {}
 function inner.configure(name, args)
     local known, class = inner.functions.filter[name], {}
@@ -15,7 +15,7 @@ function inner.configure(name, args)
     return #inner.lines
 end
 
--- For which directions the filter that runs wants the data; the key is whether it is the response.
+-- The directions whose data the running filter has registered for. The key is true for the response.
 local wanted
 local function want(yes)
     return function(...)
@@ -60,9 +60,9 @@ for _, part in ipairs { "method", "path", "query", "uri", "status" } do
     end
 end
 
--- What happens to a stream --------------------------------------------------------------------------
+-- Stream events -------------------------------------------------------------------------------------
 
--- Calls a function that must not wait: says how it ended, and what it returned, answers or what was wrong.
+-- Calls a function that must not wait. Returns how it ended, and its result, reply or error message.
 local function at_once(func, ...)
     local thread = create(func)
     inner.nest(1)
@@ -78,8 +78,8 @@ local function at_once(func, ...)
     return "ends", value
 end
 
--- The life of a filter. Each wait ends with the next thing that happens; the proxy gets what came of the last one:
--- how the function ended, its value, which data are wanted, what goes on now, and what is left.
+-- The main loop of a filter. Each wait returns the next event, and reports the result of the previous one: how the
+-- callback ended, its value, the registered directions, the data to forward, and the data to hold back.
 function inner.begin.filter(_, number, is_http)
     local class, txn = inner.lines[number], inner.txn(is_http)
     wanted = { [false] = false, [true] = false }
@@ -112,7 +112,7 @@ function inner.begin.filter(_, number, is_http)
                 window.sent[#window.sent + 1] = left:sub(1, math.max(length, 0))
                 sent, left = table.concat(window.sent), left:sub(math.max(length, 0) + 1)
             else
-                -- All goes on as it is.
+                -- All data is forwarded unchanged.
                 left = nil
             end
             if how == "ends" then value = nil end

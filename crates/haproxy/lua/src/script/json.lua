@@ -1,14 +1,14 @@
--- Stands in for what the two usual modules for JSON have in C: `cjson`, and the decoder of lua-json, which needs `lpeg`.
--- The rest of lua-json is Lua, and runs as it is. No pattern here tries more than one way: Lua's own functions will do.
+-- Replaces the C parts of the two common JSON modules: `cjson`, and the decoder of lua-json, which needs `lpeg`. The
+-- rest of lua-json is Lua and runs unchanged. No pattern here backtracks, so Lua's own functions are safe.
 local inner = ...
 local find, match, gsub, sub, format = string.find, string.match, string.gsub, string.sub, string.format
 local type, next, rawget, select, tonumber, error, pcall = type, next, rawget, select, tonumber, error, inner.pcall
 local concat, unpack, character, lower = table.concat, table.unpack, utf8.char, string.lower
 
 local DEEPEST = 1000
--- What a text may take while it is written: a small table can hold another one many times over.
+-- The memory limit for encoding: a small table can contain another table many times.
 local MEMORY = 64 << 20
--- While a longer text is read, others have their turn: each MiB may take most of a second.
+-- Decoding a longer text yields to other scripts, because each MiB may take most of a second.
 local LONG = 256 << 10
 
 local function fail(...) error(format(...), 0) end
@@ -29,7 +29,7 @@ for letter, meant in next, MEANT do ESCAPED[meant] = "\\" .. letter end
 
 local function code_unit(text, at) return tonumber(match(text, "^\\u(%x%x%x%x)", at) or "", 16) end
 
--- The string that begins here and the place behind it; or nothing, the place of a flaw, and which it is.
+-- Returns the string that starts here and the position after it; or nil, the error's position and its message.
 local function read_string(text, at, dialect)
     local parts
     while true do
@@ -57,7 +57,7 @@ local function read_string(text, at, dialect)
     end
 end
 
--- A number of JSON, and the place behind it. Whole ones are integers.
+-- Returns a JSON number and the position after it. Whole numbers are integers.
 local function exact_number(text, at)
     local stop = match(text, "^%-?[1-9]%d*()", at) or match(text, "^%-?0()", at)
     if not stop then return nil end
@@ -66,7 +66,7 @@ local function exact_number(text, at)
     return tonumber(sub(text, at, stop - 1)), stop
 end
 
--- Likewise for whatever C takes for a number. None is an integer.
+-- Like `exact_number`, for anything that C parses as a number. The result is always a float.
 local function float(text, at)
     local sign, from = match(text, "^([+-]?)()", at)
     local stop, power = match(text, "^0[xX]%f[%x.]%x*%.?%x*()", from), "p"
@@ -79,7 +79,7 @@ local function float(text, at)
     if find(word, "^inf") then return (sign == "-" and -1 or 1) / 0, from + (word == "infinity" and 8 or 3) end
 end
 
--- Likewise without what `decode_invalid_numbers` is about. The third value names the flaw.
+-- Like `float`, but rejects the forms that `decode_invalid_numbers` allows. The third result is the error.
 local function valid_float(text, at)
     if not find(text, "^[%d-]", at) then return nil, nil, "invalid token" end
     if find(text, "^%-?0[xX%d]", at) or find(text, "^%-%a", at) then return nil, nil, "invalid number" end
@@ -87,7 +87,7 @@ local function valid_float(text, at)
 end
 
 local function decode(text, dialect)
-    -- The token that was read last: what it is, its value, where it begins, and where the next one may.
+    -- The last token read: its type, value and start, and the position after it.
     local kind, value, from, at = nil, nil, 1, 1
     local function advance()
         local first
@@ -148,7 +148,7 @@ local function decode(text, dialect)
     return all
 end
 
--- How many elements a table has as an array, with its gaps. 0: it is an object.
+-- The length of a table as an array, including gaps. 0: it is an object.
 local function length(all, converts, ratio, safe)
     local last, count = 0, 0
     for key in next, all do
@@ -214,7 +214,7 @@ local function decode_cjson(text, settings)
     })
 end
 
--- These read an argument of a setting. nil: it cannot be that.
+-- Parsers for the arguments of settings. They return nil for an invalid argument.
 local function switch(given)
     if type(given) == "boolean" then return given end
     if given == "on" or given == "off" then return given == "on" end
@@ -229,7 +229,7 @@ local function range(least, most)
     end
 end
 
--- How the arguments of each setting are read, and what they are at first.
+-- The argument parsers and default values of each setting.
 local SETTINGS = {
     encode_sparse_array = { switch, range(0), range(0), usual = { false, 2, 10 } },
     encode_max_depth = { range(1), usual = { DEEPEST } },
@@ -259,13 +259,13 @@ local function cjson(failed)
     for name, func in next, { encode = encode, decode = decode_cjson } do
         module[name] = function(...)
             if select("#", ...) ~= 1 then error("bad argument #1 to '" .. name .. "' (expected 1 argument)", 2) end
-            -- As in C, no other script has its turn meanwhile: it might change the table that is written.
+            -- As in C, no other script runs meanwhile: it might change the table that is being encoded.
             local nesting = func == decode_cjson and type(...) == "string" and #... > LONG and 0 or 1
             inner.nest(nesting)
             local ok, result = pcall(func, ..., settings)
             inner.nest(-nesting)
             if inner.expired() then
-                -- The message names the cause: in C it might have been in time.
+                -- The message names the cause, because the C module might have finished in time.
                 inner.blame_json()
                 error("execution timeout", 0)
             end

@@ -1,4 +1,4 @@
--- Functions of Lua 5.2 that 5.3 has where it is built for old scripts, as the distributions build it.
+-- The Lua 5.2 functions that distributions include in Lua 5.3 for compatibility.
 local ALL = 0xffffffff
 
 local function over_all(start, join)
@@ -14,7 +14,7 @@ local function over_all(start, join)
     end
 end
 
--- The lowest bit, and a mask for as many as there are.
+-- Returns the lowest bit of a field, and a mask of its width.
 local function bits(field, width)
     width = width or 1
     if field < 0 then error("field cannot be negative", 3) end

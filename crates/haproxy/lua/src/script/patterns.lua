@@ -1,15 +1,15 @@
--- `string.find` and its kin end when the time of their script is over. Lua's own cannot be stopped: they get what
--- they are quick with, and `inner.search` the rest.
+-- Makes `string.find` and related functions obey the script's time limit. Lua's own cannot be interrupted, so they
+-- handle only inputs that are certain to be fast, and `inner.search` handles the rest.
 local inner = ...
 local raw = { find = string.find, match = string.match, gmatch = string.gmatch, gsub = string.gsub }
 local type, error, select, tostring, tonumber = type, error, select, tostring, tonumber
 local sub, byte, concat = string.sub, string.byte, table.concat
 local search, longest = inner.search, inner.longest
 
--- For how long texts Lua's own functions are quick, by patterns.
+-- For each pattern, the maximum subject length for Lua's own functions.
 local known, count = {}, 0
 
--- For an argument that may be no text: numbers are short, and nothing else is allowed.
+-- Checks an argument that may not be a string: numbers are short, and other types are errors.
 local function is_short(name, at, given)
     local kind = type(given)
     if kind == "number" or kind == "string" then return true end
@@ -30,13 +30,13 @@ local function is_quick(name, text, pattern)
     return #text <= most
 end
 
--- The first match from a place on: where it begins and ends, and its groups.
+-- Unwraps the result of `search`: the start, end and captures of the first match.
 local function found(level, ok, ...)
     if ok then return ... end
     error((...), level + 1)
 end
 
--- Where to begin, as Lua counts. nil: behind the end.
+-- The start position by Lua's rules. nil: it is beyond the end.
 local function place(text, init)
     init = (init or 1) + 0
     if init < 0 then init = #text + init + 1 end
@@ -59,7 +59,7 @@ function string.find(text, pattern, init, plain)
     return found(1, search(text, rest, from, anchored))
 end
 
--- The groups of a match, or without any the whole.
+-- The captures of a match, or the whole match if there are none.
 local function groups(text, first, last, ...)
     if not first then return nil end
     if select("#", ...) == 0 then return sub(text, first, last) end
@@ -75,7 +75,7 @@ function string.match(text, pattern, init)
 end
 
 function string.gmatch(text, pattern)
-    -- Here it is a character like others.
+    -- In `gmatch`, a leading `^` is a literal character.
     if type(pattern) == "string" and byte(pattern) == 94 then pattern = "%" .. pattern end
     if is_quick("gmatch", text, pattern) then return raw.gmatch(text, pattern) end
     local from, ended = 1, nil
@@ -93,7 +93,7 @@ function string.gmatch(text, pattern)
     end
 end
 
--- What comes in place of a match.
+-- The replacement for a match.
 local function instead(kind, new, whole, ...)
     local value
     if kind == "function" then
@@ -131,7 +131,7 @@ function string.gsub(text, pattern, new, most)
     local rest, anchored = anchor(pattern)
     local parts, number, from, ended = {}, 0, 1, nil
     most = (most or #text + 1) + 0
-    -- Takes a match in. false: there is none.
+    -- Appends the replacement for a match. false: there is no match.
     local function take(first, last, ...)
         if not first then return false end
         number = number + 1

@@ -1,4 +1,4 @@
--- The classes `Proxy`, `Server`, `Listener` and `CertCache`: what the configuration has, and how it is.
+-- The classes `Proxy`, `Server`, `Listener` and `CertCache`: the configured objects and their state.
 local inner = ...
 local call = inner.call
 
@@ -12,8 +12,8 @@ function StickTable:info() return call("table", "info", self.name) end
 function StickTable:lookup(key) return call("table", "lookup", self.name, key) end
 function StickTable:dump(filter) return call("table", "dump", self.name, filter) end
 
--- The objects of a list by their names; with `flag`, those that have it. `pairs` keeps their order: scripts take the first
--- server that is up, and backups stand last.
+-- Indexes the objects of a list by name; with `flag`, only those that have it. `pairs` keeps their order, because
+-- scripts take the first server that is up, and backups come last.
 local function by_name(list, flag)
     local all, first, last, after = {}, nil, nil, {}
     for _, it in ipairs(list) do
@@ -34,7 +34,7 @@ local function by_name(list, flag)
     return setmetatable(all, { __pairs = function() return step, all, nil end })
 end
 
--- A reload makes other proxies: they are asked for anew when there is another configuration.
+-- The list of proxies is cached, and fetched again after a reload.
 local known
 
 local function proxies()
@@ -49,7 +49,7 @@ local function proxies()
         one.stktable = one.has_table and stick_table { name = one.name } or nil
         proxy(one)
     end
-    -- Other scripts may get their turn before it is complete.
+    -- Other scripts may run before the table is complete, so it is published last.
     local new = {
         generation = generation,
         proxies = by_name(list), backends = by_name(list, "is_backend"), frontends = by_name(list, "is_frontend"),
@@ -68,7 +68,7 @@ function Proxy:get_cap()
 end
 function Proxy:get_name() return self.name end
 function Proxy:get_uuid() return self.uuid end
--- The proxy sends its letters itself: a script has nobody to write to.
+-- The proxy sends e-mail alerts itself, so scripts get no mailers.
 function Proxy:get_mailers() return nil end
 function Proxy:get_mode() return self.mode end
 function Proxy:get_stats() return call("statistics", self.name, self.is_backend and 1 or 0) end
@@ -77,7 +77,7 @@ function Server:get_stats() return call("statistics", self.proxy, 2, self.name) 
 function Proxy:get_srv_act() return (self:get_stats() or {}).act or 0 end
 function Proxy:get_srv_bck() return (self:get_stats() or {}).bck or 0 end
 
--- A script may keep a server beyond `del server`.
+-- A script may keep a server after `del server`.
 local function figures(self) return self:get_stats() or {} end
 
 function Server:get_name() return self.name end
@@ -103,13 +103,13 @@ function Server:get_trackers()
     return all
 end
 
--- What the runtime API does, scripts may do too. Each returns what was wrong, or nothing.
+-- These methods run commands of the runtime API. Each returns an error message, or nothing.
 
 local postponed = 0
 
 local function order(...)
     if not inner.is_starting() then return call("order", ...) end
-    -- Only what runs before the proxy does has no coroutine. Its orders are the first tasks.
+    -- Startup code has no coroutine, so its commands are deferred and run as the first tasks.
     local words = table.pack(...)
     postponed = postponed + 1
     table.insert(inner.tasks, postponed, function() call("order", table.unpack(words, 1, words.n)) end)
@@ -128,7 +128,7 @@ local function id(self) return self.proxy .. "/" .. self.name end
 
 function Server:get_weight() return figures(self).uweight end
 function Server:get_maxconn() return figures(self).slim or 0 end
--- Always a text, and IPv6 without brackets: scripts make URLs of it, and take those apart.
+-- Always a string, with IPv6 addresses unbracketed: scripts build URLs from it, and parse those.
 function Server:get_addr()
     return self.socket_path or (figures(self).addr or "<unknown>"):gsub("[%[%]]", "")
 end
@@ -164,7 +164,7 @@ end
 
 CertCache = {}
 
--- Replaces a certificate, with its key and what its authority says of it: all of them, or none.
+-- Replaces a certificate, its key and its OCSP response: all of them, or none.
 function CertCache.set(parts)
     local name = type(parts) == "table" and parts.filename
     if type(name) ~= "string" then error("'CertCache.set' needs a table with 'filename'", 2) end

@@ -11,8 +11,8 @@ local function connect(self, address, port, tls)
     local id, more = await("connect", address, port, tls, self.timeout, retries)
     self.id = id
     if not id then return nil, more end
-    -- A task that never closes its sockets must not use up all descriptors. To the collector each is a small
-    -- value: it is told that there is more behind it.
+    -- A task that never closes its sockets must not exhaust the descriptors. Each looks small to the garbage collector,
+    -- so force a collection step.
     if more >= 16 then collectgarbage("step", 256) end
     return 1
 end
@@ -20,7 +20,7 @@ end
 function Socket:connect(address, port) return connect(self, address, port, false) end
 function Socket:connect_ssl(address, port) return connect(self, address, port, true) end
 
--- Without a result: an action that ends with `return socket:close()` would say `act.STOP` by a 1.
+-- Returns nothing: in an action that ends with `return socket:close()`, a 1 would mean `act.STOP`.
 function Socket:close()
     if self.id then await("disconnect", self.id) end
     self.id = nil
@@ -37,12 +37,12 @@ function Socket:getsockname()
     if self.id then return await("ends", self.id, false) end
 end
 
--- How many bytes were sent, or -1: so HAProxy does, whatever its manual says.
+-- Returns the number of bytes sent, or -1. HAProxy does so too, contrary to its manual.
 function Socket:send(text, from, to)
     return await("write", self.id, tostring(text):sub(from or 1, to or -1), self.timeout) or -1
 end
 
--- `*l`, `*a` or a number of bytes, of which the prefix is a part.
+-- `pattern` is `*l`, `*a`, or a number of bytes that includes the prefix.
 function Socket:receive(pattern, prefix)
     if prefix and tonumber(pattern) then pattern = tonumber(pattern) - string.len(prefix) end
     local text = await("read", self.id, pattern or "*l", self.timeout)

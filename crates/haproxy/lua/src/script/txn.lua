@@ -1,9 +1,9 @@
--- The class `TXN`, and what it consists of: fetches, converters, the messages.
+-- The class `TXN` and its members: fetches, converters and messages.
 local inner = ...
 local call, await, method = inner.call, inner.await, inner.method
 
--- A converter whose argument is 0 or 1 takes truth values too; as in HAProxy both are 0.
--- Not so the others: `false` must not become a key or a name.
+-- A converter whose argument is 0 or 1 also accepts booleans; as in HAProxy, both mean 0. Other converters do not:
+-- `false` must not become a key or a name.
 local function with_flag(convert)
     return function(self, value, flag)
         if type(flag) == "boolean" then flag = 0 end
@@ -11,7 +11,7 @@ local function with_flag(convert)
     end
 end
 
--- Fetches and converters are found when they are first used.
+-- Fetches and converters are resolved at their first use.
 local function found(class, kind, as_text)
     local meta = { __tostring = function() return "HAProxy class " .. class end }
     local known = {}
@@ -58,7 +58,7 @@ for _, part in ipairs { "method", "path", "query", "uri" } do
 end
 function HTTP:res_set_status(status, reason) return call("set status", status, reason) end
 
--- What connections and services have in common --------------------------------------------------------
+-- Members shared by transactions and services -------------------------------------------------------
 
 -- `pairs` also lists the members that an object inherits, or creates at their first use.
 local MEMBERS = { "f", "sf", "c", "sc", "http", "req", "res" }
@@ -85,13 +85,13 @@ local function part(text, offset, length)
     return text:sub(offset + 1, offset + length)
 end
 
--- What came and has not gone on. A filter has it in its window; a rule asks the proxy.
+-- The data received but not yet forwarded. A filter has it in its window; a rule gets it from the proxy.
 local function waiting(self)
     if self.window then return self.window.text end
     return call("input", self.response)
 end
 
--- An action in mode tcp waits for what it wants to see of the request.
+-- An action in mode tcp waits until enough of the request has arrived.
 local function awaited(self, enough)
     local text = waiting(self)
     while text and not self.window and not enough(text) and call("may wait") and await("more") do
@@ -119,7 +119,7 @@ end
 function Channel:data(offset, length)
     offset, length = tonumber(offset), tonumber(length)
     local least = math.max(offset or 0, 0) + math.max(length or 1, 1)
-    -- -1 is as much as comes.
+    -- A length of -1 reads until the input ends.
     return read(self, offset, length, function(text) return length ~= -1 and #text >= least end)
 end
 function Channel:line(offset, length)
@@ -139,13 +139,13 @@ local function edit(self, text, offset, length)
     if offset > #old then error("offset out of range", 3) end
     local last = length < 0 and #old or math.min(offset + length, #old)
     local new = old:sub(1, offset) .. text .. old:sub(last + 1)
-    -- A filter may be shown a whole buffer at once, and scripts count on room: it can double, and grow by another one.
+    -- A filter may get a full buffer at once, and scripts expect room: the data may double, plus one more buffer.
     if #new > #old and call("is full", #new - 2 * window.came) then return -1 end
     window.text = new
     return string.len(text)
 end
 
--- What is sent overtakes what waits.
+-- Sent data goes ahead of the pending data.
 function Channel:send(text)
     local window = self.window
     if not window then return call("send", self.response, text) end
@@ -221,11 +221,11 @@ TXN.set_fc_tos, TXN.set_fc_mark = TXN.set_tos, TXN.set_mark
 function TXN:set_priority_class(class) return call("set priority class", class) end
 function TXN:set_priority_offset(offset) return call("set priority offset", offset) end
 
--- As in HAProxy what has the wrong type is passed over: an error would let the request pass that the reply is to refuse.
+-- As in HAProxy, fields of the wrong type are ignored: an error would let through the request that the reply denies.
 function TXN:reply(fields)
     if type(fields) ~= "table" then fields = {} end
     local new = reply { status = fields.status or 200, reason = fields.reason, headers = {}, body = fields.body }
-    -- Copies: the script may make the replies to other clients of the same table.
+    -- Copy the headers: the script may reuse the same table for replies to other clients.
     for name, values in pairs(type(fields.headers) == "table" and fields.headers or {}) do
         for _, value in pairs(type(values) == "table" and values or { values }) do new:add_header(name, value) end
     end
@@ -262,9 +262,9 @@ function inner.begin.action(func, is_http, ...) return func(setmetatable({}, tra
 inner.begin.fetch = inner.begin.action
 function inner.begin.converter(func, ...) return func(...) end
 
--- What an action may return.
+-- The return codes of an action.
 act = { CONTINUE = 0, STOP = 1, YIELD = 2, ERROR = 3, DONE = 4, DENY = 5, ABORT = 6, INVALID = 7 }
--- HAProxy's manual writes it with a colon, HAProxy takes it with a dot only.
+-- HAProxy's manual calls it with a colon, but HAProxy accepts only a dot. Both work here.
 function act.wake_time(first, second) return call("wake time", second or first) end
 
 -- Map and Regex -------------------------------------------------------------------------------------
@@ -289,7 +289,7 @@ Regex, regex = inner.class("Regex")
 function Regex.new(text, case_sensitive)
     local compiled, is_new, wrong = call("new regex", text, case_sensitive)
     if wrong then return false, wrong end
-    -- To the collector it is a small value: it is told that there is more behind it.
+    -- A compiled expression looks small to the garbage collector, so force a collection step.
     if is_new then collectgarbage("step", 32) end
     return true, regex { compiled = compiled }
 end

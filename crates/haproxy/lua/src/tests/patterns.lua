@@ -1,4 +1,4 @@
--- Compares `patterns.lua` with what it takes the place of. Returns the first difference.
+-- Compares `patterns.lua` with the functions that it replaces. Returns the first difference.
 local old = {}
 for name, func in pairs(string) do old[name] = func end
 load(patterns, "=patterns")(inner)
@@ -25,7 +25,7 @@ local function some(from, most)
     return table.concat(parts)
 end
 
--- All that came of a call; of an error what it says, without its place.
+-- Serializes all results of a call, or its error message without the location.
 local function came(func, ...)
     local all = table.pack(pcall(func, ...))
     if not all[1] then all[2] = tostring(all[2]):gsub("^[^ ]-:%d+: ", "") end

@@ -53,7 +53,7 @@ fn key(number: u32) -> Key {
     Key::Text(format!("k{number}").as_bytes().into())
 }
 
-/// Lets both talk until nobody has anything to say; the bytes come in pieces of this length.
+/// Exchanges output until both sessions are idle, delivering it in chunks of `piece` bytes.
 fn talk(one: &mut Session, other: &mut Session, now: Time, piece: usize) -> Vec<Event> {
     let mut events = Vec::new();
     loop {
@@ -88,7 +88,7 @@ fn a_busy_table_does_not_hold_up_the_next_one() {
 }
 
 #[test]
-fn of_entries_that_were_taught_the_oldest_makes_room() {
+fn oldest_resynced_entry_is_evicted_first() {
     let small = || Arc::new(Table::new(Settings { size: 2, ..usual().settings().clone() }));
     let (here, there) = (small(), small());
     for (number, now) in [(1, 0), (2, 1000), (1, 2000)] {
@@ -102,7 +102,7 @@ fn of_entries_that_were_taught_the_oldest_makes_room() {
 }
 
 #[test]
-fn a_lesson_does_not_count_for_a_table_that_the_peer_gets_later() {
+fn resync_does_not_confirm_a_table_that_the_peer_adds_later() {
     let (here, there) = (usual(), usual());
     here.touch(&key(1), at(0));
     let (mut one, mut other) = (session(&here), Session::new(Arc::new([]), &[], true, at(0)));
@@ -117,7 +117,7 @@ fn a_lesson_does_not_count_for_a_table_that_the_peer_gets_later() {
 }
 
 #[test]
-fn the_name_of_a_server_may_come_with_a_table_that_we_lack() {
+fn server_name_is_learned_from_an_unknown_table() {
     let here: Arc<[Shared]> = ["new", "t"].map(|name| Shared::new(name, usual())).into();
     let there = usual();
     let mut one = Session::new(Arc::clone(&here), &[], true, at(0));
@@ -130,7 +130,7 @@ fn the_name_of_a_server_may_come_with_a_table_that_we_lack() {
 }
 
 #[test]
-fn changes_are_told_and_confirmed() {
+fn changes_are_sent_and_acknowledged() {
     let (here, there) = (usual(), usual());
     let (mut one, mut other) = (session(&here), session(&there));
     for number in 0..1000 {
@@ -144,13 +144,13 @@ fn changes_are_told_and_confirmed() {
     let get = |data, now| there.get(&key(7), data, 0, at(now));
     assert_eq!(get(Data::Gpc0, 1000), Some(7));
     assert_eq!((get(Data::RequestRate, 1000), get(Data::RequestRate, 15_000)), (Some(2), Some(1)));
-    assert_eq!(get(Data::ConnectionsNow, 1000), Some(0), "connections are those of a process");
+    assert_eq!(get(Data::ConnectionsNow, 1000), Some(0), "conn_cur is local to each process");
     assert_eq!(there.server(&key(7), at(1000)), Some((Some("s1".into()), 3)));
     let position = one.positions()[0];
     assert_eq!((position.sent, position.confirmed), (here.last_change(), here.last_change()));
     assert!(there.contains(&key(9), at(29_999)) && !there.contains(&key(9), at(30_001)));
 
-    // What came from there is no news there, and what nobody has seen yet is told once.
+    // Learned entries are not sent back, and an entry that changes twice before it is sent is sent once.
     let mut out = Vec::new();
     here.add(&key(7), Data::Gpc0, 0, 1, at(2000));
     let change = here.last_change();
@@ -162,13 +162,13 @@ fn changes_are_told_and_confirmed() {
 }
 
 #[test]
-fn a_new_session_goes_on_where_the_last_one_was() {
+fn new_session_resumes_at_the_last_acknowledged_update() {
     let (here, there) = (usual(), usual());
     let (mut one, mut other) = (session(&here), session(&there));
     here.add(&key(1), Data::Gpc0, 0, 1, at(0));
     talk(&mut one, &mut other, at(0), 100);
     here.add(&key(2), Data::Gpc0, 0, 1, at(0));
-    // This is lost on the way.
+    // This output is lost in transit.
     one.poll_output(true, at(0), &mut Vec::new());
     let mut one = Session::new(shared(&here), one.positions(), true, at(0));
     let mut other = session(&there);
@@ -180,7 +180,7 @@ fn a_new_session_goes_on_where_the_last_one_was() {
 }
 
 #[test]
-fn what_a_renewed_session_says_again_overwrites_no_count() {
+fn updates_resent_by_a_replacement_session_overwrite_no_count() {
     let (here, there) = (usual(), usual());
     let (mut one, mut other) = (session(&here), session(&there));
     let count = |table: &Table| table.add(&key(1), Data::Gpc0, 0, 1, at(0));
@@ -188,7 +188,7 @@ fn what_a_renewed_session_says_again_overwrites_no_count() {
     let mut out = Vec::new();
     one.poll_output(true, at(0), &mut out);
     other.handle(&out, at(0)).unwrap();
-    // The confirmation is lost with the session.
+    // The acknowledgement is lost with the session.
     let positions = [other.positions()[0].renewed()];
     let digests = other.digests().to_vec();
     let mut one = Session::new(shared(&here), one.positions(), true, at(0));
@@ -201,14 +201,14 @@ fn what_a_renewed_session_says_again_overwrites_no_count() {
     talk(&mut one, &mut other, at(0), 100);
     let get = |table: &Table| table.get(&key(1), Data::Gpc0, 0, at(0));
     assert_eq!((get(&here), get(&there)), (Some(2), Some(2)));
-    // What is new counts.
+    // New updates are applied.
     assert_eq!(count(&here), Some(3));
     talk(&mut one, &mut other, at(0), 100);
     assert_eq!(get(&there), Some(3));
 }
 
 #[test]
-fn a_new_value_shows_that_a_session_is_with_another_process() {
+fn new_value_under_an_old_number_reveals_a_restarted_peer() {
     let (old, new, there) = (usual(), usual(), usual());
     for number in 1..=3 {
         old.touch(&key(number), at(0));
@@ -226,7 +226,7 @@ fn a_new_value_shows_that_a_session_is_with_another_process() {
 }
 
 #[test]
-fn who_asks_gets_everything() {
+fn resync_request_transfers_all_entries() {
     let (here, there, third) = (usual(), usual(), usual());
     for number in 0..2000 {
         there.add(&key(number), Data::Gpc0, 0, 1, at(0));
@@ -245,9 +245,9 @@ fn who_asks_gets_everything() {
     assert_eq!(third.get(&key(3), Data::Gpc0, 0, at(0)), Some(2));
 }
 
-/// With `stick on dst` a table has one entry, and no change of another one brings it along.
+/// With `stick on dst` a table has only one entry, so no later change of another entry would hide a missed update.
 #[test]
-fn what_was_taught_and_never_told_is_told_when_it_changes() {
+fn entry_sent_only_in_a_resync_is_resent_when_it_changes() {
     let (here, there) = (usual(), usual());
     here.set_server(&key(1), &"s1".into(), 1, at(0));
     let (mut one, mut other) = (session(&here), session(&there));
@@ -258,10 +258,10 @@ fn what_was_taught_and_never_told_is_told_when_it_changes() {
     assert_eq!(there.server(&key(1), at(0)), Some((Some("s2".into()), 2)));
 }
 
-/// A client that is banned goes on asking while the node starts: its new count must not take the place of the old
-/// one, neither there nor here.
+/// A banned client keeps sending requests while the node starts. Its new count must not replace the old one on either
+/// node.
 #[test]
-fn who_learns_overwrites_nothing() {
+fn learning_node_overwrites_no_counts() {
     let (new, old) = (usual(), usual());
     old.add(&key(1), Data::Gpc0, 0, 1000, at(0));
     new.add(&key(1), Data::Gpc0, 0, 1, at(0));
@@ -278,9 +278,9 @@ fn who_learns_overwrites_nothing() {
     assert_eq!(get(&old), Some(1001));
 }
 
-/// The same where a process takes the place of another one, which teaches without being asked.
+/// The same must hold for a process that replaces another one, which sends its resync without a request.
 #[test]
-fn who_waits_for_its_predecessor_tells_no_changes() {
+fn process_waiting_for_its_predecessor_sends_no_changes() {
     let (new, old) = (usual(), usual());
     old.add(&key(1), Data::Gpc0, 0, 1000, at(0));
     new.add(&key(1), Data::Gpc0, 0, 1, at(0));
@@ -296,7 +296,7 @@ fn who_waits_for_its_predecessor_tells_no_changes() {
 }
 
 #[test]
-fn tables_that_differ_share_what_they_have_in_common() {
+fn different_tables_share_their_common_data_types() {
     let here = table(&[(Data::Gpc, 3, 0), (Data::Gpt0, 1, 0), (Data::GpcRate, 2, 9)]);
     let there = table(&[(Data::Gpc0, 1, 0), (Data::Gpc1, 1, 0), (Data::Gpt, 2, 0)]);
     for index in 0..3 {
@@ -308,7 +308,7 @@ fn tables_that_differ_share_what_they_have_in_common() {
 }
 
 #[test]
-fn entries_of_a_table_without_expire_stay_as_long_as_the_other_one_says() {
+fn entries_without_expiry_get_the_receivers_expiry() {
     let there = usual();
     let here = Arc::new(Table::new(Settings { expire: None, ..there.settings().clone() }));
     here.share(std::task::Waker::noop());
@@ -318,7 +318,7 @@ fn entries_of_a_table_without_expire_stay_as_long_as_the_other_one_says() {
 }
 
 #[test]
-fn a_change_stays_as_long_as_the_table_that_gets_it_says() {
+fn prompt_change_gets_the_receivers_expiry() {
     let there = usual();
     let settings = Settings { expire: Some(5 * SECOND), ..there.settings().clone() };
     let here = Arc::new(Table::new(settings));
@@ -329,7 +329,7 @@ fn a_change_stays_as_long_as_the_table_that_gets_it_says() {
 }
 
 #[test]
-fn an_entry_that_a_long_connection_follows_is_taught_as_alive() {
+fn entry_tracked_by_a_long_connection_is_resynced_as_alive() {
     let (here, there) = (usual(), usual());
     here.track(&key(1), at(0));
     let (mut one, mut other) = (session(&here), session(&there));
@@ -339,7 +339,7 @@ fn an_entry_that_a_long_connection_follows_is_taught_as_alive() {
 }
 
 #[test]
-fn silence_has_an_end() {
+fn silent_peer_times_out() {
     let table = usual();
     let mut session = session(&table);
     let mut out = Vec::new();
@@ -349,7 +349,8 @@ fn silence_has_an_end() {
     assert_eq!(session.handle_timeout(at(5000), &mut out), Err(Fault::Silent));
 }
 
-/// Teaches a table under this name for ten seconds. Returns in how many of them the learner spoke, and its heartbeats.
+/// Sends a ten-second resync of a table with this name. Returns in how many seconds the learner sent anything, and its
+/// heartbeats.
 fn long_lesson(name: &str) -> (usize, u32) {
     let table = usual();
     for number in 0..10 * BATCH as u32 {
@@ -371,18 +372,18 @@ fn long_lesson(name: &str) -> (usize, u32) {
 }
 
 #[test]
-fn each_part_of_a_lesson_is_acknowledged() {
+fn each_resync_batch_is_acknowledged() {
     assert_eq!(long_lesson("t"), (10, 0));
 }
 
 #[test]
-fn who_hears_a_long_lesson_with_nothing_to_acknowledge_sends_heartbeats() {
+fn learner_with_nothing_to_acknowledge_sends_heartbeats() {
     assert_eq!(long_lesson("unknown").1, 3);
 }
 
 /// What HAProxy 2.6 sends for a table of `server_id,gpc0,conn_cur,http_req_rate(10s),server_key`.
 #[test]
-fn haproxy_is_understood() {
+fn messages_recorded_from_haproxy_are_applied() {
     let table = usual();
     let mut session = session(&table);
     let mut said = vec![10, 0x82, 0, 2, 1, b't', 6, 21];
@@ -409,7 +410,7 @@ fn haproxy_is_understood() {
 }
 
 #[test]
-fn nonsense_is_a_fault_and_never_a_panic() {
+fn corrupted_input_never_panics() {
     let table = usual();
     for seed in 0..3000_u32 {
         let mut state = seed.wrapping_mul(2_654_435_761) | 1;
@@ -428,7 +429,7 @@ fn nonsense_is_a_fault_and_never_a_panic() {
     }
 }
 
-/// The nodes get a file with another `store` one after the other.
+/// The nodes reload with a different `store`, one after the other.
 #[test]
 fn a_table_that_stores_more_after_a_reload_overwrites_nothing() {
     let (active, old) = (usual(), table(&[(Data::RequestRate, 1, 10)]));
@@ -443,7 +444,7 @@ fn a_table_that_stores_more_after_a_reload_overwrites_nothing() {
 }
 
 #[test]
-fn who_asks_when_it_has_caught_up_keeps_what_it_did_alone() {
+fn resync_after_catching_up_keeps_changes_made_in_isolation() {
     let (alone, stale) = (usual(), usual());
     for number in 0..=1000 {
         stale.learn(&key(number), None, [(Data::Gpc0, 0, Datum::Number(1))], at(0));

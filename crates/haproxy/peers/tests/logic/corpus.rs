@@ -12,6 +12,6 @@ mod session;
 use over_seeds::over_seeds;
 
 #[test]
-fn what_peers_say() {
+fn peers_seeds_pass() {
     over_seeds("peers", 300, session::run);
 }

@@ -12,7 +12,7 @@ fn at(seconds: u64) -> Time {
     Time::from_millis(1000 * seconds)
 }
 
-/// A session about a table with so many entries.
+/// A session with one table that has this many entries.
 fn session(entries: u32) -> (Session, Arc<Table>) {
     let table = Arc::new(Table::new(Settings::new(KeyType::Integer, 4000)));
     table.share(std::task::Waker::noop());
@@ -30,7 +30,7 @@ fn output(session: &mut Session, now: Time) -> Vec<u8> {
 }
 
 #[test]
-fn who_only_listens_is_not_waited_for_and_hears_changes() {
+fn listen_only_peer_receives_changes_after_the_resync_times_out() {
     let ((mut ours, _), (mut listener, heard)) = (session(1), session(0));
     ours.ask();
     listener.handle(&output(&mut ours, at(0)), at(0)).unwrap();
@@ -43,7 +43,7 @@ fn who_only_listens_is_not_waited_for_and_hears_changes() {
 }
 
 #[test]
-fn a_slow_lesson_has_all_the_time_that_it_needs() {
+fn slow_resync_does_not_time_out() {
     let ((mut ours, learned), (mut teacher, _)) = (session(0), session(2000));
     ours.ask();
     teacher.handle(&output(&mut ours, at(0)), at(0)).unwrap();

@@ -4,19 +4,19 @@ use base64::engine::general_purpose::{NO_PAD, PAD};
 use base64::engine::{Config as _, GeneralPurpose};
 use base64::{Engine as _, alphabet};
 
-/// The byte that two hexadecimal digits make.
+/// Decodes two hexadecimal digits.
 pub(crate) fn byte_of_hex(digits: &[u8]) -> Option<u8> {
     let [high, low] = digits else { return None };
     let digit = |byte: u8| char::from(byte).to_digit(16);
     Some((digit(*high)? * 16 + digit(*low)?) as u8)
 }
 
-/// Bytes from an even number of hexadecimal digits.
+/// Decodes an even number of hexadecimal digits.
 pub fn from_hex(text: &[u8]) -> Option<Vec<u8>> {
     text.chunks(2).map(byte_of_hex).collect()
 }
 
-/// Bytes as hexadecimal digits, upper case.
+/// Encodes bytes as upper-case hexadecimal digits.
 pub(crate) fn to_hex(bytes: &[u8]) -> Vec<u8> {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     bytes
@@ -32,17 +32,16 @@ pub(crate) const STANDARD: &GeneralPurpose =
 pub(crate) const URL: &GeneralPurpose =
     &GeneralPurpose::new(&alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
-/// Bytes as base64.
 pub(crate) fn to_base64(bytes: &[u8], engine: &GeneralPurpose) -> Vec<u8> {
     engine.encode(bytes).into_bytes()
 }
 
-/// Bytes as base64, as HTTP and mail have it.
+/// Encodes standard base64, as in HTTP and e-mail.
 pub fn in_base64(bytes: &[u8]) -> Vec<u8> {
     to_base64(bytes, STANDARD)
 }
 
-/// Bytes from base64 as HTTP and mail have it.
+/// Decodes standard base64, as in HTTP and e-mail.
 pub fn base64(text: &[u8]) -> Option<Vec<u8>> {
     from_base64(text, STANDARD)
 }
@@ -60,7 +59,7 @@ pub(crate) fn from_base64(mut text: &[u8], engine: &GeneralPurpose) -> Option<Ve
     engine.decode(text).ok()
 }
 
-/// Text with all but letters, digits and `-._~` escaped.
+/// Percent-encodes everything except letters, digits and `-._~`.
 pub(crate) fn url_encode(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     for &byte in text {
@@ -74,7 +73,7 @@ pub(crate) fn url_encode(text: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Text without escapes. `+` is a space in a form, or after the first `?`. `None`: an escape is broken.
+/// Decodes percent escapes. `+` is a space in a form, or after the first `?`. `None`: an escape is invalid.
 pub(crate) fn url_decode(text: &[u8], form: bool) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(text.len());
     let (mut rest, mut query) = (text, form);
@@ -94,8 +93,8 @@ pub(crate) fn url_decode(text: &[u8], form: bool) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Writes a number as SPOE and the peers protocol have it: one byte up to 239, else four bits and then seven in
-/// each byte that follows.
+/// Writes a variable-length integer of SPOE and the peers protocol: one byte up to 239, otherwise four bits and then
+/// seven in each further byte.
 pub fn put_number(mut value: u64, out: &mut Vec<u8>) {
     if value < 240 {
         return out.push(value as u8);

@@ -10,14 +10,14 @@ use md5::{Digest as _, Md5};
 pub(crate) const ALGORITHMS: &str =
     "md5 sha1 sha224 sha256 sha384 sha512 sha512-256 sha3-256 sha3-384 sha3-512";
 
-/// OpenSSL's other names for one of [`ALGORITHMS`]: `SHA-256`, `SHA2-512/256`, `RSA-SHA1`.
+/// Normalizes OpenSSL's aliases for [`ALGORITHMS`]: `SHA-256`, `SHA2-512/256`, `RSA-SHA1`.
 pub(crate) fn plain_name(name: &str) -> String {
     let name = name.to_ascii_lowercase();
     let name = name.strip_prefix("rsa-").unwrap_or(&name);
     name.replace("sha2-", "sha").replace("sha-", "sha").replace('/', "-")
 }
 
-/// An algorithm by its place in [`ALGORITHMS`]. `None`: MD5, which another library has.
+/// An algorithm by its index in [`ALGORITHMS`]. `None`: MD5, which comes from another library.
 fn algorithm(place: i64) -> Option<&'static Algorithm> {
     Some(match place {
         0 => return None,
@@ -33,7 +33,7 @@ fn algorithm(place: i64) -> Option<&'static Algorithm> {
     })
 }
 
-/// The digest of bytes by the place of its algorithm in [`ALGORITHMS`].
+/// Hashes bytes with the algorithm at this index of [`ALGORITHMS`].
 pub(crate) fn digest(place: i64, bytes: &[u8]) -> Vec<u8> {
     match algorithm(place) {
         Some(algorithm) => aws_lc_rs::digest::digest(algorithm, bytes).as_ref().to_vec(),
@@ -41,17 +41,15 @@ pub(crate) fn digest(place: i64, bytes: &[u8]) -> Vec<u8> {
     }
 }
 
-/// SHA-1.
 pub fn sha1(bytes: &[u8]) -> Vec<u8> {
     digest(1, bytes)
 }
 
-/// SHA-256.
 pub(crate) fn sha256(bytes: &[u8]) -> Vec<u8> {
     digest(3, bytes)
 }
 
-/// HMAC with one of these digests.
+/// HMAC with the algorithm at this index of [`ALGORITHMS`].
 pub(crate) fn hmac(place: i64, key: &[u8], bytes: &[u8]) -> Vec<u8> {
     let block = algorithm(place).map_or(64, Algorithm::block_len);
     let mut key = if key.len() > block { digest(place, key) } else { key.to_vec() };
@@ -70,12 +68,10 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     })
 }
 
-/// XXH32.
 pub fn xxh32(bytes: &[u8], seed: u32) -> u32 {
     twox_hash::XxHash32::oneshot(seed, bytes)
 }
 
-/// XXH64.
 pub fn xxh64(bytes: &[u8], seed: u64) -> u64 {
     twox_hash::XxHash64::oneshot(seed, bytes)
 }

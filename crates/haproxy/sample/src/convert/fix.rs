@@ -2,7 +2,7 @@
 
 const END: u8 = 1;
 
-/// Fields in their order. `None`: one of them is none.
+/// Parses all fields, in order. `None`: one is malformed.
 fn fields(message: &[u8]) -> Option<Vec<(u32, &[u8])>> {
     let fields = message.strip_suffix(&[END])?.split(|&byte| byte == END);
     fields
@@ -14,11 +14,11 @@ fn fields(message: &[u8]) -> Option<Vec<(u32, &[u8])>> {
         .collect()
 }
 
-/// Whether it begins with a whole message with the right length and the right sum. `None`: more must come.
+/// Whether the input starts with a complete message with a valid length and checksum. `None`: more input is needed.
 pub(super) fn is_valid(message: &[u8]) -> Option<bool> {
     let mut fields = message.splitn(3, |&byte| byte == END);
     let (version, length, rest) = (fields.next(), fields.next(), fields.next());
-    // The last field may be cut.
+    // The last field may be truncated.
     let begins = |field: Option<&[u8]>, with: &[u8], whole: bool| {
         field.is_none_or(|field| {
             let seen = if whole { with.len() } else { with.len().min(field.len()) };
@@ -40,7 +40,7 @@ fn is_whole(message: &[u8]) -> bool {
         [b"FIX.4.0", b"FIX.4.1", b"FIX.4.2", b"FIX.4.3", b"FIX.4.4", b"FIXT.1.1"];
     let Some(fields) = fields(message) else { return false };
     let [(8, version), (9, length), (35, _), .., (10, sum)] = fields[..] else { return false };
-    // `8=…|9=…|` comes before what is counted, `10=nnn|` after it.
+    // The body length excludes the leading `8=…|9=…|` and the trailing `10=nnn|`.
     let before = version.len() + length.len() + 6;
     let Some(counted) = message.len().checked_sub(before + 7) else { return false };
     let all: u8 = message[..message.len() - 7].iter().fold(0, |sum, byte| sum.wrapping_add(*byte));
@@ -49,7 +49,7 @@ fn is_whole(message: &[u8]) -> bool {
         && sum == format!("{all:03}").as_bytes()
 }
 
-/// The number of a tag, by its name or as it is.
+/// Parses a tag name or number.
 pub(super) fn tag(name: &[u8]) -> Option<u32> {
     Some(match name {
         b"BeginString" => 8,
@@ -77,11 +77,11 @@ mod tests {
     }
 
     #[test]
-    fn lengths_and_sums_must_be_right() {
+    fn length_and_checksum_are_validated() {
         let body = "35=A|49=ME|56=YOU|";
         let sum = (0..=255)
             .find(|sum| is_valid(&message(body, *sum)) == Some(true))
-            .expect("a right sum");
+            .expect("a valid checksum");
         let good = message(body, sum);
         assert_eq!(value(&good, b"TargetCompID"), Some(&b"YOU"[..]));
         assert_eq!((value(&good, b"49"), value(&good, b"50")), (Some(&b"ME"[..]), None));

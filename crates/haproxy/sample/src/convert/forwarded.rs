@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use crate::value::{Type, Value};
 
-/// Its parameters, with their values out of quotes. `None`: it is malformed.
+/// The element's parameters, with their values unquoted. `None`: it is malformed.
 fn parameters(element: &[u8]) -> Option<Vec<(&str, &str)>> {
     let mut all: Vec<(&str, &str)> = Vec::new();
     for pair in std::str::from_utf8(element).ok()?.split(';') {
@@ -38,7 +38,7 @@ pub(super) fn field(element: &[u8], name: &[u8]) -> Option<Vec<u8>> {
     found.map(|(_, value)| value.as_bytes().to_vec())
 }
 
-/// A node: an address, `unknown` or a name with `_` before it, and perhaps a port or such a name.
+/// Parses a node: an address, `unknown` or an obfuscated name (`_…`), with an optional port or obfuscated port.
 pub(super) fn node(text: &str) -> Option<(Value<'static>, Option<Value<'static>>)> {
     let hidden = |text: &str| {
         let is_hidden = text.len() > 1 && text.starts_with('_');
@@ -64,7 +64,7 @@ pub(super) fn node(text: &str) -> Option<(Value<'static>, Option<Value<'static>>
     Some((name, port))
 }
 
-/// The name of a node: an address as it is, anything else as a hidden name, `unknown` for nothing.
+/// Formats a node name: an address as is, an empty string as `unknown`, anything else as an obfuscated name.
 pub(super) fn node_name(value: Value<'_>) -> Option<Value<'static>> {
     let text = match value {
         Value::Address(IpAddr::V4(address)) => address.to_string(),
@@ -75,7 +75,7 @@ pub(super) fn node_name(value: Value<'_>) -> Option<Value<'static>> {
     Some(Value::Text(Cow::Owned(text.into())))
 }
 
-/// The port of a node: a number as it is, anything else as a hidden name.
+/// Formats a node port: a number as is, anything else as an obfuscated port.
 pub(super) fn node_port(value: Value<'_>) -> Option<Value<'static>> {
     let text = match value {
         Value::Int(port) => port.to_string(),
@@ -84,14 +84,14 @@ pub(super) fn node_port(value: Value<'_>) -> Option<Value<'static>> {
     Some(Value::Text(Cow::Owned(text.into())))
 }
 
-/// `None`: it is empty, or has characters that would end the name.
+/// Formats an obfuscated identifier. `None`: the value is empty, or has invalid characters.
 fn hide(value: Value<'_>) -> Option<String> {
     let text = value.cast(Type::Text)?.into_bytes();
     let text = std::str::from_utf8(&text).ok()?;
     (!text.is_empty() && text.chars().all(is_plain)).then(|| format!("_{text}"))
 }
 
-/// Whether it needs no quotes.
+/// Whether the character is allowed without quotes.
 fn is_plain(character: char) -> bool {
     character.is_ascii_alphanumeric() || "._-".contains(character)
 }

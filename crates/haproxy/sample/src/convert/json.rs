@@ -13,10 +13,10 @@ use crate::inputs::Inputs;
 use crate::users::same;
 use crate::value::Value;
 
-/// How the text is read, in the order of the words in the tables.
+/// The input encodings of the `json` converter. Their indexes are the values of `code`.
 pub(super) const CODES: &str = "ascii utf8 utf8s utf8p utf8ps";
 
-/// Text with the escapes of a JSON string. `None`: it is not in that code.
+/// Escapes text for a JSON string. `None`: it is invalid in that encoding.
 pub(super) fn escape(text: &[u8], code: i64) -> Option<Vec<u8>> {
     let mut out = String::with_capacity(text.len());
     let mut put = |code: u32| match code {
@@ -35,7 +35,7 @@ pub(super) fn escape(text: &[u8], code: i64) -> Option<Vec<u8>> {
         text.iter().for_each(|&byte| put(byte.into()));
         return Some(out.into_bytes());
     }
-    // The variants with `s` leave out what is no UTF-8, and what needs more than four digits.
+    // The variants with `s` drop invalid UTF-8, and code points above U+FFFF.
     let silent = matches!(code, 2 | 4);
     for chunk in text.utf8_chunks() {
         for c in chunk.valid().chars() {
@@ -52,8 +52,8 @@ pub(super) fn escape(text: &[u8], code: i64) -> Option<Vec<u8>> {
     Some(out.into_bytes())
 }
 
-/// What stands at a path of a document: `$.user.names[0]`. `\.` is a dot in a name. Only what is found has to
-/// be whole and valid: of a large body rules see the beginning.
+/// The value at a path in a document: `$.user.names[0]`. `\.` is a dot in a name. Only that value must be complete and
+/// valid, because rules see only the start of a large body.
 pub(super) fn query(
     document: &[u8],
     path: &[u8],
@@ -90,7 +90,7 @@ pub(super) fn query(
         found = member(found, &name)?;
         rest = &rest[end..];
     }
-    // Many servers take a text that is no UTF-8: one such byte must not hide it from rules.
+    // Many servers accept invalid UTF-8, so one invalid byte must not hide the value from rules.
     let found = escape_controls(found);
     let found: serde_json::Value = serde_json::from_str(&String::from_utf8_lossy(&found)).ok()?;
     match &found {
@@ -99,13 +99,13 @@ pub(super) fn query(
             number.as_i64().or_else(|| number.as_f64().map(|it| it as i64)).map(Value::Int)
         }
         serde_json::Value::Number(number) => {
-            // `12.0` and `1.2e1` are 12 for servers, and so for lists and maps.
+            // Servers read `12.0` and `1.2e1` as 12, so lists and maps must see 12 too.
             let text = number.to_string();
             let text = text.strip_suffix(".0").unwrap_or(&text);
             Some(Value::Text(Cow::Owned(text.as_bytes().to_vec())))
         }
         serde_json::Value::String(text) => Some(Value::Text(Cow::Owned(text.clone().into_bytes()))),
-        // Rules look for a role or an audience in it. Older ones may rely on finding nothing.
+        // Rules search arrays for a role or an audience. Older configurations may rely on getting no value.
         serde_json::Value::Array(_) if !as_int && inputs.process.conversions().json_arrays => {
             Some(Value::Text(Cow::Owned(found.to_string().into_bytes())))
         }
@@ -113,7 +113,7 @@ pub(super) fn query(
     }
 }
 
-/// The value of a name in an object. Of several the last one counts, as for most servers.
+/// The value of an object's member. Among duplicates the last one wins, as in most servers.
 fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
     let (mut parts, mut found) = (parts(object, b'{'), None);
     while let (Some(key), Some(value)) = (parts.next(), parts.next()) {
@@ -124,8 +124,8 @@ fn member<'a>(object: &'a [u8], name: &str) -> Option<&'a [u8]> {
     found
 }
 
-/// The elements of an array, or the names and values of an object, by the bracket that it must begin with. They end
-/// with the first that is no JSON: a lenient server may take what follows for a comment or a string.
+/// The elements of an array, or the names and values of an object, depending on the expected opening `bracket`. Stops
+/// at the first invalid one: a lenient server may read the rest as a comment or a string.
 fn parts(text: &[u8], bracket: u8) -> impl Iterator<Item = &[u8]> {
     let mut rest = text.trim_ascii_start().strip_prefix(&[bracket]);
     let mut is_name = false;
@@ -139,7 +139,7 @@ fn parts(text: &[u8], bracket: u8) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// With escapes for the control characters in its strings. JSON asks for them, but HAProxy and many servers do not.
+/// Escapes the control characters in strings. JSON requires that, but HAProxy and many servers do not.
 fn escape_controls(part: &[u8]) -> Cow<'_, [u8]> {
     if part.trim_ascii().iter().all(|&byte| byte >= b' ') {
         return Cow::Borrowed(part);
@@ -159,7 +159,7 @@ fn escape_controls(part: &[u8]) -> Cow<'_, [u8]> {
     Cow::Owned(out)
 }
 
-/// How long the name or value at the beginning of a text is.
+/// The length of the name or value at the start of a text.
 fn part_length(text: &[u8]) -> Option<usize> {
     let (mut depth, mut quoted, mut escaped) = (0_usize, false, false);
     for (at, &byte) in text.iter().enumerate() {
@@ -174,21 +174,21 @@ fn part_length(text: &[u8]) -> Option<usize> {
             _ => {}
         }
     }
-    // What is cut off may have whole parts; half of a number is another number.
+    // A truncated container may have complete members, but a truncated number is a different number.
     (depth > 0 || !quoted && !text.last()?.is_ascii_digit()).then_some(text.len())
 }
 
-/// A part of a token: 0 the header, 1 what it says.
+/// Decodes a part of a JWT: 0 the header, 1 the payload.
 pub(super) fn token_part(token: &[u8], part: usize) -> Option<Vec<u8>> {
     from_base64(token.split(|&byte| byte == b'.').nth(part)?, URL)
 }
 
-/// What tokens are signed by: with a secret, or with a private key.
+/// The JWT signature algorithms, both symmetric and asymmetric.
 pub(super) const SIGNATURES: &str =
     "HS256 HS384 HS512 RS256 RS384 RS512 ES256 ES384 ES512 PS256 PS384 PS512";
 
-/// The public keys that any `jwt_verify` of a configuration names, by their paths: a variable may name each of them.
-/// Copies share them.
+/// The public keys of all `jwt_verify` converters in a configuration, by path. A variable may select any of them.
+/// Clones share the keys.
 #[derive(Clone, Debug, Default)]
 pub struct PublicKeys(Arc<RwLock<ByPath>>);
 
@@ -204,7 +204,7 @@ impl PublicKeys {
         }
     }
 
-    /// What follows if these arguments of `jwt_verify` mean a file, and it gave no key.
+    /// A warning if these arguments of `jwt_verify` seem to name a file from which no key was read.
     pub(crate) fn doubt(&self, args: &[Arg]) -> Option<&'static str> {
         let [algorithm, Arg::Text(key)] = args else { return None };
         if key.is_empty() || self.find(key).is_some() {
@@ -220,7 +220,7 @@ impl PublicKeys {
         }
     }
 
-    /// How many there are.
+    /// The number of keys.
     pub fn count(&self) -> usize {
         self.0.read().unwrap_or_else(PoisonError::into_inner).len()
     }
@@ -231,8 +231,8 @@ impl PublicKeys {
     }
 }
 
-/// Whether a token is signed: 1, 0, or less than 0 if nobody can tell: HAProxy's numbers. `key`: a secret, and
-/// the public key that it names.
+/// Verifies a token's signature. Returns HAProxy's codes: 1 valid, 0 invalid, negative if it cannot be checked. `key`:
+/// the secret, and the public key if the secret is the path of one.
 pub(super) fn verify(
     token: &[u8],
     algorithm: &[u8],
@@ -262,12 +262,12 @@ pub(super) fn verify(
     if number >= 3 && key.1.is_none() {
         return -5;
     }
-    // Two numbers of the curve's size.
+    // An ECDSA signature is two numbers of the curve's size.
     if (6..9).contains(&number) && signature.len() != [64, 96, 132][number - 6] {
         return -3;
     }
     let is_good = match (number, key) {
-        // The token chooses the algorithm, and the path of a public key is no secret. Nor is an empty text.
+        // The token chooses the algorithm, so neither the path of a public key nor an empty string may be an HMAC key.
         (..3, (_, Some(_)) | ([], _)) => false,
         (..3, (secret, None)) => same(&hmac(number as i64 + 3, secret, signed), &signature),
         (_, (_, key)) => key.is_some_and(|key| is_signed(number, key, signed, &signature)),

@@ -25,19 +25,19 @@ use crate::pattern::TooManySteps;
 use crate::script;
 use crate::value::{Type, Value};
 
-/// Turns a value into another one. `None`: there is nothing then.
+/// Converts a value. `None`: the expression has no value.
 type Run = for<'a> fn(Value<'a>, &'a [Arg], &Inputs<'a>) -> Option<Value<'a>>;
 
-/// A keyword.
+/// A converter keyword.
 pub(crate) struct Row {
     pub(crate) names: &'static [&'static str],
-    /// The type that it takes; others are turned into it. `None`: any.
+    /// The type to which the input is cast. `None`: any type.
     input: Option<Type>,
-    /// The type that it gives. `None`: the same.
+    /// The output type. `None`: the input's type.
     output: Option<Type>,
     args: &'static [Kind],
     required: usize,
-    /// What it says does not change with more bytes; until then it says nothing.
+    /// It returns no value until it has enough input, and its result is then final.
     decides: bool,
     run: Run,
 }
@@ -70,7 +70,7 @@ pub(crate) enum Converter {
     Row(&'static Row),
     /// A counter of a stick table: `table_http_req_rate`.
     Counter(Counter),
-    /// A function of a script.
+    /// A Lua converter.
     Script,
 }
 
@@ -97,7 +97,7 @@ pub(crate) const UNSUPPORTED: &[(&str, &str)] = &[
 ];
 
 impl Converter {
-    /// Its arguments, and how many of them must be there.
+    /// Its argument types, and how many are required.
     pub(crate) fn wants(self) -> (&'static [Kind], usize) {
         match self {
             Self::Row(row) => (row.args, row.required),
@@ -106,7 +106,7 @@ impl Converter {
         }
     }
 
-    /// The type of what it gives. `None`: the same as before.
+    /// The output type. `None`: the input's type.
     pub(crate) fn kind(self, args: &[Arg]) -> Option<Type> {
         match (self, args.first()) {
             (Self::Row(_), Some(Arg::Map(_, kind))) => Some(*kind),
@@ -134,7 +134,7 @@ impl Converter {
         matches!(self, Self::Row(row) if row.decides)
     }
 
-    /// What is wrong with arguments beyond their types.
+    /// Validates the arguments beyond their types.
     pub(crate) fn check(self, args: &[Arg]) -> Result<(), String> {
         let Self::Row(row) = self else { return Ok(()) };
         if let [Arg::Map(_, kind), Arg::Text(default)] = args
@@ -221,7 +221,6 @@ impl Converter {
         }
     }
 
-    /// Runs it.
     pub(crate) fn convert<'a>(
         self,
         value: Value<'a>,
@@ -242,11 +241,11 @@ impl Converter {
     }
 }
 
-/// What a map says, as the type that it is to have.
+/// Converts a map's value to the converter's output type.
 pub(crate) fn mapped(text: &[u8], kind: Type) -> Option<Value<'_>> {
     let value = Value::text(text);
     match kind {
-        // As in HAProxy no digits are 0, and too many are the largest number.
+        // As in HAProxy, a value without digits is 0, and an overflow saturates.
         Type::Int => {
             let digits = text.strip_prefix(b"-").or_else(|| text.strip_prefix(b"+"));
             let digits = digits.unwrap_or(text);
@@ -256,7 +255,7 @@ pub(crate) fn mapped(text: &[u8], kind: Type) -> Option<Value<'_>> {
     }
 }
 
-/// A number that is written or that a variable has.
+/// The first argument as a number: a literal or a variable's value.
 fn operand(args: &[Arg], inputs: &Inputs<'_>) -> Option<i64> {
     match args.first()? {
         Arg::Int(number) => Some(*number),
@@ -279,11 +278,11 @@ fn controls(text: &[u8]) -> Option<u64> {
     }
 }
 
-/// What `when` asks for, each with its opposite behind it.
+/// The conditions of `when`, each followed by its negation.
 const OCCASIONS: &str = "acl !acl error !error normal !normal forwarded !forwarded toapplet !toapplet \
                          processed !processed stopping !stopping";
 
-/// Whether the arguments of `when` hold.
+/// Evaluates the condition of `when`.
 fn is_occasion(args: &[Arg], inputs: &Inputs<'_>) -> Option<bool> {
     let (record, word) = (inputs.record, args.int(0)?);
     let is_forwarded = inputs.server.is_some() || record.server_address.is_some();
@@ -301,7 +300,7 @@ fn is_occasion(args: &[Arg], inputs: &Inputs<'_>) -> Option<bool> {
     Some(holds == (word % 2 == 0))
 }
 
-/// A text that is written or that a variable has.
+/// A string argument: a literal or a variable's value.
 fn text_or_variable<'a>(args: &'a [Arg], at: usize, inputs: &Inputs<'_>) -> Option<Cow<'a, [u8]>> {
     match args.get(at)? {
         Arg::Text(text) => Some(Cow::Borrowed(text)),
@@ -310,7 +309,7 @@ fn text_or_variable<'a>(args: &'a [Arg], at: usize, inputs: &Inputs<'_>) -> Opti
     }
 }
 
-/// Whether it is a text with a length or a character that base64 does not have.
+/// Whether a literal has a length or a character that is invalid in base64.
 fn is_no_base64(arg: &Arg) -> bool {
     let Arg::Text(text) = arg else { return false };
     let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
@@ -332,14 +331,14 @@ pub(crate) fn look_up<'a>(
     })
 }
 
-/// As [`look_up`], for the pattern that matches.
+/// Like [`look_up`], but returns the matching key.
 fn look_up_key<'a>(value: Value<'a>, args: &'a [Arg], inputs: &Inputs<'a>) -> Option<Value<'a>> {
     let Some(Arg::Map(patterns, _)) = args.first() else { return None };
     let found = patterns.find(&value, |entry| crate::raw::show(entry.key.as_bytes()).into_owned());
     inputs.checked(found)?.map(|key| Value::Text(Cow::Owned(key)))
 }
 
-/// As [`look_up`], with groups of the match in place of `\1` in what the map says.
+/// Like [`look_up`], but replaces `\1` and so on in the map's value with capture groups.
 fn look_up_groups<'a>(value: Value<'a>, args: &'a [Arg], inputs: &Inputs<'a>) -> Option<Value<'a>> {
     let Some(Arg::Map(patterns, _)) = args.first() else { return None };
     let text = value.bytes();

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-/// What is left to read. Every method is `None` where the bytes end too early.
+/// A cursor over the unread bytes. Every method returns `None` if the input is truncated.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -12,12 +12,12 @@ impl<'a> Reader<'a> {
         Some(part)
     }
 
-    /// A number of so many bytes.
+    /// Reads a big-endian integer of `size` bytes.
     fn number(&mut self, size: usize) -> Option<u32> {
         Some(self.take(size)?.iter().fold(0, |sum, &byte| sum << 8 | u32::from(byte)))
     }
 
-    /// A number of up to four bytes with seven bits each.
+    /// Reads a variable byte integer: up to four bytes with seven bits each.
     fn varying(&mut self) -> Option<u32> {
         let mut sum = 0;
         for shift in [0, 7, 14, 21] {
@@ -30,13 +30,13 @@ impl<'a> Reader<'a> {
         None
     }
 
-    /// Bytes with their length before them.
+    /// Reads a length-prefixed string.
     fn text(&mut self) -> Option<&'a [u8]> {
         let length = self.number(2)?;
         self.take(length as usize)
     }
 
-    /// Properties of version 5, by their numbers.
+    /// Reads MQTT 5 properties with their IDs.
     fn properties(&mut self, into: &mut Vec<(u32, Value<'a>)>) -> Option<()> {
         let length = self.varying()?;
         let mut all = Reader(self.take(length as usize)?);
@@ -48,7 +48,7 @@ impl<'a> Reader<'a> {
                 2 | 17 | 24 | 39 => Value::Number(all.number(4)?),
                 11 => Value::Number(all.varying()?),
                 3 | 8 | 9 | 18 | 21 | 22 | 26 | 28 | 31 => Value::Text(all.text()?),
-                // Pairs of the user's own.
+                // User properties.
                 38 => {
                     all.text()?;
                     all.text()?;
@@ -68,14 +68,14 @@ enum Value<'a> {
     Text(&'a [u8]),
 }
 
-/// A message: its type, and what it says by name.
+/// A parsed message: its type, named fields and properties.
 struct Message<'a> {
     kind: u8,
     fields: Vec<(&'static str, Value<'a>)>,
     properties: Vec<(u32, Value<'a>)>,
 }
 
-/// Reads the first message: others may follow without waiting for an answer. `None`: it is none, or not whole.
+/// Parses the first message; a client may send more without waiting for a response. `None`: invalid or incomplete.
 fn parse(bytes: &[u8]) -> Option<Message<'_>> {
     let mut reader = Reader(bytes);
     let first = reader.number(1)?;
@@ -91,7 +91,7 @@ fn parse(bytes: &[u8]) -> Option<Message<'_>> {
             }
             let flags = reader.number(1)?;
             let has = |bit: u32| flags & bit != 0;
-            // Without a will nothing may be said of it, and a password needs a user before version 5.
+            // Will QoS and retain require the will flag, and before version 5 a password requires a user name.
             let is_odd = has(1) || (!has(4) && flags & 0x38 != 0) || flags & 0x18 == 0x18;
             if is_odd || (version < 5 && has(0x40) && !has(0x80)) {
                 return None;
@@ -127,7 +127,7 @@ fn parse(bytes: &[u8]) -> Option<Message<'_>> {
             }
             fields.push(("flags", Value::Number(flags)));
             fields.push(("reason_code", Value::Number(reader.number(1)?)));
-            // Only version 5 has more to say.
+            // Only version 5 has further fields.
             let version = if reader.0.is_empty() { 4 } else { 5 };
             fields.push(("protocol_version", Value::Number(version)));
             if version == 5 {
@@ -139,7 +139,7 @@ fn parse(bytes: &[u8]) -> Option<Message<'_>> {
     reader.0.is_empty().then_some(Message { kind: (first >> 4) as u8, fields, properties })
 }
 
-/// Whether it begins with a whole CONNECT or CONNACK. `None`: more must come.
+/// Whether the input starts with a complete CONNECT or CONNACK. `None`: more input is needed.
 pub(super) fn is_valid(bytes: &[u8]) -> Option<bool> {
     if parse(bytes).is_some() {
         return Some(true);
@@ -153,7 +153,7 @@ pub(super) fn is_valid(bytes: &[u8]) -> Option<bool> {
     if is_short && matches!(first, 0x10 | 0x20) { None } else { Some(false) }
 }
 
-/// The number of a type of messages that can be read.
+/// The number of a supported message type.
 pub(super) fn kind(name: &[u8]) -> Option<u8> {
     match name.to_ascii_lowercase().as_slice() {
         b"connect" | b"1" => Some(1),
@@ -181,12 +181,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_of_version_5_says_much() {
+    fn version_5_connect_yields_fields_and_properties() {
         let message = b"\x10\x2e\x00\x04MQTT\x05\xc6\x00\x3c\x05\x27\x00\x00\x00\x14\
             \x00\x02id\x03\x01\x01\x08\x00\x01t\x00\x04gone\x00\x02me\x00\x03key";
-        // The length of the message stands before it.
+        // Fill in the length prefix.
         let message = [&[0x10, (message.len() - 2) as u8][..], &message[2..]].concat();
-        assert_eq!(is_valid(&message), Some(false), "the will's properties are cut");
+        assert_eq!(is_valid(&message), Some(false), "the will's properties are truncated");
         let message = b"\x10\x00\x00\x04MQTT\x05\xc6\x00\x3c\x05\x27\x00\x00\x00\x14\
             \x00\x02id\x02\x01\x01\x00\x01t\x00\x04gone\x00\x02me\x00\x03key";
         let message = [&[0x10, (message.len() - 2) as u8][..], &message[2..]].concat();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_need_not_wait_for_the_answer() {
+    fn connect_may_be_followed_by_other_messages() {
         let both = b"\x10\x0e\x00\x04MQTT\x04\x02\x00\x3c\x00\x02id\x30\x04\x00\x01tx";
         assert_eq!(is_valid(both), Some(true));
         assert_eq!(value(both, b"connect", b"client_identifier").as_deref(), Some(&b"id"[..]));

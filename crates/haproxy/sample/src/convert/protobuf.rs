@@ -1,6 +1,6 @@
 //! Fields of Protocol Buffers messages, including those carried by gRPC.
 
-/// How a field stands in a message.
+/// A field's value, by wire type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wire<'a> {
     Varying(u64, &'a [u8]),
@@ -9,11 +9,11 @@ enum Wire<'a> {
     Four([u8; 4]),
 }
 
-/// Kinds of numbers, in the order of [`TYPES`].
+/// The numeric types. [`number`] takes an index into this list.
 pub(super) const TYPES: &str = "int32 int64 uint32 uint64 bool enum sint32 sint64 fixed64 sfixed64 double \
                                 fixed32 sfixed32 float";
 
-/// A number of seven bits in each byte, the lowest first.
+/// Reads a varint: seven bits in each byte, least significant first.
 fn varying<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
     let length = rest.iter().take(10).position(|byte| *byte < 0x80)? + 1;
     let (own, after) = rest.split_at(length);
@@ -22,7 +22,7 @@ fn varying<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
     Some((value, own))
 }
 
-/// Takes the next field off: its number and its value.
+/// Reads the next field: its number and its value.
 fn field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Wire<'a>)> {
     let (key, _) = varying(rest)?;
     let wire = match key & 7 {
@@ -48,7 +48,7 @@ fn field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Wire<'a>)> {
     Some((key >> 3, wire))
 }
 
-/// The first field at the end of a path of numbers.
+/// The first field at a path of field numbers.
 fn find<'a>(mut message: &'a [u8], path: &[u64]) -> Option<Wire<'a>> {
     let (own, inner) = path.split_first()?;
     while !message.is_empty() {
@@ -75,18 +75,18 @@ pub(super) fn path(text: &[u8]) -> Option<Vec<u64>> {
     text.split('.').map(|number| number.parse().ok()).collect()
 }
 
-/// The messages in frames of gRPC.
+/// The messages in a sequence of gRPC frames.
 pub(super) fn unframed(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.get(1..)?.split_first_chunk()?;
-        // The rest of a long one may be on its way: then there is no message yet.
+        // The rest of a long message may not have arrived yet.
         let (message, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
         bytes = rest;
         Some(message)
     })
 }
 
-/// The field as it stands there.
+/// The field's raw bytes.
 pub(super) fn raw(message: &[u8], path: &[u64]) -> Option<Vec<u8>> {
     Some(match find(message, path)? {
         Wire::Varying(_, bytes) | Wire::Bytes(bytes) => bytes.to_vec(),
@@ -95,7 +95,7 @@ pub(super) fn raw(message: &[u8], path: &[u64]) -> Option<Vec<u8>> {
     })
 }
 
-/// The field as a number of a kind, by its place in [`TYPES`]. `None`: it is no such number.
+/// The field as the numeric type at index `kind` of [`TYPES`]. `None`: it has another wire type.
 pub(super) fn number(message: &[u8], path: &[u64], kind: i64) -> Option<i64> {
     Some(match (kind, find(message, path)?) {
         (0..=5, Wire::Varying(value, _)) => value as i64,
@@ -104,7 +104,7 @@ pub(super) fn number(message: &[u8], path: &[u64], kind: i64) -> Option<i64> {
         (10, Wire::Eight(bytes)) => f64::from_le_bytes(bytes) as i64,
         (11, Wire::Four(bytes)) => u32::from_le_bytes(bytes).into(),
         (12, Wire::Four(bytes)) => i32::from_le_bytes(bytes).into(),
-        // As HAProxy has it: without a sign.
+        // Unsigned, as in HAProxy.
         (13, Wire::Four(bytes)) => (f32::from_le_bytes(bytes) as i32 as u32).into(),
         _ => return None,
     })
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_messages_and_odd_paths_say_nothing() {
+    fn truncated_messages_and_invalid_paths_yield_nothing() {
         for end in 0..MESSAGE.len() - 5 {
             assert_eq!(raw(&MESSAGE[..end], &[4]), None, "{end}");
         }

@@ -25,7 +25,7 @@ use crate::value::Value;
 use crate::variables::Conditions;
 use crate::verdicts::verdict_name;
 
-/// From text to text, with the function in between.
+/// A converter from a string to a string.
 macro_rules! texts {
     ($name:literal, |$it:ident, $args:ident| $made:expr) => {
         Row::new(&[$name], Some(Text), Some(Text), |value, $args, _| {
@@ -35,7 +35,7 @@ macro_rules! texts {
     };
 }
 
-/// From bytes to bytes.
+/// A converter of binary input.
 macro_rules! bytes {
     ($name:literal, $output:expr, |$it:ident, $args:ident| $made:expr) => {
         Row::new(&[$name], Some(Binary), Some($output), |value, $args, _| {
@@ -45,7 +45,7 @@ macro_rules! bytes {
     };
 }
 
-/// A hash of 32 bits; an argument other than 0 spreads it.
+/// A 32-bit hash. A non-zero argument applies the avalanche function.
 macro_rules! hash {
     ($name:literal, $function:expr) => {
         Row::new(&[$name], Some(Binary), Some(Int), |value, args, _| {
@@ -57,7 +57,7 @@ macro_rules! hash {
     };
 }
 
-/// Calculates with a number and an argument.
+/// An arithmetic converter with one operand.
 macro_rules! calculate {
     ($name:literal, |$a:ident, $b:ident| $result:expr) => {
         Row::new(&[$name], Some(Int), Some(Int), |value, args, inputs| {
@@ -68,7 +68,7 @@ macro_rules! calculate {
     };
 }
 
-/// Looks at a number.
+/// A converter of an integer, without arguments.
 macro_rules! number {
     ($name:literal, $output:expr, |$it:ident| $result:expr) => {
         Row::new(&[$name], Some(Int), Some($output), |value, _, _| {
@@ -78,7 +78,7 @@ macro_rules! number {
     };
 }
 
-/// Writes a time of which so many make a second, as it is here or in Greenwich.
+/// Formats a timestamp with `$per_second` units per second, in local time or UTC.
 macro_rules! time {
     ($name:literal, $per_second:literal, $is_local:literal) => {
         Row::new(&[$name], Some(Int), Some(Text), |value, args, inputs| {
@@ -89,13 +89,13 @@ macro_rules! time {
 }
 
 pub(super) static ROWS: &[Row] = &[
-    // Texts.
+    // Strings.
     texts!("lower", |it, _args| it.to_ascii_lowercase()),
     texts!("upper", |it, _args| it.to_ascii_uppercase()),
     Row::new(&["length"], Some(Text), Some(Int), |value, _, _| {
         Some(Value::Int(value.bytes().len() as i64))
     }),
-    // Until 2.9 a word that is not there is an empty one, so that a map has a default for it; a field is nothing.
+    // Until 2.9 a missing word is an empty string, so that a map's default applies. A missing field has no value.
     Row::new(&["word"], Some(Text), Some(Text), |value, args, inputs| {
         let empty = || (!inputs.process.conversions().missing_word_fails).then(|| Value::text(b""));
         part(value, args, false).or_else(empty)
@@ -197,7 +197,7 @@ pub(super) static ROWS: &[Row] = &[
     texts!("param", |it, args| {
         let delimiter = args.text(1).first().copied().unwrap_or(b'&');
         let mut parts = it.split(|&byte| byte == delimiter);
-        // Unlike `urlp` it finds a name without a value.
+        // Unlike `urlp`, it also finds a name without a value.
         let alone = |part: &[u8]| (part == args.text(0)).then_some(&b""[..]);
         parts.find_map(|part| value_in(part, args.text(0), false).or(alone(part)))?.to_vec()
     })
@@ -217,7 +217,7 @@ pub(super) static ROWS: &[Row] = &[
     number!("x509_v_err_str", Text, |it| {
         Value::Text(Cow::Owned(verdict_name(it).unwrap_or_else(|| it.to_string()).into_bytes()))
     }),
-    // Codes.
+    // Encodings.
     texts!("url_enc", |it, _args| url_encode(&it)).args(0, &[Kind::Text]),
     texts!("url_dec", |it, args| url_decode(&it, args.int(0).is_some_and(|form| form != 0))?)
         .args(0, &[Kind::Int]),
@@ -341,7 +341,7 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["mqtt_field_value"], Some(Binary), Some(Text), |value, args, _| {
         let message = value.bytes();
         let found = mqtt::value(&message, args.text(0), args.text(1))?;
-        // Clients that leave their identifier to the server must not all stick to one.
+        // Clients with an empty identifier must not all stick to one server.
         (!found.is_empty()).then(|| Value::Binary(Cow::Owned(found.into_owned())))
     })
     .args(2, &[Kind::Text, Kind::Text]),
@@ -353,7 +353,7 @@ pub(super) static ROWS: &[Row] = &[
         protobuf::unframed(&value.bytes()).find_map(|message| buffered(message, args))
     })
     .args(1, &[Kind::Text, Kind::Word(protobuf::TYPES)]),
-    // What logs show.
+    // Captures.
     Row::new(&["capture-req"], Some(Text), Some(Text), |value, args, inputs| {
         capture(false, value, args, inputs)
     })
@@ -562,7 +562,7 @@ fn decrypted_token(
     Some(Value::Binary(Cow::Owned(plaintext)))
 }
 
-/// What `debug` writes. As in HAProxy a zero ends the value, and a dot stands for what cannot be printed.
+/// The line that `debug` writes. As in HAProxy, a NUL ends the value, and unprintable bytes become dots.
 fn debug_line(prefix: &[u8], value: &Value<'_>) -> Vec<u8> {
     let kind = match value {
         Value::Bool(_) => "bool",
@@ -590,7 +590,7 @@ fn server_named(name: &[u8], inputs: &Inputs<'_>) -> Option<ServerStatus> {
 
 const CONDITION: Kind = Kind::Word(Conditions::WORDS);
 
-/// Rows of one matching method: with texts, numbers and addresses as results.
+/// The map converters of each match method, with strings, integers and addresses as results.
 macro_rules! maps {
     ($($method:ident $input:ident [$($name:literal),+] $int:literal $ip:literal $key:literal),+ $(,)?) => {
         &[$(
@@ -630,7 +630,7 @@ pub(super) static MAPS: &[Row] = maps![
     Ip Address ["map_ip"] "map_ip_int" "map_ip_ip" "map_ip_key",
 ];
 
-/// A piece of a text, borrowed if the text was.
+/// A substring, borrowed if the value was.
 fn slice<'a>(value: Value<'a>, start: usize, end: usize) -> Value<'a> {
     let cut = |text: Cow<'a, [u8]>| match text {
         Cow::Borrowed(text) => Cow::Borrowed(&text[start..end]),
@@ -652,7 +652,7 @@ fn part<'a>(value: Value<'a>, args: &[Arg], empty: bool) -> Option<Value<'a>> {
     Some(slice(value, place.start, place.end))
 }
 
-/// `here`: who knows the time zone; `None`: the time in Greenwich.
+/// `local` provides the time zone; `None`: UTC.
 fn strftime(
     value: Value<'_>,
     args: &[Arg],
@@ -695,7 +695,7 @@ fn token(
     }
 }
 
-/// A field of a message: bytes or, with a type, a number.
+/// A Protocol Buffers field: as bytes or, if a type is given, as a number.
 fn buffered(message: &[u8], args: &[Arg]) -> Option<Value<'static>> {
     let path = protobuf::path(args.text(0))?;
     match args.int(1) {
@@ -704,7 +704,7 @@ fn buffered(message: &[u8], args: &[Arg]) -> Option<Value<'static>> {
     }
 }
 
-/// Puts a value into a slot of captures, as far as it fits, and passes it on. Without such a slot there is nothing.
+/// Stores a value in a capture slot, truncated to fit, and passes it on. `None`: the slot does not exist.
 fn capture<'a>(
     of_response: bool,
     value: Value<'a>,

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-/// Places between delimiters, with or without the empty ones.
+/// The ranges between delimiters, including empty ones if `empty` is set.
 fn places<'a>(
     text: &'a [u8],
     delimiters: &'a [u8],
@@ -18,8 +18,7 @@ fn places<'a>(
     .filter(move |place| empty || !place.is_empty())
 }
 
-/// The parts from the `index`th on: 1 is the first, −1 the last, from which it goes back. `count` parts,
-/// all if it is 0.
+/// The range of `count` parts (0: all) from `index` on. 1 is the first part; −1 is the last, and counts backwards.
 pub(super) fn part(
     text: &[u8],
     delimiters: &[u8],
@@ -41,14 +40,14 @@ pub(super) fn part(
     Some(start..end)
 }
 
-/// Where the port begins in `host:port`, with its colon.
+/// The offset of the colon in `host:port`.
 fn colon(host: &[u8]) -> Option<usize> {
     let colon = host.iter().rposition(|&byte| byte == b':')?;
     // A colon within the brackets of IPv6 belongs to the address.
     (!host[colon..].contains(&b']')).then_some(colon)
 }
 
-/// A host without its port. Servers cut it off also where it is no number, so rules must not see another host then.
+/// A host without its port. Servers strip even a non-numeric port, so rules must do the same.
 pub(crate) fn host_of(host: &[u8]) -> &[u8] {
     &host[..colon(host).unwrap_or(host.len())]
 }
@@ -64,7 +63,7 @@ pub(crate) fn port_of(host: &[u8]) -> u32 {
         .fold(0_u32, |sum, byte| sum.saturating_mul(10).saturating_add(u32::from(byte - b'0')))
 }
 
-/// The one of `known` (`en;de`) that an `Accept-Language` field wants most.
+/// The language of `known` (`en;de`) that an `Accept-Language` header prefers.
 pub(super) fn language<'a>(field: &[u8], known: &'a [u8]) -> Option<&'a [u8]> {
     let mut best: Option<(f32, &[u8])> = None;
     for wish in field.split(|&byte| byte == b',') {
@@ -73,7 +72,7 @@ pub(super) fn language<'a>(field: &[u8], known: &'a [u8]) -> Option<&'a [u8]> {
         let weight = parts.find_map(|part| part.strip_prefix(b"q="));
         let weight = weight.map_or(Some(1.0), |it| std::str::from_utf8(it).ok()?.parse().ok());
         let Some(weight) = weight.filter(|it: &f32| *it > 0.0) else { continue };
-        // The first that the wish begins with: `zh-Hant` serves who asks for `zh-Hant-TW`.
+        // The first known language that is a prefix of the range: `zh-Hant` matches `zh-Hant-TW`.
         let serves = |it: &&[u8]| matches!(name.strip_prefix(*it), Some([] | [b'-', ..]));
         let found = known.split(|&byte| byte == b';').find(serves);
         if let Some(found) = found
@@ -85,7 +84,7 @@ pub(super) fn language<'a>(field: &[u8], known: &'a [u8]) -> Option<&'a [u8]> {
     best.map(|(_, name)| name)
 }
 
-/// Big-endian numbers or digits of so many bytes each, joined by `separator`.
+/// Formats chunks of `size` bytes with `write`, and joins them with `separator`.
 pub(super) fn chunks(
     bytes: &[u8],
     separator: &[u8],

@@ -17,7 +17,7 @@ const CLIENT: Needs = Needs::CLIENT;
 const SERVER: Needs = Needs::SERVER;
 const SOCKET: Needs = CLIENT.union(Needs::SOCKET);
 
-/// Rows of what the system counts for the client's connection.
+/// A fetch of a kernel TCP counter for the client's connection.
 macro_rules! system {
     ($name:literal, $it:ident => $value:expr) => {
         Row::new(&[$name], Int, |inputs, _| {
@@ -28,7 +28,7 @@ macro_rules! system {
     };
 }
 
-/// Likewise, of times: in milliseconds, if nobody says `us`.
+/// A fetch of a kernel TCP time: in milliseconds, unless the argument is `us`.
 macro_rules! time {
     ($name:literal, $of:ident, $needs:ident, $time:ident) => {
         Row::new(&[$name], Int, |inputs, args| {
@@ -61,7 +61,7 @@ pub(super) static ROWS: &[Row] = &[
         .needs(CLIENT),
     Row::new(&["dst_is_local"], Bool, |inputs, _| local(inputs, inputs.client.destination))
         .needs(DESTINATION),
-    // The connection's own ends, whatever a PROXY header or a later rule says.
+    // The socket's real addresses, regardless of a PROXY header or a later rule.
     Row::new(&["fc_src"], Address, |inputs, _| ip(inputs.client.ends().0)).needs(CLIENT),
     Row::new(&["fc_src_port"], Int, |inputs, _| port(inputs.client.ends().0)).needs(CLIENT),
     Row::new(&["fc_dst"], Address, |inputs, _| ip(inputs.client.ends().1)).needs(DESTINATION),
@@ -231,12 +231,12 @@ fn server<'a>(inputs: &Inputs<'a>) -> Option<&'a Connection> {
     inputs.server
 }
 
-/// The address of the server, also if nobody answered there.
+/// The server's address, even if the connection failed.
 fn asked(inputs: &Inputs<'_>) -> Option<SocketAddr> {
     server(inputs).and_then(|it| it.destination).or(inputs.record.server_address)
 }
 
-/// What the system knows of a connection.
+/// The kernel's `TCP_INFO` for a connection.
 fn tcp(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<TcpState> {
     match **connection?.transport.as_ref()? {
         TransportInfo::Socket(socket) => inputs.process.tcp(socket),
@@ -251,17 +251,17 @@ fn round_trip(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<u3
     }
 }
 
-/// How much the time of a round trip varies.
+/// The variance of the round-trip time.
 fn variation(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<u32> {
     tcp(inputs, connection).map(|it| it.round_trip.1)
 }
 
-/// What the PROXY header said.
+/// A value from the PROXY header.
 fn told<'a>(client: &'a Connection, what: fn(&'a Origin) -> Option<&'a [u8]>) -> Found<'a> {
     client.origin.as_deref().and_then(what).map(Value::text).into()
 }
 
-/// The values of the PROXY header's options of one kind.
+/// The values of the PROXY header's TLVs of one type.
 fn options(client: &Connection, wanted: Option<i64>) -> impl Iterator<Item = Value<'_>> {
     let all = client.origin.as_deref().and_then(|origin| origin.options.as_deref());
     let mut rest = all.unwrap_or_default();
@@ -274,7 +274,7 @@ fn options(client: &Connection, wanted: Option<i64>) -> impl Iterator<Item = Val
     all.filter(move |(kind, _)| Some(*kind) == wanted).map(|(_, value)| Value::text(value))
 }
 
-/// Document root or index of the application that is asked.
+/// The document root (0) or index (1) of the FastCGI application.
 fn application(inputs: &Inputs<'_>, which: usize) -> Option<Value<'static>> {
     let found = inputs.process.application(here(inputs, ""))?;
     Some(owned(found[which].as_bytes()))
@@ -306,7 +306,7 @@ fn all_hold<'a>(inputs: &Inputs<'a>, args: &'a [Arg]) -> Found<'a> {
     Value::Bool(true).into()
 }
 
-/// The key of the entry that a counter follows.
+/// The key of the entry that a stick counter tracks.
 fn tracked_key<'a>(inputs: &Inputs<'a>, counter: Option<i64>) -> Option<Value<'a>> {
     let tracked = inputs.tracked.get(usize::try_from(counter?).ok()?)?.as_ref()?;
     Some(match &tracked.key {
@@ -330,7 +330,7 @@ fn port<'a>(address: Option<SocketAddr>) -> Found<'a> {
     address.map(|it| number(it.port())).into()
 }
 
-/// Both ends of a unix socket are here.
+/// Both ends of a Unix socket are local.
 fn local<'a>(inputs: &Inputs<'_>, address: Option<SocketAddr>) -> Found<'a> {
     Value::Bool(address.is_none_or(|it| inputs.process.is_local(it))).into()
 }
@@ -340,7 +340,7 @@ fn error<'a>(connection: &Connection) -> Found<'a> {
 }
 
 impl Connection {
-    /// What logs say for [`Self::error`].
+    /// The log text for [`Self::error`].
     pub fn error_text(&self) -> &'static str {
         match self.error {
             0 => "Success",

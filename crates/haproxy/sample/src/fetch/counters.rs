@@ -20,33 +20,33 @@ pub(crate) struct Counter {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Whose {
-    /// `sc_`: what the counter in the first argument follows.
+    /// `sc_`: the entry tracked by the counter in the first argument.
     Given,
     /// `sc0_` to `sc2_`
     Fixed(usize),
     /// `src_`: the client's address.
     Source,
-    /// `table_`: the value that is converted.
+    /// `table_`: the converter's input.
     Value,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum What {
-    /// What is stored.
+    /// The stored value.
     Read(Data),
-    /// The same in units of 1024.
+    /// The stored value in units of 1024.
     Kilo(Data),
     /// Adds one first.
     Increment(Data),
     /// Adds one to `conn_cnt` first, and nothing to `conn_rate`.
     Connection,
-    /// Sets it to 0, and gives what it was.
+    /// Resets the value to 0, and returns the previous one.
     Clear(Data),
-    /// Something is followed.
+    /// Whether the counter tracks an entry.
     Tracked,
-    /// How many connections follow the entry.
+    /// How many connections track the entry.
     Trackers,
-    /// Since when it has not been used, in milliseconds, and until when it is kept.
+    /// The milliseconds since the entry's last use. `Expire` gives those until it expires.
     Idle,
     Expire,
 }
@@ -96,11 +96,11 @@ impl What {
         Some(match self {
             Self::Read(data) | Self::Kilo(data) => {
                 let value = table.get(key, data, index, now);
-                // Whoever has no entry has 0 of everything.
+                // A key without an entry reads as 0, even for data that is not stored.
                 let value = value.or_else(|| (!table.contains(key, now)).then_some(0))?;
                 if matches!(self, Self::Kilo(_)) { value / 1024 } else { value }
             }
-            // A rule that refuses and counts (`… ge 0`) refuses also where nothing can be counted.
+            // A rule that counts and denies (`… ge 0`) must deny even if the count cannot be stored.
             Self::Increment(data) => table.add(key, data, index, 1, now).unwrap_or(0),
             Self::Connection => table.count(key, Data::ConnectionCount, now)?,
             Self::Clear(data) => {
@@ -152,7 +152,7 @@ impl Counter {
         })
     }
 
-    /// Arguments: the number of a value where there are several, then whose, then the table.
+    /// The arguments: the index for an array, then the counter for `sc_`, then the table.
     pub(crate) fn wants(self) -> (&'static [Kind], usize) {
         use Kind::{Int, OtherTable, Table};
         match (self.what.is_array(), self.whose) {
@@ -204,7 +204,7 @@ impl Counter {
         let table = match args.last() {
             Some(Arg::Name(other)) => {
                 let other = inputs.process.table(other)?;
-                // Only `src_…` makes an entry. This key may even be of another type.
+                // Only `src_…` creates an entry. The tracked key may even have another type.
                 let changes = matches!(self.what, What::Increment(_) | What::Clear(_));
                 if changes && !other.contains(&tracked.key, now) {
                     return Some(Value::Int(0));

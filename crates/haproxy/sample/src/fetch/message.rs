@@ -25,13 +25,13 @@ const RESPONSE: Needs = Needs::RESPONSE;
 const MESSAGE: Needs = Needs::MESSAGE;
 const PASSWORD: Needs = Needs::REQUEST.union(Needs::PASSWORD);
 const PATH: Needs = Needs::REQUEST.union(Needs::PATH);
-/// The name of a field and its place: 1 is the first, −1 the last.
+/// A header name and an occurrence: 1 is the first, −1 the last.
 const FIELD: &[Kind] = &[Kind::Field, Kind::Int];
 const NAME: &[Kind] = &[Kind::Text];
-/// The case of a parameter's name does not count.
+/// Makes a parameter's name case-insensitive.
 const ANY_CASE: Kind = Kind::Word("i");
 
-/// Rows for both directions: `req.…` with old names, `res.…` with old names.
+/// The rows for both directions, `req.…` and `res.…`, each with its legacy names.
 macro_rules! both {
     ($function:ident, $kind:expr, $required:expr, $args:expr, [$($request:literal),+], [$($response:literal),+]) => {
         [
@@ -60,7 +60,7 @@ const FIELDS_IN_BYTES: [Row; 2] =
 const VERSIONS: [Row; 2] =
     both!(version, Text, 0, &[], ["req.ver", "req_ver"], ["res.ver", "resp_ver"]);
 
-/// Copies a row: constants of arrays are not indexed twice.
+/// Selects one row of a pair at compile time.
 const fn row(rows: [Row; 2], at: usize) -> Row {
     let [first, second] = rows;
     if at == 0 { first } else { second }
@@ -87,7 +87,7 @@ pub(super) static ROWS: &[Row] = &[
     row(FIELDS, 1),
     row(VERSIONS, 0),
     row(VERSIONS, 1),
-    // Without a direction: of the message that is worked on.
+    // Without a direction, these read the current message.
     Row::new(&["hdr"], Text, |inputs, args| header(message(inputs), args).into())
         .args(0, FIELD)
         .needs(MESSAGE)
@@ -216,7 +216,7 @@ pub(super) static ROWS: &[Row] = &[
         inputs.response.map(|head| number(head.status())).into()
     })
     .needs(RESPONSE),
-    // What the client gets, also while our own answer is being made.
+    // The status that the client gets, even while a local response is being built.
     Row::new(&["txn.status"], Int, |inputs, _| {
         let told = Some(inputs.record.status).filter(|status| *status != 0);
         told.or(inputs.response.map(Head::status)).map(number).into()
@@ -260,7 +260,7 @@ pub(super) static ROWS: &[Row] = &[
         text(path.filter(|path| path.first() == Some(&b'/'))).into()
     })
     .needs(Needs::PATH),
-    // Of HTTP/2 and later it is 1.1 too.
+    // HTTP/2 and later are reported as 1.1 too.
     Row::new(&["capture.req.ver"], Text, |inputs, _| {
         let version = start_line(inputs, 2).map(|version| match version {
             b"HTTP/1.0" => b"HTTP/1.0".as_slice(),
@@ -298,7 +298,7 @@ pub(super) static ROWS: &[Row] = &[
     .args(0, &[Kind::Text, ANY_CASE])
     .needs(Needs::BODY)
     .each(|inputs, args, visit| body_parameters(inputs, args).map(Value::text).any(visit)),
-    // Logins.
+    // Authentication.
     Row::new(&["http_auth"], Bool, |inputs, args| {
         login(inputs).map(|login| Value::Bool(groups(inputs, login, args).is_some())).into()
     })
@@ -321,7 +321,7 @@ pub(super) static ROWS: &[Row] = &[
     request(&["http_auth_user"], |inputs, _| login(inputs).map(|(user, _)| owned(user)).into()),
     request(&["http_auth_pass"], |inputs, _| login(inputs).map(|(_, word)| owned(word)).into()),
     request(&["http_auth_type"], |inputs, _| {
-        // HAProxy knows these two, and writes them so whatever the client has written.
+        // HAProxy supports these two schemes, and normalizes their case.
         match credentials(inputs) {
             Some((kind, _)) if kind.eq_ignore_ascii_case(b"bearer") => {
                 Value::text(b"Bearer").into()
@@ -346,28 +346,28 @@ const fn request(names: &'static [&'static str], get: super::Get) -> Row {
     Row::new(names, Text, get).needs(REQUEST)
 }
 
-/// As in HAProxy a usual method stays the client's: the rules behind a `set-method` have the same condition.
+/// As in HAProxy, a standard method stays as the client sent it, so that rules after a `set-method` still match.
 fn method(request: &Head) -> &[u8] {
     let (asked, now) = (request.original_method(), request.method());
     if asked != now && USUAL_METHODS.iter().any(|it| it.as_bytes() == asked) { asked } else { now }
 }
 
-/// The message that rules work on just now.
+/// The message that rules are currently processing.
 fn message<'a>(inputs: &Inputs<'a>) -> Option<&'a Head> {
     inputs.response.or(inputs.request)
 }
 
-/// The field that has the cookies of that message.
+/// The name of the cookie header of the current message.
 fn cookie_field(inputs: &Inputs<'_>) -> &'static [u8] {
     if inputs.response.is_some() { b"set-cookie" } else { b"cookie" }
 }
 
-/// It is gone when the response is there.
+/// The request body is unavailable once the response has arrived.
 fn request_body<'a>(inputs: &Inputs<'a>) -> Option<&'a [u8]> {
     inputs.response.is_none().then_some(inputs.body.data)
 }
 
-/// The answer to a health check has no request beside it.
+/// The response to a health check comes without a request.
 fn response_body<'a>(inputs: &Inputs<'a>) -> Option<&'a [u8]> {
     (inputs.response.is_some() || inputs.request.is_none()).then_some(inputs.body.data)
 }
@@ -378,7 +378,7 @@ fn binary(body: &[u8]) -> Value<'_> {
 
 fn length(inputs: &Inputs<'_>, head: Option<&Head>, body: &[u8]) -> Value<'static> {
     let came = body.len();
-    // Later changes of the head do not change what agents have seen.
+    // Later changes to the head do not affect the length that SPOE agents have seen.
     let counted = match inputs.overrides.body_rooms[usize::from(inputs.response.is_some())] {
         Some(room) => came.min(room),
         None => head.map_or(came, |head| inputs.process.body_length(head, came)),
@@ -386,7 +386,7 @@ fn length(inputs: &Inputs<'_>, head: Option<&Head>, body: &[u8]) -> Value<'stati
     number(counted as u64)
 }
 
-/// The length that a head announces, or that of what has come if this is more.
+/// The `Content-Length`, or the received length if that is larger.
 fn size(head: Option<&Head>, body: &[u8]) -> Value<'static> {
     let told = head.and_then(|head| head.get(b"content-length"));
     let told = told.and_then(int).and_then(|it| it.to_int());
@@ -408,17 +408,17 @@ fn int(text: &[u8]) -> Option<Value<'_>> {
     Value::text(text).to_int().map(Value::Int)
 }
 
-/// A field, a cookie or a parameter as a number; an empty one is 0.
+/// A header, cookie or parameter value as an integer; an empty one is 0.
 fn whole(text: &[u8]) -> Value<'_> {
     int(text).unwrap_or(Value::Int(0))
 }
 
 fn all_fields<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> impl Iterator<Item = &'a [u8]> {
-    // Without a name all fields count.
+    // Without a name, all headers match.
     let name = args.text(0);
     let fields = head.into_iter().flat_map(Head::fields);
     let fields = fields.filter(move |(own, _)| name.is_empty() || own.eq_ignore_ascii_case(name));
-    // Rules may have put spaces round a value.
+    // Rules may have added spaces around a value.
     fields.map(|(_, value)| value.trim_ascii())
 }
 
@@ -426,7 +426,7 @@ fn all_headers<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> impl Iterator<Ite
     all_fields(head, args).flat_map(values)
 }
 
-/// The one at a place: 1 is the first, −1 the last, which 0 is too.
+/// Selects an occurrence: 1 is the first; −1 and 0 are the last.
 fn pick<'a, I: Iterator<Item = &'a [u8]>>(all: impl Fn() -> I, args: &[Arg]) -> Option<&'a [u8]> {
     match args.int(1).unwrap_or(0) {
         0 | -1 => all().last(),
@@ -435,7 +435,7 @@ fn pick<'a, I: Iterator<Item = &'a [u8]>>(all: impl Fn() -> I, args: &[Arg]) -> 
     }
 }
 
-/// Gives all values to `visit`, or only that at a place, if there is a place.
+/// Passes all values to `visit`, or only the occurrence that the arguments select.
 fn visit<'a, I: Iterator<Item = &'a [u8]>>(
     all: impl Fn() -> I,
     args: &[Arg],
@@ -509,7 +509,7 @@ fn fields<'a>(head: Option<&'a Head>, _: &'a [Arg]) -> Option<Value<'a>> {
     Some(owned(all))
 }
 
-/// All fields as agents of `filter spoe` get texts, with an empty one at the end.
+/// All headers as SPOE length-prefixed strings, terminated by an empty header.
 fn fields_in_bytes<'a>(head: Option<&'a Head>, _: &'a [Arg]) -> Option<Value<'a>> {
     let mut all = Vec::new();
     for (name, value) in head?.fields().chain([(&b""[..], &b""[..])]) {
@@ -540,10 +540,10 @@ fn cookies<'a>(
     args: &'a [Arg],
 ) -> impl Iterator<Item = &'a [u8]> {
     let name = args.text(0);
-    // As in HAProxy a field that says only `name=` has no cookie.
+    // As in HAProxy, a header that contains only `name=` has no cookie.
     let fields = head.into_iter().flat_map(|head| head.all(field));
     let all = fields.filter(|value| value.len() > name.len() + 1).flat_map(move |value| {
-        // A response sets one cookie with each field; its attributes are none.
+        // Each `Set-Cookie` header sets one cookie; its attributes are not cookies.
         let count = if field == b"cookie" { usize::MAX } else { 1 };
         cookie::all(value).take(count)
     });
@@ -568,15 +568,15 @@ fn one_cookie<'a>(
     if args.text(0).is_empty() { all.next() } else { all.last() }
 }
 
-/// The request's target, in the form that is being judged.
+/// The request's target, in the path form that is being evaluated.
 fn target<'a>(inputs: &Inputs<'a>) -> Option<&'a [u8]> {
     inputs.form.and_then(PathForm::target).or_else(|| inputs.request.map(Head::target))
 }
 
-/// The host that a request asks, and its path.
+/// The request's host, followed by its path.
 fn base(inputs: &Inputs<'_>, path: fn(&[u8]) -> &[u8]) -> Option<Vec<u8>> {
     let head = inputs.request?;
-    // Of a list the first, as in HAProxy: a comma must not take a request out of a rule's reach.
+    // The first value of a list, as in HAProxy: a comma must not let a request bypass a rule.
     let host = head.get(b"host").and_then(|host| values(host).next());
     Some([host.unwrap_or_default(), path(target(inputs)?)].concat())
 }
@@ -591,7 +591,7 @@ fn with_source(inputs: &Inputs<'_>, path: fn(&[u8]) -> &[u8]) -> Option<Value<'s
     Some(Value::Binary(Cow::Owned([&hash, &*source].concat())))
 }
 
-/// Address and port of a target that is a URL of HTTP with an address as its host.
+/// The address and port of a target that is an HTTP URL with an IP address as its host.
 fn destination(inputs: &Inputs<'_>) -> Option<(IpAddr, u32)> {
     let head = inputs.request?;
     let origin = head.target().strip_suffix(head.path_and_query())?;
@@ -616,7 +616,7 @@ fn parameters<'a>(
     parameter(&target[start..], args.text(0), delimiter, args.int(2).is_some())
 }
 
-/// The values of a parameter. Without a name, those of all.
+/// The values of a parameter, or of all parameters if the name is empty.
 fn parameter<'a>(
     query: &'a [u8],
     name: &'a [u8],
@@ -627,7 +627,7 @@ fn parameter<'a>(
     parts.filter_map(move |part| value_in(part, name, any_case))
 }
 
-/// The value in `name=value`. An empty name stands for any.
+/// The value in `name=value`. An empty name matches any parameter.
 pub(crate) fn value_in<'a>(part: &'a [u8], name: &[u8], any_case: bool) -> Option<&'a [u8]> {
     let equal = part.iter().position(|&byte| byte == b'=')?;
     let is_named = part[..equal] == *name || any_case && part[..equal].eq_ignore_ascii_case(name);
@@ -642,24 +642,24 @@ fn captured<'a>(slots: Cow<'a, [Option<Vec<u8>>]>, args: &[Arg]) -> Option<Value
     }
 }
 
-/// A word of the start line as it came.
+/// A word of the request line as it was received.
 fn start_line<'a>(inputs: &Inputs<'a>, at: usize) -> Option<&'a [u8]> {
     inputs.record.request_line.as_deref()?.split(|&byte| byte == b' ').nth(at)
 }
 
-/// The scheme and the credentials of a login. Records that a rule has read them.
+/// Splits an `Authorization` value into scheme and credentials. Records that a rule has read them.
 fn split_scheme<'a>(value: &'a [u8], inputs: &Inputs<'_>) -> Option<(&'a [u8], &'a [u8])> {
     inputs.record.has_credentials.set(true);
     let space = value.iter().position(|&byte| byte == b' ')?;
     Some((&value[..space], value[space..].trim_ascii()))
 }
 
-/// Of a list the first: `Basic …, Bearer …` has one login for us and one for the application.
+/// The first value of a list: `Basic …, Bearer …` has credentials for the proxy and for the application.
 fn credentials<'a>(inputs: &Inputs<'a>) -> Option<(&'a [u8], &'a [u8])> {
     split_scheme(values(inputs.request?.get(inputs.record.login_field())?).next()?, inputs)
 }
 
-/// User and password of a `Basic` login.
+/// The user name and password of `Basic` authentication.
 pub(crate) fn login(inputs: &Inputs<'_>) -> Option<(Vec<u8>, Vec<u8>)> {
     let (kind, text) = credentials(inputs)?;
     if !kind.eq_ignore_ascii_case(b"basic") {
@@ -670,7 +670,7 @@ pub(crate) fn login(inputs: &Inputs<'_>) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((text[..colon].to_vec(), text[colon + 1..].to_vec()))
 }
 
-/// User and groups of a login that the list knows. Sets [`RuleError::Password`] if the password has not been hashed.
+/// The name and groups of an authenticated user. Sets [`RuleError::Password`] if the password has not been hashed.
 fn groups<'a>(
     inputs: &Inputs<'_>,
     (name, password): (Vec<u8>, Vec<u8>),

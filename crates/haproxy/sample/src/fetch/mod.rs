@@ -22,23 +22,23 @@ use crate::script;
 use crate::value::{Found, Type, Value};
 use counters::Counter;
 
-/// Finds one value.
+/// Fetches one value.
 type Get = for<'a> fn(&Inputs<'a>, &'a [Arg]) -> Found<'a>;
-/// Gives all values to a visitor until it says `true`.
+/// Passes each value to a visitor until it returns `true`.
 type Each = for<'a> fn(&Inputs<'a>, &'a [Arg], &mut dyn FnMut(Value<'a>) -> bool) -> bool;
 
-/// A keyword.
+/// A fetch keyword.
 pub(crate) struct Row {
-    /// Its names: the present one first.
+    /// Its names, the current one first.
     pub(crate) names: &'static [&'static str],
-    /// Its arguments, and how many of them must be there.
+    /// Its argument types. The first `required` are mandatory.
     args: &'static [Kind],
     required: usize,
-    /// `None`: it depends on what is found.
+    /// `None`: the type is known only at run time.
     kind: Option<Type>,
     needs: Needs,
     get: Get,
-    /// For conditions, which look at all values of a name.
+    /// For conditions, which test all values of a name.
     each: Option<Each>,
     /// Why its value is constant or missing. Using it is a warning.
     pub(crate) no_effect: Option<&'static str>,
@@ -84,7 +84,7 @@ pub(crate) enum Source {
     Row(&'static Row),
     /// A counter of a stick table: `sc0_http_req_rate`, `src_conn_cur`.
     Counter(Counter),
-    /// A function of a script.
+    /// A Lua fetch.
     Script,
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn rows() -> impl Iterator<Item = &'static Row> {
 /// The fetch of this name.
 pub(crate) fn find(name: &str) -> Option<Source> {
     static INDEX: LazyLock<FxHashMap<&str, &Row>> = LazyLock::new(|| {
-        // The first of a name counts.
+        // Among duplicate names, the first row wins.
         let mut all: Vec<_> =
             rows().flat_map(|row| row.names.iter().map(move |it| (*it, row))).collect();
         all.reverse();
@@ -142,13 +142,13 @@ const fn idle(names: &'static [&'static str], kind: Type) -> Row {
         .no_effect("Standfast does not record this value; the fetch returns nothing, and is an error in an ACL")
 }
 
-/// Whether the fetch of this name never finds anything.
+/// Whether the fetch of this name never returns a value.
 pub(crate) fn is_idle(name: &str) -> bool {
     IDLE.iter().any(|row| row.names.contains(&name))
 }
 
 impl Source {
-    /// Its arguments, and how many of them must be there.
+    /// Its argument types, and how many are required.
     pub(crate) fn wants(self) -> (&'static [Kind], usize) {
         match self {
             Self::Row(row) => (row.args, row.required),
@@ -173,7 +173,7 @@ impl Source {
         }
     }
 
-    /// It is the client's address.
+    /// Whether it fetches the client's address.
     pub(crate) fn is_client(self) -> bool {
         let Self::Row(row) = self else { return false };
         matches!(row.names[0], "src" | "fc_src")
@@ -184,7 +184,7 @@ impl Source {
         matches!(self, Self::Row(row) if record::KNOWN_AT_END.contains(&row.names[0]))
     }
 
-    /// It looks at a request that has come in part.
+    /// Whether it reads a request that has not fully arrived.
     fn is_early(self, inputs: &Inputs<'_>) -> bool {
         inputs.request_follows && self.needs().intersects(Needs::HEAD)
     }
@@ -198,7 +198,7 @@ impl Source {
         }
     }
 
-    /// Gives all values to `visit` until it says `true`. `None`: there may be more later.
+    /// Passes each value to `visit` until it returns `true`. `None`: more values may arrive later.
     pub(crate) fn any<'a>(
         self,
         inputs: &Inputs<'a>,
@@ -220,7 +220,7 @@ impl Source {
     }
 }
 
-/// A number of any size as a value.
+/// Converts an unsigned number to a value, saturating at `i64::MAX`.
 fn number(number: impl Into<u64>) -> Value<'static> {
     Value::Int(i64::try_from(number.into()).unwrap_or(i64::MAX))
 }
@@ -233,7 +233,7 @@ fn each_sni_form<'a>(sent: &'a [u8], visit: &mut dyn FnMut(Value<'a>) -> bool) -
     host.is_some_and(|host| visit(owned(host.into_owned()))) | visit(Value::text(sent))
 }
 
-/// Text that has to be made.
+/// An owned string value.
 fn owned(text: impl Into<Vec<u8>>) -> Value<'static> {
     Value::Text(std::borrow::Cow::Owned(text.into()))
 }

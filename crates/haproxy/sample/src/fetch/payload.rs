@@ -19,7 +19,7 @@ pub(super) static ROWS: &[Row] = &[
         .needs(GROWING),
     Row::new(&["res.len"], Int, |inputs, _| length(inputs, inputs.response)).needs(GROWING),
     Row::new(&["wait_end"], Bool, |inputs, _| {
-        // Of the rules on a request of HTTP only `tcp-request content` waits.
+        // Among the rules on an HTTP request, only `tcp-request content` waits.
         let is_request =
             inputs.record.http && inputs.request.is_some() && inputs.response.is_none();
         let is_over = inputs.payload.complete || is_request;
@@ -45,7 +45,7 @@ pub(super) static ROWS: &[Row] = &[
     .needs(PAYLOAD),
     Row::new(&["res.ssl_hello_type", "rep_ssl_hello_type"], Int, |inputs, _| {
         match inputs.payload.data {
-            // All of the message: rules that come after this one read its session ID.
+            // Wait for the whole message: later rules read its session ID.
             [22, 3, _, _, _, kind, high, middle, low, rest @ ..]
                 if rest.len() >= u32::from_be_bytes([0, *high, *middle, *low]) as usize =>
             {
@@ -58,7 +58,7 @@ pub(super) static ROWS: &[Row] = &[
     .needs(PAYLOAD),
     Row::new(&["req.ssl_ver", "req_ssl_ver"], Int, |inputs, _| {
         match inputs.payload.data {
-            // The hello of SSL 2, with which old clients offer later versions too.
+            // An SSL 2 hello, with which old clients also offer later versions.
             [0x80..=0xff, _, 1, major @ (0 | 3), minor, ..] => version(*major, *minor).into(),
             [0x80..=0xff] | [0x80..=0xff, _] | [0x80..=0xff, _, 1] | [0x80..=0xff, _, 1, _] => {
                 open(inputs.payload)
@@ -77,7 +77,7 @@ pub(super) static ROWS: &[Row] = &[
         hello(inputs, |hello| protocols(hello).next().map(Value::text))
     })
     .each(|inputs, _, visit| {
-        // Whether more may come the fetch itself has told.
+        // The main fetch has already reported whether more input is needed.
         let hello = hello(inputs, |hello| Some(Value::Binary(Cow::Borrowed(hello))));
         let Found::Value(Value::Binary(Cow::Borrowed(hello))) = hello else { return false };
         protocols(hello).any(|name| visit(Value::text(name)))
@@ -150,7 +150,7 @@ pub(super) static ROWS: &[Row] = &[
     .needs(PAYLOAD),
 ];
 
-/// Bytes of the stream; of a message that was read already, what HAProxy holds of it.
+/// The length of the payload or, for a parsed message, of what HAProxy would have buffered.
 fn length<'a>(inputs: &Inputs<'a>, head: Option<&http::Head>) -> Found<'a> {
     let length = match head {
         Some(head) if inputs.record.http => {
@@ -161,10 +161,10 @@ fn length<'a>(inputs: &Inputs<'a>, head: Option<&http::Head>) -> Found<'a> {
     number(length as u64).into()
 }
 
-/// Tokens of distcc that have a number and nothing else; behind all others so many bytes follow.
+/// The distcc tokens that have only a number. In all others, the number is the length of a body.
 const BARE: [&[u8]; 5] = [b"DIST", b"ARGC", b"DONE", b"STAT", b"NFIL"];
 
-/// A token of distcc by its name and its place among those of that name: its number, and what follows it.
+/// Finds a distcc token by name and occurrence. Returns its number, and the bytes after it.
 fn token<'a>(inputs: &Inputs<'a>, args: &[Arg]) -> Result<(u32, &'a [u8]), Found<'a>> {
     let mut rest = inputs.payload.data;
     let mut left = args.int(1).unwrap_or(1).max(1);
@@ -190,7 +190,7 @@ fn token<'a>(inputs: &Inputs<'a>, args: &[Arg]) -> Result<(u32, &'a [u8]), Found
     }
 }
 
-/// A version of SSL or TLS as patterns have it.
+/// An SSL or TLS version, encoded like version patterns.
 fn version(major: u8, minor: u8) -> Value<'static> {
     Value::Int(i64::from(major) << 16 | i64::from(minor))
 }
@@ -206,12 +206,12 @@ fn protocols(hello: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// A list of a ClientHello, behind the two bytes of its length.
+/// A ClientHello list with a two-byte length prefix.
 fn list(bytes: &[u8]) -> Option<Value<'_>> {
     Some(Value::Binary(bytes.get(2..2 + usize::from(word(bytes)?))?.into()))
 }
 
-/// The groups for which a ClientHello brings keys.
+/// The groups for which a ClientHello has key shares.
 fn key_groups(hello: &[u8]) -> Option<Value<'_>> {
     let (mut rest, mut groups) = (extension(hello, 51)?.get(2..)?, Vec::new());
     while let Some((group, key)) = rest.split_at_checked(2) {
@@ -221,12 +221,12 @@ fn key_groups(hello: &[u8]) -> Option<Value<'_>> {
     Some(Value::Binary(groups.into()))
 }
 
-/// There is nothing yet, or never will be.
+/// The result for truncated input: wait, unless no more will arrive.
 fn open(payload: Bytes<'_>) -> Found<'static> {
     if payload.complete { Found::Nothing } else { Found::NotYet }
 }
 
-/// So many bytes from a place on; all that are there if `length` is 0.
+/// `length` bytes from `start`, or all available ones if `length` is 0.
 fn part<'a>(inputs: &Inputs<'a>, start: usize, length: usize) -> Found<'a> {
     let data = inputs.payload.data;
     let found = match length {
@@ -236,7 +236,7 @@ fn part<'a>(inputs: &Inputs<'a>, start: usize, length: usize) -> Found<'a> {
     found.map_or_else(|| open(inputs.payload), |it| Value::Binary(Cow::Borrowed(it)).into())
 }
 
-/// Bytes of which the length stands in the stream, big-endian.
+/// `payload_lv`: bytes whose big-endian length is read from the stream.
 fn with_length<'a>(inputs: &Inputs<'a>, args: &'a [Arg]) -> Found<'a> {
     let place = |at| args.int(at).and_then(|it| usize::try_from(it).ok());
     let Some((start, size)) = place(0).zip(place(1)) else { return Found::Nothing };
@@ -245,7 +245,7 @@ fn with_length<'a>(inputs: &Inputs<'a>, args: &'a [Arg]) -> Found<'a> {
     let length = digits
         .iter()
         .fold(0_usize, |sum, &byte| sum.saturating_mul(256).saturating_add(usize::from(byte)));
-    // A sign makes the second place relative to the length.
+    // A sign makes the second offset relative to the end of the length field.
     let text = std::str::from_utf8(args.text(2)).unwrap_or_default();
     let offset = text.parse::<i64>().unwrap_or(0);
     let start = match text.as_bytes().first() {
@@ -257,7 +257,7 @@ fn with_length<'a>(inputs: &Inputs<'a>, args: &'a [Arg]) -> Found<'a> {
 }
 
 fn is_http<'a>(inputs: &Inputs<'a>, _: &'a [Arg]) -> Found<'a> {
-    // Clients of HTTP/2 begin with what looks like a request.
+    // HTTP/2 clients start with a preface that looks like a request.
     let preface = &http::h2::PREFACE[..18];
     if inputs.request.is_some() || inputs.payload.data.starts_with(preface) {
         return Value::Bool(true).into();
@@ -274,7 +274,7 @@ fn is_http<'a>(inputs: &Inputs<'a>, _: &'a [Arg]) -> Found<'a> {
 /// The SNI name in the client's hello.
 fn sni<'a>(inputs: &Inputs<'a>) -> Found<'a> {
     hello(inputs, |hello| {
-        // A list of names; the first is that of a host.
+        // A list of names, of which the first is the host name.
         let names = extension(hello, 0)?;
         let length = usize::from(u16::from_be_bytes([*names.get(3)?, *names.get(4)?]));
         (names[2] == 0).then(|| names.get(5..5 + length).map(Value::text))?
@@ -285,7 +285,7 @@ fn sni<'a>(inputs: &Inputs<'a>) -> Found<'a> {
 fn hello<'a>(inputs: &Inputs<'a>, read: fn(&'a [u8]) -> Option<Value<'a>>) -> Found<'a> {
     let data = inputs.payload.data;
     match data {
-        // Some servers take records of any later version, which must not hide a name from rules.
+        // Some servers accept records of any later version, so these must not hide a name from rules.
         [22, 3..=255, _, high, low, rest @ ..] => {
             let length = usize::from(u16::from_be_bytes([*high, *low]));
             match rest.get(..length) {
@@ -322,7 +322,7 @@ fn word(bytes: &[u8]) -> Option<u16> {
     Some(u16::from_be_bytes([*bytes.first()?, *bytes.get(1)?]))
 }
 
-/// The cookie in the first packet of a remote desktop client: `Cookie: mstshash=value`.
+/// The cookie in the first packet of an RDP client: `Cookie: mstshash=value`.
 fn desktop<'a>(inputs: &Inputs<'a>, name: &[u8]) -> Found<'a> {
     const START: usize = 11;
     const COOKIE: &[u8] = b"Cookie:";

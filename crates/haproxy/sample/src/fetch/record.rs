@@ -11,7 +11,7 @@ use crate::value::{Found, Value};
 
 const UNIT: &[Kind] = &[Kind::Word("s ms us")];
 
-/// A number of the record. Times are in milliseconds, and −1 where their phase was not reached.
+/// A numeric field of the log record. Times are in milliseconds, and −1 if their phase was not reached.
 macro_rules! fact {
     ($name:literal, $it:ident => $value:expr) => {
         Row::new(&[$name], Int, |inputs, _| {
@@ -133,7 +133,7 @@ fn waiting_entity(inputs: &Inputs<'_>) -> Option<String> {
     })
 }
 
-/// A moment in the unit that the argument names.
+/// A timestamp in the unit that the argument names.
 fn date<'a>(at: SystemTime, args: &[Arg]) -> Found<'a> {
     let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     let units = match args.int(0) {

@@ -97,7 +97,7 @@ pub(super) static ROWS: &[Row] = &[
     .args(0, &[Kind::Int]),
     Row::new(&["uuid"], Text, |inputs, args| {
         let (bits, version) = match args.int(0) {
-            // It begins with the time, so that it sorts by it: RFC 9562, section 5.7.
+            // Version 7 starts with the time, so that it sorts chronologically (RFC 9562, section 5.7).
             Some(7) => (since_1970(inputs).as_millis() << 80 | fastrand::u128(..1 << 80), 7),
             _ => (fastrand::u128(..), 4),
         };
@@ -181,7 +181,7 @@ pub(super) static ROWS: &[Row] = &[
     .args(0, &[Kind::Table]),
 ];
 
-/// The proxy of that name; without one, the one that runs rules of its `defaults` now.
+/// Returns `name` or, if it is empty, the current proxy, which is running the rules of its `defaults`.
 pub(crate) fn here<'a>(inputs: &Inputs<'a>, name: &'a str) -> &'a str {
     if name.is_empty() { inputs.backend.unwrap_or(inputs.frontend) } else { name }
 }
@@ -197,7 +197,7 @@ fn server(inputs: &Inputs<'_>, args: &[Arg]) -> Option<ServerStatus> {
     }
 }
 
-/// The time as stick tables count it.
+/// The current time on the stick tables' clock.
 pub(crate) fn clock(inputs: &Inputs<'_>) -> Time {
     inputs.process.table_time()
 }
@@ -261,7 +261,7 @@ fn dump_variable(name: &Name, value: &Value<'_>) -> Vec<u8> {
     out
 }
 
-/// Sets a variable, or forgets it.
+/// Sets a variable, or unsets it with `None`.
 pub(crate) fn set_variable(inputs: &Inputs<'_>, name: &Name, value: Option<Value<'static>>) {
     let room = inputs.process.room();
     let change = |all: &mut Variables| match value {

@@ -220,7 +220,7 @@ static REST: [Row; 18] = [
         client(inputs).map(|it| Value::Bool(!it.peer.is_empty())).into()
     })
     .needs(TLS),
-    // Early data is not taken.
+    // Early data is not accepted.
     Row::new(&["ssl_fc_has_early", "ssl_fc_early_rcvd"], Bool, |inputs, _| {
         client(inputs).map(|_| Value::Bool(false)).into()
     })
@@ -232,7 +232,7 @@ static REST: [Row; 18] = [
         .needs(TLS),
     Row::new(&["ssl_fc_npn"], Text, |_, _| Found::Nothing).needs(TLS).no_effect(NO_NPN),
     Row::new(&["ssl_bc_npn"], Text, |_, _| Found::Nothing).needs(SERVER).no_effect(NO_NPN),
-    // Of clients those that came with the client's own, of servers all.
+    // A client's chain excludes its own certificate; a server's includes it.
     Row::new(&["ssl_c_chain_der"], Binary, |inputs, _| {
         chain(client(inputs).and_then(|it| it.peer.get(1..)))
     })
@@ -246,7 +246,7 @@ static REST: [Row; 18] = [
 /// All rows of this file.
 pub(super) static TABLES: [&[Row]; 6] = [&FRONT, &REST, &CLIENT, &OWN, &BACK, &OTHER];
 
-/// Also before the handshake, when `tcp-request connection` asks.
+/// Also true before the handshake, for `tcp-request connection`.
 fn client_has_tls(inputs: &Inputs<'_>) -> bool {
     inputs.record.tls || client(inputs).is_some()
 }
@@ -285,13 +285,13 @@ fn server_peer<'a>(inputs: &Inputs<'a>) -> Option<&'a [u8]> {
     server(inputs)?.peer.first().map(Vec::as_slice)
 }
 
-/// Certificates, one after the other.
+/// Concatenates certificates.
 fn chain(all: Option<&[Vec<u8>]>) -> Found<'static> {
     let peer = all.map(<[Vec<u8>]>::concat).filter(|all| !all.is_empty());
     peer.map(|all| Value::Binary(Cow::Owned(all))).into()
 }
 
-/// A time without its century. `None`: it would be taken for one of another century, as the year 9999 for 1999.
+/// A time without its century. `None`: that would be ambiguous, as 9999 would read as 1999.
 fn short(time: &[u8]) -> Option<&[u8]> {
     if time.len() == 15 { time.strip_prefix(b"20") } else { Some(time) }
 }
@@ -304,13 +304,13 @@ fn to_server<'a>(inputs: &Inputs<'a>) -> Option<&'a Connection> {
     inputs.server
 }
 
-/// OpenSSL's number for what went wrong on a connection with TLS, 0 if nothing did.
+/// OpenSSL's error code for a TLS connection; 0: no error.
 fn failed(connection: Option<&Connection>) -> Option<u32> {
     let connection = connection?;
     (connection.tls.is_some() || connection.tls_error != 0).then_some(connection.tls_error)
 }
 
-/// OpenSSL's words for it.
+/// OpenSSL's message for an error code.
 fn error_text(number: u32) -> Option<String> {
     let text = match number & 0x7f_ffff {
         0 => return None,
@@ -341,7 +341,7 @@ fn parsed(der: Option<&[u8]>) -> Option<Certificate<'_>> {
     Certificate::parse(der?)
 }
 
-/// A name, or one of its entries: `ssl_c_s_dn(CN)`.
+/// A distinguished name, or one of its attributes: `ssl_c_s_dn(CN)`.
 fn name<'a>(name: x509::Name<'a>, args: &'a [Arg]) -> Option<Value<'a>> {
     match args.text(0) {
         b"" if args.text(2) == b"rfc2253" => Some(owned(name.rfc2253())),

@@ -16,7 +16,7 @@ const TLS: Needs = Needs::TLS;
 const CLIENT: Needs = Needs::TLS.union(Needs::KEYS);
 const SERVER: Needs = Needs::SERVER.union(Needs::KEYS);
 
-/// A list of numbers that the client offered; 1 as argument leaves out those that are there to be ignored.
+/// A list of IDs that the client offered. The argument 1 removes GREASE values.
 macro_rules! offer {
     ($name:literal, $it:ident => $list:expr) => {
         Row::new(&[$name], Binary, |inputs, args| {
@@ -39,7 +39,7 @@ macro_rules! bytes {
     };
 }
 
-/// A secret of TLS 1.3 in hexadecimal digits, as files of keys have it.
+/// A TLS 1.3 secret in hexadecimal, as in key log files.
 macro_rules! secret {
     ($of:ident, $needs:ident, $name:literal, $label:literal) => {
         Row::new(&[$name], Text, |inputs, _| {
@@ -134,14 +134,14 @@ fn binary(bytes: &[u8]) -> Value<'_> {
     Value::Binary(Cow::Borrowed(bytes))
 }
 
-/// The numbers of a list without those that nobody knows, if the argument says so (RFC 8701).
+/// The list without its GREASE values (RFC 8701), if the argument is 1.
 fn kept(list: &[u8], args: &[Arg]) -> Vec<u8> {
     let is_grease = |pair: &[u8]| pair[0] == pair[1] && pair[0] & 15 == 10;
     let kept = list.chunks_exact(2).filter(|pair| args.int(0) != Some(1) || !is_grease(pair));
     kept.flatten().copied().collect()
 }
 
-/// Ciphers by OpenSSL's names.
+/// The OpenSSL names of these ciphers, separated by commas.
 fn names(ciphers: &[u8]) -> String {
     let ids = ciphers.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
     let names = ids.map(|id| match crate::handshake::cipher_name(id) {
@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ciphers_have_names_and_those_to_be_ignored_can_be_left_out() {
+    fn ciphers_are_named_and_grease_can_be_removed() {
         let list = [0x1a, 0x1a, 0x13, 1, 0xc0, 0x2f, 0xff, 0];
         assert_eq!(
             names(&list),

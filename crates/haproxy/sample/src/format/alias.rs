@@ -14,7 +14,7 @@ use crate::record::Record;
 
 macro_rules! aliases {
     ($($alias:ident $word:literal),+ $(,)?) => {
-        /// What stands for a fact of the record.
+        /// An alias for a field of the log record.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(super) enum Alias { $(#[doc = concat!("`%", $word, "`")] $alias),+ }
 
@@ -52,23 +52,22 @@ macro_rules! put {
     ($out:expr, $($text:tt)+) => { { let _ = write!($out, $($text)+); } };
 }
 
-/// In the place of an address.
+/// The address text for a Unix socket.
 const UNIX: Option<&[u8]> = Some(b"unix");
 
 impl Alias {
-    /// Writes it.
     pub(super) fn write(self, inputs: &Inputs<'_>, flags: Flags, out: &mut Vec<u8>) {
         let record = inputs.record;
         let text = |text: &[u8], out: &mut Vec<u8>| encode::text(Some(text), flags, out);
         let tls = inputs.client.tls.as_deref();
         let listener = i64::from(inputs.client.listener);
         let to_unix = record.server_address.is_none() && inputs.server.is_some();
-        // A log line has what was noted at the end, a rule what is so now.
+        // A log line uses the values recorded at the end, and a rule uses the current ones.
         let now = flags.may_be_empty;
         let origin = inputs.log_line.map(|line| line.origin);
         let proxy = |name: &str| inputs.process.proxy(name);
         match self {
-            // Through a unix socket; the number of its line tells which.
+            // For a Unix socket, the listener's ID replaces the port.
             Self::ClientIp if record.client.is_none() => encode::text(UNIX, flags, out),
             Self::FrontendIp if record.frontend_address.is_none() => encode::text(UNIX, flags, out),
             Self::ClientPort if record.client.is_none() => decimal(listener, out),
@@ -207,7 +206,7 @@ impl Alias {
         }
     }
 
-    /// It lists what was captured, which may be nothing.
+    /// Whether it lists captures, and so may write nothing.
     pub(super) fn is_captures(self) -> bool {
         matches!(
             self,
@@ -224,7 +223,7 @@ impl Alias {
         matches!(self, Request | Method | PathAndQueryless | PathOnly | Query | Uri | HttpVersion)
     }
 
-    /// HAProxy waits for the end of a session before it writes a line that has it.
+    /// Whether HAProxy delays a line with this alias until the session ends.
     pub(super) fn waits_for_end(self) -> bool {
         use Alias as A;
         let times = [A::RequestTime, A::QueueTime, A::ConnectTime, A::ResponseTime, A::DataTime];
@@ -235,7 +234,7 @@ impl Alias {
         [&times[..], &sums, &counts, &amounts, &others].iter().any(|all| all.contains(&self))
     }
 
-    /// The flag `X` changes it.
+    /// Whether the flag `X` affects it.
     pub(super) fn has_hex(self) -> bool {
         let addresses = [Self::ClientIp, Self::FrontendIp, Self::BackendIp, Self::ServerIp];
         let ports = [Self::ClientPort, Self::FrontendPort, Self::BackendPort, Self::ServerPort];
@@ -244,12 +243,12 @@ impl Alias {
         addresses.contains(&self) || ports.contains(&self) || numbers.contains(&self)
     }
 
-    /// The part of a start line that it means.
+    /// The part of a request line that the alias selects.
     fn of_line(self, line: &[u8]) -> &[u8] {
         let mut words = line.splitn(3, |&byte| byte == b' ');
         let method = words.next().unwrap_or_default();
         let uri = words.next().unwrap_or_default();
-        // As in HAProxy, where `tune.http.logurilen` has cut it off: readers of logs count on a word.
+        // As in HAProxy when `tune.http.logurilen` has truncated the line: log parsers expect a word here.
         let version = words.next().filter(|it| !it.is_empty()).unwrap_or(b"HTTP/0.9");
         let query = uri.iter().position(|&byte| byte == b'?').unwrap_or(uri.len());
         match self {
@@ -273,7 +272,7 @@ fn line_number(inputs: &Inputs<'_>) -> u64 {
     }
 }
 
-/// A number that may grow yet gets a `+`.
+/// Prefixes `+` to a number that is not final yet.
 fn marked(record: &Record, value: i64, out: &mut Vec<u8>) {
     out.extend(record.early.then_some(b'+'));
     decimal(value, out);
@@ -308,7 +307,7 @@ fn local(inputs: &Inputs<'_>, at: SystemTime) -> Date {
 
 fn with_millis(inputs: &Inputs<'_>, at: SystemTime, out: &mut Vec<u8>) {
     thread_local! {
-        /// The text of the last second, and which it was.
+        /// The last second that was formatted, and its text.
         static LAST: RefCell<((i64, i32), String)> = const { RefCell::new(((0, 0), String::new())) };
     }
     let (second, millis) = seconds(at);

@@ -9,9 +9,9 @@ use crate::convert::codes::to_hex;
 /// Bytes that are written as `#XX`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unsafe {
-    /// Of start lines: what does not print, and `"` and `#`.
+    /// In request lines: unprintable bytes, `"` and `#`.
     Line,
-    /// Of captured fields: also `{`, `|` and `}`.
+    /// In captured headers: also `{`, `|` and `}`.
     Capture,
 }
 
@@ -23,8 +23,7 @@ impl Unsafe {
     }
 }
 
-/// A whole number in decimal digits. Log lines are full of them, and the standard library's way through
-/// a formatter takes ten times as long.
+/// Writes an integer in decimal. Log lines have many, and `std::fmt` takes ten times as long.
 pub fn decimal(value: i64, out: &mut Vec<u8>) {
     let (mut digits, mut first, mut rest) = ([0; 20], 20, value.unsigned_abs());
     loop {
@@ -39,7 +38,7 @@ pub fn decimal(value: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(&digits[first..]);
 }
 
-/// An address.
+/// Writes an IP address.
 pub fn ip(ip: IpAddr, out: &mut Vec<u8>) {
     let IpAddr::V4(ip) = ip else {
         // Writing to memory cannot fail.
@@ -51,7 +50,7 @@ pub fn ip(ip: IpAddr, out: &mut Vec<u8>) {
     }
 }
 
-/// A text as it is. Nothing is `-` in logs, or `""` with quotes.
+/// Writes a text. A missing or empty one is `-` in logs, or `""` with quotes.
 pub(super) fn text(text: Option<&[u8]>, flags: Flags, out: &mut Vec<u8>) {
     let text = text.unwrap_or_default();
     if text.is_empty() {
@@ -106,19 +105,19 @@ fn encoded(text: &[u8], mark: u8, is_unsafe: impl Fn(u8) -> bool, flags: Flags, 
     });
 }
 
-/// Puts quotes round what `write` writes, if they are wanted.
+/// Encloses the output of `write` in quotes, if the flag `Q` is set.
 pub(super) fn quoted(flags: Flags, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     out.extend(flags.quote.then_some(b'"'));
     write(out);
     out.extend(flags.quote.then_some(b'"'));
 }
 
-/// A text from a message, in which some bytes are written as `#XX`.
+/// Writes text from a message, with unsafe bytes as `#XX`.
 pub(super) fn message(text: &[u8], bad: Unsafe, flags: Flags, out: &mut Vec<u8>) {
     encoded(text, b'#', |byte| bad.has(byte), flags, out);
 }
 
-/// A value in a header or a body: control characters but tabs are written as `%XX`. Quotes are for logs.
+/// Writes a value for a header or a body, with control characters other than tab as `%XX`, and without quotes.
 pub(super) fn header(text: &[u8], flags: Flags, out: &mut Vec<u8>) {
     encoded(text, b'%', |byte| matches!(byte, 0..=8 | 10..=31 | 127), flags, out);
 }
@@ -140,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_addresses_are_as_the_library_writes_them() {
+    fn numbers_and_addresses_match_std_formatting() {
         for value in [0, 7, -1, 10, -4096, i64::MAX, i64::MIN] {
             let mut out = Vec::new();
             decimal(value, &mut out);

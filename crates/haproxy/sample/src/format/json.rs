@@ -26,7 +26,7 @@ pub(super) fn write(item: &Item<'_>, flags: Flags, out: &mut Vec<u8>) {
     }
 }
 
-/// A string of printable ASCII; with `utf8` also of what is printable beyond it.
+/// Writes a string of printable ASCII; with `utf8`, printable non-ASCII characters stay unescaped too.
 fn string(text: &[u8], flags: Flags, out: &mut Vec<u8>) {
     out.push(b'"');
     if flags.utf8 && !text.is_ascii() {

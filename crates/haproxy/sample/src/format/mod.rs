@@ -30,7 +30,7 @@ struct Flags {
     escape: bool,
     /// `X`: numbers and addresses in hexadecimal digits.
     hex: bool,
-    /// Without `M`: nothing is nothing, where a log line has `-`.
+    /// Without `M`: a missing value is empty, where a log line has `-`.
     may_be_empty: bool,
     /// `bin`: bytes do not end at their first NUL.
     binary: bool,
@@ -38,7 +38,7 @@ struct Flags {
     encoding: Option<Encoding>,
     /// `utf8`: JSON has no escapes for characters beyond ASCII.
     utf8: bool,
-    /// The type that it has in JSON or CBOR: `%(name:sint)`.
+    /// The value's type in JSON or CBOR: `%(name:sint)`.
     kind: Option<Type>,
 }
 
@@ -51,16 +51,16 @@ enum Part {
     Expression(Expression, Flags),
 }
 
-/// What a log-format string makes.
+/// The kind of output that a log-format string produces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Makes {
-    /// A log line: spaces that follow each other are one, and what is missing is `-`.
+    /// A log line: consecutive spaces are merged, and a missing value is `-`.
     Line,
-    /// A header or a body: bytes that cannot stand there are escaped with `%`, and values have no quotes.
+    /// A header or a body: invalid bytes are percent-encoded, and values are not quoted.
     Message,
-    /// `unique-id`, which is a header too, but has the spaces of a log line.
+    /// `unique-id`: encoded like a header, but spaces are merged as in a log line.
     Id,
-    /// A variable, or the data of a check: values as they are, in quotes if these are wanted.
+    /// A variable, or the data of a check: values are unchanged, and quoted only on request.
     Value,
 }
 
@@ -69,7 +69,6 @@ pub enum Makes {
 pub struct Lookup<'f> {
     /// The text before the value.
     pub before: &'f [u8],
-    /// The map.
     pub map: &'f Reference,
     /// The value for keys that the map lacks.
     pub default: Option<&'f [u8]>,
@@ -77,7 +76,7 @@ pub struct Lookup<'f> {
     pub after: &'f [u8],
 }
 
-/// A compiled log-format string. Copies share it.
+/// A compiled log-format string. Clones share it.
 #[derive(Clone)]
 pub struct Format(Arc<Inner>);
 
@@ -110,7 +109,7 @@ const CLF: &str = "%{+Q}o %{-Q}ci - - [%trg] %r %ST %B \"\" \"\" %cp %ms %ft %b 
                    %Ta %tsc %ac %fc %bc %sc %rc %sq %bq %CC %CS %hrl %hsl";
 
 impl Format {
-    /// A text without anything to fill in.
+    /// A format that consists of literal text.
     pub fn literal(text: &str) -> Self {
         let parts = vec![Part::Text(crate::raw::show(text.as_bytes()).into())];
         Self(Arc::new(Inner { text: text.to_owned(), parts, makes: Makes::Message }))
@@ -147,7 +146,7 @@ impl Format {
         &self.0.text
     }
 
-    /// What its expressions and `%ID` look at.
+    /// The inputs that its expressions and aliases read.
     pub fn needs(&self) -> Needs {
         self.0.parts.iter().fold(Needs::empty(), |needs, part| match part {
             Part::Expression(expression, _) => needs | expression.needs(),
@@ -158,7 +157,7 @@ impl Format {
         })
     }
 
-    /// It tells times, amounts or how a session has ended: a log line has to wait for that.
+    /// Whether it has timers, byte counts or the termination state, for which a log line must wait.
     pub fn waits_for_end(&self) -> bool {
         self.0.parts.iter().any(|part| match part {
             Part::Alias(alias, _) => alias.waits_for_end(),
@@ -172,7 +171,6 @@ impl Format {
         self.0.parts.iter().any(|part| matches!(part, Part::Alias(Alias::Origin, _)))
     }
 
-    /// Its expressions.
     pub fn expressions(&self) -> impl Iterator<Item = &Expression> {
         self.0.parts.iter().filter_map(|part| match part {
             Part::Expression(expression, _) => Some(expression),
@@ -195,7 +193,7 @@ impl Format {
         Some(Lookup { before, map, default, after })
     }
 
-    /// Compiles a string; `expression` reads one from the beginning of a text, and says where it ends.
+    /// Compiles a string. `expression` parses an expression at the start of a text, and returns it with its length.
     pub(crate) fn parse(
         text: &str,
         makes: Makes,
@@ -271,7 +269,7 @@ impl Format {
             at += name.len();
             if name == "o" {
                 general = flags;
-                // Nothing comes of it, not even the space that follows at the beginning.
+                // It produces no output, and neither does a space after it at the start of the line.
                 continue;
             }
             let Some(alias) = Alias::from_name(name) else {
@@ -289,7 +287,7 @@ impl Format {
         Ok(Self(Arc::new(Inner { text: text.to_owned(), parts, makes })))
     }
 
-    /// Writes it to the end of `out`.
+    /// Appends the formatted text to `out`.
     pub fn render(&self, inputs: &Inputs<'_>, out: &mut Vec<u8>) {
         let Inner { parts, makes, .. } = &*self.0;
         let mut after_space = true;
@@ -320,7 +318,7 @@ impl Format {
                     let text = value.map(Value::into_bytes).unwrap_or_default();
                     match makes {
                         Makes::Message | Makes::Id => encode::header(&text, *flags, out),
-                        // As in HAProxy a NUL ends the value. Readers of logs would end the whole line there.
+                        // As in HAProxy, a NUL ends the value. Log readers would truncate the whole line there.
                         Makes::Line if !flags.binary => {
                             encode::text(text.split(|it| *it == 0).next(), *flags, out);
                         }
@@ -328,7 +326,7 @@ impl Format {
                     }
                 }
             }
-            // What wrote nothing, such as `%hr` without captures, leaves one space and not two.
+            // An empty item, such as `%hr` without captures, leaves one space instead of two.
             let captures = matches!(part, Part::Alias(alias, _) if alias.is_captures());
             if out.len() > before || !captures {
                 after_space = false;

@@ -98,7 +98,7 @@ pub(super) fn value(found: Option<Value<'_>>, flags: Flags, out: &mut Vec<u8>) {
 
 /// Writes an alias.
 pub(super) fn alias(alias: Alias, inputs: &Inputs<'_>, flags: Flags, out: &mut Vec<u8>) {
-    // With quotes, texts differ from numbers, and what is missing from `-`.
+    // Quoting distinguishes strings from numbers, and a missing value from `-`.
     thread_local! {
         static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
     }

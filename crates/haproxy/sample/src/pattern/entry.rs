@@ -51,7 +51,7 @@ impl Drop for Entry {
 /// Selects entries of a list.
 #[derive(Clone, Copy, Debug)]
 pub enum Which<'a> {
-    /// All whose pattern is written like this.
+    /// All entries with exactly this key.
     Key(&'a str),
     /// The one with this [`Entry::id`].
     Id(u64),

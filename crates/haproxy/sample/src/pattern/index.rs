@@ -44,7 +44,7 @@ impl Comparison {
         !self.fold && matches!(self.method, Str | Beg | End | Sub | Ip)
     }
 
-    /// An error says why the method cannot use the key.
+    /// Parses a key. The error explains why the method cannot use it.
     pub(super) fn parse(self, key: &str) -> Result<Pattern<'_>, String> {
         let mut bytes = match self.method {
             Method::Found | Method::Bool => return Ok(Pattern::Ignored),
@@ -175,7 +175,7 @@ impl Index {
         bucket.into_iter().flat_map(Bucket::iter).filter(|it| it.key == key).cloned().collect()
     }
 
-    /// The entry that matches a value, which has the type that the method wants.
+    /// The entry that matches a value, which must have the method's input type.
     pub(super) fn find(&self, value: &Value<'_>) -> Result<Option<&Arc<Entry>>, TooManySteps> {
         let text = match (&self.store, value) {
             (Store::Numbers(all), Value::Int(number)) => return Ok(all.find(*number)),
@@ -200,7 +200,7 @@ impl Index {
         })
     }
 
-    /// The first regular expression that matches. It is an error if one before it gives up.
+    /// The first regular expression that matches. It is an error if an earlier one exceeds its step limit.
     pub(super) fn find_regex(
         &self,
         text: &[u8],

@@ -48,7 +48,7 @@ pub enum Method {
     Len,
     /// `str`
     Str,
-    /// `sub`: somewhere in it.
+    /// `sub`: a substring.
     Sub,
     /// `reg`
     Reg,
@@ -63,7 +63,7 @@ pub enum Method {
 }
 
 impl Method {
-    /// All methods with their words.
+    /// All methods with their keywords.
     pub const ALL: [(&'static str, Self); 13] = [
         ("found", Self::Found),
         ("bool", Self::Bool),
@@ -80,7 +80,7 @@ impl Method {
         ("dom", Self::Dom),
     ];
 
-    /// The method of this word.
+    /// Parses a method's keyword.
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.iter().find(|(known, _)| *known == word).map(|(_, method)| *method)
     }
@@ -96,7 +96,7 @@ impl Method {
         }
     }
 
-    /// The type that values are turned into before they are compared.
+    /// The type to which values are cast before they are compared.
     pub(crate) fn wants(self) -> Type {
         match self {
             Self::Bool => Type::Bool,
@@ -108,7 +108,7 @@ impl Method {
     }
 }
 
-/// Patterns of one method from one or more lists. Copies share them.
+/// Patterns of one method from one or more lists. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Patterns {
     method: Method,
@@ -116,7 +116,7 @@ pub struct Patterns {
 }
 
 impl Patterns {
-    /// Patterns that stand in a rule, as in `del-header x- -m beg`.
+    /// Patterns that are written inline in a rule, as in `del-header x- -m beg`.
     ///
     /// # Errors
     /// The method cannot use one of them.
@@ -126,7 +126,7 @@ impl Patterns {
         Self::of_lists(method, ignore_case, vec![list]).map_err(|(_, _, error)| error)
     }
 
-    /// Patterns of lists. An error has the place of the list, and that of the pattern in it.
+    /// The patterns of these lists. An error has the index of the list, and that of the pattern in it.
     pub(crate) fn of_lists(
         method: Method,
         ignore_case: bool,
@@ -141,7 +141,6 @@ impl Patterns {
         Ok(Self { method, lists: all })
     }
 
-    /// How they are compared.
     pub fn method(&self) -> Method {
         self.method
     }
@@ -151,10 +150,10 @@ impl Patterns {
         self.lists.iter().map(|(list, _)| list)
     }
 
-    /// Whether one of them matches.
+    /// Whether any pattern matches.
     ///
     /// # Errors
-    /// A regular expression gave up.
+    /// A regular expression exceeded its step limit.
     pub fn matches(&self, value: &Value<'_>) -> Result<bool, TooManySteps> {
         Ok(match self.method {
             Method::Found => true,
@@ -163,10 +162,10 @@ impl Patterns {
         })
     }
 
-    /// Whether one of them matches a text.
+    /// Whether any pattern matches a text.
     ///
     /// # Errors
-    /// A regular expression gave up.
+    /// A regular expression exceeded its step limit.
     pub fn matches_text(&self, text: &[u8]) -> Result<bool, TooManySteps> {
         self.matches(&Value::Text(Cow::Borrowed(text)))
     }
@@ -192,7 +191,7 @@ impl Patterns {
         found.transpose()
     }
 
-    /// The first entry of which the regular expression matches, with that expression.
+    /// The first entry whose regular expression matches, with that expression.
     pub(crate) fn find_regex<T>(
         &self,
         text: &[u8],

@@ -6,25 +6,21 @@ use std::str::FromStr;
 /// A network: `192.0.2.0/24`, `192.0.2.0/255.255.255.0`, `2001:db8::/32`, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Net {
-    /// Of IPv4.
     V4 {
-        /// The address, without the bits that do not count.
+        /// The address, with the host bits cleared.
         bits: u32,
-        /// The bits that count.
         mask: u32,
     },
-    /// Of IPv6.
     V6 {
-        /// The address, without the bits that do not count.
+        /// The address, with the host bits cleared.
         bits: u128,
-        /// The bits that count.
         mask: u128,
     },
 }
 
 impl Net {
-    /// Whether the address is in it. An IPv4 address is also looked for as `::ffff:a.b.c.d`, and such
-    /// an IPv6 address (or one of 6to4) as the IPv4 address in it.
+    /// Whether the network contains the address. An IPv4 address also matches as `::ffff:a.b.c.d`, and a mapped or 6to4
+    /// address as its embedded IPv4 address.
     pub fn contains(&self, address: IpAddr) -> bool {
         match (*self, address) {
             (Self::V4 { bits, mask }, IpAddr::V4(it)) => it.to_bits() & mask == bits,
@@ -48,7 +44,7 @@ pub(crate) fn embedded(address: Ipv6Addr) -> Option<Ipv4Addr> {
     })
 }
 
-/// A mask of IPv4 from `24` or `255.255.255.0`.
+/// Parses an IPv4 mask: `24` or `255.255.255.0`.
 pub(crate) fn mask4(text: &str) -> Option<u32> {
     match text.parse::<u32>() {
         Ok(length) if length <= 32 => Some(u32::MAX.checked_shl(32 - length).unwrap_or(0)),
@@ -57,7 +53,7 @@ pub(crate) fn mask4(text: &str) -> Option<u32> {
     }
 }
 
-/// A mask of IPv6 from `64` or `ffff:ffff::`.
+/// Parses an IPv6 mask: `64` or `ffff:ffff::`.
 pub(crate) fn mask6(text: &str) -> Option<u128> {
     match text.parse::<u32>() {
         Ok(length) if length <= 128 => Some(u128::MAX.checked_shl(128 - length).unwrap_or(0)),
@@ -66,7 +62,7 @@ pub(crate) fn mask6(text: &str) -> Option<u128> {
     }
 }
 
-/// An IPv4 address with fewer than four parts, of which the last one fills what is left: `127.1` is 127.0.0.1.
+/// Parses an IPv4 address with fewer than four parts. The last part fills the rest: `127.1` is 127.0.0.1.
 fn short_ipv4(text: &str) -> Option<Ipv4Addr> {
     let parts: Option<Vec<u32>> = text.split('.').map(|part| part.parse().ok()).collect();
     let parts = parts.filter(|parts| parts.len() < 4)?;

@@ -67,7 +67,7 @@ pub(super) fn range(key: &str) -> Option<(i64, i64)> {
     }
     Some(match operator {
         "eq" => (from, to),
-        // As in HAProxy, a range is what it says.
+        // As in HAProxy, an operator has no effect on a range.
         "ge" | "gt" | "le" | "lt" if ends.is_some() => (from, to),
         "ge" => (from, i64::MAX),
         "gt" => (from.saturating_add(1), i64::MAX),

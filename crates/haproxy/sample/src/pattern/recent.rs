@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use regexes::TooManySteps;
 
-/// Texts that are remembered.
+/// The number of cached texts.
 const SLOTS: usize = 4096;
 /// Bits of a slot that hold the result, from 1; 0: nothing matches. The others are from the hash of the text.
 const RESULT_BITS: u32 = 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Recent {
-    /// Made for the first text: many lists are never searched.
+    /// Allocated on first use: many lists are never searched.
     slots: OnceLock<Box<[AtomicU64]>>,
     /// Keyed, so that a client cannot make texts collide.
     hasher: RandomState,
@@ -25,7 +25,7 @@ impl Recent {
         self.slots.take();
     }
 
-    /// The number that `search` finds for this text, or has found. Errors and large numbers are not cached.
+    /// Returns the cached result for this text, or calls `search`. Errors and large numbers are not cached.
     pub(super) fn find(
         &self,
         text: &[u8],

@@ -15,7 +15,7 @@ use crate::value::{Type, Value};
 /// [`Reference::entries`] copies this many while it holds the lock.
 const PAGE: usize = 256;
 
-/// One list: a file, or the patterns of an `acl` line. All who name the same file share it.
+/// One list: a file, or the patterns of an `acl` line. All users of the same file share it.
 #[derive(Debug)]
 pub struct Reference {
     /// See [`Self::id`].
@@ -26,9 +26,9 @@ pub struct Reference {
     pub about: String,
     /// It is a map: its entries have values.
     pub is_map: bool,
-    /// Of its entries as they were read, in any order: what is changed while the proxy runs does not count.
+    /// A hash of the entries as loaded, independent of their order. Runtime changes do not affect it.
     pub digest: u64,
-    /// An ACL reads it: it is no map, or one that `-M -f` names.
+    /// An ACL uses it: it is a plain list, or a map named with `-M -f`.
     is_acl: AtomicBool,
     /// See [`Self::is_dynamic`].
     is_dynamic: AtomicBool,
@@ -46,7 +46,7 @@ struct State {
     views: Vec<Arc<View>>,
     /// Finds entries by their keys, if none of `views` can.
     keys: Option<Arc<View>>,
-    /// What converters make of its values.
+    /// The types to which converters cast its values.
     kinds: Vec<Type>,
 }
 
@@ -73,7 +73,7 @@ impl Reference {
         Self { number, file, about, is_map, digest, is_acl, is_dynamic, state: Mutex::new(state) }
     }
 
-    /// Its number in the runtime API (`#3`): `-u` gives one, and others get theirs when the configuration is complete.
+    /// Its ID in the runtime API (`#3`): set by `-u`, or assigned when the configuration is complete.
     pub fn id(&self) -> Option<u32> {
         self.number.get().copied()
     }
@@ -93,7 +93,7 @@ impl Reference {
     }
 
     pub(crate) fn set_id(&self, number: u32) {
-        // Who has one keeps it.
+        // An existing ID is kept.
         let _ = self.number.set(number);
     }
 
@@ -101,8 +101,7 @@ impl Reference {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The list for a method, made when it is first asked for. An error names the pattern that the
-    /// method cannot use, by its place.
+    /// The index for a method, built on first use. An error has the position of a pattern that the method cannot use.
     pub(super) fn view(&self, method: Method, fold: bool) -> Result<Arc<View>, (usize, String)> {
         let mut state = self.state();
         let comparison = Comparison { method, fold };
@@ -120,7 +119,7 @@ impl Reference {
         Ok(view)
     }
 
-    /// A converter makes this type of its values from now on. An error names the one that it cannot use, and its place.
+    /// Registers a type to which a converter casts the values. An error has the position and text of an invalid value.
     pub(crate) fn give(&self, kind: Type) -> Result<(), (usize, String)> {
         let mut state = self.state();
         if state.kinds.contains(&kind) {
@@ -186,8 +185,8 @@ impl Reference {
         self.state().find(Which::Key(key)).into_iter().next()
     }
 
-    /// What a text finds (`get acl`, `get map`), for each method that uses the list: the method, whether
-    /// it ignores case, and the entry.
+    /// Looks up a text with each method that uses the list (`get acl`, `get map`). Returns the method, whether it
+    /// ignores case, and the matching entry.
     pub fn look(&self, text: &str) -> Vec<(Method, bool, Option<Arc<Entry>>)> {
         let text = raw::show(text.as_bytes());
         let views = self.state().views.clone();
@@ -224,8 +223,8 @@ impl Reference {
         self.state().check_value(value)
     }
 
-    /// Sees to it that there is such an entry, with this value (`add-acl` and `set-map` in rules, which are run for each
-    /// request).
+    /// Adds the entry if it is missing, and sets its value. For `add-acl` and `set-map` in rules, which run for each
+    /// request.
     ///
     /// # Errors
     /// A method that uses the list cannot use the pattern.
@@ -243,7 +242,7 @@ impl Reference {
         Ok(())
     }
 
-    /// Sees to it that there is no such entry (`del-acl` and `del-map` in rules).
+    /// Removes the entries with this key, if any (`del-acl` and `del-map` in rules).
     pub fn discard(&self, key: &str) {
         self.remove(Which::Key(key));
     }
@@ -262,7 +261,7 @@ impl Reference {
         gone.len()
     }
 
-    /// Gives another value to entries; returns how many there are (`set map`).
+    /// Sets the value of entries, and returns how many there are (`set map`).
     pub fn set(&self, value: &str, which: Which<'_>) -> usize {
         let found = self.state().find(which);
         found.iter().for_each(|entry| entry.set(value));
@@ -301,7 +300,7 @@ fn digest_with(digest: u64, entry: &Entry) -> u64 {
     digest.wrapping_add(proxy_select::hash::digest((entry.key.as_str(), value)))
 }
 
-/// The path in the name of a list: `file@` says that it is one, `opt@` that the file may be missing.
+/// The path in a list's name, without the prefix `file@`, or `opt@` for a file that may be missing.
 pub(crate) fn path_in(name: &str) -> &str {
     name.strip_prefix("file@").or_else(|| name.strip_prefix("opt@")).unwrap_or(name)
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use regexes::{Expression, Groups, Literals, Pattern, TooManySteps};
 
-/// A valid regular expression. Copies share it.
+/// A valid regular expression. Clones share it.
 #[derive(Clone)]
 pub struct Regex(Arc<Shared>);
 
@@ -29,9 +29,6 @@ impl PartialEq for Regex {
 
 impl Regex {
     /// Compiles `text`.
-    ///
-    /// # Errors
-    /// What is wrong with it.
     pub fn new(text: &str, ignore_case: bool) -> Result<Self, String> {
         match Expression::for_requests(&pattern(text, ignore_case)) {
             Ok(compiled) => Ok(Self::with(text, ignore_case, Some(Box::new(compiled)).into())),
@@ -79,15 +76,15 @@ impl Regex {
     /// Whether it matches somewhere.
     ///
     /// # Errors
-    /// The search gave up.
+    /// The search exceeded its step limit.
     pub fn is_match(&self, text: &[u8]) -> Result<bool, TooManySteps> {
         self.compiled()?.matches(text)
     }
 
-    /// Where its groups lie in a text, the whole match first. `None`: it does not match.
+    /// The ranges of its capture groups in a text, the whole match first. `None`: it does not match.
     ///
     /// # Errors
-    /// The search gave up.
+    /// The search exceeded its step limit.
     pub fn groups(&self, text: &[u8]) -> Result<Option<Groups>, TooManySteps> {
         self.compiled()?.groups(text, 0)
     }
@@ -96,7 +93,7 @@ impl Regex {
     /// text (`replace-header`, `replace-path`). `None`: it does not match.
     ///
     /// # Errors
-    /// The search gave up.
+    /// The search exceeded its step limit.
     pub fn replace_all_of(
         &self,
         text: &[u8],
@@ -124,7 +121,7 @@ impl Regex {
             expand(text, &groups, template, &mut out);
             at = whole.end;
             if whole.is_empty() {
-                // An empty match would be found again: one byte goes on as it is.
+                // An empty match would be found again, so copy one byte and advance.
                 out.extend(text.get(at));
                 at += 1;
             }
@@ -142,7 +139,7 @@ fn pattern(text: &str, ignore_case: bool) -> Pattern {
     Pattern { text: crate::raw::escaped(text), options, ..Pattern::default() }
 }
 
-/// Puts groups into a template: `\1`, `\xHH`, and any other character after a backslash as it is.
+/// Expands a template: `\1` is a group, `\xHH` a byte, and any other escaped character is literal.
 fn expand(text: &[u8], groups: &Groups, template: &[u8], out: &mut Vec<u8>) {
     let mut rest = template;
     while let Some((&byte, after)) = rest.split_first() {

@@ -70,7 +70,7 @@ impl RegexList {
         }
     }
 
-    /// The first expression that matches. It is an error if one before it gives up.
+    /// The first expression that matches. It is an error if an earlier one exceeds its step limit.
     pub(super) fn find(&self, text: &[u8]) -> Result<Option<&Member>, TooManySteps> {
         if self.len() < FEW {
             return self.search(text);

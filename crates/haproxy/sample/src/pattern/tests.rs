@@ -25,7 +25,7 @@ fn changes_are_seen_by_all_methods() {
         |method, fold| Patterns::of_lists(method, fold, vec![Arc::clone(&list)]).expect("patterns");
     let (exact, begin) = (patterns(Method::Str, false), patterns(Method::Beg, true));
     assert_eq!(value(&exact, "/a").as_deref(), Some("1"));
-    assert_eq!(value(&begin, "/A/b/c").as_deref(), Some("2"), "the longest counts");
+    assert_eq!(value(&begin, "/A/b/c").as_deref(), Some("2"), "the longest prefix wins");
     list.add("/a/b/c", Some("3")).expect("a pattern");
     assert_eq!(value(&begin, "/a/b/c").as_deref(), Some("3"));
     assert_eq!(value(&exact, "/a/b/c").as_deref(), Some("3"));
@@ -49,9 +49,9 @@ fn loaded_and_added_networks_are_both_found() {
     assert_eq!(found, ["1", "2", "3"].map(|it| Some(it.to_owned())));
 }
 
-/// A rule that is run for each request of somebody must not add him each time.
+/// A rule that runs for each request must not add the same client each time.
 #[test]
-fn what_is_there_is_not_added_again() {
+fn ensure_does_not_duplicate_entries() {
     let list = list(&[("/a", "1")]);
     let exact = Patterns::of_lists(Method::Str, false, vec![Arc::clone(&list)]).expect("patterns");
     for _ in 0..3 {
@@ -82,7 +82,7 @@ fn entries_are_found_by_key_and_by_id_after_each_kind_of_change() {
 }
 
 #[test]
-fn long_lists_answer_anew_after_a_change() {
+fn change_invalidates_the_cached_results_of_a_long_list() {
     let many: Vec<_> = (0..100).map(|number| format!("^/{number}/")).collect();
     let list = list(&many.iter().map(|it| (it.as_str(), "old")).collect::<Vec<_>>());
     let patterns = Patterns::of_lists(Method::Reg, false, vec![Arc::clone(&list)]).expect("some");
@@ -99,7 +99,7 @@ fn long_lists_answer_anew_after_a_change() {
 }
 
 #[test]
-fn what_a_method_cannot_use_changes_nothing() {
+fn invalid_pattern_leaves_the_list_unchanged() {
     let list = list(&[("10.0.0.0/8", "a")]);
     let nets = Patterns::of_lists(Method::Ip, false, vec![Arc::clone(&list)]).expect("networks");
     assert!(list.add("ten", None).is_err());
@@ -118,9 +118,9 @@ fn a_template_becomes_the_whole_value() {
     assert_eq!(regex.replace_all_of(b"x", b"y"), Ok(None));
 }
 
-/// They come over the runtime API too: none may overflow a number or the stack.
+/// Patterns also arrive through the runtime API, so none may overflow an integer or the stack.
 #[test]
-fn numbers_may_be_as_odd_as_they_like() {
+fn extreme_number_patterns_do_not_overflow() {
     let list = list(&[]);
     let numbers = Patterns::of_lists(Method::Int, false, vec![Arc::clone(&list)]).expect("none");
     let spaces = " ".repeat(100_000);

@@ -18,7 +18,7 @@ use crate::users::{Password, User, UserList};
 use crate::value::Value;
 use crate::variables::{Name, Variables};
 
-/// Files by their names.
+/// In-memory files by name.
 pub(crate) struct Texts(HashMap<&'static str, &'static str>);
 
 impl Files for Texts {
@@ -64,7 +64,7 @@ impl ProcessView for Process {
     }
 }
 
-/// All that the inputs borrow.
+/// Owns everything that the inputs borrow.
 pub(crate) struct Stage {
     pub(crate) process: Process,
     pub(crate) client: Connection,

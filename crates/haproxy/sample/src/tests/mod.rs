@@ -8,7 +8,7 @@ use crate::condition::Holds;
 use crate::inputs::Bytes;
 use crate::{Compiler, Files, Format, Inputs, Makes};
 
-/// Text with escapes for what does not print, as in the file of answers.
+/// Escapes unprintable bytes, as in `expressions.txt`.
 fn shown(text: &[u8]) -> String {
     let show = |byte: &u8| match byte {
         b'\\' => "\\\\".to_owned(),
@@ -32,7 +32,7 @@ fn rendered(format: &Format, inputs: &Inputs<'_>) -> String {
 }
 
 #[test]
-fn answers_are_those_of_haproxy() {
+fn expression_results_match_haproxy() {
     let stage = Stage::new();
     let mut wrong = Vec::new();
     for line in include_str!("expressions.txt").lines().filter(|line| !line.starts_with('#')) {
@@ -63,9 +63,9 @@ fn answers_are_those_of_haproxy() {
     assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
 }
 
-/// Log lines that HAProxy wrote of the same requests.
+/// The expected lines are those that HAProxy logged for the same requests.
 #[test]
-fn log_lines_are_those_of_haproxy() {
+fn log_lines_match_haproxy() {
     let mut stage = Stage::new();
     stage.record.status = 200;
     stage.record.bytes_read = 77;
@@ -108,13 +108,13 @@ fn log_lines_are_those_of_haproxy() {
         let format = stage.compiler().format(format, Makes::Line).expect(format);
         assert_eq!(line(&stage, &format), expected, "{format:?}");
     }
-    // Nothing was captured of what was no request.
+    // A malformed request has no captures.
     (stage.record.request_line, stage.captures) = (None, vec![None, None]);
     assert!(line(&stage, &Format::httplog()).ends_with(" 0/0 \"<BADREQ>\""));
 }
 
 #[test]
-fn what_may_still_come_is_waited_for() {
+fn conditions_wait_for_incomplete_input() {
     let stage = Stage::new();
     let holds = |condition: &str, data: &[u8], complete| {
         let condition = stage.compiler().condition(&words(condition)).expect(condition);
@@ -153,12 +153,12 @@ fn what_may_still_come_is_waited_for() {
         ("HTTP", b"GET / HT", Holds::NotYet, Holds::No),
         ("HTTP", &hello, Holds::No, Holds::No),
     ] {
-        assert_eq!(holds(condition, data, false), early, "{condition}, more may come");
-        assert_eq!(holds(condition, data, true), late, "{condition}, all is there");
+        assert_eq!(holds(condition, data, false), early, "{condition}, incomplete input");
+        assert_eq!(holds(condition, data, true), late, "{condition}, complete input");
     }
 }
 
-/// A ClientHello with a name, for HTTP/2.
+/// A ClientHello with this SNI name, and ALPN for HTTP/2.
 fn hello(name: &str) -> Vec<u8> {
     let sized = |content: &[u8]| [&(content.len() as u16).to_be_bytes()[..], content].concat();
     let names = sized(&[&[0][..], &sized(name.as_bytes())].concat());
@@ -170,7 +170,7 @@ fn hello(name: &str) -> Vec<u8> {
 }
 
 #[test]
-fn errors_say_where_and_what_was_meant() {
+fn errors_have_a_position_and_a_suggestion() {
     let stage = Stage::new();
     let mut compiler = stage.compiler();
     let error = compiler.expression("src,ipmsk(24)").expect_err("a mistake");
@@ -179,7 +179,7 @@ fn errors_say_where_and_what_was_meant() {
     let error =
         compiler.condition(&["if", "TRUE", "{", "pth_beg", "/", "}"]).expect_err("a mistake");
     assert_eq!((error.word, error.at), (3, 0..7));
-    let error = compiler.condition(&["if", "{", "src", "10.0.0.0/8", "x", "}"]).expect_err("one");
+    let error = compiler.condition(&["if", "{", "src", "10.0.0.0/8", "x", "}"]).expect_err("a mistake");
     assert_eq!((error.word, error.at), (4, 0..1));
     let error = compiler.format("a %[src,foo] b", Makes::Message).expect_err("a mistake");
     assert_eq!(error.at, 8..11);
@@ -190,7 +190,7 @@ fn errors_say_where_and_what_was_meant() {
 }
 
 #[test]
-fn no_acl_asks_a_fetch_that_never_finds_anything() {
+fn acls_reject_fetches_that_never_return_a_value() {
     let stage = Stage::new();
     let mut compiler = stage.compiler();
     compiler.format("%[ssl_fc_unique_id,hex]", Makes::Message).expect("a format");

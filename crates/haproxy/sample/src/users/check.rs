@@ -26,7 +26,6 @@ impl Check {
         Self { user: user.to_owned(), hash: hash.clone(), password: password.to_vec(), digest }
     }
 
-    /// The user's name.
     pub fn user(&self) -> &str {
         &self.user
     }

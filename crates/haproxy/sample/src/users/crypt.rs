@@ -22,8 +22,8 @@ const SHA512_ORDER: [u8; 64] = [
     37, 38, 17, 59, 60, 39, 18, 19, 61, 40, 41, 20, 62, 63,
 ];
 
-/// The hash of a password with the method, the salt and the rounds of another hash. `None`: the method
-/// is not known, or the password is too long.
+/// Hashes a password with the method, salt and rounds of another hash. `None`: the method is unknown, or the password
+/// is too long.
 pub(super) fn crypt(password: &[u8], like: &str) -> Option<String> {
     if password.len() > LONGEST {
         return None;
@@ -38,7 +38,7 @@ pub(super) fn crypt(password: &[u8], like: &str) -> Option<String> {
     }
 }
 
-/// The salt at the start of a text, as far as it counts. `None`: that is within a character.
+/// The salt at the start of a text, truncated to `max_length`. `None`: that would split a character.
 fn salt_of(text: &str, longest: usize) -> Option<&str> {
     let salt = text.split('$').next()?;
     salt.get(..salt.len().min(longest))
@@ -145,7 +145,7 @@ mod tests {
 
     /// Made with `openssl passwd` and crypt(3).
     #[test]
-    fn hashes_are_those_of_others() {
+    fn hashes_match_openssl_and_libc() {
         for (password, hash) in HASHES {
             assert_eq!(crypt(password.as_bytes(), hash).as_deref(), Some(*hash), "{password}");
         }

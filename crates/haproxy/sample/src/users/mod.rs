@@ -12,33 +12,28 @@ pub use self::check::{Check, Checks};
 /// The users of a `userlist` section.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UserList {
-    /// Its name.
     pub name: String,
-    /// Its users.
     pub users: Vec<User>,
-    /// The names of its groups, also of those without users.
+    /// The names of its groups, including those without users.
     pub groups: Vec<String>,
 }
 
-/// A user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// The name.
     pub name: String,
-    /// The password.
     pub password: Password,
     /// The groups that the user is in, both by `user … groups` and by `group … users`.
     pub groups: Vec<String>,
 }
 
-/// A password as it stands in the file.
+/// A password as written in the configuration.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Password {
     /// `insecure-password`
     Plain(String),
     /// `password`: a hash of crypt(3).
     Hashed(Hash),
-    /// There is none: nobody can log in.
+    /// The user has no password and cannot log in.
     None,
 }
 
@@ -73,7 +68,7 @@ struct Stored {
 }
 
 impl Hash {
-    /// As it stands in the file.
+    /// Wraps a hash as written in the configuration.
     pub fn new(text: String) -> Self {
         Self(Arc::new(Stored { text, proven: OnceLock::new() }))
     }
@@ -88,13 +83,13 @@ impl PartialEq for Hash {
 impl Eq for Hash {}
 
 impl std::fmt::Debug for Hash {
-    /// It is not shown.
+    /// The hash is not shown.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Hash(…)")
     }
 }
 
-/// Compares in a time that does not tell where the difference is.
+/// Compares in constant time for inputs of the same length.
 pub(crate) fn same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |sum, (a, b)| sum | (a ^ b)) == 0
 }

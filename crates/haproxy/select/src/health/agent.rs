@@ -2,7 +2,7 @@
 
 use super::Order;
 
-/// One answer of an agent. What it does not speak of stays as it is.
+/// One agent reply. Settings that it omits stay unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// `75%`
@@ -13,20 +13,20 @@ pub struct Report {
     pub order: Option<Order>,
     /// `up`: `true`; `down`, `fail`, `stopped`: `false`.
     pub up: Option<bool>,
-    /// What follows the state: `down#database is gone`
+    /// The text after `#`: `down#database is gone`
     pub reason: String,
-    /// The first word that means nothing.
+    /// The first unrecognized word.
     pub unknown: Option<String>,
 }
 
 impl Report {
-    /// Reads the first line of an answer. `initial` is the configured weight. `None`: the line has no end, and so
-    /// perhaps not all of its words.
+    /// Parses the first line of a reply. `initial` is the configured weight. `None`: the line is unterminated, so it
+    /// may be truncated.
     pub fn parse(answer: &[u8], initial: u32) -> Option<Self> {
         let end = answer.iter().position(|byte| matches!(byte, b'\r' | b'\n' | 0))?;
         let line = (answer[end] != 0).then(|| String::from_utf8_lossy(&answer[..end]))?;
         let mut report = Self::default();
-        // The reason goes to the end of the line.
+        // The reason extends to the end of the line.
         let (words, reason) = line.split_once('#').unwrap_or((&line, ""));
         reason.trim().clone_into(&mut report.reason);
         for word in words.split([' ', '\t', ',']).filter(|word| !word.is_empty()) {
@@ -55,8 +55,8 @@ impl Report {
     }
 }
 
-/// A weight as `set weight` and agents write it: a number up to 256, or percents of the initial one,
-/// rounded down. The error is HAProxy's answer.
+/// Parses a weight of `set weight` or an agent: a number up to 256, or a percentage of the initial weight, rounded
+/// down. The error is HAProxy's message.
 pub fn parse_weight(text: &str, initial: u32) -> Result<u32, &'static str> {
     let (number, relative) = text.strip_suffix('%').map_or((text, false), |number| (number, true));
     let Ok(number) = number.parse::<i64>() else {

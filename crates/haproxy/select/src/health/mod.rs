@@ -18,19 +18,19 @@ use crate::Time;
 
 /// Why a server is out of service or gets no new clients: the bits of `show servers state`.
 mod admin {
-    /// By an operator.
+    /// Maintenance set by an operator.
     pub(super) const MAINTAINED: u8 = 1;
-    /// Since the server that it tracks is.
+    /// Maintenance inherited from the tracked server.
     pub(super) const MAINTAINED_WITH: u8 = 2;
-    /// `disabled` in the file. It changes nothing by itself.
+    /// `disabled` in the configuration. It has no effect by itself.
     pub(super) const DISABLED: u8 = 4;
-    /// By an operator.
+    /// Drain set by an operator.
     pub(super) const DRAINED: u8 = 8;
-    /// Since the server that it tracks is.
+    /// Drain inherited from the tracked server.
     pub(super) const DRAINED_WITH: u8 = 16;
-    /// Its name has no address.
+    /// The server's name does not resolve.
     pub(super) const UNRESOLVED: u8 = 32;
-    /// By an override. These two bits are not HAProxy's: see [`super::Health::admin`].
+    /// Set by an override. HAProxy lacks these two bits: see [`super::Health::admin`].
     pub(super) const MAINTAINED_BY_OVERRIDE: u8 = 64;
     pub(super) const DRAINED_BY_OVERRIDE: u8 = 128;
 
@@ -48,20 +48,20 @@ pub struct Health {
     admin: u8,
     check: Counter,
     agent: Counter,
-    /// What checks alone have found, whatever commands and traffic did to `check`, and the state that follows from it.
-    /// `None`: no check has ended since the start, or since checks were last suspended.
+    /// The results of checks alone, unaffected by commands and traffic, and the resulting state. `None`: no check has
+    /// completed since startup, or since checks were last suspended.
     observed: Option<(Counter, State)>,
     /// See [`Self::inherit`].
     has_chance: bool,
     tracked: Option<View>,
-    /// Errors in traffic, one after the other.
+    /// Consecutive traffic errors.
     errors: u32,
     /// When the state last changed.
     changed: Time,
 }
 
 impl Health {
-    /// A server at the start: as `init-state` says, unless it is `disabled`.
+    /// Starts in the state given by `init-state`, unless the server is `disabled`.
     pub fn new(settings: Settings, now: Time) -> Self {
         let mut health = Self {
             state: State::Running,
@@ -85,7 +85,7 @@ impl Health {
         health
     }
 
-    /// Forgets all checks. Returns the state until the next one.
+    /// Discards all check results. Returns the state that applies until the next check.
     fn begin(&mut self) -> State {
         let initial = self.settings.initial;
         let is_up = matches!(initial, Initial::FullyUp | Initial::Up);
@@ -99,8 +99,8 @@ impl Health {
     /// Takes over the check results of the same server before a reload, and nothing that commands or the agent have set.
     /// Returns whether there were results that apply.
     ///
-    /// A server that they keep out gets one chance: if its next check passes, it is up without `rise` further ones, as
-    /// it would be in HAProxy. Not with `init-state fully-down`, which requires all of them.
+    /// A server that they mark down gets a fast rise: if its next check passes, it is up without waiting for `rise`
+    /// checks, as it would be in HAProxy. `init-state fully-down` still requires all of them.
     pub fn inherit(&mut self, old: &Self) -> bool {
         let Some((mut check, state)) = old.observed.filter(|_| self.is_checked()) else {
             return false;
@@ -133,18 +133,17 @@ impl Health {
         }
     }
 
-    /// [`Self::inherit`] has given it a chance, and it has not been checked since.
+    /// Whether [`Self::inherit`] granted a fast rise, and no check has completed since.
     pub fn has_chance(&self) -> bool {
         self.has_chance
     }
 
-    /// As configured.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// Something happened. What comes of it is for logs and actions; [`Self::usable`] and
-    /// [`Self::throttle`] are for the pool.
+    /// Applies an event. The returned changes drive logs and actions; the pool reads [`Self::usable`] and
+    /// [`Self::throttle`].
     pub fn handle(&mut self, event: Event, now: Time) -> Vec<Change> {
         let mut changes = Vec::new();
         match event {
@@ -157,7 +156,7 @@ impl Health {
                 let before = self.check.number();
                 self.obey(order, &Cause::Operator, now, &mut changes);
                 if changes.is_empty() && self.check.number() != before {
-                    // Who tracks this one shows the same count.
+                    // Servers that track this one show the same count.
                     changes.push(Change::Counted);
                 }
             }
@@ -335,12 +334,12 @@ impl Health {
             self.set_state(self.state_with(view.state), cause, now, changes);
         }
         if is_news && changes.is_empty() {
-            // Who tracks this one shows the same count.
+            // Servers that track this one show the same count.
             changes.push(Change::Counted);
         }
     }
 
-    /// The state that it takes from elsewhere, as far as its own agent allows. A slow start is each server's own.
+    /// The state inherited from `other`, if this server's agent allows it. Slow start is not inherited.
     fn state_with(&self, other: State) -> State {
         match other {
             _ if !self.agent.allows() => State::Stopped,
@@ -349,7 +348,7 @@ impl Health {
         }
     }
 
-    /// What checks and the like say of the server. Nothing of it counts during maintenance.
+    /// Applies the operational state reported by a check or another source. Ignored during maintenance.
     fn set_state(&mut self, state: State, cause: Cause, now: Time, changes: &mut Vec<Change>) {
         let is_up = matches!(self.state, State::Running | State::Starting);
         if self.is_maintained() || self.state == state || (is_up && state == State::Running) {
@@ -370,7 +369,7 @@ impl Health {
         self.errors = 0;
     }
 
-    /// Maintenance and drain, by an operator, an override, the tracked server or the name.
+    /// Sets maintenance and drain, on behalf of an operator, an override, the tracked server or DNS.
     fn set_admin(&mut self, admin: u8, cause: &Cause, now: Time, changes: &mut Vec<Change>) {
         let before = std::mem::replace(&mut self.admin, admin);
         let (was_maintained, was_drained) =
@@ -395,14 +394,14 @@ impl Health {
         }
     }
 
-    /// Takes over what another process knew (`server-state-file`): the columns `srv_op_state`,
-    /// `srv_admin_state`, `srv_check_health` and how long ago the last change was.
+    /// Restores the state saved in a `server-state-file`: the columns `srv_op_state`, `srv_admin_state` and
+    /// `srv_check_health`, and the time of the last change.
     pub fn restore(&mut self, state: u8, admin: u8, health: u32, changed: Time) {
-        // What tracking, names and the file say is found out anew.
+        // The bits that come from tracking, DNS and the configuration are recomputed.
         let orders = admin & (admin::MAINTAINED | admin::DRAINED);
         let was_disabled = admin & admin::DISABLED != 0;
         if was_disabled && !self.settings.disabled {
-            // It was out of service because of the old file.
+            // Only the old configuration kept it out of service.
             self.admin |= orders & admin::DRAINED;
         } else if !self.settings.disabled || was_disabled {
             self.admin = (self.admin & !(admin::MAINTAINED | admin::DRAINED)) | orders;
@@ -411,7 +410,7 @@ impl Health {
             self.state = State::Stopped;
             self.check.settle(false);
         } else if admin & admin::ANY_MAINTENANCE != 0 && state == 0 {
-            // Its maintenance is over, and nobody has checked it meanwhile.
+            // Maintenance has ended, and the server was not checked during it.
             self.state = self.begin();
         } else {
             self.state = match state {
@@ -427,7 +426,7 @@ impl Health {
         self.changed = changed;
     }
 
-    /// What HAProxy's columns do not show: 1 it tracks another server, 4 [`Self::has_chance`], 16 its agent has reported
+    /// State that HAProxy's columns lack: 1 tracks another server, 4 [`Self::has_chance`], 16 the agent reported
     /// `down`. Earlier versions also set 2, 8, 32 and 64: do not reuse them.
     pub fn own_bits(&self) -> u32 {
         u32::from(self.settings.track.is_some())
@@ -435,8 +434,8 @@ impl Health {
             | u32::from(self.settings.agent.is_some() && !self.agent.is_up()) << 4
     }
 
-    /// After [`Self::restore`]: `srv_check_state` and `srv_agent_state` ([`Self::check_bits`]), and [`Self::own_bits`]. What
-    /// an operator has switched off stays off, and what somebody has said who is not asked any more is forgotten.
+    /// Call after [`Self::restore`] with `srv_check_state` and `srv_agent_state` ([`Self::check_bits`]), and
+    /// [`Self::own_bits`]. Checks that an operator disabled stay disabled. Results from removed sources are discarded.
     pub fn restore_sources(&mut self, check: u32, agent: u32, own: u32, now: Time) {
         let is_off = |bits: u32| bits & 6 == 2;
         self.check.enabled &= !is_off(check);
@@ -445,7 +444,7 @@ impl Health {
         if own & 16 != 0 && self.settings.agent.is_some() {
             self.agent.settle(false);
         }
-        // A check, agent or tracked server that has left the file could never bring the server up again.
+        // A check, agent or tracked server that is no longer configured could never bring the server up again.
         let is_alone = self.settings.track.is_none();
         let unchecked = check & 2 != 0 && !self.settings.check;
         let unasked = agent & 2 != 0 && self.settings.agent.is_none();

@@ -7,7 +7,7 @@ use crate::Time;
 use crate::select::Usable;
 
 impl Health {
-    /// The words of the statistics: `UP`, `UP 1/3`, `DOWN 1/2`, `MAINT (via b/s)`, `no check`
+    /// The status in the statistics: `UP`, `UP 1/3`, `DOWN 1/2`, `MAINT (via b/s)`, `no check`
     pub fn status(&self) -> String {
         if self.admin & admin::UNRESOLVED != 0 {
             return "MAINT (resolution)".to_owned();
@@ -67,7 +67,7 @@ impl Health {
         }
     }
 
-    /// What the pool may use it for.
+    /// Which requests the pool may send to the server.
     pub fn usable(&self) -> Usable {
         match self.state {
             _ if self.is_maintained() => Usable::No,
@@ -78,7 +78,7 @@ impl Health {
         }
     }
 
-    /// So many percent of its weight and `maxconn` it gets now; less than 100 during a slow start only.
+    /// The percentage of its weight and `maxconn` that applies now. Below 100 only during a slow start.
     pub fn throttle(&self, now: Time) -> u32 {
         match self.settings.slow_start {
             Some(length) if self.state == State::Starting && !length.is_zero() => {
@@ -89,8 +89,7 @@ impl Health {
         }
     }
 
-    /// How long until the next check: `fastinter` while a change of state is under way, otherwise as the
-    /// state wants it.
+    /// The time until the next check: `fastinter` during a transition, `downinter` while down, otherwise `inter`.
     pub fn interval(&self) -> Duration {
         let Settings { interval, fast, down, .. } = &self.settings;
         let special = match (self.check.is_certain(), self.check.is_up()) {
@@ -101,22 +100,20 @@ impl Health {
         special.unwrap_or(*interval)
     }
 
-    /// It is to be checked: not during maintenance.
+    /// Whether checks should run. They do not during maintenance.
     pub fn is_checked(&self) -> bool {
         self.check.enabled && !self.is_maintained()
     }
 
-    /// Its agent is to be asked, also during maintenance by the agent's own order.
+    /// Whether the agent should be polled. It is during maintenance too, which the agent itself may have set.
     pub fn is_asked(&self) -> bool {
         self.agent.enabled
     }
 
-    /// It is to get no new clients.
     pub fn is_drained(&self) -> bool {
         self.admin & admin::ANY_DRAIN != 0
     }
 
-    /// It is out of service.
     pub fn is_maintained(&self) -> bool {
         self.admin & admin::ANY_MAINTENANCE != 0
     }
@@ -126,9 +123,9 @@ impl Health {
         self.admin & (admin::MAINTAINED | admin::DRAINED) != 0 && !self.settings.disabled
     }
 
-    /// What commands, agents and state files can set, by name: a reload resets all of it.
+    /// The settings that commands, agents and state files can change, by name. A reload resets all of them.
     pub fn overrides(&self) -> [(&'static str, bool); 6] {
-        // Where checks run, the next one ends a forced health anyway.
+        // If checks are enabled, the next one replaces a forced health state anyway.
         let is_forced = !self.check.enabled && self.settings.track.is_none() && self.agent.allows();
         let is_out = matches!(self.state, State::Stopped | State::Stopping);
         [
@@ -141,7 +138,8 @@ impl Health {
         ]
     }
 
-    /// Whether an order concerns it, as HAProxy's statistics page counts: `state ready` always does, `enable` only in maintenance.
+    /// Whether a command applies, as HAProxy's statistics page counts: `state ready` always does, `enable` only in
+    /// maintenance.
     pub fn heeds(&self, order: Order) -> bool {
         match order {
             Order::Ready | Order::Drain | Order::Maintain => true,
@@ -154,13 +152,13 @@ impl Health {
         }
     }
 
-    /// Whether it works (`srv_op_state`).
+    /// The operational state (`srv_op_state`).
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// Who has taken it out of service (`srv_admin_state`). An override appears as an inherited state, which is not
-    /// restored from a state file.
+    /// The administrative state (`srv_admin_state`). An override appears as an inherited state, which is not restored
+    /// from a state file.
     pub fn admin(&self) -> u8 {
         let inherited = match self.hold() {
             Some(Hold::Maintain) => admin::MAINTAINED_WITH,
@@ -170,7 +168,7 @@ impl Health {
         self.admin & !admin::ANY_OVERRIDE | inherited
     }
 
-    /// The state in which an override holds it.
+    /// The state that an override imposes, if any.
     pub fn hold(&self) -> Option<Hold> {
         match self.admin & admin::ANY_OVERRIDE {
             0 => None,
@@ -179,12 +177,11 @@ impl Health {
         }
     }
 
-    /// Its checks (`check_rise`, `check_fall`, `check_health`).
+    /// The health check counter (`check_rise`, `check_fall`, `check_health`).
     pub fn check(&self) -> Counter {
         self.check
     }
 
-    /// Its agent's answers.
     pub fn agent(&self) -> Counter {
         self.agent
     }
@@ -206,7 +203,7 @@ impl Health {
         self.changed
     }
 
-    /// What a server sees that tracks this one.
+    /// The state that is passed to servers that track this one.
     pub fn view(&self) -> View {
         let (check, agent) =
             self.tracked.map_or((self.check, self.agent), |view| (view.check, view.agent));

@@ -15,7 +15,7 @@ fn at(seconds: u64) -> Time {
     START + Duration::from_secs(seconds)
 }
 
-/// Log lines that an event makes.
+/// The log lines that an event produces.
 fn lines(health: &mut Health, event: Event) -> Vec<String> {
     health
         .handle(event, START)
@@ -49,15 +49,15 @@ fn checks_take_a_server_down_and_up_again() {
 }
 
 #[test]
-fn a_first_failure_at_the_start_is_enough() {
+fn first_failure_after_startup_takes_server_down() {
     let mut health = Health::new(checked(), START);
     let changes = health.handle(Event::Check(Outcome::Failed), START);
     assert_eq!(changes, [Change::Counted, Change::Down(Cause::Check)]);
 }
 
-/// A session with HAProxy's runtime API: orders, the lines that it logged, status and bits.
+/// A session with HAProxy's runtime API: each command with its log line, status and admin bits.
 #[test]
-fn orders_do_and_say_what_haproxys_do() {
+fn commands_change_state_and_log_as_in_haproxy() {
     let plain = Settings::default();
     let disabled = Settings { disabled: true, ..checked() };
     use Order::{Down, Drain, Maintain, Ready, Stopping, Up};
@@ -95,14 +95,14 @@ fn orders_do_and_say_what_haproxys_do() {
             assert_eq!(
                 lines(&mut health, Event::Order(order)),
                 [""; 0],
-                "a second time changes nothing"
+                "repeating a command changes nothing"
             );
         }
     }
 }
 
 #[test]
-fn a_tracking_server_takes_the_state_of_the_other() {
+fn tracking_server_follows_tracked_server() {
     let mut leader = Health::new(checked(), START);
     let mut follower =
         Health::new(Settings { track: Some("b/checked".into()), ..Settings::default() }, START);
@@ -125,9 +125,9 @@ fn a_tracking_server_takes_the_state_of_the_other() {
     assert_eq!(
         lines(&mut follower, Event::Order(Down)),
         [""; 0],
-        "only the other one has a health of its own"
+        "the health of a tracking server cannot be forced"
     );
-    // Whoever tracks the follower is told of its count too.
+    // A changed count propagates to servers that track the follower.
     leader.handle(Event::Order(Ready), START);
     follower.handle(Event::Tracked(leader.view()), START);
     leader.handle(Event::Check(Outcome::Passed), START);
@@ -136,7 +136,7 @@ fn a_tracking_server_takes_the_state_of_the_other() {
 }
 
 #[test]
-fn a_tracked_server_does_not_bring_up_what_an_agent_has_taken_down() {
+fn tracked_server_does_not_override_agent_down() {
     let agent = Some(Duration::from_secs(2));
     let settings = Settings { agent, track: Some("b/s".into()), ..Settings::default() };
     let mut follower = Health::new(settings, START);
@@ -149,7 +149,7 @@ fn a_tracked_server_does_not_bring_up_what_an_agent_has_taken_down() {
 }
 
 #[test]
-fn the_next_worker_knows_what_an_agent_has_said() {
+fn agent_state_survives_save_and_restore() {
     let settings = Settings { agent: Some(Duration::from_secs(2)), rise: 1, ..checked() };
     let said = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 1).unwrap());
     let mut old = Health::new(settings.clone(), START);
@@ -164,7 +164,7 @@ fn the_next_worker_knows_what_an_agent_has_said() {
 }
 
 #[test]
-fn an_agent_moves_state_weight_and_limits() {
+fn agent_changes_state_weight_and_maxconn() {
     let settings = Settings { agent: Some(Duration::from_secs(2)), ..Settings::default() };
     let mut health = Health::new(settings, START);
     let mut say = |text: &str| {
@@ -209,7 +209,7 @@ fn weights_are_read_as_haproxy_reads_them() {
 }
 
 #[test]
-fn errors_in_traffic_count_as_on_error_says() {
+fn traffic_errors_trigger_on_error_action() {
     for (on_error, after_first, status) in [
         (OnError::FastInterval, "UP", "UP"),
         (OnError::FailCheck, "UP 2/3", "UP 1/3"),
@@ -222,7 +222,7 @@ fn errors_in_traffic_count_as_on_error_says() {
             assert_eq!(
                 health.handle(Event::Traffic(well), START),
                 [],
-                "a good answer starts the count anew"
+                "a successful response resets the count"
             );
         }
         assert!(health.handle(Event::Traffic(false), START).contains(&Change::CheckSoon));
@@ -268,7 +268,7 @@ fn checks_are_more_frequent_between_up_and_down() {
 }
 
 #[test]
-fn a_name_without_an_address_is_maintenance() {
+fn unresolved_name_puts_server_into_maintenance() {
     let mut health = Health::new(checked(), START);
     assert_eq!(
         lines(&mut health, Event::Resolved(false)),
@@ -284,7 +284,7 @@ fn a_name_without_an_address_is_maintenance() {
 }
 
 #[test]
-fn another_process_can_hand_over_what_it_knew() {
+fn restore_reproduces_saved_state() {
     let mut before = Health::new(checked(), START);
     for order in [Order::Down, Order::Drain, Order::Maintain, Order::Ready, Order::Drain, Order::Up]
     {
@@ -304,7 +304,7 @@ fn another_process_can_hand_over_what_it_knew() {
 }
 
 #[test]
-fn a_maintenance_that_ends_with_its_process_ends_as_init_state_says() {
+fn init_state_applies_when_saved_maintenance_is_not_restored() {
     for (initial, status) in [(Initial::Down, "DOWN 1/2"), (Initial::Up, "UP 1/3")] {
         let settings = Settings { initial, ..checked() };
         let disabled = Health::new(Settings { disabled: true, ..settings.clone() }, START);
@@ -330,7 +330,7 @@ fn reloaded(settings: &Settings, events: &[Event]) -> Health {
 }
 
 #[test]
-fn a_reload_keeps_what_checks_have_found_and_nothing_else() {
+fn reload_keeps_only_check_results() {
     let agent = Some(Duration::from_secs(2));
     let settings = Settings { agent, error_limit: 1, on_error: OnError::MarkDown, ..checked() };
     let (passed, failed) = (Event::Check(Outcome::Passed), Event::Check(Outcome::Failed));
@@ -355,7 +355,7 @@ fn a_reload_keeps_what_checks_have_found_and_nothing_else() {
 }
 
 #[test]
-fn only_the_first_check_after_a_reload_brings_a_server_up_alone() {
+fn only_first_check_after_reload_skips_rise() {
     let (passed, failed) = (Outcome::Passed, Outcome::Failed);
     for (outcomes, expected) in
         [(&[passed][..], State::Running), (&[failed, passed], State::Stopped)]
@@ -372,7 +372,7 @@ fn only_the_first_check_after_a_reload_brings_a_server_up_alone() {
 }
 
 #[test]
-fn with_fully_down_a_reload_spares_no_check() {
+fn fully_down_requires_all_checks_after_reload() {
     let settings = Settings { initial: Initial::FullyDown, ..checked() };
     let mut health = reloaded(&settings, &[Event::Check(Outcome::Failed)]);
     for expected in [State::Stopped, State::Running] {
@@ -382,7 +382,7 @@ fn with_fully_down_a_reload_spares_no_check() {
 }
 
 #[test]
-fn a_saved_state_ends_when_its_source_has_left_the_file() {
+fn saved_down_state_is_dropped_when_its_source_is_removed() {
     let asked = Settings { agent: Some(Duration::from_secs(2)), ..Settings::default() };
     let tracking = Settings { track: Some("a/s".into()), ..Settings::default() };
     let mut other = Health::new(checked(), START);
@@ -403,7 +403,7 @@ fn a_saved_state_ends_when_its_source_has_left_the_file() {
 }
 
 #[test]
-fn an_added_server_is_checked_when_somebody_orders_it() {
+fn dynamic_server_is_checked_only_after_enable() {
     let settings =
         Settings { disabled: true, added: true, agent: Some(Duration::ZERO), ..checked() };
     let mut health = Health::new(settings, START);
@@ -415,7 +415,7 @@ fn an_added_server_is_checked_when_somebody_orders_it() {
 }
 
 #[test]
-fn a_withdrawal_names_its_source() {
+fn withdrawn_by_reports_the_source() {
     let passed = Event::Check(Outcome::Passed);
     for (event, expected) in [
         (passed.clone(), None),

@@ -7,14 +7,14 @@ use std::time::Duration;
 use super::agent::Report;
 use super::counter::Counter;
 
-/// How a server's state is found.
+/// The settings that determine a server's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// `check`
     pub check: bool,
-    /// `rise`: so many good checks take it up.
+    /// `rise`: the number of passed checks that bring it up.
     pub rise: u32,
-    /// `fall`: so many failed ones take it down.
+    /// `fall`: the number of failed checks that take it down.
     pub fall: u32,
     /// `inter`
     pub interval: Duration,
@@ -24,7 +24,7 @@ pub struct Settings {
     pub down: Option<Duration>,
     /// `agent-check`: `agent-inter`
     pub agent: Option<Duration>,
-    /// `error-limit`: after so many errors in a row `on-error` is done.
+    /// `error-limit`: the number of consecutive errors that trigger `on-error`.
     pub error_limit: u32,
     /// `on-error`
     pub on_error: OnError,
@@ -34,13 +34,13 @@ pub struct Settings {
     pub initial: Initial,
     /// `disabled`
     pub disabled: bool,
-    /// It was added by the runtime API: its checks and its agent begin when somebody orders it.
+    /// The server was added through the runtime API, so its checks and agent start disabled.
     pub added: bool,
-    /// `track`: `backend/server`, whose state this one takes.
+    /// `track`: the `backend/server` whose state this server follows.
     pub track: Option<Arc<str>>,
 }
 
-/// What a server is before its first check: at the start, and after maintenance.
+/// `init-state`: the state before the first check, at startup and after maintenance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Initial {
     /// Up, until `fall` checks have failed.
@@ -80,52 +80,48 @@ impl Default for Settings {
 pub enum OnError {
     /// Checks run with `fastinter`.
     FastInterval,
-    /// It counts as a failed check.
+    /// Counts as a failed check.
     #[default]
     FailCheck,
-    /// The next failed check takes it down.
+    /// The next failed check takes the server down.
     SuddenDeath,
-    /// It is down at once.
+    /// Takes the server down immediately.
     MarkDown,
 }
 
-/// Whether a server works. The numbers are those of `show servers state`.
+/// The operational state of a server. The numbers are those of `show servers state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It does not.
     Stopped = 0,
-    /// It does again, and gets more and more requests (`slowstart`).
+    /// Recovered, and receiving a growing share of requests (`slowstart`).
     Starting = 1,
-    /// It does.
     Running = 2,
-    /// It does, but wants no new clients.
+    /// Running, but accepting no new clients.
     Stopping = 3,
 }
 
-/// What happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A check ended.
     Check(Outcome),
-    /// The agent said something. A connection to it that fails is no event.
+    /// The agent replied. A failed connection to the agent produces no event.
     Agent(Report),
-    /// A request went well (`true`) or failed, as `observe` sees it.
+    /// A request succeeded (`true`) or failed, according to `observe`.
     Traffic(bool),
-    /// An operator wants something.
+    /// An operator's command.
     Order(Order),
     /// An override of `standfast server` starts, changes or ends. No other event can undo it.
     Override(Option<Hold>),
-    /// The server that this one tracks is now so. To be told at the start, and after each event there.
+    /// The tracked server's current state. Send it at startup, and after each event of that server.
     Tracked(View),
-    /// Its name has an address, or none (any more).
+    /// Whether the server's name resolves to an address.
     Resolved(bool),
-    /// Its name stands for another machine: it goes through maintenance in one step.
+    /// The name now resolves to another machine: the server enters and leaves maintenance in one step.
     Replaced,
-    /// Time went by: ends a slow start.
+    /// A timer tick, which may end a slow start.
     Tick,
 }
 
-/// The state in which an override holds a server.
+/// The state that an override imposes on a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hold {
     /// `DRAIN`
@@ -134,18 +130,16 @@ pub enum Hold {
     Maintain,
 }
 
-/// How a check ended.
+/// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Well.
     Passed,
-    /// Well, but the server wants no new clients (`http-check disable-on-404`).
+    /// Passed, but the server accepts no new clients (`http-check disable-on-404`).
     Stopping,
-    /// Not well.
     Failed,
 }
 
-/// Orders of the runtime API and the statistics page.
+/// Commands of the runtime API and the statistics page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// `set server … state ready`
@@ -174,7 +168,7 @@ pub enum Order {
     Agent(bool),
 }
 
-/// What a server that tracks another one sees of it.
+/// The state of a tracked server, as its trackers receive it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct View {
     pub(super) state: State,
@@ -191,40 +185,32 @@ impl View {
     }
 }
 
-/// What came of an event.
+/// A change caused by an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A check moved the count (`option log-health-checks` logs it).
+    /// A check changed the rise/fall counter (`option log-health-checks` logs it).
     Counted,
-    /// It works again.
     Up(Cause),
-    /// It does not work any more.
     Down(Cause),
-    /// It wants no new clients.
+    /// The server accepts no new clients.
     Stopping(Cause),
-    /// It is taken out of service.
+    /// The server entered maintenance.
     Maintained {
-        /// It worked until now.
         was_up: bool,
-        /// By whom.
         cause: Cause,
     },
-    /// It is back from maintenance.
+    /// The server left maintenance.
     Released {
-        /// What it is now.
         state: State,
-        /// It gets no new clients.
         drained: bool,
-        /// Who had taken it out of service.
+        /// The source that had put it into maintenance.
         cause: Cause,
     },
-    /// It gets no new clients.
     Drained(Cause),
-    /// It gets new clients again.
     Undrained(Cause),
-    /// The agent wants this weight.
+    /// The agent requests this weight.
     Weight(u32),
-    /// The agent wants this `maxconn`.
+    /// The agent requests this `maxconn`.
     MaxConnections(u32),
     /// The next check should come after `fastinter` at the latest.
     CheckSoon,
@@ -233,26 +219,22 @@ pub enum Change {
 /// Why a server changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// A check.
     Check,
-    /// The agent.
     Agent,
     /// Errors in traffic (`observe`).
     Traffic,
-    /// An operator.
     Operator,
     /// An override of `standfast server`.
     Override,
     /// The server that it tracks: `backend/server`.
     Tracked(Arc<str>),
-    /// Its name has no address.
+    /// DNS resolution of the server's name.
     Resolution,
 }
 
-/// What HAProxy's log line about a change ends with.
+/// The suffix of HAProxy's log line about a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tail {
-    /// Nothing.
     None,
     /// `. 2 active and 0 backup servers online. 0 sessions requeued, 0 total in queue.`
     Online,
@@ -261,8 +243,8 @@ pub enum Tail {
 }
 
 impl Change {
-    /// How HAProxy's log line ends. It begins with `Server backend/server ` and this change as text;
-    /// after a check or an agent, `, reason: …` stands between them.
+    /// The suffix of HAProxy's log line. The line starts with `Server backend/server ` and this change as text; after a
+    /// check or an agent reply, `, reason: …` precedes the suffix.
     pub fn tail(&self) -> Tail {
         match self {
             Self::Up(_) | Self::Stopping(_) | Self::Drained(_) => Tail::Online,
@@ -271,7 +253,7 @@ impl Change {
         }
     }
 
-    /// It comes from an order, and from no check.
+    /// Whether it concerns maintenance or drain, as opposed to health.
     pub fn is_administrative(&self) -> bool {
         matches!(
             self,
@@ -290,7 +272,7 @@ impl Change {
         )
     }
 
-    /// HAProxy logs it.
+    /// Whether HAProxy logs it.
     pub fn is_logged(&self) -> bool {
         !matches!(self, Self::Counted | Self::Weight(_) | Self::MaxConnections(_) | Self::CheckSoon)
     }

@@ -6,42 +6,42 @@ use std::time::Duration;
 
 use super::Outcome;
 
-/// How far a check came.
+/// The status of a completed check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Status {
     /// There were too many errors in traffic (`observe`).
     Traffic,
-    /// An agent was asked, and said nothing on whether the server works.
+    /// The agent replied without reporting up or down.
     Checked,
     /// Our own socket failed, or the connection broke within the check.
     SocketError,
     /// Connected.
     L4Ok,
-    /// No connection in time.
+    /// The connection timed out.
     L4Timeout,
     /// Refused or unreachable.
     L4Connection,
-    /// The TLS session stands.
+    /// The TLS handshake succeeded.
     L6Ok,
-    /// No TLS session in time.
+    /// The TLS handshake timed out.
     L6Timeout,
-    /// No TLS session.
+    /// The TLS handshake failed.
     L6Response,
-    /// No answer in time.
+    /// The response timed out.
     L7Timeout,
-    /// Not an answer of this protocol, or not the wanted content.
+    /// The response is invalid for the protocol, or lacks the expected content.
     L7Response,
-    /// The wanted answer.
+    /// The expected response arrived.
     L7Ok,
-    /// The answer of a server that wants no new clients.
+    /// The server responded that it accepts no new clients.
     L7Conditional,
-    /// An answer that says no.
+    /// The response has an error status.
     L7Status,
     /// The command of `external-check` failed.
     ProcessError,
-    /// It took too long.
+    /// The command timed out.
     ProcessTimeout,
-    /// It ended well.
+    /// The command succeeded.
     ProcessOk,
 }
 
@@ -49,8 +49,8 @@ const PASSED: Option<Outcome> = Some(Outcome::Passed);
 const STOPPING: Option<Outcome> = Some(Outcome::Stopping);
 const FAILED: Option<Outcome> = Some(Outcome::Failed);
 
-/// In the order of [`Status`]: its name in the statistics (`check_status`), its number in `show servers state`, its text
-/// in logs (`check_desc`), what it says of the server, and whether a code (of HTTP, SMTP, …) belongs to it.
+/// In the order of [`Status`]: the name in the statistics (`check_status`), the number in `show servers state`, the
+/// text in logs (`check_desc`), the outcome, and whether it has a response code (HTTP, SMTP, …).
 static ROWS: [(&str, u8, &str, Option<Outcome>, bool); 17] = [
     ("HANA", 4, "Health analyze", FAILED, false),
     ("CHECKED", 3, "No status change", None, false),
@@ -72,7 +72,7 @@ static ROWS: [(&str, u8, &str, Option<Outcome>, bool); 17] = [
 ];
 
 impl Status {
-    /// Those that `ok-status`, `error-status` and `tout-status` may name.
+    /// The statuses that `ok-status`, `error-status` and `tout-status` accept.
     const NAMED: [Self; 11] = [
         Self::L4Ok,
         Self::L4Timeout,
@@ -87,32 +87,32 @@ impl Status {
         Self::L7Status,
     ];
 
-    /// As the statistics name it (`check_status`).
+    /// The name in the statistics (`check_status`).
     pub fn code(self) -> &'static str {
         ROWS[self as usize].0
     }
 
-    /// The other way round, for `ok-status`, `error-status` and `tout-status`.
+    /// The inverse of [`Self::code`], for `ok-status`, `error-status` and `tout-status`.
     pub fn named(code: &str) -> Option<Self> {
         Self::NAMED.into_iter().find(|status| status.code() == code)
     }
 
-    /// As `show servers state` numbers it.
+    /// The number in `show servers state`.
     pub fn number(self) -> u8 {
         ROWS[self as usize].1
     }
 
-    /// As logs name it (`check_desc`).
+    /// The description in logs (`check_desc`).
     pub fn text(self) -> &'static str {
         ROWS[self as usize].2
     }
 
-    /// What it says of the server; `None`: nothing.
+    /// The effect on the server's health. `None`: no effect.
     pub fn outcome(self) -> Option<Outcome> {
         ROWS[self as usize].3
     }
 
-    /// Whether a code (of HTTP, SMTP, …) belongs to it, and is shown even if it is 0.
+    /// Whether it has a response code (HTTP, SMTP, …), which is shown even if it is 0.
     pub fn has_code(self) -> bool {
         ROWS[self as usize].4
     }
@@ -121,35 +121,32 @@ impl Status {
 /// The outcome of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// How far it came.
     pub status: Status,
-    /// The code of the answer, or 0.
+    /// The response code, or 0.
     pub code: i64,
-    /// What the server, the system or the configuration says of it; often nothing.
+    /// Details from the server, the operating system or the configuration. Often empty.
     pub info: String,
     /// The length of the start of `info` that quotes neither a server nor the configuration.
     pub public: usize,
-    /// How long it took.
     pub took: Duration,
 }
 
 impl Verdict {
-    /// A status alone. How long it took is filled in at the end of the check.
+    /// A verdict without details. The duration is filled in at the end of the check.
     pub fn new(status: Status) -> Self {
         Self { status, code: 0, info: String::new(), public: 0, took: Duration::ZERO }
     }
 
-    /// Nobody listens at the port.
+    /// The verdict for a refused connection.
     pub fn refused() -> Self {
         Self::new(Status::L4Connection).info("Connection refused")
     }
 
-    /// With a code.
     pub fn code(self, code: i64) -> Self {
         Self { code, ..self }
     }
 
-    /// With a text of ours or of the system.
+    /// Sets the details to our own text or the operating system's.
     pub fn info(self, info: impl Into<String>) -> Self {
         let info = info.into();
         Self { public: info.len(), info, ..self }
@@ -161,19 +158,19 @@ impl Verdict {
         self
     }
 
-    /// Without that free text.
+    /// A copy without the text added by [`Self::quote`].
     pub fn published(&self) -> Self {
         self.clone().info(&self.info[..self.public])
     }
 
-    /// An error of the system.
+    /// The verdict for an operating system error.
     pub fn error(status: Status, error: &io::Error) -> Self {
         let text = error.to_string();
         Self::new(status).info(text.split(" (os error").next().unwrap_or(&text))
     }
 }
 
-/// As it stands in log lines: `reason: Layer7 wrong status, code: 503, info: "…", check duration: 2ms`.
+/// The log format: `reason: Layer7 wrong status, code: 503, info: "…", check duration: 2ms`.
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "reason: {}", self.status.text())?;
@@ -187,7 +184,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Bytes that would end the quotes or the line stand as `<0A>`.
+/// Escapes quotes and unprintable bytes, as in `<0A>`.
 struct Escaped<'a>(&'a [u8]);
 
 impl fmt::Display for Escaped<'_> {
@@ -205,7 +202,7 @@ mod tests {
 
     /// Lines as HAProxy 2.6.12 logs them.
     #[test]
-    fn verdicts_read_as_haproxys_do() {
+    fn verdicts_are_formatted_as_in_haproxy() {
         let refused = io::Error::from_raw_os_error(111);
         for (verdict, expected) in [
             (

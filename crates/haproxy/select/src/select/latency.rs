@@ -9,20 +9,20 @@ use std::time::Duration;
 
 use crate::Time;
 
-/// A new answer counts for an eighth.
+/// A new sample has a weight of one eighth in the moving average.
 const SHARE: u64 = 8;
-/// After so long without a request, and so many requests to the others, a server is tried again.
+/// A server is probed after this long without a request, and this many requests to other servers.
 const RETRY: (Duration, u64) = (Duration::from_secs(5), 20);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Latency {
-    /// Microseconds; `None`: it has never answered.
+    /// The average response time in microseconds. `None`: the server has never responded.
     usual: Option<u64>,
     /// Share of requests that failed, in thousandths.
     failures: u64,
     /// When it last got a request, and the number of that request in the pool.
     last: (Time, u64),
-    /// That request was to find out whether it has recovered.
+    /// That request was a probe for recovery.
     retried: bool,
 }
 
@@ -36,27 +36,27 @@ impl Latency {
         let share = if std::mem::take(&mut self.retried) { 2 } else { SHARE };
         self.failures = (self.failures * (share - 1) + if failed { 1000 } else { 0 }) / share;
         if failed {
-            // A quick refusal is no quick answer.
+            // A fast failure must not count as a fast response.
             return;
         }
-        // Below a millisecond it is as quick as can be.
+        // All times below a millisecond count as equal.
         let took = u64::try_from(took.as_micros())
             .unwrap_or(u64::MAX / SHARE)
             .clamp(1000, u64::MAX / SHARE / 2);
         self.usual = Some(self.usual.map_or(took, |usual| (usual * (share - 1) + took) / share));
     }
 
-    /// Its usual time, if it has answered.
+    /// The average response time, if the server has responded.
     pub(super) fn known(&self) -> Option<u64> {
         self.usual
     }
 
-    /// It has not been asked for long enough to be tried again with a single request.
+    /// Whether the server has been idle long enough to get a probe request.
     pub(super) fn is_due(&self, served: u32, now: Time, number: u64) -> bool {
         served == 0 && now.since(self.last.0) >= RETRY.0 && number >= self.last.1 + RETRY.1
     }
 
-    /// What a request there would cost; `quickest` is the usual time of the quickest server.
+    /// The cost of sending a request to this server. `fastest` is the average time of the fastest server.
     pub(super) fn cost(&self, served: u32, weight: u32, quickest: Option<u64>) -> u128 {
         let usual = u128::from(self.usual.or(quickest).unwrap_or(1000));
         // From 1 (never fails) to 100 (always).

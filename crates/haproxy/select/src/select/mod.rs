@@ -34,8 +34,8 @@ use turns::Rank;
 /// Weights are counted in sixteenths, so that a slow start has steps.
 const SCALE: u32 = 16;
 
-/// The servers of a backend, each with what its owner knows it by. Places are those of the owner's list;
-/// [`Self::renew`] may change them, which is what [`Self::find`] is for.
+/// The servers of a backend, each with a handle chosen by the owner. Indexes match the owner's list. [`Self::renew`]
+/// may change them; [`Self::find`] returns the new index.
 #[derive(Debug)]
 pub struct Pool<T = ()> {
     settings: Settings,
@@ -45,23 +45,23 @@ pub struct Pool<T = ()> {
     group: Vec<usize>,
     /// See [`Self::sticky`].
     sticky: Option<usize>,
-    /// The group in the order in which its servers are chosen, if the algorithm has one.
+    /// The group in selection order, if the algorithm has one.
     order: BTreeSet<Rank>,
     /// No server of the group has a free slot. `false`: unknown.
     is_full: bool,
     /// Sum of the weights in the group.
     total: u32,
-    /// Servers that could get new requests: active ones and backups.
+    /// The numbers of usable active servers and of usable backups.
     usable: [usize; 2],
     map: Map,
     ring: Ring,
-    /// How far `roundrobin` has come, in parts of a [`turns::ROUND`].
+    /// The position of `roundrobin`, in fractions of a [`turns::ROUND`].
     position: i128,
-    /// Numbers the changes of servers: among equals the one that changed first has its turn.
+    /// A counter of server changes. It breaks ties: the server that changed first is selected.
     changes: u64,
-    /// Sum of slots taken.
+    /// The slots in use on all servers.
     served: u32,
-    /// Slots that were ever taken.
+    /// The number of slots ever acquired.
     chosen: u64,
     /// See [`Self::dequeued`].
     dequeued: u32,
@@ -72,24 +72,24 @@ pub struct Pool<T = ()> {
 struct Server<T> {
     member: Member,
     who: T,
-    /// The weight that it gets back when the override of its weight ends.
+    /// The weight to restore when a weight override ends.
     hidden_weight: Option<u32>,
-    /// Slow start: so many percent of weight and `maxconn`.
+    /// Slow start: the percentage of weight and `maxconn` that applies.
     throttle: u32,
-    /// Slots taken.
+    /// The slots in use.
     served: u32,
     /// See [`Pool::dequeued`].
     dequeued: u32,
-    /// The position of its next turn or, while it is not used, how far that was away. `None`: it has had none yet.
+    /// The position of its next turn, or the distance to that while it is outside the group. `None`: no turn yet.
     turn: Option<i128>,
-    /// What is left of dividing the round by its weight.
+    /// The remainder of dividing the round by its weight.
     rest: u32,
     changed: u64,
-    /// It gets new requests now: it is in the group.
+    /// The server is in the group, and so gets new requests.
     used: bool,
-    /// Sum of the weights of those that stand before it in the group, for who asks.
+    /// The sum of the weights before it in the group. Maintained only for `random` and `hash-balance-factor`.
     before: u32,
-    /// Where it stands in the order.
+    /// Its key in the selection order.
     rank: Option<Rank>,
     latency: Latency,
 }
@@ -113,7 +113,6 @@ impl<T> Server<T> {
         }
     }
 
-    /// It could get new requests.
     fn is_usable(&self) -> bool {
         self.member.is_usable()
     }
@@ -126,14 +125,14 @@ impl<T> Server<T> {
 }
 
 impl Pool {
-    /// Servers that are known by their places alone.
+    /// A pool whose servers are identified only by their indexes.
     pub fn new(settings: Settings, members: impl IntoIterator<Item = Member>) -> Self {
         Self::of(settings, members.into_iter().map(|member| (member, ())))
     }
 }
 
 impl<T> Pool<T> {
-    /// The servers of a backend, in the order of the file.
+    /// A pool of a backend's servers, in configuration order.
     pub fn of(settings: Settings, servers: impl IntoIterator<Item = (Member, T)>) -> Self {
         let mut pool = Self {
             settings,
@@ -213,12 +212,12 @@ impl<T> Pool<T> {
         self.hash_again();
     }
 
-    /// What the server at a place is known by.
+    /// The handle of the server at an index.
     pub fn who(&self, server: usize) -> Option<&T> {
         self.servers.get(server).map(|it| &it.who)
     }
 
-    /// Where a server is now that was at `place`. `None`: it is gone.
+    /// The current index of a server that was at `index`. `None`: it was removed.
     pub fn find(&self, place: usize, is_it: impl Fn(&T) -> bool) -> Option<usize> {
         match self.who(place) {
             Some(who) if is_it(who) => Some(place),
@@ -226,12 +225,11 @@ impl<T> Pool<T> {
         }
     }
 
-    /// As configured.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// A server for a request, or a place in a queue.
+    /// Assigns a request to a server, or queues it.
     pub fn assign(&mut self, wish: &SelectionCriteria, now: Time) -> Assignment {
         if let Some(server) =
             wish.server.filter(|&server| self.serves_returning(server, wish.force))
@@ -245,7 +243,7 @@ impl<T> Pool<T> {
             if wish.stays {
                 return Assignment::Unavailable(Unavailable::QueueFull(server));
             }
-            // Nobody waits for a dying server for ever: the client loses its place there.
+            // The server's queue is full, so persistence is dropped and another server is selected.
         }
         if self.group.is_empty() {
             return Assignment::Unavailable(Unavailable::NoServer);
@@ -260,7 +258,7 @@ impl<T> Pool<T> {
                 self.wait_at(server, false, wish, now)
             };
         }
-        // Who came earlier goes first, as long as somebody is there who will give a slot back.
+        // Queued requests go first, provided that a slot is in use and will be released.
         let must_wait = self.queues.len(Line::Backend) > 0 && self.served > 0;
         match if must_wait { None } else { self.balance(wish.avoid, now) } {
             Some(server) => self.take(server, now),
@@ -280,8 +278,8 @@ impl<T> Pool<T> {
         Assignment::Wait(ticket)
     }
 
-    /// A slot is free again. Returns the waiter who has it now, and the server. With `minconn`, more
-    /// may have become free: [`Self::next`] tells.
+    /// Releases a slot. Returns the queued request that acquires it, and the server. With `minconn`, more slots may
+    /// have become free: call [`Self::next`].
     pub fn give_back(&mut self, server: usize, now: Time) -> Option<(Ticket, usize)> {
         if let Some(it) = self.servers.get_mut(server).filter(|it| it.served > 0) {
             it.served -= 1;
@@ -294,7 +292,7 @@ impl<T> Pool<T> {
         })
     }
 
-    /// The next waiter for whom there is a slot, and the server. To be called until there is none
+    /// Dequeues the next request that can get a slot, and returns it with its server. Call this until it returns `None`
     /// after each change of servers, and once a second during a slow start.
     pub fn next(&mut self, now: Time) -> Option<(Ticket, usize)> {
         if self.queues.is_empty() {
@@ -330,7 +328,7 @@ impl<T> Pool<T> {
         self.limit(server).is_none_or(|limit| self.served(server) < limit)
     }
 
-    /// A waiter has gone. `false`: it did not wait any more, so that it has a slot to give back.
+    /// Cancels a queued request. `false`: it was already dequeued, so the caller holds a slot and must release it.
     pub fn withdraw(&mut self, ticket: Ticket) -> bool {
         let Some(line) = self.queues.leave(ticket) else { return false };
         if let Line::Server(server) = line {
@@ -339,11 +337,11 @@ impl<T> Pool<T> {
         true
     }
 
-    /// What a server can be used for. Who waits for one that is drained or cannot be used goes elsewhere, unless the
-    /// client belongs to it and `redispatch` is off. One that is drained keeps them all where no other
-    /// server is left. Call [`Self::next`] afterwards.
+    /// Sets which requests a server accepts. Requests queued for a drained or unusable server are requeued, unless they
+    /// are persistent and `redispatch` is off. A drained server keeps its queue if no other server is left. Call
+    /// [`Self::next`] afterwards.
     ///
-    /// If no server is left, returns the clients that stop waiting: all that have no server of their own.
+    /// If no server is left, returns the rejected requests: all that were in the backend's queue.
     pub fn set_usable(&mut self, server: usize, usable: Usable) -> Vec<Ticket> {
         if self.servers.get(server).is_none_or(|it| it.member.usable == usable) {
             return Vec::new();
@@ -397,7 +395,7 @@ impl<T> Pool<T> {
         refused
     }
 
-    /// Who has lost the server that it waited for goes where its hash leads now, like the requests that come after it.
+    /// Rehashes requests that lost the server they waited for, so that they go where later requests with their hash go.
     fn hash_again(&mut self) {
         if self.settings.algorithm != Algorithm::Hash || self.group.is_empty() {
             return;
@@ -439,7 +437,7 @@ impl<T> Pool<T> {
         }
     }
 
-    /// Slow start: the server gets so many percent of its weight and `maxconn`, 1 to 100.
+    /// Slow start: sets the percentage (1 to 100) of weight and `maxconn` that applies.
     pub fn set_throttle(&mut self, server: usize, percent: u32) {
         if self.servers.get(server).is_some_and(|it| it.throttle != percent) {
             self.change(server, |it| it.throttle = percent.clamp(1, 100));
@@ -454,7 +452,7 @@ impl<T> Pool<T> {
         }
     }
 
-    /// How long a server took to answer a request, or that it failed. Only `leasttime` looks at it.
+    /// Records a server's response time or failure. Only `leasttime` uses it.
     pub fn report(&mut self, server: usize, took: Duration, failed: bool) {
         if let Some(it) = self.servers.get_mut(server) {
             it.latency.report(took, failed);
@@ -466,27 +464,27 @@ impl<T> Pool<T> {
         self.settings.is_static()
     }
 
-    /// Whether operators and agents may give this weight to a server that has `usual` in the file.
+    /// Whether operators and agents may set this weight on a server whose weight in the file is `configured`.
     pub fn takes_weight(&self, weight: u32, usual: u32) -> bool {
         self.settings.takes_weight(weight, usual)
     }
 
-    /// A server as it is configured now, with what operators changed.
+    /// A server's current settings, including runtime changes.
     pub fn member(&self, server: usize) -> Option<&Member> {
         self.servers.get(server).map(|it| &it.member)
     }
 
-    /// Slots taken at a server.
+    /// The slots in use on a server.
     pub fn served(&self, server: usize) -> u32 {
         self.servers.get(server).map_or(0, |it| it.served)
     }
 
-    /// How many may be taken there now; `None`: without limit.
+    /// A server's current slot limit. `None`: unlimited.
     pub fn limit(&self, server: usize) -> Option<u32> {
         self.limit_with(server, self.served + self.queues.total() as u32)
     }
 
-    /// Likewise, while there are so many sessions.
+    /// A server's slot limit when the backend has this many sessions.
     fn limit_with(&self, server: usize, sessions: u32) -> Option<u32> {
         let it = self.servers.get(server)?;
         let Member { maxconn: most, minconn, .. } = it.member;
@@ -503,7 +501,7 @@ impl<T> Pool<T> {
         Some(if it.throttle < 100 { throttled() } else { limit })
     }
 
-    /// The server that somebody waits for. `None`: any.
+    /// The server that a request is queued for. `None`: any server.
     pub fn waits_for(&self, ticket: Ticket) -> Option<usize> {
         match self.queues.line(ticket)? {
             Line::Server(server) => Some(server),
@@ -526,7 +524,7 @@ impl<T> Pool<T> {
         self.queues.total()
     }
 
-    /// How many have got a slot after they had waited for this server, or with `None` for any. The number wraps round.
+    /// How many requests were dequeued from this server's queue, or with `None` from the backend's. The count wraps.
     pub fn dequeued(&self, server: Option<usize>) -> u32 {
         server.map_or(self.dequeued, |server| self.servers.get(server).map_or(0, |it| it.dequeued))
     }
@@ -536,7 +534,7 @@ impl<T> Pool<T> {
         &self.group
     }
 
-    /// The server of `balance sticky`. It changes only at the moment that it goes out of use, to the first one in use.
+    /// The server of `balance sticky`. Only when it goes out of use does the first server in use replace it.
     pub fn sticky(&self) -> Option<usize> {
         self.sticky
     }
@@ -546,7 +544,7 @@ impl<T> Pool<T> {
         self.sticky = kept.or(self.group.first().copied());
     }
 
-    /// Servers that could get new requests: active ones and backups.
+    /// The numbers of usable active servers and of usable backups.
     pub fn usable(&self) -> (usize, usize) {
         self.usable.into()
     }
@@ -561,17 +559,17 @@ impl<T> Pool<T> {
         self.servers.get(server).map_or(0, |it| it.weight().div_ceil(SCALE))
     }
 
-    /// The client may come back to this server.
+    /// Whether this server accepts persistent clients.
     fn serves_returning(&self, server: usize, force: bool) -> bool {
         self.servers.get(server).is_some_and(|it| force || it.member.usable != Usable::No)
     }
 
     fn has_room(&self, server: usize) -> bool {
         let served = self.servers[server].served;
-        // Who asks is a session too.
+        // The new request counts as a session too.
         let sessions = self.served + self.queues.total() as u32 + 1;
         let Some(limit) = self.limit_with(server, sessions) else { return true };
-        // Where nobody is served nobody gives a slot back: then the queue is no reason to wait.
+        // A server without requests will release no slot, so its queue is no reason to wait.
         served < limit && (served == 0 || self.queued_at(server) == 0)
     }
 
@@ -596,7 +594,7 @@ impl<T> Pool<T> {
         self.rank(server);
     }
 
-    /// The next waiter for this server, who takes a slot.
+    /// Dequeues the next request for this server and gives it a slot.
     fn next_at(&mut self, server: usize, now: Time) -> Option<(Ticket, usize)> {
         let it = self.servers.get(server)?;
         if self.queues.is_empty() || !self.has_free_slot(server) {
@@ -612,8 +610,8 @@ impl<T> Pool<T> {
         Some((ticket, server))
     }
 
-    /// One server changes. As long as two active servers are left the others stay where they are: thousands may go and
-    /// come within a moment.
+    /// Changes one server. While at least two active servers remain, the update is incremental: thousands of servers
+    /// may go down and up at once.
     fn change(&mut self, server: usize, change: impl FnOnce(&mut Server<T>)) {
         self.is_full = false;
         let is_static = self.is_static();
@@ -657,7 +655,7 @@ impl<T> Pool<T> {
         }
     }
 
-    /// Finds out who gets new requests, after a change.
+    /// Recomputes the group of servers that get new requests.
     fn regroup(&mut self) {
         self.is_full = false;
         let usable = |backup: bool| {

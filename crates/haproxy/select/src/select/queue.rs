@@ -5,12 +5,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::{SelectionCriteria, Ticket};
 use crate::Time;
 
-/// A line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Line {
-    /// For any server.
+    /// Requests for any server.
     Backend,
-    /// For this one.
+    /// Requests for this server.
     Server(usize),
 }
 
@@ -18,7 +17,7 @@ pub(super) enum Line {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct QueuePosition {
     class: i32,
-    /// When it came, in milliseconds, moved by its offset.
+    /// The arrival time in milliseconds, plus the priority offset.
     since: i64,
     ticket: Ticket,
 }
@@ -27,7 +26,7 @@ struct QueuePosition {
 struct Waiter {
     line: Line,
     place: QueuePosition,
-    /// The client belongs to the server that it waits for; with `force` to no other.
+    /// The client persists on the server that it waits for. With `force`, no other server may take it.
     returning: bool,
     force: bool,
     /// See [`SelectionCriteria::hash`].
@@ -37,7 +36,7 @@ struct Waiter {
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     waiters: HashMap<Ticket, Waiter>,
-    /// Without those where nobody stands.
+    /// Only non-empty queues.
     lines: BTreeMap<Line, BTreeSet<QueuePosition>>,
     tickets: u64,
 }
@@ -47,7 +46,7 @@ impl Queues {
         self.waiters.is_empty()
     }
 
-    /// All who wait.
+    /// The number of requests in all queues.
     pub(super) fn total(&self) -> usize {
         self.waiters.len()
     }
@@ -74,7 +73,7 @@ impl Queues {
         ticket
     }
 
-    /// Somebody goes. Returns the line where it stood.
+    /// Removes a request. Returns the queue that it was in.
     pub(super) fn leave(&mut self, ticket: Ticket) -> Option<Line> {
         let Waiter { line, place, .. } = self.waiters.remove(&ticket)?;
         if let Some(places) = self.lines.get_mut(&line) {
@@ -86,7 +85,7 @@ impl Queues {
         Some(line)
     }
 
-    /// The first server from this place on that somebody waits for.
+    /// The first server with an index of at least `from` that has queued requests.
     pub(super) fn waited_for(&self, from: usize) -> Option<usize> {
         match self.lines.range(Line::Server(from)..).next()? {
             (Line::Server(server), _) => Some(*server),
@@ -94,12 +93,12 @@ impl Queues {
         }
     }
 
-    /// Where somebody stands.
+    /// The queue that a request is in.
     pub(super) fn line(&self, ticket: Ticket) -> Option<Line> {
         self.waiters.get(&ticket).map(|waiter| waiter.line)
     }
 
-    /// Takes out who is next at this server: of its own line, and of the backend's if `open`.
+    /// Removes the next request for this server, from its own queue or, if `open`, from the backend's.
     pub(super) fn next(&mut self, server: usize, open: bool) -> Option<(Ticket, Line)> {
         let first = |line| self.lines.get(&line).and_then(BTreeSet::first).copied();
         let own = first(Line::Server(server));
@@ -108,7 +107,7 @@ impl Queues {
         Some((place.ticket, self.leave(place.ticket)?))
     }
 
-    /// Servers have other places now; without one they are gone, and who waited for them waits for any.
+    /// Applies new server indexes. The requests of a removed server move to the backend's queue.
     pub(super) fn rearrange(&mut self, place_of: impl Fn(usize) -> Option<usize>) {
         if self.waited_for(0).is_none() {
             return;
@@ -123,18 +122,18 @@ impl Queues {
         }
     }
 
-    /// Those who stand in a line.
+    /// The requests in a queue, in order.
     pub(super) fn tickets(&self, line: Line) -> impl Iterator<Item = Ticket> {
         self.lines.get(&line).into_iter().flatten().map(|place| place.ticket)
     }
 
-    /// Those in the backend's line who have a hash.
+    /// The requests in the backend's queue that have a hash.
     pub(super) fn hashed(&self) -> Vec<(Ticket, u32)> {
         let tickets = self.tickets(Line::Backend);
         tickets.filter_map(|it| Some((it, self.waiters.get(&it)?.hash?))).collect()
     }
 
-    /// Somebody waits for this server from now on, and keeps its turn.
+    /// Moves a request to this server's queue, keeping its priority.
     pub(super) fn send_to(&mut self, ticket: Ticket, server: usize) {
         let Some(&waiter) = self.waiters.get(&ticket) else { return };
         self.leave(ticket);

@@ -9,16 +9,16 @@ use crate::hash::avalanche;
 
 use super::{Affinity, Algorithm, Pool, SCALE, Server};
 
-/// One place for each unit of weight, evenly mixed.
+/// One entry for each unit of weight, evenly interleaved.
 #[derive(Debug, Default)]
 pub(super) struct Map {
     places: Vec<u32>,
-    /// Where `static-rr` goes on.
+    /// The next position of `static-rr`.
     next: usize,
 }
 
 impl Map {
-    /// From places and weights of servers. `next`: where it goes on.
+    /// Builds the map from server indexes and weights. `next`: the position at which to resume.
     fn new(servers: impl Iterator<Item = (usize, u32)>, next: usize) -> Self {
         let mut servers: Vec<_> =
             servers.map(|(server, weight)| (server as u32, i64::from(weight), 0)).collect();
@@ -27,12 +27,12 @@ impl Map {
             .fold(0, |divisor, &(_, weight, _)| greatest_common_divisor(divisor, weight));
         let total: i64 = servers.iter().map(|(_, weight, _)| weight / divisor.max(1)).sum();
         if servers.iter().all(|&(_, weight, _)| weight == divisor) {
-            // One after the other.
+            // Equal weights need no interleaving.
             return Self { places: servers.iter().map(|&(server, ..)| server).collect(), next };
         }
         let mut places = Vec::with_capacity(total as usize);
         for _ in 0..total {
-            // Each server earns its weight; the first one with the most full shares has the place.
+            // Each server accumulates its weight. The first one with the most whole shares gets the entry.
             let mut best: Option<(i64, usize)> = None;
             for (number, (_, weight, earned)) in servers.iter_mut().enumerate() {
                 *earned += *weight / divisor;
@@ -54,33 +54,33 @@ fn greatest_common_divisor(a: i64, b: i64) -> i64 {
     if b == 0 { a } else { greatest_common_divisor(b, a % b) }
 }
 
-/// Servers on a circle of all 32-bit numbers, each at as many points as its weight has sixteenths.
+/// The consistent hashing ring over all 32-bit numbers. A server has 16 points for each unit of weight.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
-    /// Where each point is, and the `id` of its server: that stays when another one is deleted.
+    /// The position of each point and its server's `id`, which is stable when other servers are deleted.
     points: BTreeSet<(u32, u32)>,
     /// By `id`.
     shares: BTreeMap<u32, Share>,
 }
 
-/// What a server has of the ring.
+/// A server's points on the ring.
 #[derive(Clone, Copy, Debug, Default)]
 struct Share {
     place: usize,
-    /// What its points are made of, and how many there are.
+    /// The seed from which its points are derived.
     key: u32,
     count: u32,
 }
 
 impl Ring {
-    /// Has these servers from now on. Requests wait meanwhile, and mostly just one server comes or goes.
+    /// Replaces the set of servers. Requests are blocked meanwhile, and usually only one server differs.
     fn renew(&mut self, shares: BTreeMap<u32, Share>) {
         let is_same = |(id, new): &(&u32, &Share)| {
             self.shares.get(id).is_some_and(|old| (old.key, old.count) == (new.key, new.count))
         };
         let same = shares.iter().filter(is_same).count();
         if 4 * same < 3 * shares.len().max(self.shares.len()) {
-            // All at once is quicker than many one by one.
+            // A rebuild is faster than many single updates.
             let all = shares.iter().flat_map(|(id, it)| points(*id, it.key, 0..it.count));
             self.points = all.collect();
         } else {
@@ -97,7 +97,7 @@ impl Ring {
         self.shares.remove(&id);
     }
 
-    /// Gives a server its points. This takes time for the difference, not for the whole ring.
+    /// Sets a server's points. The cost depends on the difference, not on the size of the ring.
     fn set(&mut self, id: u32, share: Share) {
         let before = self.shares.insert(id, share).unwrap_or_default();
         let kept = if before.key == share.key { before.count.min(share.count) } else { 0 };
@@ -115,7 +115,7 @@ impl Ring {
             let (up, down) = (after.0.wrapping_sub(hash), hash.wrapping_sub(before.0));
             if down <= up { before } else { after }
         });
-        // Nearly always the first one is taken: the others are looked up only if it is not.
+        // The nearest server is nearly always accepted, so the others are looked up lazily.
         let parts = [(Excluded(nearest), Unbounded), (Unbounded, Excluded(nearest))];
         let others = parts.into_iter().flat_map(|part| self.points.range(part)).copied();
         let first = after.map(|_| nearest);
@@ -157,7 +157,7 @@ impl<T> Pool<T> {
         self.settings.algorithm == Algorithm::Hash && self.settings.hash.consistent
     }
 
-    /// Makes what follows from who is in the group with which weight. `changed`: the only server that differs.
+    /// Updates the map, the ring and the cumulative weights from the group. `changed`: the only server that differs.
     pub(super) fn lay_out(&mut self, changed: Option<usize>) {
         let has_ring = self.has_ring();
         let Self { settings, servers, group, map, ring, .. } = self;
@@ -182,7 +182,7 @@ impl<T> Pool<T> {
         }
     }
 
-    /// The server of a hash, whether it has room or not.
+    /// The server that a hash maps to, even if it has no free slot.
     pub(super) fn by_hash(&self, hash: u32, avoid: Option<usize>) -> Option<usize> {
         if let [only] = self.group[..] {
             return Some(only);
@@ -229,7 +229,7 @@ impl<T> Pool<T> {
         u64::from(self.servers[server].served) < share.max(1)
     }
 
-    /// `static-rr`, and the next in turn where a request has no key.
+    /// Selects for `static-rr`, and for map-based hashing when a request has no key.
     pub(super) fn next_in_map(&mut self, avoid: Option<usize>) -> Option<usize> {
         debug_assert!(self.is_static() || self.settings.algorithm == Algorithm::Hash);
         let count = self.map.places.len();

@@ -17,7 +17,7 @@ fn by(algorithm: Algorithm) -> Settings {
     Settings { algorithm, ..Settings::default() }
 }
 
-/// Requests one after the other, each answered before the next. Servers are numbered from 1.
+/// Sends requests one at a time, and returns the selected servers, numbered from 1.
 fn order(pool: &mut Pool, wishes: impl IntoIterator<Item = SelectionCriteria>) -> String {
     let mut order = String::new();
     for wish in wishes {
@@ -33,7 +33,7 @@ fn order(pool: &mut Pool, wishes: impl IntoIterator<Item = SelectionCriteria>) -
 }
 
 #[test]
-fn sequences_are_haproxys() {
+fn selection_sequences_match_haproxy() {
     use Algorithm::{LeastConnections, RoundRobin, StaticRoundRobin};
     for (algorithm, weights, expected) in [
         (RoundRobin, &[1, 1, 1][..], "123123123123123123123123"),
@@ -61,7 +61,7 @@ fn sequences_are_haproxys() {
 }
 
 #[test]
-fn static_rounds_go_on_when_a_server_goes_or_comes() {
+fn static_round_robin_keeps_position_when_servers_change() {
     let mut pool = pool(by(Algorithm::StaticRoundRobin), &[1; 5]);
     assert_eq!(order(&mut pool, [SelectionCriteria::default(); 3]), "123");
     pool.set_usable(4, Usable::No);
@@ -71,7 +71,7 @@ fn static_rounds_go_on_when_a_server_goes_or_comes() {
 }
 
 #[test]
-fn hashes_lead_to_haproxys_servers() {
+fn hashes_select_the_same_servers_as_haproxy() {
     let keys = "a ab abc hello www.example.com Zürich user-12345 0 - /x/y key9 key10 key11 key12 key13 key14 key15 \
                 key16 key17 key18 key19 key20 12345 7";
     // Each with weights 1,1,1,1,1,1,1 and 3,1,5,2.
@@ -120,7 +120,7 @@ fn hashes_lead_to_haproxys_servers() {
 }
 
 #[test]
-fn a_ring_that_was_changed_leads_where_a_new_one_leads() {
+fn updated_ring_selects_like_a_new_ring() {
     let hash = HashType { consistent: true, ..HashType::default() };
     let settings = Settings { hash, ..by(Algorithm::Hash) };
     let mut pool = pool(settings, &[3, 1, 5, 2, 4, 1]);
@@ -132,7 +132,7 @@ fn a_ring_that_was_changed_leads_where_a_new_one_leads() {
             _ => drop(pool.set_usable(number / 3 % 6, Usable::Yes)),
         }
         let mut new = Pool::new(settings, (0..6).filter_map(|place| pool.member(place).copied()));
-        // From one end of the ring to the other, and past the nearest server too.
+        // Covers the whole ring, including the fallback from the nearest server.
         let wishes = (0..=51).map(|part| SelectionCriteria {
             hash: Some(u32::MAX / 51 * part),
             avoid: Some(part as usize % 7),
@@ -143,7 +143,7 @@ fn a_ring_that_was_changed_leads_where_a_new_one_leads() {
 }
 
 #[test]
-fn clients_addresses_lead_to_haproxys_servers() {
+fn client_addresses_select_the_same_servers_as_haproxy() {
     let plain = HashType::default();
     let spread = HashType { avalanche: true, ..plain };
     let ring = HashType { consistent: true, ..plain };
@@ -168,7 +168,7 @@ fn clients_addresses_lead_to_haproxys_servers() {
     }
 }
 
-/// A small generator of numbers, so that each run is the same.
+/// A small deterministic random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -180,7 +180,7 @@ impl Dice {
 }
 
 #[test]
-fn weights_hold_over_each_round() {
+fn each_round_follows_the_weights() {
     let mut dice = Dice(1);
     for algorithm in [Algorithm::RoundRobin, Algorithm::StaticRoundRobin] {
         for _ in 0..200 {
@@ -207,7 +207,7 @@ fn weights_hold_over_each_round() {
 }
 
 #[test]
-fn a_server_that_was_full_makes_up_for_nothing() {
+fn full_server_does_not_catch_up_on_missed_turns() {
     let members = (1..=3).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::RoundRobin), members);
     assert_eq!(pool.assign(&SelectionCriteria::default(), START), Assignment::Server(0));
@@ -245,7 +245,7 @@ fn a_server_that_flaps_takes_no_turns_from_the_others() {
 }
 
 #[test]
-fn a_higher_weight_counts_at_once() {
+fn raised_weight_takes_effect_immediately() {
     let by_order: fn(&mut Pool) = |pool| pool.set_weight(2, 256);
     let by_reload: fn(&mut Pool) = |pool| {
         let member = Member { weight: 256, ..Member::default() };
@@ -287,7 +287,7 @@ fn no_slot_and_no_waiter_is_lost() {
     }
 }
 
-/// The simple way to choose: a look at all servers. The order in which they are kept must lead to the same one.
+/// A reference implementation that scans all servers. The sorted order must select the same one.
 fn by_looking_at_all(pool: &Pool, avoid: Option<usize>) -> Option<usize> {
     let of = |server: usize| &pool.servers[server];
     let free = pool.group.iter().copied();
@@ -309,14 +309,14 @@ fn by_looking_at_all(pool: &Pool, avoid: Option<usize>) -> Option<usize> {
     }
 }
 
-/// Random events, then the end of all requests: everybody who waited has been served.
+/// Applies random events, then completes all requests, and checks that every queued request was served.
 fn churn(pool: &mut Pool, dice: &mut Dice) {
     let (mut taken, mut waiting): (Vec<usize>, Vec<Ticket>) = (Vec::new(), Vec::new());
     let grant =
         |granted: Option<(Ticket, usize)>, taken: &mut Vec<usize>, waiting: &mut Vec<Ticket>| {
             let Some((ticket, server)) = granted else { return false };
             let place =
-                waiting.iter().position(|it| *it == ticket).expect("only who waits gets a slot");
+                waiting.iter().position(|it| *it == ticket).expect("only a queued request gets a slot");
             waiting.swap_remove(place);
             taken.push(server);
             true
@@ -374,7 +374,7 @@ fn churn(pool: &mut Pool, dice: &mut Dice) {
         let step_by_step = laid_out(pool);
         pool.ring = Ring::default();
         pool.regroup();
-        assert_eq!(step_by_step, laid_out(pool), "as if all had been looked at");
+        assert_eq!(step_by_step, laid_out(pool), "an incremental update equals a rebuild");
         if !pool.order.is_empty() {
             let avoid = Some(dice.below(5));
             assert_eq!(pool.best(avoid, now), by_looking_at_all(pool, avoid), "{pool:?}");
@@ -391,12 +391,12 @@ fn churn(pool: &mut Pool, dice: &mut Dice) {
     while let Some(server) = taken.pop() {
         grant(pool.give_back(server, START), &mut taken, &mut waiting);
     }
-    assert_eq!(waiting, [], "nobody is forgotten");
+    assert_eq!(waiting, [], "no request remains queued");
     assert_eq!((0..4).map(|server| pool.served(server)).sum::<u32>(), 0);
 }
 
 #[test]
-fn who_came_first_is_served_first_unless_priorities_say_otherwise() {
+fn queue_is_ordered_by_priority_then_arrival() {
     let mut pool =
         Pool::new(by(Algorithm::RoundRobin), [Member { maxconn: 1, ..Member::default() }]);
     let mut ask = |class, offset, at| {
@@ -426,7 +426,7 @@ fn backups_serve_only_without_active_servers() {
 }
 
 #[test]
-fn a_returning_client_gets_its_server_or_a_place_in_its_queue() {
+fn persistent_client_gets_its_server_or_is_queued_for_it() {
     let member = Member { maxconn: 1, maxqueue: 1, ..Member::default() };
     let mut pool = Pool::new(by(Algorithm::RoundRobin), [member; 2]);
     let back = SelectionCriteria { server: Some(1), ..SelectionCriteria::default() };
@@ -471,7 +471,7 @@ fn a_drained_server_keeps_its_clients() {
 }
 
 #[test]
-fn who_waits_for_a_drained_server_by_its_hash_goes_elsewhere() {
+fn hashed_request_leaves_the_queue_of_a_drained_server() {
     let members = (1..=2).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(Settings { redispatch: false, ..by(Algorithm::Hash) }, members);
     let new = SelectionCriteria { hash: Some(0), ..SelectionCriteria::default() };
@@ -488,7 +488,7 @@ fn who_waits_for_a_drained_server_by_its_hash_goes_elsewhere() {
 }
 
 #[test]
-fn waiting_clients_are_refused_when_the_last_server_goes() {
+fn queued_requests_are_rejected_when_the_last_server_is_lost() {
     for gone in [Usable::No, Usable::OnlyReturning] {
         let member = Member { maxconn: 1, ..Member::default() };
         let mut pool = Pool::new(Settings::default(), [member; 2]);
@@ -538,7 +538,7 @@ fn a_server_that_failed_is_avoided_where_there_is_another() {
 }
 
 #[test]
-fn a_balance_factor_limits_how_unequal_hashes_may_be() {
+fn balance_factor_limits_hash_imbalance() {
     let hash = HashType { consistent: true, avalanche: true, ..HashType::default() };
     let settings = Settings { hash, balance_factor: 150, ..by(Algorithm::Hash) };
     let mut pool = pool(settings, &[1, 1, 1]);
@@ -554,7 +554,7 @@ fn a_balance_factor_limits_how_unequal_hashes_may_be() {
 }
 
 #[test]
-fn affinity_says_when_a_hash_leaves_its_busy_server() {
+fn affinity_decides_when_a_hash_skips_its_busy_server() {
     let hash = HashType { consistent: true, ..HashType::default() };
     for (affinity, expected) in [
         (Affinity::Always, "served waits refused refused"),
@@ -574,7 +574,7 @@ fn affinity_says_when_a_hash_leaves_its_busy_server() {
 }
 
 #[test]
-fn who_waits_for_a_server_that_dies_follows_its_hash() {
+fn queued_requests_are_rehashed_when_their_server_fails() {
     let members = (1..=3).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::Hash), members);
     let wish = SelectionCriteria { hash: Some(3), ..SelectionCriteria::default() };
@@ -606,7 +606,7 @@ fn fullconn_moves_the_limit_between_minconn_and_maxconn() {
 }
 
 #[test]
-fn minconn_outlasts_a_lower_maxconn() {
+fn minconn_survives_a_temporarily_lower_maxconn() {
     let member = Member { maxconn: 50, minconn: 20, ..Member::default() };
     let mut pool = Pool::new(Settings { fullconn: 1000, ..Settings::default() }, [member]);
     for (maxconn, limit) in [(1, Some(1)), (50, Some(20)), (0, None), (50, Some(20))] {
@@ -616,7 +616,7 @@ fn minconn_outlasts_a_lower_maxconn() {
 }
 
 #[test]
-fn who_asks_counts_towards_fullconn() {
+fn new_request_counts_towards_fullconn() {
     let member = Member { maxconn: 4, minconn: 1, ..Member::default() };
     let settings = Settings { fullconn: 4, ..Settings::default() };
     let mut pool = Pool::new(settings, [member]);
@@ -643,7 +643,7 @@ fn a_slow_start_lowers_weight_and_maxconn() {
 }
 
 #[test]
-fn least_time_leaves_slow_and_failing_servers_and_tries_them_again() {
+fn least_time_avoids_slow_and_failing_servers_and_probes_them() {
     let mut pool = pool(by(Algorithm::LeastTime), &[1, 1, 1]);
     let mut now = START;
     let mut run = |pool: &mut Pool, count: u64, times: [u64; 3], fails: usize| {
@@ -660,7 +660,7 @@ fn least_time_leaves_slow_and_failing_servers_and_tries_them_again() {
         counts
     };
     let counts = run(&mut pool, 1000, [10, 11, 200], 9);
-    assert!((2..=5).contains(&counts[2]), "20 seconds, a try every 5: {counts:?}");
+    assert!((2..=5).contains(&counts[2]), "20 seconds, a probe every 5: {counts:?}");
     let counts = run(&mut pool, 1000, [10, 200, 200], 0);
     assert!(counts[0] < 100, "it fails quickly, which is no reason to prefer it: {counts:?}");
     run(&mut pool, 3000, [50, 10, 10], 9);
@@ -671,9 +671,9 @@ fn least_time_leaves_slow_and_failing_servers_and_tries_them_again() {
     );
 }
 
-/// A reload takes the first server away, turns the others round and adds one.
+/// A reload removes the first server, reverses the others and adds one.
 #[test]
-fn slots_and_waiters_go_with_their_servers() {
+fn slots_and_queues_follow_their_servers_across_a_reload() {
     let member = |id| Member { id, maxconn: 1, ..Member::default() };
     let mut pool = Pool::of(by(Algorithm::RoundRobin), [1, 2, 3].map(|id| (member(id), id)));
     let to = |server| SelectionCriteria { server: Some(server), ..SelectionCriteria::default() };
@@ -692,12 +692,12 @@ fn slots_and_waiters_go_with_their_servers() {
         [1, 2, 3].map(|id| pool.find(id as usize - 1, |who| *who == id)),
         [None, Some(1), Some(0)]
     );
-    assert_eq!(pool.next(START), Some((lost, 2)), "any server does for whose server is gone");
+    assert_eq!(pool.next(START), Some((lost, 2)), "its server was removed, so any will do");
     assert_eq!(pool.give_back(1, START), Some((faithful, 1)));
 }
 
 #[test]
-fn a_ring_that_follows_other_servers_is_like_a_new_one() {
+fn ring_with_replaced_servers_equals_a_new_ring() {
     let hash = HashType { consistent: true, ..HashType::default() };
     let settings = Settings { hash, ..by(Algorithm::Hash) };
     let mut members: Vec<_> = (1..20).map(|id| Member { id, ..Member::default() }).collect();

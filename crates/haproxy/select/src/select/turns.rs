@@ -5,14 +5,14 @@
 use super::{Algorithm, Pool, SCALE, Server};
 use crate::Time;
 
-/// The length of a round, in which each server has as many turns as its weight has sixteenths. It is the same whichever
-/// servers take part, so that those that come and go do not shift the turns of the others against each other.
+/// The length of a round, in which each server has 16 turns for each unit of weight. It is constant, so that adding or
+/// removing a server does not shift the turns of the others relative to each other.
 pub(super) const ROUND: i128 = 1 << 48;
 
-/// `leasttime` compares so many servers for a request, and the next ones for the next.
+/// `leasttime` compares this many servers per request, and moves the window for the next request.
 const COMPARED: usize = 64;
 
-/// Where a server stands in the order: the first one that has room is chosen.
+/// A server's key in the selection order. The first server with a free slot is selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
     /// `roundrobin`: it has had a turn.
@@ -25,22 +25,22 @@ pub(super) struct Rank {
 }
 
 impl Rank {
-    /// Where the servers begin whose turn is at this position.
+    /// The lowest rank of the servers whose turn is at this position.
     fn turn(position: i128) -> Self {
         Self { had_turn: true, first: position, tie: i64::MIN, changed: 0, server: 0 }
     }
 }
 
 impl<T> Server<T> {
-    /// It enters the group or leaves it. Its turn comes no nearer while it is away: a server that flaps gets its share of
-    /// the requests for which it is there, and none of the others'.
+    /// Adds the server to the group or removes it. Its distance to its next turn is frozen while it is out, so a
+    /// flapping server gets its share only of the requests that arrive while it is up.
     pub(super) fn set_used(&mut self, used: bool, position: i128) {
         if std::mem::replace(&mut self.used, used) != used {
             self.turn = self.turn.map(|turn| if used { turn + position } else { turn - position });
         }
     }
 
-    /// Its weight has risen: it does not wait as long as the old one asked.
+    /// Brings the next turn forward after the weight was raised.
     pub(super) fn limit_wait(&mut self, position: i128) {
         let from = if self.used { position } else { 0 };
         let latest = from + ROUND / i128::from(self.weight().max(1));
@@ -73,7 +73,7 @@ impl<T> Pool<T> {
         match self.settings.algorithm {
             Algorithm::LeastTime => self.quickest(is_free, now),
             Algorithm::LeastConnections | Algorithm::First => self.order.iter().find_map(first),
-            // Those whose position has come; then those that have had no turn yet; then those that would come later.
+            // First the servers that are due, then those without a turn so far, then those that are due later.
             _ => {
                 let (all, later) = (Rank::turn(i128::MIN), Rank::turn(self.position + 1));
                 let come = self.order.range(all..later).find_map(first);
@@ -83,7 +83,7 @@ impl<T> Pool<T> {
         }
     }
 
-    /// Puts all servers of the group in their order; one alone needs none.
+    /// Rebuilds the selection order. A group of one server needs none.
     pub(super) fn put_in_order(&mut self) {
         let has_order = self.has_order();
         let ranked = self.group.iter().filter(|_| has_order);
@@ -109,7 +109,7 @@ impl<T> Pool<T> {
             && matches!(algorithm, RoundRobin | Hash | LeastConnections | First)
     }
 
-    /// A server has entered the group, left it, or changed in it.
+    /// Updates the order after a server has entered the group, left it, or changed.
     pub(super) fn put_in_place(&mut self, server: usize) {
         if let Some(old) = self.servers[server].rank.take() {
             self.order.remove(&old);
@@ -121,7 +121,7 @@ impl<T> Pool<T> {
         }
     }
 
-    /// Something of a server has changed: it moves in the order.
+    /// Moves a server within the order after its rank has changed.
     pub(super) fn rank(&mut self, server: usize) {
         let Some(old) = self.servers[server].rank else { return };
         let new = self.rank_of(server);
@@ -152,7 +152,7 @@ impl<T> Pool<T> {
         Rank { had_turn, first, tie, changed, server }
     }
 
-    /// The cheapest server, or one that is to be tried again. Those within a quarter take turns.
+    /// The cheapest server, or one that is due for a probe. Servers within 25% of the lowest cost take turns.
     fn quickest(&self, is_free: impl Fn(usize) -> bool, now: Time) -> Option<usize> {
         let first = (self.chosen as usize).wrapping_mul(COMPARED) % self.group.len().max(1);
         let (others, next) = self.group.split_at(first);
@@ -172,14 +172,14 @@ impl<T> Pool<T> {
         cheap.min_by_key(|&server| self.servers[server].changed)
     }
 
-    /// A server has had its turn: the next comes after as many requests as all weights are to its own.
+    /// Schedules a server's next turn, after (total weight / its weight) requests.
     fn advance(&mut self, server: usize) {
         let (total, position) = (self.total.max(1), self.position);
         let it = &mut self.servers[server];
         let weight = it.weight().max(1);
         let request = i128::from(ROUND as u64 / u64::from(total));
         let step = request * i128::from(total / weight);
-        // Turns that it missed while it was full do not come again.
+        // Turns that it missed while it was full are dropped.
         let turn = it.turn.filter(|&turn| turn + step + request >= position).unwrap_or(position);
         it.rest += total % weight;
         let whole = it.rest >= weight;
@@ -187,18 +187,18 @@ impl<T> Pool<T> {
             it.rest -= weight;
         }
         it.turn = Some(turn + step + if whole { request } else { 0 });
-        // Where it stands in for servers that are full, their turns pass: they have none to make up for later.
+        // If it substitutes for full servers, their turns pass, so that they do not catch up later.
         self.position = position.max(turn - step) + request;
     }
 
-    /// Requests at a server, there and in its queue, for its weight.
+    /// A server's active and queued requests, relative to its weight.
     pub(super) fn load(&self, server: usize) -> u64 {
         let it = &self.servers[server];
         let requests = u64::from(it.served) + self.queued_at(server) as u64;
         if requests == 0 { 0 } else { (requests + 1) * 4096 / u64::from(it.weight().max(1)) }
     }
 
-    /// The least loaded of so many servers that are drawn by weight.
+    /// The least loaded of `draws` servers that are drawn by weight.
     fn draw(&mut self, draws: u32, avoid: Option<usize>) -> Option<usize> {
         let mut best = self.draw_one(avoid)?;
         for _ in 1..draws.min(self.group.len() as u32 * 4) {
@@ -215,7 +215,7 @@ impl<T> Pool<T> {
 
     /// A server with a free slot, drawn by weight.
     fn draw_one(&mut self, avoid: Option<usize>) -> Option<usize> {
-        /// Where so many had no room, most have none.
+        /// After this many draws without a free slot, most servers are probably full.
         const TRIES: usize = 8;
         for _ in 0..TRIES {
             let number = (self.number() % u64::from(self.total.max(1))) as u32;

@@ -2,7 +2,7 @@
 
 use crate::hash::HashType;
 
-/// How a backend chooses.
+/// A backend's load balancing settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// `balance`
@@ -15,30 +15,28 @@ pub struct Settings {
     pub affinity: Affinity,
     /// `option allbackups`
     pub all_backups: bool,
-    /// `option redispatch` without `option persist`: who waits for a server that goes down may go to
-    /// another one.
+    /// `option redispatch` without `option persist`: requests queued for a server that goes down may move to another.
     pub redispatch: bool,
-    /// `fullconn`: from so many sessions on, `maxconn` counts instead of `minconn`.
+    /// `fullconn`: the number of sessions from which `maxconn` applies instead of `minconn`.
     pub fullconn: u32,
-    /// Where the numbers of `random` begin.
+    /// The seed of `balance random`.
     pub seed: u64,
 }
 
-/// `hash-preserve-affinity`: how long a request keeps to its server on the ring, before it goes to the next one.
+/// `hash-preserve-affinity`: when a request stays with its server on the ring instead of moving to the next one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Affinity {
     /// `always`
     #[default]
     Always,
-    /// `maxconn`: while it need not wait there.
+    /// `maxconn`: while the server has a free slot.
     WithRoom,
-    /// `maxqueue`: while it may wait there.
+    /// `maxqueue`: while the server's queue is not full.
     WithQueue,
 }
 
 impl Settings {
-    /// Weights and slow starts of servers change nothing but whether a server is used at all
-    /// (`static-rr`, `map-based` hashes).
+    /// Whether runtime weights and slow start decide only if a server is used at all (`static-rr`, `map-based` hashes).
     pub fn is_static(&self) -> bool {
         match self.algorithm {
             Algorithm::StaticRoundRobin => true,
@@ -47,8 +45,8 @@ impl Settings {
         }
     }
 
-    /// Whether a pool takes a weight for a server that has `usual` in the file. In a static pool any other than that and
-    /// 0 would move the clients of all servers.
+    /// Whether a server whose weight in the file is `configured` may get this weight. In a static pool, any other
+    /// weight but 0 would remap the clients of all servers.
     pub fn takes_weight(&self, weight: u32, usual: u32) -> bool {
         !self.is_static() || weight == usual || weight == 0
     }
@@ -71,16 +69,16 @@ pub enum Algorithm {
     /// `source`, `uri`, `url_param`, `hdr`, `rdp-cookie`, `hash`: by [`SelectionCriteria::hash`], round robin without
     /// one.
     Hash,
-    /// `leasttime`: the server that answers soonest, counted by [`super::Pool::report`].
+    /// `leasttime`: the fastest server, as measured by [`super::Pool::report`].
     LeastTime,
 }
 
 /// One server, as configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// `id`: where it stands on the ring of consistent hashing, and its turn in `first`.
+    /// `id`: determines its points on the consistent hashing ring, and its priority in `first`.
     pub id: u32,
-    /// `hash-key`: where it stands on the ring instead.
+    /// `hash-key`: replaces `id` on the ring.
     pub key: Option<u32>,
     /// `weight`, 0 to 256.
     pub weight: u32,
@@ -92,12 +90,11 @@ pub struct Member {
     pub minconn: u32,
     /// `maxqueue`; 0: without limit.
     pub maxqueue: u32,
-    /// What it can be used for now.
     pub usable: Usable,
 }
 
 impl Member {
-    /// It could get new requests.
+    /// Whether the server can get new requests.
     pub(super) fn is_usable(&self) -> bool {
         self.usable == Usable::Yes && self.weight > 0
     }
@@ -123,7 +120,6 @@ impl Default for Member {
 pub struct Update {
     /// The server's index.
     pub server: usize,
-    /// What it can be used for.
     pub usable: Usable,
     /// See [`super::Pool::set_throttle`].
     pub throttle: u32,
@@ -131,57 +127,55 @@ pub struct Update {
     pub weight: Option<u32>,
 }
 
-/// What a server can be used for.
+/// Which requests a server accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Usable {
     /// All requests.
     #[default]
     Yes,
-    /// Only clients that belong to it (`DRAIN`, `NOLB`).
+    /// Only persistent clients (`DRAIN`, `NOLB`).
     OnlyReturning,
-    /// Nothing.
     No,
 }
 
-/// What a request asks for.
+/// The properties of a request that affect server selection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SelectionCriteria {
     /// The hash of its key ([`HashType::hash`]), for [`Algorithm::Hash`].
     pub hash: Option<u32>,
-    /// The server that the client belongs to (cookie, stick table, `use-server`).
+    /// The server that the client persists on (cookie, stick table, `use-server`).
     pub server: Option<usize>,
     /// That server and no other, usable or not (`force-persist`, `option persist`).
     pub force: bool,
-    /// The client belongs to that server: another one will not do if the queue there is full.
+    /// Fail instead of selecting another server if that server's queue is full.
     pub stays: bool,
-    /// The server that has just failed: another one, if there is any.
+    /// A server that has just failed. It is selected only if there is no other.
     pub avoid: Option<usize>,
     /// `set-priority-class`: lower goes first.
     pub class: i32,
-    /// `set-priority-offset`, in milliseconds: as if it had come so much later.
+    /// `set-priority-offset`: milliseconds added to the arrival time.
     pub offset: i32,
 }
 
-/// What a request gets.
+/// The result of server selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignment {
     /// A slot of this server.
     Server(usize),
-    /// A place in a queue. Its turn comes out of [`super::Pool::give_back`] or [`super::Pool::next`].
+    /// The request is queued until [`super::Pool::give_back`] or [`super::Pool::next`] returns its ticket.
     Wait(Ticket),
-    /// Nothing.
     Unavailable(Unavailable),
 }
 
-/// A place in a queue.
+/// Identifies a queued request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub(super) u64);
 
 /// Why there is no server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unavailable {
-    /// None can be used.
+    /// No server is usable.
     NoServer,
-    /// As many as `maxqueue` allows wait for the only server that would do.
+    /// The queue of the only eligible server has reached `maxqueue`.
     QueueFull(usize),
 }

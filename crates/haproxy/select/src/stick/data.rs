@@ -1,4 +1,4 @@
-//! What stick tables can store, and their settings.
+//! The settings and data types of stick tables.
 
 use std::time::Duration;
 
@@ -9,24 +9,24 @@ use super::KeyType;
 pub struct Settings {
     /// `type`, with `len`
     pub kind: KeyType,
-    /// `size`: at most so many entries.
+    /// `size`: the maximum number of entries.
     pub size: usize,
-    /// `expire`: an entry goes so long after its last use.
+    /// `expire`: the lifetime of an entry after its last use.
     pub expire: Option<Duration>,
-    /// `nopurge`: a full table takes no new entries, instead of forgetting the oldest.
+    /// `nopurge`: a full table rejects new entries instead of evicting the oldest.
     pub no_purge: bool,
     /// `recv-only`: it mirrors the table of a peer, with `conn_cur`.
     pub mirrors: bool,
-    /// `brates-factor`: the rates of bytes count blocks of this size, because a rate has only 32 bits.
+    /// `brates-factor`: byte rates count blocks of this size, because a rate has only 32 bits.
     pub byte_rate_unit: u32,
-    /// `srvkey addr`: servers are known by their addresses, not by their names.
+    /// `srvkey addr`: servers are identified by address instead of by name.
     pub by_address: bool,
     /// `store`
     pub store: Vec<Store>,
 }
 
 impl Settings {
-    /// A table of so many keys that stores nothing.
+    /// A table for `size` keys that stores no data.
     pub fn new(kind: KeyType, size: usize) -> Self {
         Self {
             kind,
@@ -41,12 +41,11 @@ impl Settings {
     }
 }
 
-/// One word of `store`: `gpc0`, `http_req_rate(10s)`, `gpc_rate(4,1m)`
+/// One item of `store`: `gpc0`, `http_req_rate(10s)`, `gpc_rate(4,1m)`
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Store {
-    /// What.
     pub data: Data,
-    /// How many of them, for `gpt`, `gpc` and `gpc_rate`; 1 for all others.
+    /// The array length of `gpt`, `gpc` and `gpc_rate`; 1 for all others.
     pub count: u32,
     /// The period of a rate; zero for all others.
     pub period: Duration,
@@ -54,15 +53,14 @@ pub struct Store {
 
 macro_rules! data {
     ($($(#[$about:meta])* $name:ident $word:literal),+ $(,)?) => {
-        /// What an entry stores, in the order of `show table`.
+        /// The data types that an entry can store, in the order of `show table`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         pub enum Data { $($(#[$about])* #[doc = concat!("`", $word, "`")] $name),+ }
 
         impl Data {
-            /// All there are.
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
 
-            /// Its word in the file.
+            /// Its keyword in the configuration.
             pub const fn word(self) -> &'static str {
                 match self { $(Self::$name => $word),+ }
             }
@@ -85,18 +83,16 @@ data! {
 }
 
 impl Data {
-    /// The one of this word. `server_name` is the older word for `server_key`.
+    /// Parses a keyword. `server_name` is the older name of `server_key`.
     pub fn from_word(word: &str) -> Option<Self> {
         let word = if word == "server_name" { Self::ServerKey.word() } else { word };
         Self::ALL.iter().copied().find(|data| data.word() == word)
     }
 
-    /// It is a rate, and has a period.
     pub const fn is_rate(self) -> bool {
         self.counter().is_some()
     }
 
-    /// There are several, and each has a number.
     pub const fn is_array(self) -> bool {
         matches!(self, Self::Gpt | Self::Gpc | Self::GpcRate)
     }
@@ -119,7 +115,7 @@ impl Data {
         })
     }
 
-    /// The rate that counts with a counter.
+    /// The rate that belongs to a counter.
     pub(super) fn rate(self) -> Option<Self> {
         Self::ALL.iter().copied().find(|rate| rate.counter() == Some(self))
     }

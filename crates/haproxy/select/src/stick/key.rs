@@ -13,14 +13,14 @@ pub enum KeyType {
     Ipv6,
     /// `integer`
     Integer,
-    /// `string len n`: at most so many bytes count.
+    /// `string len n`: truncated to `n` bytes.
     Text(usize),
-    /// `binary len n`: exactly so many bytes, filled up with 0.
+    /// `binary len n`: truncated or zero-padded to `n` bytes.
     Binary(usize),
 }
 
 impl KeyType {
-    /// Its word in the file.
+    /// Its keyword in the configuration.
     pub fn word(self) -> &'static str {
         match self {
             Self::Ip => "ip",
@@ -32,18 +32,12 @@ impl KeyType {
     }
 }
 
-/// A key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Key {
-    /// An IPv4 address.
     Ip(Ipv4Addr),
-    /// An IPv6 address.
     Ipv6(Ipv6Addr),
-    /// A number.
     Integer(u32),
-    /// Text.
     Text(Arc<[u8]>),
-    /// Bytes.
     Binary(Arc<[u8]>),
 }
 

@@ -37,20 +37,19 @@ use crate::rate::Rate;
 use shard::{Entry, Hashed, Shard};
 use share::Changes;
 
-/// A table.
 #[derive(Debug)]
 pub struct Table {
     settings: Settings,
-    /// Where the values of a kind begin in an entry, how many there are, and the period.
+    /// For each data type: the offset of its values in an entry, their number, and the period.
     places: Vec<Option<(usize, u32, Duration)>>,
-    /// Values in an entry.
+    /// The number of values in an entry.
     width: usize,
     hasher: RandomState,
     shards: Box<[Mutex<Shard>]>,
     used: AtomicUsize,
     /// See [`Self::freeze_size`].
     frozen_at: AtomicUsize,
-    /// Only where other processes want to know what changes.
+    /// Set only if the table is shared with peers.
     changes: OnceLock<Changes>,
 }
 
@@ -62,38 +61,33 @@ enum Value {
     Name(Option<Arc<str>>),
 }
 
-/// What became of an order to remove an entry.
+/// The result of removing an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removed {
-    /// It is gone.
     Gone,
-    /// Connections follow it: its counters are 0 now, the entry stays.
+    /// Connections track the entry, so only its counters were reset.
     InUse,
-    /// There was none.
     Missing,
 }
 
 /// An entry as `show table` shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Its key.
     pub key: Key,
-    /// How many connections follow it.
+    /// The number of connections that track it.
     pub uses: u32,
-    /// How long it stays without another use; `None`: for ever.
+    /// Its remaining lifetime. `None`: it never expires.
     pub expires: Option<Duration>,
-    /// Its values.
     pub values: Vec<Shown>,
 }
 
 /// One value of a [`Row`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shown {
-    /// What.
     pub data: Data,
-    /// Its number among several.
+    /// The index within an array.
     pub index: u32,
-    /// Of a rate.
+    /// The period, if it is a rate.
     pub period: Duration,
     /// The value; 0 for `server_key`.
     pub value: u64,
@@ -102,7 +96,6 @@ pub struct Shown {
 }
 
 impl Table {
-    /// An empty table.
     pub fn new(settings: Settings) -> Self {
         let mut places = vec![None; Data::ALL.len()];
         let mut width = 0;
@@ -114,7 +107,7 @@ impl Table {
                 width += count.max(1) as usize;
             }
         }
-        // Small tables forget exactly the oldest entry; large ones the oldest of a shard.
+        // Small tables evict exactly the oldest entry, and large ones the oldest of a shard.
         let shards = if settings.size < 4096 { 1 } else { 32 };
         let shards = (0..shards).map(|_| Mutex::default()).collect();
         Self {
@@ -129,7 +122,6 @@ impl Table {
         }
     }
 
-    /// As configured.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
@@ -142,7 +134,7 @@ impl Table {
         self.frozen_at.store(size, Relaxed);
     }
 
-    /// How many entries there are.
+    /// The number of entries, after purging expired ones.
     pub fn len(&self, now: Time) -> usize {
         for shard in &self.shards {
             self.purge(&mut lock(shard), usize::MAX, now);
@@ -150,24 +142,23 @@ impl Table {
         self.used.load(Relaxed)
     }
 
-    /// There is none.
     pub fn is_empty(&self, now: Time) -> bool {
         self.len(now) == 0
     }
 
-    /// The key has an entry (`in_table`).
+    /// Whether the key has an entry (`in_table`).
     pub fn contains(&self, key: &Key, now: Time) -> bool {
         self.read(key, now, |_| ()).is_some()
     }
 
-    /// What is stored under a key, 0 without an entry. `None`: the table does not store it.
+    /// The value stored under a key, or 0 without an entry. `None`: the table does not store this data type.
     pub fn get(&self, key: &Key, data: Data, index: u32, now: Time) -> Option<u64> {
         let (place, period) = self.place(data, index)?;
         let value = self.read(key, now, |entry| entry.values[place].read(period, now));
         Some(value.unwrap_or(0) * self.unit(data))
     }
 
-    /// The amount that one stored unit of this data stands for.
+    /// The amount that one stored unit of this data type represents.
     fn unit(&self, data: Data) -> u64 {
         match data {
             Data::BytesInRate | Data::BytesOutRate => self.settings.byte_rate_unit.into(),
@@ -175,8 +166,8 @@ impl Table {
         }
     }
 
-    /// Adds to a counter and to its rate, whichever of them is stored, and makes the entry where there
-    /// is none. Returns the counter, or else the rate. `None`: neither is stored, or the table is full.
+    /// Adds to a counter and to its rate, whichever is stored, creating the entry if needed. Returns the counter, or
+    /// else the rate. `None`: neither is stored, or the table is full.
     pub fn add(&self, key: &Key, data: Data, index: u32, amount: u64, now: Time) -> Option<u64> {
         let counter = self.place(data, index);
         let rate = data.rate().and_then(|rate| self.place(rate, index));
@@ -197,21 +188,20 @@ impl Table {
         self.change(key, now, |entry| entry.values[place].add(1, period, now))
     }
 
-    /// Sets a value, and makes the entry where there is none. `false`: the table does not store it, or
-    /// is full.
+    /// Sets a value, creating the entry if needed. `false`: the table does not store this data type, or is full.
     pub fn set(&self, key: &Key, data: Data, index: u32, value: u64, now: Time) -> bool {
         let Some((place, _)) = self.place(data, index) else { return false };
         self.change(key, now, |entry| entry.values[place].set(value / self.unit(data), now))
             .is_some()
     }
 
-    /// Makes the entry of a key where there is none, and counts as a use. `false`: the table is full.
+    /// Creates or refreshes the entry of a key. `false`: the table is full.
     pub fn touch(&self, key: &Key, now: Time) -> bool {
         self.change(key, now, |_| ()).is_some()
     }
 
-    /// The server that a key belongs to: its name (`server_key`) and its number (`server_id`, 0 if
-    /// unknown). Counts as a use.
+    /// The server that a key sticks to: its name (`server_key`) and its ID (`server_id`, 0 if unknown). Refreshes the
+    /// entry.
     pub fn server(&self, key: &Key, now: Time) -> Option<(Option<Arc<str>>, u32)> {
         let name = self.place(Data::ServerKey, 0);
         let id = self.place(Data::ServerId, 0);
@@ -239,8 +229,8 @@ impl Table {
         .is_some()
     }
 
-    /// A connection begins to follow the entry of a key (`track-sc`), which stays as long as it does.
-    /// `conn_cnt`, `conn_rate` and `conn_cur` count. `false`: the table is full; nothing is followed.
+    /// Starts tracking an entry (`track-sc`), which cannot expire while it is tracked. Increments `conn_cnt`,
+    /// `conn_rate` and `conn_cur`. `false`: the table is full, and nothing is tracked.
     pub fn track(&self, key: &Key, now: Time) -> bool {
         let places = [Data::ConnectionCount, Data::ConnectionRate, Data::ConnectionsNow]
             .map(|data| self.place(data, 0));
@@ -253,7 +243,7 @@ impl Table {
         .is_some()
     }
 
-    /// It ends: once for each [`Self::track`]. That is a use of the entry only where it changes `conn_cur`.
+    /// Stops tracking; call it once for each [`Self::track`]. Refreshes the entry only if it stores `conn_cur`.
     pub fn untrack(&self, key: &Key, now: Time) {
         if let Some((place, _)) = self.place(Data::ConnectionsNow, 0) {
             self.with(key, now, false, |entry| {
@@ -285,7 +275,7 @@ impl Table {
                 let uses = shard.entry(place).uses;
                 shard.entry(place).values = self.values();
                 if let Some((now, _)) = self.place(Data::ConnectionsNow, 0) {
-                    // It goes down with each connection that ends.
+                    // `conn_cur` is still decremented when each connection ends.
                     shard.entry(place).values[now] = Value::Number(u64::from(uses));
                 }
                 Removed::InUse
@@ -300,14 +290,14 @@ impl Table {
         removed
     }
 
-    /// The entries that are wanted, ordered by key. Each is read when its turn comes: all rows at once would take more
-    /// memory than the table.
+    /// The entries that `wanted` selects, ordered by key. They are read lazily, because all rows together would take
+    /// more memory than the table.
     pub fn rows(&self, now: Time, wanted: impl Fn(&Row) -> bool) -> impl Iterator<Item = Row> {
         let mut keys = Vec::new();
         for shard in &self.shards {
             let mut shard = lock(shard);
             self.purge(&mut shard, usize::MAX, now);
-            // Those that another process told of may end before older ones.
+            // Entries learned from a peer may expire before older ones.
             let entries = shard.iter().filter(|entry| !self.is_over(entry, now));
             let rows = entries.map(|entry| self.row(entry, now));
             keys.extend(rows.filter(&wanted).map(|row| row.key));
@@ -340,7 +330,7 @@ impl Table {
         Row { key: entry.key.clone(), uses: entry.uses, expires, values }
     }
 
-    /// Where a value stands, and its period. `gpc0` and its like are also the first of an array.
+    /// The offset of a value, and its period. `gpc0` and similar types also alias the first elements of an array.
     fn place(&self, data: Data, index: u32) -> Option<(usize, Duration)> {
         let found = |data: Data, index: u32| {
             let (first, count, period) = self.places[data as usize]?;
@@ -379,7 +369,7 @@ impl Table {
         lock(&self.shards[key.shard(self.shards.len())])
     }
 
-    /// Looks at an entry without using it.
+    /// Reads an entry without refreshing it.
     fn read<T>(&self, key: &Key, now: Time, look: impl FnOnce(&Entry) -> T) -> Option<T> {
         let key = self.hash(key);
         let mut shard = self.shard(key);
@@ -388,7 +378,7 @@ impl Table {
         (!self.is_over(entry, now)).then(|| look(entry))
     }
 
-    /// Uses an entry, which is made where there is none.
+    /// Modifies and refreshes an entry, creating it if needed.
     fn change<T>(&self, key: &Key, now: Time, change: impl FnOnce(&mut Entry) -> T) -> Option<T> {
         self.with(key, now, true, change)
     }
@@ -408,7 +398,7 @@ impl Table {
         Some(act(shard.entry(place)))
     }
 
-    /// The place of an entry in its shard. With `create` it is made where there is none.
+    /// The locked shard of an entry, and its index there. With `create`, a missing entry is created.
     fn find(&self, key: &Key, now: Time, create: bool) -> Option<(MutexGuard<'_, Shard>, u32)> {
         let key = self.hash(key);
         let mut shard = self.shard(key);
@@ -424,7 +414,7 @@ impl Table {
             None if !create => return None,
             None => {
                 shard = self.make_room(shard, key, now)?;
-                // Another thread may have made the entry while the shard was open.
+                // Another thread may have created the entry while the shard was unlocked.
                 match shard.find(key) {
                     Some(place) => {
                         self.used.fetch_sub(1, Relaxed);
@@ -437,7 +427,7 @@ impl Table {
         Some((shard, place))
     }
 
-    /// Counts a new entry in, and forgets an old one where the table is full.
+    /// Reserves room for a new entry, evicting an old one if the table is full.
     fn make_room<'a>(
         &'a self,
         mut own: MutexGuard<'a, Shard>,
@@ -456,7 +446,7 @@ impl Table {
             self.used.fetch_sub(1, Relaxed);
             return Some(own);
         }
-        // This shard has nothing to forget: one of the others has. Never hold two locks.
+        // This shard has nothing to evict, so try the others. Never hold two locks.
         drop(own);
         for shard in &self.shards {
             let mut shard = lock(shard);
@@ -482,10 +472,10 @@ impl Table {
             && (entry.is_overdue || entry.expires <= now)
     }
 
-    /// Removes at most `most` entries whose time is over.
+    /// Removes at most `max` expired entries.
     fn purge(&self, shard: &mut Shard, most: usize, now: Time) {
         let Some(expire) = self.settings.expire else { return };
-        // Entries in use go to the end of the line, so that no call has to walk along all idle connections again.
+        // Tracked entries move to the end of the LRU list, so that later calls do not scan all idle connections again.
         for _ in 0..most.min(shard.len()) {
             let Some(place) = shard.oldest() else { return };
             let entry = shard.entry(place);

@@ -7,7 +7,7 @@ use hashbrown::HashTable;
 use super::{Key, Value};
 use crate::Time;
 
-/// No place.
+/// The null index.
 const NONE: u32 = u32::MAX;
 
 /// A key with its hash, which is computed once to select both the shard and the bucket.
@@ -34,14 +34,14 @@ pub(super) struct Entry {
     pub(super) key: Key,
     /// The low half of the key's hash.
     hash: u32,
-    /// Connections that follow it.
+    /// The number of connections that track it.
     pub(super) uses: u32,
-    /// When it goes, if nobody uses it and the table lets entries expire.
+    /// When it expires, if it is not tracked and the table has `expire`.
     pub(super) expires: Time,
-    /// Its time is over, and only connections keep it: `expires` says when it is looked at next.
+    /// It has expired but is still tracked. `expires` is then the time of the next check.
     pub(super) is_overdue: bool,
     pub(super) values: Box<[Value]>,
-    /// The number of its last change, where somebody wants to know; 0: none.
+    /// The sequence number of its last change, if the table is shared; 0: none.
     pub(super) change: u64,
     older: u32,
     newer: u32,
@@ -55,9 +55,9 @@ pub(super) struct Shard {
     free: Vec<u32>,
     oldest: u32,
     newest: u32,
-    /// How often an entry has gone to the end of the line.
+    /// How often an entry has moved to the end of the LRU list.
     moves: usize,
-    /// Places of entries by the numbers of their last changes.
+    /// Entry indexes by the sequence number of their last change.
     changes: BTreeMap<u64, u32>,
 }
 
@@ -85,14 +85,14 @@ impl Shard {
         self.places.find(index_hash(key.hash as u32), has_key).copied()
     }
 
-    /// The entry of a place that `find`, `insert`, `oldest` or `from` gave.
+    /// The entry at an index returned by `find`, `insert`, `oldest` or `iter_from`.
     pub(super) fn entry(&mut self, place: u32) -> &mut Entry {
         self.entries[place as usize]
             .as_mut()
-            .expect("places of the index and of the line are filled")
+            .expect("the hash table and the LRU list point to occupied slots")
     }
 
-    /// What is at any place.
+    /// The entry at an arbitrary index, if that is occupied.
     pub(super) fn at(&self, place: u32) -> Option<&Entry> {
         self.entries.get(place as usize)?.as_ref()
     }
@@ -133,13 +133,13 @@ impl Shard {
         place
     }
 
-    /// The entry is used now, and is the last one to go.
+    /// Marks the entry as the most recently used.
     pub(super) fn use_again(&mut self, place: u32, expires: Time) {
         self.put_last(place, expires);
         self.entry(place).is_overdue = false;
     }
 
-    /// The time of an entry that connections follow is over: it is out of the way until then.
+    /// Postpones the next check of an entry that has expired but is still tracked.
     pub(super) fn put_off(&mut self, place: u32, until: Time) {
         self.put_last(place, until);
         self.entry(place).is_overdue = true;
@@ -165,14 +165,14 @@ impl Shard {
         line.take(self.moves.wrapping_sub(mark))
     }
 
-    /// The ends and places of all entries, the least recently used first.
+    /// The expiry times and indexes of all entries, least recently used first.
     pub(super) fn line(&self) -> impl Iterator<Item = (Time, u32)> {
         let with_entry = |place| Some((place, self.at(place)?));
         std::iter::successors(with_entry(self.oldest), move |(_, entry)| with_entry(entry.newer))
             .map(|(place, entry)| (entry.expires, place))
     }
 
-    /// Puts entries that came in any order into that of their ends: only the oldest one is looked at to make room.
+    /// Sorts the LRU list by expiry time after unordered insertions, because eviction examines only the oldest entry.
     pub(super) fn line_up(&mut self) {
         let mut line: Vec<_> = self.line().collect();
         line.sort_by_key(|(expires, _)| *expires);
@@ -194,7 +194,7 @@ impl Shard {
         }
     }
 
-    /// The entry has changed: this is the last change by now.
+    /// Records `number` as the entry's latest change.
     pub(super) fn changed(&mut self, place: u32, number: u64) {
         let before = std::mem::replace(&mut self.entry(place).change, number);
         if before != 0 {
@@ -203,19 +203,19 @@ impl Shard {
         self.changes.insert(number, place);
     }
 
-    /// Entries that changed after a change, in the order of their last changes.
+    /// The entries whose last change is later than `after`, in the order of those changes.
     pub(super) fn changes(&self, after: u64) -> impl Iterator<Item = &Entry> {
         let places = self.changes.range(after + 1..);
         places.filter_map(|(_, &place)| self.entries[place as usize].as_ref())
     }
 
-    /// Entries from a place on, with their places.
+    /// The entries from an index onwards, with their indexes.
     pub(super) fn from(&self, place: u32) -> impl Iterator<Item = (u32, &Entry)> {
         let rest = self.entries.iter().enumerate().skip(place as usize);
         rest.filter_map(|(place, entry)| Some((place as u32, entry.as_ref()?)))
     }
 
-    /// Removes the entry that nobody has used for the longest time. `false`: all are in use.
+    /// Evicts the least recently used entry that is not tracked. `false`: all are tracked.
     pub(super) fn forget_oldest(&mut self) -> bool {
         for _ in 0..self.len() {
             let place = self.oldest;

@@ -10,18 +10,18 @@ use super::shard::{Entry, Shard};
 use super::{Data, Key, Table, Value, lock};
 use crate::Time;
 
-/// The numbers of changes.
+/// The sequence numbers of changes.
 #[derive(Debug)]
 pub(super) struct Changes {
-    /// The last one.
+    /// The latest number assigned.
     last: AtomicU64,
-    /// The last one that somebody has seen. What is younger needs no new number when it changes again.
+    /// The latest number that a reader has seen. An entry with a later number keeps it when it changes again.
     seen: AtomicU64,
     bell: Waker,
 }
 
 impl Changes {
-    /// An entry changes; its shard is locked until the change is made.
+    /// Records a change to an entry. The shard must stay locked until the change is made.
     pub(super) fn note(&self, shard: &mut Shard, place: u32) {
         if shard.entry(place).change <= self.seen.load(SeqCst) {
             shard.changed(place, self.last.fetch_add(1, SeqCst) + 1);
@@ -30,32 +30,30 @@ impl Changes {
     }
 }
 
-/// An entry as another process gets it.
+/// A copy of an entry, for sending to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changed {
-    /// The number of its last change here; 0: it came from another process.
+    /// The sequence number of its last local change; 0: it was learned from a peer.
     pub number: u64,
-    /// Its key.
     pub key: Key,
-    /// How long it stays without another use; `None`: for ever.
+    /// Its remaining lifetime. `None`: it never expires.
     pub expires: Option<Duration>,
-    /// All that the table stores, in the order of [`Data::ALL`].
+    /// All stored values, in the order of [`Data::ALL`].
     pub values: Vec<Datum>,
 }
 
-/// One value.
+/// One value of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Datum {
-    /// A counter, a tag or a number of a server.
+    /// A counter, a tag or a server ID.
     Number(u64),
-    /// How long ago its running period began in milliseconds, the events in it, and those of the period
-    /// before.
+    /// The age of the current period in milliseconds, its events, and those of the previous period.
     Rate([u32; 3]),
     /// `server_key`
     Name(Option<Arc<str>>),
 }
 
-/// How far somebody is who copies a whole table.
+/// The position within a dump of the whole table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DumpCursor {
     shard: usize,
@@ -63,8 +61,8 @@ pub struct DumpCursor {
 }
 
 impl Table {
-    /// From now on changes have numbers, and each new one rings the bell. What is in the table already
-    /// counts as changed. Only the first bell counts.
+    /// Starts numbering changes; each new one wakes `waker`. Existing entries count as changed. Only the first call has
+    /// an effect.
     pub fn share(&self, bell: &Waker) {
         let mut first = false;
         let changes = self.changes.get_or_init(|| {
@@ -81,21 +79,20 @@ impl Table {
         }
     }
 
-    /// The number of the last change; 0: none since somebody wants to know.
+    /// The number of the last change; 0: none since the table was shared.
     pub fn last_change(&self) -> u64 {
         self.changes.get().map_or(0, |changes| changes.last.load(SeqCst))
     }
 
-    /// Numbers that no change has, one for each entry, for somebody who is about to copy them all. Changes go on after
-    /// their end.
+    /// Reserves one unused sequence number for each entry, before a full dump. Later changes get higher numbers.
     pub fn reserve_numbers(&self) -> Range<u64> {
         let entries = self.used.load(SeqCst) as u64;
         let last = self.changes.get().map_or(0, |it| it.last.fetch_add(entries, SeqCst));
         last + 1..self.see_changes()
     }
 
-    /// The number of the last change, for somebody who is about to copy entries and goes on from that number: who
-    /// changes an entry from here on gives it a new one.
+    /// Marks all changes as seen, before entries are copied, and returns the last number. Any later change to an entry
+    /// gives it a new number.
     fn see_changes(&self) -> u64 {
         let Some(changes) = self.changes.get() else { return 0 };
         let last = changes.last.load(SeqCst);
@@ -103,8 +100,8 @@ impl Table {
         last
     }
 
-    /// Entries that changed here after a change, in the order of their last changes: at least one if there
-    /// is any, and about `most`. Not those whose time is over: they would end what another process has.
+    /// The entries changed locally since `after`, in the order of their last changes: about `max`, and at least one if
+    /// there is any. Expired entries are skipped, because they would expire the peer's copy.
     pub fn changes(&self, after: u64, most: usize, now: Time) -> Vec<Changed> {
         let mut end = self.see_changes();
         let share = most.div_ceil(self.shards.len()).max(1);
@@ -117,7 +114,7 @@ impl Table {
             if entries.len() == share
                 && let Some(last) = entries.last()
             {
-                // There may be more in this shard: all that is younger has to wait for them.
+                // This shard may have more changes, so all later ones must wait for the next call.
                 end = end.min(last.change);
             }
             found.extend(entries.into_iter().map(|entry| self.copy(entry, now)));
@@ -127,8 +124,8 @@ impl Table {
         found
     }
 
-    /// The next entries of the whole table, at most so many. Empty: that was all. What changes meanwhile may
-    /// be missed; [`Self::changes`] has it, after the numbers that [`Self::reserve_numbers`] gave before.
+    /// The next entries of a full dump, at most `max`; empty at the end. The dump may miss concurrent changes, which
+    /// [`Self::changes`] returns after the range that [`Self::reserve_numbers`] reserved.
     pub fn copies(&self, from: &mut DumpCursor, most: usize, now: Time) -> Vec<Changed> {
         let mut found = Vec::new();
         while found.len() < most
@@ -149,8 +146,8 @@ impl Table {
         found
     }
 
-    /// Takes an entry over from another process, which is no change of ours. `expires`: as it says; else
-    /// the entry stays as long as one that is used now. `false`: the table is full.
+    /// Stores an entry received from a peer, without recording a local change. `expires` is the peer's remaining
+    /// lifetime; without it the table's `expire` applies. `false`: the table is full.
     pub fn learn(
         &self,
         key: &Key,
@@ -162,19 +159,19 @@ impl Table {
         let own = self.settings.expire;
         let stays = own.map(|own| expires.map_or(own, |expires| expires.min(own)));
         let told = stays.map_or(now, |stays| now + stays);
-        // What comes late, as after a cut link, takes no time from an entry that has been used here since.
+        // A late update, as after a network outage, must not shorten the life of an entry that was used locally since.
         let entry = shard.entry(place);
         let end = if entry.is_overdue { told } else { told.max(entry.expires) };
         shard.use_again(place, end);
         let entry = shard.entry(place);
-        // Connections are those of this process, where it counts any.
+        // `conn_cur` counts local connections, unless the table is a mirror.
         let is_taken = |data| data != Data::ConnectionsNow || self.settings.mirrors;
         for (data, index, value) in values.into_iter().filter(|it| is_taken(it.0)) {
             let Some((place, _)) = self.place(data, index) else { continue };
             match (&mut entry.values[place], value) {
                 (Value::Number(number), Datum::Number(value)) => *number = value,
                 (Value::Rate(rate), Datum::Rate(parts)) => rate.follow(parts, now),
-                // Who has only counted a client does not take its server away.
+                // A peer that has only counted a client must not erase its server.
                 (Value::Name(name), Datum::Name(Some(value))) => *name = Some(value),
                 _ => {}
             }
@@ -182,18 +179,18 @@ impl Table {
         true
     }
 
-    /// Begins with what another table has, as far as this one stores it too. Connections that follow its
-    /// entries go on with them there.
+    /// Copies the entries of `old`, with the data types that both tables store. Connections that track an old entry
+    /// keep tracking it there.
     pub fn inherit(&self, old: &Self, now: Time) {
         self.inherit_while(old, || {}, now);
     }
 
-    /// `meanwhile` runs before each entry is copied, as other threads may.
+    /// `meanwhile` runs before each entry is copied, to simulate other threads.
     pub(super) fn inherit_while(&self, old: &Self, meanwhile: impl Fn(), now: Time) {
         if self.settings.kind != old.settings.kind {
             return;
         }
-        // What comes from a shared table is no news. Values that only this one stores would be told as 0.
+        // Entries from a shared table are not changes. Otherwise values that only this table stores would be sent as 0.
         if let Some(changes) = old.changes.get() {
             self.share(&changes.bell);
         }
@@ -208,14 +205,14 @@ impl Table {
             .collect();
         let take = |Changed { key, expires, values, .. }| {
             meanwhile();
-            // Rates over different periods say different things.
+            // Rates over different periods are not comparable.
             let values = stored.iter().zip(values).filter_map(|(&(data, index, period), value)| {
                 (self.period(data, index) == Some(period)).then_some((data, index, value))
             });
             self.learn(&key, expires, values, now);
         };
         let mut marks: Vec<_> = old.shards.iter().map(|shard| lock(shard).mark()).collect();
-        // The oldest come first, and so they are the first to make room: now in a smaller table, or later.
+        // Copy the oldest first, so that they are evicted first, now in a smaller table or later.
         let mut line = Vec::new();
         for shard in &old.shards {
             line.extend(lock(shard).line().map(|(expires, place)| (expires, shard, place)));
@@ -227,7 +224,7 @@ impl Table {
         });
         copies.for_each(take);
         self.line_up();
-        // Clients and peers have gone on writing there. Each round is shorter than the one before.
+        // Clients and peers have kept writing to the old table. Each catch-up round is shorter than the previous one.
         for _ in 0..3 {
             for (shard, mark) in old.shards.iter().zip(&mut marks) {
                 let shard = lock(shard);
@@ -240,14 +237,14 @@ impl Table {
         }
     }
 
-    /// To be called when a whole table has been learned, in any order: the oldest entries are to make room first.
+    /// Call this after a full resync, which arrives in any order, so that the oldest entries are evicted first.
     pub fn line_up(&self) {
         for shard in &self.shards {
             lock(shard).line_up();
         }
     }
 
-    /// The period of a value that the table stores, zero where it is no rate. `None`: not stored.
+    /// The period of a stored value, or zero if it is not a rate. `None`: not stored.
     pub fn period(&self, data: Data, index: u32) -> Option<Duration> {
         self.place(data, index).map(|(_, period)| period)
     }
@@ -258,7 +255,7 @@ impl Table {
             Value::Rate(rate) => Datum::Rate(rate.parts(now)),
             Value::Name(name) => Datum::Name(name.clone()),
         });
-        // An entry that connections follow stays here, so it must not end there at once.
+        // A tracked entry stays alive here, so it must not expire on the peer immediately.
         let left = |expire| if entry.uses > 0 { expire } else { entry.expires.since(now) };
         Changed {
             number: entry.change,

@@ -53,7 +53,7 @@ fn a_frozen_table_replaces_entries_instead_of_growing() {
 }
 
 #[test]
-fn counters_count_with_their_rates() {
+fn counters_update_their_rates() {
     let table = table(10, None, "http_req_cnt,http_req_rate,gpc0_rate,gpc,gpt");
     for count in 1..=5 {
         assert_eq!(table.add(&key(1), Data::RequestCount, 0, 1, at(0)), Some(count));
@@ -82,28 +82,28 @@ fn a_rate_slides_over_its_period() {
     table.add(&key(1), Data::RequestCount, 0, 20, at(12_500));
     assert_eq!([12_500, 15_000].map(read), [95, 70]);
     table.add(&key(1), Data::RequestCount, 0, 3, at(90_000));
-    assert_eq!(read(90_000), 3, "long ago is forgotten");
+    assert_eq!(read(90_000), 3, "old events no longer count");
 }
 
 #[test]
-fn entries_go_when_nobody_uses_them() {
+fn unused_entries_expire() {
     let table = table(10, Some(10 * SECOND), "gpc0,conn_cur");
     table.add(&key(1), Data::Gpc0, 0, 1, at(0));
     table.add(&key(2), Data::Gpc0, 0, 1, at(0));
     assert!(table.track(&key(3), at(0)));
     table.add(&key(2), Data::Gpc0, 0, 1, at(6_000));
-    assert!(table.contains(&key(1), at(9_999)), "looking is no use");
+    assert!(table.contains(&key(1), at(9_999)), "a lookup does not refresh the entry");
     assert!(!table.contains(&key(1), at(10_000)) && table.contains(&key(2), at(10_000)));
-    assert_eq!(table.len(at(10_000)), 2, "an entry that a connection follows stays");
+    assert_eq!(table.len(at(10_000)), 2, "a tracked entry does not expire");
     assert_eq!(table.get(&key(3), Data::ConnectionsNow, 0, at(50_000)), Some(1));
     table.untrack(&key(3), at(50_000));
     assert_eq!(table.get(&key(3), Data::ConnectionsNow, 0, at(50_000)), Some(0));
     assert!(table.len(at(59_999)) == 1 && table.is_empty(at(60_000)));
-    assert_eq!(table.add(&key(1), Data::Gpc0, 0, 1, at(60_000)), Some(1), "it begins anew");
+    assert_eq!(table.add(&key(1), Data::Gpc0, 0, 1, at(60_000)), Some(1), "the counter restarts");
 }
 
 #[test]
-fn the_end_of_a_connection_is_no_use_without_conn_cur() {
+fn untrack_does_not_refresh_an_entry_without_conn_cur() {
     let table = table(10, Some(10 * SECOND), "gpc0");
     assert!(table.track(&key(1), at(0)) && table.track(&key(2), at(0)));
     table.untrack(&key(1), at(9_000));
@@ -114,7 +114,7 @@ fn the_end_of_a_connection_is_no_use_without_conn_cur() {
 }
 
 #[test]
-fn entries_that_only_connections_keep_are_not_looked_at_again_and_again() {
+fn expired_tracked_entries_are_not_rescanned() {
     let table = table(10, Some(10 * SECOND), "gpc0");
     assert!(table.track(&key(1), at(0)) && table.track(&key(2), at(0)));
     assert_eq!(table.len(at(20_000)), 2);
@@ -126,7 +126,7 @@ fn entries_that_only_connections_keep_are_not_looked_at_again_and_again() {
 }
 
 #[test]
-fn rows_are_not_held_all_at_once() {
+fn rows_are_read_lazily() {
     let table = table(3, None, "gpc0");
     for number in [3, 2, 1] {
         table.touch(&key(number), at(0));
@@ -137,7 +137,7 @@ fn rows_are_not_held_all_at_once() {
 }
 
 #[test]
-fn a_full_table_forgets_the_oldest() {
+fn full_table_evicts_the_oldest_entry() {
     let table = table(3, Some(100 * SECOND), "gpc0");
     for number in [1, 2, 3, 1, 4] {
         assert!(table.add(&key(number), Data::Gpc0, 0, 1, at(u64::from(number))).is_some());
@@ -187,7 +187,7 @@ fn entries_are_removed_on_request() {
 }
 
 #[test]
-fn a_shard_finds_what_a_map_finds_even_if_hashes_collide() {
+fn shard_behaves_like_a_map_despite_hash_collisions() {
     let (mut shard, mut model) = (Shard::default(), std::collections::HashMap::new());
     let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..20_000 {
@@ -204,7 +204,7 @@ fn a_shard_finds_what_a_map_finds_even_if_hashes_collide() {
 }
 
 #[test]
-fn rows_read_as_in_show_table() {
+fn rows_are_formatted_as_in_show_table() {
     let table = table(5, Some(30 * SECOND), "gpc0,http_req_rate,server_id,server_key");
     table.add(&key(7), Data::Gpc0, 0, 2, at(0));
     table.add(&key(7), Data::RequestCount, 0, 3, at(0));
@@ -278,7 +278,7 @@ fn threads_share_a_table_and_never_exceed_its_size() {
 }
 
 #[test]
-fn a_table_with_other_settings_begins_with_what_the_old_one_had() {
+fn table_with_new_settings_inherits_old_entries() {
     let old = table(10, Some(60 * SECOND), "gpc0,gpt,http_req_rate");
     old.add(&key(1), Data::Gpc0, 0, 5, at(0));
     old.set(&key(1), Data::Gpt, 2, 7, at(0));
@@ -297,7 +297,7 @@ fn a_table_with_other_settings_begins_with_what_the_old_one_had() {
 }
 
 #[test]
-fn an_entry_of_a_peer_without_a_server_leaves_ours() {
+fn peer_entry_without_a_server_keeps_the_local_server() {
     let table = table(10, None, "server_id,server_key");
     let name: Arc<str> = "s1".into();
     table.set_server(&key(1), &name, 1, at(0));
@@ -307,7 +307,7 @@ fn an_entry_of_a_peer_without_a_server_leaves_ours() {
 }
 
 #[test]
-fn what_a_peer_tells_late_does_not_shorten_the_life_of_an_entry() {
+fn late_peer_update_does_not_shorten_entry_lifetime() {
     let table = table(10, Some(10 * SECOND), "gpc0");
     // The first one is kept only by its connection, the second one is fresh, and the third one is unknown.
     table.track(&key(1), at(0));
@@ -320,7 +320,7 @@ fn what_a_peer_tells_late_does_not_shorten_the_life_of_an_entry() {
 }
 
 #[test]
-fn inherited_entries_make_room_when_their_time_is_over() {
+fn inherited_entries_expire_on_time() {
     let [old, new] = [10, 20].map(|size| table(size, Some(10 * SECOND), "gpc0"));
     for (number, now) in [(1, 0), (2, 0), (3, 0), (1, 9000)] {
         old.touch(&key(number), at(now));
@@ -345,7 +345,7 @@ fn a_smaller_table_inherits_the_entries_that_were_used_last() {
 }
 
 #[test]
-fn what_is_written_during_the_copy_is_inherited_too() {
+fn writes_during_the_copy_are_inherited() {
     let [old, new] = [10, 20].map(|size| table(size, Some(10 * SECOND), "gpc0,server_key"));
     for number in 1..=3 {
         old.touch(&key(number), at(0));

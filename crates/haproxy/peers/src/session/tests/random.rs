@@ -22,7 +22,7 @@ impl Node {
     }
 }
 
-/// One end of a link, and what it has sent that has not arrived.
+/// One end of a link, with the bytes that it has in flight.
 struct End {
     node: usize,
     session: Session,
@@ -31,10 +31,10 @@ struct End {
 
 struct Net {
     nodes: Vec<Node>,
-    /// Those of a link stand side by side.
+    /// The two ends of a link are adjacent.
     ends: Vec<End>,
     now: Time,
-    /// By table and key: the last value, and who wrote it if it may be on its way.
+    /// By table and key: the last value, and the node that wrote it if it may still be in flight.
     written: BTreeMap<(usize, u32), (u64, Option<usize>)>,
 }
 
@@ -47,12 +47,12 @@ impl Net {
             End { node, session, wire: Vec::new() }
         });
         let mut net = Self { ends: ends.collect(), nodes, now, written: BTreeMap::new() };
-        // The first one was there before the others.
+        // The first node was running before the others.
         net.nodes[0].learning.succeeded(true, now);
         net
     }
 
-    /// An end takes in at most so many bytes and answers. `false`: nothing came, and it had nothing to say.
+    /// Delivers at most `max` bytes to an end and polls its output. `false`: there was neither input nor output.
     fn turn(&mut self, end: usize, most: usize) -> bool {
         let End { node: peer, wire, .. } = &mut self.ends[end ^ 1];
         let (peer, came) = (*peer, wire.drain(..most.min(wire.len())).collect::<Vec<_>>());
@@ -72,13 +72,13 @@ impl Net {
         !came.is_empty() || !wire.is_empty()
     }
 
-    /// What is on the link of this end is lost, and new sessions begin.
+    /// Drops the bytes in flight on this end's link, and starts new sessions.
     fn cut(&mut self, end: usize) {
         for end in [end, end ^ 1] {
             let peer = self.ends[end ^ 1].node;
             let End { node, session, wire } = &mut self.ends[end];
             let Node { tables, learning } = &mut self.nodes[*node];
-            // Other tables have other numbers.
+            // Positions are not valid for replaced tables.
             let same = Arc::ptr_eq(tables, &session.tables);
             let positions = if same { session.positions() } else { &[] };
             *session = Session::new(Arc::clone(tables), positions, true, self.now);
@@ -95,7 +95,7 @@ impl Net {
         }
     }
 
-    /// All goes quiet, and the last values are everywhere.
+    /// Runs until all links are idle, and asserts that every node has the last values.
     fn settle(&mut self, seed: u64) {
         while (0..self.ends.len()).filter(|&end| self.turn(end, usize::MAX)).count() > 0 {}
         for (&(table, number), (value, writer)) in &mut self.written {
@@ -124,7 +124,7 @@ fn the_last_change_arrives_everywhere() {
             let (node, end, now) = (below(count), below(net.ends.len()), net.now);
             match below(20) {
                 0..6 => {
-                    // What a new node is taught overwrites what it has written, or has heard from a third one.
+                    // A resync overwrites what a new node has written, or has received from a third node.
                     if net.nodes[node].is_new() || count > 2 && net.nodes.iter().any(Node::is_new) {
                         net.settle(seed);
                     }
@@ -143,13 +143,13 @@ fn the_last_change_arrives_everywhere() {
                 6..14 => _ = net.turn(end, below(80)),
                 14 | 15 => net.cut(end),
                 16 => net.settle(seed),
-                // All entries expire while no link stands.
+                // All entries expire while all links are down.
                 17 => {
                     net.now = now + 31 * SECOND;
                     (0..count).for_each(|node| net.cut_off(node));
                     net.written.values_mut().for_each(|last| *last = (0, None));
                 }
-                // A node starts again. What only it knew would be lost.
+                // A node restarts. Data that only this node has would be lost.
                 18 => {
                     let is_alone = |last: &(_, Option<usize>)| count > 2 || last.1 == Some(node);
                     if net.written.values().any(is_alone) || net.nodes.iter().any(Node::is_new) {
