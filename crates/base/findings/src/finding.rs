@@ -152,10 +152,10 @@ impl<L: Language> Finding<L> {
     #[must_use]
     pub fn suggest(mut self, span: Span, replacement: impl Into<String>) -> Self {
         let suggestion = Suggestion { span, replacement: replacement.into() };
-        let place = |it: &Suggestion| (it.span.file, it.span.start, it.span.end);
+        let location = |it: &Suggestion| (it.span.file, it.span.start, it.span.end);
         if self.suggestion.is_none() {
             self.suggestion = Some(suggestion);
-        } else if self.edits().all(|it| place(it) != place(&suggestion)) {
+        } else if self.edits().all(|it| location(it) != location(&suggestion)) {
             // A definition is edited only once, however often it is used.
             self.further.push(suggestion);
         }

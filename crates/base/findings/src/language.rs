@@ -24,8 +24,8 @@ pub trait Language: Copy + Debug + Eq + 'static {
     /// Whether the grammar has this word.
     fn is_keyword(word: &str) -> bool;
 
-    /// Whether another table of the language has this word, as a function or as one of a keyword's choices. Logs quote it,
-    /// unless it is a password.
+    /// Whether another table of the language has this word, as a function or as one of a keyword's choices. Logs quote
+    /// it, unless it is a password.
     fn is_own_word(_: &str) -> bool {
         false
     }

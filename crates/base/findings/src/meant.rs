@@ -11,20 +11,20 @@ pub struct Guess<'a> {
 }
 
 /// In a shorter word, a difference of one letter is too large to be certain.
-const LONG_ENOUGH: usize = 4;
+const MIN_CERTAIN_LENGTH: usize = 4;
 /// Time and memory of a comparison grow with the square of the length.
-const LONGEST: usize = 128;
+const MAX_LENGTH: usize = 128;
 
 /// The candidate closest to `word`, if any is close: a third of its letters may differ. Case, and
 /// whether words are joined by `-` or `_`, do not count.
 pub fn guess<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<Guess<'a>> {
     let word = word.to_lowercase().replace('-', "_");
     let length = word.chars().count();
-    if length > LONGEST {
+    if length > MAX_LENGTH {
         return None;
     }
     // `;vrrp_strict` is meant as a comment.
-    let is_switched_off = word.starts_with(|c: char| c.is_ascii_punctuation());
+    let is_commented_out = word.starts_with(|c: char| c.is_ascii_punctuation());
     let allowed = (length / 3).clamp(1, 3);
     let letters = letters_of(&word);
     let mut close: Vec<(usize, &str)> = candidates
@@ -45,9 +45,10 @@ pub fn guess<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> O
         .collect();
     close.arrange_by_key(|(distance, _)| *distance);
     let (distance, word) = *close.first()?;
-    let is_alone = close.iter().all(|it| it.0 > distance || it.1 == word);
-    let is_slip = distance == 0 || distance == 1 && length >= LONG_ENOUGH && !is_switched_off;
-    Some(Guess { word, is_certain: is_slip && is_alone })
+    let is_unique = close.iter().all(|it| it.0 > distance || it.1 == word);
+    let is_typo =
+        distance == 0 || distance == 1 && length >= MIN_CERTAIN_LENGTH && !is_commented_out;
+    Some(Guess { word, is_certain: is_typo && is_unique })
 }
 
 /// Which of the letters `a` to `z` a word has, as bits.

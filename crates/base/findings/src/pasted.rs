@@ -25,7 +25,7 @@ pub use characters::is_blank;
 pub const LITERAL: &str = "# standfast: literal";
 
 /// The most characters of one line that a finding offers to replace.
-const MOST_EDITS: usize = 256;
+const MAX_EDITS: usize = 256;
 
 /// Whether a file has the line [`LITERAL`].
 #[must_use]
@@ -68,22 +68,22 @@ pub struct Syntax {
 #[derive(Debug)]
 pub struct Words<'l> {
     line: &'l str,
-    places: Vec<Range<usize>>,
+    ranges: Vec<Range<usize>>,
     texts: Vec<&'l str>,
 }
 
 impl<'l> Words<'l> {
     fn new(line: &'l str, syntax: Syntax) -> Self {
-        let mut places: Vec<Range<usize>> = Vec::new();
+        let mut ranges: Vec<Range<usize>> = Vec::new();
         for (at, c, quoting) in scan(line, syntax) {
-            match places.last_mut() {
+            match ranges.last_mut() {
                 _ if quoting == Quoting::Bare && is_blank(c) => {}
                 Some(word) if word.end == at => word.end += c.len_utf8(),
-                _ => places.push(at..at + c.len_utf8()),
+                _ => ranges.push(at..at + c.len_utf8()),
             }
         }
-        let texts = places.iter().map(|place| &line[place.clone()]).collect();
-        Self { line, places, texts }
+        let texts = ranges.iter().map(|range| &line[range.clone()]).collect();
+        Self { line, ranges, texts }
     }
 
     /// The whole line.
@@ -101,17 +101,17 @@ impl<'l> Words<'l> {
     /// The bytes of each word.
     #[must_use]
     pub fn places(&self) -> &[Range<usize>] {
-        &self.places
+        &self.ranges
     }
 
     /// The index of the last word that only pasted spaces join to word `first`. A word of `stops` is not joined.
     #[must_use]
     pub fn last_joined(&self, first: usize, stops: &[&str]) -> usize {
         let is_joined = |next: &usize| {
-            let gap = &self.line[self.places[next - 1].end..self.places[*next].start];
+            let gap = &self.line[self.ranges[next - 1].end..self.ranges[*next].start];
             !gap.bytes().any(|byte| byte.is_ascii()) && !stops.contains(&self.texts[*next])
         };
-        (first + 1..self.places.len()).take_while(is_joined).last().unwrap_or(first)
+        (first + 1..self.ranges.len()).take_while(is_joined).last().unwrap_or(first)
     }
 }
 
@@ -126,7 +126,7 @@ pub struct Pasted<'l> {
 
 #[derive(Debug)]
 struct Found {
-    place: Range<usize>,
+    range: Range<usize>,
     character: Character,
     outcome: Outcome,
 }
@@ -150,24 +150,24 @@ impl<'l> Pasted<'l> {
         let has_other_text = line.chars().any(|c| !c.is_ascii() && Character::of(c).is_none());
         for (at, c, quoting) in scan(line, syntax) {
             let Some(mut character) = Character::of(c) else { continue };
-            while roles.next_if(|(place, _)| place.end <= at).is_some() {}
-            let named = roles.peek().filter(|(place, _)| place.start <= at).map(|it| it.1);
-            let usual = if quoting == Quoting::Bare { Role::Words } else { Role::Value };
-            let outcome = match named.unwrap_or(usual) {
+            while roles.next_if(|(range, _)| range.end <= at).is_some() {}
+            let named = roles.peek().filter(|(range, _)| range.start <= at).map(|it| it.1);
+            let default_role = if quoting == Quoting::Bare { Role::Words } else { Role::Value };
+            let outcome = match named.unwrap_or(default_role) {
                 Role::Text => continue,
                 Role::Kept => Outcome::Kept,
                 _ if has_other_text && character.may_be_spelling() => Outcome::Kept,
                 Role::Words if is_blank(c) => Outcome::Separates,
                 Role::Words | Role::Value => Outcome::Refused,
             };
-            let place = at..at + c.len_utf8();
+            let range = at..at + c.len_utf8();
             nests_quotes |=
                 matches!(quoting, Quoting::Inside(q) if character.replacement.starts_with(q));
             // Where quotes do not group, straight ones around a word would be as wrong as typographic ones.
-            if character.is_quote() && syntax.quotes.is_empty() && is_at_edge(line, &place) {
+            if character.is_quote() && syntax.quotes.is_empty() && is_at_edge(line, &range) {
                 character.replacement = "";
             }
-            this.found.push(Found { place, character, outcome });
+            this.found.push(Found { range, character, outcome });
         }
         this.breaks_quoting = this.found.iter().any(|it| it.character.is_quote())
             && (nests_quotes && is_closed(line, syntax)
@@ -178,7 +178,7 @@ impl<'l> Pasted<'l> {
     /// The line to parse: spaces that separate words are ASCII. Every byte keeps its position.
     #[must_use]
     pub fn line(&self) -> Cow<'l, str> {
-        self.replaced(|it| (it.outcome == Outcome::Separates).then(|| &"    "[..it.place.len()]))
+        self.replaced(|it| (it.outcome == Outcome::Separates).then(|| &"    "[..it.range.len()]))
     }
 
     /// The findings for the line. `span` locates its bytes. The first code is for spaces that separate words, and the
@@ -192,30 +192,30 @@ impl<'l> Pasted<'l> {
             let all = || self.found.iter().filter(move |it| it.outcome == outcome);
             let first = all().next()?;
             let name = first.character;
-            let if_meant =
+            let if_intended =
                 format!("if it is intended, add this comment line to the file: {LITERAL}");
             let mut finding = match outcome {
                 Outcome::Refused => {
                     Finding::<L>::error(other, format!("{name} is not allowed here"))
-                        .help(format!("replace it, or run standfast check --fix; {if_meant}"))
+                        .help(format!("replace it, or run standfast check --fix; {if_intended}"))
                 }
                 Outcome::Separates => {
                     Finding::<L>::warning(space, format!("{name} is read as a normal space"))
                 }
                 Outcome::Kept => {
                     Finding::<L>::warning(other, format!("{name} is part of this value"))
-                        .help(format!("replace it wherever the value is used; {if_meant}"))
+                        .help(format!("replace it wherever the value is used; {if_intended}"))
                 }
             };
-            let mut edits = all().take(MOST_EDITS).map(|it| Suggestion {
-                span: span(it.place.clone()),
+            let mut edits = all().take(MAX_EDITS).map(|it| Suggestion {
+                span: span(it.range.clone()),
                 replacement: it.character.replacement.to_owned(),
             });
             finding.suggestion = edits.next();
             finding.further = edits.collect();
             finding.is_guess =
                 outcome == Outcome::Kept || outcome == Outcome::Refused && self.breaks_quoting;
-            Some(finding.at(span(first.place.clone()), ""))
+            Some(finding.at(span(first.range.clone()), ""))
         };
         [Outcome::Refused, Outcome::Separates, Outcome::Kept].into_iter().filter_map(one).collect()
     }
@@ -224,8 +224,8 @@ impl<'l> Pasted<'l> {
         let (mut text, mut from) = (String::new(), 0);
         for found in &self.found {
             if let Some(replacement) = by(found) {
-                text.extend([&self.line[from..found.place.start], replacement]);
-                from = found.place.end;
+                text.extend([&self.line[from..found.range.start], replacement]);
+                from = found.range.end;
             }
         }
         if from == 0 { Cow::Borrowed(self.line) } else { Cow::Owned(text + &self.line[from..]) }
@@ -265,7 +265,7 @@ fn is_closed(line: &str, syntax: Syntax) -> bool {
 }
 
 /// Whether these bytes begin or end a word.
-fn is_at_edge(line: &str, place: &Range<usize>) -> bool {
-    let beside = [line[..place.start].chars().next_back(), line[place.end..].chars().next()];
+fn is_at_edge(line: &str, range: &Range<usize>) -> bool {
+    let beside = [line[..range.start].chars().next_back(), line[range.end..].chars().next()];
     beside.into_iter().any(|c| c.is_none_or(|c| is_blank(c) || c == ']'))
 }

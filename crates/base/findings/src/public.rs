@@ -52,8 +52,8 @@ impl<'s, L: Language> Public<'s, L> {
         // A finding without a location concerns a file on the command line, or the whole configuration.
         let Some(primary) = &finding.primary else { return text.to_owned() };
         let uses = self.sources.trail(primary.span).map(|step| step.used_at);
-        let places = finding.secondary.iter().chain([primary]).map(|it| it.span).chain(uses);
-        let written: HashSet<&str> = places.flat_map(|it| words(self.line_at(it))).collect();
+        let spans = finding.secondary.iter().chain([primary]).map(|it| it.span).chain(uses);
+        let written: HashSet<&str> = spans.flat_map(|it| words(self.line_at(it))).collect();
         // The first word of a line is its keyword, even if it is misspelt.
         let is_letter = |c: char| c.is_ascii_lowercase() || "_-.".contains(c);
         let keyword = self.line_at(primary.span).split_whitespace().next();

@@ -29,7 +29,7 @@ impl Default for Style {
 }
 
 /// The maximum number of steps shown for a chain of expansions or includes.
-const MOST_STEPS: usize = 3;
+const MAX_STEPS: usize = 3;
 
 /// One finding as text, without a newline at the end.
 #[must_use]
@@ -95,12 +95,12 @@ fn others<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<Stri
         let places = repeated::places(group, sources);
         return places.into_iter().map(|place| format!("also in {place}")).collect();
     }
-    let home = group.first.primary.as_ref().map(|it| sources.outermost(it.span).file);
+    let first_file = group.first.primary.as_ref().map(|it| sources.outermost(it.span).file);
     let line = |finding: &&Finding<L>| match &finding.primary {
         Some(label) => {
             let at = sources.outermost(label.span);
             let path = sources.file(at.file).path().display();
-            let of = if home == Some(at.file) { String::new() } else { format!("{path}, ") };
+            let of = if first_file == Some(at.file) { String::new() } else { format!("{path}, ") };
             let shown = without_password(finding, sources);
             format!("{of}line {}: {}", sources.location(at).line, shown.message)
         }
@@ -153,8 +153,8 @@ fn snippets<'a, L: Language>(
     if let Some(label) = &finding.primary {
         let mut steps: Vec<_> = sources.trail(label.span).collect();
         // In a long chain, the outermost use is the most informative.
-        if steps.len() > MOST_STEPS {
-            steps.drain(MOST_STEPS - 1..steps.len() - 1);
+        if steps.len() > MAX_STEPS {
+            steps.drain(MAX_STEPS - 1..steps.len() - 1);
         }
         for step in steps {
             let text = match &step.expander {
@@ -188,8 +188,8 @@ fn snippets<'a, L: Language>(
     snippets
 }
 
-/// Splits the labels of a file into snippets. A snippet costs time for all text between its labels, so distant labels get
-/// their own.
+/// Splits the labels of a file into snippets. A snippet costs time for all text between its labels, so distant labels
+/// get their own.
 fn nearby((file, marks): (FileId, Marks<'_>)) -> Vec<(FileId, Marks<'_>)> {
     const MAX_DISTANCE: u32 = 4096;
     let mut groups: Vec<(FileId, Marks<'_>)> = Vec::new();
@@ -207,13 +207,13 @@ fn nearby((file, marks): (FileId, Marks<'_>)) -> Vec<(FileId, Marks<'_>)> {
 fn chain(span: Span, sources: &SourceMap) -> Vec<String> {
     let mut notes: Vec<String> = sources
         .includes(span)
-        .take(MOST_STEPS)
+        .take(MAX_STEPS)
         .map(|include| {
             let path = sources.file(include.file).path().display();
             format!("included from {path}:{}", sources.location(include).line)
         })
         .collect();
-    if sources.includes(span).count() > MOST_STEPS {
+    if sources.includes(span).count() > MAX_STEPS {
         notes.push("and so on".to_owned());
     }
     notes
@@ -290,13 +290,13 @@ fn without_password<'f, L: Language>(
     sources: &SourceMap,
 ) -> Cow<'f, Finding<L>> {
     // Any sentence may contain a shorter word by chance.
-    const SHORTEST: usize = 3;
+    const MIN_LENGTH: usize = 3;
     let Some(password) = password(finding, sources).filter(|_| !L::is_logged_whole(finding.code))
     else {
         return Cow::Borrowed(finding);
     };
     let mut shown = finding.clone();
-    for word in words(password).filter(|it| it.len() >= SHORTEST && !L::is_keyword(it)) {
+    for word in words(password).filter(|it| it.len() >= MIN_LENGTH && !L::is_keyword(it)) {
         let labels = shown.primary.iter_mut().chain(&mut shown.secondary).map(|it| &mut it.text);
         for text in labels.chain(&mut shown.help).chain([&mut shown.message]) {
             if words(text).any(|it| it == word) {

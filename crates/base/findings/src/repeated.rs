@@ -97,7 +97,7 @@ pub fn places<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<
         let file = sources.file(span.file).path().display().to_string();
         Some((file, sources.location(span).line))
     };
-    let home = place(group.first).map(|(file, _)| file);
+    let first_file = place(group.first).map(|(file, _)| file);
     let mut files: Vec<(String, Vec<u32>)> = Vec::new();
     for (file, line) in group.others.iter().filter_map(|it| place(it)) {
         match files.iter_mut().find(|(known, _)| *known == file) {
@@ -128,7 +128,8 @@ pub fn places<L: Language>(group: &Repeated<'_, L>, sources: &SourceMap) -> Vec<
         let last = parts.pop().unwrap_or_default();
         let list = if parts.is_empty() { last } else { format!("{} and {last}", parts.join(", ")) };
         let word = if many { "lines" } else { "line" };
-        let of = if home.as_ref() == Some(&file) { String::new() } else { format!("{file}, ") };
+        let of =
+            if first_file.as_ref() == Some(&file) { String::new() } else { format!("{file}, ") };
         texts.push(format!("{of}{word} {list}"));
     }
     texts

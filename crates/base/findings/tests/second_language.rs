@@ -66,19 +66,19 @@ fn check(files: &dyn FileSystem) -> (SourceMap, Vec<Finding<Proxy>>) {
                 for option in quoted.split(',') {
                     if !["no-tls", "verify peer"].contains(&option) {
                         let message = format!("`ssl` has no option `{option}`");
-                        let place = whole.part(at, option.len());
+                        let span = whole.part(at, option.len());
                         found.push(
-                            Finding::warning(Statements::UnknownOption, message).at(place, ""),
+                            Finding::warning(Statements::UnknownOption, message).at(span, ""),
                         );
                     }
                     at += option.len() + 1;
                 }
             } else if !["bind", "password", "ssl"].contains(&word) {
-                let place = whole.part(0, word.len());
+                let span = whole.part(0, word.len());
                 let message = format!("`{word}` is no statement");
-                let mut finding = Finding::error(Statements::UnknownWord, message).at(place, "");
+                let mut finding = Finding::error(Statements::UnknownWord, message).at(span, "");
                 if let Some(similar) = meant::closest(word, ["bind", "password", "ssl"]) {
-                    finding = finding.suggest(place, similar);
+                    finding = finding.suggest(span, similar);
                 }
                 found.push(finding);
             }

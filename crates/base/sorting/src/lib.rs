@@ -1,7 +1,8 @@
 //! A stable sort that is compiled once.
 //!
-//! Each call of the standard library's `sort_by` adds about 10 kB to the program. These methods give the same results, and
-//! share one sort of indexes. They allocate and call the comparison indirectly, so the request path should not use them.
+//! Each call of the standard library's `sort_by` adds about 10 kB to the program. These methods give the same results,
+//! and share one sort of indexes. They allocate and call the comparison indirectly, so the request path should not use
+//! them.
 #![forbid(unsafe_code)]
 
 use std::cmp::Ordering;

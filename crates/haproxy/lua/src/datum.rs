@@ -173,7 +173,7 @@ pub(crate) mod engine {
     use super::{Datum, Handle, Headers};
 
     /// The maximum nesting of tables. A table may contain itself.
-    const DEEPEST: u32 = 8;
+    const MAX_DEPTH: u32 = 8;
     /// The largest copy in bytes, without its longest string. A table can hold another table, or one string, many times
     /// over, and each occurrence is copied.
     const MAX_SIZE: usize = 4 << 20;
@@ -197,13 +197,13 @@ pub(crate) mod engine {
         ) -> Result<Vec<Datum>> {
             let mut copier = Self::default();
             for value in values {
-                copies.push(copier.copy(value, DEEPEST, 0)?);
+                copies.push(copier.copy(value, MAX_DEPTH, 0)?);
             }
             Ok(copies)
         }
 
-        /// `name_length`: the length of the value's key. It counts again for each entry of a table, because the name of a
-        /// header is repeated with each of its values.
+        /// `name_length`: the length of the value's key. It counts again for each entry of a table, because the name of
+        /// a header is repeated with each of its values.
         fn copy(&mut self, value: Value, depth_left: u32, name_length: usize) -> Result<Datum> {
             self.count(VALUE_SIZE)?;
             Ok(match value {

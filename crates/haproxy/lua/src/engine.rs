@@ -16,12 +16,12 @@ use crate::{Datum, Filter, Function, Host, Kind, Settings};
 mod bridge;
 mod run;
 mod turn;
-mod watch;
+mod watchdog;
 use bridge::Frame;
 pub use run::Run;
 pub use turn::Driven;
 use turn::Turn;
-use watch::Watch;
+use watchdog::Watchdog;
 
 /// The prefix of the chunk names of [`CLASSES`]. It is the only way to recognize their stack frames.
 const CLASS: &str = "(HAProxy ";
@@ -86,7 +86,7 @@ struct State {
     busy: Mutex<Vec<Thread>>,
     /// Values that the proxy has dropped. They are released when the interpreter is next entered.
     dropped: Dropped,
-    watch: Arc<Watch>,
+    watchdog: Arc<Watchdog>,
 }
 
 type Dropped = Arc<Mutex<Vec<Value>>>;
@@ -138,10 +138,10 @@ impl Scripts {
         arguments: &[String],
         host: &mut dyn Host,
     ) -> Result<(), String> {
-        let place = if shared { &mut self.shared } else { &mut self.first };
-        let state = match place {
+        let slot = if shared { &mut self.shared } else { &mut self.first };
+        let state = match slot {
             Some(state) => state,
-            None => place.insert(State::new(u32::from(!shared), &self.settings)?),
+            None => slot.insert(State::new(u32::from(!shared), &self.settings)?),
         };
         state.load(name, text, arguments, host)?;
         for function in state.registered(shared)? {
@@ -159,7 +159,7 @@ impl Scripts {
     }
 
     /// Creates the interpreters of `lua-load-per-thread` for the remaining threads.
-    fn spread(&self, threads: u32, host: &mut dyn Host) -> Result<(), String> {
+    fn create_thread_states(&self, threads: u32, host: &mut dyn Host) -> Result<(), String> {
         if self.first.is_none() || self.others.get().is_some() {
             return Ok(());
         }
@@ -180,7 +180,7 @@ impl Scripts {
 
     /// Call this once the configuration is parsed. Loads the other threads' files, and runs the init functions.
     pub fn initialize(&self, threads: u32, host: &mut dyn Host) -> Result<(), String> {
-        self.spread(threads, host)?;
+        self.create_thread_states(threads, host)?;
         self.states().try_for_each(|state| state.initialize(host))
     }
 
@@ -269,7 +269,7 @@ impl Scripts {
             // An error in a script's `__gc` has no caller to report to.
             let _ = state.enter(&Turn::new(state), &mut NoHost, &mut Frame::default(), || {
                 let until = self.settings.session.map(|limit| Instant::now() + limit);
-                state.watch.begin(until, false, 0);
+                state.watchdog.begin(until, false, 0);
                 state.lua.gc_collect()
             });
         }
@@ -305,13 +305,13 @@ impl Scripts {
 
 impl State {
     fn new(number: u32, settings: &Settings) -> Result<Arc<Self>, String> {
-        let (watch, dropped) = (Arc::new(Watch::default()), Dropped::default());
+        let (watchdog, dropped) = (Arc::new(Watchdog::default()), Dropped::default());
         let make = || {
             let lua = Lua::new_with(StdLib::ALL_SAFE, LuaOptions::default())?;
             if settings.memory > 0 {
                 lua.set_memory_limit(settings.memory)?;
             }
-            watch.look_at(&lua, settings.forced_yield)?;
+            watchdog.install_hook(&lua, settings.forced_yield)?;
             // Scripts rely on HAProxy to seed the generator. Otherwise every start on every node gives the same
             // numbers.
             let seed = RandomState::new().hash_one(number) as u32;
@@ -322,26 +322,27 @@ impl State {
             inner.raw_set("only_in_c", crate::ONLY_IN_C)?;
             inner.raw_set("null", Value::NULL)?;
             bridge::install(&lua, &inner, &dropped)?;
-            let seen = Arc::clone(&watch);
+            let monitor = Arc::clone(&watchdog);
             let blame = lua.create_function(move |_, ()| {
-                seen.blame_json();
+                monitor.blame_json();
                 Ok(())
             })?;
             inner.raw_set("blame_json", blame)?;
-            let seen = Arc::clone(&watch);
-            inner.raw_set("expired", lua.create_function(move |_, ()| Ok(seen.is_expired()))?)?;
-            let seen = Arc::clone(&watch);
+            let monitor = Arc::clone(&watchdog);
+            inner
+                .raw_set("expired", lua.create_function(move |_, ()| Ok(monitor.is_expired()))?)?;
+            let monitor = Arc::clone(&watchdog);
             let nest = lua.create_function(move |_, by: i32| {
-                seen.nest(by);
+                monitor.nest(by);
                 Ok(())
             })?;
             inner.raw_set("nest", nest)?;
             let trace = |lua: &Lua, level: usize| lua.traceback(None, level);
             inner.raw_set("traceback", lua.create_function(trace)?)?;
             inner.raw_set("getinfo", lua.create_function(caller)?)?;
-            let seen = Arc::clone(&watch);
+            let monitor = Arc::clone(&watchdog);
             let search =
-                move |lua: &Lua, asked: SearchArgs| search(lua, asked, seen.deadline_check());
+                move |lua: &Lua, args: SearchArgs| search(lua, args, monitor.deadline_check());
             inner.raw_set("search", lua.create_function(search)?)?;
             let longest = |_: &Lua, pattern: mlua::String| {
                 Ok(pattern::longest(&pattern.as_bytes()).map_or(-1, |length| length as i64))
@@ -373,13 +374,13 @@ impl State {
             Ok((lua, inner, entry))
         };
         let (lua, inner, entry) = make().map_err(|error| describe(&error))?;
-        Ok(Arc::new(Self { number, lua, inner, entry, busy: Mutex::default(), dropped, watch }))
+        Ok(Arc::new(Self { number, lua, inner, entry, busy: Mutex::default(), dropped, watchdog }))
     }
 
     /// Releases the values that the proxy has dropped to the garbage collector. The caller holds `busy`.
     fn release_dropped(&self) {
-        let forgotten = std::mem::take(&mut *lock(&self.dropped));
-        drop(forgotten);
+        let dropped = std::mem::take(&mut *lock(&self.dropped));
+        drop(dropped);
     }
 
     fn keep(&self, thread: Thread) -> Kept {
@@ -405,8 +406,8 @@ impl State {
 
     /// The message for the error that has just ended a script.
     fn failure(&self, error: &mlua::Error) -> String {
-        let what = match self.watch.is_expired() {
-            true if self.watch.is_json_to_blame() => format!(
+        let what = match self.watchdog.is_expired() {
+            true if self.watchdog.is_json_to_blame() => format!(
                 "runtime error: execution timeout in the built-in 'cjson' (the faster module {}){}",
                 crate::ONLY_IN_C,
                 trace(&error.to_string())
@@ -425,22 +426,22 @@ impl State {
         host: &mut dyn Host,
     ) -> Result<(), String> {
         let refusal = self.enter(&Turn::new(self), host, &mut Frame::default(), || {
-            self.watch.begin(None, false, 0);
+            self.watchdog.begin(None, false, 0);
             let arguments = arguments.iter().map(String::as_str);
             chunk(&self.lua, text, name).call::<()>(arguments.collect::<mlua::Variadic<_>>())?;
             if self.number > 1 {
                 return Ok(None);
             }
             // Errors of the check itself are ignored: a script may have replaced the functions that it uses.
-            let look: mlua::Function = self.inner.raw_get("look_ahead")?;
-            Ok(look.call((self.lua.create_string(text)?, name)).unwrap_or_default())
+            let check: mlua::Function = self.inner.raw_get("check_requires")?;
+            Ok(check.call((self.lua.create_string(text)?, name)).unwrap_or_default())
         })?;
         refusal.map_or(Ok(()), Err)
     }
 
     fn configure(&self, name: &str, args: &[String], host: &mut dyn Host) -> Result<i64, String> {
         self.enter(&Turn::new(self), host, &mut Frame::default(), || {
-            self.watch.begin(None, false, 0);
+            self.watchdog.begin(None, false, 0);
             self.inner.raw_get::<mlua::Function>("configure")?.call((name, args))
         })
     }
@@ -448,7 +449,7 @@ impl State {
     fn initialize(&self, host: &mut dyn Host) -> Result<(), String> {
         for function in self.take("inits")? {
             self.enter(&Turn::new(self), host, &mut Frame::default(), || {
-                self.watch.begin(None, false, 0);
+                self.watchdog.begin(None, false, 0);
                 function.call::<()>(())
             })?;
         }
@@ -473,14 +474,14 @@ impl State {
             let functions: Table = self.inner.raw_get("functions")?;
             let mut all = Vec::new();
             for kind in KINDS {
-                for pair in functions.raw_get::<Table>(word(kind))?.pairs::<String, Table>() {
-                    let (name, about) = pair?;
+                for pair in functions.raw_get::<Table>(kind_name(kind))?.pairs::<String, Table>() {
+                    let (name, info) = pair?;
                     all.push(Function {
                         kind,
                         name: name.into(),
-                        places: about.raw_get("places")?,
-                        arguments: about.raw_get("arguments")?,
-                        usage: about.raw_get("usage")?,
+                        places: info.raw_get("contexts")?,
+                        arguments: info.raw_get("arguments")?,
+                        usage: info.raw_get("usage")?,
                         shared,
                     });
                 }
@@ -493,20 +494,20 @@ impl State {
 
 /// `debug.getinfo` for a stack level. Scripts use it to find their own directory, and the line of a log call.
 fn caller(lua: &Lua, level: usize) -> mlua::Result<Option<Table>> {
-    let about = lua.inspect_stack(level, |frame| {
-        let (about, source) = (lua.create_table()?, frame.source());
-        about.raw_set("source", source.source.as_deref())?;
-        about.raw_set("short_src", source.short_src.as_deref())?;
-        about.raw_set("what", source.what)?;
-        about.raw_set("name", frame.names().name.as_deref())?;
+    let info = lua.inspect_stack(level, |frame| {
+        let (info, source) = (lua.create_table()?, frame.source());
+        info.raw_set("source", source.source.as_deref())?;
+        info.raw_set("short_src", source.short_src.as_deref())?;
+        info.raw_set("what", source.what)?;
+        info.raw_set("name", frame.names().name.as_deref())?;
         for (name, line) in
             [("currentline", frame.current_line()), ("linedefined", source.line_defined)]
         {
-            about.raw_set(name, line.map_or(-1, |line| line as i64))?;
+            info.raw_set(name, line.map_or(-1, |line| line as i64))?;
         }
-        Ok(about)
+        Ok(info)
     });
-    about.transpose()
+    info.transpose()
 }
 
 /// The subject, the pattern, the start position, whether the match is anchored there, a position at which it must not
@@ -517,36 +518,36 @@ type SearchArgs = (mlua::String, mlua::String, usize, bool, Option<usize>, bool)
 /// message.
 pub(crate) fn search(
     lua: &Lua,
-    (text, pattern, from, only_here, last, lenient): SearchArgs,
-    time: impl FnMut() -> Result<(), String>,
+    (text, pattern, from, anchored, last, lenient): SearchArgs,
+    check_deadline: impl FnMut() -> Result<(), String>,
 ) -> mlua::Result<MultiValue> {
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-    let mut search = Search::new(&text, &pattern, time);
-    let found = search.find(from.saturating_sub(1), only_here, last);
+    let mut search = Search::new(&text, &pattern, check_deadline);
+    let found = search.find(from.saturating_sub(1), anchored, last);
     let (start, end) = match found {
         Ok(Some(found)) => found,
         Ok(None) => return (true, Value::Nil).into_lua_multi(lua),
         Err(why) => return (false, why).into_lua_multi(lua),
     };
-    let mut answer = (true, start + 1, end).into_lua_multi(lua)?;
+    let mut results = (true, start + 1, end).into_lua_multi(lua)?;
     for group in &search.groups {
-        answer.push_back(match group.length {
+        results.push_back(match group.length {
             Length::Open if lenient => Value::Boolean(false),
             Length::Open => return (false, "unfinished capture").into_lua_multi(lua),
-            Length::Place => Value::Integer(group.start as i64 + 1),
+            Length::Position => Value::Integer(group.start as i64 + 1),
             Length::Bytes(length) => {
                 Value::String(lua.create_string(&text[group.start..group.start + length])?)
             }
         });
     }
-    Ok(answer)
+    Ok(results)
 }
 
 const KINDS: [Kind; 6] =
     [Kind::Action, Kind::Fetch, Kind::Converter, Kind::Service, Kind::Command, Kind::Filter];
 
 /// The name of a function kind in the Lua classes.
-pub(crate) fn word(kind: Kind) -> &'static str {
+pub(crate) fn kind_name(kind: Kind) -> &'static str {
     match kind {
         Kind::Action => "action",
         Kind::Fetch => "fetch",

@@ -12,16 +12,16 @@ use sample::raw;
 use crate::{Datum, Handle};
 
 /// The size of each thread's cache of compiled expressions, for scripts that call `Regex.new` for each request.
-const KEPT: usize = 256;
+const CACHE_SIZE: usize = 256;
 
-type Answer = Result<Vec<Datum>, String>;
+type CallResult = Result<Vec<Datum>, String>;
 
 thread_local! {
     static COMPILED: RefCell<HashMap<(String, bool), Arc<Expression>>> = RefCell::default();
 }
 
 /// Handles a call. `None`: the host must handle it.
-pub(crate) fn call(name: &str, args: &[Datum]) -> Option<Answer> {
+pub(crate) fn call(name: &str, args: &[Datum]) -> Option<CallResult> {
     let text = |at: usize| {
         let text = args.get(at).and_then(Datum::text).unwrap_or_default();
         raw::hide(&text)
@@ -35,28 +35,30 @@ pub(crate) fn call(name: &str, args: &[Datum]) -> Option<Answer> {
         "date" => Ok(vec![date(&text(0), &text(1)).into()]),
         "address" => Ok(vec![text(0).parse::<Net>().is_ok().then(|| text(0)).into()]),
         "same net" => Ok(vec![match (text(0).parse(), text(1).parse()) {
-            (Ok(one), Ok(other)) => Datum::Bool(meet(one, other)),
+            (Ok(one), Ok(other)) => Datum::Bool(overlaps(one, other)),
             _ => Datum::Bool(false),
         }]),
-        "new regex" => Ok(match compiled(text(0), is_case(args.get(1))) {
+        "new regex" => Ok(match compiled(text(0), is_case_sensitive(args.get(1))) {
             Ok((regex, is_new)) => vec![Datum::Handle(Handle(regex)), is_new.into()],
             Err(why) => vec![Datum::Nil, Datum::Nil, why.into()],
         }),
         "match regex" => {
-            held(args.first()).ok_or_else(|| "a regex is required".to_owned()).and_then(|regex| {
-                let subject = args.get(1).and_then(Datum::text).unwrap_or_default();
-                let groups = regex.groups(&subject, 0).map_err(|error| error.to_string())?;
-                let Some(groups) = groups else { return Ok(vec![Datum::Nil]) };
-                // As in HAProxy, the list ends before the first unmatched group.
-                let ranges = groups.iter().map_while(Clone::clone);
-                Ok(vec![Datum::list(ranges.map(|range| subject[range].into()))])
-            })
+            as_regex(args.first()).ok_or_else(|| "a regex is required".to_owned()).and_then(
+                |regex| {
+                    let subject = args.get(1).and_then(Datum::text).unwrap_or_default();
+                    let groups = regex.groups(&subject, 0).map_err(|error| error.to_string())?;
+                    let Some(groups) = groups else { return Ok(vec![Datum::Nil]) };
+                    // As in HAProxy, the list ends before the first unmatched group.
+                    let ranges = groups.iter().map_while(Clone::clone);
+                    Ok(vec![Datum::list(ranges.map(|range| subject[range].into()))])
+                },
+            )
         }
         _ => return None,
     })
 }
 
-fn is_case(sensitive: Option<&Datum>) -> bool {
+fn is_case_sensitive(sensitive: Option<&Datum>) -> bool {
     sensitive.is_some_and(Datum::is_true)
 }
 
@@ -72,7 +74,7 @@ fn date(text: &str, form: &str) -> Option<i64> {
 }
 
 /// Whether one network is in the other.
-fn meet(one: Net, other: Net) -> bool {
+fn overlaps(one: Net, other: Net) -> bool {
     match (one, other) {
         (Net::V4 { bits: a, mask: m }, Net::V4 { bits: b, mask: n }) => a & m & n == b & m & n,
         (Net::V6 { bits: a, mask: m }, Net::V6 { bits: b, mask: n }) => a & m & n == b & m & n,
@@ -81,7 +83,7 @@ fn meet(one: Net, other: Net) -> bool {
 }
 
 /// The expression that an object of the class `Regex` holds.
-fn held(datum: Option<&Datum>) -> Option<&Expression> {
+fn as_regex(datum: Option<&Datum>) -> Option<&Expression> {
     let Datum::Handle(Handle(handle)) = datum? else { return None };
     handle.downcast_ref()
 }
@@ -97,7 +99,7 @@ fn compiled(text: String, case: bool) -> Result<(Arc<Expression>, bool), String>
     let made =
         Expression::for_requests(&pattern).map(Arc::new).map_err(|error| error.to_string())?;
     COMPILED.with_borrow_mut(|all| {
-        if all.len() >= KEPT {
+        if all.len() >= CACHE_SIZE {
             all.clear();
         }
         all.insert(key, Arc::clone(&made));
@@ -120,12 +122,12 @@ mod tests {
             assert_eq!((date(text, ""), date(text, form)), (Some(784_111_777), Some(784_111_777)));
             assert_eq!(date(text, "other"), None);
         }
-        let meet = |one: &str, other: &str| {
+        let overlaps = |one: &str, other: &str| {
             let args = [one.into(), other.into()];
             call("same net", &args).unwrap().unwrap() == [Datum::Bool(true)]
         };
-        assert!(meet("127.0.0.1/32", "127.0.0.0/8") && meet("127.0.0.0/8", "127.0.0.1"));
-        assert!(!meet("128.0.0.1", "127.0.0.0/8") && !meet("::1", "127.0.0.1"));
+        assert!(overlaps("127.0.0.1/32", "127.0.0.0/8") && overlaps("127.0.0.0/8", "127.0.0.1"));
+        assert!(!overlaps("128.0.0.1", "127.0.0.0/8") && !overlaps("::1", "127.0.0.1"));
     }
 
     #[test]

@@ -126,12 +126,12 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        let usual = Some(Duration::from_secs(4));
+        let default_limit = Some(Duration::from_secs(4));
         Self {
             forced_yield: 10_000,
             memory: 0,
-            session: usual,
-            service: usual,
+            session: default_limit,
+            service: default_limit,
             task: None,
             paths: Vec::new(),
             closed: Vec::new(),

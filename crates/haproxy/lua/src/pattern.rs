@@ -4,13 +4,13 @@
 //! Matches and pattern errors are the same as in Lua 5.3; a test compares the two.
 
 /// The maximum number of captures in a pattern.
-const GROUPS: usize = 32;
+const MAX_CAPTURES: usize = 32;
 /// The maximum recursion depth, as in Lua.
-const DEEPEST: u32 = 200;
+const MAX_DEPTH: u32 = 200;
 /// The number of steps between two checks of the deadline.
-const STEPS: u32 = 4096;
+const STEPS_PER_CHECK: u32 = 4096;
 /// The number of steps that Lua's own functions may take: a few hundredths of a second.
-const SHORT: f64 = 1e7;
+const MAX_NATIVE_STEPS: f64 = 1e7;
 
 /// The message for an invalid pattern or a timeout.
 pub(crate) type PatternError = String;
@@ -27,7 +27,7 @@ pub(crate) enum Length {
     /// The capture is not closed yet.
     Open,
     /// `()`: a position capture.
-    Place,
+    Position,
     Bytes(usize),
 }
 
@@ -40,12 +40,12 @@ pub(crate) struct Search<'a, T> {
     depth: u32,
     steps: u32,
     /// Returns an error once the deadline has passed.
-    time: T,
+    check_deadline: T,
 }
 
 impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
-    pub(crate) fn new(text: &'a [u8], pattern: &'a [u8], time: T) -> Self {
-        Self { text, pattern, groups: Vec::new(), depth: 0, steps: 0, time }
+    pub(crate) fn new(text: &'a [u8], pattern: &'a [u8], check_deadline: T) -> Self {
+        Self { text, pattern, groups: Vec::new(), depth: 0, steps: 0, check_deadline }
     }
 
     /// The first match that starts at or after `from` (exactly there if `anchored`), and does not end at `last`.
@@ -55,10 +55,10 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
     pub(crate) fn find(
         &mut self,
         from: usize,
-        only_here: bool,
+        anchored: bool,
         last: Option<usize>,
     ) -> Result<Option<(usize, usize)>, PatternError> {
-        let starts = if only_here { from..=from } else { from..=self.text.len() };
+        let starts = if anchored { from..=from } else { from..=self.text.len() };
         for start in starts {
             self.groups.clear();
             self.depth = 0;
@@ -73,7 +73,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
 
     /// Matches the pattern from offset `p` against the text from offset `s`. Returns the end of the match.
     fn run(&mut self, s: usize, p: usize) -> Result<Option<usize>, PatternError> {
-        if self.depth == DEEPEST {
+        if self.depth == MAX_DEPTH {
             return Err("pattern too complex".to_owned());
         }
         self.depth += 1;
@@ -87,7 +87,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
             self.step()?;
             match (self.item(p), self.item(p + 1)) {
                 (None, _) => return Ok(Some(s)),
-                (Some(b'('), Some(b')')) => return self.open(s, p + 2, Length::Place),
+                (Some(b'('), Some(b')')) => return self.open(s, p + 2, Length::Position),
                 (Some(b'('), _) => return self.open(s, p + 1, Length::Open),
                 (Some(b')'), _) => return self.close(s, p + 1),
                 (Some(b'$'), None) => return Ok((s == self.text.len()).then_some(s)),
@@ -108,23 +108,23 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
                     }
                     p = end;
                 }
-                (Some(b'%'), Some(digit @ b'0'..=b'9')) => match self.again(s, digit)? {
+                (Some(b'%'), Some(digit @ b'0'..=b'9')) => match self.back_reference(s, digit)? {
                     Some(end) => (s, p) = (end, p + 2),
                     None => return Ok(None),
                 },
                 _ => {
                     let end = self.class_end(p)?;
-                    let (fits, how) = (self.fits(s, p, end), self.item(end));
-                    match how {
-                        Some(b'*' | b'-' | b'?') if !fits => p = end + 1,
-                        _ if !fits => return Ok(None),
+                    let (is_match, quantifier) = (self.is_match(s, p, end), self.item(end));
+                    match quantifier {
+                        Some(b'*' | b'-' | b'?') if !is_match => p = end + 1,
+                        _ if !is_match => return Ok(None),
                         Some(b'?') => match self.run(s + 1, end + 1)? {
                             Some(end) => return Ok(Some(end)),
                             None => p = end + 1,
                         },
-                        Some(b'*') => return self.most(s, p, end),
-                        Some(b'+') => return self.most(s + 1, p, end),
-                        Some(b'-') => return self.fewest(s, p, end),
+                        Some(b'*') => return self.greedy(s, p, end),
+                        Some(b'+') => return self.greedy(s + 1, p, end),
+                        Some(b'-') => return self.lazy(s, p, end),
                         _ => (s, p) = (s + 1, end),
                     }
                 }
@@ -133,9 +133,9 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
     }
 
     /// Greedy repetition: `*` and `+`.
-    fn most(&mut self, s: usize, p: usize, end: usize) -> Result<Option<usize>, PatternError> {
+    fn greedy(&mut self, s: usize, p: usize, end: usize) -> Result<Option<usize>, PatternError> {
         let mut last = s;
-        while self.fits(last, p, end) {
+        while self.is_match(last, p, end) {
             self.step()?;
             last += 1;
         }
@@ -148,17 +148,12 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
     }
 
     /// Lazy repetition: `-`.
-    fn fewest(
-        &mut self,
-        mut s: usize,
-        p: usize,
-        end: usize,
-    ) -> Result<Option<usize>, PatternError> {
+    fn lazy(&mut self, mut s: usize, p: usize, end: usize) -> Result<Option<usize>, PatternError> {
         loop {
             if let Some(end) = self.run(s, end + 1)? {
                 return Ok(Some(end));
             }
-            if !self.fits(s, p, end) {
+            if !self.is_match(s, p, end) {
                 return Ok(None);
             }
             s += 1;
@@ -166,7 +161,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
     }
 
     fn open(&mut self, s: usize, p: usize, length: Length) -> Result<Option<usize>, PatternError> {
-        if self.groups.len() == GROUPS {
+        if self.groups.len() == MAX_CAPTURES {
             return Err("too many captures".to_owned());
         }
         self.groups.push(Group { start: s, length });
@@ -212,7 +207,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
     }
 
     /// `%1`: a back-reference to a capture.
-    fn again(&mut self, s: usize, digit: u8) -> Result<Option<usize>, PatternError> {
+    fn back_reference(&mut self, s: usize, digit: u8) -> Result<Option<usize>, PatternError> {
         let number = i32::from(digit) - i32::from(b'0');
         let group = usize::try_from(number - 1).ok().and_then(|at| self.groups.get(at));
         match group {
@@ -221,7 +216,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
                 let same = self.text[s..].starts_with(&self.text[start..start + length]);
                 Ok(same.then_some(s + length))
             }
-            Some(Group { length: Length::Place, .. }) => Ok(None),
+            Some(Group { length: Length::Position, .. }) => Ok(None),
             _ => Err(format!("invalid capture index %{number}")),
         }
     }
@@ -231,7 +226,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
     }
 
     /// Whether the character at `s` matches the class at `p..end` of the pattern.
-    fn fits(&self, s: usize, p: usize, end: usize) -> bool {
+    fn is_match(&self, s: usize, p: usize, end: usize) -> bool {
         let Some(&byte) = self.text.get(s) else { return false };
         match self.pattern[p] {
             b'.' => true,
@@ -247,9 +242,9 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
 
     fn step(&mut self) -> Result<(), PatternError> {
         self.steps += 1;
-        if self.steps >= STEPS {
+        if self.steps >= STEPS_PER_CHECK {
             self.steps = 0;
-            return (self.time)();
+            return (self.check_deadline)();
         }
         Ok(())
     }
@@ -362,7 +357,7 @@ pub(crate) fn longest(pattern: &[u8]) -> Option<usize> {
             }
         }
     }
-    Some((SHORT / f64::from(doubles).exp2()).powf(1.0 / f64::from(loops.max(1))) as usize)
+    Some((MAX_NATIVE_STEPS / f64::from(doubles).exp2()).powf(1.0 / f64::from(loops.max(1))) as usize)
 }
 
 #[cfg(test)]

@@ -52,10 +52,10 @@ fn a_module_is_read_as_a_text_file() {
 fn run(scripts: &Scripts, name: &str) -> (Step, usize) {
     let name = &format!("http-req {name}");
     let mut run: Run = scripts.begin(Kind::Action, name, 0).unwrap();
-    let mut own: Option<Kept> = None;
-    let mut answers = vec![true.into()];
+    let mut private: Option<Kept> = None;
+    let mut inputs = vec![true.into()];
     for steps in 0.. {
-        answers = match run.go(&mut Echo, &mut own, answers) {
+        inputs = match run.go(&mut Echo, &mut private, inputs) {
             Step::Wait(_, args) => args,
             Step::Yield => Vec::new(),
             step => return (step, steps),
@@ -92,13 +92,13 @@ fn real_time_endless_loop_times_out_even_if_it_catches_errors() {
         end)",
     );
     for name in ["plain", "caught", "own"] {
-        let began = Instant::now();
+        let started = Instant::now();
         let (step, steps) = run(&scripts, name);
         assert!(
             matches!(&step, Step::Failed(why) if why.contains("execution timeout")),
             "{step:?}"
         );
-        assert!(began.elapsed() < Duration::from_secs(20));
+        assert!(started.elapsed() < Duration::from_secs(20));
         assert!(name == "own" || steps > 0, "{name}: the script never yielded");
     }
 }
@@ -202,10 +202,10 @@ fn get_priv_returns_the_value_of_set_priv() {
             return #seen
         end)",
     );
-    let mut own = None;
+    let mut private = None;
     for expected in 1..4 {
         let mut run = scripts.begin(Kind::Action, "http-req keep", 0).unwrap();
-        let step = run.go(&mut Echo, &mut own, vec![true.into()]);
+        let step = run.go(&mut Echo, &mut private, vec![true.into()]);
         assert_eq!(step, Step::Done(vec![Datum::Int(expected)]));
     }
 }
@@ -293,7 +293,7 @@ fn memory_limit_stops_a_script() {
 fn patterns_match_as_in_lua_itself() {
     let lua = mlua::Lua::new();
     let inner = lua.create_table().unwrap();
-    let search = |lua: &mlua::Lua, asked| super::engine::search(lua, asked, || Ok(()));
+    let search = |lua: &mlua::Lua, args| super::engine::search(lua, args, || Ok(()));
     inner.raw_set("search", lua.create_function(search).unwrap()).unwrap();
     let never = |_: &mlua::Lua, _: mlua::Value| Ok(-1);
     inner.raw_set("longest", lua.create_function(never).unwrap()).unwrap();
@@ -316,13 +316,13 @@ fn real_time_backtracking_pattern_times_out() {
         end)",
     );
     for name in ["plain", "caught", "long"] {
-        let began = Instant::now();
+        let started = Instant::now();
         let (step, _) = run(&scripts, name);
         assert!(
             matches!(&step, Step::Failed(why) if why.contains("execution timeout")),
             "{step:?}"
         );
-        assert!(began.elapsed() < Duration::from_secs(5));
+        assert!(started.elapsed() < Duration::from_secs(5));
     }
 }
 
@@ -343,16 +343,16 @@ fn a_filter_lives_as_long_as_its_stream() {
     assert!(scripts.configure("other", &[], &mut Echo).is_err());
     for _ in 0..3 {
         let mut run = scripts.filter(&filter, 0).unwrap();
-        let mut tell = |args: Vec<Datum>| match run.go(&mut Echo, &mut None, args) {
+        let mut send = |args: Vec<Datum>| match run.go(&mut Echo, &mut None, args) {
             Step::Wait(what, values) if what == "event" => values,
             step => panic!("{step:?}"),
         };
-        tell(vec![filter.number.into(), true.into()]);
-        let told = tell(vec!["start_analyze".into(), true.into()]);
-        assert_eq!(told[2..4], [false.into(), true.into()]);
+        send(vec![filter.number.into(), true.into()]);
+        let result = send(vec!["start_analyze".into(), true.into()]);
+        assert_eq!(result[2..4], [false.into(), true.into()]);
         for (text, sent, left) in [("abc", "2:abc", ""), ("abcdef", "4:abcd", "ef")] {
-            let told = tell(vec!["http_payload".into(), true.into(), text.into(), false.into()]);
-            assert_eq!(told[4..], [sent.into(), left.into()]);
+            let result = send(vec!["http_payload".into(), true.into(), text.into(), false.into()]);
+            assert_eq!(result[4..], [sent.into(), left.into()]);
         }
     }
 }
@@ -364,8 +364,8 @@ fn partly_built_proxy_list_is_not_visible_to_other_scripts() {
         let mut scripts = Scripts::new(Settings { forced_yield: 1, ..Settings::default() });
         scripts.load(true, "test.lua", text.as_bytes(), &[], &mut Echo).unwrap();
         let mut first = scripts.begin(Kind::Action, "http-req finds", 0).unwrap();
-        let mut answers = vec![true.into()];
-        let mut step = || first.go(&mut Echo, &mut None, std::mem::take(&mut answers));
+        let mut inputs = vec![true.into()];
+        let mut step = || first.go(&mut Echo, &mut None, std::mem::take(&mut inputs));
         if !(0..steps).all(|_| step() == Step::Yield) {
             return;
         }

@@ -80,16 +80,16 @@ impl Definition {
         for data in Data::ALL.iter().copied().filter(|data| bits & 1 << *data as u64 != 0) {
             let (mut count, mut period) = (1, Duration::ZERO);
             if data.is_array() || data.is_rate() {
-                let said = reader.try_number();
-                if said.is_some_and(|said| said != data as u64) {
+                let declared = reader.try_number();
+                if declared.is_some_and(|declared| declared != data as u64) {
                     return Err(Fault::Protocol("a table definition with data types out of order"));
                 }
             }
             if data.is_array() {
                 let number = reader.number()?;
-                let most =
+                let too_large =
                     Fault::Protocol("a table definition with an array of more than 100 elements");
-                count = u32::try_from(number).ok().filter(|it| *it <= 100).ok_or(most)?;
+                count = u32::try_from(number).ok().filter(|it| *it <= 100).ok_or(too_large)?;
             }
             if data.is_rate() {
                 period = Duration::from_millis(reader.try_number().unwrap_or_default());

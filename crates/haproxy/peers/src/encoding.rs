@@ -48,11 +48,11 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn number(&mut self) -> Result<u64, Fault> {
-        self.try_number().ok_or(SHORT)
+        self.try_number().ok_or(TRUNCATED)
     }
 
     pub(crate) fn take(&mut self, length: usize) -> Result<&'a [u8], Fault> {
-        let (taken, rest) = self.0.split_at_checked(length).ok_or(SHORT)?;
+        let (taken, rest) = self.0.split_at_checked(length).ok_or(TRUNCATED)?;
         self.0 = rest;
         Ok(taken)
     }
@@ -60,7 +60,7 @@ impl<'a> Reader<'a> {
     /// Reads a length-prefixed byte string.
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], Fault> {
         let length = self.number()?;
-        self.take(usize::try_from(length).map_err(|_| SHORT)?)
+        self.take(usize::try_from(length).map_err(|_| TRUNCATED)?)
     }
 
     pub(crate) fn array<const LENGTH: usize>(&mut self) -> Result<[u8; LENGTH], Fault> {
@@ -70,12 +70,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a big-endian `u32`.
-    pub(crate) fn word(&mut self) -> Result<u32, Fault> {
+    pub(crate) fn read_u32(&mut self) -> Result<u32, Fault> {
         self.array().map(u32::from_be_bytes)
     }
 }
 
-const SHORT: Fault = Fault::Protocol("a truncated message");
+const TRUNCATED: Fault = Fault::Protocol("a truncated message");
 
 #[cfg(test)]
 mod tests {

@@ -32,7 +32,7 @@ pub(crate) fn key(kind: KeyType, reader: &mut Reader<'_>) -> Result<Key, Fault> 
     Ok(match kind {
         KeyType::Ip => Key::Ip(reader.array::<4>()?.into()),
         KeyType::Ipv6 => Key::Ipv6(reader.array::<16>()?.into()),
-        KeyType::Integer => Key::Integer(reader.word()?),
+        KeyType::Integer => Key::Integer(reader.read_u32()?),
         KeyType::Text(length) => {
             let text = reader.bytes()?;
             Key::Text(text[..text.len().min(length)].into())
@@ -104,6 +104,6 @@ impl Field {
 }
 
 /// Whether the peer's key type and length match the local table's.
-pub(crate) fn fits(theirs: (u64, u64), ours: &Settings) -> bool {
+pub(crate) fn key_matches(theirs: (u64, u64), ours: &Settings) -> bool {
     theirs == crate::definition::key(ours.kind)
 }

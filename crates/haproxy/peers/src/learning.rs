@@ -18,9 +18,9 @@ pub struct Learning {
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
     /// The peer has no more data than we do.
-    is_useless: bool,
+    is_exhausted: bool,
     /// The peer has requested a resync from us, so it got no full resync from its previous process.
-    has_asked: bool,
+    has_requested: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,16 +30,16 @@ enum State {
     /// Waiting for a resync from a remote peer.
     Peer { asked: Option<usize>, until: Time },
     /// No peer provided a resync in time. It is requested from the first peer that connects and is not new itself.
-    Alone { asked: Option<usize> },
+    Isolated { asked: Option<usize> },
     /// Fully synchronized.
     Done,
 }
 
 impl Learning {
     /// The state of a new process with this many peers. `has_predecessor`: it replaces another local process.
-    pub fn new(peers: usize, succeeds: bool, now: Time) -> Self {
+    pub fn new(peers: usize, has_predecessor: bool, now: Time) -> Self {
         let until = now + RESYNC_TIMEOUT;
-        let state = match succeeds {
+        let state = match has_predecessor {
             true => State::Predecessor { until },
             false => State::Peer { asked: None, until },
         };
@@ -48,9 +48,9 @@ impl Learning {
 
     /// Replaces the list of peers after a reload. `indexes` has each peer's previous index.
     #[must_use]
-    pub fn among(mut self, places: impl Iterator<Item = Option<usize>>) -> Self {
-        self.peers = places.map(|at| at.map(|at| self.peers[at]).unwrap_or_default()).collect();
-        if let State::Peer { asked, .. } | State::Alone { asked } = &mut self.state {
+    pub fn among(mut self, indexes: impl Iterator<Item = Option<usize>>) -> Self {
+        self.peers = indexes.map(|at| at.map(|at| self.peers[at]).unwrap_or_default()).collect();
+        if let State::Peer { asked, .. } | State::Isolated { asked } = &mut self.state {
             *asked = None;
         }
         self
@@ -59,14 +59,14 @@ impl Learning {
     /// Notes that local changes can no longer be sent. An isolated node then requests no resync, which would overwrite
     /// them with older copies.
     pub fn lose_changes(&mut self) {
-        if matches!(self.state, State::Alone { asked: None }) {
+        if matches!(self.state, State::Isolated { asked: None }) {
             self.state = State::Done;
         }
     }
 
     /// Whether the tables are as complete as they can be. The end of each resync that we send reports this.
     pub fn is_complete(&self) -> bool {
-        matches!(self.state, State::Alone { .. } | State::Done)
+        matches!(self.state, State::Isolated { .. } | State::Done)
     }
 
     /// Whether a resync is in progress or imminent. Local counts are not valid until it ends.
@@ -77,10 +77,10 @@ impl Learning {
     /// Whether to request a resync from this peer now. `is_settled`: it has sent something in this session and has
     /// received our changes, which are newer than its copies.
     pub fn asks(&mut self, peer: usize, is_settled: bool) -> bool {
-        let useful = self.peers.get(peer).is_some_and(|it| !it.is_useless);
+        let useful = self.peers.get(peer).is_some_and(|it| !it.is_exhausted);
         match &mut self.state {
             State::Peer { asked: asked @ None, .. } if useful => *asked = Some(peer),
-            State::Alone { asked: asked @ None } if useful && is_settled => *asked = Some(peer),
+            State::Isolated { asked: asked @ None } if useful && is_settled => *asked = Some(peer),
             _ => return false,
         }
         true
@@ -89,8 +89,8 @@ impl Learning {
     /// Notes that a peer has requested a resync, and so is new itself.
     pub fn is_asked(&mut self, peer: usize) {
         if let Some(peer) = self.peers.get_mut(peer) {
-            peer.has_asked = true;
-            peer.is_useless |= self.state == State::Alone { asked: None };
+            peer.has_requested = true;
+            peer.is_exhausted |= self.state == State::Isolated { asked: None };
         }
     }
 
@@ -106,7 +106,7 @@ impl Learning {
     /// Notes the end of the resync from a remote peer.
     pub fn taught(&mut self, peer: usize, complete: bool, now: Time) {
         let asked = match self.state {
-            State::Peer { asked, .. } | State::Alone { asked } => asked,
+            State::Peer { asked, .. } | State::Isolated { asked } => asked,
             State::Predecessor { .. } | State::Done => None,
         };
         if asked != Some(peer) {
@@ -115,7 +115,7 @@ impl Learning {
         if complete {
             self.state = State::Done;
         } else {
-            self.peers[peer].is_useless = true;
+            self.peers[peer].is_exhausted = true;
             self.lost(peer, now);
         }
     }
@@ -126,7 +126,7 @@ impl Learning {
             State::Peer { asked, until } if *asked == Some(peer) => {
                 (*asked, *until) = (None, now + RESYNC_TIMEOUT);
             }
-            State::Alone { asked } if *asked == Some(peer) => *asked = None,
+            State::Isolated { asked } if *asked == Some(peer) => *asked = None,
             _ => {}
         }
     }
@@ -148,9 +148,9 @@ impl Learning {
         if let State::Predecessor { .. } = self.state {
             return self.ask_peers(now);
         }
-        self.state = State::Alone { asked: None };
+        self.state = State::Isolated { asked: None };
         // A peer that sent a partial resync without requesting one was still learning from its previous process.
-        self.peers.iter_mut().for_each(|peer| peer.is_useless &= peer.has_asked);
+        self.peers.iter_mut().for_each(|peer| peer.is_exhausted &= peer.has_requested);
     }
 
     fn ask_peers(&mut self, now: Time) {

@@ -13,7 +13,7 @@
 //!
 //! | part | module |
 //! |---|---|
-//! | the handshake | `greeting` |
+//! | the handshake | `hello` |
 //! | an established connection | `session`, `message` |
 //! | the encoding of tables and entries | `definition`, `entry`, `names`, `encoding` |
 //! | the initial resync of a new process | `learning` |
@@ -25,13 +25,13 @@
 mod definition;
 mod encoding;
 mod entry;
-mod greeting;
+mod hello;
 mod learning;
 mod message;
 mod names;
 mod session;
 
-pub use greeting::{Greeting, Status};
+pub use hello::{Greeting, Status};
 pub use learning::Learning;
 pub use session::{Event, Position, Session, Shared};
 

@@ -4,12 +4,12 @@ use crate::Fault;
 use crate::encoding::{Reader, put};
 
 /// The maximum length of a body. It fits the longest key with its values.
-const LONGEST: u64 = 128 * 1024;
+const MAX_BODY_LENGTH: u64 = 128 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Message<'a> {
     /// Requests a full resync.
-    Ask,
+    ResyncRequest,
     /// Ends a resync from a sender that is fully synchronized.
     Finished,
     /// Ends a resync from a sender that is not fully synchronized itself.
@@ -18,7 +18,11 @@ pub(crate) enum Message<'a> {
     Confirm,
     Heartbeat,
     /// An entry. `incremental`: its update ID is the previous one plus 1; `timed`: it has a remaining lifetime.
-    Update { counted: bool, timed: bool, body: &'a [u8] },
+    Update {
+        incremental: bool,
+        timed: bool,
+        body: &'a [u8],
+    },
     /// Defines a table and makes it the current one.
     Define(&'a [u8]),
     /// Makes a table current by the ID of an earlier definition.
@@ -28,18 +32,18 @@ pub(crate) enum Message<'a> {
     /// The sender detected a protocol error.
     Error,
     /// An unknown message, probably of a later version.
-    Other,
+    Unknown,
 }
 
 /// The class of stick table messages, followed by their types.
 const TABLE: u8 = 10;
 const UPDATE: u8 = 0x80;
-const COUNTED: u8 = 0x81;
+const INCREMENTAL: u8 = 0x81;
 const DEFINE: u8 = 0x82;
 const SWITCH: u8 = 0x83;
 const ACKNOWLEDGE: u8 = 0x84;
 const TIMED: u8 = 0x85;
-const COUNTED_TIMED: u8 = 0x86;
+const INCREMENTAL_TIMED: u8 = 0x86;
 
 impl<'a> Message<'a> {
     /// Parses the first message, and returns it with the remaining input. `None`: it is incomplete.
@@ -47,13 +51,13 @@ impl<'a> Message<'a> {
         let [class, kind, rest @ ..] = input else { return Ok(None) };
         if *kind < 128 {
             let message = match (class, kind) {
-                (0, 0) => Self::Ask,
+                (0, 0) => Self::ResyncRequest,
                 (0, 1) => Self::Finished,
                 (0, 2) => Self::Partial,
                 (0, 3) => Self::Confirm,
                 (0, 4) => Self::Heartbeat,
                 (1, _) => Self::Error,
-                _ => Self::Other,
+                _ => Self::Unknown,
             };
             return Ok(Some((message, rest)));
         }
@@ -62,23 +66,23 @@ impl<'a> Message<'a> {
         let Some(length) = reader.try_number() else {
             return if rest.len() < 10 { Ok(None) } else { Err(Fault::TooLong) };
         };
-        if length > LONGEST {
+        if length > MAX_BODY_LENGTH {
             return Err(Fault::TooLong);
         }
         let rest = &rest[rest.len().min(10) - reader.0.len()..];
         let Some((body, rest)) = rest.split_at_checked(length as usize) else {
             return Ok(None);
         };
-        let update = |counted, timed| Self::Update { counted, timed, body };
+        let update = |incremental, timed| Self::Update { incremental, timed, body };
         let message = match (*class, *kind) {
             (TABLE, UPDATE) => update(false, false),
-            (TABLE, COUNTED) => update(true, false),
+            (TABLE, INCREMENTAL) => update(true, false),
             (TABLE, TIMED) => update(false, true),
-            (TABLE, COUNTED_TIMED) => update(true, true),
+            (TABLE, INCREMENTAL_TIMED) => update(true, true),
             (TABLE, DEFINE) => Self::Define(body),
             (TABLE, SWITCH) => Self::Switch(body),
             (TABLE, ACKNOWLEDGE) => Self::Acknowledge(body),
-            _ => Self::Other,
+            _ => Self::Unknown,
         };
         Ok(Some((message, rest)))
     }
@@ -86,16 +90,16 @@ impl<'a> Message<'a> {
     /// Appends the encoded message to `out`.
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         let (kind, body) = match self {
-            Self::Ask => return out.extend([0, 0]),
+            Self::ResyncRequest => return out.extend([0, 0]),
             Self::Finished => return out.extend([0, 1]),
             Self::Partial => return out.extend([0, 2]),
             Self::Confirm => return out.extend([0, 3]),
             Self::Heartbeat => return out.extend([0, 4]),
-            Self::Error | Self::Other => return out.extend([1, 0]),
-            Self::Update { counted: false, timed: false, body } => (UPDATE, body),
-            Self::Update { counted: true, timed: false, body } => (COUNTED, body),
-            Self::Update { counted: false, timed: true, body } => (TIMED, body),
-            Self::Update { counted: true, timed: true, body } => (COUNTED_TIMED, body),
+            Self::Error | Self::Unknown => return out.extend([1, 0]),
+            Self::Update { incremental: false, timed: false, body } => (UPDATE, body),
+            Self::Update { incremental: true, timed: false, body } => (INCREMENTAL, body),
+            Self::Update { incremental: false, timed: true, body } => (TIMED, body),
+            Self::Update { incremental: true, timed: true, body } => (INCREMENTAL_TIMED, body),
             Self::Define(body) => (DEFINE, body),
             Self::Switch(body) => (SWITCH, body),
             Self::Acknowledge(body) => (ACKNOWLEDGE, body),
@@ -113,9 +117,9 @@ mod tests {
     #[test]
     fn messages_round_trip() {
         let body = &[7; 300][..];
-        let update = |counted, timed| Message::Update { counted, timed, body };
+        let update = |incremental, timed| Message::Update { incremental, timed, body };
         let all = [
-            Message::Ask,
+            Message::ResyncRequest,
             Message::Finished,
             Message::Partial,
             Message::Confirm,

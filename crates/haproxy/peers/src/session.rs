@@ -25,9 +25,9 @@ const PROMPT: Duration = Duration::from_secs(1);
 /// The number of entries per batch of output.
 const BATCH: usize = 200;
 /// The maximum number of tables that a peer may define.
-const TABLES: usize = 4096;
+const MAX_TABLES: usize = 4096;
 /// The number of initial updates that are recognized when a replacement session resends them.
-const DIGESTS: usize = 4096;
+const MAX_DIGESTS: usize = 4096;
 
 /// A shared table, and its name in the protocol.
 #[derive(Clone, Debug)]
@@ -92,27 +92,27 @@ pub struct Session {
     timed: bool,
     input: Vec<u8>,
     theirs: BTreeMap<u32, RemoteTable>,
-    current: Option<u32>,
+    current_remote: Option<u32>,
     received_names: ReceivedNames,
     sent_names: SentNames,
     /// Which local tables we have defined in this session.
     defined: Vec<bool>,
-    meant: Option<usize>,
+    current_local: Option<usize>,
     /// The tables of which the peer has acknowledged an entry. It may not have the other tables yet.
-    taken: Vec<bool>,
+    has_acknowledged: Vec<bool>,
     teaching: Teaching,
-    asks: bool,
+    request_pending: bool,
     /// We have requested a resync, and it has not ended yet.
-    learns: bool,
+    is_learning: bool,
     /// When the resync was requested, or when the last entry arrived.
     progress: Time,
     /// See [`Self::hold_back`].
-    holds_back: bool,
+    is_paused: bool,
     /// See [`Self::has_caught_up`].
     has_caught_up: bool,
     confirms: u32,
     events: VecDeque<Event>,
-    began: Time,
+    started: Time,
     /// When the peer last sent something, or accepted more of a full resync.
     last_alive: Time,
     last_sent: Time,
@@ -144,33 +144,33 @@ enum Teaching {
 impl Session {
     /// `positions`: the progress of an earlier session, if any. `timed`: the peer supports version 2.1.
     pub fn new(tables: Arc<[Shared]>, positions: &[Position], timed: bool, now: Time) -> Self {
-        let positions = (0..tables.len()).map(|place| {
+        let positions = (0..tables.len()).map(|index| {
             let Position { confirmed, known, .. } =
-                positions.get(place).copied().unwrap_or_default();
+                positions.get(index).copied().unwrap_or_default();
             Position { confirmed, sent: confirmed, theirs: (0, 0, 0), known }
         });
         Self {
             positions: positions.collect(),
             digests: Vec::new(),
             defined: vec![false; tables.len()],
-            taken: vec![false; tables.len()],
+            has_acknowledged: vec![false; tables.len()],
             tables,
             timed,
             input: Vec::new(),
             theirs: BTreeMap::new(),
-            current: None,
+            current_remote: None,
             received_names: ReceivedNames::default(),
             sent_names: SentNames::default(),
-            meant: None,
+            current_local: None,
             teaching: Teaching::No,
-            asks: false,
-            learns: false,
+            request_pending: false,
+            is_learning: false,
             progress: now,
-            holds_back: false,
+            is_paused: false,
             has_caught_up: false,
             confirms: 0,
             events: VecDeque::new(),
-            began: now,
+            started: now,
             last_alive: now,
             last_sent: now,
             heartbeats: (0, 0),
@@ -180,14 +180,14 @@ impl Session {
     /// Requests a full resync. No changes are sent until it ends: our counts start at zero, and the peer would treat
     /// them as newer than its own.
     pub fn ask(&mut self) {
-        (self.asks, self.learns) = (true, true);
+        (self.request_pending, self.is_learning) = (true, true);
         // A resync reuses old update numbers.
         self.positions.iter_mut().for_each(|position| position.known = None);
     }
 
     /// Pauses or resumes the sending of changes, while a resync from another source is pending.
-    pub fn hold_back(&mut self, holds_back: bool) {
-        self.holds_back = holds_back;
+    pub fn hold_back(&mut self, is_paused: bool) {
+        self.is_paused = is_paused;
     }
 
     /// Starts sending a full resync without a request.
@@ -206,7 +206,7 @@ impl Session {
         &self.digests
     }
 
-    /// Begins with the [`Self::digests`] of the session whose positions were [renewed](Position::renewed).
+    /// Restores the [`Self::digests`] of the session whose positions were [renewed](Position::renewed).
     pub fn recall(&mut self, digests: &[u64]) {
         self.digests = digests.to_vec();
     }
@@ -231,39 +231,39 @@ impl Session {
         input.extend_from_slice(bytes);
         let mut rest = &input[..];
         while let Some((message, after)) = Message::first(rest)? {
-            self.obey(message, now)?;
+            self.handle_message(message, now)?;
             rest = after;
         }
         let read = input.len() - rest.len();
         input.drain(..read);
         self.input = input;
         // A listen-only peer may never respond to the request, and our changes are paused while we wait.
-        if self.learns && !self.asks && now >= self.progress + TIMEOUT {
-            self.learns = false;
+        if self.is_learning && !self.request_pending && now >= self.progress + TIMEOUT {
+            self.is_learning = false;
             self.events.push_back(Event::Taught(false));
         }
         Ok(())
     }
 
-    fn obey(&mut self, message: Message<'_>, now: Time) -> Result<(), Fault> {
+    fn handle_message(&mut self, message: Message<'_>, now: Time) -> Result<(), Fault> {
         match message {
-            Message::Ask => {
+            Message::ResyncRequest => {
                 self.teach();
                 self.events.push_back(Event::Asked);
             }
             Message::Finished | Message::Partial => {
-                self.tables.iter().for_each(|shared| shared.table.line_up());
-                self.learns = false;
+                self.tables.iter().for_each(|shared| shared.table.sort_by_expiry());
+                self.is_learning = false;
                 self.confirms += 1;
                 self.events.push_back(Event::Taught(message == Message::Finished));
             }
             Message::Confirm => {
                 if let Teaching::Waiting(last) = &self.teaching {
-                    for ((position, last), taken) in
-                        self.positions.iter_mut().zip(last).zip(&self.taken)
+                    for ((position, last), has_acknowledged) in
+                        self.positions.iter_mut().zip(last).zip(&self.has_acknowledged)
                     {
                         position.sent = *last;
-                        if *taken {
+                        if *has_acknowledged {
                             position.confirmed = *last;
                         }
                     }
@@ -272,32 +272,34 @@ impl Session {
                 }
             }
             Message::Heartbeat => self.heartbeats.1 += 1,
-            Message::Update { counted, timed, body } => self.learn(counted, timed, body, now)?,
+            Message::Update { incremental, timed, body } => {
+                self.learn(incremental, timed, body, now)?;
+            }
             Message::Define(body) => self.define(body)?,
             Message::Switch(body) => {
                 let number = Reader(body).number()? as u32;
                 let known = self.theirs.contains_key(&number).then_some(number);
-                self.current =
+                self.current_remote =
                     Some(known.ok_or(Fault::Protocol("a switch to an undefined table"))?);
             }
             Message::Acknowledge(body) => {
                 let mut reader = Reader(body);
                 let table = reader.number()?;
-                self.acknowledged(table, reader.word()?);
+                self.acknowledged(table, reader.read_u32()?);
             }
             Message::Error => return Err(Fault::Refused),
-            Message::Other => {}
+            Message::Unknown => {}
         }
         Ok(())
     }
 
     fn define(&mut self, body: &[u8]) -> Result<(), Fault> {
         let Definition { number, name, key, store, bits } = Definition::read(body)?;
-        if self.theirs.len() >= TABLES && !self.theirs.contains_key(&number) {
+        if self.theirs.len() >= MAX_TABLES && !self.theirs.contains_key(&number) {
             return Err(Fault::Protocol("too many table definitions"));
         }
         let named = self.tables.iter().position(|shared| *shared.name == *name);
-        let table = named.filter(|&at| entry::fits(key, self.tables[at].table.settings()));
+        let table = named.filter(|&at| entry::key_matches(key, self.tables[at].table.settings()));
         let ours = table.map(|at| &*self.tables[at].table);
         let fields = store.into_iter().map(|store| Field::new(store, ours)).collect();
         // A peer repeats a table's definition each time that it switches to the table.
@@ -307,28 +309,35 @@ impl Session {
             self.positions[at].theirs = (number, last, bits);
         }
         self.theirs.insert(number, RemoteTable { table, key, fields, last, acknowledged });
-        self.current = Some(number);
+        self.current_remote = Some(number);
         Ok(())
     }
 
-    fn learn(&mut self, counted: bool, timed: bool, body: &[u8], now: Time) -> Result<(), Fault> {
+    fn learn(
+        &mut self,
+        incremental: bool,
+        timed: bool,
+        body: &[u8],
+        now: Time,
+    ) -> Result<(), Fault> {
         self.progress = now;
-        let theirs = self.current.and_then(|number| self.theirs.get_mut(&number));
+        let theirs = self.current_remote.and_then(|number| self.theirs.get_mut(&number));
         let theirs = theirs.ok_or(Fault::Protocol("an entry before any table definition"))?;
         let mut reader = Reader(body);
         // Updates of an unknown or incompatible table are ignored.
         let Some(at) = theirs.table else {
             // They are still parsed, because all tables share the dictionary of server names.
             let _ = reader
-                .take(4 * (usize::from(!counted) + usize::from(timed)))
+                .take(4 * (usize::from(!incremental) + usize::from(timed)))
                 .and_then(|_| entry::skip_key(theirs.key, &mut reader))
                 .and_then(|()| {
                     entry::values(&theirs.fields, &mut self.received_names, &mut reader)
                 });
             return Ok(());
         };
-        theirs.last = if counted { theirs.last.wrapping_add(1) } else { reader.word()? };
-        let expires = if timed { Some(Duration::from_millis(reader.word()?.into())) } else { None };
+        theirs.last = if incremental { theirs.last.wrapping_add(1) } else { reader.read_u32()? };
+        let expires =
+            if timed { Some(Duration::from_millis(reader.read_u32()?.into())) } else { None };
         let Shared { table, write_to, .. } = &self.tables[at];
         let key = entry::key(table.settings().kind, &mut reader)?;
         let values = entry::values(&theirs.fields, &mut self.received_names, &mut reader)?;
@@ -338,12 +347,12 @@ impl Session {
         // A peer that we connected to sends no process ID. New data under an old number shows that it is a new process.
         position.known = position.known.filter(|known| {
             theirs.last <= *known
-                && now < self.began + TIMEOUT
+                && now < self.started + TIMEOUT
                 && table.contains(&key, now)
                 && self.digests.contains(&digest())
         });
         if position.known.is_none() {
-            if self.digests.len() < DIGESTS {
+            if self.digests.len() < MAX_DIGESTS {
                 self.digests.push(digest());
             }
             if let Some(target) = write_to {
@@ -360,9 +369,9 @@ impl Session {
     }
 
     fn acknowledged(&mut self, table: u64, number: u32) {
-        let place = (table as usize).wrapping_sub(1);
-        let Some(position) = self.positions.get_mut(place) else { return };
-        self.taken[place] = true;
+        let index = (table as usize).wrapping_sub(1);
+        let Some(position) = self.positions.get_mut(index) else { return };
+        self.has_acknowledged[index] = true;
         if !matches!(self.teaching, Teaching::No) {
             return;
         }
@@ -385,8 +394,8 @@ impl Session {
     /// sign of life from the peer.
     pub fn poll_output(&mut self, complete: bool, now: Time, out: &mut Vec<u8>) {
         let before = out.len();
-        if std::mem::take(&mut self.asks) {
-            Message::Ask.put(out);
+        if std::mem::take(&mut self.request_pending) {
+            Message::ResyncRequest.put(out);
             self.progress = now;
         }
         for (number, theirs) in &mut self.theirs {
@@ -401,19 +410,19 @@ impl Session {
         for _ in 0..std::mem::take(&mut self.confirms) {
             Message::Confirm.put(out);
         }
-        for place in 0..self.tables.len() {
-            if !self.defined[place] {
-                self.mean(place, out);
+        for index in 0..self.tables.len() {
+            if !self.defined[index] {
+                self.switch_table(index, out);
             }
         }
         match std::mem::replace(&mut self.teaching, Teaching::No) {
-            Teaching::No if self.learns || self.holds_back => {}
-            Teaching::No => self.tell_changes(now, out),
-            Teaching::Copying(table, place, numbers) => {
+            Teaching::No if self.is_learning || self.is_paused => {}
+            Teaching::No => self.write_changes(now, out),
+            Teaching::Copying(table, index, numbers) => {
                 // From 3.3 on, HAProxy sends nothing while it receives a full resync. Other output proves nothing:
                 // occasional changes and heartbeats fit into the socket's buffer even if the peer is dead.
                 self.last_alive = now;
-                self.teaching = self.tell_all(table, place, numbers, complete, now, out);
+                self.teaching = self.write_resync(table, index, numbers, complete, now, out);
             }
             waiting @ Teaching::Waiting(_) => self.teaching = waiting,
         }
@@ -421,32 +430,32 @@ impl Session {
             self.last_sent = now;
         }
         // Input never pauses during a long resync, so the heartbeat timer would not fire.
-        self.beat(now, out);
+        self.write_heartbeat(now, out);
     }
 
     /// Writes the next batch of a full resync.
-    fn tell_all(
+    fn write_resync(
         &mut self,
         table: usize,
-        mut place: DumpCursor,
+        mut index: DumpCursor,
         mut numbers: Vec<Range<u64>>,
         complete: bool,
         now: Time,
         out: &mut Vec<u8>,
     ) -> Teaching {
         for table in table..self.tables.len() {
-            let entries = self.tables[table].table.copies(&mut place, BATCH, now);
+            let entries = self.tables[table].table.copies(&mut index, BATCH, now);
             if !entries.is_empty() {
-                self.mean(table, out);
+                self.switch_table(table, out);
                 // Each entry gets a new number. Up to 3.2, a busy HAProxy sends only acknowledgements meanwhile, and
                 // considers the connection dead without them.
                 for entry in &entries {
                     let number = numbers[table].next().unwrap_or(numbers[table].end);
                     self.put(entry, Some(number), out);
                 }
-                return Teaching::Copying(table, place, numbers);
+                return Teaching::Copying(table, index, numbers);
             }
-            place = DumpCursor::default();
+            index = DumpCursor::default();
         }
         let end = if complete { Message::Finished } else { Message::Partial };
         end.put(out);
@@ -454,19 +463,19 @@ impl Session {
     }
 
     /// Writes the next batch of changes from the first table that has any.
-    fn tell_changes(&mut self, now: Time, out: &mut Vec<u8>) {
+    fn write_changes(&mut self, now: Time, out: &mut Vec<u8>) {
         // Tables take turns: one that changes all the time must not hold up the others.
-        let (first, count) = (self.meant.map_or(0, |last| last + 1), self.tables.len());
-        for place in (first..count).chain(0..first) {
-            let table = &self.tables[place].table;
-            if table.last_change() <= self.positions[place].sent {
+        let (first, count) = (self.current_local.map_or(0, |last| last + 1), self.tables.len());
+        for index in (first..count).chain(0..first) {
+            let table = &self.tables[index].table;
+            if table.last_change() <= self.positions[index].sent {
                 continue;
             }
-            let mut changes = table.changes(self.positions[place].sent, BATCH, now);
+            let mut changes = table.changes(self.positions[index].sent, BATCH, now);
             let Some(last) = changes.last() else { continue };
-            self.positions[place].sent = last.number;
+            self.positions[index].sent = last.number;
             let expire = table.settings().expire;
-            self.mean(place, out);
+            self.switch_table(index, out);
             let mut before = None;
             for change in &mut changes {
                 // The peer applies its own `expire`, which may differ. Only a delayed update carries its remaining
@@ -482,16 +491,16 @@ impl Session {
     }
 
     /// Makes this the current table for the entries that follow.
-    fn mean(&mut self, place: usize, out: &mut Vec<u8>) {
-        if self.meant == Some(place) {
+    fn switch_table(&mut self, index: usize, out: &mut Vec<u8>) {
+        if self.current_local == Some(index) {
             return;
         }
-        let Shared { name, table, .. } = &self.tables[place];
+        let Shared { name, table, .. } = &self.tables[index];
         let mut body = Vec::new();
-        put_definition(&mut body, place as u32 + 1, name, table.settings());
+        put_definition(&mut body, index as u32 + 1, name, table.settings());
         Message::Define(&body).put(out);
-        self.meant = Some(place);
-        self.defined[place] = true;
+        self.current_local = Some(index);
+        self.defined[index] = true;
     }
 
     /// Writes an entry. Without a `number`, the update is incremental.
@@ -506,7 +515,7 @@ impl Session {
             body.extend(u32::try_from(expires.as_millis()).unwrap_or(u32::MAX).to_be_bytes());
         }
         entry::put_entry(&mut body, entry, &mut self.sent_names);
-        Message::Update { counted: number.is_none(), timed: expires.is_some(), body: &body }
+        Message::Update { incremental: number.is_none(), timed: expires.is_some(), body: &body }
             .put(out);
     }
 
@@ -523,11 +532,11 @@ impl Session {
         if now >= self.last_alive + TIMEOUT {
             return Err(Fault::Silent);
         }
-        self.beat(now, out);
+        self.write_heartbeat(now, out);
         Ok(())
     }
 
-    fn beat(&mut self, now: Time, out: &mut Vec<u8>) {
+    fn write_heartbeat(&mut self, now: Time, out: &mut Vec<u8>) {
         if now >= self.last_sent + HEARTBEAT {
             Message::Heartbeat.put(out);
             self.heartbeats.0 += 1;

@@ -18,7 +18,7 @@ pub(crate) enum Kind {
     /// Any text.
     Text,
     /// A header name, which is converted to lower case.
-    Field,
+    Header,
     Int,
     /// A number or a variable.
     Operand,

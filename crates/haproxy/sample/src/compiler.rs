@@ -150,7 +150,7 @@ const PREDEFINED: &[(&str, &[&str])] = &[
 ];
 
 /// The standard HTTP methods. Neither `-i` nor `set-method` changes how they match.
-pub(crate) const USUAL_METHODS: [&str; 8] =
+pub(crate) const STANDARD_METHODS: [&str; 8] =
     ["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "POST", "PUT", "TRACE"];
 
 impl<'a> Compiler<'a> {
@@ -295,8 +295,8 @@ impl<'a> Compiler<'a> {
     }
 
     /// Compiles a log-format string for the given kind of output.
-    pub fn format(&mut self, text: &str, makes: Makes) -> Result<Format> {
-        let format = Format::parse(text, makes, &mut |text| {
+    pub fn format(&mut self, text: &str, target: Makes) -> Result<Format> {
+        let format = Format::parse(text, target, &mut |text| {
             let parsed = self.parse(text, false)?;
             Ok((parsed.program.into(), parsed.end))
         })?;
@@ -327,7 +327,7 @@ impl<'a> Compiler<'a> {
         let mut any = vec![Vec::new()];
         let mut negated = false;
         while let Some(&word) = words.get(at) {
-            let place = at;
+            let position = at;
             at += 1;
             if word == "||" || word.eq_ignore_ascii_case("or") {
                 negated = false;
@@ -345,7 +345,7 @@ impl<'a> Compiler<'a> {
                     let message = "missing closing '}' in condition";
                     return Err(Error::new(marks..word.len(), message)
                         .help("put spaces around each brace")
-                        .in_word(place));
+                        .in_word(position));
                 };
                 let test = self.test(&words[at..at + length]);
                 let test = test.map_err(|error| {
@@ -355,7 +355,7 @@ impl<'a> Compiler<'a> {
                 at += length + 1;
                 Arc::new(Acl { tests: vec![test] })
             } else {
-                self.named(name).map_err(|error| error.moved(marks).in_word(place))?
+                self.named(name).map_err(|error| error.moved(marks).in_word(position))?
             };
             if let Some(all) = any.last_mut() {
                 all.push(Term { negated: std::mem::take(&mut negated), acl });
@@ -389,7 +389,7 @@ impl<'a> Compiler<'a> {
         let known = self.acls().chain(PREDEFINED.iter().map(|(name, _)| *name));
         Err(Error::new(0..name.len(), format!("no such ACL : '{name}'"))
             .naming(name)
-            .meant(name, known))
+            .suggest_similar(name, known))
     }
 
     /// One line of an ACL: criterion, options, patterns.
@@ -417,10 +417,10 @@ impl<'a> Compiler<'a> {
         let parsed = self.parse(criterion, true)?;
         if parsed.end < criterion.len() {
             let rest = &criterion[parsed.end..];
-            let place = parsed.end..criterion.len();
-            return Err(Error::new(place, format!("unexpected '{rest}'")));
+            let position = parsed.end..criterion.len();
+            return Err(Error::new(position, format!("unexpected '{rest}'")));
         }
-        let mut is_forgotten = parsed.method.is_some() && !parsed.program.steps.is_empty();
+        let mut is_method_ignored = parsed.method.is_some() && !parsed.program.steps.is_empty();
         let users = self.list_of_groups(&parsed.program);
         let expression = Expression::from(parsed.program);
         let mut method = parsed.method;
@@ -428,9 +428,9 @@ impl<'a> Compiler<'a> {
         let mut files = Vec::new();
         let mut at = 1;
         while let Some(word) = words.get(at).filter(|word| word.starts_with('-')) {
-            let place = at;
+            let position = at;
             at += 1;
-            let refused = |message: String| Error::new(0..word.len(), message).in_word(place);
+            let refused = |message: String| Error::new(0..word.len(), message).in_word(position);
             let mut value = |what: &str| {
                 at += 1;
                 words.get(at - 1).ok_or_else(|| refused(format!("'{word}' needs {what}")))
@@ -439,7 +439,7 @@ impl<'a> Compiler<'a> {
                 "-i" => fold = true,
                 "-n" => resolve = false,
                 "-M" => as_map = true,
-                "-f" => files.push((value("a file")?, place + 1)),
+                "-f" => files.push((value("a file")?, position + 1)),
                 "-u" => {
                     let number = value("a number")?;
                     let parsed = number.parse::<u32>();
@@ -451,10 +451,10 @@ impl<'a> Compiler<'a> {
                     let Some(found) = Method::from_word(name) else {
                         let message = format!("unknown matching method '{name}'");
                         return Err(Error::new(0..name.len(), message)
-                            .meant(name, Method::ALL.iter().map(|(name, _)| *name))
-                            .in_word(place + 1));
+                            .suggest_similar(name, Method::ALL.iter().map(|(name, _)| *name))
+                            .in_word(position + 1));
                     };
-                    (method, is_forgotten) = (Some(found), false);
+                    (method, is_method_ignored) = (Some(found), false);
                 }
                 "--" => break,
                 _ => {
@@ -468,18 +468,19 @@ impl<'a> Compiler<'a> {
             if files.is_empty() && at == words.len() {
                 self.refuse_group(Error::new(0..criterion.len(), "no groups specified"))?;
             }
-            for (place, word) in words.iter().enumerate().skip(at) {
-                self.known_group(users, word, word, place)?;
+            for (position, word) in words.iter().enumerate().skip(at) {
+                self.known_group(users, word, word, position)?;
             }
         }
-        if is_forgotten {
+        if is_method_ignored {
             self.mentions.push(Mention::ForgottenMethod((*criterion).into()));
         }
-        let is_usual = |word: &&str| USUAL_METHODS.iter().any(|it| it.eq_ignore_ascii_case(word));
+        let is_standard =
+            |word: &&str| STANDARD_METHODS.iter().any(|it| it.eq_ignore_ascii_case(word));
         let is_mixed = fold
             && method.is_none()
             && expression.fixed_kind() == Some(Type::Method)
-            && words[at..].iter().any(is_usual);
+            && words[at..].iter().any(is_standard);
         fold &= !is_mixed;
         let of_versions = method.is_none()
             && matches!(criterion.trim_end_matches(','), "req.ssl_ver" | "req_ssl_ver");
@@ -506,42 +507,42 @@ impl<'a> Compiler<'a> {
         // Addresses have no case, so one index is enough. Groups whose names differ in case are different groups.
         fold &= method != Method::Ip && users.is_none();
         let (mut lists, mut origins) = (Vec::new(), Vec::new());
-        for (file, place) in files {
+        for (file, position) in files {
             let layout = if as_map { Layout::Map } else { Layout::of_list(method) };
             let list = self.load(file, layout, resolve && method == Method::Ip && !as_map);
-            let list = list.map_err(|e| Error::new(0..file.len(), e).in_word(place))?;
+            let list = list.map_err(|e| Error::new(0..file.len(), e).in_word(position))?;
             if let Some(users) = &users {
                 for entry in list.entries() {
-                    self.known_group(users, &entry.key, file, place)?;
+                    self.known_group(users, &entry.key, file, position)?;
                 }
             }
-            list.serve_acl();
+            list.mark_acl();
             lists.push(list);
-            origins.push(vec![place]);
+            origins.push(vec![position]);
         }
-        let (mut patterns, mut places) =
+        let (mut patterns, mut positions) =
             self.patterns(method, &words[at..], at, resolve, of_versions);
         // The other methods on such a line also match in upper case, which is how clients send them.
-        for (place, word) in words.iter().enumerate().skip(at) {
-            if is_mixed && !is_usual(word) && word.contains(|c: char| c.is_ascii_lowercase()) {
+        for (position, word) in words.iter().enumerate().skip(at) {
+            if is_mixed && !is_standard(word) && word.contains(|c: char| c.is_ascii_lowercase()) {
                 patterns.push(word.to_ascii_uppercase());
-                places.push(place);
+                positions.push(position);
             }
         }
         // Create the list even without patterns: `add acl` may add some, and list numbers must match HAProxy's.
         let patterns = patterns.into_iter().map(|pattern| (pattern, None));
-        let about = format!("acl '{keyword}'");
-        let list = Arc::new(Reference::new(id, None, about, false, patterns));
+        let description = format!("acl '{keyword}'");
+        let list = Arc::new(Reference::new(id, None, description, false, patterns));
         self.lists.push(Arc::clone(&list));
         lists.push(list);
-        origins.push(places);
+        origins.push(positions);
         let patterns =
             Patterns::of_lists(method, fold, lists).map_err(|(list, entry, error)| {
-                let places = &origins[list];
-                let place = places.get(entry).or(places.first()).copied().unwrap_or(0);
-                let word = words.get(place).copied().unwrap_or_default();
+                let positions = &origins[list];
+                let position = positions.get(entry).or(positions.first()).copied().unwrap_or(0);
+                let word = words.get(position).copied().unwrap_or_default();
                 let is_host = method == Method::Ip && word.contains(['.', ':']);
-                Error::new(0..word.len(), error).in_word(place).naming(if is_host {
+                Error::new(0..word.len(), error).in_word(position).naming(if is_host {
                     word
                 } else {
                     ""
@@ -559,16 +560,23 @@ impl<'a> Compiler<'a> {
 
     /// Rejects a name that is not a group of the list, because a `deny` for it would never match. `word` is the name,
     /// or the file that contains it.
-    fn known_group(&mut self, list: &UserList, name: &str, word: &str, place: usize) -> Result<()> {
+    fn known_group(
+        &mut self,
+        list: &UserList,
+        name: &str,
+        word: &str,
+        position: usize,
+    ) -> Result<()> {
         if list.groups.iter().any(|group| group == name) {
             return Ok(());
         }
         let message = format!("userlist '{}' has no group '{name}'", list.name);
         let mut error = Error::new(0..word.len(), message);
         if name == word {
-            error = error.naming(name).meant(name, list.groups.iter().map(String::as_str));
+            error =
+                error.naming(name).suggest_similar(name, list.groups.iter().map(String::as_str));
         }
-        self.refuse_group(error.in_word(place))
+        self.refuse_group(error.in_word(position))
     }
 
     /// In `defaults`, the error is only recorded as a mention.
@@ -589,10 +597,10 @@ impl<'a> Compiler<'a> {
         resolve: bool,
         of_versions: bool,
     ) -> (Vec<String>, Vec<usize>) {
-        let (mut patterns, mut places) = (Vec::new(), Vec::new());
+        let (mut patterns, mut positions) = (Vec::new(), Vec::new());
         let mut operator = "";
-        for (place, word) in words.iter().enumerate() {
-            if method.wants() == Type::Int || method == Method::Len {
+        for (position, word) in words.iter().enumerate() {
+            if method.input_type() == Type::Int || method == Method::Len {
                 if matches!(*word, "eq" | "ge" | "gt" | "le" | "lt") {
                     operator = word;
                     continue;
@@ -613,9 +621,9 @@ impl<'a> Compiler<'a> {
             } else {
                 patterns.push((*word).to_owned());
             }
-            places.resize(patterns.len(), first + place);
+            positions.resize(patterns.len(), first + position);
         }
-        (patterns, places)
+        (patterns, positions)
     }
 
     /// Expands an address pattern: a network as is, or a host name into its addresses with the mask that follows it.
@@ -660,11 +668,11 @@ impl<'a> Compiler<'a> {
         let lines = file::lines(&text, layout);
         let is_map = layout == Layout::Map;
         let kind = if is_map { "map" } else { "acl" };
-        let about = format!("pattern loaded from file '{path}' used by {kind}");
+        let description = format!("pattern loaded from file '{path}' used by {kind}");
         let file = Some(path.to_owned());
         // One at a time: there may be millions.
         let patterns = lines.clone().map(|it| (it.key(), it.value()));
-        let mut list = Reference::new(None, file.clone(), about.clone(), is_map, patterns);
+        let mut list = Reference::new(None, file.clone(), description.clone(), is_map, patterns);
         // Few files contain host names. For all others this builds the index that the ACL will use.
         let has_names = resolve && !list.has_only_addresses();
         if has_names {
@@ -675,7 +683,7 @@ impl<'a> Compiler<'a> {
                 let nets = self.nets(line).ok_or_else(wrong)?;
                 patterns.extend(nets.into_iter().map(|net| (net, None)));
             }
-            list = Reference::new(None, file, about, is_map, patterns);
+            list = Reference::new(None, file, description, is_map, patterns);
         }
         let list = Arc::new(list);
         if has_names {

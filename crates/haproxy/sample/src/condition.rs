@@ -103,7 +103,7 @@ impl Condition {
     pub fn holds_by_addresses(&self, inputs: &Inputs<'_>) -> bool {
         let Inner { unless, any, .. } = &*self.0;
         let holds = |Term { negated, acl }: &Term| {
-            let matches = |test: &Test| match test.expression.is_of_addresses() {
+            let matches = |test: &Test| match test.expression.reads_only_client_address() {
                 true => Series::new(inputs).test(test) == Holds::Yes,
                 // Assume the result that makes the condition false.
                 false => unless != negated,
@@ -121,10 +121,10 @@ impl Condition {
     /// A copy in which tests that need any of the `missing` inputs never match.
     #[must_use]
     pub fn without(&self, missing: Needs) -> Self {
-        let there = |test: &&Test| !test.expression.needs().intersects(missing);
+        let is_available = |test: &&Test| !test.expression.needs().intersects(missing);
         let any = self.0.any.iter().map(|terms| {
             let terms = terms.iter().map(|term| {
-                let tests = term.acl.tests.iter().filter(there).cloned().collect();
+                let tests = term.acl.tests.iter().filter(is_available).cloned().collect();
                 Term { negated: term.negated, acl: Arc::new(Acl { tests }) }
             });
             terms.collect()
@@ -177,7 +177,7 @@ impl<'i, 'a> Series<'i, 'a> {
             self.inputs.checked(test.patterns.matches(value)).unwrap_or(false)
         };
         let any = match (self.inputs.acl_trace, &self.last) {
-            (Some(acl_trace), _) => test.watched(self.inputs, acl_trace, &mut matches),
+            (Some(acl_trace), _) => test.traced(self.inputs, acl_trace, &mut matches),
             (None, Some((last, value))) if **last == test.expression => Some(matches(value)),
             (None, _) => self.fetch(&test.expression, matches),
         };
@@ -222,7 +222,7 @@ pub(crate) fn either(all: impl Iterator<Item = Holds>) -> Holds {
 
 impl Test {
     /// Like [`Expression::any`], but records each value in the trace.
-    fn watched<'a>(
+    fn traced<'a>(
         &'a self,
         inputs: &Inputs<'a>,
         acl_trace: &RefCell<Vec<AclTrace>>,

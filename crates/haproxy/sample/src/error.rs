@@ -33,7 +33,7 @@ impl Error {
     }
 
     /// Adds "did you mean" if a known word is similar. `word` is then a misspelt name, not a value.
-    pub(crate) fn meant<'a>(
+    pub(crate) fn suggest_similar<'a>(
         mut self,
         word: &str,
         known: impl IntoIterator<Item = &'a str>,

@@ -192,7 +192,7 @@ impl Expression {
 
     /// Whether it reads only the client's address, possibly through masks and maps, so that its value cannot change
     /// later. The destination does not qualify: `set-dst` may have changed it since a rule read it.
-    pub(crate) fn is_of_addresses(&self) -> bool {
+    pub(crate) fn reads_only_client_address(&self) -> bool {
         let looks_up =
             |step: &Step| matches!(step.args.first(), Some(Arg::Map(..) | Arg::Mask4(_)));
         self.0.source.is_client() && self.0.steps.iter().all(looks_up)

@@ -53,7 +53,7 @@ pub struct ServerHello {
 }
 
 /// The start of the random value that marks a HelloRetryRequest (RFC 8446, 4.1.3).
-const AGAIN: [u8; 4] = [0xcf, 0x21, 0xad, 0x74];
+const HELLO_RETRY: [u8; 4] = [0xcf, 0x21, 0xad, 0x74];
 
 /// The content type of handshake records.
 const HANDSHAKE: u8 = 22;
@@ -84,7 +84,7 @@ fn messages(stream: &[u8]) -> Vec<u8> {
 }
 
 /// The type and content of each handshake message.
-fn each(all: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+fn each_message(all: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     let mut rest = all;
     std::iter::from_fn(move || {
         let (&[kind, a, b, c], after) = rest.split_first_chunk()?;
@@ -97,14 +97,14 @@ fn each(all: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
 
 /// Reframes a TLS 1.2 server's first flight so that each message has its own records, of at most `max_length` bytes.
 /// Everything from the first non-handshake record on is unchanged: it may be encrypted.
-pub fn in_own_records(answer: &[u8], longest: u16) -> Vec<u8> {
-    let clear = records(answer).take_while(|(kind, _)| *kind == HANDSHAKE);
-    let (clear, rest) = answer.split_at(clear.last().map_or(0, |(_, content)| content.end));
+pub fn in_own_records(flight: &[u8], max_length: u16) -> Vec<u8> {
+    let clear = records(flight).take_while(|(kind, _)| *kind == HANDSHAKE);
+    let (clear, rest) = flight.split_at(clear.last().map_or(0, |(_, content)| content.end));
     let all = messages(clear);
     let (mut framed, mut start) = (Vec::new(), 0);
-    for (_, content) in each(&all) {
+    for (_, content) in each_message(&all) {
         let end = start + 4 + content.len();
-        for part in all[start..end].chunks(usize::from(longest)) {
+        for part in all[start..end].chunks(usize::from(max_length)) {
             framed.extend_from_slice(&[HANDSHAKE, 3, 3]);
             framed.extend_from_slice(&(part.len() as u16).to_be_bytes());
             framed.extend_from_slice(part);
@@ -136,7 +136,7 @@ fn vector<'a>(rest: &mut &'a [u8], size: usize) -> Option<&'a [u8]> {
 
 /// Splits the first ClientHello in `all` into version and random, ciphers, and extensions.
 fn client_parts(all: &[u8]) -> Option<[&[u8]; 3]> {
-    let (_, content) = each(all).find(|(kind, _)| *kind == 1)?;
+    let (_, content) = each_message(all).find(|(kind, _)| *kind == 1)?;
     let (start, mut rest) = content.split_at_checked(34)?;
     vector(&mut rest, 1)?;
     let ciphers = vector(&mut rest, 2)?;
@@ -207,10 +207,10 @@ impl ClientHello {
     /// Like [`Self::place_of_kind`], as offsets in the client's stream, for its first hello and a second one.
     pub fn places_of_kind(stream: &[u8], kind: u8) -> Vec<usize> {
         let parts = records(stream).filter(|(kind, _)| *kind == HANDSHAKE);
-        let places: Vec<usize> = parts.flat_map(|(_, content)| content).collect();
-        let all: Vec<u8> = places.iter().map(|at| stream[*at]).collect();
-        let second = each(&all).next().map(|(_, first)| 4 + first.len());
-        let find = |start: usize| Some(places[start + Self::place_of_kind(&all[start..], kind)?]);
+        let offsets: Vec<usize> = parts.flat_map(|(_, content)| content).collect();
+        let all: Vec<u8> = offsets.iter().map(|at| stream[*at]).collect();
+        let second = each_message(&all).next().map(|(_, first)| 4 + first.len());
+        let find = |start: usize| Some(offsets[start + Self::place_of_kind(&all[start..], kind)?]);
         std::iter::once(0).chain(second).filter_map(find).collect()
     }
 
@@ -240,8 +240,8 @@ impl ClientHello {
     }
 
     /// Truncates its lists to `max` bytes in total. Earlier lists take priority.
-    pub fn cut(&mut self, most: usize) {
-        let mut left = most;
+    pub fn cut(&mut self, max: usize) {
+        let mut left = max;
         for (list, unit) in [
             (&mut self.ciphers, 2),
             (&mut self.extensions, 2),
@@ -260,8 +260,9 @@ impl ServerHello {
     /// Parses the ServerHello in the server's stream, skipping a HelloRetryRequest.
     pub fn read(stream: &[u8]) -> Option<Self> {
         let all = messages(stream);
-        let contents = each(&all).filter(|(kind, _)| *kind == 2).map(|(_, content)| content);
-        contents.filter_map(Self::parse).find(|hello| !hello.random.starts_with(&AGAIN))
+        let contents =
+            each_message(&all).filter(|(kind, _)| *kind == 2).map(|(_, content)| content);
+        contents.filter_map(Self::parse).find(|hello| !hello.random.starts_with(&HELLO_RETRY))
     }
 
     fn parse(content: &[u8]) -> Option<Self> {
@@ -318,11 +319,11 @@ mod tests {
         let parts: Vec<u8> = client().chunks(1).flat_map(record).collect();
         // With early data between two hellos.
         let stream = [&parts[..], &[23, 3, 3, 0, 1, 11], &record(&client())].concat();
-        let places = ClientHello::places_of_kind(&stream, 11);
-        assert_eq!(places.iter().map(|at| stream[*at]).collect::<Vec<_>>(), [11, 11]);
+        let offsets = ClientHello::places_of_kind(&stream, 11);
+        assert_eq!(offsets.iter().map(|at| stream[*at]).collect::<Vec<_>>(), [11, 11]);
         for end in 0..stream.len() {
-            let come: Vec<_> = places.iter().copied().filter(|at| *at < end).collect();
-            assert_eq!(ClientHello::places_of_kind(&stream[..end], 11), come, "{end}");
+            let arrived: Vec<_> = offsets.iter().copied().filter(|at| *at < end).collect();
+            assert_eq!(ClientHello::places_of_kind(&stream[..end], 11), arrived, "{end}");
         }
     }
 
@@ -331,9 +332,9 @@ mod tests {
         let frame = |part: &[u8]| [&[22, 3, 3, 0, part.len() as u8][..], part].concat();
         let two = [2, 0, 0, 3, 7, 8, 9, 14, 0, 0, 0];
         let secret = [vec![20, 3, 3, 0, 1, 1], frame(&two)].concat();
-        let answer = [frame(&two[..9]), frame(&two[9..]), secret.clone()].concat();
+        let flight = [frame(&two[..9]), frame(&two[9..]), secret.clone()].concat();
         let wanted = [frame(&two[..5]), frame(&two[5..7]), frame(&two[7..]), secret].concat();
-        assert_eq!(in_own_records(&answer, 5), wanted);
+        assert_eq!(in_own_records(&flight, 5), wanted);
     }
 
     #[test]
@@ -376,7 +377,7 @@ mod tests {
             record(&[&[2, 0, 0, body.len() as u8][..], &body].concat())
         };
         let mut again = [0; 32];
-        again[..4].copy_from_slice(&AGAIN);
+        again[..4].copy_from_slice(&HELLO_RETRY);
         let stream = [hello(again), vec![20, 3, 3, 0, 1, 1], hello([5; 32]), vec![23, 3]].concat();
         let found = ServerHello::read(&stream).unwrap();
         assert_eq!((found.random, found.session), (vec![5; 32], vec![8, 9]));

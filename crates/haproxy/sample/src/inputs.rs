@@ -349,7 +349,7 @@ pub struct Tls {
     pub curve: &'static str,
     /// The negotiated protocol.
     pub alpn: Option<Vec<u8>>,
-    /// The name that the client asked for.
+    /// The server name that the client requested (SNI).
     pub sni: Option<String>,
     /// The handshake resumed an earlier session.
     pub resumed: bool,
@@ -541,8 +541,8 @@ pub trait ProcessView {
     fn process_variables(&self) -> &std::sync::Mutex<Variables>;
     /// How many of the `received` body bytes count for `req.body_len` before SPOE agents are called: no more than the
     /// agents would get. Rules use it to detect that agents see only part of a body.
-    fn body_length(&self, _head: &Head, came: usize) -> usize {
-        came
+    fn body_length(&self, _head: &Head, received: usize) -> usize {
+        received
     }
     /// The size limits for variables.
     fn room(&self) -> Room {
@@ -589,11 +589,11 @@ pub trait ProcessView {
     /// How far local time is ahead of UTC at a moment, in seconds.
     fn utc_offset(&self, at: SystemTime) -> i32;
     /// The file and line of a span in the configuration.
-    fn line(&self, _place: Span) -> Option<(String, u32)> {
+    fn line(&self, _span: Span) -> Option<(String, u32)> {
         None
     }
     /// Calls a Lua fetch or converter. `None`: it returned no value.
-    fn script(&self, _call: Call<'_>, _scene: &Inputs<'_>) -> Option<Value<'static>> {
+    fn script(&self, _call: Call<'_>, _inputs: &Inputs<'_>) -> Option<Value<'static>> {
         None
     }
     /// Writes a line of the converter `debug` to `stdout`, `stderr` or a ring.

@@ -42,7 +42,7 @@ pub mod trace_context;
 pub mod users;
 pub mod value;
 pub mod variables;
-mod verdicts;
+mod verify_errors;
 
 pub use compiler::{Acls, Compiler, Files, Mention, NoFiles};
 pub use condition::{Condition, Holds, Series};
@@ -59,4 +59,4 @@ pub use jwt_certificate::{JwtCertificate, NoJwtCertificate};
 pub use names::{converter_called, fetch_called};
 pub use origin::{LogLine, Origin};
 pub use value::{Found, Type, Value, whole_address};
-pub use verdicts::verdict_number;
+pub use verify_errors::verdict_number;

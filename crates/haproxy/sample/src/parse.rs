@@ -89,18 +89,19 @@ impl Compiler<'_> {
         let is_script = self.scripts.fetches.iter().any(|known| known == function);
         let source = source.or(is_script.then_some(Source::Script));
         let Some(source) = source else {
-            let place = 0..name.len().max(1).min(text.len());
+            let position = 0..name.len().max(1).min(text.len());
             if let Some((_, reason)) = fetch::UNSUPPORTED.iter().find(|it| it.0 == name) {
                 let message = format!("fetch method '{name}' is not supported");
-                return Err(Error::new(place, message).help(*reason));
+                return Err(Error::new(position, message).help(*reason));
             }
             let message = format!("unknown fetch method '{name}'");
             let scripts = self.scripts.fetches.iter().map(|known| format!("lua.{known}"));
             let known: Vec<String> = fetch::names().map(str::to_owned).chain(scripts).collect();
-            return Err(Error::new(place, message).meant(name, known.iter().map(String::as_str)));
+            return Err(Error::new(position, message)
+                .suggest_similar(name, known.iter().map(String::as_str)));
         };
         // A log can do without the value, but `deny unless` would refuse every request.
-        if in_acl && fetch::is_idle(name) {
+        if in_acl && fetch::is_always_empty(name) {
             let message = format!("fetch method '{name}' is not supported in ACLs");
             return Err(Error::new(0..name.len(), message).help("it never returns a value"));
         }
@@ -109,7 +110,7 @@ impl Compiler<'_> {
         {
             self.mentions.push(Mention::NoEffect(name.into(), reason));
         }
-        let (kinds, required) = source.wants();
+        let (kinds, required) = source.signature();
         let what = format!("fetch method '{name}'");
         let (mut args, mut end) = self.args(text, name.len(), kinds, required, &what)?;
         if matches!(source, Source::Script) {
@@ -139,19 +140,19 @@ impl Compiler<'_> {
                 break;
             }
             let name = word_at(text, start);
-            let place = start..(start + name.len().max(1)).min(text.len());
+            let position = start..(start + name.len().max(1)).min(text.len());
             let function = name.strip_prefix("lua.").unwrap_or_default();
             let is_script = self.scripts.converters.iter().any(|known| known == function);
             let found = convert::find(name).or(is_script.then_some(Converter::Script));
             let Some(converter) = found else {
                 if let Some((_, reason)) = convert::UNSUPPORTED.iter().find(|it| it.0 == name) {
                     let message = format!("converter '{name}' is not supported");
-                    return Err(Error::new(place, message).help(*reason));
+                    return Err(Error::new(position, message).help(*reason));
                 }
                 let message = format!("unknown converter '{name}'");
-                return Err(Error::new(place, message).meant(name, convert::names()));
+                return Err(Error::new(position, message).suggest_similar(name, convert::names()));
             };
-            let (kinds, required) = converter.wants();
+            let (kinds, required) = converter.signature();
             let what = format!("converter '{name}'");
             let (mut args, after) = self.args(text, start + name.len(), kinds, required, &what)?;
             if matches!(converter, Converter::Script) {
@@ -207,12 +208,12 @@ impl Compiler<'_> {
             raw.clear();
         }
         if raw.len() > kinds.len() {
-            let place = raw[kinds.len()].at.clone();
+            let position = raw[kinds.len()].at.clone();
             let message = match kinds.len() {
                 0 => format!("{what} takes no arguments"),
                 most => format!("{what}: too many arguments (at most {most})"),
             };
-            return Err(Error::new(place, message));
+            return Err(Error::new(position, message));
         }
         if raw.len() < required {
             let message = format!("{what}: missing arguments (got {}/{required})", raw.len());
@@ -221,8 +222,8 @@ impl Compiler<'_> {
         // Flags of a regular expression come after it.
         let fold = raw.get(2).is_some_and(|flags| flags.text.contains('i'));
         let mut args = Vec::with_capacity(kinds.len());
-        for (place, kind) in kinds.iter().enumerate() {
-            let given = raw.get(place).filter(|it| !it.text.is_empty() || *kind == Kind::Text);
+        for (position, kind) in kinds.iter().enumerate() {
+            let given = raw.get(position).filter(|it| !it.text.is_empty() || *kind == Kind::Text);
             args.push(match given {
                 Some(it) => self.arg(*kind, it, fold).map_err(|(message, help)| Error {
                     word: 0,
@@ -233,13 +234,13 @@ impl Compiler<'_> {
                 })?,
                 None => match kind {
                     Kind::Table | Kind::Proxy => Arg::Name(Arc::clone(&self.proxy)),
-                    Kind::TextOrVariable | Kind::Secret if place < required => {
-                        let doubt = format!("{what}: argument {} is empty", place + 1);
-                        self.mentions.push(Mention::WeakKey(doubt));
+                    Kind::TextOrVariable | Kind::Secret if position < required => {
+                        let warning = format!("{what}: argument {} is empty", position + 1);
+                        self.mentions.push(Mention::WeakKey(warning));
                         Arg::Text(Box::default())
                     }
-                    _ if place < required && *kind != Kind::Field => {
-                        let message = format!("{what}: argument {} is empty", place + 1);
+                    _ if position < required && *kind != Kind::Header => {
+                        let message = format!("{what}: argument {} is empty", position + 1);
                         return Err(Error::new(start..end, message));
                     }
                     _ => Arg::None,
@@ -264,8 +265,8 @@ impl Compiler<'_> {
             }
         }
         if kinds.contains(&Kind::Secret) {
-            if let Some(doubt) = self.keys.doubt(&args) {
-                self.mentions.push(Mention::WeakKey(format!("{what}: {doubt}")));
+            if let Some(warning) = self.keys.warning(&args) {
+                self.mentions.push(Mention::WeakKey(format!("{what}: {warning}")));
             }
             args.push(Arg::Keys(self.keys.clone()));
         }
@@ -288,7 +289,7 @@ impl Compiler<'_> {
                 return Err((format!("'{text}' belongs to a parent stream"), Some(NO_PARENT.to_owned())));
             }
             Kind::Text => Arg::Text(show(text.as_bytes()).into()),
-            Kind::Field => Arg::Text(text.to_ascii_lowercase().into_bytes().into()),
+            Kind::Header => Arg::Text(text.to_ascii_lowercase().into_bytes().into()),
             Kind::Int => Arg::Int(text.parse().map_err(|_| wrong("an integer"))?),
             Kind::Operand => match text.parse() {
                 Ok(number) => Arg::Int(number),
@@ -358,7 +359,7 @@ impl Compiler<'_> {
                 let patterns = patterns.map_err(|(_, entry, error)| {
                     (format!("{error} (entry {} of file '{text}')", entry + 1), None)
                 })?;
-                list.give(kind).map_err(|(entry, value)| {
+                list.add_value_type(kind).map_err(|(entry, value)| {
                     (format!("unable to parse '{value}' (entry {} of '{text}')", entry + 1), None)
                 })?;
                 Arg::Map(patterns, kind)

@@ -1,7 +1,7 @@
 //! The forms of a request's path: the ways in which servers may normalize it. Access rules are evaluated for each form.
 //!
-//! A form also has the values that `set-var` rules would have given their variables, had the client sent that form. So a
-//! rule sees the same through `var(txn.path)` as through `path`.
+//! A form also has the values that `set-var` rules would have given their variables, had the client sent that form. So
+//! a rule sees the same through `var(txn.path)` as through `path`.
 
 use http::url;
 
@@ -28,7 +28,7 @@ struct Form {
     /// It differs from the path as sent only by the lack of `;` parameters.
     is_bare: bool,
     /// The path as sent has a `..` segment.
-    leads_elsewhere: bool,
+    has_parent_segment: bool,
     variables: Vec<Variable>,
 }
 
@@ -61,7 +61,7 @@ impl PathForms {
             return true;
         }
         let Some(mut targets) = url::normal_forms(target) else { return false };
-        let (bare, leads_elsewhere) =
+        let (bare, has_parent_segment) =
             (url::without_parameters(target), url::has_parent_segment(target));
         targets.extend(bare.clone().filter(|bare| !targets.contains(bare)));
         self.forms.retain(|form| !form.variables.is_empty());
@@ -69,7 +69,7 @@ impl PathForms {
         self.forms.extend(targets.into_iter().map(Some).map(|target| Form {
             is_bare: target == bare,
             target,
-            leads_elsewhere,
+            has_parent_segment,
             variables: Vec::new(),
         }));
         self.target = target.to_vec();
@@ -205,14 +205,14 @@ impl<'a> PathForm<'a> {
 
 /// Runs a test for the form of `inputs`.
 ///
-/// A pattern that matches the path as sent matches its other forms too. Otherwise a list of allowed paths would refuse its
-/// own entries, such as `/queues/%2F/`. The match must not rest on text that a server may drop, as in `/public/../admin`
-/// for a prefix, and in `/admin;.css` for a suffix.
+/// A pattern that matches the path as sent matches its other forms too. Otherwise a list of allowed paths would refuse
+/// its own entries, such as `/queues/%2F/`. The match must not rest on text that a server may drop, as in
+/// `/public/../admin` for a prefix, and in `/admin;.css` for a suffix.
 pub(crate) fn test_form(test: &Test, inputs: &Inputs<'_>) -> Holds {
     let run = |form| Series::new(&Inputs { form, ..*inputs }).test(test);
     let holds = run(inputs.form);
     let Some(PathForm { all, form }) = inputs.form else { return holds };
-    if holds == Holds::Yes || form.leads_elsewhere || !form.returns_path(&test.expression) {
+    if holds == Holds::Yes || form.has_parent_segment || !form.returns_path(&test.expression) {
         return holds;
     }
     let is_prefix = test.expression.is_plain_path()

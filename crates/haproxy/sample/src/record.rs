@@ -158,8 +158,8 @@ impl Record {
     ) -> Cow<'a, [Option<Vec<u8>>]> {
         let late = self.late_captures.borrow();
         let mut all = Cow::Borrowed(slots);
-        for (_, place, value) in late.iter().filter(|(it, ..)| *it == of_response) {
-            if let Some(slot) = all.to_mut().get_mut(*place) {
+        for (_, index, value) in late.iter().filter(|(it, ..)| *it == of_response) {
+            if let Some(slot) = all.to_mut().get_mut(*index) {
                 *slot = Some(value.clone());
             }
         }

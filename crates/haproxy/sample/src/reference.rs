@@ -55,7 +55,7 @@ pub enum Support {
 pub fn fetches() -> Vec<Entry> {
     let mut entries = Vec::new();
     for row in fetch::rows() {
-        let arguments = arguments(fetch::Source::Row(row).wants());
+        let arguments = arguments(fetch::Source::Row(row).signature());
         let support = row.no_effect.map_or(Support::Full, Support::NoEffect);
         entries.extend(row.names.iter().map(|name| Entry::new(name, &arguments, support)));
     }
@@ -68,7 +68,7 @@ pub fn fetches() -> Vec<Entry> {
 pub fn converters() -> Vec<Entry> {
     let mut entries = Vec::new();
     for row in convert::all_rows() {
-        let arguments = arguments(convert::Converter::Row(row).wants());
+        let arguments = arguments(convert::Converter::Row(row).signature());
         entries.extend(row.names.iter().map(|name| Entry::new(name, &arguments, Support::Full)));
     }
     entries.extend(counters(Counter::converter));
@@ -90,7 +90,7 @@ pub fn criteria() -> Vec<Entry> {
 fn counters(find: fn(&str) -> Option<Counter>) -> impl Iterator<Item = Entry> {
     Counter::candidates().filter_map(move |name| {
         let counter = find(&name)?;
-        Some(Entry::new(&name, &arguments(counter.wants()), Support::Full))
+        Some(Entry::new(&name, &arguments(counter.signature()), Support::Full))
     })
 }
 
@@ -122,7 +122,7 @@ fn placeholder(kind: Kind) -> String {
     let name = match kind {
         Kind::Word(words) => return words.replace(' ', " | "),
         Kind::Text => "text",
-        Kind::Field => "header",
+        Kind::Header => "header",
         Kind::Int => "number",
         Kind::Operand => "number or variable",
         Kind::Variable | Kind::AnyVariable => "variable",

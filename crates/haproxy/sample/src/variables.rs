@@ -88,14 +88,15 @@ pub struct Room {
 }
 
 /// The overhead that HAProxy counts for each variable, in bytes.
-const EACH: usize = 80;
+const OVERHEAD: usize = 80;
 
 fn size(value: &Value<'_>) -> usize {
-    EACH + match value {
-        Value::Text(text) => text.len(),
-        Value::Binary(bytes) => bytes.len(),
-        _ => 0,
-    }
+    OVERHEAD
+        + match value {
+            Value::Text(text) => text.len(),
+            Value::Binary(bytes) => bytes.len(),
+            _ => 0,
+        }
 }
 
 /// The conditions of `set-var`. All must be true for the variable to be set.
@@ -208,7 +209,7 @@ impl Variables {
         let limits = limits.into_iter().chain([(3, room.message)]);
         limits
             .filter(|(least, _)| *least <= depth(name.scope))
-            .all(|(least, most)| most.is_none_or(|most| used(least) <= most))
+            .all(|(least, max)| max.is_none_or(|max| used(least) <= max))
     }
 
     /// Removes a variable.
@@ -225,8 +226,8 @@ impl Variables {
     }
 
     /// Removes all variables of a scope whose names have this prefix.
-    pub fn unset_all(&mut self, scope: Scope, begin: &str) {
-        self.list.retain(|(it, _)| it.scope != scope || !it.name.starts_with(begin));
+    pub fn unset_all(&mut self, scope: Scope, prefix: &str) {
+        self.list.retain(|(it, _)| it.scope != scope || !it.name.starts_with(prefix));
     }
 
     /// A copy that shares no changes with the connection.

@@ -68,13 +68,13 @@ pub fn djb2(key: &[u8]) -> u32 {
 /// `wt6`: two 32-bit halves, rotated by amounts that depend on the key.
 pub fn wt6(key: &[u8]) -> u32 {
     let (mut left, mut right) = (0xa53c_965a_u32, 0x5ca6_953a_u32);
-    let mut turns = (6, 18);
+    let mut rotations = (6, 18);
     for &byte in key {
         let byte = u32::from(byte);
         let (a, b) = (!(left ^ byte), !right.wrapping_add(byte));
-        (left, right) = (b.rotate_left(turns.0), a.rotate_left(turns.1));
+        (left, right) = (b.rotate_left(rotations.0), a.rotate_left(rotations.1));
         let next = ((left >> 16) ^ right) & 0xffff;
-        turns = (next & 31, next >> 11);
+        rotations = (next & 31, next >> 11);
     }
     left ^ right
 }

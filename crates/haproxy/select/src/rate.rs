@@ -11,7 +11,7 @@ use crate::Time;
 pub struct Rate {
     /// The start of the current period, in wrapping milliseconds. The lowest bit is set while a thread is rotating the
     /// periods.
-    began: AtomicU32,
+    start: AtomicU32,
     now: AtomicU32,
     before: AtomicU32,
 }
@@ -22,12 +22,12 @@ fn millis(period: Duration) -> u32 {
 }
 
 /// The time since a period started. A thread may have read the clock before another thread started the period.
-fn age(began: u32, now: u32) -> u32 {
+fn age(start: u32, now: u32) -> u32 {
     /// The longest assumed delay of such a thread, in milliseconds.
-    const LATE: u32 = 60_000;
-    let began = began & !1;
+    const MAX_DELAY: u32 = 60_000;
+    let start = start & !1;
     // 0: nothing was counted yet.
-    if began != 0 && began.wrapping_sub(now) < LATE { 0 } else { now.wrapping_sub(began) }
+    if start != 0 && start.wrapping_sub(now) < MAX_DELAY { 0 } else { now.wrapping_sub(start) }
 }
 
 impl Rate {
@@ -35,19 +35,19 @@ impl Rate {
     pub fn add(&self, events: u32, period: Duration, now: Time) -> u32 {
         let period = millis(period);
         let now = now.as_millis() as u32;
-        let began = self.began.load(Relaxed);
+        let start = self.start.load(Relaxed);
         // The first period begins with the first event, not with the clock.
-        let is_new = began == 0 && self.now.load(Relaxed) == 0;
-        let over = is_new || age(began, now) >= period;
+        let is_new = start == 0 && self.now.load(Relaxed) == 0;
+        let over = is_new || age(start, now) >= period;
         // During a rotation the events may go to either period, which is accurate enough.
         if !over
-            || began & 1 == 1
-            || self.began.compare_exchange(began, began | 1, Relaxed, Relaxed).is_err()
+            || start & 1 == 1
+            || self.start.compare_exchange(start, start | 1, Relaxed, Relaxed).is_err()
         {
             return self.now.fetch_add(events, Relaxed).wrapping_add(events);
         }
         let last = self.now.swap(events, Relaxed);
-        let mut next = began.wrapping_add(period);
+        let mut next = start.wrapping_add(period);
         if is_new || now.wrapping_sub(next) >= period {
             // At least a whole period without events.
             self.before.store(0, Relaxed);
@@ -55,13 +55,13 @@ impl Rate {
         } else {
             self.before.store(last, Relaxed);
         }
-        self.began.store(next & !1, Relaxed);
+        self.start.store(next & !1, Relaxed);
         events
     }
 
     /// The number of events in the last `period`.
     pub fn read(&self, period: Duration, now: Time) -> u32 {
-        match self.weighed(period, now) {
+        match self.weighted(period, now) {
             // A single event does not flicker between 0 and 1.
             (0, before @ ..=1, _) => before,
             (.., sum) => sum,
@@ -71,14 +71,14 @@ impl Rate {
     /// Whether the last `period` had at least `limit` events. With a limit of 1, a single event counts for one period,
     /// not for two as in [`Self::read`].
     pub fn reaches(&self, limit: u32, period: Duration, now: Time) -> bool {
-        self.weighed(period, now).2 >= limit
+        self.weighted(period, now).2 >= limit
     }
 
     /// The events of the current period, of the previous period, and of the sliding window. The window includes the
     /// previous period in proportion to their overlap.
-    fn weighed(&self, period: Duration, now: Time) -> (u32, u32, u32) {
+    fn weighted(&self, period: Duration, now: Time) -> (u32, u32, u32) {
         let period = i64::from(millis(period));
-        let age = i64::from(age(self.began.load(Relaxed), now.as_millis() as u32));
+        let age = i64::from(age(self.start.load(Relaxed), now.as_millis() as u32));
         let (mut current, mut past) = (self.now.load(Relaxed), self.before.load(Relaxed));
         let mut covered = period - age;
         if covered < 0 {
@@ -93,7 +93,7 @@ impl Rate {
     /// The state to send to a peer: the age of the current period in milliseconds, its events, and those of the
     /// previous period.
     pub fn parts(&self, now: Time) -> [u32; 3] {
-        let age = age(self.began.load(Relaxed), now.as_millis() as u32);
+        let age = age(self.start.load(Relaxed), now.as_millis() as u32);
         [age, self.now.load(Relaxed), self.before.load(Relaxed)]
     }
 
@@ -103,15 +103,15 @@ impl Rate {
         self.now.store(current, Relaxed);
         // Without events no period has started, and the age only reflects the peer's clock.
         let is_new = current == 0 && before == 0;
-        let began = if is_new { 0 } else { (now.as_millis() as u32).wrapping_sub(age) & !1 };
-        self.began.store(began, Relaxed);
+        let start = if is_new { 0 } else { (now.as_millis() as u32).wrapping_sub(age) & !1 };
+        self.start.store(start, Relaxed);
     }
 
     /// Discards all events and starts a new period with `value`.
     pub fn reset(&self, value: u32, now: Time) {
         self.before.store(0, Relaxed);
         self.now.store(value, Relaxed);
-        self.began.store(now.as_millis() as u32 & !1, Relaxed);
+        self.start.store(now.as_millis() as u32 & !1, Relaxed);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// Both languages represent a byte that is not UTF-8 by this code point plus the byte.
-const STAND_INS: u32 = 0xf700;
+const RAW_BYTE_BASE: u32 = 0xf700;
 
 /// Whether a character is a space or tab, ASCII or not.
 #[must_use]
@@ -53,7 +53,7 @@ impl Character {
     /// Whether it can be part of the spelling of non-ASCII text: a joiner, as in Persian or an emoji, or a byte of a
     /// legacy encoding such as Shift JIS.
     pub(super) fn may_be_spelling(self) -> bool {
-        matches!(self.code, 0x200c | 0x200d) || self.code & !0xff == STAND_INS
+        matches!(self.code, 0x200c | 0x200d) || self.code & !0xff == RAW_BYTE_BASE
     }
 
     pub(super) fn is_quote(self) -> bool {
@@ -63,7 +63,7 @@ impl Character {
 
 impl fmt::Display for Character {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.code.checked_sub(STAND_INS) {
+        match self.code.checked_sub(RAW_BYTE_BASE) {
             Some(byte @ ..=0xff) => write!(f, "{} (byte 0x{byte:02X} of Windows-1252)", self.name),
             _ => write!(f, "{} (U+{:04X})", self.name, self.code),
         }

@@ -18,7 +18,7 @@ pub(super) const WAIT: LightUserData = LightUserData(std::ptr::dangling_mut());
 #[derive(Debug, Default)]
 pub(super) struct Frame {
     /// The request's `set_priv` value. It may belong to another interpreter.
-    pub(super) own: Option<Kept>,
+    pub(super) private: Option<Kept>,
     /// What `core.done` or `txn:done` would have yielded, had it been able to.
     pub(super) ending: Option<MultiValue>,
     /// The script has called `coroutine.running`, so it may hold a reference to its coroutine.
@@ -64,17 +64,17 @@ pub(super) fn install(lua: &Lua, inner: &Table, dropped: &Dropped) -> mlua::Resu
     let ours = Arc::clone(dropped);
     let get = move |_: &Lua, ()| {
         Ok(with_frame(|frame| {
-            frame.own.as_ref().filter(|it| it.belongs_to(&ours)).map(|it| it.value.clone())
+            frame.private.as_ref().filter(|it| it.belongs_to(&ours)).map(|it| it.value.clone())
         }))
     };
     inner.raw_set("get_priv", lua.create_function(get)?)?;
     let ours = Arc::clone(dropped);
     let set = move |_: &Lua, (_, value): (bool, Value)| {
-        with_frame(|frame| match &mut frame.own {
+        with_frame(|frame| match &mut frame.private {
             Some(kept) if kept.belongs_to(&ours) => kept.value = value,
             // `nil` does not remove the value of another interpreter.
             _ if value.is_nil() => {}
-            own => *own = Some(Kept { value, dropped: Arc::clone(&ours) }),
+            private => *private = Some(Kept { value, dropped: Arc::clone(&ours) }),
         });
         Ok(())
     };

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use mlua::{MultiValue, Thread, ThreadStatus, Value};
 
 use super::bridge::{Frame, WAIT};
-use super::{Kept, State, Turn, word};
+use super::{Kept, State, Turn, kind_name};
 use crate::datum::engine::{Copier, TOO_LARGE};
 use crate::{Datum, Host, Kind, Step};
 
@@ -69,8 +69,13 @@ impl Run {
     }
 
     /// Runs until the function returns, waits or is forced to yield. `private`: the request's `set_priv` value.
-    pub fn go(&mut self, host: &mut dyn Host, own: &mut Option<Kept>, answers: Vec<Datum>) -> Step {
-        self.call.step(&Turn::new(&self.state), host, own, answers)
+    pub fn go(
+        &mut self,
+        host: &mut dyn Host,
+        private: &mut Option<Kept>,
+        values: Vec<Datum>,
+    ) -> Step {
+        self.call.step(&Turn::new(&self.state), host, private, values)
     }
 }
 
@@ -93,13 +98,13 @@ impl Call {
         &mut self,
         turn: &Turn<'_>,
         host: &mut dyn Host,
-        own: &mut Option<Kept>,
-        answers: Vec<Datum>,
+        private: &mut Option<Kept>,
+        values: Vec<Datum>,
     ) -> Step {
         let state = turn.state;
-        let mut frame = Frame { own: own.take(), ..Frame::default() };
-        let resumed = state.enter(turn, host, &mut frame, || self.resume(turn, answers));
-        *own = frame.own;
+        let mut frame = Frame { private: private.take(), ..Frame::default() };
+        let resumed = state.enter(turn, host, &mut frame, || self.resume(turn, values));
+        *private = frame.private;
         self.is_exposed |= frame.is_exposed;
         let (thread, results) = match resumed {
             Ok(resumed) => resumed,
@@ -132,11 +137,11 @@ impl Call {
     fn resume(
         &mut self,
         turn: &Turn<'_>,
-        answers: Vec<Datum>,
+        values: Vec<Datum>,
     ) -> mlua::Result<(Thread, mlua::Result<MultiValue>)> {
-        let (state, began) = (turn.state, Instant::now());
-        state.watch.begin(self.left.map(|left| began + left), self.may_wait, self.nested);
-        let answers = Datum::arguments(answers);
+        let (state, started) = (turn.state, Instant::now());
+        state.watchdog.begin(self.left.map(|left| started + left), self.may_wait, self.nested);
+        let values = Datum::arguments(values);
         let (results, thread) = match (self.entry.take(), self.suspended.take().map(Kept::take)) {
             (Some((kind, name)), _) => {
                 let idle = turn.idle_coroutines().pop();
@@ -144,16 +149,16 @@ impl Call {
                     Some(thread) => thread.reset(state.entry.clone()).map(|()| thread)?,
                     None => state.lua.create_thread(state.entry.clone())?,
                 };
-                (thread.resume((word(kind), &*name, answers)), thread)
+                (thread.resume((kind_name(kind), &*name, values)), thread)
             }
             (None, Some(Value::Thread(thread))) if std::mem::take(&mut self.is_refused) => {
                 (thread.resume((WAIT, TOO_LARGE)), thread)
             }
-            (None, Some(Value::Thread(thread))) => (thread.resume(answers), thread),
+            (None, Some(Value::Thread(thread))) => (thread.resume(values), thread),
             (None, _) => return Err(mlua::Error::CoroutineUnresumable),
         };
-        self.nested = state.watch.nested();
-        self.left = self.left.map(|left| left.saturating_sub(began.elapsed()));
+        self.nested = state.watchdog.nested();
+        self.left = self.left.map(|left| left.saturating_sub(started.elapsed()));
         Ok((thread, results))
     }
 }

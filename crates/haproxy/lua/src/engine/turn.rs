@@ -35,7 +35,7 @@ impl<'s> Turn<'s> {
         RefMut::map(self.taken.borrow_mut(), |taken| {
             &mut **taken.get_or_insert_with(|| {
                 let taken = lock(&self.state.busy);
-                self.state.watch.begin_turn();
+                self.state.watchdog.begin_turn();
                 taken
             })
         })
@@ -51,8 +51,13 @@ pub struct Driven<'s> {
 
 impl Driven<'_> {
     /// As [`Run::go`].
-    pub fn go(&mut self, host: &mut dyn Host, own: &mut Option<Kept>, answers: Vec<Datum>) -> Step {
-        self.call.step(&self.turn, host, own, answers)
+    pub fn go(
+        &mut self,
+        host: &mut dyn Host,
+        private: &mut Option<Kept>,
+        values: Vec<Datum>,
+    ) -> Step {
+        self.call.step(&self.turn, host, private, values)
     }
 }
 

@@ -31,9 +31,9 @@ end
 
 -- Creates a method that calls the proxy with the arguments given here and then its own. It has at most one result.
 function inner.method(name, ...)
-    local ask = inner.bind(name, ...)
+    local invoke = inner.bind(name, ...)
     return function(_, ...)
-        local status, result = ask(...)
+        local status, result = invoke(...)
         if status then return result end
         if status == false then error(result, 2) end
     end
@@ -71,13 +71,13 @@ function inner.class(name)
 end
 
 -- A script that has timed out cannot continue by catching the error.
-local function in_time(...)
+local function check_timeout(...)
     if expired() then error("execution timeout", 0) end
     return ...
 end
 
-function pcall(...) return in_time(raw.pcall(...)) end
-function xpcall(...) return in_time(raw.xpcall(...)) end
+function pcall(...) return check_timeout(raw.pcall(...)) end
+function xpcall(...) return check_timeout(raw.xpcall(...)) end
 
 -- Forwards waits from a script's own coroutines to the proxy.
 local function relay(thread, ok, ...)
@@ -85,7 +85,7 @@ local function relay(thread, ok, ...)
         return relay(thread, raw.resume(thread, raw.yield(...)))
     end
     inner.nest(-1)
-    return in_time(ok, ...)
+    return check_timeout(ok, ...)
 end
 
 function coroutine.resume(thread, ...)
@@ -133,8 +133,8 @@ for _, root in ipairs {
     paths[#paths + 1] = root .. "?.lua"
     paths[#paths + 1] = root .. "?/init.lua"
 end
-local usual, given = table.concat(paths, ";"), os.getenv("LUA_PATH_5_3") or os.getenv("LUA_PATH")
-package.path = given and given:gsub(";;", ";" .. usual .. ";") or usual
+local default_path, given = table.concat(paths, ";"), os.getenv("LUA_PATH_5_3") or os.getenv("LUA_PATH")
+package.path = given and given:gsub(";;", ";" .. default_path .. ";") or default_path
 for _, added in ipairs(inner.paths) do
     local kind = added[2] == "true" and "cpath" or "path"
     package[kind] = added[1] .. ";" .. (package[kind] or "")
@@ -142,10 +142,10 @@ end
 
 -- Returns a module's source and path; or nil and the paths that were tried.
 local function find(name, patterns)
-    local place = name:gsub("%.", "/"):gsub("%%", "%%%%")
+    local relative = name:gsub("%.", "/"):gsub("%%", "%%%%")
     local tried = {}
     for pattern in (patterns or package.path):gmatch("[^;]+") do
-        local path = pattern:gsub("%?", place)
+        local path = pattern:gsub("%?", relative)
         local text = inner.read(path)
         if text then return text, path end
         tried[#tried + 1] = "\n\tno file '" .. path .. "'"
@@ -155,24 +155,24 @@ end
 
 -- The C library that HAProxy would load for a module, found with the function `locate`. One library may contain all
 -- submodules of its name.
-local function library(name, look)
+local function library(name, locate)
     local patterns = { package.cpath }
     for _, root in ipairs { "/usr/local/lib", "/usr/lib/" .. inner.machine .. "-linux-gnu", "/usr/lib64", "/usr/lib" } do
         patterns[#patterns + 1] = root .. "/lua/5.3/?.so;" .. root .. "/lua/5.4/?.so"
     end
     local all = table.concat(patterns, ";")
-    return look(name, all) or look(name:match("^[^.]*"), all)
+    return locate(name, all) or locate(name:match("^[^.]*"), all)
 end
 
 -- Finds a file through the proxy, so that a worker that loads the same configuration again gets the same result.
 local function recorded(name, patterns)
-    local is_there, path = find(name, patterns)
-    return is_there and path
+    local exists, path = find(name, patterns)
+    return exists and path
 end
 
 -- The loader of a built-in replacement, if HAProxy would load the module that it imitates. `text`: its Lua file, if
 -- any.
-local function stand_in(name, text)
+local function built_in_loader(name, text)
     local loader = inner.built_in[name]
     if not loader then return nil end
     if name == "json.decode" then
@@ -189,7 +189,7 @@ local optional = {}
 
 local function search(name)
     local text, where = find(name)
-    local loader = stand_in(name, text)
+    local loader = built_in_loader(name, text)
     if loader then return loader end
     if text then return inner.load(text, where), where end
     optional[name] = true
@@ -230,7 +230,7 @@ local function missing(text, is_module, seen, names)
             and (is_module or is_in_function(text, name)) then
             seen[name] = true
             local module = find(name)
-            if not stand_in(name, module) then
+            if not built_in_loader(name, module) then
                 if module then missing(module, true, seen, names) else names[#names + 1] = name end
             end
         end
@@ -239,7 +239,7 @@ end
 
 -- A file that requires a missing module only inside a function loads, but each call fails. If HAProxy would find the
 -- module, returns the reason to refuse the file. Otherwise it fails there too, and a warning is enough.
-function inner.look_ahead(text, file)
+function inner.check_requires(text, file)
     local names = {}
     missing(text, false, {}, names)
     for _, name in ipairs(names) do

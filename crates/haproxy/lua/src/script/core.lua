@@ -15,31 +15,32 @@ function core.Alert(text) return call("log", core.alert, text) end
 
 -- Registration ------------------------------------------------------------------------------------
 
-local function register(kind, name, func, about)
+local function register(kind, name, func, options)
     if type(name) ~= "string" or type(func) ~= "function" then
         error("a name and a function are needed", 3)
     end
-    about = about or {}
+    options = options or {}
     inner.functions[kind][name] = {
         func = func,
-        places = about.places or {},
-        arguments = about.arguments or 0,
-        usage = about.usage or "",
-        class = about.class,
+        contexts = options.contexts or {},
+        arguments = options.arguments or 0,
+        usage = options.usage or "",
+        class = options.class,
     }
 end
 
-local PLACES = {
+local RULE_SETS = {
     ["tcp-req"] = true, ["tcp-res"] = true, ["http-req"] = true, ["http-res"] = true, ["http-after-res"] = true,
 }
 
 -- The same name may refer to a different action in each rule set.
-function core.register_action(name, places, func, arguments)
-    for _, place in ipairs(places) do
-        if not PLACES[place] then
-            error("'" .. tostring(place) .. "' is not one of 'tcp-req', 'tcp-res', 'http-req', 'http-res', 'http-after-res'", 2)
+function core.register_action(name, contexts, func, arguments)
+    for _, context in ipairs(contexts) do
+        if not RULE_SETS[context] then
+            error("'" .. tostring(context) ..
+                "' is not one of 'tcp-req', 'tcp-res', 'http-req', 'http-res', 'http-after-res'", 2)
         end
-        register("action", place .. " " .. name, func, { places = { place }, arguments = arguments })
+        register("action", context .. " " .. name, func, { contexts = { context }, arguments = arguments })
     end
 end
 
@@ -50,7 +51,7 @@ function core.register_service(name, mode, func)
     if mode ~= "tcp" and mode ~= "http" then
         error("the mode of a service is 'tcp' or 'http'", 2)
     end
-    register("service", name, func, { places = { mode } })
+    register("service", name, func, { contexts = { mode } })
 end
 
 function core.register_cli(path, usage, func)

@@ -8,7 +8,7 @@ local raw = {
     open = io.open, lines = io.lines, close = io.close, type = io.type, input = io.input,
 }
 
-local function noted(func)
+local function tracked(func)
     return function(...)
         inner.has_used_system = true
         return func(...)
@@ -29,9 +29,9 @@ local function forking(func)
 end
 
 os.execute, io.popen = forking(os.execute), forking(io.popen)
-for _, name in ipairs { "execute", "remove", "rename", "tmpname" } do os[name] = noted(os[name]) end
-for _, name in ipairs { "popen", "output", "tmpfile" } do io[name] = noted(io[name]) end
-package.searchpath = noted(package.searchpath)
+for _, name in ipairs { "execute", "remove", "rename", "tmpname" } do os[name] = tracked(os[name]) end
+for _, name in ipairs { "popen", "output", "tmpfile" } do io[name] = tracked(io[name]) end
+package.searchpath = tracked(package.searchpath)
 
 -- A missing file is missing with any privileges, so only a successful open is noted.
 local function open(path, mode)
@@ -59,7 +59,7 @@ local function line(self, keep)
     return found
 end
 
-local function one(self, format)
+local function read_format(self, format)
     if type(format) == "number" then
         if self.at > #self.text and format > 0 then return nil end
         local found = self.text:sub(self.at, self.at + format - 1)
@@ -81,9 +81,9 @@ function File:read(...)
     if self.closed then error("attempt to use a closed file", 2) end
     local formats, found = { ... }, {}
     if #formats == 0 then formats[1] = "l" end
-    for place, format in ipairs(formats) do
-        found[place] = one(self, format)
-        if found[place] == nil then return table.unpack(found, 1, place) end
+    for index, format in ipairs(formats) do
+        found[index] = read_format(self, format)
+        if found[index] == nil then return table.unpack(found, 1, index) end
     end
     return table.unpack(found, 1, #formats)
 end

@@ -63,7 +63,7 @@ end
 -- Stream events -------------------------------------------------------------------------------------
 
 -- Calls a function that must not wait. Returns how it ended, and its result, reply or error message.
-local function at_once(func, ...)
+local function call_without_wait(func, ...)
     local thread = create(func)
     inner.nest(1)
     local ok, value, what, result = inner.resume(thread, ...)
@@ -85,29 +85,29 @@ function inner.begin.filter(_, number, is_http)
     wanted = { [false] = false, [true] = false }
     local own = wanted
     if not class.new then return end
-    local how, self = at_once(class.new, class)
+    local outcome, self = call_without_wait(class.new, class)
     local value, sent, left
-    if how ~= "ends" then return how, self end
+    if outcome ~= "ends" then return outcome, self end
     if type(self) ~= "table" then return end
     local channels = { [false] = txn.req, [true] = txn.res }
     local messages = { [false] = message { channel = txn.req }, [true] = message { channel = txn.res } }
     if is_http then txn.http_req, txn.http_res = messages[false], messages[true] end
     while true do
-        local event, response, text, ended = await("event", how, value, own[false], own[true], sent, left)
+        local event, response, text, ended = await("event", outcome, value, own[false], own[true], sent, left)
         local channel = channels[response]
-        local window = { text = text or "", came = #(text or ""), sent = {}, ended = ended }
+        local window = { text = text or "", received = #(text or ""), sent = {}, ended = ended }
         channel.window, wanted = window, own
-        how, value, sent, left = "ends", nil, nil, nil
+        outcome, value, sent, left = "ends", nil, nil, nil
         local func = self[event]
         if func then
-            local about = event:find("http", 1, true) == 1 and messages[response] or channel
-            how, value = at_once(func, self, txn, about)
+            local subject = event:find("http", 1, true) == 1 and messages[response] or channel
+            outcome, value = call_without_wait(func, self, txn, subject)
         end
         -- `filter.ERROR`; a script may have a global of that name itself.
-        if how == "ends" and tonumber(value) == -1 then how, value = "refuses", nil end
+        if outcome == "ends" and tonumber(value) == -1 then outcome, value = "refuses", nil end
         if text then
             left = window.text
-            local length = how == "ends" and math.tointeger(value) or #left
+            local length = outcome == "ends" and math.tointeger(value) or #left
             if length < #left or #window.sent > 0 or left ~= text then
                 window.sent[#window.sent + 1] = left:sub(1, math.max(length, 0))
                 sent, left = table.concat(window.sent), left:sub(math.max(length, 0) + 1)
@@ -115,7 +115,7 @@ function inner.begin.filter(_, number, is_http)
                 -- All data is forwarded unchanged.
                 left = nil
             end
-            if how == "ends" then value = nil end
+            if outcome == "ends" then value = nil end
         end
     end
 end

@@ -5,7 +5,7 @@ local find, match, gsub, sub, format = string.find, string.match, string.gsub, s
 local type, next, rawget, select, tonumber, error, pcall = type, next, rawget, select, tonumber, error, inner.pcall
 local concat, unpack, character, lower = table.concat, table.unpack, utf8.char, string.lower
 
-local DEEPEST = 1000
+local MAX_DEPTH = 1000
 -- The memory limit for encoding: a small table can contain another table many times.
 local MEMORY = 64 << 20
 -- Decoding a longer text yields to other scripts, because each MiB may take most of a second.
@@ -22,10 +22,10 @@ local MARKS = {
     [","] = "T_COMMA", [""] = "T_END",
 }
 local WORDS = { t = "true", f = "false", n = "null" }
-local MEANT = { b = "\b", f = "\f", n = "\n", r = "\r", t = "\t", ['"'] = '"', ["\\"] = "\\", ["/"] = "/" }
+local UNESCAPED = { b = "\b", f = "\f", n = "\n", r = "\r", t = "\t", ['"'] = '"', ["\\"] = "\\", ["/"] = "/" }
 local ESCAPED = { ["\127"] = "\\u007f" }
 for code = 0, 31 do ESCAPED[character(code)] = format("\\u%04x", code) end
-for letter, meant in next, MEANT do ESCAPED[meant] = "\\" .. letter end
+for letter, unescaped in next, UNESCAPED do ESCAPED[unescaped] = "\\" .. letter end
 
 local function code_unit(text, at) return tonumber(match(text, "^\\u(%x%x%x%x)", at) or "", 16) end
 
@@ -49,8 +49,8 @@ local function read_string(text, at, dialect)
             end
             if not code then return nil, stop, "invalid unicode escape code" end
             parts[#parts + 1] = character(code)
-        elseif MEANT[letter] then
-            parts[#parts + 1], at = MEANT[letter], stop + 2
+        elseif UNESCAPED[letter] then
+            parts[#parts + 1], at = UNESCAPED[letter], stop + 2
         else
             return nil, stop, "invalid escape code"
         end
@@ -109,8 +109,8 @@ local function decode(text, dialect)
     local function refuse(...)
         fail("%s at character %d%s", format(...), from, dialect.hint or "")
     end
-    local function expect(is_there, what)
-        if not is_there then refuse("Expected %s but found %s", what, kind) end
+    local function expect(is_expected, what)
+        if not is_expected then refuse("Expected %s but found %s", what, kind) end
     end
     local function read(depth)
         local is_array = kind == "T_ARR_BEGIN"
@@ -118,7 +118,7 @@ local function decode(text, dialect)
             expect(kind == "T_STRING" or kind == "T_NUMBER" or kind == "T_BOOLEAN" or kind == "T_NULL", "value")
             return value
         end
-        if depth > dialect.deepest then refuse("Found too many nested data structures (%d)", depth) end
+        if depth > dialect.max_depth then refuse("Found too many nested data structures (%d)", depth) end
         local all, count, close = {}, 0, is_array and "T_ARR_END" or "T_OBJ_END"
         advance()
         while kind ~= close do
@@ -184,9 +184,9 @@ local function encode(whole, settings)
         if type(value) ~= "table" then return put(scalar(value, settings)) end
         if depth > settings.encode_max_depth[1] then fail("Cannot serialise, excessive nesting (%d)", depth) end
         local last, before = length(value, unpack(settings.encode_sparse_array)), "{"
-        for place = 1, last do
-            put(place == 1 and "[" or ",")
-            write(rawget(value, place), depth + 1)
+        for index = 1, last do
+            put(index == 1 and "[" or ",")
+            write(rawget(value, index), depth + 1)
         end
         if last > 0 then return put("]") end
         for key, element in next, value do
@@ -209,7 +209,7 @@ local function decode_cjson(text, settings)
     if type(text) ~= "string" then fail("bad argument #1 to 'decode' (string expected, got %s)", type(text)) end
     if #text > 1 and find(sub(text, 1, 2), "\0", 1, true) then fail("JSON parser does not support UTF-16 or UTF-32") end
     return decode(match(text, "^[^\0]*"), {
-        null = inner.null, joins_surrogates = true, deepest = settings.decode_max_depth[1],
+        null = inner.null, joins_surrogates = true, max_depth = settings.decode_max_depth[1],
         number = settings.decode_invalid_numbers[1] and float or valid_float,
     })
 end
@@ -222,22 +222,22 @@ end
 
 local function switch_or_null(given) return given == "null" and given or switch(given) end
 
-local function range(least, most)
+local function range(min, max)
     return function(given)
         local number = math.tointeger(tonumber(given) or 0.5)
-        return number and number >= least and number <= (most or 0x7fffffff) and number or nil
+        return number and number >= min and number <= (max or 0x7fffffff) and number or nil
     end
 end
 
 -- The argument parsers and default values of each setting.
 local SETTINGS = {
-    encode_sparse_array = { switch, range(0), range(0), usual = { false, 2, 10 } },
-    encode_max_depth = { range(1), usual = { DEEPEST } },
-    decode_max_depth = { range(1), usual = { DEEPEST } },
-    encode_number_precision = { range(1, 14), usual = { 14 } },
-    encode_keep_buffer = { switch, usual = { true } },
-    encode_invalid_numbers = { switch_or_null, usual = { false } },
-    decode_invalid_numbers = { switch, usual = { true } },
+    encode_sparse_array = { switch, range(0), range(0), defaults = { false, 2, 10 } },
+    encode_max_depth = { range(1), defaults = { MAX_DEPTH } },
+    decode_max_depth = { range(1), defaults = { MAX_DEPTH } },
+    encode_number_precision = { range(1, 14), defaults = { 14 } },
+    encode_keep_buffer = { switch, defaults = { true } },
+    encode_invalid_numbers = { switch_or_null, defaults = { false } },
+    decode_invalid_numbers = { switch, defaults = { true } },
 }
 
 -- `failed` gets the message of an error.
@@ -245,13 +245,13 @@ local function cjson(failed)
     local module = { null = inner.null, _NAME = "cjson", _VERSION = "2.1.0", new = function() return cjson(failed) end }
     local settings = {}
     for name, readers in next, SETTINGS do
-        local values = { unpack(readers.usual) }
+        local values = { unpack(readers.defaults) }
         settings[name] = values
         module[name] = function(...)
-            for place, given in next, { ... } do
-                local value = (readers[place] or function() end)(given)
-                if value == nil then error(format("bad argument #%d to '%s'", place, name), 2) end
-                values[place] = value
+            for index, given in next, { ... } do
+                local value = (readers[index] or function() end)(given)
+                if value == nil then error(format("bad argument #%d to '%s'", index, name), 2) end
+                values[index] = value
             end
             return unpack(values)
         end
@@ -293,7 +293,7 @@ inner.built_in["json.decode"] = function()
         if not find(text, "%S") then return nil end
         return decode(text, {
             null = not options and util.null or nil, number = exact_number, mark = mark, hint = " (what lua-json takes beyond JSON is not supported)",
-            deepest = DEEPEST,
+            max_depth = MAX_DEPTH,
         })
     end
     return setmetatable(module, {

@@ -1,7 +1,7 @@
 -- The Lua 5.2 functions that distributions include in Lua 5.3 for compatibility.
 local ALL = 0xffffffff
 
-local function over_all(start, join)
+local function fold(start, join)
     return function(...)
         local count = select("#", ...)
         if count == 2 then
@@ -9,7 +9,7 @@ local function over_all(start, join)
             return join(first, second) & ALL
         end
         local result = start
-        for place = 1, count do result = join(result, (select(place, ...))) end
+        for index = 1, count do result = join(result, (select(index, ...))) end
         return result & ALL
     end
 end
@@ -24,9 +24,9 @@ local function bits(field, width)
 end
 
 bit32 = {
-    band = over_all(ALL, function(a, b) return a & b end),
-    bor = over_all(0, function(a, b) return a | b end),
-    bxor = over_all(0, function(a, b) return a ~ b end),
+    band = fold(ALL, function(a, b) return a & b end),
+    bor = fold(0, function(a, b) return a | b end),
+    bxor = fold(0, function(a, b) return a ~ b end),
     bnot = function(value) return ~value & ALL end,
     lshift = function(value, count) return (value & ALL) << count & ALL end,
     rshift = function(value, count) return (value & ALL) >> count & ALL end,

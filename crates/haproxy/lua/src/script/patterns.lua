@@ -16,18 +16,18 @@ local function is_short(name, at, given)
     error(("bad argument #%d to '%s' (string expected, got %s)"):format(at, name, kind), 4)
 end
 
-local function is_quick(name, text, pattern)
+local function is_fast(name, text, pattern)
     if type(text) ~= "string" or type(pattern) ~= "string" then
-        local quick = is_short(name, 1, text) and is_short(name, 2, pattern)
-        return quick
+        local fast = is_short(name, 1, text) and is_short(name, 2, pattern)
+        return fast
     end
-    local most = known[pattern]
-    if not most then
+    local limit = known[pattern]
+    if not limit then
         if count == 1000 then known, count = {}, 0 end
-        most, count = longest(pattern), count + 1
-        known[pattern] = most
+        limit, count = longest(pattern), count + 1
+        known[pattern] = limit
     end
-    return #text <= most
+    return #text <= limit
 end
 
 -- Unwraps the result of `search`: the start, end and captures of the first match.
@@ -37,7 +37,7 @@ local function found(level, ok, ...)
 end
 
 -- The start position by Lua's rules. nil: it is beyond the end.
-local function place(text, init)
+local function start_position(text, init)
     init = (init or 1) + 0
     if init < 0 then init = #text + init + 1 end
     if init < 1 then return 1 end
@@ -50,10 +50,10 @@ local function anchor(pattern)
 end
 
 function string.find(text, pattern, init, plain)
-    if is_quick("find", text, pattern) or plain or not raw.find(pattern, "[%^%$%*%+%?%.%(%[%%%-]") then
+    if is_fast("find", text, pattern) or plain or not raw.find(pattern, "[%^%$%*%+%?%.%(%[%%%-]") then
         return raw.find(text, pattern, init, plain)
     end
-    local from = place(text, init)
+    local from = start_position(text, init)
     if not from then return nil end
     local rest, anchored = anchor(pattern)
     return found(1, search(text, rest, from, anchored))
@@ -67,8 +67,8 @@ local function groups(text, first, last, ...)
 end
 
 function string.match(text, pattern, init)
-    if is_quick("match", text, pattern) then return raw.match(text, pattern, init) end
-    local from = place(text, init)
+    if is_fast("match", text, pattern) then return raw.match(text, pattern, init) end
+    local from = start_position(text, init)
     if not from then return nil end
     local rest, anchored = anchor(pattern)
     return groups(text, found(2, search(text, rest, from, anchored)))
@@ -77,7 +77,7 @@ end
 function string.gmatch(text, pattern)
     -- In `gmatch`, a leading `^` is a literal character.
     if type(pattern) == "string" and byte(pattern) == 94 then pattern = "%" .. pattern end
-    if is_quick("gmatch", text, pattern) then return raw.gmatch(text, pattern) end
+    if is_fast("gmatch", text, pattern) then return raw.gmatch(text, pattern) end
     local from, ended = 1, nil
     local function seen(first, last, ...)
         if not first then
@@ -94,7 +94,7 @@ function string.gmatch(text, pattern)
 end
 
 -- The replacement for a match.
-local function instead(kind, new, whole, ...)
+local function replacement(kind, new, whole, ...)
     local value
     if kind == "function" then
         if select("#", ...) == 0 then value = new(whole) else value = new(...) end
@@ -122,25 +122,25 @@ local function instead(kind, new, whole, ...)
     return value
 end
 
-function string.gsub(text, pattern, new, most)
+function string.gsub(text, pattern, new, limit)
     local kind = type(new)
     if kind ~= "string" and kind ~= "number" and kind ~= "table" and kind ~= "function" then
         error("bad argument #3 to 'gsub' (string/function/table expected)", 2)
     end
-    if is_quick("gsub", text, pattern) then return raw.gsub(text, pattern, new, most) end
+    if is_fast("gsub", text, pattern) then return raw.gsub(text, pattern, new, limit) end
     local rest, anchored = anchor(pattern)
     local parts, number, from, ended = {}, 0, 1, nil
-    most = (most or #text + 1) + 0
+    limit = (limit or #text + 1) + 0
     -- Appends the replacement for a match. false: there is no match.
     local function take(first, last, ...)
         if not first then return false end
         number = number + 1
         parts[#parts + 1] = sub(text, from, first - 1)
-        parts[#parts + 1] = instead(kind, new, sub(text, first, last), ...)
+        parts[#parts + 1] = replacement(kind, new, sub(text, first, last), ...)
         from, ended = last + 1, last
         return true
     end
-    while number < most and from <= #text + 1 do
+    while number < limit and from <= #text + 1 do
         if not take(found(2, search(text, rest, from, anchored, ended, kind ~= "function"))) or anchored then break end
     end
     parts[#parts + 1] = sub(text, from)

@@ -78,15 +78,15 @@ function Proxy:get_srv_act() return (self:get_stats() or {}).act or 0 end
 function Proxy:get_srv_bck() return (self:get_stats() or {}).bck or 0 end
 
 -- A script may keep a server after `del server`.
-local function figures(self) return self:get_stats() or {} end
+local function stats_of(self) return self:get_stats() or {} end
 
 function Server:get_name() return self.name end
 function Server:get_puid() return self.puid end
 function Server:get_proxy() return proxies().backends[self.proxy] end
 function Server:is_backup() return self.backup end
 function Server:is_dynamic() return self.added end
-function Server:get_cur_sess() return figures(self).scur or 0 end
-function Server:get_pend_conn() return figures(self).qcur or 0 end
+function Server:get_cur_sess() return stats_of(self).scur or 0 end
+function Server:get_pend_conn() return stats_of(self).qcur or 0 end
 
 function Server:tracking()
     local backend = proxies().backends[self.tracked_proxy]
@@ -107,7 +107,7 @@ end
 
 local postponed = 0
 
-local function order(...)
+local function command(...)
     if not inner.is_starting() then return call("order", ...) end
     -- Startup code has no coroutine, so its commands are deferred and run as the first tasks.
     local words = table.pack(...)
@@ -115,48 +115,48 @@ local function order(...)
     table.insert(inner.tasks, postponed, function() call("order", table.unpack(words, 1, words.n)) end)
 end
 
-function Proxy:pause() return order("disable", "frontend", self.name) end
-function Proxy:resume() return order("enable", "frontend", self.name) end
-function Proxy:stop() return order("shutdown", "frontend", self.name) end
+function Proxy:pause() return command("disable", "frontend", self.name) end
+function Proxy:resume() return command("enable", "frontend", self.name) end
+function Proxy:stop() return command("shutdown", "frontend", self.name) end
 function Proxy:shut_bcksess()
     for _, one in pairs(self.servers) do
-        if figures(one).bck == 1 then one:shut_sess() end
+        if stats_of(one).bck == 1 then one:shut_sess() end
     end
 end
 
 local function id(self) return self.proxy .. "/" .. self.name end
 
-function Server:get_weight() return figures(self).uweight end
-function Server:get_maxconn() return figures(self).slim or 0 end
+function Server:get_weight() return stats_of(self).uweight end
+function Server:get_maxconn() return stats_of(self).slim or 0 end
 -- Always a string, with IPv6 addresses unbracketed: scripts build URLs from it, and parse those.
 function Server:get_addr()
-    return self.socket_path or (figures(self).addr or "<unknown>"):gsub("[%[%]]", "")
+    return self.socket_path or (stats_of(self).addr or "<unknown>"):gsub("[%[%]]", "")
 end
 function Server:is_draining()
-    local stats = figures(self)
+    local stats = stats_of(self)
     local drains = stats.uweight == 0 or (stats.status or ""):find("DRAIN", 1, true) ~= nil
     if call("has changed", "LuaDrainingIsBoolean") then return drains end
     return drains and 1 or 0
 end
-function Server:set_weight(weight) return order("set", "server", id(self), "weight", weight) end
-function Server:set_maxconn(most) return order("set", "maxconn", "server", id(self), most) end
+function Server:set_weight(weight) return command("set", "server", id(self), "weight", weight) end
+function Server:set_maxconn(limit) return command("set", "maxconn", "server", id(self), limit) end
 function Server:set_addr(address, port)
-    if port then return order("set", "server", id(self), "addr", address, "port", tonumber(port) or port) end
-    return order("set", "server", id(self), "addr", address)
+    if port then return command("set", "server", id(self), "addr", address, "port", tonumber(port) or port) end
+    return command("set", "server", id(self), "addr", address)
 end
-function Server:shut_sess() return order("shutdown", "sessions", "server", id(self)) end
+function Server:shut_sess() return command("shutdown", "sessions", "server", id(self)) end
 
 for _, state in ipairs { "drain", "maint", "ready" } do
-    Server["set_" .. state] = function(self) return order("set", "server", id(self), "state", state) end
+    Server["set_" .. state] = function(self) return command("set", "server", id(self), "state", state) end
 end
 for _, part in ipairs { "check", "agent" } do
     local word = part == "check" and "health" or "agent"
-    Server[part .. "_enable"] = function(self) return order("enable", word, id(self)) end
-    Server[part .. "_disable"] = function(self) return order("disable", word, id(self)) end
+    Server[part .. "_enable"] = function(self) return command("enable", word, id(self)) end
+    Server[part .. "_disable"] = function(self) return command("disable", word, id(self)) end
     for name, health in pairs { up = "up", down = "down", nolb = "stopping" } do
         if part == "check" or name ~= "nolb" then
             Server[part .. "_force_" .. name] = function(self)
-                return order("set", "server", id(self), word, health)
+                return command("set", "server", id(self), word, health)
             end
         end
     end
@@ -168,10 +168,10 @@ CertCache = {}
 function CertCache.set(parts)
     local name = type(parts) == "table" and parts.filename
     if type(name) ~= "string" then error("'CertCache.set' needs a table with 'filename'", 2) end
-    local function expect(wanted, answer)
-        if (answer or ""):find(wanted) then return end
-        order("abort", "ssl", "cert", name)
-        error("'CertCache.set': " .. (answer or "no response"), 3)
+    local function expect(wanted, response)
+        if (response or ""):find(wanted) then return end
+        command("abort", "ssl", "cert", name)
+        error("'CertCache.set': " .. (response or "no response"), 3)
     end
     for _, part in ipairs { "crt", "key", "ocsp" } do
         if parts[part] then
@@ -179,5 +179,5 @@ function CertCache.set(parts)
             expect("^Transaction", call("order with payload", parts[part] .. "\n", "set", "ssl", "cert", file))
         end
     end
-    expect("Success!$", order("commit", "ssl", "cert", name))
+    expect("Success!$", command("commit", "ssl", "cert", name))
 end

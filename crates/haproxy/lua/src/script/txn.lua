@@ -12,7 +12,7 @@ local function with_flag(convert)
 end
 
 -- Fetches and converters are resolved at their first use.
-local function found(class, kind, as_text)
+local function lazy_methods(class, kind, as_text)
     local meta = { __tostring = function() return "HAProxy class " .. class end }
     local known = {}
     meta.__index = setmetatable(known, { __index = function(_, name)
@@ -27,10 +27,10 @@ local function found(class, kind, as_text)
 end
 
 local parts = {
-    f = found("Fetches", "fetch", false),
-    sf = found("Fetches", "fetch", true),
-    c = found("Converters", "converter", false),
-    sc = found("Converters", "converter", true),
+    f = lazy_methods("Fetches", "fetch", false),
+    sf = lazy_methods("Fetches", "fetch", true),
+    c = lazy_methods("Converters", "converter", false),
+    sc = lazy_methods("Converters", "converter", true),
 }
 
 -- HTTP --------------------------------------------------------------------------------------------
@@ -140,7 +140,7 @@ local function edit(self, text, offset, length)
     local last = length < 0 and #old or math.min(offset + length, #old)
     local new = old:sub(1, offset) .. text .. old:sub(last + 1)
     -- A filter may get a full buffer at once, and scripts expect room: the data may double, plus one more buffer.
-    if #new > #old and call("is full", #new - 2 * window.came) then return -1 end
+    if #new > #old and call("is full", #new - 2 * window.received) then return -1 end
     window.text = new
     return string.len(text)
 end
@@ -287,8 +287,8 @@ function Map:slookup(key) return self:lookup(key) or "" end
 local regex
 Regex, regex = inner.class("Regex")
 function Regex.new(text, case_sensitive)
-    local compiled, is_new, wrong = call("new regex", text, case_sensitive)
-    if wrong then return false, wrong end
+    local compiled, is_new, message = call("new regex", text, case_sensitive)
+    if message then return false, message end
     -- A compiled expression looks small to the garbage collector, so force a collection step.
     if is_new then collectgarbage("step", 32) end
     return true, regex { compiled = compiled }

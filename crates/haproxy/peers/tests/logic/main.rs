@@ -4,4 +4,4 @@
 extern crate standfast_peers as peers;
 
 mod corpus;
-mod lessons;
+mod resync;

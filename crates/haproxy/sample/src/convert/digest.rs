@@ -18,8 +18,8 @@ pub(crate) fn plain_name(name: &str) -> String {
 }
 
 /// An algorithm by its index in [`ALGORITHMS`]. `None`: MD5, which comes from another library.
-fn algorithm(place: i64) -> Option<&'static Algorithm> {
-    Some(match place {
+fn algorithm(index: i64) -> Option<&'static Algorithm> {
+    Some(match index {
         0 => return None,
         1 => &SHA1_FOR_LEGACY_USE_ONLY,
         2 => &SHA224,
@@ -34,8 +34,8 @@ fn algorithm(place: i64) -> Option<&'static Algorithm> {
 }
 
 /// Hashes bytes with the algorithm at this index of [`ALGORITHMS`].
-pub(crate) fn digest(place: i64, bytes: &[u8]) -> Vec<u8> {
-    match algorithm(place) {
+pub(crate) fn digest(index: i64, bytes: &[u8]) -> Vec<u8> {
+    match algorithm(index) {
         Some(algorithm) => aws_lc_rs::digest::digest(algorithm, bytes).as_ref().to_vec(),
         None => Md5::digest(bytes).to_vec(),
     }
@@ -50,13 +50,13 @@ pub(crate) fn sha256(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// HMAC with the algorithm at this index of [`ALGORITHMS`].
-pub(crate) fn hmac(place: i64, key: &[u8], bytes: &[u8]) -> Vec<u8> {
-    let block = algorithm(place).map_or(64, Algorithm::block_len);
-    let mut key = if key.len() > block { digest(place, key) } else { key.to_vec() };
+pub(crate) fn hmac(index: i64, key: &[u8], bytes: &[u8]) -> Vec<u8> {
+    let block = algorithm(index).map_or(64, Algorithm::block_len);
+    let mut key = if key.len() > block { digest(index, key) } else { key.to_vec() };
     key.resize(block, 0);
     let pad = |byte: u8| key.iter().map(|key| key ^ byte).collect::<Vec<u8>>();
-    let inner = digest(place, &[&pad(0x36), bytes].concat());
-    digest(place, &[pad(0x5c), inner].concat())
+    let inner = digest(index, &[&pad(0x36), bytes].concat());
+    digest(index, &[pad(0x5c), inner].concat())
 }
 
 /// CRC-32C (RFC 4960).

@@ -31,8 +31,8 @@ pub(super) fn is_valid(message: &[u8]) -> Option<bool> {
     let (Some(length), Some(rest)) = (length, rest) else { return None };
     let body = std::str::from_utf8(&length[2..]).ok().and_then(|it| it.parse::<usize>().ok());
     let Some(body) = body else { return Some(false) };
-    let behind = rest.len().checked_sub(body.saturating_add(7))?;
-    Some(is_whole(&message[..message.len() - behind]))
+    let trailing = rest.len().checked_sub(body.saturating_add(7))?;
+    Some(is_whole(&message[..message.len() - trailing]))
 }
 
 fn is_whole(message: &[u8]) -> bool {

@@ -12,7 +12,7 @@ fn parameters(element: &[u8]) -> Option<Vec<(&str, &str)>> {
         let (name, written) = pair.split_once('=')?;
         let quoted = written.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         let value = quoted.unwrap_or(written);
-        let may_stand = |it: char| is_plain(it) || quoted.is_some() && "[]:".contains(it);
+        let is_allowed = |it: char| is_plain(it) || quoted.is_some() && "[]:".contains(it);
         let is_valid = match name.to_ascii_lowercase().as_str() {
             "proto" => ["http", "https"].iter().any(|known| known.eq_ignore_ascii_case(value)),
             "host" => !value.is_empty(),
@@ -20,7 +20,7 @@ fn parameters(element: &[u8]) -> Option<Vec<(&str, &str)>> {
             _ => false,
         };
         let is_new = !all.iter().any(|(known, _)| known.eq_ignore_ascii_case(name));
-        (is_valid && is_new && value.chars().all(may_stand)).then_some(())?;
+        (is_valid && is_new && value.chars().all(is_allowed)).then_some(())?;
         all.push((name, value));
     }
     Some(all)
@@ -40,9 +40,9 @@ pub(super) fn field(element: &[u8], name: &[u8]) -> Option<Vec<u8>> {
 
 /// Parses a node: an address, `unknown` or an obfuscated name (`_…`), with an optional port or obfuscated port.
 pub(super) fn node(text: &str) -> Option<(Value<'static>, Option<Value<'static>>)> {
-    let hidden = |text: &str| {
-        let is_hidden = text.len() > 1 && text.starts_with('_');
-        is_hidden.then(|| Value::Text(Cow::Owned(text.into())))
+    let obfuscated = |text: &str| {
+        let is_obfuscated = text.len() > 1 && text.starts_with('_');
+        is_obfuscated.then(|| Value::Text(Cow::Owned(text.into())))
     };
     let (name, port) = match text.rsplit_once(':') {
         Some((name, port)) if !text.ends_with(']') => (name, Some(port)),
@@ -53,13 +53,13 @@ pub(super) fn node(text: &str) -> Option<(Value<'static>, Option<Value<'static>>
         None if name == "unknown" => Value::text(b"unknown"),
         None => match name.parse::<Ipv4Addr>() {
             Ok(address) => Value::Address(address.into()),
-            Err(_) => hidden(name)?,
+            Err(_) => obfuscated(name)?,
         },
     };
     let port = match port.map(|port| (port.parse::<u16>(), port)) {
         None => None,
         Some((Ok(number), _)) => Some(Value::Int(number.into())),
-        Some((Err(_), port)) => Some(hidden(port)?),
+        Some((Err(_), port)) => Some(obfuscated(port)?),
     };
     Some((name, port))
 }
@@ -70,7 +70,7 @@ pub(super) fn node_name(value: Value<'_>) -> Option<Value<'static>> {
         Value::Address(IpAddr::V4(address)) => address.to_string(),
         Value::Address(IpAddr::V6(address)) => format!("[{address}]"),
         Value::Text(text) if text.is_empty() => "unknown".to_owned(),
-        other => hide(other)?,
+        other => obfuscate(other)?,
     };
     Some(Value::Text(Cow::Owned(text.into())))
 }
@@ -79,13 +79,13 @@ pub(super) fn node_name(value: Value<'_>) -> Option<Value<'static>> {
 pub(super) fn node_port(value: Value<'_>) -> Option<Value<'static>> {
     let text = match value {
         Value::Int(port) => port.to_string(),
-        other => hide(other)?,
+        other => obfuscate(other)?,
     };
     Some(Value::Text(Cow::Owned(text.into())))
 }
 
 /// Formats an obfuscated identifier. `None`: the value is empty, or has invalid characters.
-fn hide(value: Value<'_>) -> Option<String> {
+fn obfuscate(value: Value<'_>) -> Option<String> {
     let text = value.cast(Type::Text)?.into_bytes();
     let text = std::str::from_utf8(&text).ok()?;
     (!text.is_empty() && text.chars().all(is_plain)).then(|| format!("_{text}"))

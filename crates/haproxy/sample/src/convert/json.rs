@@ -10,7 +10,7 @@ use super::codes::{URL, from_base64, to_hex};
 use super::digest::hmac;
 use crate::args::Arg;
 use crate::inputs::Inputs;
-use crate::users::same;
+use crate::users::constant_time_eq;
 use crate::value::Value;
 
 /// The input encodings of the `json` converter. Their indexes are the values of `code`.
@@ -205,7 +205,7 @@ impl PublicKeys {
     }
 
     /// A warning if these arguments of `jwt_verify` seem to name a file from which no key was read.
-    pub(crate) fn doubt(&self, args: &[Arg]) -> Option<&'static str> {
+    pub(crate) fn warning(&self, args: &[Arg]) -> Option<&'static str> {
         let [algorithm, Arg::Text(key)] = args else { return None };
         if key.is_empty() || self.find(key).is_some() {
             return None;
@@ -269,7 +269,9 @@ pub(super) fn verify(
     let is_good = match (number, key) {
         // The token chooses the algorithm, so neither the path of a public key nor an empty string may be an HMAC key.
         (..3, (_, Some(_)) | ([], _)) => false,
-        (..3, (secret, None)) => same(&hmac(number as i64 + 3, secret, signed), &signature),
+        (..3, (secret, None)) => {
+            constant_time_eq(&hmac(number as i64 + 3, secret, signed), &signature)
+        }
         (_, (_, key)) => key.is_some_and(|key| is_signed(number, key, signed, &signature)),
     };
     is_good.into()

@@ -15,7 +15,7 @@ use serde_json::Value as Json;
 
 use super::aes;
 use super::codes::url_base64;
-use crate::users::same;
+use crate::users::constant_time_eq;
 
 /// How a token's content encryption key is obtained. The numbers are key lengths in bytes.
 #[derive(Clone, Copy)]
@@ -207,7 +207,7 @@ pub(super) fn decrypt(token: &[u8], key: &Key, allowed: JweAlgorithms) -> Option
             let bits = (protected.len() as u64 * 8).to_be_bytes();
             let authenticated = [protected, &iv, &ciphertext, &bits].concat();
             let mac = hmac::sign(&hmac::Key::new(*algorithm, mac_key), &authenticated);
-            if !same(&mac.as_ref()[..length / 2], &tag) {
+            if !constant_time_eq(&mac.as_ref()[..length / 2], &tag) {
                 return None;
             }
             aes::cbc_decrypt(aes_key, iv.try_into().ok()?, &ciphertext)

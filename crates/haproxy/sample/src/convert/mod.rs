@@ -98,10 +98,10 @@ pub(crate) const UNSUPPORTED: &[(&str, &str)] = &[
 
 impl Converter {
     /// Its argument types, and how many are required.
-    pub(crate) fn wants(self) -> (&'static [Kind], usize) {
+    pub(crate) fn signature(self) -> (&'static [Kind], usize) {
         match self {
             Self::Row(row) => (row.args, row.required),
-            Self::Counter(counter) => counter.wants(),
+            Self::Counter(counter) => counter.signature(),
             Self::Script => (script::ARGS, 0),
         }
     }
@@ -168,7 +168,7 @@ impl Converter {
             }
             "hmac" | "aes_cbc_dec" | "aes_cbc_enc" | "aes_gcm_dec" | "aes_gcm_enc"
             | "jwt_decrypt_secret"
-                if args.iter().any(is_no_base64) =>
+                if args.iter().any(is_invalid_base64) =>
             {
                 Err("the key must be base64 or a variable name".to_owned())
             }
@@ -279,11 +279,11 @@ fn controls(text: &[u8]) -> Option<u64> {
 }
 
 /// The conditions of `when`, each followed by its negation.
-const OCCASIONS: &str = "acl !acl error !error normal !normal forwarded !forwarded toapplet !toapplet \
+const WHEN_CONDITIONS: &str = "acl !acl error !error normal !normal forwarded !forwarded toapplet !toapplet \
                          processed !processed stopping !stopping";
 
 /// Evaluates the condition of `when`.
-fn is_occasion(args: &[Arg], inputs: &Inputs<'_>) -> Option<bool> {
+fn evaluate_when(args: &[Arg], inputs: &Inputs<'_>) -> Option<bool> {
     let (record, word) = (inputs.record, args.int(0)?);
     let is_forwarded = inputs.server.is_some() || record.server_address.is_some();
     // `<STATS>`, `<CACHE>`, `<lua.name>`
@@ -310,7 +310,7 @@ fn text_or_variable<'a>(args: &'a [Arg], at: usize, inputs: &Inputs<'_>) -> Opti
 }
 
 /// Whether a literal has a length or a character that is invalid in base64.
-fn is_no_base64(arg: &Arg) -> bool {
+fn is_invalid_base64(arg: &Arg) -> bool {
     let Arg::Text(text) = arg else { return false };
     let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
     !text.len().is_multiple_of(4) || !text.iter().all(is_digit)

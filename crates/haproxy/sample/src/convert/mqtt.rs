@@ -18,7 +18,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a variable byte integer: up to four bytes with seven bits each.
-    fn varying(&mut self) -> Option<u32> {
+    fn varint(&mut self) -> Option<u32> {
         let mut sum = 0;
         for shift in [0, 7, 14, 21] {
             let byte = self.number(1)?;
@@ -38,15 +38,15 @@ impl<'a> Reader<'a> {
 
     /// Reads MQTT 5 properties with their IDs.
     fn properties(&mut self, into: &mut Vec<(u32, Value<'a>)>) -> Option<()> {
-        let length = self.varying()?;
+        let length = self.varint()?;
         let mut all = Reader(self.take(length as usize)?);
         while !all.0.is_empty() {
-            let id = all.varying()?;
+            let id = all.varint()?;
             let value = match id {
                 1 | 23 | 25 | 36 | 37 | 40 | 41 | 42 => Value::Number(all.number(1)?),
                 19 | 33 | 34 | 35 => Value::Number(all.number(2)?),
                 2 | 17 | 24 | 39 => Value::Number(all.number(4)?),
-                11 => Value::Number(all.varying()?),
+                11 => Value::Number(all.varint()?),
                 3 | 8 | 9 | 18 | 21 | 22 | 26 | 28 | 31 => Value::Text(all.text()?),
                 // User properties.
                 38 => {
@@ -79,7 +79,7 @@ struct Message<'a> {
 fn parse(bytes: &[u8]) -> Option<Message<'_>> {
     let mut reader = Reader(bytes);
     let first = reader.number(1)?;
-    let length = reader.varying()?;
+    let length = reader.varint()?;
     let mut reader = Reader(reader.take(length as usize)?);
     let (mut fields, mut properties) = (Vec::new(), Vec::new());
     match first {
@@ -92,8 +92,8 @@ fn parse(bytes: &[u8]) -> Option<Message<'_>> {
             let flags = reader.number(1)?;
             let has = |bit: u32| flags & bit != 0;
             // Will QoS and retain require the will flag, and before version 5 a password requires a user name.
-            let is_odd = has(1) || (!has(4) && flags & 0x38 != 0) || flags & 0x18 == 0x18;
-            if is_odd || (version < 5 && has(0x40) && !has(0x80)) {
+            let is_invalid = has(1) || (!has(4) && flags & 0x38 != 0) || flags & 0x18 == 0x18;
+            if is_invalid || (version < 5 && has(0x40) && !has(0x80)) {
                 return None;
             }
             let alive = reader.number(2)?;
@@ -146,7 +146,7 @@ pub(super) fn is_valid(bytes: &[u8]) -> Option<bool> {
     }
     let (first, rest) = bytes.split_first()?;
     let mut reader = Reader(rest);
-    let is_short = match reader.varying() {
+    let is_short = match reader.varint() {
         Some(length) => reader.0.len() < length as usize,
         None => rest.len() < 4,
     };

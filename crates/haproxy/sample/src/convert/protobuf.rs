@@ -3,10 +3,10 @@
 /// A field's value, by wire type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wire<'a> {
-    Varying(u64, &'a [u8]),
-    Eight([u8; 8]),
+    Varint(u64, &'a [u8]),
+    Fixed64([u8; 8]),
     Bytes(&'a [u8]),
-    Four([u8; 4]),
+    Fixed32([u8; 4]),
 }
 
 /// The numeric types. [`number`] takes an index into this list.
@@ -14,7 +14,7 @@ pub(super) const TYPES: &str = "int32 int64 uint32 uint64 bool enum sint32 sint6
                                 fixed32 sfixed32 float";
 
 /// Reads a varint: seven bits in each byte, least significant first.
-fn varying<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
+fn varint<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
     let length = rest.iter().take(10).position(|byte| *byte < 0x80)? + 1;
     let (own, after) = rest.split_at(length);
     *rest = after;
@@ -24,16 +24,16 @@ fn varying<'a>(rest: &mut &'a [u8]) -> Option<(u64, &'a [u8])> {
 
 /// Reads the next field: its number and its value.
 fn field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Wire<'a>)> {
-    let (key, _) = varying(rest)?;
+    let (key, _) = varint(rest)?;
     let wire = match key & 7 {
-        0 => varying(rest).map(|(value, own)| Wire::Varying(value, own))?,
+        0 => varint(rest).map(|(value, own)| Wire::Varint(value, own))?,
         1 => {
             let (bytes, after) = rest.split_first_chunk()?;
             *rest = after;
-            Wire::Eight(*bytes)
+            Wire::Fixed64(*bytes)
         }
         2 => {
-            let (length, _) = varying(rest)?;
+            let (length, _) = varint(rest)?;
             let (bytes, after) = rest.split_at_checked(usize::try_from(length).ok()?)?;
             *rest = after;
             Wire::Bytes(bytes)
@@ -41,7 +41,7 @@ fn field<'a>(rest: &mut &'a [u8]) -> Option<(u64, Wire<'a>)> {
         5 => {
             let (bytes, after) = rest.split_first_chunk()?;
             *rest = after;
-            Wire::Four(*bytes)
+            Wire::Fixed32(*bytes)
         }
         _ => return None,
     };
@@ -89,23 +89,23 @@ pub(super) fn unframed(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// The field's raw bytes.
 pub(super) fn raw(message: &[u8], path: &[u64]) -> Option<Vec<u8>> {
     Some(match find(message, path)? {
-        Wire::Varying(_, bytes) | Wire::Bytes(bytes) => bytes.to_vec(),
-        Wire::Eight(bytes) => bytes.to_vec(),
-        Wire::Four(bytes) => bytes.to_vec(),
+        Wire::Varint(_, bytes) | Wire::Bytes(bytes) => bytes.to_vec(),
+        Wire::Fixed64(bytes) => bytes.to_vec(),
+        Wire::Fixed32(bytes) => bytes.to_vec(),
     })
 }
 
 /// The field as the numeric type at index `kind` of [`TYPES`]. `None`: it has another wire type.
 pub(super) fn number(message: &[u8], path: &[u64], kind: i64) -> Option<i64> {
     Some(match (kind, find(message, path)?) {
-        (0..=5, Wire::Varying(value, _)) => value as i64,
-        (6 | 7, Wire::Varying(value, _)) => (value >> 1) as i64 ^ -((value & 1) as i64),
-        (8 | 9, Wire::Eight(bytes)) => i64::from_le_bytes(bytes),
-        (10, Wire::Eight(bytes)) => f64::from_le_bytes(bytes) as i64,
-        (11, Wire::Four(bytes)) => u32::from_le_bytes(bytes).into(),
-        (12, Wire::Four(bytes)) => i32::from_le_bytes(bytes).into(),
+        (0..=5, Wire::Varint(value, _)) => value as i64,
+        (6 | 7, Wire::Varint(value, _)) => (value >> 1) as i64 ^ -((value & 1) as i64),
+        (8 | 9, Wire::Fixed64(bytes)) => i64::from_le_bytes(bytes),
+        (10, Wire::Fixed64(bytes)) => f64::from_le_bytes(bytes) as i64,
+        (11, Wire::Fixed32(bytes)) => u32::from_le_bytes(bytes).into(),
+        (12, Wire::Fixed32(bytes)) => i32::from_le_bytes(bytes).into(),
         // Unsigned, as in HAProxy.
-        (13, Wire::Four(bytes)) => (f32::from_le_bytes(bytes) as i32 as u32).into(),
+        (13, Wire::Fixed32(bytes)) => (f32::from_le_bytes(bytes) as i32 as u32).into(),
         _ => return None,
     })
 }

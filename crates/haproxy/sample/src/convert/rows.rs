@@ -8,39 +8,39 @@ use proxy_select::hash::{avalanche, crc32, djb2, sdbm, wt6};
 use super::codes::{STANDARD, URL, from_base64, to_base64, to_hex, url_decode, url_encode};
 use super::digest::{ALGORITHMS, crc32c, digest, hmac, sha1, xxh3, xxh32, xxh64};
 use super::{
-    OCCASIONS, Row, aes, controls, fix, forwarded, is_occasion, json, jwe, look_up, look_up_groups,
-    look_up_key, mqtt, operand, protobuf, text, text_or_variable,
+    Row, WHEN_CONDITIONS, aes, controls, evaluate_when, fix, forwarded, json, jwe, look_up,
+    look_up_groups, look_up_key, mqtt, operand, protobuf, text, text_or_variable,
 };
 use crate::args::{Arg, Args, Kind};
 use crate::date::Date;
 use crate::fetch::counters::key_of;
 use crate::fetch::message::value_in;
-use crate::fetch::state::{clock, here, set_variable, variable};
+use crate::fetch::state::{clock, proxy_or_current, set_variable, variable};
 use crate::inputs::{Inputs, ServerStatus};
 use crate::jwt_certificate::{JwtCertificate, NoJwtCertificate};
 use crate::pattern::Method;
-use crate::users::same;
+use crate::users::constant_time_eq;
 use crate::value::Type::{self, Address, Binary, Bool, Int, Text};
 use crate::value::Value;
 use crate::variables::Conditions;
-use crate::verdicts::verdict_name;
+use crate::verify_errors::verify_error_name;
 
 /// A converter from a string to a string.
 macro_rules! texts {
-    ($name:literal, |$it:ident, $args:ident| $made:expr) => {
+    ($name:literal, |$it:ident, $args:ident| $result:expr) => {
         Row::new(&[$name], Some(Text), Some(Text), |value, $args, _| {
             let $it = value.into_bytes();
-            Some(Value::Text(Cow::Owned($made)))
+            Some(Value::Text(Cow::Owned($result)))
         })
     };
 }
 
 /// A converter of binary input.
 macro_rules! bytes {
-    ($name:literal, $output:expr, |$it:ident, $args:ident| $made:expr) => {
+    ($name:literal, $output:expr, |$it:ident, $args:ident| $result:expr) => {
         Row::new(&[$name], Some(Binary), Some($output), |value, $args, _| {
             let $it = value.into_binary();
-            Value::Binary(Cow::Owned($made)).cast($output)
+            Value::Binary(Cow::Owned($result)).cast($output)
         })
     };
 }
@@ -172,7 +172,7 @@ pub(super) static ROWS: &[Row] = &[
     .args(1, &[Kind::Variable]),
     Row::new(&["secure_memcmp"], Some(Binary), Some(Bool), |value, args, inputs| {
         let other = variable(inputs, args.variable(0)?)?.into_binary();
-        Some(Value::Bool(same(&value.bytes(), &other)))
+        Some(Value::Bool(constant_time_eq(&value.bytes(), &other)))
     })
     .args(1, &[Kind::Variable]),
     Row::new(&["host_only"], Some(Text), Some(Text), |value, _, _| {
@@ -215,7 +215,9 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["rfc7239_nn"], None, Some(Text), |value, _, _| forwarded::node_name(value)),
     Row::new(&["rfc7239_np"], None, Some(Text), |value, _, _| forwarded::node_port(value)),
     number!("x509_v_err_str", Text, |it| {
-        Value::Text(Cow::Owned(verdict_name(it).unwrap_or_else(|| it.to_string()).into_bytes()))
+        Value::Text(Cow::Owned(
+            verify_error_name(it).unwrap_or_else(|| it.to_string()).into_bytes(),
+        ))
     }),
     // Encodings.
     texts!("url_enc", |it, _args| url_encode(&it)).args(0, &[Kind::Text]),
@@ -346,11 +348,11 @@ pub(super) static ROWS: &[Row] = &[
     })
     .args(2, &[Kind::Text, Kind::Text]),
     Row::new(&["protobuf"], Some(Binary), Some(Binary), |value, args, _| {
-        buffered(&value.bytes(), args)
+        protobuf_field(&value.bytes(), args)
     })
     .args(1, &[Kind::Text, Kind::Word(protobuf::TYPES)]),
     Row::new(&["ungrpc"], Some(Binary), Some(Binary), |value, args, _| {
-        protobuf::unframed(&value.bytes()).find_map(|message| buffered(message, args))
+        protobuf::unframed(&value.bytes()).find_map(|message| protobuf_field(message, args))
     })
     .args(1, &[Kind::Text, Kind::Word(protobuf::TYPES)]),
     // Captures.
@@ -495,8 +497,8 @@ pub(super) static ROWS: &[Row] = &[
     }),
     Row::new(&["nbsrv"], Some(Text), Some(Int), |value, _, inputs| {
         let name = value.bytes();
-        let facts = inputs.process.proxy(std::str::from_utf8(&name).ok()?)?;
-        Some(Value::Int(i64::from(facts.usable_servers)))
+        let status = inputs.process.proxy(std::str::from_utf8(&name).ok()?)?;
+        Some(Value::Int(i64::from(status.usable_servers)))
     }),
     Row::new(&["srv_queue"], Some(Text), Some(Int), |value, _, inputs| {
         Some(Value::Int(i64::from(server_named(&value.bytes(), inputs)?.queued)))
@@ -505,9 +507,9 @@ pub(super) static ROWS: &[Row] = &[
         Some(Value::Bool(server_named(&value.bytes(), inputs)?.up))
     }),
     Row::new(&["when"], None, None, |value, args, inputs| {
-        is_occasion(args, inputs)?.then_some(value)
+        evaluate_when(args, inputs)?.then_some(value)
     })
-    .args(1, &[Kind::Word(OCCASIONS), Kind::Acl]),
+    .args(1, &[Kind::Word(WHEN_CONDITIONS), Kind::Acl]),
     Row::new(&["debug"], None, None, |value, args, inputs| {
         let sink = match args.name(1) {
             "" => crate::inputs::USUAL_RING,
@@ -584,7 +586,8 @@ fn debug_line(prefix: &[u8], value: &Value<'_>) -> Vec<u8> {
 /// `backend/server`, or a server of the request's backend.
 fn server_named(name: &[u8], inputs: &Inputs<'_>) -> Option<ServerStatus> {
     let name = std::str::from_utf8(name).ok()?;
-    let (backend, server) = name.split_once('/').unwrap_or_else(|| (here(inputs, ""), name));
+    let (backend, server) =
+        name.split_once('/').unwrap_or_else(|| (proxy_or_current(inputs, ""), name));
     inputs.process.server(backend, server)
 }
 
@@ -648,8 +651,8 @@ fn slice<'a>(value: Value<'a>, start: usize, end: usize) -> Value<'a> {
 
 fn part<'a>(value: Value<'a>, args: &[Arg], empty: bool) -> Option<Value<'a>> {
     let count = args.int(2).unwrap_or(1);
-    let place = text::part(&value.bytes(), args.text(1), empty, args.int(0)?, count)?;
-    Some(slice(value, place.start, place.end))
+    let position = text::part(&value.bytes(), args.text(1), empty, args.int(0)?, count)?;
+    Some(slice(value, position.start, position.end))
 }
 
 /// `local` provides the time zone; `None`: UTC.
@@ -657,7 +660,7 @@ fn strftime(
     value: Value<'_>,
     args: &[Arg],
     per_second: i64,
-    here: Option<&Inputs<'_>>,
+    local: Option<&Inputs<'_>>,
 ) -> Option<Value<'static>> {
     let units = value.to_int()?.saturating_add(args.int(1).unwrap_or(0));
     let time = units.div_euclid(per_second);
@@ -666,7 +669,7 @@ fn strftime(
         let nanos = units.rem_euclid(per_second) * (1_000_000_000 / per_second);
         format = Cow::Owned(crate::date::with_fraction(&format, nanos));
     }
-    let offset = match here {
+    let offset = match local {
         Some(inputs) => {
             let since = std::time::Duration::from_secs(u64::try_from(time).ok()?);
             Some(inputs.process.utc_offset(std::time::UNIX_EPOCH.checked_add(since)?))
@@ -696,7 +699,7 @@ fn token(
 }
 
 /// A Protocol Buffers field: as bytes or, if a type is given, as a number.
-fn buffered(message: &[u8], args: &[Arg]) -> Option<Value<'static>> {
+fn protobuf_field(message: &[u8], args: &[Arg]) -> Option<Value<'static>> {
     let path = protobuf::path(args.text(0))?;
     match args.int(1) {
         Some(kind) => protobuf::number(message, &path, kind).map(Value::Int),
@@ -711,10 +714,10 @@ fn capture<'a>(
     args: &[Arg],
     inputs: &Inputs<'a>,
 ) -> Option<Value<'a>> {
-    let place = usize::try_from(args.int(0)?).ok()?;
-    let most = inputs.process.slot(inputs.frontend, of_response, place)?;
+    let position = usize::try_from(args.int(0)?).ok()?;
+    let max = inputs.process.slot(inputs.frontend, of_response, position)?;
     let mut kept = value.bytes().into_owned();
-    kept.truncate(most);
-    inputs.record.late_captures.borrow_mut().push((of_response, place, kept));
+    kept.truncate(max);
+    inputs.record.late_captures.borrow_mut().push((of_response, position, kept));
     Some(value)
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 /// The ranges between delimiters, including empty ones if `empty` is set.
-fn places<'a>(
+fn ranges<'a>(
     text: &'a [u8],
     delimiters: &'a [u8],
     empty: bool,
@@ -15,7 +15,7 @@ fn places<'a>(
         next = end.map(|end| start + end + 1);
         Some(start..end.map_or(text.len(), |end| start + end))
     })
-    .filter(move |place| empty || !place.is_empty())
+    .filter(move |range| empty || !range.is_empty())
 }
 
 /// The range of `count` parts (0: all) from `index` on. 1 is the first part; −1 is the last, and counts backwards.
@@ -26,16 +26,16 @@ pub(super) fn part(
     index: i64,
     count: i64,
 ) -> Option<Range<usize>> {
-    let all = || places(text, delimiters, empty);
+    let all = || ranges(text, delimiters, empty);
     let more = usize::try_from(count).ok()?.wrapping_sub(1);
-    let place = |at: Option<usize>| all().nth(at?);
+    let range = |at: Option<usize>| all().nth(at?);
     // Where the parts run out, the delimiters at that end are included.
     let (start, end) = if index > 0 {
         let first = index as usize - 1;
-        (all().nth(first)?.start, place(first.checked_add(more)).map_or(text.len(), |it| it.end))
+        (all().nth(first)?.start, range(first.checked_add(more)).map_or(text.len(), |it| it.end))
     } else {
         let last = all().count().checked_sub(index.unsigned_abs() as usize)?;
-        (place(last.checked_sub(more)).map_or(0, |it| it.start), all().nth(last)?.end)
+        (range(last.checked_sub(more)).map_or(0, |it| it.start), all().nth(last)?.end)
     };
     Some(start..end)
 }
@@ -64,10 +64,10 @@ pub(crate) fn port_of(host: &[u8]) -> u32 {
 }
 
 /// The language of `known` (`en;de`) that an `Accept-Language` header prefers.
-pub(super) fn language<'a>(field: &[u8], known: &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn language<'a>(header: &[u8], known: &'a [u8]) -> Option<&'a [u8]> {
     let mut best: Option<(f32, &[u8])> = None;
-    for wish in field.split(|&byte| byte == b',') {
-        let mut parts = wish.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
+    for item in header.split(|&byte| byte == b',') {
+        let mut parts = item.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
         let name = parts.next().unwrap_or_default();
         let weight = parts.find_map(|part| part.strip_prefix(b"q="));
         let weight = weight.map_or(Some(1.0), |it| std::str::from_utf8(it).ok()?.parse().ok());
@@ -76,7 +76,7 @@ pub(super) fn language<'a>(field: &[u8], known: &'a [u8]) -> Option<&'a [u8]> {
         let serves = |it: &&[u8]| matches!(name.strip_prefix(*it), Some([] | [b'-', ..]));
         let found = known.split(|&byte| byte == b';').find(serves);
         if let Some(found) = found
-            && best.is_none_or(|(most, _)| weight > most)
+            && best.is_none_or(|(max, _)| weight > max)
         {
             best = Some((weight, found));
         }

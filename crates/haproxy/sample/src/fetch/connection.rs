@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use proxy_select::stick::Key;
 
-use super::state::here;
+use super::state::proxy_or_current;
 use super::{Row, number, owned};
 use crate::args::{Arg, Args, Kind};
 use crate::condition::Holds;
@@ -71,11 +71,11 @@ pub(super) static ROWS: &[Row] = &[
     Row::new(&["fc_dst_is_local"], Bool, |inputs, _| local(inputs, inputs.client.ends().1))
         .needs(DESTINATION),
     Row::new(&["fc_pp_authority"], Text, |inputs, _| {
-        told(inputs.client, |origin| origin.authority.as_deref())
+        from_proxy_header(inputs.client, |origin| origin.authority.as_deref())
     })
     .needs(CLIENT),
     Row::new(&["fc_pp_unique_id"], Text, |inputs, _| {
-        told(inputs.client, |origin| origin.unique_id.as_deref())
+        from_proxy_header(inputs.client, |origin| origin.unique_id.as_deref())
     })
     .needs(CLIENT),
     Row::new(&["fc_pp_tlv"], Text, |inputs, args| {
@@ -88,14 +88,14 @@ pub(super) static ROWS: &[Row] = &[
         .needs(SERVER.union(Needs::SERVER_SOURCE)),
     Row::new(&["bc_src_port"], Int, |inputs, _| port(server(inputs).and_then(|it| it.source)))
         .needs(SERVER.union(Needs::SERVER_SOURCE)),
-    Row::new(&["bc_dst"], Address, |inputs, _| ip(asked(inputs))).needs(SERVER),
-    Row::new(&["bc_dst_port"], Int, |inputs, _| port(asked(inputs))).needs(SERVER),
+    Row::new(&["bc_dst"], Address, |inputs, _| ip(server_address(inputs))).needs(SERVER),
+    Row::new(&["bc_dst_port"], Int, |inputs, _| port(server_address(inputs))).needs(SERVER),
     Row::new(&["fc_rcvd_proxy"], Bool, |inputs, _| Value::Bool(inputs.client.proxied).into())
         .needs(CLIENT),
     time!("fc_rtt", client, CLIENT, round_trip),
-    time!("fc_rttvar", client, CLIENT, variation),
+    time!("fc_rttvar", client, CLIENT, round_trip_variance),
     time!("bc_rtt", server, SERVER, round_trip),
-    time!("bc_rttvar", server, SERVER, variation),
+    time!("bc_rttvar", server, SERVER, round_trip_variance),
     Row::new(&["bc_reused"], Bool, |inputs, _| Value::Bool(inputs.record.reused).into())
         .needs(SERVER),
     Row::new(&["quic_enabled"], Bool, |inputs, _| {
@@ -232,7 +232,7 @@ fn server<'a>(inputs: &Inputs<'a>) -> Option<&'a Connection> {
 }
 
 /// The server's address, even if the connection failed.
-fn asked(inputs: &Inputs<'_>) -> Option<SocketAddr> {
+fn server_address(inputs: &Inputs<'_>) -> Option<SocketAddr> {
     server(inputs).and_then(|it| it.destination).or(inputs.record.server_address)
 }
 
@@ -252,12 +252,15 @@ fn round_trip(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<u3
 }
 
 /// The variance of the round-trip time.
-fn variation(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<u32> {
+fn round_trip_variance(inputs: &Inputs<'_>, connection: Option<&Connection>) -> Option<u32> {
     tcp(inputs, connection).map(|it| it.round_trip.1)
 }
 
 /// A value from the PROXY header.
-fn told<'a>(client: &'a Connection, what: fn(&'a Origin) -> Option<&'a [u8]>) -> Found<'a> {
+fn from_proxy_header<'a>(
+    client: &'a Connection,
+    what: fn(&'a Origin) -> Option<&'a [u8]>,
+) -> Found<'a> {
     client.origin.as_deref().and_then(what).map(Value::text).into()
 }
 
@@ -276,7 +279,7 @@ fn options(client: &Connection, wanted: Option<i64>) -> impl Iterator<Item = Val
 
 /// The document root (0) or index (1) of the FastCGI application.
 fn application(inputs: &Inputs<'_>, which: usize) -> Option<Value<'static>> {
-    let found = inputs.process.application(here(inputs, ""))?;
+    let found = inputs.process.application(proxy_or_current(inputs, ""))?;
     Some(owned(found[which].as_bytes()))
 }
 
@@ -285,7 +288,7 @@ fn frontend_timeouts(inputs: &Inputs<'_>) -> Option<Timeouts> {
 }
 
 fn backend_timeouts(inputs: &Inputs<'_>) -> Option<Timeouts> {
-    Some(inputs.process.proxy(here(inputs, ""))?.timeouts)
+    Some(inputs.process.proxy(proxy_or_current(inputs, ""))?.timeouts)
 }
 
 /// The backend's timeouts. None applies until a backend is selected.

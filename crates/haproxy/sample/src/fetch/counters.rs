@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proxy_select::Time;
 use proxy_select::stick::{Data, Key, Table};
 
-use super::state::{clock, here};
+use super::state::{clock, proxy_or_current};
 use crate::args::{Arg, Args, Kind};
 use crate::expression::Needs;
 use crate::inputs::Inputs;
@@ -14,12 +14,12 @@ use crate::value::{Type, Value};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Counter {
-    whose: Whose,
-    what: What,
+    source: EntrySource,
+    operation: Operation,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Whose {
+enum EntrySource {
     /// `sc_`: the entry tracked by the counter in the first argument.
     Given,
     /// `sc0_` to `sc2_`
@@ -31,11 +31,11 @@ enum Whose {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum What {
+enum Operation {
     /// The stored value.
     Read(Data),
     /// The stored value in units of 1024.
-    Kilo(Data),
+    Kibibytes(Data),
     /// Adds one first.
     Increment(Data),
     /// Adds one to `conn_cnt` first, and nothing to `conn_rate`.
@@ -51,8 +51,8 @@ enum What {
     Expire,
 }
 
-impl What {
-    fn from_name(name: &str, whose: Whose) -> Option<Self> {
+impl Operation {
+    fn from_name(name: &str, source: EntrySource) -> Option<Self> {
         let data = |name| Data::from_word(name).filter(|data| *data != Data::ServerKey);
         if let Some(name) = name.strip_prefix("inc_") {
             return name.starts_with("gpc").then(|| data(name).map(Self::Increment))?;
@@ -60,7 +60,7 @@ impl What {
         if let Some(name) = name.strip_prefix("clr_") {
             return name.starts_with("gpc").then(|| data(name).map(Self::Clear))?;
         }
-        if whose != Whose::Value {
+        if source != EntrySource::Value {
             if let Some(name) = name.strip_prefix("get_") {
                 return name.starts_with("gp").then(|| data(name).map(Self::Read))?;
             }
@@ -69,24 +69,27 @@ impl What {
             }
         }
         Some(match name {
-            "kbytes_in" => Self::Kilo(Data::BytesInCount),
-            "kbytes_out" => Self::Kilo(Data::BytesOutCount),
+            "kbytes_in" => Self::Kibibytes(Data::BytesInCount),
+            "kbytes_out" => Self::Kibibytes(Data::BytesOutCount),
             "bytes_in_cnt" | "bytes_out_cnt" => return None,
-            "updt_conn_cnt" if whose == Whose::Source => Self::Connection,
-            "trackers" if whose != Whose::Source => Self::Trackers,
-            "tracked" if matches!(whose, Whose::Given | Whose::Fixed(_)) => Self::Tracked,
-            "idle" if whose == Whose::Value => Self::Idle,
-            "expire" if whose == Whose::Value => Self::Expire,
-            "server_id" if whose != Whose::Value => return None,
+            "updt_conn_cnt" if source == EntrySource::Source => Self::Connection,
+            "trackers" if source != EntrySource::Source => Self::Trackers,
+            "tracked" if matches!(source, EntrySource::Given | EntrySource::Fixed(_)) => {
+                Self::Tracked
+            }
+            "idle" if source == EntrySource::Value => Self::Idle,
+            "expire" if source == EntrySource::Value => Self::Expire,
+            "server_id" if source != EntrySource::Value => return None,
             _ => Self::Read(data(name)?),
         })
     }
 
     fn is_array(self) -> bool {
         match self {
-            Self::Read(data) | Self::Kilo(data) | Self::Increment(data) | Self::Clear(data) => {
-                data.is_array()
-            }
+            Self::Read(data)
+            | Self::Kibibytes(data)
+            | Self::Increment(data)
+            | Self::Clear(data) => data.is_array(),
             _ => false,
         }
     }
@@ -94,11 +97,11 @@ impl What {
     fn of(self, table: &Table, key: &Key, index: u32, now: Time) -> Option<u64> {
         let row = || table.row_of(key, now);
         Some(match self {
-            Self::Read(data) | Self::Kilo(data) => {
+            Self::Read(data) | Self::Kibibytes(data) => {
                 let value = table.get(key, data, index, now);
                 // A key without an entry reads as 0, even for data that is not stored.
                 let value = value.or_else(|| (!table.contains(key, now)).then_some(0))?;
-                if matches!(self, Self::Kilo(_)) { value / 1024 } else { value }
+                if matches!(self, Self::Kibibytes(_)) { value / 1024 } else { value }
             }
             // A rule that counts and denies (`… ge 0`) must deny even if the count cannot be stored.
             Self::Increment(data) => table.add(key, data, index, 1, now).unwrap_or(0),
@@ -122,22 +125,25 @@ impl What {
 impl Counter {
     /// The fetch of this name.
     pub(crate) fn from_name(name: &str) -> Option<Self> {
-        let (begin, end) = name.split_once('_')?;
-        let whose = match begin {
-            "sc" => Whose::Given,
-            "sc0" => Whose::Fixed(0),
-            "sc1" => Whose::Fixed(1),
-            "sc2" => Whose::Fixed(2),
-            "src" => Whose::Source,
+        let (prefix, suffix) = name.split_once('_')?;
+        let source = match prefix {
+            "sc" => EntrySource::Given,
+            "sc0" => EntrySource::Fixed(0),
+            "sc1" => EntrySource::Fixed(1),
+            "sc2" => EntrySource::Fixed(2),
+            "src" => EntrySource::Source,
             _ => return None,
         };
-        Some(Self { whose, what: What::from_name(end, whose)? })
+        Some(Self { source, operation: Operation::from_name(suffix, source)? })
     }
 
     /// The converter of this name.
     pub(crate) fn converter(name: &str) -> Option<Self> {
-        let whose = Whose::Value;
-        Some(Self { whose, what: What::from_name(name.strip_prefix("table_")?, whose)? })
+        let source = EntrySource::Value;
+        Some(Self {
+            source,
+            operation: Operation::from_name(name.strip_prefix("table_")?, source)?,
+        })
     }
 
     /// Every combination of a prefix and a suffix. [`Self::from_name`] and [`Self::converter`] accept a subset.
@@ -153,29 +159,31 @@ impl Counter {
     }
 
     /// The arguments: the index for an array, then the counter for `sc_`, then the table.
-    pub(crate) fn wants(self) -> (&'static [Kind], usize) {
+    pub(crate) fn signature(self) -> (&'static [Kind], usize) {
         use Kind::{Int, OtherTable, Table};
-        match (self.what.is_array(), self.whose) {
-            (false, Whose::Given) => (&[Int, OtherTable], 1),
-            (true, Whose::Given) => (&[Int, Int, OtherTable], 2),
-            (false, Whose::Fixed(_)) => (&[OtherTable], 0),
-            (true, Whose::Fixed(_)) => (&[Int, OtherTable], 1),
+        match (self.operation.is_array(), self.source) {
+            (false, EntrySource::Given) => (&[Int, OtherTable], 1),
+            (true, EntrySource::Given) => (&[Int, Int, OtherTable], 2),
+            (false, EntrySource::Fixed(_)) => (&[OtherTable], 0),
+            (true, EntrySource::Fixed(_)) => (&[Int, OtherTable], 1),
             (true, _) => (&[Int, Table], 1),
-            (false, Whose::Source) => (&[Table], 0),
-            (false, Whose::Value) if matches!(self.what, What::Idle | What::Expire) => {
+            (false, EntrySource::Source) => (&[Table], 0),
+            (false, EntrySource::Value)
+                if matches!(self.operation, Operation::Idle | Operation::Expire) =>
+            {
                 (&[Table, Int], 0)
             }
-            (false, Whose::Value) => (&[Table], 0),
+            (false, EntrySource::Value) => (&[Table], 0),
         }
     }
 
     pub(crate) fn kind(self) -> Type {
-        if matches!(self.what, What::Tracked) { Type::Bool } else { Type::Int }
+        if matches!(self.operation, Operation::Tracked) { Type::Bool } else { Type::Int }
     }
 
     pub(crate) fn needs(self) -> Needs {
-        match self.what {
-            What::Increment(_) | What::Connection | What::Clear(_) => {
+        match self.operation {
+            Operation::Increment(_) | Operation::Connection | Operation::Clear(_) => {
                 Needs::EFFECT.union(Needs::CLIENT)
             }
             _ => Needs::CLIENT,
@@ -184,20 +192,20 @@ impl Counter {
 
     /// As a fetch.
     pub(crate) fn get(self, inputs: &Inputs<'_>, args: &[Arg]) -> Option<Value<'static>> {
-        let array = usize::from(self.what.is_array());
+        let array = usize::from(self.operation.is_array());
         let index = if array == 1 { args.int(0)? as u32 } else { 0 };
         let now = clock(inputs);
-        let slot = match self.whose {
-            Whose::Source | Whose::Value => {
-                let table = inputs.process.table(here(inputs, args.name(array)))?;
+        let slot = match self.source {
+            EntrySource::Source | EntrySource::Value => {
+                let table = inputs.process.table(proxy_or_current(inputs, args.name(array)))?;
                 let key = Key::from_address(table.settings().kind, inputs.client.source?.ip())?;
                 return self.value(&table, &key, index, now);
             }
-            Whose::Fixed(slot) => slot,
-            Whose::Given => usize::try_from(args.int(array)?).ok()?,
+            EntrySource::Fixed(slot) => slot,
+            EntrySource::Given => usize::try_from(args.int(array)?).ok()?,
         };
         let tracked = inputs.tracked.get(slot).and_then(Option::as_ref);
-        if matches!(self.what, What::Tracked) {
+        if matches!(self.operation, Operation::Tracked) {
             return Some(Value::Bool(tracked.is_some()));
         }
         let tracked = tracked?;
@@ -205,7 +213,8 @@ impl Counter {
             Some(Arg::Name(other)) => {
                 let other = inputs.process.table(other)?;
                 // Only `src_…` creates an entry. The tracked key may even have another type.
-                let changes = matches!(self.what, What::Increment(_) | What::Clear(_));
+                let changes =
+                    matches!(self.operation, Operation::Increment(_) | Operation::Clear(_));
                 if changes && !other.contains(&tracked.key, now) {
                     return Some(Value::Int(0));
                 }
@@ -223,16 +232,16 @@ impl Counter {
         args: &[Arg],
         inputs: &Inputs<'_>,
     ) -> Option<Value<'static>> {
-        let array = usize::from(self.what.is_array());
+        let array = usize::from(self.operation.is_array());
         let index = if array == 1 { args.int(0)? as u32 } else { 0 };
-        let table = inputs.process.table(here(inputs, args.name(array)))?;
+        let table = inputs.process.table(proxy_or_current(inputs, args.name(array)))?;
         let key = key_of(&table, &value)?;
         let found = self.value(&table, &key, index, clock(inputs));
         found.or_else(|| args.int(1).filter(|_| array == 0).map(Value::Int))
     }
 
     fn value(self, table: &Table, key: &Key, index: u32, now: Time) -> Option<Value<'static>> {
-        self.what.of(table, key, index, now).map(super::number)
+        self.operation.of(table, key, index, now).map(super::number)
     }
 }
 

@@ -10,7 +10,7 @@ use proxy_select::hash::{avalanche, sdbm};
 
 use super::{Row, number, owned};
 use crate::args::{Arg, Args, Kind};
-use crate::compiler::USUAL_METHODS;
+use crate::compiler::STANDARD_METHODS;
 use crate::convert::codes;
 use crate::convert::text::{host_of, port_of};
 use crate::expression::Needs;
@@ -26,7 +26,7 @@ const MESSAGE: Needs = Needs::MESSAGE;
 const PASSWORD: Needs = Needs::REQUEST.union(Needs::PASSWORD);
 const PATH: Needs = Needs::REQUEST.union(Needs::PATH);
 /// A header name and an occurrence: 1 is the first, −1 the last.
-const FIELD: &[Kind] = &[Kind::Field, Kind::Int];
+const HEADER: &[Kind] = &[Kind::Header, Kind::Int];
 const NAME: &[Kind] = &[Kind::Text];
 /// Makes a parameter's name case-insensitive.
 const ANY_CASE: Kind = Kind::Word("i");
@@ -43,20 +43,20 @@ macro_rules! both {
     };
 }
 
-const HEADERS: [Row; 2] = both!(header, Text, 0, FIELD, ["req.hdr"], ["res.hdr", "shdr"]);
-const WHOLE: [Row; 2] = both!(field, Text, 0, FIELD, ["req.fhdr"], ["res.fhdr"]);
+const HEADERS: [Row; 2] = both!(header, Text, 0, HEADER, ["req.hdr"], ["res.hdr", "shdr"]);
+const FULL_HEADERS: [Row; 2] = both!(field, Text, 0, HEADER, ["req.fhdr"], ["res.fhdr"]);
 const COUNTS: [Row; 2] =
-    both!(header_count, Int, 0, FIELD, ["req.hdr_cnt"], ["res.hdr_cnt", "shdr_cnt"]);
-const WHOLE_COUNTS: [Row; 2] =
-    both!(field_count, Int, 0, FIELD, ["req.fhdr_cnt"], ["res.fhdr_cnt"]);
+    both!(header_count, Int, 0, HEADER, ["req.hdr_cnt"], ["res.hdr_cnt", "shdr_cnt"]);
+const FULL_COUNTS: [Row; 2] =
+    both!(full_header_count, Int, 0, HEADER, ["req.fhdr_cnt"], ["res.fhdr_cnt"]);
 const ADDRESSES: [Row; 2] =
-    both!(header_address, Address, 0, FIELD, ["req.hdr_ip"], ["res.hdr_ip", "shdr_ip"]);
+    both!(header_address, Address, 0, HEADER, ["req.hdr_ip"], ["res.hdr_ip", "shdr_ip"]);
 const NUMBERS: [Row; 2] =
-    both!(header_number, Int, 0, FIELD, ["req.hdr_val"], ["res.hdr_val", "shdr_val"]);
+    both!(header_number, Int, 0, HEADER, ["req.hdr_val"], ["res.hdr_val", "shdr_val"]);
 const NAMES: [Row; 2] = both!(names, Text, 0, NAME, ["req.hdr_names"], ["res.hdr_names"]);
-const FIELDS: [Row; 2] = both!(fields, Text, 0, &[], ["req.hdrs"], ["res.hdrs"]);
-const FIELDS_IN_BYTES: [Row; 2] =
-    both!(fields_in_bytes, Binary, 0, &[], ["req.hdrs_bin"], ["res.hdrs_bin"]);
+const RAW_HEADERS: [Row; 2] = both!(fields, Text, 0, &[], ["req.hdrs"], ["res.hdrs"]);
+const BINARY_HEADERS: [Row; 2] =
+    both!(binary_headers, Binary, 0, &[], ["req.hdrs_bin"], ["res.hdrs_bin"]);
 const VERSIONS: [Row; 2] =
     both!(version, Text, 0, &[], ["req.ver", "req_ver"], ["res.ver", "resp_ver"]);
 
@@ -69,48 +69,48 @@ const fn row(rows: [Row; 2], at: usize) -> Row {
 pub(super) static ROWS: &[Row] = &[
     row(HEADERS, 0).each(|inputs, args, visit| each_header(inputs.request, args, visit)),
     row(HEADERS, 1).each(|inputs, args, visit| each_header(inputs.response, args, visit)),
-    row(WHOLE, 0).each(|inputs, args, visit| each_field(inputs.request, args, visit)),
-    row(WHOLE, 1).each(|inputs, args, visit| each_field(inputs.response, args, visit)),
+    row(FULL_HEADERS, 0).each(|inputs, args, visit| each_full_header(inputs.request, args, visit)),
+    row(FULL_HEADERS, 1).each(|inputs, args, visit| each_full_header(inputs.response, args, visit)),
     row(COUNTS, 0),
     row(COUNTS, 1),
-    row(WHOLE_COUNTS, 0),
-    row(WHOLE_COUNTS, 1),
+    row(FULL_COUNTS, 0),
+    row(FULL_COUNTS, 1),
     row(ADDRESSES, 0).each(|inputs, args, visit| each_address(inputs.request, args, visit)),
     row(ADDRESSES, 1).each(|inputs, args, visit| each_address(inputs.response, args, visit)),
     row(NUMBERS, 0).each(|inputs, args, visit| each_number(inputs.request, args, visit)),
     row(NUMBERS, 1).each(|inputs, args, visit| each_number(inputs.response, args, visit)),
     row(NAMES, 0),
     row(NAMES, 1),
-    row(FIELDS, 0),
-    row(FIELDS_IN_BYTES, 0),
-    row(FIELDS_IN_BYTES, 1),
-    row(FIELDS, 1),
+    row(RAW_HEADERS, 0),
+    row(BINARY_HEADERS, 0),
+    row(BINARY_HEADERS, 1),
+    row(RAW_HEADERS, 1),
     row(VERSIONS, 0),
     row(VERSIONS, 1),
     // Without a direction, these read the current message.
     Row::new(&["hdr"], Text, |inputs, args| header(message(inputs), args).into())
-        .args(0, FIELD)
+        .args(0, HEADER)
         .needs(MESSAGE)
         .each(|inputs, args, visit| each_header(message(inputs), args, visit)),
     Row::new(&["hdr_cnt"], Int, |inputs, args| header_count(message(inputs), args).into())
-        .args(0, FIELD)
+        .args(0, HEADER)
         .needs(MESSAGE),
     Row::new(&["hdr_ip"], Address, |inputs, args| header_address(message(inputs), args).into())
-        .args(0, FIELD)
+        .args(0, HEADER)
         .needs(MESSAGE)
         .each(|inputs, args, visit| each_address(message(inputs), args, visit)),
     Row::new(&["hdr_val"], Int, |inputs, args| header_number(message(inputs), args).into())
-        .args(0, FIELD)
+        .args(0, HEADER)
         .needs(MESSAGE)
         .each(|inputs, args, visit| each_number(message(inputs), args, visit)),
     // Cookies.
     Row::new(&["cookie"], Text, |inputs, args| {
-        one_cookie(message(inputs), cookie_field(inputs), args).map(Value::text).into()
+        one_cookie(message(inputs), cookie_header(inputs), args).map(Value::text).into()
     })
     .args(0, NAME)
     .needs(MESSAGE)
     .each(|inputs, args, visit| {
-        cookies(message(inputs), cookie_field(inputs), args).map(Value::text).any(visit)
+        cookies(message(inputs), cookie_header(inputs), args).map(Value::text).any(visit)
     }),
     Row::new(&["req.cook", "cook"], Text, |inputs, args| {
         one_cookie(inputs.request, b"cookie", args).map(Value::text).into()
@@ -126,11 +126,13 @@ pub(super) static ROWS: &[Row] = &[
     .args(0, NAME)
     .needs(REQUEST),
     Row::new(&["req.cook_val", "cook_val"], Int, |inputs, args| {
-        one_cookie(inputs.request, b"cookie", args).map(whole).into()
+        one_cookie(inputs.request, b"cookie", args).map(int_or_zero).into()
     })
     .args(0, NAME)
     .needs(REQUEST)
-    .each(|inputs, args, visit| cookies(inputs.request, b"cookie", args).map(whole).any(visit)),
+    .each(|inputs, args, visit| {
+        cookies(inputs.request, b"cookie", args).map(int_or_zero).any(visit)
+    }),
     Row::new(&["res.cook", "scook"], Text, |inputs, args| {
         one_cookie(inputs.response, b"set-cookie", args).map(Value::text).into()
     })
@@ -145,12 +147,12 @@ pub(super) static ROWS: &[Row] = &[
     .args(0, NAME)
     .needs(RESPONSE),
     Row::new(&["res.cook_val", "scook_val"], Int, |inputs, args| {
-        one_cookie(inputs.response, b"set-cookie", args).map(whole).into()
+        one_cookie(inputs.response, b"set-cookie", args).map(int_or_zero).into()
     })
     .args(0, NAME)
     .needs(RESPONSE)
     .each(|inputs, args, visit| {
-        cookies(inputs.response, b"set-cookie", args).map(whole).any(visit)
+        cookies(inputs.response, b"set-cookie", args).map(int_or_zero).any(visit)
     }),
     request(&["req.cook_names"], |inputs, args| {
         cookie_names(inputs.request, b"cookie", args).into()
@@ -207,19 +209,19 @@ pub(super) static ROWS: &[Row] = &[
     .needs(REQUEST)
     .each(|inputs, args, visit| parameters(inputs, args).map(Value::text).any(visit)),
     Row::new(&["url_param_val", "urlp_val"], Int, |inputs, args| {
-        parameters(inputs, args).next().map(whole).into()
+        parameters(inputs, args).next().map(int_or_zero).into()
     })
     .args(0, &[Kind::Text, Kind::Text, ANY_CASE])
     .needs(REQUEST)
-    .each(|inputs, args, visit| parameters(inputs, args).map(whole).any(visit)),
+    .each(|inputs, args, visit| parameters(inputs, args).map(int_or_zero).any(visit)),
     Row::new(&["status"], Int, |inputs, _| {
         inputs.response.map(|head| number(head.status())).into()
     })
     .needs(RESPONSE),
     // The status that the client gets, even while a local response is being built.
     Row::new(&["txn.status"], Int, |inputs, _| {
-        let told = Some(inputs.record.status).filter(|status| *status != 0);
-        told.or(inputs.response.map(Head::status)).map(number).into()
+        let declared = Some(inputs.record.status).filter(|status| *status != 0);
+        declared.or(inputs.response.map(Head::status)).map(number).into()
     })
     .needs(RESPONSE),
     Row::new(&["server_status"], Int, |inputs, _| {
@@ -300,12 +302,14 @@ pub(super) static ROWS: &[Row] = &[
     .each(|inputs, args, visit| body_parameters(inputs, args).map(Value::text).any(visit)),
     // Authentication.
     Row::new(&["http_auth"], Bool, |inputs, args| {
-        login(inputs).map(|login| Value::Bool(groups(inputs, login, args).is_some())).into()
+        basic_credentials(inputs)
+            .map(|login| Value::Bool(groups(inputs, login, args).is_some()))
+            .into()
     })
     .args(1, &[Kind::Users])
     .needs(PASSWORD),
     Row::new(&["http_auth_group"], Text, |inputs, args| {
-        login(inputs)
+        basic_credentials(inputs)
             .and_then(|login| groups(inputs, login, args))
             .map(|(user, _)| owned(user))
             .into()
@@ -313,20 +317,24 @@ pub(super) static ROWS: &[Row] = &[
     .args(1, &[Kind::Users])
     .needs(PASSWORD)
     .each(|inputs, args, visit| {
-        let found = login(inputs).and_then(|login| groups(inputs, login, args));
+        let found = basic_credentials(inputs).and_then(|login| groups(inputs, login, args));
         found.is_some_and(|(_, groups)| {
             groups.iter().map(|it| Value::text(it.as_bytes())).any(visit)
         })
     }),
-    request(&["http_auth_user"], |inputs, _| login(inputs).map(|(user, _)| owned(user)).into()),
-    request(&["http_auth_pass"], |inputs, _| login(inputs).map(|(_, word)| owned(word)).into()),
+    request(&["http_auth_user"], |inputs, _| {
+        basic_credentials(inputs).map(|(user, _)| owned(user)).into()
+    }),
+    request(&["http_auth_pass"], |inputs, _| {
+        basic_credentials(inputs).map(|(_, word)| owned(word)).into()
+    }),
     request(&["http_auth_type"], |inputs, _| {
         // HAProxy supports these two schemes, and normalizes their case.
         match credentials(inputs) {
             Some((kind, _)) if kind.eq_ignore_ascii_case(b"bearer") => {
                 Value::text(b"Bearer").into()
             }
-            _ => login(inputs).map(|_| Value::text(b"Basic")).into(),
+            _ => basic_credentials(inputs).map(|_| Value::text(b"Basic")).into(),
         }
     }),
     request(&["http_auth_bearer"], |inputs, args| {
@@ -339,7 +347,7 @@ pub(super) static ROWS: &[Row] = &[
         };
         kind.eq_ignore_ascii_case(b"bearer").then(|| Value::text(token)).into()
     })
-    .args(0, &[Kind::Field]),
+    .args(0, &[Kind::Header]),
 ];
 
 const fn request(names: &'static [&'static str], get: super::Get) -> Row {
@@ -348,8 +356,12 @@ const fn request(names: &'static [&'static str], get: super::Get) -> Row {
 
 /// As in HAProxy, a standard method stays as the client sent it, so that rules after a `set-method` still match.
 fn method(request: &Head) -> &[u8] {
-    let (asked, now) = (request.original_method(), request.method());
-    if asked != now && USUAL_METHODS.iter().any(|it| it.as_bytes() == asked) { asked } else { now }
+    let (original, now) = (request.original_method(), request.method());
+    if original != now && STANDARD_METHODS.iter().any(|it| it.as_bytes() == original) {
+        original
+    } else {
+        now
+    }
 }
 
 /// The message that rules are currently processing.
@@ -358,7 +370,7 @@ fn message<'a>(inputs: &Inputs<'a>) -> Option<&'a Head> {
 }
 
 /// The name of the cookie header of the current message.
-fn cookie_field(inputs: &Inputs<'_>) -> &'static [u8] {
+fn cookie_header(inputs: &Inputs<'_>) -> &'static [u8] {
     if inputs.response.is_some() { b"set-cookie" } else { b"cookie" }
 }
 
@@ -377,20 +389,20 @@ fn binary(body: &[u8]) -> Value<'_> {
 }
 
 fn length(inputs: &Inputs<'_>, head: Option<&Head>, body: &[u8]) -> Value<'static> {
-    let came = body.len();
+    let received = body.len();
     // Later changes to the head do not affect the length that SPOE agents have seen.
     let counted = match inputs.overrides.body_rooms[usize::from(inputs.response.is_some())] {
-        Some(room) => came.min(room),
-        None => head.map_or(came, |head| inputs.process.body_length(head, came)),
+        Some(limit) => received.min(limit),
+        None => head.map_or(received, |head| inputs.process.body_length(head, received)),
     };
     number(counted as u64)
 }
 
 /// The `Content-Length`, or the received length if that is larger.
 fn size(head: Option<&Head>, body: &[u8]) -> Value<'static> {
-    let told = head.and_then(|head| head.get(b"content-length"));
-    let told = told.and_then(int).and_then(|it| it.to_int());
-    Value::Int(told.unwrap_or(0).max(body.len() as i64))
+    let declared = head.and_then(|head| head.get(b"content-length"));
+    let declared = declared.and_then(int).and_then(|it| it.to_int());
+    Value::Int(declared.unwrap_or(0).max(body.len() as i64))
 }
 
 fn body_parameters<'a>(
@@ -409,11 +421,11 @@ fn int(text: &[u8]) -> Option<Value<'_>> {
 }
 
 /// A header, cookie or parameter value as an integer; an empty one is 0.
-fn whole(text: &[u8]) -> Value<'_> {
+fn int_or_zero(text: &[u8]) -> Value<'_> {
     int(text).unwrap_or(Value::Int(0))
 }
 
-fn all_fields<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> impl Iterator<Item = &'a [u8]> {
+fn header_lines<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> impl Iterator<Item = &'a [u8]> {
     // Without a name, all headers match.
     let name = args.text(0);
     let fields = head.into_iter().flat_map(Head::fields);
@@ -422,16 +434,16 @@ fn all_fields<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> impl Iterator<Item
     fields.map(|(_, value)| value.trim_ascii())
 }
 
-fn all_headers<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> impl Iterator<Item = &'a [u8]> {
-    all_fields(head, args).flat_map(values)
+fn header_values<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> impl Iterator<Item = &'a [u8]> {
+    header_lines(head, args).flat_map(values)
 }
 
 /// Selects an occurrence: 1 is the first; −1 and 0 are the last.
 fn pick<'a, I: Iterator<Item = &'a [u8]>>(all: impl Fn() -> I, args: &[Arg]) -> Option<&'a [u8]> {
     match args.int(1).unwrap_or(0) {
         0 | -1 => all().last(),
-        place if place > 0 => all().nth(place as usize - 1),
-        place => all().nth(all().count().checked_sub(place.unsigned_abs() as usize)?),
+        position if position > 0 => all().nth(position as usize - 1),
+        position => all().nth(all().count().checked_sub(position.unsigned_abs() as usize)?),
     }
 }
 
@@ -449,45 +461,45 @@ fn visit<'a, I: Iterator<Item = &'a [u8]>>(
 }
 
 fn header<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> Option<Value<'a>> {
-    pick(|| all_headers(head, args), args).map(Value::text)
+    pick(|| header_values(head, args), args).map(Value::text)
 }
 
 fn field<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> Option<Value<'a>> {
-    pick(|| all_fields(head, args), args).map(Value::text)
+    pick(|| header_lines(head, args), args).map(Value::text)
 }
 
 fn header_address<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> Option<Value<'a>> {
-    pick(|| all_headers(head, args), args).and_then(address)
+    pick(|| header_values(head, args), args).and_then(address)
 }
 
 fn header_number<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> Option<Value<'a>> {
-    pick(|| all_headers(head, args), args).map(whole)
+    pick(|| header_values(head, args), args).map(int_or_zero)
 }
 
 fn header_count<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> Option<Value<'a>> {
-    head.map(|_| number(all_headers(head, args).count() as u64))
+    head.map(|_| number(header_values(head, args).count() as u64))
 }
 
-fn field_count<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> Option<Value<'a>> {
-    head.map(|_| number(all_fields(head, args).count() as u64))
+fn full_header_count<'a>(head: Option<&'a Head>, args: &'a [Arg]) -> Option<Value<'a>> {
+    head.map(|_| number(header_lines(head, args).count() as u64))
 }
 
 type Visitor<'v, 'a> = &'v mut dyn FnMut(Value<'a>) -> bool;
 
 fn each_header<'a>(head: Option<&'a Head>, args: &'a [Arg], visitor: Visitor<'_, 'a>) -> bool {
-    visit(|| all_headers(head, args), args, |text| Some(Value::text(text)), visitor)
+    visit(|| header_values(head, args), args, |text| Some(Value::text(text)), visitor)
 }
 
-fn each_field<'a>(head: Option<&'a Head>, args: &'a [Arg], visitor: Visitor<'_, 'a>) -> bool {
-    visit(|| all_fields(head, args), args, |text| Some(Value::text(text)), visitor)
+fn each_full_header<'a>(head: Option<&'a Head>, args: &'a [Arg], visitor: Visitor<'_, 'a>) -> bool {
+    visit(|| header_lines(head, args), args, |text| Some(Value::text(text)), visitor)
 }
 
 fn each_address<'a>(head: Option<&'a Head>, args: &'a [Arg], visitor: Visitor<'_, 'a>) -> bool {
-    visit(|| all_headers(head, args), args, address, visitor)
+    visit(|| header_values(head, args), args, address, visitor)
 }
 
 fn each_number<'a>(head: Option<&'a Head>, args: &'a [Arg], visitor: Visitor<'_, 'a>) -> bool {
-    visit(|| all_headers(head, args), args, |text| Some(whole(text)), visitor)
+    visit(|| header_values(head, args), args, |text| Some(int_or_zero(text)), visitor)
 }
 
 fn address(text: &[u8]) -> Option<Value<'_>> {
@@ -510,7 +522,7 @@ fn fields<'a>(head: Option<&'a Head>, _: &'a [Arg]) -> Option<Value<'a>> {
 }
 
 /// All headers as SPOE length-prefixed strings, terminated by an empty header.
-fn fields_in_bytes<'a>(head: Option<&'a Head>, _: &'a [Arg]) -> Option<Value<'a>> {
+fn binary_headers<'a>(head: Option<&'a Head>, _: &'a [Arg]) -> Option<Value<'a>> {
     let mut all = Vec::new();
     for (name, value) in head?.fields().chain([(&b""[..], &b""[..])]) {
         for text in [name, value] {
@@ -596,12 +608,12 @@ fn destination(inputs: &Inputs<'_>) -> Option<(IpAddr, u32)> {
     let head = inputs.request?;
     let origin = head.target().strip_suffix(head.path_and_query())?;
     let (scheme, authority) = std::str::from_utf8(origin).ok()?.split_once("://")?;
-    let (_, usual) =
+    let (_, default_port) =
         [("http", 80), ("https", 443)].into_iter().find(|it| it.0.eq_ignore_ascii_case(scheme))?;
     let host = &authority[..host_of(authority.as_bytes()).len()];
     let port = port_of(authority.as_bytes());
     let address = whole_address(host.trim_matches(['[', ']']).as_bytes())?;
-    Some((address, if port == 0 { usual } else { port }))
+    Some((address, if port == 0 { default_port } else { port }))
 }
 
 fn parameters<'a>(
@@ -635,10 +647,10 @@ pub(crate) fn value_in<'a>(part: &'a [u8], name: &[u8], any_case: bool) -> Optio
 }
 
 fn captured<'a>(slots: Cow<'a, [Option<Vec<u8>>]>, args: &[Arg]) -> Option<Value<'a>> {
-    let place = usize::try_from(args.int(0)?).ok()?;
+    let position = usize::try_from(args.int(0)?).ok()?;
     match slots {
-        Cow::Borrowed(slots) => text(slots.get(place)?.as_deref()),
-        Cow::Owned(slots) => slots.into_iter().nth(place)?.map(owned),
+        Cow::Borrowed(slots) => text(slots.get(position)?.as_deref()),
+        Cow::Owned(slots) => slots.into_iter().nth(position)?.map(owned),
     }
 }
 
@@ -660,7 +672,7 @@ fn credentials<'a>(inputs: &Inputs<'a>) -> Option<(&'a [u8], &'a [u8])> {
 }
 
 /// The user name and password of `Basic` authentication.
-pub(crate) fn login(inputs: &Inputs<'_>) -> Option<(Vec<u8>, Vec<u8>)> {
+pub(crate) fn basic_credentials(inputs: &Inputs<'_>) -> Option<(Vec<u8>, Vec<u8>)> {
     let (kind, text) = credentials(inputs)?;
     if !kind.eq_ignore_ascii_case(b"basic") {
         return None;

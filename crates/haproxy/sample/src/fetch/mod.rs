@@ -91,7 +91,7 @@ pub(crate) enum Source {
 pub(crate) fn rows() -> impl Iterator<Item = &'static Row> {
     let tables =
         [message::ROWS, connection::ROWS, state::ROWS, payload::ROWS, record::ROWS, tls_keys::ROWS];
-    tables.into_iter().chain(tls::TABLES).flatten().chain(stream::ROWS).chain(IDLE)
+    tables.into_iter().chain(tls::TABLES).flatten().chain(stream::ROWS).chain(ALWAYS_EMPTY)
 }
 
 /// The fetch of this name.
@@ -135,24 +135,25 @@ pub(crate) const UNSUPPORTED: &[(&str, &str)] = &[
 const INTERNAL: &str = "it reads HAProxy's internal message buffers";
 
 /// Fetches that never return a value. They are common in log formats, so only an ACL refuses them.
-static IDLE: &[Row] = &[idle(&["ssl_fc_unique_id", "ssl_bc_unique_id"], Type::Binary)];
+static ALWAYS_EMPTY: &[Row] =
+    &[always_empty(&["ssl_fc_unique_id", "ssl_bc_unique_id"], Type::Binary)];
 
-const fn idle(names: &'static [&'static str], kind: Type) -> Row {
+const fn always_empty(names: &'static [&'static str], kind: Type) -> Row {
     Row::new(names, kind, |_, _| Found::Nothing)
         .no_effect("Standfast does not record this value; the fetch returns nothing, and is an error in an ACL")
 }
 
 /// Whether the fetch of this name never returns a value.
-pub(crate) fn is_idle(name: &str) -> bool {
-    IDLE.iter().any(|row| row.names.contains(&name))
+pub(crate) fn is_always_empty(name: &str) -> bool {
+    ALWAYS_EMPTY.iter().any(|row| row.names.contains(&name))
 }
 
 impl Source {
     /// Its argument types, and how many are required.
-    pub(crate) fn wants(self) -> (&'static [Kind], usize) {
+    pub(crate) fn signature(self) -> (&'static [Kind], usize) {
         match self {
             Self::Row(row) => (row.args, row.required),
-            Self::Counter(counter) => counter.wants(),
+            Self::Counter(counter) => counter.signature(),
             Self::Script => (script::ARGS, 0),
         }
     }

@@ -51,7 +51,7 @@ pub(super) static ROWS: &[Row] = &[
             {
                 number(*kind).into()
             }
-            [22, 3, ..] | [22] | [] => open(inputs.payload),
+            [22, 3, ..] | [22] | [] => incomplete(inputs.payload),
             _ => Found::Nothing,
         }
     })
@@ -61,7 +61,7 @@ pub(super) static ROWS: &[Row] = &[
             // An SSL 2 hello, with which old clients also offer later versions.
             [0x80..=0xff, _, 1, major @ (0 | 3), minor, ..] => version(*major, *minor).into(),
             [0x80..=0xff] | [0x80..=0xff, _] | [0x80..=0xff, _, 1] | [0x80..=0xff, _, 1, _] => {
-                open(inputs.payload)
+                incomplete(inputs.payload)
             }
             _ => hello(inputs, |hello| Some(version(*hello.get(4)?, *hello.get(5)?))),
         }
@@ -112,14 +112,14 @@ pub(super) static ROWS: &[Row] = &[
     })
     .needs(PAYLOAD),
     Row::new(&["req.rdp_cookie", "rdp_cookie", "req_rdp_cookie"], Text, |inputs, args| {
-        desktop(inputs, args.text(0))
+        rdp_cookie(inputs, args.text(0))
     })
     .args(0, &[Kind::Text])
     .needs(PAYLOAD),
     Row::new(
         &["req.rdp_cookie_cnt", "rdp_cookie_cnt", "req_rdp_cookie_cnt"],
         Int,
-        |inputs, args| match desktop(inputs, args.text(0)) {
+        |inputs, args| match rdp_cookie(inputs, args.text(0)) {
             Found::Value(_) => Value::Int(1).into(),
             Found::Nothing => Value::Int(0).into(),
             Found::NotYet => Found::NotYet,
@@ -143,7 +143,7 @@ pub(super) static ROWS: &[Row] = &[
         };
         match after.get(..length as usize) {
             Some(body) => Value::Binary(Cow::Borrowed(body)).into(),
-            None => open(inputs.payload),
+            None => incomplete(inputs.payload),
         }
     })
     .args(1, &[Kind::Text, Kind::Int])
@@ -170,7 +170,7 @@ fn token<'a>(inputs: &Inputs<'a>, args: &[Arg]) -> Result<(u32, &'a [u8]), Found
     let mut left = args.int(1).unwrap_or(1).max(1);
     loop {
         let Some((head, after)) = rest.split_at_checked(12) else {
-            return Err(open(inputs.payload));
+            return Err(incomplete(inputs.payload));
         };
         let (name, digits) = head.split_at(4);
         let digits = std::str::from_utf8(digits).ok();
@@ -185,7 +185,7 @@ fn token<'a>(inputs: &Inputs<'a>, args: &[Arg]) -> Result<(u32, &'a [u8]), Found
         }
         rest = match BARE.contains(&name) {
             true => after,
-            false => after.get(number as usize..).ok_or_else(|| open(inputs.payload))?,
+            false => after.get(number as usize..).ok_or_else(|| incomplete(inputs.payload))?,
         };
     }
 }
@@ -208,7 +208,7 @@ fn protocols(hello: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// A ClientHello list with a two-byte length prefix.
 fn list(bytes: &[u8]) -> Option<Value<'_>> {
-    Some(Value::Binary(bytes.get(2..2 + usize::from(word(bytes)?))?.into()))
+    Some(Value::Binary(bytes.get(2..2 + usize::from(read_u16(bytes)?))?.into()))
 }
 
 /// The groups for which a ClientHello has key shares.
@@ -216,13 +216,13 @@ fn key_groups(hello: &[u8]) -> Option<Value<'_>> {
     let (mut rest, mut groups) = (extension(hello, 51)?.get(2..)?, Vec::new());
     while let Some((group, key)) = rest.split_at_checked(2) {
         groups.extend_from_slice(group);
-        rest = key.get(2 + usize::from(word(key)?)..)?;
+        rest = key.get(2 + usize::from(read_u16(key)?)..)?;
     }
     Some(Value::Binary(groups.into()))
 }
 
 /// The result for truncated input: wait, unless no more will arrive.
-fn open(payload: Bytes<'_>) -> Found<'static> {
+fn incomplete(payload: Bytes<'_>) -> Found<'static> {
     if payload.complete { Found::Nothing } else { Found::NotYet }
 }
 
@@ -233,15 +233,17 @@ fn part<'a>(inputs: &Inputs<'a>, start: usize, length: usize) -> Found<'a> {
         0 => data.get(start..).filter(|it| !it.is_empty()),
         _ => data.get(start..start.saturating_add(length)),
     };
-    found.map_or_else(|| open(inputs.payload), |it| Value::Binary(Cow::Borrowed(it)).into())
+    found.map_or_else(|| incomplete(inputs.payload), |it| Value::Binary(Cow::Borrowed(it)).into())
 }
 
 /// `payload_lv`: bytes whose big-endian length is read from the stream.
 fn with_length<'a>(inputs: &Inputs<'a>, args: &'a [Arg]) -> Found<'a> {
-    let place = |at| args.int(at).and_then(|it| usize::try_from(it).ok());
-    let Some((start, size)) = place(0).zip(place(1)) else { return Found::Nothing };
+    let offset_arg = |at| args.int(at).and_then(|it| usize::try_from(it).ok());
+    let Some((start, size)) = offset_arg(0).zip(offset_arg(1)) else { return Found::Nothing };
     let end = start.saturating_add(size);
-    let Some(digits) = inputs.payload.data.get(start..end) else { return open(inputs.payload) };
+    let Some(digits) = inputs.payload.data.get(start..end) else {
+        return incomplete(inputs.payload);
+    };
     let length = digits
         .iter()
         .fold(0_usize, |sum, &byte| sum.saturating_mul(256).saturating_add(usize::from(byte)));
@@ -266,7 +268,7 @@ fn is_http<'a>(inputs: &Inputs<'a>, _: &'a [Arg]) -> Found<'a> {
     let limits = http::h1::Limits { head: 64 * 1024, fields: 1000 };
     match http::h1::parse_request(inputs.payload.data, &mut head, &limits, false) {
         Ok(Some(_)) => Value::Bool(true).into(),
-        Ok(None) => open(inputs.payload),
+        Ok(None) => incomplete(inputs.payload),
         Err(_) => Value::Bool(false).into(),
     }
 }
@@ -291,10 +293,10 @@ fn hello<'a>(inputs: &Inputs<'a>, read: fn(&'a [u8]) -> Option<Value<'a>>) -> Fo
             match rest.get(..length) {
                 Some(hello) if hello.first() == Some(&1) => read(hello).into(),
                 Some(_) => Found::Nothing,
-                None => open(inputs.payload),
+                None => incomplete(inputs.payload),
             }
         }
-        [22, 3..=255, ..] | [22] | [] => open(inputs.payload),
+        [22, 3..=255, ..] | [22] | [] => incomplete(inputs.payload),
         _ => Found::Nothing,
     }
 }
@@ -304,11 +306,11 @@ fn extension(hello: &[u8], wanted: u16) -> Option<&[u8]> {
     // Type, length, version, random.
     let rest = hello.get(38..)?;
     let rest = rest.get(1 + usize::from(*rest.first()?)..)?;
-    let rest = rest.get(2 + usize::from(word(rest)?)..)?;
+    let rest = rest.get(2 + usize::from(read_u16(rest)?)..)?;
     let rest = rest.get(1 + usize::from(*rest.first()?)..)?;
     let mut rest = rest.get(2..)?;
-    while let Some(kind) = word(rest) {
-        let length = usize::from(word(rest.get(2..)?)?);
+    while let Some(kind) = read_u16(rest) {
+        let length = usize::from(read_u16(rest.get(2..)?)?);
         let content = rest.get(4..4 + length)?;
         if kind == wanted {
             return Some(content);
@@ -318,21 +320,21 @@ fn extension(hello: &[u8], wanted: u16) -> Option<&[u8]> {
     None
 }
 
-fn word(bytes: &[u8]) -> Option<u16> {
+fn read_u16(bytes: &[u8]) -> Option<u16> {
     Some(u16::from_be_bytes([*bytes.first()?, *bytes.get(1)?]))
 }
 
 /// The cookie in the first packet of an RDP client: `Cookie: mstshash=value`.
-fn desktop<'a>(inputs: &Inputs<'a>, name: &[u8]) -> Found<'a> {
+fn rdp_cookie<'a>(inputs: &Inputs<'a>, name: &[u8]) -> Found<'a> {
     const START: usize = 11;
     const COOKIE: &[u8] = b"Cookie:";
     let data = inputs.payload.data;
-    let Some(rest) = data.get(START..) else { return open(inputs.payload) };
+    let Some(rest) = data.get(START..) else { return incomplete(inputs.payload) };
     if data[0] != 3 || !rest.starts_with(&COOKIE[..rest.len().min(COOKIE.len())]) {
         return Found::Nothing;
     }
     let Some(end) = rest.windows(2).position(|window| window == b"\r\n") else {
-        return open(inputs.payload);
+        return incomplete(inputs.payload);
     };
     let cookie = rest[COOKIE.len()..end].trim_ascii();
     let Some(equal) = cookie.iter().position(|&byte| byte == b'=') else { return Found::Nothing };

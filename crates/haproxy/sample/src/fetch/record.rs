@@ -12,7 +12,7 @@ use crate::value::{Found, Value};
 const UNIT: &[Kind] = &[Kind::Word("s ms us")];
 
 /// A numeric field of the log record. Times are in milliseconds, and −1 if their phase was not reached.
-macro_rules! fact {
+macro_rules! field {
     ($name:literal, $it:ident => $value:expr) => {
         Row::new(&[$name], Int, |inputs, _| {
             let $it = inputs.record;
@@ -26,21 +26,21 @@ pub(super) static ROWS: &[Row] = &[
         .args(0, UNIT),
     Row::new(&["request_date"], Int, |inputs, args| date(inputs.record.requested, args))
         .args(0, UNIT),
-    fact!("fc.timer.handshake", it => it.handshake),
-    fact!("fc.timer.total", it => it.total),
-    fact!("req.timer.idle", it => it.idle),
-    fact!("req.timer.hdr", it => it.request),
-    fact!("req.timer.tq", it => if it.request < 0 { -1 } else { it.handshake + it.idle + it.request }),
-    fact!("req.timer.queue", it => it.queue),
-    fact!("bc.timer.connect", it => it.connect),
-    fact!("res.timer.hdr", it => it.response),
-    fact!("res.timer.data", it => it.data),
-    fact!("txn.timer.total", it => it.active),
-    fact!("txn.timer.user", it => it.total - it.idle),
-    fact!("bc_srv_queue", it => it.queued[0].into()),
-    fact!("bc_be_queue", it => it.queued[1].into()),
-    fact!("txn.conn_retries", it => it.retries.into()),
-    fact!("txn.id32", it => (it.number as u32).into()),
+    field!("fc.timer.handshake", it => it.handshake),
+    field!("fc.timer.total", it => it.total),
+    field!("req.timer.idle", it => it.idle),
+    field!("req.timer.hdr", it => it.request),
+    field!("req.timer.tq", it => if it.request < 0 { -1 } else { it.handshake + it.idle + it.request }),
+    field!("req.timer.queue", it => it.queue),
+    field!("bc.timer.connect", it => it.connect),
+    field!("res.timer.hdr", it => it.response),
+    field!("res.timer.data", it => it.data),
+    field!("txn.timer.total", it => it.active),
+    field!("txn.timer.user", it => it.total - it.idle),
+    field!("bc_srv_queue", it => it.queued[0].into()),
+    field!("bc_be_queue", it => it.queued[1].into()),
+    field!("txn.conn_retries", it => it.retries.into()),
+    field!("txn.id32", it => (it.number as u32).into()),
     Row::new(&["bytes_in", "req.bytes_in"], Int, |inputs, _| {
         number(inputs.record.bytes_uploaded).into()
     }),

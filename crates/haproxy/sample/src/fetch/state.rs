@@ -17,9 +17,9 @@ macro_rules! proxy {
     ($name:literal, $it:ident => $value:expr) => {
         proxy!($name, proxy, $it => $value)
     };
-    ($name:literal, $look:ident, $it:ident => $value:expr) => {
+    ($name:literal, $getter:ident, $it:ident => $value:expr) => {
         Row::new(&[$name], Int, |inputs, args| {
-            inputs.process.$look(here(inputs, args.name(0))).map(|$it| Value::Int($value)).into()
+            inputs.process.$getter(proxy_or_current(inputs, args.name(0))).map(|$it| Value::Int($value)).into()
         })
         .args(0, &[Kind::Proxy])
     };
@@ -167,12 +167,12 @@ pub(super) static ROWS: &[Row] = &[
     server!("srv_uweight", it => it.user_weight),
     server!("srv_iweight", it => it.initial_weight),
     Row::new(&["table_cnt"], Int, |inputs, args| {
-        let table = inputs.process.table(here(inputs, args.name(0)));
+        let table = inputs.process.table(proxy_or_current(inputs, args.name(0)));
         table.map(|table| number(table.len(clock(inputs)) as u64)).into()
     })
     .args(0, &[Kind::Table]),
     Row::new(&["table_avl"], Int, |inputs, args| {
-        let table = inputs.process.table(here(inputs, args.name(0)));
+        let table = inputs.process.table(proxy_or_current(inputs, args.name(0)));
         let free = |table: &proxy_select::stick::Table| {
             table.settings().size.saturating_sub(table.len(clock(inputs))) as u64
         };
@@ -182,7 +182,7 @@ pub(super) static ROWS: &[Row] = &[
 ];
 
 /// Returns `name` or, if it is empty, the current proxy, which is running the rules of its `defaults`.
-pub(crate) fn here<'a>(inputs: &Inputs<'a>, name: &'a str) -> &'a str {
+pub(crate) fn proxy_or_current<'a>(inputs: &Inputs<'a>, name: &'a str) -> &'a str {
     if name.is_empty() { inputs.backend.unwrap_or(inputs.frontend) } else { name }
 }
 

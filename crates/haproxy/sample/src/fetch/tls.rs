@@ -109,7 +109,7 @@ macro_rules! session {
     };
 }
 
-static CLIENT: [Row; 10] = certificate!(
+static CLIENT_CERTIFICATE: [Row; 10] = certificate!(
     peer,
     TLS,
     "ssl_c_der",
@@ -123,7 +123,7 @@ static CLIENT: [Row; 10] = certificate!(
     "ssl_c_key_alg",
     "ssl_c_sig_alg"
 );
-static OWN: [Row; 10] = certificate!(
+static FRONTEND_CERTIFICATE: [Row; 10] = certificate!(
     own,
     TLS,
     "ssl_f_der",
@@ -137,7 +137,7 @@ static OWN: [Row; 10] = certificate!(
     "ssl_f_key_alg",
     "ssl_f_sig_alg"
 );
-static OTHER: [Row; 10] = certificate!(
+static SERVER_CERTIFICATE: [Row; 10] = certificate!(
     server_peer,
     SERVER,
     "ssl_s_der",
@@ -244,7 +244,8 @@ static REST: [Row; 18] = [
 ];
 
 /// All rows of this file.
-pub(super) static TABLES: [&[Row]; 6] = [&FRONT, &REST, &CLIENT, &OWN, &BACK, &OTHER];
+pub(super) static TABLES: [&[Row]; 6] =
+    [&FRONT, &REST, &CLIENT_CERTIFICATE, &FRONTEND_CERTIFICATE, &BACK, &SERVER_CERTIFICATE];
 
 /// Also true before the handshake, for `tcp-request connection`.
 fn client_has_tls(inputs: &Inputs<'_>) -> bool {

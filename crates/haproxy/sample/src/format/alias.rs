@@ -332,8 +332,8 @@ fn captures(record: &Record, all: &[Option<Vec<u8>>], flags: Flags, out: &mut Ve
         return;
     }
     quoted(flags, out, |out| {
-        for (place, value) in all.iter().enumerate() {
-            out.push(if place == 0 { b'{' } else { b'|' });
+        for (index, value) in all.iter().enumerate() {
+            out.push(if index == 0 { b'{' } else { b'|' });
             encode::message(value.as_deref().unwrap_or_default(), Unsafe::Capture, flags, out);
         }
         out.push(b'}');
@@ -345,8 +345,8 @@ fn list(record: &Record, all: &[Option<Vec<u8>>], flags: Flags, out: &mut Vec<u8
     if record.is_malformed() {
         return;
     }
-    for (place, value) in all.iter().enumerate() {
-        if place > 0 {
+    for (index, value) in all.iter().enumerate() {
+        if index > 0 {
             out.push(b' ');
         }
         match value {

@@ -44,8 +44,8 @@ pub fn ip(ip: IpAddr, out: &mut Vec<u8>) {
         // Writing to memory cannot fail.
         return drop(write!(out, "{ip}"));
     };
-    for (place, part) in ip.octets().into_iter().enumerate() {
-        out.extend((place > 0).then_some(b'.'));
+    for (index, part) in ip.octets().into_iter().enumerate() {
+        out.extend((index > 0).then_some(b'.'));
         decimal(part.into(), out);
     }
 }

@@ -83,7 +83,7 @@ pub struct Format(Arc<Inner>);
 struct Inner {
     text: String,
     parts: Vec<Part>,
-    makes: Makes,
+    target: Makes,
 }
 
 impl fmt::Debug for Format {
@@ -94,7 +94,7 @@ impl fmt::Debug for Format {
 
 impl PartialEq for Format {
     fn eq(&self, other: &Self) -> bool {
-        self.0.text == other.0.text && self.0.makes == other.0.makes
+        self.0.text == other.0.text && self.0.target == other.0.target
     }
 }
 
@@ -112,7 +112,7 @@ impl Format {
     /// A format that consists of literal text.
     pub fn literal(text: &str) -> Self {
         let parts = vec![Part::Text(crate::raw::show(text.as_bytes()).into())];
-        Self(Arc::new(Inner { text: text.to_owned(), parts, makes: Makes::Message }))
+        Self(Arc::new(Inner { text: text.to_owned(), parts, target: Makes::Message }))
     }
 
     fn built_in(text: &str) -> Self {
@@ -196,18 +196,18 @@ impl Format {
     /// Compiles a string. `expression` parses an expression at the start of a text, and returns it with its length.
     pub(crate) fn parse(
         text: &str,
-        makes: Makes,
+        target: Makes,
         expression: &mut dyn FnMut(&str) -> Result<(Expression, usize)>,
     ) -> Result<Self> {
         let mut parts: Vec<Part> = Vec::new();
         let (mut plain, mut names) = (Vec::new(), Vec::new());
-        let mut general = Flags { may_be_empty: makes != Makes::Line, ..Flags::default() };
+        let mut general = Flags { may_be_empty: target != Makes::Line, ..Flags::default() };
         let mut at = 0;
         let bytes = text.as_bytes();
         while let Some(&byte) = bytes.get(at) {
             let start = at;
             at += 1;
-            if byte == b' ' && matches!(makes, Makes::Line | Makes::Id) {
+            if byte == b' ' && matches!(target, Makes::Line | Makes::Id) {
                 flush(&mut plain, &mut parts);
                 if !matches!(parts.last(), Some(Part::Space)) {
                     parts.push(Part::Space);
@@ -284,12 +284,12 @@ impl Format {
         if general.encoding.is_some() {
             parts = structured::object(parts, &names, general);
         }
-        Ok(Self(Arc::new(Inner { text: text.to_owned(), parts, makes })))
+        Ok(Self(Arc::new(Inner { text: text.to_owned(), parts, target })))
     }
 
     /// Appends the formatted text to `out`.
     pub fn render(&self, inputs: &Inputs<'_>, out: &mut Vec<u8>) {
-        let Inner { parts, makes, .. } = &*self.0;
+        let Inner { parts, target, .. } = &*self.0;
         let mut after_space = true;
         for part in parts {
             let before = out.len();
@@ -316,7 +316,7 @@ impl Format {
                         Found::Nothing | Found::NotYet => None,
                     };
                     let text = value.map(Value::into_bytes).unwrap_or_default();
-                    match makes {
+                    match target {
                         Makes::Message | Makes::Id => encode::header(&text, *flags, out),
                         // As in HAProxy, a NUL ends the value. Log readers would truncate the whole line there.
                         Makes::Line if !flags.binary => {

@@ -44,7 +44,6 @@ pub struct Line<'t> {
 }
 
 impl<'t> Line<'t> {
-    /// The pattern.
     pub fn key(&self) -> &'t str {
         &self.text[self.key.clone()]
     }

@@ -113,8 +113,8 @@ impl Index {
         Self { comparison, store: Store::Empty }
     }
 
-    /// The index of these entries, sized for at least `capacity`. An error has the position of the entry that the method
-    /// cannot use.
+    /// The index of these entries, sized for at least `capacity`. An error has the position of the entry that the
+    /// method cannot use.
     pub(super) fn of(
         comparison: Comparison,
         entries: &Entries,

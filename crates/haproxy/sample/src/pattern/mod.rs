@@ -97,7 +97,7 @@ impl Method {
     }
 
     /// The type to which values are cast before they are compared.
-    pub(crate) fn wants(self) -> Type {
+    pub(crate) fn input_type(self) -> Type {
         match self {
             Self::Bool => Type::Bool,
             Self::Int => Type::Int,
@@ -133,9 +133,9 @@ impl Patterns {
         lists: Vec<Arc<Reference>>,
     ) -> Result<Self, (usize, usize, String)> {
         let mut all = Vec::with_capacity(lists.len());
-        for (place, list) in lists.into_iter().enumerate() {
+        for (position, list) in lists.into_iter().enumerate() {
             let view = list.view(method, ignore_case);
-            let view = view.map_err(|(entry, error)| (place, entry, error))?;
+            let view = view.map_err(|(entry, error)| (position, entry, error))?;
             all.push((list, view));
         }
         Ok(Self { method, lists: all })
@@ -174,15 +174,15 @@ impl Patterns {
     pub(crate) fn find<T>(
         &self,
         value: &Value<'_>,
-        look: impl Fn(&Entry) -> T,
+        extract: impl Fn(&Entry) -> T,
     ) -> Result<Option<T>, TooManySteps> {
         let find = |value: &Value<'_>| {
             self.lists.iter().find_map(|(_, view)| {
-                view.read(|index| index.find(value).map(|found| found.map(|it| look(it))))
+                view.read(|index| index.find(value).map(|found| found.map(|it| extract(it))))
                     .transpose()
             })
         };
-        let wanted = self.method.wants();
+        let wanted = self.method.input_type();
         let found = if value.kind() == wanted {
             find(value)
         } else {
@@ -195,10 +195,10 @@ impl Patterns {
     pub(crate) fn find_regex<T>(
         &self,
         text: &[u8],
-        look: impl Fn(&Regex, &Entry) -> T,
+        extract: impl Fn(&Regex, &Entry) -> T,
     ) -> Result<Option<T>, TooManySteps> {
         let find = |index: &index::Index| {
-            Ok(index.find_regex(text)?.map(|(regex, entry)| look(regex, entry)))
+            Ok(index.find_regex(text)?.map(|(regex, entry)| extract(regex, entry)))
         };
         self.lists.iter().find_map(|(_, view)| view.read(find).transpose()).transpose()
     }

@@ -88,7 +88,7 @@ impl Reference {
         if maps { self.is_map } else { self.is_acl.load(Ordering::Relaxed) }
     }
 
-    pub(crate) fn serve_acl(&self) {
+    pub(crate) fn mark_acl(&self) {
         self.is_acl.store(true, Ordering::Relaxed);
     }
 
@@ -120,17 +120,17 @@ impl Reference {
     }
 
     /// Registers a type to which a converter casts the values. An error has the position and text of an invalid value.
-    pub(crate) fn give(&self, kind: Type) -> Result<(), (usize, String)> {
+    pub(crate) fn add_value_type(&self, kind: Type) -> Result<(), (usize, String)> {
         let mut state = self.state();
         if state.kinds.contains(&kind) {
             return Ok(());
         }
-        for (place, entry) in state.entries.values().enumerate() {
+        for (position, entry) in state.entries.values().enumerate() {
             if let Some(value) =
                 entry.value().filter(|it| mapped(&raw::show(it.as_bytes()), kind).is_none())
             {
                 let value = raw::show(value.as_bytes());
-                return Err((place, String::from_utf8_lossy(&value).into_owned()));
+                return Err((position, String::from_utf8_lossy(&value).into_owned()));
             }
         }
         state.kinds.push(kind);
@@ -193,7 +193,7 @@ impl Reference {
         let found = views.iter().map(|view| {
             let Comparison { method, fold } = view.comparison;
             let value = Value::text(&text);
-            let value = value.view_as(method.wants());
+            let value = value.view_as(method.input_type());
             (method, fold, value.and_then(|it| view.read(|index| index.find(&it).ok()?.cloned())))
         });
         found.collect()

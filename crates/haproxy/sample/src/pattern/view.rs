@@ -32,8 +32,8 @@ impl View {
         } else {
             Index::of(comparison, entries, 0)?
         };
-        let most = if comparison.method == Method::Reg { MAX_REGEX_SNAPSHOT } else { MAX_SNAPSHOT };
-        let is_locked = entries.len() > most;
+        let max = if comparison.method == Method::Reg { MAX_REGEX_SNAPSHOT } else { MAX_SNAPSHOT };
+        let is_locked = entries.len() > max;
         let (snapshot, current) = if is_locked { (empty, index) } else { (index, empty) };
         Ok(Self { comparison, snapshot, is_locked: is_locked.into(), current: current.into() })
     }

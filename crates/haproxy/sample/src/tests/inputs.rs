@@ -19,9 +19,9 @@ use crate::value::Value;
 use crate::variables::{Name, Variables};
 
 /// In-memory files by name.
-pub(crate) struct Texts(HashMap<&'static str, &'static str>);
+pub(crate) struct MemoryFiles(HashMap<&'static str, &'static str>);
 
-impl Files for Texts {
+impl Files for MemoryFiles {
     fn read(&self, path: &str) -> Result<String, String> {
         self.0.get(path).map(|text| (*text).to_owned()).ok_or_else(|| format!("no file {path}"))
     }
@@ -65,7 +65,7 @@ impl ProcessView for Process {
 }
 
 /// Owns everything that the inputs borrow.
-pub(crate) struct Stage {
+pub(crate) struct Fixture {
     pub(crate) process: Process,
     pub(crate) client: Connection,
     pub(crate) request: Head,
@@ -74,7 +74,7 @@ pub(crate) struct Stage {
     pub(crate) captures: Vec<Option<Vec<u8>>>,
     pub(crate) overrides: Overrides,
     private: RefCell<Option<Box<dyn std::any::Any>>>,
-    files: Texts,
+    files: MemoryFiles,
 }
 
 const MAPS: [(&str, &str); 4] = [
@@ -84,7 +84,7 @@ const MAPS: [(&str, &str); 4] = [
     ("pl", "#x\n /a\n"),
 ];
 
-impl Stage {
+impl Fixture {
     pub(crate) fn new() -> Self {
         let mut request =
             Head::request(b"GET", b"/a/b.html?x=1&y=two%20words&x=3", Version::Http11);
@@ -137,7 +137,7 @@ impl Stage {
             captures: Vec::new(),
             overrides: Overrides::default(),
             private: RefCell::default(),
-            files: Texts(MAPS.into()),
+            files: MemoryFiles(MAPS.into()),
         }
     }
 

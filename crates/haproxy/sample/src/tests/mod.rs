@@ -2,14 +2,14 @@
 
 mod inputs;
 
-use inputs::Stage;
+use inputs::Fixture;
 
 use crate::condition::Holds;
 use crate::inputs::Bytes;
 use crate::{Compiler, Files, Format, Inputs, Makes};
 
 /// Escapes unprintable bytes, as in `expressions.txt`.
-fn shown(text: &[u8]) -> String {
+fn escaped(text: &[u8]) -> String {
     let show = |byte: &u8| match byte {
         b'\\' => "\\\\".to_owned(),
         b'\n' => "\\n".to_owned(),
@@ -28,36 +28,37 @@ fn words(text: &str) -> Vec<&str> {
 fn rendered(format: &Format, inputs: &Inputs<'_>) -> String {
     let mut out = Vec::new();
     format.render(inputs, &mut out);
-    shown(&out)
+    escaped(&out)
 }
 
 #[test]
 fn expression_results_match_haproxy() {
-    let stage = Stage::new();
+    let fixture = Fixture::new();
     let mut wrong = Vec::new();
     for line in include_str!("expressions.txt").lines().filter(|line| !line.starts_with('#')) {
-        let (question, answer) = line.split_once(" =>").expect(line);
-        let mut compiler = stage.compiler();
-        let inputs = stage.inputs();
-        let found = if let Some(condition) = question.strip_prefix("IF") {
+        let (input, expected) = line.split_once(" =>").expect(line);
+        let mut compiler = fixture.compiler();
+        let inputs = fixture.inputs();
+        let found = if let Some(condition) = input.strip_prefix("IF") {
             match compiler.condition(&words(condition)) {
                 Ok(it) => if it.holds(&inputs) == Holds::Yes { "yes" } else { "no" }.to_owned(),
                 Err(error) => format!("! {error}"),
             }
         } else {
-            let text = match question.strip_prefix("FMT ") {
+            let text = match input.strip_prefix("FMT ") {
                 Some(format) => format.to_owned(),
-                None => format!("%[{question}]"),
+                None => format!("%[{input}]"),
             };
             match compiler.format(&text, Makes::Message) {
                 Ok(format) => rendered(&format, &inputs),
                 Err(error) => format!("! {error}"),
             }
         };
-        let answer = answer.strip_prefix(' ').unwrap_or(answer);
-        let same = if answer == "!" { found.starts_with("! ") } else { found.trim_end() == answer };
+        let expected = expected.strip_prefix(' ').unwrap_or(expected);
+        let same =
+            if expected == "!" { found.starts_with("! ") } else { found.trim_end() == expected };
         if !same {
-            wrong.push(format!("{question} => {found}, not {answer}"));
+            wrong.push(format!("{input} => {found}, not {expected}"));
         }
     }
     assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
@@ -66,24 +67,24 @@ fn expression_results_match_haproxy() {
 /// The expected lines are those that HAProxy logged for the same requests.
 #[test]
 fn log_lines_match_haproxy() {
-    let mut stage = Stage::new();
-    stage.record.status = 200;
-    stage.record.bytes_read = 77;
-    stage.record.request = 0;
-    stage.record.termination = *b"LR--";
-    stage.record.connections = [1, 1, 0, 0];
-    stage.record.request_line = Some(b"GET /a\"b{|}?x=1 HTTP/1.1".to_vec());
-    let line = |stage: &Stage, format: &Format| rendered(format, &stage.inputs());
+    let mut fixture = Fixture::new();
+    fixture.record.status = 200;
+    fixture.record.bytes_read = 77;
+    fixture.record.request = 0;
+    fixture.record.termination = *b"LR--";
+    fixture.record.connections = [1, 1, 0, 0];
+    fixture.record.request_line = Some(b"GET /a\"b{|}?x=1 HTTP/1.1".to_vec());
+    let line = |fixture: &Fixture, format: &Format| rendered(format, &fixture.inputs());
     let start = "127.0.0.1:42810 [17/Dec/2026:09:58:26.155] fe fe/<NOSRV> ";
     assert_eq!(
-        line(&stage, &Format::httplog()),
+        line(&fixture, &Format::httplog()),
         format!(
             "{start}0/-1/-1/-1/0 200 77 - - LR-- 1/1/0/0/0 0/0 \"GET /a#22b{{|}}?x=1 HTTP/1.1\""
         )
     );
-    assert_eq!(line(&stage, &Format::tcplog()), format!("{start}-1/-1/0 77 LR 1/1/0/0/0 0/0"));
-    assert!(line(&stage, &Format::httpslog()).ends_with("HTTP/1.1\" 0/-/-/-/0 -/-/-"));
-    stage.captures = vec![Some(b"one".to_vec()), Some(b"a\"b]\\{|}#\xff\t.".to_vec())];
+    assert_eq!(line(&fixture, &Format::tcplog()), format!("{start}-1/-1/0 77 LR 1/1/0/0/0 0/0"));
+    assert!(line(&fixture, &Format::httpslog()).ends_with("HTTP/1.1\" 0/-/-/-/0 -/-/-"));
+    fixture.captures = vec![Some(b"one".to_vec()), Some(b"a\"b]\\{|}#\xff\t.".to_vec())];
     let capture = "a#22b]\\#7B#7C#7D#23#FF#09.".replace('\\', "\\\\");
     let request = "\"GET /a#22b{|}?x=1 HTTP/1.1\"";
     for (format, expected) in [
@@ -105,21 +106,21 @@ fn log_lines_match_haproxy() {
         ),
         ("%{+bin}[bin(610062)]", r"a\x00b".to_owned()),
     ] {
-        let format = stage.compiler().format(format, Makes::Line).expect(format);
-        assert_eq!(line(&stage, &format), expected, "{format:?}");
+        let format = fixture.compiler().format(format, Makes::Line).expect(format);
+        assert_eq!(line(&fixture, &format), expected, "{format:?}");
     }
     // A malformed request has no captures.
-    (stage.record.request_line, stage.captures) = (None, vec![None, None]);
-    assert!(line(&stage, &Format::httplog()).ends_with(" 0/0 \"<BADREQ>\""));
+    (fixture.record.request_line, fixture.captures) = (None, vec![None, None]);
+    assert!(line(&fixture, &Format::httplog()).ends_with(" 0/0 \"<BADREQ>\""));
 }
 
 #[test]
 fn conditions_wait_for_incomplete_input() {
-    let stage = Stage::new();
+    let fixture = Fixture::new();
     let holds = |condition: &str, data: &[u8], complete| {
-        let condition = stage.compiler().condition(&words(condition)).expect(condition);
+        let condition = fixture.compiler().condition(&words(condition)).expect(condition);
         let payload = Bytes { data, complete };
-        condition.holds(&Inputs { request: None, payload, ..stage.inputs() })
+        condition.holds(&Inputs { request: None, payload, ..fixture.inputs() })
     };
     let odd_name = hello("WWW.example.com.:443");
     let hello = hello("www.example.com");
@@ -171,15 +172,16 @@ fn hello(name: &str) -> Vec<u8> {
 
 #[test]
 fn errors_have_a_position_and_a_suggestion() {
-    let stage = Stage::new();
-    let mut compiler = stage.compiler();
+    let fixture = Fixture::new();
+    let mut compiler = fixture.compiler();
     let error = compiler.expression("src,ipmsk(24)").expect_err("a mistake");
     assert_eq!((error.at.clone(), error.message.as_str()), (4..9, "unknown converter 'ipmsk'"));
     assert_eq!(error.help.as_deref(), Some("did you mean 'ipmask'?"));
     let error =
         compiler.condition(&["if", "TRUE", "{", "pth_beg", "/", "}"]).expect_err("a mistake");
     assert_eq!((error.word, error.at), (3, 0..7));
-    let error = compiler.condition(&["if", "{", "src", "10.0.0.0/8", "x", "}"]).expect_err("a mistake");
+    let error =
+        compiler.condition(&["if", "{", "src", "10.0.0.0/8", "x", "}"]).expect_err("a mistake");
     assert_eq!((error.word, error.at), (4, 0..1));
     let error = compiler.format("a %[src,foo] b", Makes::Message).expect_err("a mistake");
     assert_eq!(error.at, 8..11);
@@ -191,8 +193,8 @@ fn errors_have_a_position_and_a_suggestion() {
 
 #[test]
 fn acls_reject_fetches_that_never_return_a_value() {
-    let stage = Stage::new();
-    let mut compiler = stage.compiler();
+    let fixture = Fixture::new();
+    let mut compiler = fixture.compiler();
     compiler.format("%[ssl_fc_unique_id,hex]", Makes::Message).expect("a format");
     compiler.acl("bound", &["ssl_fc_unique_id", "-m", "found"]).expect_err("a mistake");
     let words = ["unless", "{", "ssl_fc_unique_id", "-m", "found", "}"];
@@ -226,12 +228,12 @@ fn lists_have_haproxys_numbers() {
 
 #[test]
 fn lines_of_one_acl_are_alternatives() {
-    let stage = Stage::new();
-    let mut compiler = stage.compiler();
+    let fixture = Fixture::new();
+    let mut compiler = fixture.compiler();
     compiler.acl("static", &["path_end", ".css"]).expect("an ACL");
     let before = compiler.condition(&["if", "static"]).expect("a condition");
     compiler.acl("static", &["path_end", ".html"]).expect("an ACL");
     let after = compiler.condition(&["if", "static"]).expect("a condition");
-    assert_eq!(before.holds(&stage.inputs()), Holds::No);
-    assert_eq!(after.holds(&stage.inputs()), Holds::Yes);
+    assert_eq!(before.holds(&fixture.inputs()), Holds::No);
+    assert_eq!(after.holds(&fixture.inputs()), Holds::Yes);
 }

@@ -5,9 +5,9 @@ use std::cell::{OnceCell, RefCell};
 use std::fmt;
 use std::sync::Arc;
 
-use super::{Hash, UserList, crypt, same};
+use super::{Hash, UserList, constant_time_eq, crypt};
 use crate::convert::digest::sha256;
-use crate::fetch::message::login;
+use crate::fetch::message::basic_credentials;
 use crate::inputs::Inputs;
 
 /// The comparison of one password with one hash.
@@ -35,10 +35,12 @@ impl Check {
         &self.digest
     }
 
-    /// Hashes the password, and returns whether it is correct. `None`: crypt(3) failed, which may be for lack of memory.
+    /// Hashes the password, and returns whether it is correct. `None`: crypt(3) failed, which may be for lack of
+    /// memory.
     pub fn run(&self) -> Option<bool> {
         let text = &self.hash.0.text;
-        crypt::crypt(&self.password, text).map(|made| same(made.as_bytes(), text.as_bytes()))
+        crypt::crypt(&self.password, text)
+            .map(|made| constant_time_eq(made.as_bytes(), text.as_bytes()))
     }
 }
 
@@ -58,7 +60,7 @@ struct State {
     pending: Vec<Check>,
     /// The results by digest. `None`: the check could not be run.
     results: Vec<(Vec<u8>, Option<bool>)>,
-    /// The header for which [`Checks::request_all`] has asked the lists.
+    /// The header for which [`Checks::request_all`] last ran.
     requested: Vec<u8>,
 }
 
@@ -77,7 +79,7 @@ impl Checks {
             return;
         };
         self.state().borrow_mut().requested = header.to_vec();
-        let Some((name, password)) = login(inputs) else { return };
+        let Some((name, password)) = basic_credentials(inputs) else { return };
         for user in lists.iter().filter_map(|list| list.user(&name)) {
             user.accepts(&password, self);
         }
@@ -105,7 +107,7 @@ impl Checks {
     /// Whether the password is correct. `None`: that is not known, and a check is pending unless it has failed.
     pub(super) fn result(&self, user: &str, hash: &Hash, password: &[u8]) -> Option<bool> {
         let digest = digest(hash, password);
-        if hash.0.proven.get().is_some_and(|proven| same(proven, &digest)) {
+        if hash.0.proven.get().is_some_and(|proven| constant_time_eq(proven, &digest)) {
             return Some(true);
         }
         let mut state = self.state().borrow_mut();

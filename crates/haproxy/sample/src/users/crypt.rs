@@ -6,7 +6,7 @@ use md5::{Digest as _, Md5};
 use sha_crypt::{Params, sha256_crypt, sha512_crypt};
 
 /// The longest password that crypt(3) takes. The work grows with the square of the length, which a client chooses.
-const LONGEST: usize = 511;
+const MAX_PASSWORD_LENGTH: usize = 511;
 /// The rounds of a SHA-crypt hash that names none.
 const DEFAULT_ROUNDS: u32 = 5000;
 
@@ -24,24 +24,24 @@ const SHA512_ORDER: [u8; 64] = [
 
 /// Hashes a password with the method, salt and rounds of another hash. `None`: the method is unknown, or the password
 /// is too long.
-pub(super) fn crypt(password: &[u8], like: &str) -> Option<String> {
-    if password.len() > LONGEST {
+pub(super) fn crypt(password: &[u8], setting: &str) -> Option<String> {
+    if password.len() > MAX_PASSWORD_LENGTH {
         return None;
     }
     let (method, rest) =
-        like.strip_prefix('$').and_then(|it| it.split_once('$')).unwrap_or_default();
+        setting.strip_prefix('$').and_then(|it| it.split_once('$')).unwrap_or_default();
     match method {
         "1" => Some(md5(password, salt_of(rest, 8)?)),
         "5" => sha(password, rest, "$5$", sha256_crypt, &SHA256_ORDER),
         "6" => sha(password, rest, "$6$", sha512_crypt, &SHA512_ORDER),
-        _ => sys::crypt::crypt(password, like),
+        _ => sys::crypt::crypt(password, setting),
     }
 }
 
 /// The salt at the start of a text, truncated to `max_length`. `None`: that would split a character.
-fn salt_of(text: &str, longest: usize) -> Option<&str> {
+fn salt_of(text: &str, max_length: usize) -> Option<&str> {
     let salt = text.split('$').next()?;
-    salt.get(..salt.len().min(longest))
+    salt.get(..salt.len().min(max_length))
 }
 
 /// Encodes a digest in the base64 variant of crypt(3).
@@ -157,9 +157,9 @@ mod tests {
 
     #[test]
     fn passwords_and_rounds_are_limited() {
-        assert!(crypt(&[b'x'; LONGEST], "$1$a$").is_some());
+        assert!(crypt(&[b'x'; MAX_PASSWORD_LENGTH], "$1$a$").is_some());
         for setting in ["$1$a$", "$5$a$", "$6$a$"] {
-            assert_eq!(crypt(&[b'x'; LONGEST + 1], setting), None, "{setting}");
+            assert_eq!(crypt(&[b'x'; MAX_PASSWORD_LENGTH + 1], setting), None, "{setting}");
         }
         assert!(crypt(b"x", "$5$rounds=1$a$").unwrap().starts_with("$5$rounds=1000$a$"));
     }

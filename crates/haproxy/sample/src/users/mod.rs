@@ -90,7 +90,7 @@ impl std::fmt::Debug for Hash {
 }
 
 /// Compares in constant time for inputs of the same length.
-pub(crate) fn same(one: &[u8], other: &[u8]) -> bool {
+pub(crate) fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |sum, (a, b)| sum | (a ^ b)) == 0
 }
 
@@ -105,7 +105,7 @@ impl User {
     /// Whether this is the user's password. `None`: that takes a hash whose result is not among the request's `checks`.
     pub(crate) fn accepts(&self, password: &[u8], checks: &Checks) -> Option<bool> {
         match &self.password {
-            Password::Plain(known) => Some(same(&show(known.as_bytes()), password)),
+            Password::Plain(known) => Some(constant_time_eq(&show(known.as_bytes()), password)),
             Password::Hashed(hash) => checks.result(&self.name, hash, password),
             Password::None => Some(false),
         }

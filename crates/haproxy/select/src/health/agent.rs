@@ -22,9 +22,9 @@ pub struct Report {
 impl Report {
     /// Parses the first line of a reply. `initial` is the configured weight. `None`: the line is unterminated, so it
     /// may be truncated.
-    pub fn parse(answer: &[u8], initial: u32) -> Option<Self> {
-        let end = answer.iter().position(|byte| matches!(byte, b'\r' | b'\n' | 0))?;
-        let line = (answer[end] != 0).then(|| String::from_utf8_lossy(&answer[..end]))?;
+    pub fn parse(reply: &[u8], initial: u32) -> Option<Self> {
+        let end = reply.iter().position(|byte| matches!(byte, b'\r' | b'\n' | 0))?;
+        let line = (reply[end] != 0).then(|| String::from_utf8_lossy(&reply[..end]))?;
         let mut report = Self::default();
         // The reason extends to the end of the line.
         let (words, reason) = line.split_once('#').unwrap_or((&line, ""));
@@ -60,9 +60,9 @@ impl Report {
 pub fn parse_weight(text: &str, initial: u32) -> Result<u32, &'static str> {
     let (number, relative) = text.strip_suffix('%').map_or((text, false), |number| (number, true));
     let Ok(number) = number.parse::<i64>() else {
-        let begins =
+        let starts_with_digit =
             number.trim_start_matches(['-', '+']).starts_with(|c: char| c.is_ascii_digit());
-        return Err(match begins {
+        return Err(match starts_with_digit {
             true => "Trailing garbage in weight string",
             false => "Empty weight string empty or preceded by garbage",
         });

@@ -21,13 +21,13 @@ mod admin {
     /// Maintenance set by an operator.
     pub(super) const MAINTAINED: u8 = 1;
     /// Maintenance inherited from the tracked server.
-    pub(super) const MAINTAINED_WITH: u8 = 2;
+    pub(super) const MAINTAINED_INHERITED: u8 = 2;
     /// `disabled` in the configuration. It has no effect by itself.
     pub(super) const DISABLED: u8 = 4;
     /// Drain set by an operator.
     pub(super) const DRAINED: u8 = 8;
     /// Drain inherited from the tracked server.
-    pub(super) const DRAINED_WITH: u8 = 16;
+    pub(super) const DRAINED_INHERITED: u8 = 16;
     /// The server's name does not resolve.
     pub(super) const UNRESOLVED: u8 = 32;
     /// Set by an override. HAProxy lacks these two bits: see [`super::Health::admin`].
@@ -36,8 +36,8 @@ mod admin {
 
     pub(super) const ANY_OVERRIDE: u8 = MAINTAINED_BY_OVERRIDE | DRAINED_BY_OVERRIDE;
     pub(super) const ANY_MAINTENANCE: u8 =
-        MAINTAINED | MAINTAINED_WITH | UNRESOLVED | MAINTAINED_BY_OVERRIDE;
-    pub(super) const ANY_DRAIN: u8 = DRAINED | DRAINED_WITH | DRAINED_BY_OVERRIDE;
+        MAINTAINED | MAINTAINED_INHERITED | UNRESOLVED | MAINTAINED_BY_OVERRIDE;
+    pub(super) const ANY_DRAIN: u8 = DRAINED | DRAINED_INHERITED | DRAINED_BY_OVERRIDE;
 }
 
 /// The state of one server.
@@ -52,7 +52,7 @@ pub struct Health {
     /// completed since startup, or since checks were last suspended.
     observed: Option<(Counter, State)>,
     /// See [`Self::inherit`].
-    has_chance: bool,
+    has_fast_rise: bool,
     tracked: Option<View>,
     /// Consecutive traffic errors.
     errors: u32,
@@ -68,36 +68,36 @@ impl Health {
             admin: 0,
             check: Counter::new(settings.check && !settings.added, settings.rise, settings.fall),
             agent: Counter::new(settings.agent.is_some() && !settings.added, 1, 1),
-            has_chance: false,
+            has_fast_rise: false,
             observed: None,
             tracked: None,
             errors: 0,
             changed: now,
             settings,
         };
-        health.state = health.begin();
+        health.state = health.reset_checks();
         if health.settings.disabled {
             let by_file = if health.settings.added { 0 } else { admin::DISABLED };
             health.admin = admin::MAINTAINED | by_file;
             health.state = State::Stopped;
-            health.check.settle(false);
+            health.check.set_stable(false);
         }
         health
     }
 
     /// Discards all check results. Returns the state that applies until the next check.
-    fn begin(&mut self) -> State {
+    fn reset_checks(&mut self) -> State {
         let initial = self.settings.initial;
         let is_up = matches!(initial, Initial::FullyUp | Initial::Up);
-        self.check.settle(is_up);
+        self.check.set_stable(is_up);
         if matches!(initial, Initial::Up | Initial::Down) {
-            self.check.waver();
+            self.check.set_at_threshold();
         }
         if is_up { State::Running } else { State::Stopped }
     }
 
-    /// Takes over the check results of the same server before a reload, and nothing that commands or the agent have set.
-    /// Returns whether there were results that apply.
+    /// Takes over the check results of the same server before a reload, and nothing that commands or the agent have
+    /// set. Returns whether there were results that apply.
     ///
     /// A server that they mark down gets a fast rise: if its next check passes, it is up without waiting for `rise`
     /// checks, as it would be in HAProxy. `init-state fully-down` still requires all of them.
@@ -105,9 +105,9 @@ impl Health {
         let Some((mut check, state)) = old.observed.filter(|_| self.is_checked()) else {
             return false;
         };
-        check.limit(self.settings.rise, self.settings.fall);
+        check.set_thresholds(self.settings.rise, self.settings.fall);
         (self.check, self.state, self.observed) = (check, state, Some((check, state)));
-        self.has_chance = state != State::Running && self.settings.initial != Initial::FullyDown;
+        self.has_fast_rise = state != State::Running && self.settings.initial != Initial::FullyDown;
         true
     }
 
@@ -120,9 +120,9 @@ impl Health {
 
     /// The first check after a reload may have gone to the server's former address: the next one decides instead.
     pub fn repeat_chance(&mut self) {
-        self.has_chance = self.is_checked();
-        if self.has_chance && self.check.is_up() {
-            self.check.doubt();
+        self.has_fast_rise = self.is_checked();
+        if self.has_fast_rise && self.check.is_up() {
+            self.check.set_barely_up();
         }
     }
 
@@ -135,7 +135,7 @@ impl Health {
 
     /// Whether [`Self::inherit`] granted a fast rise, and no check has completed since.
     pub fn has_chance(&self) -> bool {
-        self.has_chance
+        self.has_fast_rise
     }
 
     pub fn settings(&self) -> &Settings {
@@ -148,13 +148,13 @@ impl Health {
         let mut changes = Vec::new();
         match event {
             Event::Check(_) if !self.check.enabled || self.is_maintained() => {}
-            Event::Check(outcome) => self.checked(outcome, now, &mut changes),
+            Event::Check(outcome) => self.handle_check(outcome, now, &mut changes),
             Event::Agent(_) if !self.agent.enabled => {}
-            Event::Agent(report) => self.told_by_agent(&report, now, &mut changes),
-            Event::Traffic(well) => self.saw(well, now, &mut changes),
-            Event::Order(order) => {
+            Event::Agent(report) => self.handle_agent_report(&report, now, &mut changes),
+            Event::Traffic(succeeded) => self.handle_traffic(succeeded, now, &mut changes),
+            Event::Order(command) => {
                 let before = self.check.number();
-                self.obey(order, &Cause::Operator, now, &mut changes);
+                self.handle_command(command, &Cause::Operator, now, &mut changes);
                 if changes.is_empty() && self.check.number() != before {
                     // Servers that track this one show the same count.
                     changes.push(Change::Counted);
@@ -169,7 +169,7 @@ impl Health {
                 let admin = self.admin & !admin::ANY_OVERRIDE | bit;
                 self.set_admin(admin, &Cause::Override, now, &mut changes);
             }
-            Event::Tracked(view) => self.follow(view, now, &mut changes),
+            Event::Tracked(view) => self.handle_tracked(view, now, &mut changes),
             Event::Resolved(known) => {
                 let admin = if known {
                     self.admin & !admin::UNRESOLVED
@@ -193,13 +193,13 @@ impl Health {
         changes
     }
 
-    fn checked(&mut self, outcome: Outcome, now: Time, changes: &mut Vec<Change>) {
+    fn handle_check(&mut self, outcome: Outcome, now: Time, changes: &mut Vec<Change>) {
         let passed = outcome != Outcome::Failed;
-        let is_corrected = std::mem::take(&mut self.has_chance) && passed;
+        let is_fast_rise = std::mem::take(&mut self.has_fast_rise) && passed;
         let (observed, state) = self.observed.get_or_insert((self.check, State::Running));
-        if is_corrected {
-            self.check.doubt();
-            observed.doubt();
+        if is_fast_rise {
+            self.check.set_barely_up();
+            observed.set_barely_up();
         }
         observed.count(passed);
         *state = match outcome {
@@ -220,20 +220,20 @@ impl Health {
                 self.set_state(State::Stopped, Cause::Check, now, changes);
             }
             Outcome::Failed => {}
-            _ if !self.check.allows() || !self.agent.allows() => {}
+            _ if !self.check.allows_up() || !self.agent.allows_up() => {}
             Outcome::Passed => self.set_state(State::Running, Cause::Check, now, changes),
             Outcome::Stopping => self.set_state(State::Stopping, Cause::Check, now, changes),
         }
-        if is_corrected {
+        if is_fast_rise {
             self.skip_slow_start();
         }
     }
 
-    fn told_by_agent(&mut self, report: &Report, now: Time, changes: &mut Vec<Change>) {
+    fn handle_agent_report(&mut self, report: &Report, now: Time, changes: &mut Vec<Change>) {
         changes.extend(report.weight.map(Change::Weight));
         changes.extend(report.maxconn.map(Change::MaxConnections));
-        if let Some(order) = report.order {
-            self.obey(order, &Cause::Agent, now, changes);
+        if let Some(command) = report.order {
+            self.handle_command(command, &Cause::Agent, now, changes);
         }
         let Some(up) = report.up else { return };
         if self.agent.count(up) {
@@ -242,17 +242,17 @@ impl Health {
         let is_tracked_up = self.tracked.is_none_or(|view| view.state != State::Stopped);
         if !up {
             self.set_state(State::Stopped, Cause::Agent, now, changes);
-        } else if is_tracked_up && self.check.allows() && self.state != State::Stopping {
+        } else if is_tracked_up && self.check.allows_up() && self.state != State::Stopping {
             self.set_state(State::Running, Cause::Agent, now, changes);
         }
     }
 
     /// `observe`
-    fn saw(&mut self, well: bool, now: Time, changes: &mut Vec<Change>) {
+    fn handle_traffic(&mut self, succeeded: bool, now: Time, changes: &mut Vec<Change>) {
         if !self.check.enabled || self.is_maintained() {
             return;
         }
-        self.errors = if well { 0 } else { self.errors + 1 };
+        self.errors = if succeeded { 0 } else { self.errors + 1 };
         if self.errors < self.settings.error_limit.max(1) {
             return;
         }
@@ -260,13 +260,13 @@ impl Health {
         let before = self.check;
         match self.settings.on_error {
             OnError::FastInterval => {}
-            OnError::SuddenDeath if before.is_up() && !before.is_last_chance() => {
-                self.check.doubt();
+            OnError::SuddenDeath if before.is_up() && !before.is_barely_up() => {
+                self.check.set_barely_up();
             }
             OnError::FailCheck | OnError::SuddenDeath => {
                 self.check.count(false);
             }
-            OnError::MarkDown => self.check.settle(false),
+            OnError::MarkDown => self.check.set_stable(false),
         }
         if self.check != before {
             changes.push(Change::Counted);
@@ -277,12 +277,18 @@ impl Health {
         changes.push(Change::CheckSoon);
     }
 
-    fn obey(&mut self, order: Order, cause: &Cause, now: Time, changes: &mut Vec<Change>) {
+    fn handle_command(
+        &mut self,
+        command: Order,
+        cause: &Cause,
+        now: Time,
+        changes: &mut Vec<Change>,
+    ) {
         let free = self.admin & !(admin::MAINTAINED | admin::DRAINED);
         let before = self.admin;
         let only = |flag: u8, on: bool| if on { before | flag } else { before & !flag };
         let mut set = |admin: u8| self.set_admin(admin, cause, now, changes);
-        match order {
+        match command {
             Order::Ready => set(free),
             Order::Drain => set(free | admin::DRAINED),
             Order::Maintain => set(free | admin::MAINTAINED),
@@ -290,24 +296,24 @@ impl Health {
             Order::Drained(on) => set(only(admin::DRAINED, on)),
             Order::Up | Order::Stopping | Order::Down if self.settings.track.is_some() => {}
             Order::Up => {
-                self.check.settle(true);
+                self.check.set_stable(true);
                 self.set_state(State::Running, cause.clone(), now, changes);
             }
             Order::Stopping => {
-                self.check.settle(true);
+                self.check.set_stable(true);
                 self.set_state(State::Stopping, cause.clone(), now, changes);
             }
             Order::Down => {
-                self.check.settle(false);
+                self.check.set_stable(false);
                 self.set_state(State::Stopped, cause.clone(), now, changes);
             }
             Order::AgentUp | Order::AgentDown if !self.agent.enabled => {}
             Order::AgentUp => {
-                self.agent.settle(true);
+                self.agent.set_stable(true);
                 self.set_state(State::Running, cause.clone(), now, changes);
             }
             Order::AgentDown => {
-                self.agent.settle(false);
+                self.agent.set_stable(false);
                 self.set_state(State::Stopped, cause.clone(), now, changes);
             }
             Order::Check(on) => {
@@ -318,22 +324,22 @@ impl Health {
         }
     }
 
-    fn follow(&mut self, view: View, now: Time, changes: &mut Vec<Change>) {
+    fn handle_tracked(&mut self, view: View, now: Time, changes: &mut Vec<Change>) {
         let Some(name) = self.settings.track.clone() else { return };
         let cause = Cause::Tracked(name);
-        let is_news = self.tracked.replace(view) != Some(view);
-        let mut admin = self.admin & !(admin::MAINTAINED_WITH | admin::DRAINED_WITH);
+        let has_changed = self.tracked.replace(view) != Some(view);
+        let mut admin = self.admin & !(admin::MAINTAINED_INHERITED | admin::DRAINED_INHERITED);
         if view.maintained {
-            admin |= admin::MAINTAINED_WITH;
+            admin |= admin::MAINTAINED_INHERITED;
         }
         if view.drained {
-            admin |= admin::DRAINED_WITH;
+            admin |= admin::DRAINED_INHERITED;
         }
         self.set_admin(admin, &cause, now, changes);
         if !view.maintained {
             self.set_state(self.state_with(view.state), cause, now, changes);
         }
-        if is_news && changes.is_empty() {
+        if has_changed && changes.is_empty() {
             // Servers that track this one show the same count.
             changes.push(Change::Counted);
         }
@@ -342,7 +348,7 @@ impl Health {
     /// The state inherited from `other`, if this server's agent allows it. Slow start is not inherited.
     fn state_with(&self, other: State) -> State {
         match other {
-            _ if !self.agent.allows() => State::Stopped,
+            _ if !self.agent.allows_up() => State::Stopped,
             State::Starting => State::Running,
             state => state,
         }
@@ -378,11 +384,11 @@ impl Health {
         if maintained && !was_maintained {
             let was_up = self.state != State::Stopped;
             self.enter(State::Stopped, now);
-            self.check.settle(false);
+            self.check.set_stable(false);
             self.observed = None;
             changes.push(Change::Maintained { was_up, cause: cause.clone() });
         } else if !maintained && was_maintained {
-            let own = self.begin();
+            let own = self.reset_checks();
             let tracked = self.tracked.map_or(own, |view| view.state);
             let state = self.state_with(tracked);
             self.enter(state, now);
@@ -398,20 +404,20 @@ impl Health {
     /// `srv_check_health`, and the time of the last change.
     pub fn restore(&mut self, state: u8, admin: u8, health: u32, changed: Time) {
         // The bits that come from tracking, DNS and the configuration are recomputed.
-        let orders = admin & (admin::MAINTAINED | admin::DRAINED);
+        let forced = admin & (admin::MAINTAINED | admin::DRAINED);
         let was_disabled = admin & admin::DISABLED != 0;
         if was_disabled && !self.settings.disabled {
             // Only the old configuration kept it out of service.
-            self.admin |= orders & admin::DRAINED;
+            self.admin |= forced & admin::DRAINED;
         } else if !self.settings.disabled || was_disabled {
-            self.admin = (self.admin & !(admin::MAINTAINED | admin::DRAINED)) | orders;
+            self.admin = (self.admin & !(admin::MAINTAINED | admin::DRAINED)) | forced;
         }
         if self.is_maintained() {
             self.state = State::Stopped;
-            self.check.settle(false);
+            self.check.set_stable(false);
         } else if admin & admin::ANY_MAINTENANCE != 0 && state == 0 {
             // Maintenance has ended, and the server was not checked during it.
-            self.state = self.begin();
+            self.state = self.reset_checks();
         } else {
             self.state = match state {
                 0 => State::Stopped,
@@ -420,7 +426,7 @@ impl Health {
             };
             self.check.set_number(health);
             if self.check.is_up() != (self.state != State::Stopped) {
-                self.check.settle(self.state != State::Stopped);
+                self.check.set_stable(self.state != State::Stopped);
             }
         }
         self.changed = changed;
@@ -430,7 +436,7 @@ impl Health {
     /// `down`. Earlier versions also set 2, 8, 32 and 64: do not reuse them.
     pub fn own_bits(&self) -> u32 {
         u32::from(self.settings.track.is_some())
-            | u32::from(self.has_chance) << 2
+            | u32::from(self.has_fast_rise) << 2
             | u32::from(self.settings.agent.is_some() && !self.agent.is_up()) << 4
     }
 
@@ -440,20 +446,24 @@ impl Health {
         let is_off = |bits: u32| bits & 6 == 2;
         self.check.enabled &= !is_off(check);
         self.agent.enabled &= !is_off(agent);
-        self.has_chance = own & 4 != 0;
+        self.has_fast_rise = own & 4 != 0;
         if own & 16 != 0 && self.settings.agent.is_some() {
-            self.agent.settle(false);
+            self.agent.set_stable(false);
         }
         // A check, agent or tracked server that is no longer configured could never bring the server up again.
-        let is_alone = self.settings.track.is_none();
-        let unchecked = check & 2 != 0 && !self.settings.check;
-        let unasked = agent & 2 != 0 && self.settings.agent.is_none();
-        if unchecked {
-            self.check.doubt();
+        let is_independent = self.settings.track.is_none();
+        let check_removed = check & 2 != 0 && !self.settings.check;
+        let agent_removed = agent & 2 != 0 && self.settings.agent.is_none();
+        if check_removed {
+            self.check.set_barely_up();
         }
         let is_down = matches!(self.state, State::Stopped | State::Stopping);
-        let may_be_up = is_alone && self.check.allows() && self.agent.allows();
-        if (own & 1 != 0 || unchecked || unasked) && is_down && may_be_up && !self.is_maintained() {
+        let may_be_up = is_independent && self.check.allows_up() && self.agent.allows_up();
+        if (own & 1 != 0 || check_removed || agent_removed)
+            && is_down
+            && may_be_up
+            && !self.is_maintained()
+        {
             self.enter(State::Running, now);
         }
     }

@@ -12,7 +12,7 @@ impl Health {
         if self.admin & admin::UNRESOLVED != 0 {
             return "MAINT (resolution)".to_owned();
         }
-        if self.admin & admin::MAINTAINED_WITH != 0 {
+        if self.admin & admin::MAINTAINED_INHERITED != 0 {
             return format!("MAINT (via {})", self.settings.track.as_deref().unwrap_or_default());
         }
         if self.is_maintained() {
@@ -20,30 +20,30 @@ impl Health {
         }
         let Self { check, agent, .. } = self;
         let (check, agent) = self.tracked.map_or((*check, *agent), |view| (view.check, view.agent));
-        let certain = check.is_certain();
-        let partly = |word| {
-            let (count, needed) = check.share();
-            format!("{word} {count}/{needed}")
+        let is_stable = check.is_certain();
+        let with_count = |word| {
+            let (count, threshold) = check.share();
+            format!("{word} {count}/{threshold}")
         };
         match self.state {
             State::Running | State::Starting => {
                 let drained = self.admin & admin::ANY_DRAIN != 0;
-                match (drained, check.enabled && !certain) {
+                match (drained, check.enabled && !is_stable) {
                     (true, _) if agent.enabled && self.hold().is_none() => {
                         "DRAIN (agent)".to_owned()
                     }
-                    (true, true) => partly("DRAIN"),
+                    (true, true) => with_count("DRAIN"),
                     (true, false) => "DRAIN".to_owned(),
-                    (false, true) => partly("UP"),
+                    (false, true) => with_count("UP"),
                     (false, false) if check.enabled => "UP".to_owned(),
                     (false, false) => "no check".to_owned(),
                 }
             }
-            State::Stopping if certain || !check.enabled => "NOLB".to_owned(),
-            State::Stopping => partly("NOLB"),
+            State::Stopping if is_stable || !check.enabled => "NOLB".to_owned(),
+            State::Stopping => with_count("NOLB"),
             State::Stopped if agent.enabled && !agent.is_up() => "DOWN (agent)".to_owned(),
-            State::Stopped if certain || !(check.enabled || agent.enabled) => "DOWN".to_owned(),
-            State::Stopped => partly("DOWN"),
+            State::Stopped if is_stable || !(check.enabled || agent.enabled) => "DOWN".to_owned(),
+            State::Stopped => with_count("DOWN"),
         }
     }
 
@@ -54,11 +54,13 @@ impl Health {
         let (own, inherited) = match self.state {
             _ if has(admin::UNRESOLVED) => return None,
             _ if self.is_maintained() => {
-                (has(admin::MAINTAINED) && !has(admin::DISABLED), has(admin::MAINTAINED_WITH))
+                (has(admin::MAINTAINED) && !has(admin::DISABLED), has(admin::MAINTAINED_INHERITED))
             }
             State::Stopped => return None,
             State::Stopping => return Some("check"),
-            State::Starting | State::Running => (has(admin::DRAINED), has(admin::DRAINED_WITH)),
+            State::Starting | State::Running => {
+                (has(admin::DRAINED), has(admin::DRAINED_INHERITED))
+            }
         };
         match (own, self.agent.enabled) {
             (true, true) => Some("agent"),
@@ -126,7 +128,8 @@ impl Health {
     /// The settings that commands, agents and state files can change, by name. A reload resets all of them.
     pub fn overrides(&self) -> [(&'static str, bool); 6] {
         // If checks are enabled, the next one replaces a forced health state anyway.
-        let is_forced = !self.check.enabled && self.settings.track.is_none() && self.agent.allows();
+        let is_forced =
+            !self.check.enabled && self.settings.track.is_none() && self.agent.allows_up();
         let is_out = matches!(self.state, State::Stopped | State::Stopping);
         [
             ("maintenance", self.admin & admin::MAINTAINED != 0),
@@ -140,8 +143,8 @@ impl Health {
 
     /// Whether a command applies, as HAProxy's statistics page counts: `state ready` always does, `enable` only in
     /// maintenance.
-    pub fn heeds(&self, order: Order) -> bool {
-        match order {
+    pub fn heeds(&self, command: Order) -> bool {
+        match command {
             Order::Ready | Order::Drain | Order::Maintain => true,
             Order::Maintained(on) => on != (self.admin & admin::MAINTAINED != 0),
             Order::Drained(on) => on != (self.admin & admin::DRAINED != 0),
@@ -161,8 +164,8 @@ impl Health {
     /// from a state file.
     pub fn admin(&self) -> u8 {
         let inherited = match self.hold() {
-            Some(Hold::Maintain) => admin::MAINTAINED_WITH,
-            Some(Hold::Drain) => admin::DRAINED_WITH,
+            Some(Hold::Maintain) => admin::MAINTAINED_INHERITED,
+            Some(Hold::Drain) => admin::DRAINED_INHERITED,
             None => 0,
         };
         self.admin & !admin::ANY_OVERRIDE | inherited

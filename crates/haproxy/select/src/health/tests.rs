@@ -89,11 +89,11 @@ fn commands_change_state_and_log_as_in_haproxy() {
         (disabled, &[(Ready, "is UP/READY (leaving forced maintenance)", "UP 1/3", 4)]),
     ] {
         let mut health = Health::new(settings, START);
-        for &(order, line, status, admin) in steps {
-            assert_eq!(lines(&mut health, Event::Order(order)), [line]);
-            assert_eq!((health.status().as_str(), health.admin()), (status, admin), "{order:?}");
+        for &(command, line, status, admin) in steps {
+            assert_eq!(lines(&mut health, Event::Order(command)), [line]);
+            assert_eq!((health.status().as_str(), health.admin()), (status, admin), "{command:?}");
             assert_eq!(
-                lines(&mut health, Event::Order(order)),
+                lines(&mut health, Event::Order(command)),
                 [""; 0],
                 "repeating a command changes nothing"
             );
@@ -108,7 +108,7 @@ fn tracking_server_follows_tracked_server() {
         Health::new(Settings { track: Some("b/checked".into()), ..Settings::default() }, START);
     leader.handle(Event::Check(Outcome::Passed), START);
     use Order::{Down, Drain, Maintain, Ready, Stopping, Up};
-    for (order, line, status, admin) in [
+    for (command, line, status, admin) in [
         (Drain, "enters drain state via b/checked", "DRAIN", 16),
         (Maintain, "is going DOWN for maintenance via b/checked", "MAINT (via b/checked)", 2),
         (Ready, "is UP/READY (leaving maintenance)", "UP 1/3", 0),
@@ -118,9 +118,9 @@ fn tracking_server_follows_tracked_server() {
         (Maintain, "was DOWN and now enters maintenance via b/checked", "MAINT (via b/checked)", 2),
         (Drain, "is UP/DRAIN (leaving maintenance)", "DRAIN 1/3", 16),
     ] {
-        leader.handle(Event::Order(order), START);
+        leader.handle(Event::Order(command), START);
         assert_eq!(lines(&mut follower, Event::Tracked(leader.view())), [line]);
-        assert_eq!((follower.status().as_str(), follower.admin()), (status, admin), "{order:?}");
+        assert_eq!((follower.status().as_str(), follower.admin()), (status, admin), "{command:?}");
     }
     assert_eq!(
         lines(&mut follower, Event::Order(Down)),
@@ -140,26 +140,26 @@ fn tracked_server_does_not_override_agent_down() {
     let agent = Some(Duration::from_secs(2));
     let settings = Settings { agent, track: Some("b/s".into()), ..Settings::default() };
     let mut follower = Health::new(settings, START);
-    let said = |up| Event::Agent(Report { up: Some(up), ..Report::default() });
-    follower.handle(said(false), START);
+    let reply = |up| Event::Agent(Report { up: Some(up), ..Report::default() });
+    follower.handle(reply(false), START);
     follower.handle(Event::Tracked(Health::new(checked(), START).view()), START);
     assert_eq!(follower.usable(), Usable::No);
-    follower.handle(said(true), START);
+    follower.handle(reply(true), START);
     assert_eq!(follower.usable(), Usable::Yes);
 }
 
 #[test]
 fn agent_state_survives_save_and_restore() {
     let settings = Settings { agent: Some(Duration::from_secs(2)), rise: 1, ..checked() };
-    let said = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 1).unwrap());
+    let reply = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 1).unwrap());
     let mut old = Health::new(settings.clone(), START);
-    old.handle(said("down\n"), START);
+    old.handle(reply("down\n"), START);
     let (mut new, (check, agent)) = (Health::new(settings, START), old.check_bits());
     new.restore(old.state() as u8, old.admin(), old.check().number(), START);
     new.restore_sources(check.into(), agent.into(), old.own_bits(), START);
     new.handle(Event::Check(Outcome::Passed), START);
     assert_eq!(new.usable(), Usable::No);
-    new.handle(said("up\n"), START);
+    new.handle(reply("up\n"), START);
     assert_eq!(new.usable(), Usable::Yes);
 }
 
@@ -167,7 +167,7 @@ fn agent_state_survives_save_and_restore() {
 fn agent_changes_state_weight_and_maxconn() {
     let settings = Settings { agent: Some(Duration::from_secs(2)), ..Settings::default() };
     let mut health = Health::new(settings, START);
-    let mut say = |text: &str| {
+    let mut send_reply = |text: &str| {
         let report = Report::parse(text.as_bytes(), 10).expect("a line");
         let changes = health.handle(Event::Agent(report), START);
         let changes: Vec<_> = changes.iter().map(ToString::to_string).collect();
@@ -187,10 +187,10 @@ fn agent_changes_state_weight_and_maxconn() {
         ("maint\n", "is going DOWN for maintenance", "MAINT"),
         ("nonsense\n", "", "MAINT"),
     ] {
-        assert_eq!(say(text), (changes.to_owned(), status.to_owned()), "{text}");
+        assert_eq!(send_reply(text), (changes.to_owned(), status.to_owned()), "{text}");
     }
-    for cut in [&b""[..], b"maxconn:3", b"down\0"] {
-        assert_eq!(Report::parse(cut, 1), None, "{}", cut.escape_ascii());
+    for truncated in [&b""[..], b"maxconn:3", b"down\0"] {
+        assert_eq!(Report::parse(truncated, 1), None, "{}", truncated.escape_ascii());
     }
     let report = Report::parse(b"down what?#it, is: so\n", 1).expect("a line");
     assert_eq!((report.reason.as_str(), report.unknown.as_deref()), ("it, is: so", Some("what?")));
@@ -218,9 +218,9 @@ fn traffic_errors_trigger_on_error_action() {
     ] {
         let mut health = Health::new(Settings { error_limit: 3, on_error, ..checked() }, START);
         health.handle(Event::Check(Outcome::Passed), START);
-        for well in [false, false, true, false, false] {
+        for succeeded in [false, false, true, false, false] {
             assert_eq!(
-                health.handle(Event::Traffic(well), START),
+                health.handle(Event::Traffic(succeeded), START),
                 [],
                 "a successful response resets the count"
             );
@@ -286,9 +286,10 @@ fn unresolved_name_puts_server_into_maintenance() {
 #[test]
 fn restore_reproduces_saved_state() {
     let mut before = Health::new(checked(), START);
-    for order in [Order::Down, Order::Drain, Order::Maintain, Order::Ready, Order::Drain, Order::Up]
+    for command in
+        [Order::Down, Order::Drain, Order::Maintain, Order::Ready, Order::Drain, Order::Up]
     {
-        before.handle(Event::Order(order), at(5));
+        before.handle(Event::Order(command), at(5));
         let mut after = Health::new(checked(), at(9));
         after.restore(
             before.state() as u8,
@@ -334,7 +335,7 @@ fn reload_keeps_only_check_results() {
     let agent = Some(Duration::from_secs(2));
     let settings = Settings { agent, error_limit: 1, on_error: OnError::MarkDown, ..checked() };
     let (passed, failed) = (Event::Check(Outcome::Passed), Event::Check(Outcome::Failed));
-    let said = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 1).unwrap());
+    let reply = |line: &str| Event::Agent(Report::parse(line.as_bytes(), 1).unwrap());
     for (events, expected) in [
         (vec![], "UP 1/3"),
         (vec![passed.clone()], "UP"),
@@ -345,7 +346,7 @@ fn reload_keeps_only_check_results() {
         (vec![passed.clone(), Event::Order(Order::Down), passed.clone()], "UP"),
         (vec![passed.clone(), Event::Order(Order::Drain)], "UP"),
         (vec![passed.clone(), Event::Traffic(false)], "UP"),
-        (vec![passed, said("down drain\n")], "UP"),
+        (vec![passed, reply("down drain\n")], "UP"),
         // Results from before checks were suspended are out of date.
         (vec![failed.clone(), Event::Order(Order::Maintain)], "UP 1/3"),
         (vec![failed, Event::Order(Order::Check(false))], "UP 1/3"),
@@ -383,13 +384,13 @@ fn fully_down_requires_all_checks_after_reload() {
 
 #[test]
 fn saved_down_state_is_dropped_when_its_source_is_removed() {
-    let asked = Settings { agent: Some(Duration::from_secs(2)), ..Settings::default() };
+    let with_agent = Settings { agent: Some(Duration::from_secs(2)), ..Settings::default() };
     let tracking = Settings { track: Some("a/s".into()), ..Settings::default() };
     let mut other = Health::new(checked(), START);
     other.handle(Event::Check(Outcome::Failed), START);
     for (settings, event) in [
         (checked(), Event::Check(Outcome::Failed)),
-        (asked, Event::Agent(Report { up: Some(false), ..Report::default() })),
+        (with_agent, Event::Agent(Report { up: Some(false), ..Report::default() })),
         (tracking, Event::Tracked(other.view())),
     ] {
         let mut old = Health::new(settings, START);

@@ -309,7 +309,7 @@ impl fmt::Display for Change {
             Self::Undrained(_) => f.write_str("is UP (leaving forced drain)"),
             Self::Counted => f.write_str("was checked"),
             Self::Weight(weight) => write!(f, "has weight {weight}"),
-            Self::MaxConnections(most) => write!(f, "has maxconn {most}"),
+            Self::MaxConnections(max) => write!(f, "has maxconn {max}"),
             Self::CheckSoon => f.write_str("will be checked soon"),
         }
     }

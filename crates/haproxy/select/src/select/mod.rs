@@ -27,7 +27,7 @@ pub use types::{
 
 use crate::Time;
 use latency::Latency;
-use queue::{Line, Queues};
+use queue::{QueueId, Queues};
 use ring::{Map, Ring};
 use turns::Rank;
 
@@ -71,7 +71,7 @@ pub struct Pool<T = ()> {
 #[derive(Debug)]
 struct Server<T> {
     member: Member,
-    who: T,
+    handle: T,
     /// The weight to restore when a weight override ends.
     hidden_weight: Option<u32>,
     /// Slow start: the percentage of weight and `maxconn` that applies.
@@ -83,7 +83,7 @@ struct Server<T> {
     /// The position of its next turn, or the distance to that while it is outside the group. `None`: no turn yet.
     turn: Option<i128>,
     /// The remainder of dividing the round by its weight.
-    rest: u32,
+    remainder: u32,
     changed: u64,
     /// The server is in the group, and so gets new requests.
     used: bool,
@@ -95,16 +95,16 @@ struct Server<T> {
 }
 
 impl<T> Server<T> {
-    fn new(member: Member, who: T) -> Self {
+    fn new(member: Member, handle: T) -> Self {
         Self {
             member,
-            who,
+            handle,
             hidden_weight: None,
             throttle: 100,
             served: 0,
             dequeued: 0,
             turn: None,
-            rest: 0,
+            remainder: 0,
             changed: 0,
             used: false,
             before: 0,
@@ -136,7 +136,10 @@ impl<T> Pool<T> {
     pub fn of(settings: Settings, servers: impl IntoIterator<Item = (Member, T)>) -> Self {
         let mut pool = Self {
             settings,
-            servers: servers.into_iter().map(|(member, who)| Server::new(member, who)).collect(),
+            servers: servers
+                .into_iter()
+                .map(|(member, handle)| Server::new(member, handle))
+                .collect(),
             queues: Queues::default(),
             group: Vec::new(),
             sticky: None,
@@ -157,8 +160,8 @@ impl<T> Pool<T> {
         pool
     }
 
-    /// Replaces the settings, and the servers in `range`. Each new server comes with its previous index in that range, if
-    /// it had one: it keeps its slots and its queue. Requests that waited for a removed server wait for any. Call
+    /// Replaces the settings, and the servers in `range`. Each new server comes with its previous index in that range,
+    /// if it had one: it keeps its slots and its queue. Requests that waited for a removed server wait for any. Call
     /// [`Self::next`] afterwards.
     pub fn renew(
         &mut self,
@@ -169,25 +172,25 @@ impl<T> Pool<T> {
         let range = range.start.min(self.servers.len())..range.end.min(self.servers.len());
         // Servers are added and deleted in maintenance, which leaves the selection among the others as it is.
         let mut affects_selection = std::mem::replace(&mut self.settings, settings) != settings;
-        let (mut new, mut places) = (Vec::new(), vec![None; range.len()]);
-        for (place, (member, who, before)) in (range.start..).zip(servers) {
+        let (mut new, mut indexes) = (Vec::new(), vec![None; range.len()]);
+        for (index, (member, handle, before)) in (range.start..).zip(servers) {
             let Some(before) = before.filter(|before| range.contains(before)) else {
                 affects_selection |= member.is_usable();
-                new.push(Server::new(member, who));
+                new.push(Server::new(member, handle));
                 continue;
             };
-            places[before - range.start] = Some(place);
+            indexes[before - range.start] = Some(index);
             let known = &self.servers[before];
-            affects_selection |= member != known.member || place != before;
-            let mut it = Server { member, who, ..*known };
+            affects_selection |= member != known.member || index != before;
+            let mut it = Server { member, handle, ..*known };
             if member.weight > known.member.weight {
                 it.limit_wait(self.position);
             }
             new.push(it);
         }
         let end = range.start + new.len();
-        for (old, place) in self.servers.splice(range.clone(), new).zip(&places) {
-            if place.is_none() {
+        for (old, index) in self.servers.splice(range.clone(), new).zip(&indexes) {
+            if index.is_none() {
                 self.served -= old.served;
                 affects_selection |= old.is_usable();
                 if !old.used {
@@ -197,7 +200,7 @@ impl<T> Pool<T> {
         }
         let shifted = |old: usize| old.checked_sub(range.end).map_or(old, |after| end + after);
         let moved = |old: usize| match range.contains(&old) {
-            true => places[old - range.start],
+            true => indexes[old - range.start],
             false => Some(shifted(old)),
         };
         self.queues.rearrange(moved);
@@ -209,19 +212,19 @@ impl<T> Pool<T> {
             self.renumber_order(end, shifted);
             self.renumber_tables(shifted);
         }
-        self.hash_again();
+        self.rehash_queued();
     }
 
     /// The handle of the server at an index.
     pub fn who(&self, server: usize) -> Option<&T> {
-        self.servers.get(server).map(|it| &it.who)
+        self.servers.get(server).map(|it| &it.handle)
     }
 
     /// The current index of a server that was at `index`. `None`: it was removed.
-    pub fn find(&self, place: usize, is_it: impl Fn(&T) -> bool) -> Option<usize> {
-        match self.who(place) {
-            Some(who) if is_it(who) => Some(place),
-            _ => self.servers.iter().position(|it| is_it(&it.who)),
+    pub fn find(&self, index: usize, is_wanted: impl Fn(&T) -> bool) -> Option<usize> {
+        match self.who(index) {
+            Some(handle) if is_wanted(handle) => Some(index),
+            _ => self.servers.iter().position(|it| is_wanted(&it.handle)),
         }
     }
 
@@ -230,17 +233,17 @@ impl<T> Pool<T> {
     }
 
     /// Assigns a request to a server, or queues it.
-    pub fn assign(&mut self, wish: &SelectionCriteria, now: Time) -> Assignment {
+    pub fn assign(&mut self, criteria: &SelectionCriteria, now: Time) -> Assignment {
         if let Some(server) =
-            wish.server.filter(|&server| self.serves_returning(server, wish.force))
+            criteria.server.filter(|&server| self.accepts_persistent(server, criteria.force))
         {
             if self.has_room(server) {
                 return self.take(server, now);
             }
-            if wish.force || !self.is_queue_full(server) {
-                return self.wait_at(server, true, wish, now);
+            if criteria.force || !self.is_queue_full(server) {
+                return self.wait_at(server, true, criteria, now);
             }
-            if wish.stays {
+            if criteria.stays {
                 return Assignment::Unavailable(Unavailable::QueueFull(server));
             }
             // The server's queue is full, so persistence is dropped and another server is selected.
@@ -248,32 +251,32 @@ impl<T> Pool<T> {
         if self.group.is_empty() {
             return Assignment::Unavailable(Unavailable::NoServer);
         }
-        let hashed = wish.hash.filter(|_| self.settings.algorithm == Algorithm::Hash);
-        if let Some(server) = hashed.and_then(|hash| self.by_hash(hash, wish.avoid)) {
+        let hashed = criteria.hash.filter(|_| self.settings.algorithm == Algorithm::Hash);
+        if let Some(server) = hashed.and_then(|hash| self.by_hash(hash, criteria.avoid)) {
             return if self.has_room(server) {
                 self.take(server, now)
             } else if self.is_queue_full(server) {
                 Assignment::Unavailable(Unavailable::QueueFull(server))
             } else {
-                self.wait_at(server, false, wish, now)
+                self.wait_at(server, false, criteria, now)
             };
         }
         // Queued requests go first, provided that a slot is in use and will be released.
-        let must_wait = self.queues.len(Line::Backend) > 0 && self.served > 0;
-        match if must_wait { None } else { self.balance(wish.avoid, now) } {
+        let must_wait = self.queues.len(QueueId::Backend) > 0 && self.served > 0;
+        match if must_wait { None } else { self.balance(criteria.avoid, now) } {
             Some(server) => self.take(server, now),
-            None => Assignment::Wait(self.queues.enter(Line::Backend, false, wish, now)),
+            None => Assignment::Wait(self.queues.enter(QueueId::Backend, false, criteria, now)),
         }
     }
 
     fn wait_at(
         &mut self,
         server: usize,
-        returning: bool,
-        wish: &SelectionCriteria,
+        persistent: bool,
+        criteria: &SelectionCriteria,
         now: Time,
     ) -> Assignment {
-        let ticket = self.queues.enter(Line::Server(server), returning, wish, now);
+        let ticket = self.queues.enter(QueueId::Server(server), persistent, criteria, now);
         self.rank(server);
         Assignment::Wait(ticket)
     }
@@ -298,11 +301,11 @@ impl<T> Pool<T> {
         if self.queues.is_empty() {
             return None;
         }
-        let free = if self.queues.len(Line::Backend) > 0 { self.first_free() } else { None };
+        let free = if self.queues.len(QueueId::Backend) > 0 { self.first_free() } else { None };
         // The lowest index goes first. Servers outside the group serve only their own queues.
         let mut from = 0;
         let is_earlier = |server: &usize| free.is_none_or(|free| *server < free);
-        while let Some(server) = self.queues.waited_for(from).filter(is_earlier) {
+        while let Some(server) = self.queues.first_with_queue(from).filter(is_earlier) {
             let next = self.next_at(server, now);
             if next.is_some() {
                 return next;
@@ -330,8 +333,8 @@ impl<T> Pool<T> {
 
     /// Cancels a queued request. `false`: it was already dequeued, so the caller holds a slot and must release it.
     pub fn withdraw(&mut self, ticket: Ticket) -> bool {
-        let Some(line) = self.queues.leave(ticket) else { return false };
-        if let Line::Server(server) = line {
+        let Some(queue) = self.queues.leave(ticket) else { return false };
+        if let QueueId::Server(server) = queue {
             self.touch(server);
         }
         true
@@ -350,7 +353,7 @@ impl<T> Pool<T> {
         self.requeue(server, usable, self.settings.redispatch)
     }
 
-    /// Clients leave the queue of a server that cannot be used, also without `option redispatch`; those of `force-persist`
+    /// Requeues the requests of an unusable server, even without `option redispatch`; those with `force-persist`
     /// stay. The result is that of [`Self::set_usable`]. Call [`Self::next`] afterwards.
     pub fn evacuate(&mut self, server: usize) -> Vec<Ticket> {
         self.requeue(server, Usable::No, true)
@@ -386,9 +389,9 @@ impl<T> Pool<T> {
             Usable::OnlyReturning if is_last => {}
             Usable::OnlyReturning | Usable::No => self.queues.release(server, redispatch),
         }
-        self.hash_again();
+        self.rehash_queued();
         let refused: Vec<_> =
-            if is_last { self.queues.tickets(Line::Backend).collect() } else { Vec::new() };
+            if is_last { self.queues.tickets(QueueId::Backend).collect() } else { Vec::new() };
         for ticket in &refused {
             self.queues.leave(*ticket);
         }
@@ -396,13 +399,13 @@ impl<T> Pool<T> {
     }
 
     /// Rehashes requests that lost the server they waited for, so that they go where later requests with their hash go.
-    fn hash_again(&mut self) {
+    fn rehash_queued(&mut self) {
         if self.settings.algorithm != Algorithm::Hash || self.group.is_empty() {
             return;
         }
         for (ticket, hash) in self.queues.hashed() {
             if let Some(server) = self.by_hash(hash, None) {
-                self.queues.send_to(ticket, server);
+                self.queues.move_to_server(ticket, server);
             }
         }
     }
@@ -465,8 +468,8 @@ impl<T> Pool<T> {
     }
 
     /// Whether operators and agents may set this weight on a server whose weight in the file is `configured`.
-    pub fn takes_weight(&self, weight: u32, usual: u32) -> bool {
-        self.settings.takes_weight(weight, usual)
+    pub fn takes_weight(&self, weight: u32, configured: u32) -> bool {
+        self.settings.takes_weight(weight, configured)
     }
 
     /// A server's current settings, including runtime changes.
@@ -487,14 +490,14 @@ impl<T> Pool<T> {
     /// A server's slot limit when the backend has this many sessions.
     fn limit_with(&self, server: usize, sessions: u32) -> Option<u32> {
         let it = self.servers.get(server)?;
-        let Member { maxconn: most, minconn, .. } = it.member;
-        if most == 0 {
+        let Member { maxconn: max, minconn, .. } = it.member;
+        if max == 0 {
             return None;
         }
-        let limit = if minconn == 0 || minconn >= most || sessions >= self.settings.fullconn {
-            most
+        let limit = if minconn == 0 || minconn >= max || sessions >= self.settings.fullconn {
+            max
         } else {
-            let share = u64::from(sessions) * u64::from(most) / u64::from(self.settings.fullconn);
+            let share = u64::from(sessions) * u64::from(max) / u64::from(self.settings.fullconn);
             minconn.max(share as u32)
         };
         let throttled = || (u64::from(limit) * u64::from(it.throttle) / 100).max(1) as u32;
@@ -503,20 +506,20 @@ impl<T> Pool<T> {
 
     /// The server that a request is queued for. `None`: any server.
     pub fn waits_for(&self, ticket: Ticket) -> Option<usize> {
-        match self.queues.line(ticket)? {
-            Line::Server(server) => Some(server),
-            Line::Backend => None,
+        match self.queues.queue(ticket)? {
+            QueueId::Server(server) => Some(server),
+            QueueId::Backend => None,
         }
     }
 
     /// Requests that wait for this server.
     pub fn queued_at(&self, server: usize) -> usize {
-        self.queues.len(Line::Server(server))
+        self.queues.len(QueueId::Server(server))
     }
 
     /// Requests that wait for any server.
     pub fn queued(&self) -> usize {
-        self.queues.len(Line::Backend)
+        self.queues.len(QueueId::Backend)
     }
 
     /// All requests that wait, for any server or for a certain one.
@@ -534,7 +537,7 @@ impl<T> Pool<T> {
         &self.group
     }
 
-    /// The server of `balance sticky`. Only when it goes out of use does the first server in use replace it.
+    /// The server of `balance sticky`. It changes only when it goes out of use, to the first server in use.
     pub fn sticky(&self) -> Option<usize> {
         self.sticky
     }
@@ -560,7 +563,7 @@ impl<T> Pool<T> {
     }
 
     /// Whether this server accepts persistent clients.
-    fn serves_returning(&self, server: usize, force: bool) -> bool {
+    fn accepts_persistent(&self, server: usize, force: bool) -> bool {
         self.servers.get(server).is_some_and(|it| force || it.member.usable != Usable::No)
     }
 
@@ -574,15 +577,15 @@ impl<T> Pool<T> {
     }
 
     fn is_queue_full(&self, server: usize) -> bool {
-        let most = self.servers[server].member.maxqueue as usize;
-        most > 0 && self.queued_at(server) >= most
+        let max = self.servers[server].member.maxqueue as usize;
+        max > 0 && self.queued_at(server) >= max
     }
 
     fn take(&mut self, server: usize, now: Time) -> Assignment {
         self.chosen += 1;
         self.served += 1;
         let it = &mut self.servers[server];
-        it.latency.tried(it.served, now, self.chosen);
+        it.latency.record_request(it.served, now, self.chosen);
         it.served += 1;
         self.touch(server);
         Assignment::Server(server)
@@ -600,10 +603,10 @@ impl<T> Pool<T> {
         if self.queues.is_empty() || !self.has_free_slot(server) {
             return None;
         }
-        let (ticket, line) = self.queues.next(server, it.used)?;
-        let dequeued = match line {
-            Line::Backend => &mut self.dequeued,
-            Line::Server(_) => &mut self.servers[server].dequeued,
+        let (ticket, queue) = self.queues.next(server, it.used)?;
+        let dequeued = match queue {
+            QueueId::Backend => &mut self.dequeued,
+            QueueId::Server(_) => &mut self.servers[server].dequeued,
         };
         *dequeued = dequeued.wrapping_add(1);
         self.take(server, now);
@@ -616,13 +619,13 @@ impl<T> Pool<T> {
         self.is_full = false;
         let is_static = self.is_static();
         let it = &mut self.servers[server];
-        let facts = |it: &Server<T>| {
+        let snapshot = |it: &Server<T>| {
             let share = if is_static { it.member.weight } else { it.weight() };
             (it.is_usable(), it.weight(), share)
         };
-        let (was_usable, weight_before, share_before) = facts(it);
+        let (was_usable, weight_before, share_before) = snapshot(it);
         change(it);
-        let (is_usable, weight, share) = facts(it);
+        let (is_usable, weight, share) = snapshot(it);
         if weight > weight_before {
             it.limit_wait(self.position);
         }
@@ -639,19 +642,19 @@ impl<T> Pool<T> {
             return;
         }
         it.set_used(is_usable, self.position);
-        let place = self.group.partition_point(|&other| other < server);
+        let index = self.group.partition_point(|&other| other < server);
         if was_usable {
             self.total -= weight_before;
-            self.group.remove(place);
+            self.group.remove(index);
         }
         if is_usable {
             self.total += weight;
-            self.group.insert(place, server);
+            self.group.insert(index, server);
         }
         self.update_sticky();
-        self.put_in_place(server);
+        self.update_order(server);
         if was_usable != is_usable || share != share_before {
-            self.lay_out(Some(server));
+            self.update_tables(Some(server));
         }
     }
 
@@ -660,14 +663,14 @@ impl<T> Pool<T> {
         self.is_full = false;
         let usable = |backup: bool| {
             let servers = self.servers.iter().enumerate();
-            let mine = servers.filter(move |(_, it)| it.member.backup == backup);
-            mine.filter(|(_, it)| it.is_usable()).map(|(place, _)| place)
+            let candidates = servers.filter(move |(_, it)| it.member.backup == backup);
+            candidates.filter(|(_, it)| it.is_usable()).map(|(index, _)| index)
         };
         self.usable = [false, true].map(|backup| usable(backup).count());
         self.group = usable(false).collect();
         if self.group.is_empty() {
-            let most = if self.settings.all_backups { usize::MAX } else { 1 };
-            self.group = usable(true).take(most).collect();
+            let max = if self.settings.all_backups { usize::MAX } else { 1 };
+            self.group = usable(true).take(max).collect();
         }
         self.servers.iter_mut().for_each(|it| it.set_used(false, self.position));
         self.total = 0;
@@ -677,8 +680,8 @@ impl<T> Pool<T> {
             self.total += it.weight();
         }
         self.update_sticky();
-        self.put_in_order();
-        self.lay_out(None);
+        self.rebuild_order();
+        self.update_tables(None);
     }
 }
 

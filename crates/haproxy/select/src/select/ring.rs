@@ -12,7 +12,7 @@ use super::{Affinity, Algorithm, Pool, SCALE, Server};
 /// One entry for each unit of weight, evenly interleaved.
 #[derive(Debug, Default)]
 pub(super) struct Map {
-    places: Vec<u32>,
+    entries: Vec<u32>,
     /// The next position of `static-rr`.
     next: usize,
 }
@@ -28,25 +28,25 @@ impl Map {
         let total: i64 = servers.iter().map(|(_, weight, _)| weight / divisor.max(1)).sum();
         if servers.iter().all(|&(_, weight, _)| weight == divisor) {
             // Equal weights need no interleaving.
-            return Self { places: servers.iter().map(|&(server, ..)| server).collect(), next };
+            return Self { entries: servers.iter().map(|&(server, ..)| server).collect(), next };
         }
-        let mut places = Vec::with_capacity(total as usize);
+        let mut entries = Vec::with_capacity(total as usize);
         for _ in 0..total {
             // Each server accumulates its weight. The first one with the most whole shares gets the entry.
             let mut best: Option<(i64, usize)> = None;
-            for (number, (_, weight, earned)) in servers.iter_mut().enumerate() {
-                *earned += *weight / divisor;
-                let shares = (*earned + total).div_euclid(total);
-                if best.is_none_or(|(most, _)| shares > most) {
+            for (number, (_, weight, credit)) in servers.iter_mut().enumerate() {
+                *credit += *weight / divisor;
+                let shares = (*credit + total).div_euclid(total);
+                if best.is_none_or(|(max, _)| shares > max) {
                     best = Some((shares, number));
                 }
             }
             if let Some((_, number)) = best {
                 servers[number].2 -= total;
-                places.push(servers[number].0);
+                entries.push(servers[number].0);
             }
         }
-        Self { places, next }
+        Self { entries, next }
     }
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Ring {
 /// A server's points on the ring.
 #[derive(Clone, Copy, Debug, Default)]
 struct Share {
-    place: usize,
+    index: usize,
     /// The seed from which its points are derived.
     key: u32,
     count: u32,
@@ -119,7 +119,7 @@ impl Ring {
         let parts = [(Excluded(nearest), Unbounded), (Unbounded, Excluded(nearest))];
         let others = parts.into_iter().flat_map(|part| self.points.range(part)).copied();
         let first = after.map(|_| nearest);
-        first.into_iter().chain(others).filter_map(|(_, id)| Some(self.shares.get(&id)?.place))
+        first.into_iter().chain(others).filter_map(|(_, id)| Some(self.shares.get(&id)?.index))
     }
 }
 
@@ -129,9 +129,9 @@ fn points(id: u32, key: u32, numbers: Range<u32>) -> impl Iterator<Item = (u32, 
 }
 
 impl<T> Server<T> {
-    fn share(&self, place: usize) -> Share {
+    fn share(&self, index: usize) -> Share {
         let key = self.member.key.unwrap_or(self.member.id.wrapping_mul(256 * SCALE));
-        Share { place, key, count: if self.used { self.weight() } else { 0 } }
+        Share { index, key, count: if self.used { self.weight() } else { 0 } }
     }
 }
 
@@ -143,14 +143,14 @@ impl<T> Pool<T> {
         };
         it.member.key = key;
         if self.has_ring() {
-            self.lay_out(Some(server));
+            self.update_tables(Some(server));
         }
     }
 
     /// Updates the map and the ring after servers have moved.
-    pub(super) fn renumber_tables(&mut self, place_of: impl Fn(usize) -> usize) {
-        self.map.places.iter_mut().for_each(|place| *place = place_of(*place as usize) as u32);
-        self.ring.shares.values_mut().for_each(|share| share.place = place_of(share.place));
+    pub(super) fn renumber_tables(&mut self, new_index: impl Fn(usize) -> usize) {
+        self.map.entries.iter_mut().for_each(|index| *index = new_index(*index as usize) as u32);
+        self.ring.shares.values_mut().for_each(|share| share.index = new_index(share.index));
     }
 
     fn has_ring(&self) -> bool {
@@ -158,26 +158,26 @@ impl<T> Pool<T> {
     }
 
     /// Updates the map, the ring and the cumulative weights from the group. `changed`: the only server that differs.
-    pub(super) fn lay_out(&mut self, changed: Option<usize>) {
+    pub(super) fn update_tables(&mut self, changed: Option<usize>) {
         let has_ring = self.has_ring();
         let Self { settings, servers, group, map, ring, .. } = self;
         let is_hash = settings.algorithm == Algorithm::Hash;
         if has_ring {
-            let all = servers.iter().enumerate().map(|(place, it)| (it.member.id, it.share(place)));
+            let all = servers.iter().enumerate().map(|(index, it)| (it.member.id, it.share(index)));
             match changed {
-                Some(place) => ring.set(servers[place].member.id, servers[place].share(place)),
+                Some(index) => ring.set(servers[index].member.id, servers[index].share(index)),
                 None => ring.renew(all.collect()),
             }
         } else if is_hash || settings.algorithm == Algorithm::StaticRoundRobin {
-            let weights = group.iter().map(|&place| (place, servers[place].member.weight));
+            let weights = group.iter().map(|&index| (index, servers[index].member.weight));
             *map = Map::new(weights, map.next);
         }
         let is_random = matches!(settings.algorithm, Algorithm::Random(_));
         if is_random || has_ring && settings.balance_factor > 0 {
             let mut sum = 0;
-            for &place in &*group {
-                servers[place].before = sum;
-                sum += servers[place].weight();
+            for &index in &*group {
+                servers[index].before = sum;
+                sum += servers[index].weight();
             }
         }
     }
@@ -196,10 +196,10 @@ impl<T> Pool<T> {
             let first = servers.peek().copied();
             return servers.find(fits).or(first);
         }
-        let places = &self.map.places;
-        let first = hash as usize % places.len().max(1);
+        let entries = &self.map.entries;
+        let first = hash as usize % entries.len().max(1);
         let mut servers =
-            (0..places.len()).map(|step| places[(first + step) % places.len()] as usize);
+            (0..entries.len()).map(|step| entries[(first + step) % entries.len()] as usize);
         servers.find(is_other)
     }
 
@@ -232,22 +232,22 @@ impl<T> Pool<T> {
     /// Selects for `static-rr`, and for map-based hashing when a request has no key.
     pub(super) fn next_in_map(&mut self, avoid: Option<usize>) -> Option<usize> {
         debug_assert!(self.is_static() || self.settings.algorithm == Algorithm::Hash);
-        let count = self.map.places.len();
+        let count = self.map.entries.len();
         let mut avoided = None;
         for step in 0..count {
-            let place = (self.map.next + step) % count;
-            let server = self.map.places[place] as usize;
+            let index = (self.map.next + step) % count;
+            let server = self.map.entries[index] as usize;
             if !self.has_room(server) {
                 continue;
             }
             if Some(server) != avoid {
-                self.map.next = (place + 1) % count;
+                self.map.next = (index + 1) % count;
                 return Some(server);
             }
-            avoided = Some((place, server));
+            avoided = Some((index, server));
         }
-        let (place, server) = avoided?;
-        self.map.next = (place + 1) % count;
+        let (index, server) = avoided?;
+        self.map.next = (index + 1) % count;
         Some(server)
     }
 }

@@ -18,10 +18,10 @@ fn by(algorithm: Algorithm) -> Settings {
 }
 
 /// Sends requests one at a time, and returns the selected servers, numbered from 1.
-fn order(pool: &mut Pool, wishes: impl IntoIterator<Item = SelectionCriteria>) -> String {
+fn order(pool: &mut Pool, all_criteria: impl IntoIterator<Item = SelectionCriteria>) -> String {
     let mut order = String::new();
-    for wish in wishes {
-        match pool.assign(&wish, START) {
+    for criteria in all_criteria {
+        match pool.assign(&criteria, START) {
             Assignment::Server(server) => {
                 order += &(server + 1).to_string();
                 assert_eq!(pool.give_back(server, START), None);
@@ -107,11 +107,11 @@ fn hashes_select_the_same_servers_as_haproxy() {
         let settings = Settings { hash, ..by(Algorithm::Hash) };
         for (weights, expected) in [(&[1; 7][..], even), (&[3, 1, 5, 2], weighted)] {
             let mut pool = pool(settings, weights);
-            let wish = |key: &str| SelectionCriteria {
+            let criteria = |key: &str| SelectionCriteria {
                 hash: Some(hash.hash(key.as_bytes())),
                 ..SelectionCriteria::default()
             };
-            let found = order(&mut pool, keys.split(' ').map(wish));
+            let found = order(&mut pool, keys.split(' ').map(criteria));
             // A request without the header (`-`) has no key and goes round robin.
             let without_gap = |order: &str| [&order[..8], &order[9..]].concat();
             assert_eq!(without_gap(&found), without_gap(expected), "{word} {weights:?}");
@@ -131,14 +131,18 @@ fn updated_ring_selects_like_a_new_ring() {
             1 => drop(pool.set_usable(number / 3 % 6, Usable::No)),
             _ => drop(pool.set_usable(number / 3 % 6, Usable::Yes)),
         }
-        let mut new = Pool::new(settings, (0..6).filter_map(|place| pool.member(place).copied()));
+        let mut new = Pool::new(settings, (0..6).filter_map(|index| pool.member(index).copied()));
         // Covers the whole ring, including the fallback from the nearest server.
-        let wishes = (0..=51).map(|part| SelectionCriteria {
+        let all_criteria = (0..=51).map(|part| SelectionCriteria {
             hash: Some(u32::MAX / 51 * part),
             avoid: Some(part as usize % 7),
             ..SelectionCriteria::default()
         });
-        assert_eq!(order(&mut pool, wishes.clone()), order(&mut new, wishes), "step {step}");
+        assert_eq!(
+            order(&mut pool, all_criteria.clone()),
+            order(&mut new, all_criteria),
+            "step {step}"
+        );
     }
 }
 
@@ -154,7 +158,7 @@ fn client_addresses_select_the_same_servers_as_haproxy() {
         (spread_ring, "213121311323331113111221", "242111344244444144141424"),
         (ring, "222222222222222222222222", "111111111111111111111111"),
     ] {
-        let wish = |last| {
+        let criteria = |last| {
             let address = Ipv4Addr::new(127, 0, 0, last);
             SelectionCriteria {
                 hash: Some(hash.hash_address(address.into())),
@@ -163,15 +167,15 @@ fn client_addresses_select_the_same_servers_as_haproxy() {
         };
         for (weights, expected) in [(&[1, 1, 1][..], even), (&[2, 2, 1, 7], weighted)] {
             let mut pool = pool(Settings { hash, ..by(Algorithm::Hash) }, weights);
-            assert_eq!(order(&mut pool, (1..=24).map(wish)), expected, "{hash:?} {weights:?}");
+            assert_eq!(order(&mut pool, (1..=24).map(criteria)), expected, "{hash:?} {weights:?}");
         }
     }
 }
 
 /// A small deterministic random number generator.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, limit: usize) -> usize {
         self.0 =
             self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -181,11 +185,10 @@ impl Dice {
 
 #[test]
 fn each_round_follows_the_weights() {
-    let mut dice = Dice(1);
+    let mut rng = Rng(1);
     for algorithm in [Algorithm::RoundRobin, Algorithm::StaticRoundRobin] {
         for _ in 0..200 {
-            let weights: Vec<u32> =
-                (0..=dice.below(8)).map(|_| 1 + dice.below(20) as u32).collect();
+            let weights: Vec<u32> = (0..=rng.below(8)).map(|_| 1 + rng.below(20) as u32).collect();
             let mut pool = pool(by(algorithm), &weights);
             for _ in 0..3 {
                 let mut counts = vec![0_u32; weights.len()];
@@ -219,11 +222,11 @@ fn full_server_does_not_catch_up_on_missed_turns() {
 
 #[test]
 fn a_server_that_flaps_takes_no_turns_from_the_others() {
-    let mut dice = Dice(1);
+    let mut rng = Rng(1);
     for _ in 0..100 {
         let weights: Vec<u32> =
-            (0..3 + dice.below(4)).map(|_| [1, 1, 2, 10, 100][dice.below(5)]).collect();
-        let (flaps, up, down) = (dice.below(weights.len()), 1 + dice.below(4), dice.below(4));
+            (0..3 + rng.below(4)).map(|_| [1, 1, 2, 10, 100][rng.below(5)]).collect();
+        let (flaps, up, down) = (rng.below(weights.len()), 1 + rng.below(4), rng.below(4));
         let mut pool = pool(by(Algorithm::RoundRobin), &weights);
         let (mut got, mut due) = (String::new(), vec![0.0; weights.len()]);
         for (usable, requests) in [(Usable::Yes, up), (Usable::No, down)].repeat(200) {
@@ -246,12 +249,12 @@ fn a_server_that_flaps_takes_no_turns_from_the_others() {
 
 #[test]
 fn raised_weight_takes_effect_immediately() {
-    let by_order: fn(&mut Pool) = |pool| pool.set_weight(2, 256);
+    let by_command: fn(&mut Pool) = |pool| pool.set_weight(2, 256);
     let by_reload: fn(&mut Pool) = |pool| {
         let member = Member { weight: 256, ..Member::default() };
-        pool.renew(by(Algorithm::RoundRobin), 0..3, (0..3).map(|place| (member, (), Some(place))));
+        pool.renew(by(Algorithm::RoundRobin), 0..3, (0..3).map(|index| (member, (), Some(index))));
     };
-    for raise in [by_order, by_reload] {
+    for raise in [by_command, by_reload] {
         let mut pool = pool(by(Algorithm::RoundRobin), &[256, 256, 1]);
         (0..600).find(|_| order(&mut pool, [SelectionCriteria::default()]) == "3").expect("a turn");
         raise(&mut pool);
@@ -268,13 +271,13 @@ fn no_slot_and_no_waiter_is_lost() {
         [RoundRobin, StaticRoundRobin, LeastConnections, First, Random(2), Hash, LeastTime]
     {
         for seed in 0..20 {
-            let mut dice = Dice(seed);
+            let mut rng = Rng(seed);
             let members = (1..5).map(|id| Member {
                 id,
-                weight: 1 + dice.below(3) as u32,
+                weight: 1 + rng.below(3) as u32,
                 backup: id == 4,
-                maxconn: 1 + dice.below(3) as u32,
-                maxqueue: dice.below(4) as u32,
+                maxconn: 1 + rng.below(3) as u32,
+                maxqueue: rng.below(4) as u32,
                 ..Member::default()
             });
             let members: Vec<_> = members.collect();
@@ -282,13 +285,13 @@ fn no_slot_and_no_waiter_is_lost() {
             let balance_factor = if seed % 4 == 0 { 150 } else { 0 };
             let settings = Settings { redispatch: true, hash, balance_factor, ..by(algorithm) };
             let mut pool = Pool::new(settings, members);
-            churn(&mut pool, &mut dice);
+            churn(&mut pool, &mut rng);
         }
     }
 }
 
 /// A reference implementation that scans all servers. The sorted order must select the same one.
-fn by_looking_at_all(pool: &Pool, avoid: Option<usize>) -> Option<usize> {
+fn select_by_scanning(pool: &Pool, avoid: Option<usize>) -> Option<usize> {
     let of = |server: usize| &pool.servers[server];
     let free = pool.group.iter().copied();
     let free = free.filter(|&server| Some(server) != avoid && pool.has_room(server));
@@ -299,7 +302,7 @@ fn by_looking_at_all(pool: &Pool, avoid: Option<usize>) -> Option<usize> {
         Algorithm::First => free.min_by_key(|&server| of(server).member.id),
         _ => free.min_by_key(|&server| {
             let (it, weight) = (of(server), i64::from(of(server).weight()));
-            let tie = (i64::from(it.rest) - weight).div_euclid(16);
+            let tie = (i64::from(it.remainder) - weight).div_euclid(16);
             match it.turn {
                 Some(turn) if turn <= pool.position => (0, turn, tie, it.changed),
                 None => (1, 0, -weight, 0),
@@ -310,74 +313,75 @@ fn by_looking_at_all(pool: &Pool, avoid: Option<usize>) -> Option<usize> {
 }
 
 /// Applies random events, then completes all requests, and checks that every queued request was served.
-fn churn(pool: &mut Pool, dice: &mut Dice) {
+fn churn(pool: &mut Pool, rng: &mut Rng) {
     let (mut taken, mut waiting): (Vec<usize>, Vec<Ticket>) = (Vec::new(), Vec::new());
-    let grant =
-        |granted: Option<(Ticket, usize)>, taken: &mut Vec<usize>, waiting: &mut Vec<Ticket>| {
-            let Some((ticket, server)) = granted else { return false };
-            let place =
-                waiting.iter().position(|it| *it == ticket).expect("only a queued request gets a slot");
-            waiting.swap_remove(place);
-            taken.push(server);
-            true
-        };
+    let grant = |granted: Option<(Ticket, usize)>,
+                 taken: &mut Vec<usize>,
+                 waiting: &mut Vec<Ticket>| {
+        let Some((ticket, server)) = granted else { return false };
+        let index =
+            waiting.iter().position(|it| *it == ticket).expect("only a queued request gets a slot");
+        waiting.swap_remove(index);
+        taken.push(server);
+        true
+    };
     for step in 0..400 {
         let now = START + Duration::from_millis(step);
-        match dice.below(10) {
+        match rng.below(10) {
             0..=4 => {
-                let wish = SelectionCriteria {
-                    hash: (dice.below(2) == 0).then_some(dice.below(1000) as u32),
-                    server: (dice.below(4) == 0).then_some(dice.below(4)),
-                    class: dice.below(3) as i32,
-                    offset: dice.below(50) as i32,
+                let criteria = SelectionCriteria {
+                    hash: (rng.below(2) == 0).then_some(rng.below(1000) as u32),
+                    server: (rng.below(4) == 0).then_some(rng.below(4)),
+                    class: rng.below(3) as i32,
+                    offset: rng.below(50) as i32,
                     ..SelectionCriteria::default()
                 };
-                match pool.assign(&wish, now) {
+                match pool.assign(&criteria, now) {
                     Assignment::Server(server) => taken.push(server),
                     Assignment::Wait(ticket) => waiting.push(ticket),
                     Assignment::Unavailable(_) => {}
                 }
             }
             5 | 6 if !taken.is_empty() => {
-                let server = taken.swap_remove(dice.below(taken.len()));
+                let server = taken.swap_remove(rng.below(taken.len()));
                 grant(pool.give_back(server, now), &mut taken, &mut waiting);
             }
             7 if !waiting.is_empty() => {
-                let ticket = waiting.swap_remove(dice.below(waiting.len()));
+                let ticket = waiting.swap_remove(rng.below(waiting.len()));
                 assert!(pool.withdraw(ticket) && !pool.withdraw(ticket));
             }
             8 => {
-                let usable = [Usable::Yes, Usable::OnlyReturning, Usable::No][dice.below(3)];
-                let refused = pool.set_usable(dice.below(4), usable);
+                let usable = [Usable::Yes, Usable::OnlyReturning, Usable::No][rng.below(3)];
+                let refused = pool.set_usable(rng.below(4), usable);
                 waiting.retain(|ticket| !refused.contains(ticket));
                 while grant(pool.next(now), &mut taken, &mut waiting) {}
             }
             _ => {
-                pool.set_weight(dice.below(4), dice.below(4) as u32);
-                pool.set_throttle(dice.below(4), [1, 30, 100][dice.below(3)]);
+                pool.set_weight(rng.below(4), rng.below(4) as u32);
+                pool.set_throttle(rng.below(4), [1, 30, 100][rng.below(3)]);
                 while grant(pool.next(now), &mut taken, &mut waiting) {}
             }
         }
         for server in 0..4 {
             let here = taken.iter().filter(|&&it| it == server).count();
             assert_eq!(pool.served(server) as usize, here);
-            let most = pool.limit(server).expect("a limit") as usize;
-            assert!(here <= most || pool.servers[server].throttle < 100, "more than maxconn");
+            let max = pool.limit(server).expect("a limit") as usize;
+            assert!(here <= max || pool.servers[server].throttle < 100, "more than maxconn");
         }
-        let laid_out = |pool: &Pool| {
+        let snapshot = |pool: &Pool| {
             let weights = pool.group.iter().map(|&it| pool.servers[it].before).collect::<Vec<_>>();
             format!(
                 "{:?}",
                 (&pool.group, &pool.order, pool.total, pool.usable, weights, &pool.map, &pool.ring)
             )
         };
-        let step_by_step = laid_out(pool);
+        let incremental = snapshot(pool);
         pool.ring = Ring::default();
         pool.regroup();
-        assert_eq!(step_by_step, laid_out(pool), "an incremental update equals a rebuild");
+        assert_eq!(incremental, snapshot(pool), "an incremental update equals a rebuild");
         if !pool.order.is_empty() {
-            let avoid = Some(dice.below(5));
-            assert_eq!(pool.best(avoid, now), by_looking_at_all(pool, avoid), "{pool:?}");
+            let avoid = Some(rng.below(5));
+            assert_eq!(pool.best(avoid, now), select_by_scanning(pool, avoid), "{pool:?}");
         }
         let queued = pool.queued() + (0..4).map(|server| pool.queued_at(server)).sum::<usize>();
         assert_eq!([queued, pool.queued_anywhere()], [waiting.len(); 2]);
@@ -399,14 +403,20 @@ fn churn(pool: &mut Pool, dice: &mut Dice) {
 fn queue_is_ordered_by_priority_then_arrival() {
     let mut pool =
         Pool::new(by(Algorithm::RoundRobin), [Member { maxconn: 1, ..Member::default() }]);
-    let mut ask = |class, offset, at| {
+    let mut request = |class, offset, at| {
         pool.assign(
             &SelectionCriteria { class, offset, ..SelectionCriteria::default() },
             START + Duration::from_millis(at),
         )
     };
-    assert_eq!(ask(0, 0, 0), Assignment::Server(0));
-    let waits = [ask(0, 0, 1), ask(0, 0, 2), ask(0, -10, 3), ask(-1, 0, 4), ask(1, -900, 5)];
+    assert_eq!(request(0, 0, 0), Assignment::Server(0));
+    let waits = [
+        request(0, 0, 1),
+        request(0, 0, 2),
+        request(0, -10, 3),
+        request(-1, 0, 4),
+        request(1, -900, 5),
+    ];
     let served: Vec<_> =
         std::iter::from_fn(|| Some(Assignment::Wait(pool.give_back(0, START)?.0))).collect();
     assert_eq!(served, [3, 2, 0, 1, 4].map(|number: usize| waits[number]));
@@ -429,28 +439,28 @@ fn backups_serve_only_without_active_servers() {
 fn persistent_client_gets_its_server_or_is_queued_for_it() {
     let member = Member { maxconn: 1, maxqueue: 1, ..Member::default() };
     let mut pool = Pool::new(by(Algorithm::RoundRobin), [member; 2]);
-    let back = SelectionCriteria { server: Some(1), ..SelectionCriteria::default() };
-    assert_eq!(pool.assign(&back, START), Assignment::Server(1));
-    let Assignment::Wait(first) = pool.assign(&back, START) else {
+    let persistent = SelectionCriteria { server: Some(1), ..SelectionCriteria::default() };
+    assert_eq!(pool.assign(&persistent, START), Assignment::Server(1));
+    let Assignment::Wait(first) = pool.assign(&persistent, START) else {
         panic!("it waits for its server")
     };
     assert_eq!(pool.queued_at(1), 1);
-    let stays = SelectionCriteria { stays: true, ..back };
+    let stays = SelectionCriteria { stays: true, ..persistent };
     assert_eq!(
         pool.assign(&stays, START),
         Assignment::Unavailable(Unavailable::QueueFull(1)),
         "without redispatch"
     );
     assert_eq!(
-        pool.assign(&back, START),
+        pool.assign(&persistent, START),
         Assignment::Server(0),
         "the queue is full: another server"
     );
     assert_eq!(pool.give_back(0, START), None, "the other server is not its own");
     assert_eq!(pool.give_back(1, START), Some((first, 1)));
     pool.set_usable(1, Usable::No);
-    assert_eq!(pool.assign(&back, START), Assignment::Server(0));
-    let forced = pool.assign(&SelectionCriteria { force: true, ..back }, START);
+    assert_eq!(pool.assign(&persistent, START), Assignment::Server(0));
+    let forced = pool.assign(&SelectionCriteria { force: true, ..persistent }, START);
     assert!(matches!(forced, Assignment::Wait(_)), "{forced:?}");
     pool.set_usable(0, Usable::No);
     assert_eq!(
@@ -463,9 +473,9 @@ fn persistent_client_gets_its_server_or_is_queued_for_it() {
 fn a_drained_server_keeps_its_clients() {
     let mut pool = pool(by(Algorithm::RoundRobin), &[1, 1]);
     pool.set_usable(0, Usable::OnlyReturning);
-    let back = SelectionCriteria { server: Some(0), ..SelectionCriteria::default() };
+    let persistent = SelectionCriteria { server: Some(0), ..SelectionCriteria::default() };
     assert_eq!(
-        order(&mut pool, [SelectionCriteria::default(), back, SelectionCriteria::default()]),
+        order(&mut pool, [SelectionCriteria::default(), persistent, SelectionCriteria::default()]),
         "212"
     );
 }
@@ -476,15 +486,15 @@ fn hashed_request_leaves_the_queue_of_a_drained_server() {
     let mut pool = Pool::new(Settings { redispatch: false, ..by(Algorithm::Hash) }, members);
     let new = SelectionCriteria { hash: Some(0), ..SelectionCriteria::default() };
     assert_eq!(pool.assign(&new, START), Assignment::Server(0));
-    let wishes = [SelectionCriteria { server: Some(0), ..new }, new];
-    let [Assignment::Wait(returning), Assignment::Wait(hashed)] =
-        wishes.map(|it| pool.assign(&it, START))
+    let all_criteria = [SelectionCriteria { server: Some(0), ..new }, new];
+    let [Assignment::Wait(persistent), Assignment::Wait(hashed)] =
+        all_criteria.map(|it| pool.assign(&it, START))
     else {
         panic!("the server is full");
     };
     pool.set_usable(0, Usable::OnlyReturning);
     assert_eq!([pool.next(START), pool.next(START)], [Some((hashed, 1)), None]);
-    assert_eq!(pool.give_back(0, START), Some((returning, 0)));
+    assert_eq!(pool.give_back(0, START), Some((persistent, 0)));
 }
 
 #[test]
@@ -529,11 +539,11 @@ fn a_server_that_failed_is_avoided_where_there_is_another() {
         [Algorithm::RoundRobin, Algorithm::StaticRoundRobin, Algorithm::Random(2), Algorithm::Hash]
     {
         let mut pool = pool(by(algorithm), &[1, 1]);
-        let wish =
+        let criteria =
             SelectionCriteria { avoid: Some(0), hash: Some(0), ..SelectionCriteria::default() };
-        assert_eq!(order(&mut pool, [wish; 4]), "2222", "{algorithm:?}");
+        assert_eq!(order(&mut pool, [criteria; 4]), "2222", "{algorithm:?}");
         pool.set_usable(1, Usable::No);
-        assert_eq!(order(&mut pool, [wish; 2]), "11", "{algorithm:?}");
+        assert_eq!(order(&mut pool, [criteria; 2]), "11", "{algorithm:?}");
     }
 }
 
@@ -563,13 +573,13 @@ fn affinity_decides_when_a_hash_skips_its_busy_server() {
     ] {
         let members = (1..=2).map(|id| Member { id, maxconn: 1, maxqueue: 1, ..Member::default() });
         let mut pool: Pool = Pool::new(Settings { hash, affinity, ..by(Algorithm::Hash) }, members);
-        let wish = SelectionCriteria { hash: Some(12345), ..SelectionCriteria::default() };
-        let answers = [(); 4].map(|()| match pool.assign(&wish, START) {
+        let criteria = SelectionCriteria { hash: Some(12345), ..SelectionCriteria::default() };
+        let outcomes = [(); 4].map(|()| match pool.assign(&criteria, START) {
             Assignment::Server(_) => "served",
             Assignment::Wait(_) => "waits",
             Assignment::Unavailable(_) => "refused",
         });
-        assert_eq!(answers.join(" "), expected, "{affinity:?}");
+        assert_eq!(outcomes.join(" "), expected, "{affinity:?}");
     }
 }
 
@@ -577,10 +587,10 @@ fn affinity_decides_when_a_hash_skips_its_busy_server() {
 fn queued_requests_are_rehashed_when_their_server_fails() {
     let members = (1..=3).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::Hash), members);
-    let wish = SelectionCriteria { hash: Some(3), ..SelectionCriteria::default() };
-    assert_eq!(pool.assign(&wish, START), Assignment::Server(0));
+    let criteria = SelectionCriteria { hash: Some(3), ..SelectionCriteria::default() };
+    assert_eq!(pool.assign(&criteria, START), Assignment::Server(0));
     let [Assignment::Wait(first), Assignment::Wait(second)] =
-        [(); 2].map(|()| pool.assign(&wish, START))
+        [(); 2].map(|()| pool.assign(&criteria, START))
     else {
         panic!("the server is full");
     };
@@ -678,22 +688,20 @@ fn slots_and_queues_follow_their_servers_across_a_reload() {
     let mut pool = Pool::of(by(Algorithm::RoundRobin), [1, 2, 3].map(|id| (member(id), id)));
     let to = |server| SelectionCriteria { server: Some(server), ..SelectionCriteria::default() };
     assert_eq!(
-        [0, 1, 2].map(|place| pool.assign(&to(place), START)),
+        [0, 1, 2].map(|index| pool.assign(&to(index), START)),
         [0, 1, 2].map(Assignment::Server)
     );
     let Assignment::Wait(lost) = pool.assign(&to(0), START) else { panic!("its server is full") };
-    let Assignment::Wait(faithful) = pool.assign(&to(1), START) else {
-        panic!("its server is full")
-    };
+    let Assignment::Wait(kept) = pool.assign(&to(1), START) else { panic!("its server is full") };
     let servers = [(3, Some(2)), (2, Some(1)), (4, None)];
     pool.renew(by(Algorithm::RoundRobin), 0..3, servers.map(|(id, old)| (member(id), id, old)));
-    assert_eq!([0, 1, 2].map(|place| pool.served(place)), [1, 1, 0]);
+    assert_eq!([0, 1, 2].map(|index| pool.served(index)), [1, 1, 0]);
     assert_eq!(
-        [1, 2, 3].map(|id| pool.find(id as usize - 1, |who| *who == id)),
+        [1, 2, 3].map(|id| pool.find(id as usize - 1, |handle| *handle == id)),
         [None, Some(1), Some(0)]
     );
     assert_eq!(pool.next(START), Some((lost, 2)), "its server was removed, so any will do");
-    assert_eq!(pool.give_back(1, START), Some((faithful, 1)));
+    assert_eq!(pool.give_back(1, START), Some((kept, 1)));
 }
 
 #[test]
@@ -741,8 +749,8 @@ fn adding_and_deleting_single_servers_selects_like_a_rebuilt_pool() {
                     4 => pool.set_maxconn(at, 1 + step % 2),
                     5..=8 => {
                         let (hash, server) = (Some(number), (action == 5).then_some(at));
-                        let wish = SelectionCriteria { hash, server, ..Default::default() };
-                        if let Assignment::Server(server) = pool.assign(&wish, START) {
+                        let criteria = SelectionCriteria { hash, server, ..Default::default() };
+                        if let Assignment::Server(server) = pool.assign(&criteria, START) {
                             given.push(server);
                         }
                     }

@@ -71,20 +71,20 @@ impl<T> Pool<T> {
         }
         let first = |rank: &Rank| is_free(rank.server).then_some(rank.server);
         match self.settings.algorithm {
-            Algorithm::LeastTime => self.quickest(is_free, now),
+            Algorithm::LeastTime => self.fastest(is_free, now),
             Algorithm::LeastConnections | Algorithm::First => self.order.iter().find_map(first),
             // First the servers that are due, then those without a turn so far, then those that are due later.
             _ => {
                 let (all, later) = (Rank::turn(i128::MIN), Rank::turn(self.position + 1));
-                let come = self.order.range(all..later).find_map(first);
+                let due = self.order.range(all..later).find_map(first);
                 let new = || self.order.range(..all).find_map(first);
-                come.or_else(new).or_else(|| self.order.range(later..).find_map(first))
+                due.or_else(new).or_else(|| self.order.range(later..).find_map(first))
             }
         }
     }
 
     /// Rebuilds the selection order. A group of one server needs none.
-    pub(super) fn put_in_order(&mut self) {
+    pub(super) fn rebuild_order(&mut self) {
         let has_order = self.has_order();
         let ranked = self.group.iter().filter(|_| has_order);
         self.order = ranked.map(|&server| self.rank_of(server)).collect();
@@ -95,8 +95,8 @@ impl<T> Pool<T> {
     }
 
     /// Updates the order after the servers from `first` on have all moved by the same distance.
-    pub(super) fn renumber_order(&mut self, first: usize, place_of: impl Fn(usize) -> usize) {
-        let moved = |rank: Rank| Rank { server: place_of(rank.server), ..rank };
+    pub(super) fn renumber_order(&mut self, first: usize, new_index: impl Fn(usize) -> usize) {
+        let moved = |rank: Rank| Rank { server: new_index(rank.server), ..rank };
         self.order = std::mem::take(&mut self.order).into_iter().map(moved).collect();
         self.servers[first..].iter_mut().for_each(|it| it.rank = it.rank.map(moved));
     }
@@ -110,7 +110,7 @@ impl<T> Pool<T> {
     }
 
     /// Updates the order after a server has entered the group, left it, or changed.
-    pub(super) fn put_in_place(&mut self, server: usize) {
+    pub(super) fn update_order(&mut self, server: usize) {
         if let Some(old) = self.servers[server].rank.take() {
             self.order.remove(&old);
         }
@@ -141,7 +141,7 @@ impl<T> Pool<T> {
                 let weight = i64::from(it.weight());
                 match it.turn {
                     Some(turn) => {
-                        let tie = (i64::from(it.rest) - weight).div_euclid(i64::from(SCALE));
+                        let tie = (i64::from(it.remainder) - weight).div_euclid(i64::from(SCALE));
                         (true, turn, tie, it.changed)
                     }
                     // The heaviest first.
@@ -153,18 +153,18 @@ impl<T> Pool<T> {
     }
 
     /// The cheapest server, or one that is due for a probe. Servers within 25% of the lowest cost take turns.
-    fn quickest(&self, is_free: impl Fn(usize) -> bool, now: Time) -> Option<usize> {
+    fn fastest(&self, is_free: impl Fn(usize) -> bool, now: Time) -> Option<usize> {
         let first = (self.chosen as usize).wrapping_mul(COMPARED) % self.group.len().max(1);
         let (others, next) = self.group.split_at(first);
-        let turned = next.iter().chain(others).copied();
-        let free = turned.clone().filter(|&server| is_free(server)).take(COMPARED);
-        let compared = turned.take(COMPARED);
-        let known = compared.filter_map(|server| self.servers[server].latency.known()).min();
+        let rotated = next.iter().chain(others).copied();
+        let free = rotated.clone().filter(|&server| is_free(server)).take(COMPARED);
+        let compared = rotated.take(COMPARED);
+        let fastest = compared.filter_map(|server| self.servers[server].latency.average()).min();
         let cost = |server: usize| {
             let it = &self.servers[server];
             match it.latency.is_due(it.served, now, self.chosen) {
                 true => 0,
-                false => it.latency.cost(it.served, it.weight(), known),
+                false => it.latency.cost(it.served, it.weight(), fastest),
             }
         };
         let least = free.clone().map(cost).min()?;
@@ -181,10 +181,10 @@ impl<T> Pool<T> {
         let step = request * i128::from(total / weight);
         // Turns that it missed while it was full are dropped.
         let turn = it.turn.filter(|&turn| turn + step + request >= position).unwrap_or(position);
-        it.rest += total % weight;
-        let whole = it.rest >= weight;
+        it.remainder += total % weight;
+        let whole = it.remainder >= weight;
         if whole {
-            it.rest -= weight;
+            it.remainder -= weight;
         }
         it.turn = Some(turn + step + if whole { request } else { 0 });
         // If it substitutes for full servers, their turns pass, so that they do not catch up later.
@@ -218,14 +218,14 @@ impl<T> Pool<T> {
         /// After this many draws without a free slot, most servers are probably full.
         const TRIES: usize = 8;
         for _ in 0..TRIES {
-            let number = (self.number() % u64::from(self.total.max(1))) as u32;
+            let number = (self.next_random() % u64::from(self.total.max(1))) as u32;
             let after = self.group.partition_point(|&it| self.servers[it].before <= number);
             let server = *self.group.get(after.checked_sub(1)?)?;
             if Some(server) != avoid && self.has_room(server) {
                 return Some(server);
             }
         }
-        let number = self.number();
+        let number = self.next_random();
         let is_free = |server: &usize| Some(*server) != avoid && self.has_room(*server);
         let free = || self.group.iter().copied().filter(is_free);
         let weight = |server: usize| u64::from(self.servers[server].weight());
@@ -238,7 +238,7 @@ impl<T> Pool<T> {
     }
 
     /// The next random number (SplitMix64).
-    fn number(&mut self) -> u64 {
+    fn next_random(&mut self) -> u64 {
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut number = self.random;
         number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -47,8 +47,8 @@ impl Settings {
 
     /// Whether a server whose weight in the file is `configured` may get this weight. In a static pool, any other
     /// weight but 0 would remap the clients of all servers.
-    pub fn takes_weight(&self, weight: u32, usual: u32) -> bool {
-        !self.is_static() || weight == usual || weight == 0
+    pub fn takes_weight(&self, weight: u32, configured: u32) -> bool {
+        !self.is_static() || weight == configured || weight == 0
     }
 }
 

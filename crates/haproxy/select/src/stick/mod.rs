@@ -41,7 +41,7 @@ use share::Changes;
 pub struct Table {
     settings: Settings,
     /// For each data type: the offset of its values in an entry, their number, and the period.
-    places: Vec<Option<(usize, u32, Duration)>>,
+    slots: Vec<Option<(usize, u32, Duration)>>,
     /// The number of values in an entry.
     width: usize,
     hasher: RandomState,
@@ -97,13 +97,13 @@ pub struct Shown {
 
 impl Table {
     pub fn new(settings: Settings) -> Self {
-        let mut places = vec![None; Data::ALL.len()];
+        let mut slots = vec![None; Data::ALL.len()];
         let mut width = 0;
         let mut store = settings.store.clone();
         store.sort_by_key(|store| store.data);
         for Store { data, count, period } in store {
-            if places[data as usize].is_none() {
-                places[data as usize] = Some((width, count.max(1), period));
+            if slots[data as usize].is_none() {
+                slots[data as usize] = Some((width, count.max(1), period));
                 width += count.max(1) as usize;
             }
         }
@@ -112,7 +112,7 @@ impl Table {
         let shards = (0..shards).map(|_| Mutex::default()).collect();
         Self {
             settings,
-            places,
+            slots,
             width,
             hasher: RandomState::new(),
             shards,
@@ -153,8 +153,8 @@ impl Table {
 
     /// The value stored under a key, or 0 without an entry. `None`: the table does not store this data type.
     pub fn get(&self, key: &Key, data: Data, index: u32, now: Time) -> Option<u64> {
-        let (place, period) = self.place(data, index)?;
-        let value = self.read(key, now, |entry| entry.values[place].read(period, now));
+        let (slot, period) = self.locate(data, index)?;
+        let value = self.read(key, now, |entry| entry.values[slot].read(period, now));
         Some(value.unwrap_or(0) * self.unit(data))
     }
 
@@ -169,29 +169,29 @@ impl Table {
     /// Adds to a counter and to its rate, whichever is stored, creating the entry if needed. Returns the counter, or
     /// else the rate. `None`: neither is stored, or the table is full.
     pub fn add(&self, key: &Key, data: Data, index: u32, amount: u64, now: Time) -> Option<u64> {
-        let counter = self.place(data, index);
-        let rate = data.rate().and_then(|rate| self.place(rate, index));
+        let counter = self.locate(data, index);
+        let rate = data.rate().and_then(|rate| self.locate(rate, index));
         counter.or(rate)?;
         self.change(key, now, |entry| {
-            let mut add = |data, (place, period): (usize, Duration)| {
+            let mut add = |data, (slot, period): (usize, Duration)| {
                 let unit = self.unit(data);
-                entry.values[place].add(amount.div_ceil(unit), period, now) * unit
+                entry.values[slot].add(amount.div_ceil(unit), period, now) * unit
             };
-            let rate = data.rate().zip(rate).map(|(data, place)| add(data, place));
-            counter.map(|place| add(data, place)).or(rate)
+            let rate = data.rate().zip(rate).map(|(data, slot)| add(data, slot));
+            counter.map(|slot| add(data, slot)).or(rate)
         })?
     }
 
     /// Adds one to a counter, and not to its rate. Otherwise like [`Self::add`].
     pub fn count(&self, key: &Key, data: Data, now: Time) -> Option<u64> {
-        let (place, period) = self.place(data, 0)?;
-        self.change(key, now, |entry| entry.values[place].add(1, period, now))
+        let (slot, period) = self.locate(data, 0)?;
+        self.change(key, now, |entry| entry.values[slot].add(1, period, now))
     }
 
     /// Sets a value, creating the entry if needed. `false`: the table does not store this data type, or is full.
     pub fn set(&self, key: &Key, data: Data, index: u32, value: u64, now: Time) -> bool {
-        let Some((place, _)) = self.place(data, index) else { return false };
-        self.change(key, now, |entry| entry.values[place].set(value / self.unit(data), now))
+        let Some((slot, _)) = self.locate(data, index) else { return false };
+        self.change(key, now, |entry| entry.values[slot].set(value / self.unit(data), now))
             .is_some()
     }
 
@@ -203,27 +203,27 @@ impl Table {
     /// The server that a key sticks to: its name (`server_key`) and its ID (`server_id`, 0 if unknown). Refreshes the
     /// entry.
     pub fn server(&self, key: &Key, now: Time) -> Option<(Option<Arc<str>>, u32)> {
-        let name = self.place(Data::ServerKey, 0);
-        let id = self.place(Data::ServerId, 0);
+        let name = self.locate(Data::ServerKey, 0);
+        let id = self.locate(Data::ServerId, 0);
         let found = self.with(key, now, false, |entry| {
-            let name = name.and_then(|(place, _)| match &entry.values[place] {
+            let name = name.and_then(|(slot, _)| match &entry.values[slot] {
                 Value::Name(name) => name.clone(),
                 _ => None,
             });
-            (name, id.map_or(0, |(place, period)| entry.values[place].read(period, now) as u32))
+            (name, id.map_or(0, |(slot, period)| entry.values[slot].read(period, now) as u32))
         })?;
         (found.0.is_some() || found.1 != 0).then_some(found)
     }
 
     /// Remembers the server of a key.
     pub fn set_server(&self, key: &Key, name: &Arc<str>, id: u32, now: Time) -> bool {
-        let places = (self.place(Data::ServerKey, 0), self.place(Data::ServerId, 0));
+        let slots = (self.locate(Data::ServerKey, 0), self.locate(Data::ServerId, 0));
         self.change(key, now, |entry| {
-            if let Some((place, _)) = places.0 {
-                entry.values[place] = Value::Name(Some(Arc::clone(name)));
+            if let Some((slot, _)) = slots.0 {
+                entry.values[slot] = Value::Name(Some(Arc::clone(name)));
             }
-            if let Some((place, _)) = places.1 {
-                entry.values[place] = Value::Number(u64::from(id));
+            if let Some((slot, _)) = slots.1 {
+                entry.values[slot] = Value::Number(u64::from(id));
             }
         })
         .is_some()
@@ -232,12 +232,12 @@ impl Table {
     /// Starts tracking an entry (`track-sc`), which cannot expire while it is tracked. Increments `conn_cnt`,
     /// `conn_rate` and `conn_cur`. `false`: the table is full, and nothing is tracked.
     pub fn track(&self, key: &Key, now: Time) -> bool {
-        let places = [Data::ConnectionCount, Data::ConnectionRate, Data::ConnectionsNow]
-            .map(|data| self.place(data, 0));
+        let slots = [Data::ConnectionCount, Data::ConnectionRate, Data::ConnectionsNow]
+            .map(|data| self.locate(data, 0));
         self.change(key, now, |entry| {
             entry.uses += 1;
-            for (place, period) in places.into_iter().flatten() {
-                entry.values[place].add(1, period, now);
+            for (slot, period) in slots.into_iter().flatten() {
+                entry.values[slot].add(1, period, now);
             }
         })
         .is_some()
@@ -245,10 +245,10 @@ impl Table {
 
     /// Stops tracking; call it once for each [`Self::track`]. Refreshes the entry only if it stores `conn_cur`.
     pub fn untrack(&self, key: &Key, now: Time) {
-        if let Some((place, _)) = self.place(Data::ConnectionsNow, 0) {
+        if let Some((slot, _)) = self.locate(Data::ConnectionsNow, 0) {
             self.with(key, now, false, |entry| {
                 entry.uses = entry.uses.saturating_sub(1);
-                if let Value::Number(number) = &mut entry.values[place] {
+                if let Value::Number(number) = &mut entry.values[slot] {
                     *number = number.saturating_sub(1);
                 }
             });
@@ -256,11 +256,11 @@ impl Table {
         }
         let key = self.hash(key);
         let mut shard = self.shard(key);
-        let Some(place) = shard.find(key) else { return };
-        let entry = shard.entry(place);
+        let Some(slot) = shard.find(key) else { return };
+        let entry = shard.entry(slot);
         entry.uses = entry.uses.saturating_sub(1);
-        if self.is_over(entry, now) {
-            shard.remove(place);
+        if self.is_expired(entry, now) {
+            shard.remove(slot);
             self.used.fetch_sub(1, Relaxed);
         }
     }
@@ -271,17 +271,17 @@ impl Table {
         let mut shard = self.shard(key);
         let removed = match shard.find(key) {
             None => Removed::Missing,
-            Some(place) if shard.entry(place).uses > 0 => {
-                let uses = shard.entry(place).uses;
-                shard.entry(place).values = self.values();
-                if let Some((now, _)) = self.place(Data::ConnectionsNow, 0) {
+            Some(slot) if shard.entry(slot).uses > 0 => {
+                let uses = shard.entry(slot).uses;
+                shard.entry(slot).values = self.values();
+                if let Some((now, _)) = self.locate(Data::ConnectionsNow, 0) {
                     // `conn_cur` is still decremented when each connection ends.
-                    shard.entry(place).values[now] = Value::Number(u64::from(uses));
+                    shard.entry(slot).values[now] = Value::Number(u64::from(uses));
                 }
                 Removed::InUse
             }
-            Some(place) => {
-                shard.remove(place);
+            Some(slot) => {
+                shard.remove(slot);
                 self.used.fetch_sub(1, Relaxed);
                 Removed::Gone
             }
@@ -298,7 +298,7 @@ impl Table {
             let mut shard = lock(shard);
             self.purge(&mut shard, usize::MAX, now);
             // Entries learned from a peer may expire before older ones.
-            let entries = shard.iter().filter(|entry| !self.is_over(entry, now));
+            let entries = shard.iter().filter(|entry| !self.is_expired(entry, now));
             let rows = entries.map(|entry| self.row(entry, now));
             keys.extend(rows.filter(&wanted).map(|row| row.key));
         }
@@ -313,8 +313,8 @@ impl Table {
 
     fn row(&self, entry: &Entry, now: Time) -> Row {
         let mut values = Vec::with_capacity(self.width);
-        for (&data, place) in Data::ALL.iter().zip(&self.places) {
-            let Some((first, count, period)) = *place else { continue };
+        for (&data, slot) in Data::ALL.iter().zip(&self.slots) {
+            let Some((first, count, period)) = *slot else { continue };
             for index in 0..count {
                 let value = &entry.values[first + index as usize];
                 let name = match value {
@@ -331,9 +331,9 @@ impl Table {
     }
 
     /// The offset of a value, and its period. `gpc0` and similar types also alias the first elements of an array.
-    fn place(&self, data: Data, index: u32) -> Option<(usize, Duration)> {
+    fn locate(&self, data: Data, index: u32) -> Option<(usize, Duration)> {
         let found = |data: Data, index: u32| {
-            let (first, count, period) = self.places[data as usize]?;
+            let (first, count, period) = self.slots[data as usize]?;
             (index < count).then_some((first + index as usize, period))
         };
         found(data, index).or_else(|| match data {
@@ -349,8 +349,8 @@ impl Table {
     /// Values of a new entry.
     fn values(&self) -> Box<[Value]> {
         let mut values = Vec::with_capacity(self.width);
-        for (&data, place) in Data::ALL.iter().zip(&self.places) {
-            for _ in 0..place.map_or(0, |(_, count, _)| count) {
+        for (&data, slot) in Data::ALL.iter().zip(&self.slots) {
+            for _ in 0..slot.map_or(0, |(_, count, _)| count) {
                 values.push(match data {
                     Data::ServerKey => Value::Name(None),
                     _ if data.is_rate() => Value::Rate(Rate::default()),
@@ -370,12 +370,12 @@ impl Table {
     }
 
     /// Reads an entry without refreshing it.
-    fn read<T>(&self, key: &Key, now: Time, look: impl FnOnce(&Entry) -> T) -> Option<T> {
+    fn read<T>(&self, key: &Key, now: Time, inspect: impl FnOnce(&Entry) -> T) -> Option<T> {
         let key = self.hash(key);
         let mut shard = self.shard(key);
-        let place = shard.find(key)?;
-        let entry = shard.entry(place);
-        (!self.is_over(entry, now)).then(|| look(entry))
+        let slot = shard.find(key)?;
+        let entry = shard.entry(slot);
+        (!self.is_expired(entry, now)).then(|| inspect(entry))
     }
 
     /// Modifies and refreshes an entry, creating it if needed.
@@ -390,12 +390,12 @@ impl Table {
         create: bool,
         act: impl FnOnce(&mut Entry) -> T,
     ) -> Option<T> {
-        let (mut shard, place) = self.find(key, now, create)?;
-        shard.use_again(place, self.settings.expire.map_or(now, |expire| now + expire));
+        let (mut shard, slot) = self.find(key, now, create)?;
+        shard.refresh(slot, self.settings.expire.map_or(now, |expire| now + expire));
         if let Some(changes) = self.changes.get() {
-            changes.note(&mut shard, place);
+            changes.note(&mut shard, slot);
         }
-        Some(act(shard.entry(place)))
+        Some(act(shard.entry(slot)))
     }
 
     /// The locked shard of an entry, and its index there. With `create`, a missing entry is created.
@@ -404,27 +404,27 @@ impl Table {
         let mut shard = self.shard(key);
         self.purge(&mut shard, 4, now);
         let mut found = shard.find(key);
-        if let Some(place) = found.filter(|&place| self.is_over(shard.entry(place), now)) {
-            shard.remove(place);
+        if let Some(slot) = found.filter(|&slot| self.is_expired(shard.entry(slot), now)) {
+            shard.remove(slot);
             self.used.fetch_sub(1, Relaxed);
             found = None;
         }
-        let place = match found {
-            Some(place) => place,
+        let slot = match found {
+            Some(slot) => slot,
             None if !create => return None,
             None => {
                 shard = self.make_room(shard, key, now)?;
                 // Another thread may have created the entry while the shard was unlocked.
                 match shard.find(key) {
-                    Some(place) => {
+                    Some(slot) => {
                         self.used.fetch_sub(1, Relaxed);
-                        place
+                        slot
                     }
                     None => shard.insert(key, self.values()),
                 }
             }
         };
-        Some((shard, place))
+        Some((shard, slot))
     }
 
     /// Reserves room for a new entry, evicting an old one if the table is full.
@@ -442,7 +442,7 @@ impl Table {
         if self.used.load(Relaxed) <= size {
             return Some(own);
         }
-        if !self.settings.no_purge && own.forget_oldest() {
+        if !self.settings.no_purge && own.evict_oldest() {
             self.used.fetch_sub(1, Relaxed);
             return Some(own);
         }
@@ -454,7 +454,7 @@ impl Table {
             if self.used.load(Relaxed) <= size {
                 break;
             }
-            if !self.settings.no_purge && shard.forget_oldest() {
+            if !self.settings.no_purge && shard.evict_oldest() {
                 self.used.fetch_sub(1, Relaxed);
                 break;
             }
@@ -466,26 +466,26 @@ impl Table {
         Some(self.shard(key))
     }
 
-    fn is_over(&self, entry: &Entry, now: Time) -> bool {
+    fn is_expired(&self, entry: &Entry, now: Time) -> bool {
         self.settings.expire.is_some()
             && entry.uses == 0
             && (entry.is_overdue || entry.expires <= now)
     }
 
     /// Removes at most `max` expired entries.
-    fn purge(&self, shard: &mut Shard, most: usize, now: Time) {
+    fn purge(&self, shard: &mut Shard, max: usize, now: Time) {
         let Some(expire) = self.settings.expire else { return };
         // Tracked entries move to the end of the LRU list, so that later calls do not scan all idle connections again.
-        for _ in 0..most.min(shard.len()) {
-            let Some(place) = shard.oldest() else { return };
-            let entry = shard.entry(place);
+        for _ in 0..max.min(shard.len()) {
+            let Some(slot) = shard.oldest() else { return };
+            let entry = shard.entry(slot);
             if entry.expires > now {
                 return;
             }
             if entry.uses > 0 {
-                shard.put_off(place, now + expire);
+                shard.postpone(slot, now + expire);
             } else {
-                shard.remove(place);
+                shard.remove(slot);
                 self.used.fetch_sub(1, Relaxed);
             }
         }

@@ -50,7 +50,7 @@ pub(super) struct Entry {
 #[derive(Debug)]
 pub(super) struct Shard {
     /// Indexes into `entries`. Without a copy of the keys, a large index causes few cache misses.
-    places: HashTable<u32>,
+    indexes: HashTable<u32>,
     entries: Vec<Option<Entry>>,
     free: Vec<u32>,
     oldest: u32,
@@ -64,7 +64,7 @@ pub(super) struct Shard {
 impl Default for Shard {
     fn default() -> Self {
         Self {
-            places: HashTable::new(),
+            indexes: HashTable::new(),
             entries: Vec::new(),
             free: Vec::new(),
             oldest: NONE,
@@ -77,24 +77,24 @@ impl Default for Shard {
 
 impl Shard {
     pub(super) fn len(&self) -> usize {
-        self.places.len()
+        self.indexes.len()
     }
 
     pub(super) fn find(&self, key: Hashed<'_>) -> Option<u32> {
-        let has_key = |place: &u32| self.at(*place).is_some_and(|entry| entry.key == *key.key);
-        self.places.find(index_hash(key.hash as u32), has_key).copied()
+        let has_key = |index: &u32| self.at(*index).is_some_and(|entry| entry.key == *key.key);
+        self.indexes.find(index_hash(key.hash as u32), has_key).copied()
     }
 
     /// The entry at an index returned by `find`, `insert`, `oldest` or `iter_from`.
-    pub(super) fn entry(&mut self, place: u32) -> &mut Entry {
-        self.entries[place as usize]
+    pub(super) fn entry(&mut self, index: u32) -> &mut Entry {
+        self.entries[index as usize]
             .as_mut()
             .expect("the hash table and the LRU list point to occupied slots")
     }
 
     /// The entry at an arbitrary index, if that is occupied.
-    pub(super) fn at(&self, place: u32) -> Option<&Entry> {
-        self.entries.get(place as usize)?.as_ref()
+    pub(super) fn at(&self, index: u32) -> Option<&Entry> {
+        self.entries.get(index as usize)?.as_ref()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
@@ -107,15 +107,15 @@ impl Shard {
 
     /// Adds an entry as the most recently used.
     pub(super) fn insert(&mut self, key: Hashed<'_>, values: Box<[Value]>) -> u32 {
-        let place = self.free.pop().unwrap_or_else(|| {
+        let index = self.free.pop().unwrap_or_else(|| {
             self.entries.push(None);
             (self.entries.len() - 1) as u32
         });
         let (key, hash) = (key.key.clone(), key.hash as u32);
-        let rehash = |place: &u32| {
-            index_hash(self.entries[*place as usize].as_ref().map_or(0, |entry| entry.hash))
+        let rehash = |index: &u32| {
+            index_hash(self.entries[*index as usize].as_ref().map_or(0, |entry| entry.hash))
         };
-        self.places.insert_unique(index_hash(hash), place, rehash);
+        self.indexes.insert_unique(index_hash(hash), index, rehash);
         let (expires, older, newer) = (Time::default(), NONE, NONE);
         let entry = Entry {
             key,
@@ -128,30 +128,30 @@ impl Shard {
             older,
             newer,
         };
-        self.entries[place as usize] = Some(entry);
-        self.append(place);
-        place
+        self.entries[index as usize] = Some(entry);
+        self.append(index);
+        index
     }
 
     /// Marks the entry as the most recently used.
-    pub(super) fn use_again(&mut self, place: u32, expires: Time) {
-        self.put_last(place, expires);
-        self.entry(place).is_overdue = false;
+    pub(super) fn refresh(&mut self, index: u32, expires: Time) {
+        self.move_to_end(index, expires);
+        self.entry(index).is_overdue = false;
     }
 
     /// Postpones the next check of an entry that has expired but is still tracked.
-    pub(super) fn put_off(&mut self, place: u32, until: Time) {
-        self.put_last(place, until);
-        self.entry(place).is_overdue = true;
+    pub(super) fn postpone(&mut self, index: u32, until: Time) {
+        self.move_to_end(index, until);
+        self.entry(index).is_overdue = true;
     }
 
-    fn put_last(&mut self, place: u32, expires: Time) {
+    fn move_to_end(&mut self, index: u32, expires: Time) {
         self.moves = self.moves.wrapping_add(1);
-        if self.newest != place {
-            self.unlink(place);
-            self.append(place);
+        if self.newest != index {
+            self.unlink(index);
+            self.append(index);
         }
-        self.entry(place).expires = expires;
+        self.entry(index).expires = expires;
     }
 
     /// A mark for [`Self::used_since`].
@@ -161,33 +161,33 @@ impl Shard {
 
     /// All entries that were used since a mark, and maybe some more; the most recently used first.
     pub(super) fn used_since(&self, mark: usize) -> impl Iterator<Item = &Entry> {
-        let line = std::iter::successors(self.at(self.newest), |entry| self.at(entry.older));
-        line.take(self.moves.wrapping_sub(mark))
+        let lru = std::iter::successors(self.at(self.newest), |entry| self.at(entry.older));
+        lru.take(self.moves.wrapping_sub(mark))
     }
 
     /// The expiry times and indexes of all entries, least recently used first.
-    pub(super) fn line(&self) -> impl Iterator<Item = (Time, u32)> {
-        let with_entry = |place| Some((place, self.at(place)?));
+    pub(super) fn lru(&self) -> impl Iterator<Item = (Time, u32)> {
+        let with_entry = |index| Some((index, self.at(index)?));
         std::iter::successors(with_entry(self.oldest), move |(_, entry)| with_entry(entry.newer))
-            .map(|(place, entry)| (entry.expires, place))
+            .map(|(index, entry)| (entry.expires, index))
     }
 
     /// Sorts the LRU list by expiry time after unordered insertions, because eviction examines only the oldest entry.
-    pub(super) fn line_up(&mut self) {
-        let mut line: Vec<_> = self.line().collect();
-        line.sort_by_key(|(expires, _)| *expires);
-        for (expires, place) in line {
-            self.put_last(place, expires);
+    pub(super) fn sort_by_expiry(&mut self) {
+        let mut lru: Vec<_> = self.lru().collect();
+        lru.sort_by_key(|(expires, _)| *expires);
+        for (expires, index) in lru {
+            self.move_to_end(index, expires);
         }
     }
 
-    pub(super) fn remove(&mut self, place: u32) {
-        self.unlink(place);
-        if let Some(entry) = self.entries[place as usize].take() {
-            if let Ok(slot) = self.places.find_entry(index_hash(entry.hash), |it| *it == place) {
-                slot.remove();
+    pub(super) fn remove(&mut self, index: u32) {
+        self.unlink(index);
+        if let Some(entry) = self.entries[index as usize].take() {
+            if let Ok(bucket) = self.indexes.find_entry(index_hash(entry.hash), |it| *it == index) {
+                bucket.remove();
             }
-            self.free.push(place);
+            self.free.push(index);
             if entry.change != 0 {
                 self.changes.remove(&entry.change);
             }
@@ -195,53 +195,53 @@ impl Shard {
     }
 
     /// Records `number` as the entry's latest change.
-    pub(super) fn changed(&mut self, place: u32, number: u64) {
-        let before = std::mem::replace(&mut self.entry(place).change, number);
+    pub(super) fn changed(&mut self, index: u32, number: u64) {
+        let before = std::mem::replace(&mut self.entry(index).change, number);
         if before != 0 {
             self.changes.remove(&before);
         }
-        self.changes.insert(number, place);
+        self.changes.insert(number, index);
     }
 
     /// The entries whose last change is later than `after`, in the order of those changes.
     pub(super) fn changes(&self, after: u64) -> impl Iterator<Item = &Entry> {
-        let places = self.changes.range(after + 1..);
-        places.filter_map(|(_, &place)| self.entries[place as usize].as_ref())
+        let indexes = self.changes.range(after + 1..);
+        indexes.filter_map(|(_, &index)| self.entries[index as usize].as_ref())
     }
 
     /// The entries from an index onwards, with their indexes.
-    pub(super) fn from(&self, place: u32) -> impl Iterator<Item = (u32, &Entry)> {
-        let rest = self.entries.iter().enumerate().skip(place as usize);
-        rest.filter_map(|(place, entry)| Some((place as u32, entry.as_ref()?)))
+    pub(super) fn iter_from(&self, index: u32) -> impl Iterator<Item = (u32, &Entry)> {
+        let rest = self.entries.iter().enumerate().skip(index as usize);
+        rest.filter_map(|(index, entry)| Some((index as u32, entry.as_ref()?)))
     }
 
     /// Evicts the least recently used entry that is not tracked. `false`: all are tracked.
-    pub(super) fn forget_oldest(&mut self) -> bool {
+    pub(super) fn evict_oldest(&mut self) -> bool {
         for _ in 0..self.len() {
-            let place = self.oldest;
-            if self.entry(place).uses == 0 {
-                self.remove(place);
+            let index = self.oldest;
+            if self.entry(index).uses == 0 {
+                self.remove(index);
                 return true;
             }
-            let expires = self.entry(place).expires;
-            self.put_last(place, expires);
+            let expires = self.entry(index).expires;
+            self.move_to_end(index, expires);
         }
         false
     }
 
-    fn append(&mut self, place: u32) {
+    fn append(&mut self, index: u32) {
         let last = self.newest;
-        let entry = self.entry(place);
+        let entry = self.entry(index);
         (entry.older, entry.newer) = (last, NONE);
         match last {
-            NONE => self.oldest = place,
-            _ => self.entry(last).newer = place,
+            NONE => self.oldest = index,
+            _ => self.entry(last).newer = index,
         }
-        self.newest = place;
+        self.newest = index;
     }
 
-    fn unlink(&mut self, place: u32) {
-        let &mut Entry { older, newer, .. } = self.entry(place);
+    fn unlink(&mut self, index: u32) {
+        let &mut Entry { older, newer, .. } = self.entry(index);
         match older {
             NONE => self.oldest = newer,
             _ => self.entry(older).newer = newer,

@@ -17,15 +17,15 @@ pub(super) struct Changes {
     last: AtomicU64,
     /// The latest number that a reader has seen. An entry with a later number keeps it when it changes again.
     seen: AtomicU64,
-    bell: Waker,
+    waker: Waker,
 }
 
 impl Changes {
     /// Records a change to an entry. The shard must stay locked until the change is made.
-    pub(super) fn note(&self, shard: &mut Shard, place: u32) {
-        if shard.entry(place).change <= self.seen.load(SeqCst) {
-            shard.changed(place, self.last.fetch_add(1, SeqCst) + 1);
-            self.bell.wake_by_ref();
+    pub(super) fn note(&self, shard: &mut Shard, slot: u32) {
+        if shard.entry(slot).change <= self.seen.load(SeqCst) {
+            shard.changed(slot, self.last.fetch_add(1, SeqCst) + 1);
+            self.waker.wake_by_ref();
         }
     }
 }
@@ -63,19 +63,19 @@ pub struct DumpCursor {
 impl Table {
     /// Starts numbering changes; each new one wakes `waker`. Existing entries count as changed. Only the first call has
     /// an effect.
-    pub fn share(&self, bell: &Waker) {
+    pub fn share(&self, waker: &Waker) {
         let mut first = false;
         let changes = self.changes.get_or_init(|| {
             first = true;
-            Changes { last: AtomicU64::new(0), seen: AtomicU64::new(0), bell: bell.clone() }
+            Changes { last: AtomicU64::new(0), seen: AtomicU64::new(0), waker: waker.clone() }
         });
         if !first {
             return;
         }
         for shard in &self.shards {
             let mut shard = lock(shard);
-            let places: Vec<u32> = shard.from(0).map(|(place, _)| place).collect();
-            places.into_iter().for_each(|place| changes.note(&mut shard, place));
+            let slots: Vec<u32> = shard.iter_from(0).map(|(slot, _)| slot).collect();
+            slots.into_iter().for_each(|slot| changes.note(&mut shard, slot));
         }
     }
 
@@ -88,12 +88,12 @@ impl Table {
     pub fn reserve_numbers(&self) -> Range<u64> {
         let entries = self.used.load(SeqCst) as u64;
         let last = self.changes.get().map_or(0, |it| it.last.fetch_add(entries, SeqCst));
-        last + 1..self.see_changes()
+        last + 1..self.mark_changes_seen()
     }
 
     /// Marks all changes as seen, before entries are copied, and returns the last number. Any later change to an entry
     /// gives it a new number.
-    fn see_changes(&self) -> u64 {
+    fn mark_changes_seen(&self) -> u64 {
         let Some(changes) = self.changes.get() else { return 0 };
         let last = changes.last.load(SeqCst);
         changes.seen.fetch_max(last, SeqCst);
@@ -102,14 +102,14 @@ impl Table {
 
     /// The entries changed locally since `after`, in the order of their last changes: about `max`, and at least one if
     /// there is any. Expired entries are skipped, because they would expire the peer's copy.
-    pub fn changes(&self, after: u64, most: usize, now: Time) -> Vec<Changed> {
-        let mut end = self.see_changes();
-        let share = most.div_ceil(self.shards.len()).max(1);
+    pub fn changes(&self, after: u64, max: usize, now: Time) -> Vec<Changed> {
+        let mut end = self.mark_changes_seen();
+        let share = max.div_ceil(self.shards.len()).max(1);
         let mut found = Vec::new();
         for shard in &self.shards {
             let mut shard = lock(shard);
             self.purge(&mut shard, usize::MAX, now);
-            let entries = shard.changes(after).filter(|entry| !self.is_over(entry, now));
+            let entries = shard.changes(after).filter(|entry| !self.is_expired(entry, now));
             let entries: Vec<_> = entries.take(share).collect();
             if entries.len() == share
                 && let Some(last) = entries.last()
@@ -126,21 +126,21 @@ impl Table {
 
     /// The next entries of a full dump, at most `max`; empty at the end. The dump may miss concurrent changes, which
     /// [`Self::changes`] returns after the range that [`Self::reserve_numbers`] reserved.
-    pub fn copies(&self, from: &mut DumpCursor, most: usize, now: Time) -> Vec<Changed> {
+    pub fn copies(&self, cursor: &mut DumpCursor, max: usize, now: Time) -> Vec<Changed> {
         let mut found = Vec::new();
-        while found.len() < most
-            && let Some(shard) = self.shards.get(from.shard)
+        while found.len() < max
+            && let Some(shard) = self.shards.get(cursor.shard)
         {
             let shard = lock(shard);
-            let mut rest = shard.from(from.entry);
-            for (place, entry) in rest.by_ref().take(most - found.len()) {
-                from.entry = place + 1;
-                if !self.is_over(entry, now) {
+            let mut rest = shard.iter_from(cursor.entry);
+            for (slot, entry) in rest.by_ref().take(max - found.len()) {
+                cursor.entry = slot + 1;
+                if !self.is_expired(entry, now) {
                     found.push(self.copy(entry, now));
                 }
             }
             if rest.next().is_none() {
-                *from = DumpCursor { shard: from.shard + 1, entry: 0 };
+                *cursor = DumpCursor { shard: cursor.shard + 1, entry: 0 };
             }
         }
         found
@@ -155,20 +155,20 @@ impl Table {
         values: impl IntoIterator<Item = (Data, u32, Datum)>,
         now: Time,
     ) -> bool {
-        let Some((mut shard, place)) = self.find(key, now, true) else { return false };
+        let Some((mut shard, slot)) = self.find(key, now, true) else { return false };
         let own = self.settings.expire;
-        let stays = own.map(|own| expires.map_or(own, |expires| expires.min(own)));
-        let told = stays.map_or(now, |stays| now + stays);
+        let lifetime = own.map(|own| expires.map_or(own, |expires| expires.min(own)));
+        let peer_expiry = lifetime.map_or(now, |lifetime| now + lifetime);
         // A late update, as after a network outage, must not shorten the life of an entry that was used locally since.
-        let entry = shard.entry(place);
-        let end = if entry.is_overdue { told } else { told.max(entry.expires) };
-        shard.use_again(place, end);
-        let entry = shard.entry(place);
+        let entry = shard.entry(slot);
+        let end = if entry.is_overdue { peer_expiry } else { peer_expiry.max(entry.expires) };
+        shard.refresh(slot, end);
+        let entry = shard.entry(slot);
         // `conn_cur` counts local connections, unless the table is a mirror.
         let is_taken = |data| data != Data::ConnectionsNow || self.settings.mirrors;
         for (data, index, value) in values.into_iter().filter(|it| is_taken(it.0)) {
-            let Some((place, _)) = self.place(data, index) else { continue };
-            match (&mut entry.values[place], value) {
+            let Some((slot, _)) = self.locate(data, index) else { continue };
+            match (&mut entry.values[slot], value) {
                 (Value::Number(number), Datum::Number(value)) => *number = value,
                 (Value::Rate(rate), Datum::Rate(parts)) => rate.follow(parts, now),
                 // A peer that has only counted a client must not erase its server.
@@ -192,14 +192,14 @@ impl Table {
         }
         // Entries from a shared table are not changes. Otherwise values that only this table stores would be sent as 0.
         if let Some(changes) = old.changes.get() {
-            self.share(&changes.bell);
+            self.share(&changes.waker);
         }
-        let stored = |(&data, place): (&Data, &Option<(usize, u32, Duration)>)| {
-            place.map(|(_, count, period)| (data, count, period))
+        let stored = |(&data, slot): (&Data, &Option<(usize, u32, Duration)>)| {
+            slot.map(|(_, count, period)| (data, count, period))
         };
         let stored: Vec<_> = Data::ALL
             .iter()
-            .zip(&old.places)
+            .zip(&old.slots)
             .filter_map(stored)
             .flat_map(|(data, count, period)| (0..count).map(move |index| (data, index, period)))
             .collect();
@@ -213,23 +213,23 @@ impl Table {
         };
         let mut marks: Vec<_> = old.shards.iter().map(|shard| lock(shard).mark()).collect();
         // Copy the oldest first, so that they are evicted first, now in a smaller table or later.
-        let mut line = Vec::new();
+        let mut lru = Vec::new();
         for shard in &old.shards {
-            line.extend(lock(shard).line().map(|(expires, place)| (expires, shard, place)));
+            lru.extend(lock(shard).lru().map(|(expires, slot)| (expires, shard, slot)));
         }
-        line.sort_by_key(|(expires, ..)| *expires);
-        let copies = line.into_iter().filter_map(|(_, shard, place)| {
+        lru.sort_by_key(|(expires, ..)| *expires);
+        let copies = lru.into_iter().filter_map(|(_, shard, slot)| {
             let shard = lock(shard);
-            shard.at(place).filter(|entry| !old.is_over(entry, now)).map(|it| old.copy(it, now))
+            shard.at(slot).filter(|entry| !old.is_expired(entry, now)).map(|it| old.copy(it, now))
         });
         copies.for_each(take);
-        self.line_up();
+        self.sort_by_expiry();
         // Clients and peers have kept writing to the old table. Each catch-up round is shorter than the previous one.
         for _ in 0..3 {
             for (shard, mark) in old.shards.iter().zip(&mut marks) {
                 let shard = lock(shard);
                 let used = shard.used_since(std::mem::replace(mark, shard.mark()));
-                let used = used.filter(|entry| !old.is_over(entry, now));
+                let used = used.filter(|entry| !old.is_expired(entry, now));
                 let entries: Vec<_> = used.map(|entry| old.copy(entry, now)).collect();
                 drop(shard);
                 entries.into_iter().rev().for_each(take);
@@ -238,15 +238,15 @@ impl Table {
     }
 
     /// Call this after a full resync, which arrives in any order, so that the oldest entries are evicted first.
-    pub fn line_up(&self) {
+    pub fn sort_by_expiry(&self) {
         for shard in &self.shards {
-            lock(shard).line_up();
+            lock(shard).sort_by_expiry();
         }
     }
 
     /// The period of a stored value, or zero if it is not a rate. `None`: not stored.
     pub fn period(&self, data: Data, index: u32) -> Option<Duration> {
-        self.place(data, index).map(|(_, period)| period)
+        self.locate(data, index).map(|(_, period)| period)
     }
 
     fn copy(&self, entry: &Entry, now: Time) -> Changed {

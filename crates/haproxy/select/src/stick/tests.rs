@@ -196,7 +196,7 @@ fn shard_behaves_like_a_map_despite_hash_collisions() {
         let hashed = Hashed { key: &key, hash: u64::from(number % 300) };
         assert_eq!(shard.find(hashed), model.get(&number).copied());
         match model.remove(&number) {
-            Some(place) => shard.remove(place),
+            Some(slot) => shard.remove(slot),
             None => assert_eq!(model.insert(number, shard.insert(hashed, Box::new([]))), None),
         }
         assert_eq!(shard.len(), model.len());

@@ -13,7 +13,7 @@ struct Node {
 
 impl Node {
     fn new(now: Time) -> Self {
-        let tables = NAMES.map(|name| Shared::new(name, usual())).into();
+        let tables = NAMES.map(|name| Shared::new(name, default_table())).into();
         Self { tables, learning: Learning::new(3, false, now) }
     }
 
@@ -53,12 +53,12 @@ impl Net {
     }
 
     /// Delivers at most `max` bytes to an end and polls its output. `false`: there was neither input nor output.
-    fn turn(&mut self, end: usize, most: usize) -> bool {
+    fn turn(&mut self, end: usize, max: usize) -> bool {
         let End { node: peer, wire, .. } = &mut self.ends[end ^ 1];
-        let (peer, came) = (*peer, wire.drain(..most.min(wire.len())).collect::<Vec<_>>());
+        let (peer, received) = (*peer, wire.drain(..max.min(wire.len())).collect::<Vec<_>>());
         let End { node, session, wire } = &mut self.ends[end];
         let learning = &mut self.nodes[*node].learning;
-        session.handle(&came, self.now).unwrap();
+        session.handle(&received, self.now).unwrap();
         while let Some(event) = session.poll_event() {
             if let Event::Taught(complete) = event {
                 learning.taught(peer, complete, self.now);
@@ -69,7 +69,7 @@ impl Net {
         }
         session.hold_back(learning.is_taught());
         session.poll_output(learning.is_complete(), self.now, wire);
-        !came.is_empty() || !wire.is_empty()
+        !received.is_empty() || !wire.is_empty()
     }
 
     /// Drops the bytes in flight on this end's link, and starts new sessions.
@@ -128,17 +128,17 @@ fn the_last_change_arrives_everywhere() {
                     if net.nodes[node].is_new() || count > 2 && net.nodes.iter().any(Node::is_new) {
                         net.settle(seed);
                     }
-                    let (place, number) = (below(tables), below(keys) as u32);
-                    let last = net.written.get(&(place, number)).and_then(|it| it.1);
+                    let (index, number) = (below(tables), below(keys) as u32);
+                    let last = net.written.get(&(index, number)).and_then(|it| it.1);
                     if last.is_some_and(|writer| writer != node) {
                         net.settle(seed);
                     }
-                    let table = &net.nodes[node].tables[place].table;
+                    let table = &net.nodes[node].tables[index].table;
                     if below(4) == 0 {
                         table.remove(&key(number));
                     }
                     table.set(&key(number), Data::Gpc0, 0, step, now);
-                    net.written.insert((place, number), (step, Some(node)));
+                    net.written.insert((index, number), (step, Some(node)));
                 }
                 6..14 => _ = net.turn(end, below(80)),
                 14 | 15 => net.cut(end),

@@ -31,7 +31,7 @@ fn output(session: &mut Session, now: Time) -> Vec<u8> {
 
 #[test]
 fn listen_only_peer_receives_changes_after_the_resync_times_out() {
-    let ((mut ours, _), (mut listener, heard)) = (session(1), session(0));
+    let ((mut ours, _), (mut listener, received)) = (session(1), session(0));
     ours.ask();
     listener.handle(&output(&mut ours, at(0)), at(0)).unwrap();
     ours.handle(HEARTBEAT, at(3)).unwrap();
@@ -39,7 +39,7 @@ fn listen_only_peer_receives_changes_after_the_resync_times_out() {
     ours.handle(HEARTBEAT, at(6)).unwrap();
     assert_eq!(ours.poll_event(), Some(Event::Taught(false)));
     listener.handle(&output(&mut ours, at(6)), at(6)).unwrap();
-    assert_eq!(heard.len(at(6)), 1);
+    assert_eq!(received.len(at(6)), 1);
 }
 
 #[test]

@@ -9,14 +9,14 @@ use mlua::{HookTriggers, Lua, VmState};
 use super::CLASS;
 
 /// The time limit for an operation that blocks other scripts. It applies to scripts without a limit of their own.
-const LONGEST: Duration = Duration::from_secs(4);
+const MAX_BLOCKING_TIME: Duration = Duration::from_secs(4);
 /// This many instructions of our classes count as one of a script. In HAProxy they are C and do not count at all. Here
 /// a loop must yield even if the hook always fires inside a class.
 const WEIGHT: u32 = 16;
 
 /// The time limit and yield state of the script that is running in an interpreter.
 #[derive(Debug, Default)]
-pub(super) struct Watch {
+pub(super) struct Watchdog {
     until: Mutex<Option<Instant>>,
     expired: AtomicBool,
     /// Its time ran out in the built-in JSON code.
@@ -25,35 +25,36 @@ pub(super) struct Watch {
     may_yield: AtomicBool,
     /// The hook calls in this turn, weighted by [`WEIGHT`]. The instruction count continues across a wait, so the first
     /// call may come immediately.
-    seen: AtomicU32,
+    hook_calls: AtomicU32,
     /// The nesting depth of the script's own coroutines. A yield inside one would return to the script, not to the
     /// proxy.
     nested: AtomicI32,
 }
 
-impl Watch {
+impl Watchdog {
     /// Installs the hook, which runs after `every` instructions.
-    pub(super) fn look_at(self: &Arc<Self>, lua: &Lua, every: u32) -> mlua::Result<()> {
-        let watch = Arc::clone(self);
+    pub(super) fn install_hook(self: &Arc<Self>, lua: &Lua, every: u32) -> mlua::Result<()> {
+        let watchdog = Arc::clone(self);
         let triggers = HookTriggers::new().every_nth_instruction(every.max(1));
         lua.set_global_hook(triggers, move |_, frame| {
-            let until = *watch.until.lock().unwrap_or_else(PoisonError::into_inner);
+            let until = *watchdog.until.lock().unwrap_or_else(PoisonError::into_inner);
             if until.is_some_and(|until| Instant::now() >= until) {
-                watch.expired.store(true, Ordering::Relaxed);
+                watchdog.expired.store(true, Ordering::Relaxed);
                 return Err(mlua::Error::runtime("execution timeout"));
             }
             let is_ours = frame.source().short_src.is_some_and(|it| it.starts_with(CLASS));
             let weight = if is_ours { 1 } else { WEIGHT };
-            let yields = watch.seen.fetch_add(weight, Ordering::Relaxed) >= 2 * WEIGHT - weight
-                && watch.may_yield.load(Ordering::Relaxed)
-                && watch.nested.load(Ordering::Relaxed) == 0;
+            let yields = watchdog.hook_calls.fetch_add(weight, Ordering::Relaxed)
+                >= 2 * WEIGHT - weight
+                && watchdog.may_yield.load(Ordering::Relaxed)
+                && watchdog.nested.load(Ordering::Relaxed) == 0;
             Ok(if yields { VmState::Yield } else { VmState::Continue })
         })
     }
 
     /// Called when a script acquires the interpreter.
     pub(super) fn begin_turn(&self) {
-        self.seen.store(0, Ordering::Relaxed);
+        self.hook_calls.store(0, Ordering::Relaxed);
     }
 
     /// Called when a script starts or resumes.
@@ -67,14 +68,14 @@ impl Watch {
 
     /// Returns a deadline check, for native code that the hook cannot interrupt to call periodically.
     pub(super) fn deadline_check(self: &Arc<Self>) -> impl FnMut() -> Result<(), String> + use<> {
-        let watch = Arc::clone(self);
-        let own = *watch.until.lock().unwrap_or_else(PoisonError::into_inner);
-        let until = own.unwrap_or_else(|| Instant::now() + LONGEST);
+        let watchdog = Arc::clone(self);
+        let own = *watchdog.until.lock().unwrap_or_else(PoisonError::into_inner);
+        let until = own.unwrap_or_else(|| Instant::now() + MAX_BLOCKING_TIME);
         move || match Instant::now() < until {
             true => Ok(()),
             false if own.is_none() => Err("this pattern takes too long".to_owned()),
             false => {
-                watch.expired.store(true, Ordering::Relaxed);
+                watchdog.expired.store(true, Ordering::Relaxed);
                 Err("execution timeout".to_owned())
             }
         }

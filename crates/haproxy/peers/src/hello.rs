@@ -16,7 +16,7 @@ pub struct Greeting {
 }
 
 /// The maximum length of a hello. Peer names are host names.
-const LONGEST: usize = 2048;
+const MAX_LENGTH: usize = 2048;
 
 /// The response to a hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +52,8 @@ impl Status {
     /// Parses a status line, and returns it with its length. `None`: it is incomplete.
     pub fn read(input: &[u8]) -> Result<Option<(Self, usize)>, crate::Fault> {
         let Some(end) = input.iter().position(|&byte| byte == b'\n') else {
-            let whole = input.len() < 16;
-            return whole.then_some(None).ok_or(crate::Fault::Protocol("no status code"));
+            let may_continue = input.len() < 16;
+            return may_continue.then_some(None).ok_or(crate::Fault::Protocol("no status code"));
         };
         let text = std::str::from_utf8(&input[..end]).unwrap_or_default().trim_end();
         let found = Self::ALL.iter().find(|(_, code)| code.to_string() == text);
@@ -85,8 +85,10 @@ impl Greeting {
     pub fn read(input: &[u8]) -> Result<Option<(Self, usize)>, Status> {
         let mut ends = input.iter().enumerate().filter(|(_, byte)| **byte == b'\n');
         let Some((end, _)) = ends.nth(2) else {
-            let begins = input.iter().zip(b"HAProxyS ").all(|(one, other)| one == other);
-            return (begins && input.len() < LONGEST).then_some(None).ok_or(Status::Protocol);
+            let has_prefix = input.iter().zip(b"HAProxyS ").all(|(one, other)| one == other);
+            return (has_prefix && input.len() < MAX_LENGTH)
+                .then_some(None)
+                .ok_or(Status::Protocol);
         };
         let text = std::str::from_utf8(&input[..end]).map_err(|_| Status::Protocol)?;
         let mut lines = text.lines();
@@ -119,9 +121,9 @@ mod tests {
     #[test]
     fn hello_round_trips() {
         let text = "HAProxyS 2.1\nA\nB 14540 1\n";
-        let (greeting, length) = Greeting::read(text.as_bytes()).unwrap().unwrap();
-        assert_eq!((greeting.to_string().as_str(), length), (text, text.len()));
-        assert_eq!((greeting.minor, &*greeting.to, &*greeting.from), (1, "A", "B"));
+        let (hello, length) = Greeting::read(text.as_bytes()).unwrap().unwrap();
+        assert_eq!((hello.to_string().as_str(), length), (text, text.len()));
+        assert_eq!((hello.minor, &*hello.to, &*hello.from), (1, "A", "B"));
         assert_eq!(Greeting::read(&text.as_bytes()[..20]), Ok(None));
         for (text, status) in [
             ("GET / HTTP/1.1\r\n", Status::Protocol),

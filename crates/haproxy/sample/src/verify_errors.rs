@@ -30,9 +30,9 @@ pub fn verdict_number(name: &str) -> Option<u32> {
 }
 
 /// The name of a number.
-pub(crate) fn verdict_name(number: i64) -> Option<String> {
+pub(crate) fn verify_error_name(number: i64) -> Option<String> {
     match usize::try_from(number).ok()?.checked_sub(1) {
         None => Some("X509_V_OK".to_owned()),
-        Some(place) => NAMES.split(' ').nth(place).map(|name| format!("{PREFIX}{name}")),
+        Some(index) => NAMES.split(' ').nth(index).map(|name| format!("{PREFIX}{name}")),
     }
 }
