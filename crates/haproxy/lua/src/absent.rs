@@ -8,7 +8,7 @@ use crate::{Datum, Filter, Function, Host, Kind, Settings, Step};
 pub struct Scripts(());
 
 #[derive(Debug)]
-pub enum Kept {}
+pub enum StoredValue {}
 
 #[derive(Debug)]
 pub enum Run {}
@@ -46,7 +46,7 @@ impl Scripts {
         Arc::default()
     }
 
-    pub fn are_called(&self) -> bool {
+    pub fn has_active_calls(&self) -> bool {
         false
     }
 
@@ -71,13 +71,13 @@ impl Scripts {
         None
     }
 
-    pub fn begin(&self, _: Kind, _: &str, _: u32) -> Option<Run> {
+    pub fn start(&self, _: Kind, _: &str, _: u32) -> Option<Run> {
         None
     }
 }
 
 impl Run {
-    pub fn hurry(&mut self) {
+    pub fn disable_yield(&mut self) {
         match *self {}
     }
 
@@ -85,11 +85,11 @@ impl Run {
         driver(self).await
     }
 
-    pub fn renew(&mut self) {
+    pub fn reset_time_limit(&mut self) {
         match *self {}
     }
 
-    pub fn go(&mut self, _: &mut dyn Host, _: &mut Option<Kept>, _: Vec<Datum>) -> Step {
+    pub fn step(&mut self, _: &mut dyn Host, _: &mut Option<StoredValue>, _: Vec<Datum>) -> Step {
         match *self {}
     }
 }
