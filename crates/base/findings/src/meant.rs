@@ -2,37 +2,36 @@
 
 use sorting::Arrange as _;
 
-/// What somebody may have wanted to write.
+/// A known word that the user may have intended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guess<'a> {
-    /// One of the known words.
     pub word: &'a str,
-    /// One slip of the hand explains it, and no other known word is as close.
+    /// A single typo explains the difference, and no other known word is as close.
     pub is_certain: bool,
 }
 
-/// In a shorter word, one letter says too much.
-const LONG_ENOUGH: usize = 4;
+/// In a shorter word, a difference of one letter is too large to be certain.
+const MIN_CERTAIN_LENGTH: usize = 4;
 /// Time and memory of a comparison grow with the square of the length.
-const LONGEST: usize = 128;
+const MAX_LENGTH: usize = 128;
 
 /// The candidate closest to `word`, if any is close: a third of its letters may differ. Case, and
 /// whether words are joined by `-` or `_`, do not count.
 pub fn guess<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<Guess<'a>> {
     let word = word.to_lowercase().replace('-', "_");
     let length = word.chars().count();
-    if length > LONGEST {
+    if length > MAX_LENGTH {
         return None;
     }
     // `;vrrp_strict` is meant as a comment.
-    let is_switched_off = word.starts_with(|c: char| c.is_ascii_punctuation());
+    let is_commented_out = word.starts_with(|c: char| c.is_ascii_punctuation());
     let allowed = (length / 3).clamp(1, 3);
     let letters = letters_of(&word);
     let mut close: Vec<(usize, &str)> = candidates
         .into_iter()
         .filter(|candidate| candidate.chars().count().abs_diff(length) <= allowed)
-        // Each line of a reloaded file comes here, to have its secrets masked. A slip takes one letter at most, and
-        // brings one at most: that rules out nearly all candidates before the comparison, which is dear.
+        // This runs for each line of a reloaded file, to mask its secrets. One edit removes and adds at most one
+        // letter, which rules out nearly all candidates before the expensive comparison.
         .filter(|candidate| {
             let theirs = letters_of(candidate);
             (letters & !theirs).count_ones().max((theirs & !letters).count_ones()) as usize
@@ -46,9 +45,10 @@ pub fn guess<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> O
         .collect();
     close.arrange_by_key(|(distance, _)| *distance);
     let (distance, word) = *close.first()?;
-    let is_alone = close.iter().all(|it| it.0 > distance || it.1 == word);
-    let is_slip = distance == 0 || distance == 1 && length >= LONG_ENOUGH && !is_switched_off;
-    Some(Guess { word, is_certain: is_slip && is_alone })
+    let is_unique = close.iter().all(|it| it.0 > distance || it.1 == word);
+    let is_typo =
+        distance == 0 || distance == 1 && length >= MIN_CERTAIN_LENGTH && !is_commented_out;
+    Some(Guess { word, is_certain: is_typo && is_unique })
 }
 
 /// Which of the letters `a` to `z` a word has, as bits.
@@ -62,7 +62,7 @@ pub fn closest<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     guess(word, candidates).map(|guess| guess.word)
 }
 
-/// Letters of other alphabets that look like Latin ones, replaced by these.
+/// Replaces letters of other alphabets with the Latin letters that they look like.
 #[must_use]
 pub fn ascii_twin(word: &str) -> String {
     word.chars()
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn one_slip_of_the_hand_is_certain_and_more_is_a_guess() {
+    fn only_a_single_typo_gives_a_certain_guess() {
         let known = ["src_conn_cnt", "src_conn_cur", "priority", "rr", "wrr"];
         let certain = |word| guess(word, known).map(|guess| guess.is_certain);
         assert_eq!(["prioritty", "Priority"].map(certain), [Some(true); 2]);
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_letters_are_seen_through() {
+    fn homoglyphs_are_replaced_with_ascii() {
         assert_eq!(ascii_twin("\u{440}\u{43e}rt\u{ff3f}1"), "port_1");
     }
 }

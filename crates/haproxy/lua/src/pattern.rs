@@ -3,19 +3,19 @@
 //!
 //! Matches and pattern errors are the same as in Lua 5.3; a test compares the two.
 
-/// Groups of a pattern, at most.
-const GROUPS: usize = 32;
-/// How deep items may lie in each other, as Lua has it.
-const DEEPEST: u32 = 200;
-/// So many steps lie between two looks at the clock.
-const STEPS: u32 = 4096;
-/// Lua's own functions may take so many steps: some hundredths of a second.
-const SHORT: f64 = 1e7;
+/// The maximum number of captures in a pattern.
+const MAX_CAPTURES: usize = 32;
+/// The maximum recursion depth, as in Lua.
+const MAX_DEPTH: u32 = 200;
+/// The number of steps between two checks of the deadline.
+const STEPS_PER_CHECK: u32 = 4096;
+/// The number of steps that Lua's own functions may take: a few hundredths of a second.
+const MAX_NATIVE_STEPS: f64 = 1e7;
 
-/// Why there is no answer.
+/// The message for an invalid pattern or a timeout.
 pub(crate) type PatternError = String;
 
-/// Where a group begins, and how long it is.
+/// A capture: its start and its length.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Group {
     pub(crate) start: usize,
@@ -24,41 +24,41 @@ pub(crate) struct Group {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Length {
-    /// It has not ended.
+    /// The capture is not closed yet.
     Open,
-    /// `()`: only its place counts.
-    Place,
+    /// `()`: a position capture.
+    Position,
     Bytes(usize),
 }
 
-/// A text in which a pattern is looked for.
+/// A search for a pattern in a subject string.
 pub(crate) struct Search<'a, T> {
     text: &'a [u8],
     pattern: &'a [u8],
-    /// Of what matched last.
+    /// The captures of the last match.
     pub(crate) groups: Vec<Group>,
     depth: u32,
     steps: u32,
-    /// Whether there is time left, or why not.
-    time: T,
+    /// Returns an error once the deadline has passed.
+    check_deadline: T,
 }
 
 impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
-    pub(crate) fn new(text: &'a [u8], pattern: &'a [u8], time: T) -> Self {
-        Self { text, pattern, groups: Vec::new(), depth: 0, steps: 0, time }
+    pub(crate) fn new(text: &'a [u8], pattern: &'a [u8], check_deadline: T) -> Self {
+        Self { text, pattern, groups: Vec::new(), depth: 0, steps: 0, check_deadline }
     }
 
-    /// The first match that begins at `from` or behind it, and does not end at `last`; `only_here`: not behind it.
+    /// The first match that starts at or after `from` (exactly there if `anchored`), and does not end at `last`.
     ///
     /// # Errors
-    /// The pattern is wrong, or takes too long.
+    /// The pattern is invalid, or the search takes too long.
     pub(crate) fn find(
         &mut self,
         from: usize,
-        only_here: bool,
+        anchored: bool,
         last: Option<usize>,
     ) -> Result<Option<(usize, usize)>, PatternError> {
-        let starts = if only_here { from..=from } else { from..=self.text.len() };
+        let starts = if anchored { from..=from } else { from..=self.text.len() };
         for start in starts {
             self.groups.clear();
             self.depth = 0;
@@ -71,9 +71,9 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
         Ok(None)
     }
 
-    /// Matches the pattern from `p` on with the text from `s` on. Says where that ends.
+    /// Matches the pattern from offset `p` against the text from offset `s`. Returns the end of the match.
     fn run(&mut self, s: usize, p: usize) -> Result<Option<usize>, PatternError> {
-        if self.depth == DEEPEST {
+        if self.depth == MAX_DEPTH {
             return Err("pattern too complex".to_owned());
         }
         self.depth += 1;
@@ -87,7 +87,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
             self.step()?;
             match (self.item(p), self.item(p + 1)) {
                 (None, _) => return Ok(Some(s)),
-                (Some(b'('), Some(b')')) => return self.open(s, p + 2, Length::Place),
+                (Some(b'('), Some(b')')) => return self.open(s, p + 2, Length::Position),
                 (Some(b'('), _) => return self.open(s, p + 1, Length::Open),
                 (Some(b')'), _) => return self.close(s, p + 1),
                 (Some(b'$'), None) => return Ok((s == self.text.len()).then_some(s)),
@@ -108,23 +108,23 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
                     }
                     p = end;
                 }
-                (Some(b'%'), Some(digit @ b'0'..=b'9')) => match self.again(s, digit)? {
+                (Some(b'%'), Some(digit @ b'0'..=b'9')) => match self.back_reference(s, digit)? {
                     Some(end) => (s, p) = (end, p + 2),
                     None => return Ok(None),
                 },
                 _ => {
                     let end = self.class_end(p)?;
-                    let (fits, how) = (self.fits(s, p, end), self.item(end));
-                    match how {
-                        Some(b'*' | b'-' | b'?') if !fits => p = end + 1,
-                        _ if !fits => return Ok(None),
+                    let (is_match, quantifier) = (self.is_match(s, p, end), self.item(end));
+                    match quantifier {
+                        Some(b'*' | b'-' | b'?') if !is_match => p = end + 1,
+                        _ if !is_match => return Ok(None),
                         Some(b'?') => match self.run(s + 1, end + 1)? {
                             Some(end) => return Ok(Some(end)),
                             None => p = end + 1,
                         },
-                        Some(b'*') => return self.most(s, p, end),
-                        Some(b'+') => return self.most(s + 1, p, end),
-                        Some(b'-') => return self.fewest(s, p, end),
+                        Some(b'*') => return self.greedy(s, p, end),
+                        Some(b'+') => return self.greedy(s + 1, p, end),
+                        Some(b'-') => return self.lazy(s, p, end),
                         _ => (s, p) = (s + 1, end),
                     }
                 }
@@ -132,10 +132,10 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
         }
     }
 
-    /// As many as possible.
-    fn most(&mut self, s: usize, p: usize, end: usize) -> Result<Option<usize>, PatternError> {
+    /// Greedy repetition: `*` and `+`.
+    fn greedy(&mut self, s: usize, p: usize, end: usize) -> Result<Option<usize>, PatternError> {
         let mut last = s;
-        while self.fits(last, p, end) {
+        while self.is_match(last, p, end) {
             self.step()?;
             last += 1;
         }
@@ -147,18 +147,13 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
         Ok(None)
     }
 
-    /// As few as possible.
-    fn fewest(
-        &mut self,
-        mut s: usize,
-        p: usize,
-        end: usize,
-    ) -> Result<Option<usize>, PatternError> {
+    /// Lazy repetition: `-`.
+    fn lazy(&mut self, mut s: usize, p: usize, end: usize) -> Result<Option<usize>, PatternError> {
         loop {
             if let Some(end) = self.run(s, end + 1)? {
                 return Ok(Some(end));
             }
-            if !self.fits(s, p, end) {
+            if !self.is_match(s, p, end) {
                 return Ok(None);
             }
             s += 1;
@@ -166,7 +161,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
     }
 
     fn open(&mut self, s: usize, p: usize, length: Length) -> Result<Option<usize>, PatternError> {
-        if self.groups.len() == GROUPS {
+        if self.groups.len() == MAX_CAPTURES {
             return Err("too many captures".to_owned());
         }
         self.groups.push(Group { start: s, length });
@@ -211,8 +206,8 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
         Ok(None)
     }
 
-    /// `%1`: the same text as in a group.
-    fn again(&mut self, s: usize, digit: u8) -> Result<Option<usize>, PatternError> {
+    /// `%1`: a back-reference to a capture.
+    fn back_reference(&mut self, s: usize, digit: u8) -> Result<Option<usize>, PatternError> {
         let number = i32::from(digit) - i32::from(b'0');
         let group = usize::try_from(number - 1).ok().and_then(|at| self.groups.get(at));
         match group {
@@ -221,7 +216,7 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
                 let same = self.text[s..].starts_with(&self.text[start..start + length]);
                 Ok(same.then_some(s + length))
             }
-            Some(Group { length: Length::Place, .. }) => Ok(None),
+            Some(Group { length: Length::Position, .. }) => Ok(None),
             _ => Err(format!("invalid capture index %{number}")),
         }
     }
@@ -230,8 +225,8 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
         self.pattern.get(p).copied()
     }
 
-    /// Whether one character fits to the class between these places.
-    fn fits(&self, s: usize, p: usize, end: usize) -> bool {
+    /// Whether the character at `s` matches the class at `p..end` of the pattern.
+    fn is_match(&self, s: usize, p: usize, end: usize) -> bool {
         let Some(&byte) = self.text.get(s) else { return false };
         match self.pattern[p] {
             b'.' => true,
@@ -247,15 +242,15 @@ impl<'a, T: FnMut() -> Result<(), PatternError>> Search<'a, T> {
 
     fn step(&mut self) -> Result<(), PatternError> {
         self.steps += 1;
-        if self.steps >= STEPS {
+        if self.steps >= STEPS_PER_CHECK {
             self.steps = 0;
-            return (self.time)();
+            return (self.check_deadline)();
         }
         Ok(())
     }
 }
 
-/// Where a class of characters ends that begins at `p`.
+/// The end of the character class that starts at `p`.
 fn class_end(pattern: &[u8], p: usize) -> Result<usize, PatternError> {
     match pattern[p] {
         b'%' if p + 1 == pattern.len() => Err("malformed pattern (ends with '%')".to_owned()),
@@ -265,7 +260,7 @@ fn class_end(pattern: &[u8], p: usize) -> Result<usize, PatternError> {
             if pattern.get(at) == Some(&b'^') {
                 at += 1;
             }
-            // The first one is always a member, also `]`.
+            // The first character is always a member, even `]`.
             loop {
                 match pattern.get(at) {
                     None => return Err("malformed pattern (missing ']')".to_owned()),
@@ -331,10 +326,10 @@ fn in_class(byte: u8, class: u8) -> bool {
     belongs == class.is_ascii_lowercase()
 }
 
-/// How long a text may be that Lua's own functions get with this pattern. `None`: the pattern is wrong.
+/// The maximum subject length for which Lua's own functions may run this pattern. `None`: the pattern is invalid.
 pub(crate) fn longest(pattern: &[u8]) -> Option<usize> {
     let anchored = pattern.first() == Some(&b'^');
-    // Each place from which it is tried, and each item that takes more or less, multiplies the ways.
+    // Each start position and each repetition multiplies the number of paths to try.
     let (mut loops, mut doubles, mut p) = (i32::from(!anchored), 0, usize::from(anchored));
     while p < pattern.len() {
         match &pattern[p..] {
@@ -352,7 +347,7 @@ pub(crate) fn longest(pattern: &[u8]) -> Option<usize> {
             _ => {
                 p = class_end(pattern, p).ok()?;
                 match pattern.get(p) {
-                    // Nothing behind the last item can fail, so it never gives back what it took.
+                    // Nothing after the last item can fail, so it never backtracks.
                     Some(b'*' | b'+' | b'-') if pattern[p + 1..].iter().all(|&it| it == b')') => {}
                     Some(b'*' | b'+' | b'-') => loops += 1,
                     Some(b'?') => doubles += 1,
@@ -362,7 +357,7 @@ pub(crate) fn longest(pattern: &[u8]) -> Option<usize> {
             }
         }
     }
-    Some((SHORT / f64::from(doubles).exp2()).powf(1.0 / f64::from(loops.max(1))) as usize)
+    Some((MAX_NATIVE_STEPS / f64::from(doubles).exp2()).powf(1.0 / f64::from(loops.max(1))) as usize)
 }
 
 #[cfg(test)]
@@ -370,7 +365,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_texts_are_for_lua_itself() {
+    fn native_subject_limit_shrinks_with_backtracking() {
         assert_eq!(longest(b"^[a-z-]+$"), Some(10_000_000));
         assert_eq!(longest(b"%s+"), Some(10_000_000));
         assert_eq!(longest(b"([^;]*)"), Some(10_000_000));

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!             bytes of a connection          ┌──────────┐   entries    ┌────────────────┐
-//!   ───────► Session::handle ───────────────►│ Session  │◄────────────►│ proxy_select::Table │
+//!   ───────► Session::handle ───────────────►│ Session  │◄────────────►│  stick::Table  │
 //!   ◄─────── Session::poll_output ◄──────────│          │   changes    └────────────────┘
 //!             deadlines: poll_timeout        └────┬─────┘
 //!                                                 │ events: resync requested, resync finished
@@ -13,7 +13,7 @@
 //!
 //! | part | module |
 //! |---|---|
-//! | the handshake | `greeting` |
+//! | the handshake | `hello` |
 //! | an established connection | `session`, `message` |
 //! | the encoding of tables and entries | `definition`, `entry`, `names`, `encoding` |
 //! | the initial resync of a new process | `learning` |
@@ -25,13 +25,13 @@
 mod definition;
 mod encoding;
 mod entry;
-mod greeting;
+mod hello;
 mod learning;
 mod message;
 mod names;
 mod session;
 
-pub use greeting::{Greeting, Status};
+pub use hello::{Greeting, Status};
 pub use learning::Learning;
 pub use session::{Event, Position, Session, Shared};
 

@@ -3,101 +3,103 @@
 use crate::Fault;
 use crate::encoding::{Reader, put};
 
-/// The longest body: the longest key, and values.
-const LONGEST: u64 = 128 * 1024;
+/// The maximum length of a body. It fits the longest key with its values.
+const MAX_BODY_LENGTH: u64 = 128 * 1024;
 
-/// One message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Message<'a> {
-    /// Teach me everything.
-    Ask,
-    /// That was everything that is known anywhere, as far as the sender knows.
+    /// Requests a full resync.
+    ResyncRequest,
+    /// Ends a resync from a sender that is fully synchronized.
     Finished,
-    /// That was everything, but the sender is new itself.
+    /// Ends a resync from a sender that is not fully synchronized itself.
     Partial,
-    /// The answer to both.
+    /// Confirms `Finished` or `Partial`.
     Confirm,
-    /// The sender is there.
     Heartbeat,
-    /// An entry. `counted`: its number is one more than the last; `timed`: it says how long it stays.
-    Update { counted: bool, timed: bool, body: &'a [u8] },
-    /// Which table is meant from here on, and what its entries store.
+    /// An entry. `incremental`: its update ID is the previous one plus 1; `timed`: it has a remaining lifetime.
+    Update {
+        incremental: bool,
+        timed: bool,
+        body: &'a [u8],
+    },
+    /// Defines a table and makes it the current one.
     Define(&'a [u8]),
-    /// Which table is meant from here on, by the number of an earlier definition.
+    /// Makes a table current by the ID of an earlier definition.
     Switch(&'a [u8]),
-    /// The last update that was taken in.
+    /// Acknowledges the last update that was applied.
     Acknowledge(&'a [u8]),
-    /// The sender found a fault.
+    /// The sender detected a protocol error.
     Error,
-    /// Something newer.
-    Other,
+    /// An unknown message, probably of a later version.
+    Unknown,
 }
 
-/// Class and type of a message of a table.
+/// The class of stick table messages, followed by their types.
 const TABLE: u8 = 10;
 const UPDATE: u8 = 0x80;
-const COUNTED: u8 = 0x81;
+const INCREMENTAL: u8 = 0x81;
 const DEFINE: u8 = 0x82;
 const SWITCH: u8 = 0x83;
 const ACKNOWLEDGE: u8 = 0x84;
 const TIMED: u8 = 0x85;
-const COUNTED_TIMED: u8 = 0x86;
+const INCREMENTAL_TIMED: u8 = 0x86;
 
 impl<'a> Message<'a> {
-    /// The first message, and what follows it. `None`: it is not complete.
+    /// Parses the first message, and returns it with the remaining input. `None`: it is incomplete.
     pub(crate) fn first(input: &'a [u8]) -> Result<Option<(Self, &'a [u8])>, Fault> {
         let [class, kind, rest @ ..] = input else { return Ok(None) };
         if *kind < 128 {
             let message = match (class, kind) {
-                (0, 0) => Self::Ask,
+                (0, 0) => Self::ResyncRequest,
                 (0, 1) => Self::Finished,
                 (0, 2) => Self::Partial,
                 (0, 3) => Self::Confirm,
                 (0, 4) => Self::Heartbeat,
                 (1, _) => Self::Error,
-                _ => Self::Other,
+                _ => Self::Unknown,
             };
             return Ok(Some((message, rest)));
         }
-        // No number is longer.
+        // A 64-bit integer takes at most 10 bytes.
         let mut reader = Reader(&rest[..rest.len().min(10)]);
         let Some(length) = reader.try_number() else {
             return if rest.len() < 10 { Ok(None) } else { Err(Fault::TooLong) };
         };
-        if length > LONGEST {
+        if length > MAX_BODY_LENGTH {
             return Err(Fault::TooLong);
         }
         let rest = &rest[rest.len().min(10) - reader.0.len()..];
         let Some((body, rest)) = rest.split_at_checked(length as usize) else {
             return Ok(None);
         };
-        let update = |counted, timed| Self::Update { counted, timed, body };
+        let update = |incremental, timed| Self::Update { incremental, timed, body };
         let message = match (*class, *kind) {
             (TABLE, UPDATE) => update(false, false),
-            (TABLE, COUNTED) => update(true, false),
+            (TABLE, INCREMENTAL) => update(true, false),
             (TABLE, TIMED) => update(false, true),
-            (TABLE, COUNTED_TIMED) => update(true, true),
+            (TABLE, INCREMENTAL_TIMED) => update(true, true),
             (TABLE, DEFINE) => Self::Define(body),
             (TABLE, SWITCH) => Self::Switch(body),
             (TABLE, ACKNOWLEDGE) => Self::Acknowledge(body),
-            _ => Self::Other,
+            _ => Self::Unknown,
         };
         Ok(Some((message, rest)))
     }
 
-    /// Writes it.
+    /// Appends the encoded message to `out`.
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         let (kind, body) = match self {
-            Self::Ask => return out.extend([0, 0]),
+            Self::ResyncRequest => return out.extend([0, 0]),
             Self::Finished => return out.extend([0, 1]),
             Self::Partial => return out.extend([0, 2]),
             Self::Confirm => return out.extend([0, 3]),
             Self::Heartbeat => return out.extend([0, 4]),
-            Self::Error | Self::Other => return out.extend([1, 0]),
-            Self::Update { counted: false, timed: false, body } => (UPDATE, body),
-            Self::Update { counted: true, timed: false, body } => (COUNTED, body),
-            Self::Update { counted: false, timed: true, body } => (TIMED, body),
-            Self::Update { counted: true, timed: true, body } => (COUNTED_TIMED, body),
+            Self::Error | Self::Unknown => return out.extend([1, 0]),
+            Self::Update { incremental: false, timed: false, body } => (UPDATE, body),
+            Self::Update { incremental: true, timed: false, body } => (INCREMENTAL, body),
+            Self::Update { incremental: false, timed: true, body } => (TIMED, body),
+            Self::Update { incremental: true, timed: true, body } => (INCREMENTAL_TIMED, body),
             Self::Define(body) => (DEFINE, body),
             Self::Switch(body) => (SWITCH, body),
             Self::Acknowledge(body) => (ACKNOWLEDGE, body),
@@ -113,11 +115,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_read_as_they_are_written() {
+    fn messages_round_trip() {
         let body = &[7; 300][..];
-        let update = |counted, timed| Message::Update { counted, timed, body };
+        let update = |incremental, timed| Message::Update { incremental, timed, body };
         let all = [
-            Message::Ask,
+            Message::ResyncRequest,
             Message::Finished,
             Message::Partial,
             Message::Confirm,
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn lengths_have_a_limit() {
+    fn excessive_lengths_are_rejected() {
         assert_eq!(Message::first(&[10, 0x80, 0xff, 0xff, 0xff, 0xff, 0x7f]), Err(Fault::TooLong));
         assert_eq!(
             Message::first(&[[10, 0x80].as_slice(), &[0xff; 12]].concat()),

@@ -13,7 +13,7 @@ use super::run::Call;
 use super::{Kept, Run, State, lock};
 use crate::{Datum, Host, Step};
 
-/// The turn of one script, once it is taken.
+/// A script's lock on its interpreter, acquired on first use.
 #[derive(Debug)]
 pub(super) struct Turn<'s> {
     pub(super) state: &'s State,
@@ -25,7 +25,7 @@ impl<'s> Turn<'s> {
         Self { state, taken: RefCell::default() }
     }
 
-    /// Waits for it, unless it goes on.
+    /// Acquires the lock, unless this turn already holds it.
     pub(super) fn take(&self) {
         drop(self.idle_coroutines());
     }
@@ -35,14 +35,14 @@ impl<'s> Turn<'s> {
         RefMut::map(self.taken.borrow_mut(), |taken| {
             &mut **taken.get_or_insert_with(|| {
                 let taken = lock(&self.state.busy);
-                self.state.watch.begin_turn();
+                self.state.watchdog.begin_turn();
                 taken
             })
         })
     }
 }
 
-/// A function that stays in its interpreter over waits that are answered at once.
+/// A call that keeps its interpreter locked across waits that complete immediately.
 #[derive(Debug)]
 pub struct Driven<'s> {
     call: Call,
@@ -51,14 +51,19 @@ pub struct Driven<'s> {
 
 impl Driven<'_> {
     /// As [`Run::go`].
-    pub fn go(&mut self, host: &mut dyn Host, own: &mut Option<Kept>, answers: Vec<Datum>) -> Step {
-        self.call.step(&self.turn, host, own, answers)
+    pub fn go(
+        &mut self,
+        host: &mut dyn Host,
+        private: &mut Option<Kept>,
+        values: Vec<Datum>,
+    ) -> Step {
+        self.call.step(&self.turn, host, private, values)
     }
 }
 
 impl Run {
-    /// Hands it to `driver`, which runs it and answers its waits. Other scripts get in only while the driver is
-    /// pending, so the driver itself must run none.
+    /// Passes the call to `driver`, which runs it and serves its waits. Other scripts run only while the driver is
+    /// pending, so the driver itself must not run any.
     pub async fn drive<T>(self, driver: impl AsyncFnOnce(Driven<'_>) -> T) -> T {
         let Self { state, call } = self;
         let turn = Rc::new(Turn::new(&state));

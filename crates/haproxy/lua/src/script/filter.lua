@@ -1,11 +1,11 @@
--- Filters: what `core.register_filter` registers, and the classes `filter` and `HTTPMessage` that they see.
+-- Filters registered with `core.register_filter`, and the classes `filter` and `HTTPMessage`.
 local inner = ...
 local call, await = inner.call, inner.await
 local resume, create, status = coroutine.resume, coroutine.create, coroutine.status
 
 filter = { CONTINUE = 1, WAIT = 0, ERROR = -1, FLT_CFG_FL_HTX = 1 }
 
--- A line `filter lua.name` has a copy of the class, to which the script gives what the line says.
+-- Each `filter lua.name` line gets a copy of the class, which the script configures from the line's arguments.
 inner.lines = {}
 function inner.configure(name, args)
     local known, class = inner.functions.filter[name], {}
@@ -15,7 +15,7 @@ function inner.configure(name, args)
     return #inner.lines
 end
 
--- For which directions the filter that runs wants the data; the key is whether it is the response.
+-- The directions whose data the running filter has registered for. The key is true for the response.
 local wanted
 local function want(yes)
     return function(...)
@@ -60,10 +60,10 @@ for _, part in ipairs { "method", "path", "query", "uri", "status" } do
     end
 end
 
--- What happens to a stream --------------------------------------------------------------------------
+-- Stream events -------------------------------------------------------------------------------------
 
--- Calls a function that must not wait: says how it ended, and what it returned, answers or what was wrong.
-local function at_once(func, ...)
+-- Calls a function that must not wait. Returns how it ended, and its result, reply or error message.
+local function call_without_wait(func, ...)
     local thread = create(func)
     inner.nest(1)
     local ok, value, what, result = inner.resume(thread, ...)
@@ -78,44 +78,44 @@ local function at_once(func, ...)
     return "ends", value
 end
 
--- The life of a filter. Each wait ends with the next thing that happens; the proxy gets what came of the last one:
--- how the function ended, its value, which data are wanted, what goes on now, and what is left.
+-- The main loop of a filter. Each wait returns the next event, and reports the result of the previous one: how the
+-- callback ended, its value, the registered directions, the data to forward, and the data to hold back.
 function inner.begin.filter(_, number, is_http)
     local class, txn = inner.lines[number], inner.txn(is_http)
     wanted = { [false] = false, [true] = false }
     local own = wanted
     if not class.new then return end
-    local how, self = at_once(class.new, class)
+    local outcome, self = call_without_wait(class.new, class)
     local value, sent, left
-    if how ~= "ends" then return how, self end
+    if outcome ~= "ends" then return outcome, self end
     if type(self) ~= "table" then return end
     local channels = { [false] = txn.req, [true] = txn.res }
     local messages = { [false] = message { channel = txn.req }, [true] = message { channel = txn.res } }
     if is_http then txn.http_req, txn.http_res = messages[false], messages[true] end
     while true do
-        local event, response, text, ended = await("event", how, value, own[false], own[true], sent, left)
+        local event, response, text, ended = await("event", outcome, value, own[false], own[true], sent, left)
         local channel = channels[response]
-        local window = { text = text or "", came = #(text or ""), sent = {}, ended = ended }
+        local window = { text = text or "", received = #(text or ""), sent = {}, ended = ended }
         channel.window, wanted = window, own
-        how, value, sent, left = "ends", nil, nil, nil
+        outcome, value, sent, left = "ends", nil, nil, nil
         local func = self[event]
         if func then
-            local about = event:find("http", 1, true) == 1 and messages[response] or channel
-            how, value = at_once(func, self, txn, about)
+            local subject = event:find("http", 1, true) == 1 and messages[response] or channel
+            outcome, value = call_without_wait(func, self, txn, subject)
         end
         -- `filter.ERROR`; a script may have a global of that name itself.
-        if how == "ends" and tonumber(value) == -1 then how, value = "refuses", nil end
+        if outcome == "ends" and tonumber(value) == -1 then outcome, value = "refuses", nil end
         if text then
             left = window.text
-            local length = how == "ends" and math.tointeger(value) or #left
+            local length = outcome == "ends" and math.tointeger(value) or #left
             if length < #left or #window.sent > 0 or left ~= text then
                 window.sent[#window.sent + 1] = left:sub(1, math.max(length, 0))
                 sent, left = table.concat(window.sent), left:sub(math.max(length, 0) + 1)
             else
-                -- All goes on as it is.
+                -- All data is forwarded unchanged.
                 left = nil
             end
-            if how == "ends" then value = nil end
+            if outcome == "ends" then value = nil end
         end
     end
 end

@@ -1,4 +1,4 @@
--- The classes `Proxy`, `Server`, `Listener` and `CertCache`: what the configuration has, and how it is.
+-- The classes `Proxy`, `Server`, `Listener` and `CertCache`: the configured objects and their state.
 local inner = ...
 local call = inner.call
 
@@ -12,8 +12,8 @@ function StickTable:info() return call("table", "info", self.name) end
 function StickTable:lookup(key) return call("table", "lookup", self.name, key) end
 function StickTable:dump(filter) return call("table", "dump", self.name, filter) end
 
--- The objects of a list by their names; with `flag`, those that have it. `pairs` keeps their order: scripts take the first
--- server that is up, and backups stand last.
+-- Indexes the objects of a list by name; with `flag`, only those that have it. `pairs` keeps their order, because
+-- scripts take the first server that is up, and backups come last.
 local function by_name(list, flag)
     local all, first, last, after = {}, nil, nil, {}
     for _, it in ipairs(list) do
@@ -34,7 +34,7 @@ local function by_name(list, flag)
     return setmetatable(all, { __pairs = function() return step, all, nil end })
 end
 
--- A reload makes other proxies: they are asked for anew when there is another configuration.
+-- The list of proxies is cached, and fetched again after a reload.
 local known
 
 local function proxies()
@@ -49,7 +49,7 @@ local function proxies()
         one.stktable = one.has_table and stick_table { name = one.name } or nil
         proxy(one)
     end
-    -- Other scripts may get their turn before it is complete.
+    -- Other scripts may run before the table is complete, so it is published last.
     local new = {
         generation = generation,
         proxies = by_name(list), backends = by_name(list, "is_backend"), frontends = by_name(list, "is_frontend"),
@@ -68,7 +68,7 @@ function Proxy:get_cap()
 end
 function Proxy:get_name() return self.name end
 function Proxy:get_uuid() return self.uuid end
--- The proxy sends its letters itself: a script has nobody to write to.
+-- The proxy sends e-mail alerts itself, so scripts get no mailers.
 function Proxy:get_mailers() return nil end
 function Proxy:get_mode() return self.mode end
 function Proxy:get_stats() return call("statistics", self.name, self.is_backend and 1 or 0) end
@@ -77,16 +77,16 @@ function Server:get_stats() return call("statistics", self.proxy, 2, self.name) 
 function Proxy:get_srv_act() return (self:get_stats() or {}).act or 0 end
 function Proxy:get_srv_bck() return (self:get_stats() or {}).bck or 0 end
 
--- A script may keep a server beyond `del server`.
-local function figures(self) return self:get_stats() or {} end
+-- A script may keep a server after `del server`.
+local function stats_of(self) return self:get_stats() or {} end
 
 function Server:get_name() return self.name end
 function Server:get_puid() return self.puid end
 function Server:get_proxy() return proxies().backends[self.proxy] end
 function Server:is_backup() return self.backup end
 function Server:is_dynamic() return self.added end
-function Server:get_cur_sess() return figures(self).scur or 0 end
-function Server:get_pend_conn() return figures(self).qcur or 0 end
+function Server:get_cur_sess() return stats_of(self).scur or 0 end
+function Server:get_pend_conn() return stats_of(self).qcur or 0 end
 
 function Server:tracking()
     local backend = proxies().backends[self.tracked_proxy]
@@ -103,60 +103,60 @@ function Server:get_trackers()
     return all
 end
 
--- What the runtime API does, scripts may do too. Each returns what was wrong, or nothing.
+-- These methods run commands of the runtime API. Each returns an error message, or nothing.
 
 local postponed = 0
 
-local function order(...)
+local function command(...)
     if not inner.is_starting() then return call("order", ...) end
-    -- Only what runs before the proxy does has no coroutine. Its orders are the first tasks.
+    -- Startup code has no coroutine, so its commands are deferred and run as the first tasks.
     local words = table.pack(...)
     postponed = postponed + 1
     table.insert(inner.tasks, postponed, function() call("order", table.unpack(words, 1, words.n)) end)
 end
 
-function Proxy:pause() return order("disable", "frontend", self.name) end
-function Proxy:resume() return order("enable", "frontend", self.name) end
-function Proxy:stop() return order("shutdown", "frontend", self.name) end
+function Proxy:pause() return command("disable", "frontend", self.name) end
+function Proxy:resume() return command("enable", "frontend", self.name) end
+function Proxy:stop() return command("shutdown", "frontend", self.name) end
 function Proxy:shut_bcksess()
     for _, one in pairs(self.servers) do
-        if figures(one).bck == 1 then one:shut_sess() end
+        if stats_of(one).bck == 1 then one:shut_sess() end
     end
 end
 
 local function id(self) return self.proxy .. "/" .. self.name end
 
-function Server:get_weight() return figures(self).uweight end
-function Server:get_maxconn() return figures(self).slim or 0 end
--- Always a text, and IPv6 without brackets: scripts make URLs of it, and take those apart.
+function Server:get_weight() return stats_of(self).uweight end
+function Server:get_maxconn() return stats_of(self).slim or 0 end
+-- Always a string, with IPv6 addresses unbracketed: scripts build URLs from it, and parse those.
 function Server:get_addr()
-    return self.socket_path or (figures(self).addr or "<unknown>"):gsub("[%[%]]", "")
+    return self.socket_path or (stats_of(self).addr or "<unknown>"):gsub("[%[%]]", "")
 end
 function Server:is_draining()
-    local stats = figures(self)
+    local stats = stats_of(self)
     local drains = stats.uweight == 0 or (stats.status or ""):find("DRAIN", 1, true) ~= nil
     if call("has changed", "LuaDrainingIsBoolean") then return drains end
     return drains and 1 or 0
 end
-function Server:set_weight(weight) return order("set", "server", id(self), "weight", weight) end
-function Server:set_maxconn(most) return order("set", "maxconn", "server", id(self), most) end
+function Server:set_weight(weight) return command("set", "server", id(self), "weight", weight) end
+function Server:set_maxconn(limit) return command("set", "maxconn", "server", id(self), limit) end
 function Server:set_addr(address, port)
-    if port then return order("set", "server", id(self), "addr", address, "port", tonumber(port) or port) end
-    return order("set", "server", id(self), "addr", address)
+    if port then return command("set", "server", id(self), "addr", address, "port", tonumber(port) or port) end
+    return command("set", "server", id(self), "addr", address)
 end
-function Server:shut_sess() return order("shutdown", "sessions", "server", id(self)) end
+function Server:shut_sess() return command("shutdown", "sessions", "server", id(self)) end
 
 for _, state in ipairs { "drain", "maint", "ready" } do
-    Server["set_" .. state] = function(self) return order("set", "server", id(self), "state", state) end
+    Server["set_" .. state] = function(self) return command("set", "server", id(self), "state", state) end
 end
 for _, part in ipairs { "check", "agent" } do
     local word = part == "check" and "health" or "agent"
-    Server[part .. "_enable"] = function(self) return order("enable", word, id(self)) end
-    Server[part .. "_disable"] = function(self) return order("disable", word, id(self)) end
+    Server[part .. "_enable"] = function(self) return command("enable", word, id(self)) end
+    Server[part .. "_disable"] = function(self) return command("disable", word, id(self)) end
     for name, health in pairs { up = "up", down = "down", nolb = "stopping" } do
         if part == "check" or name ~= "nolb" then
             Server[part .. "_force_" .. name] = function(self)
-                return order("set", "server", id(self), word, health)
+                return command("set", "server", id(self), word, health)
             end
         end
     end
@@ -164,14 +164,14 @@ end
 
 CertCache = {}
 
--- Replaces a certificate, with its key and what its authority says of it: all of them, or none.
+-- Replaces a certificate, its key and its OCSP response: all of them, or none.
 function CertCache.set(parts)
     local name = type(parts) == "table" and parts.filename
     if type(name) ~= "string" then error("'CertCache.set' needs a table with 'filename'", 2) end
-    local function expect(wanted, answer)
-        if (answer or ""):find(wanted) then return end
-        order("abort", "ssl", "cert", name)
-        error("'CertCache.set': " .. (answer or "no response"), 3)
+    local function expect(wanted, response)
+        if (response or ""):find(wanted) then return end
+        command("abort", "ssl", "cert", name)
+        error("'CertCache.set': " .. (response or "no response"), 3)
     end
     for _, part in ipairs { "crt", "key", "ocsp" } do
         if parts[part] then
@@ -179,5 +179,5 @@ function CertCache.set(parts)
             expect("^Transaction", call("order with payload", parts[part] .. "\n", "set", "ssl", "cert", file))
         end
     end
-    expect("Success!$", order("commit", "ssl", "cert", name))
+    expect("Success!$", command("commit", "ssl", "cert", name))
 end

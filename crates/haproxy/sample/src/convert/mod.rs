@@ -25,19 +25,19 @@ use crate::pattern::TooManySteps;
 use crate::script;
 use crate::value::{Type, Value};
 
-/// Turns a value into another one. `None`: there is nothing then.
+/// Converts a value. `None`: the expression has no value.
 type Run = for<'a> fn(Value<'a>, &'a [Arg], &Inputs<'a>) -> Option<Value<'a>>;
 
-/// A keyword.
+/// A converter keyword.
 pub(crate) struct Row {
     pub(crate) names: &'static [&'static str],
-    /// The type that it takes; others are turned into it. `None`: any.
+    /// The type to which the input is cast. `None`: any type.
     input: Option<Type>,
-    /// The type that it gives. `None`: the same.
+    /// The output type. `None`: the input's type.
     output: Option<Type>,
     args: &'static [Kind],
     required: usize,
-    /// What it says does not change with more bytes; until then it says nothing.
+    /// It returns no value until it has enough input, and its result is then final.
     decides: bool,
     run: Run,
 }
@@ -70,7 +70,7 @@ pub(crate) enum Converter {
     Row(&'static Row),
     /// A counter of a stick table: `table_http_req_rate`.
     Counter(Counter),
-    /// A function of a script.
+    /// A Lua converter.
     Script,
 }
 
@@ -97,16 +97,16 @@ pub(crate) const UNSUPPORTED: &[(&str, &str)] = &[
 ];
 
 impl Converter {
-    /// Its arguments, and how many of them must be there.
-    pub(crate) fn wants(self) -> (&'static [Kind], usize) {
+    /// Its argument types, and how many are required.
+    pub(crate) fn signature(self) -> (&'static [Kind], usize) {
         match self {
             Self::Row(row) => (row.args, row.required),
-            Self::Counter(counter) => counter.wants(),
+            Self::Counter(counter) => counter.signature(),
             Self::Script => (script::ARGS, 0),
         }
     }
 
-    /// The type of what it gives. `None`: the same as before.
+    /// The output type. `None`: the input's type.
     pub(crate) fn kind(self, args: &[Arg]) -> Option<Type> {
         match (self, args.first()) {
             (Self::Row(_), Some(Arg::Map(_, kind))) => Some(*kind),
@@ -134,7 +134,7 @@ impl Converter {
         matches!(self, Self::Row(row) if row.decides)
     }
 
-    /// What is wrong with arguments beyond their types.
+    /// Validates the arguments beyond their types.
     pub(crate) fn check(self, args: &[Arg]) -> Result<(), String> {
         let Self::Row(row) = self else { return Ok(()) };
         if let [Arg::Map(_, kind), Arg::Text(default)] = args
@@ -168,7 +168,7 @@ impl Converter {
             }
             "hmac" | "aes_cbc_dec" | "aes_cbc_enc" | "aes_gcm_dec" | "aes_gcm_enc"
             | "jwt_decrypt_secret"
-                if args.iter().any(is_no_base64) =>
+                if args.iter().any(is_invalid_base64) =>
             {
                 Err("the key must be base64 or a variable name".to_owned())
             }
@@ -221,7 +221,6 @@ impl Converter {
         }
     }
 
-    /// Runs it.
     pub(crate) fn convert<'a>(
         self,
         value: Value<'a>,
@@ -242,11 +241,11 @@ impl Converter {
     }
 }
 
-/// What a map says, as the type that it is to have.
+/// Converts a map's value to the converter's output type.
 pub(crate) fn mapped(text: &[u8], kind: Type) -> Option<Value<'_>> {
     let value = Value::text(text);
     match kind {
-        // As in HAProxy no digits are 0, and too many are the largest number.
+        // As in HAProxy, a value without digits is 0, and an overflow saturates.
         Type::Int => {
             let digits = text.strip_prefix(b"-").or_else(|| text.strip_prefix(b"+"));
             let digits = digits.unwrap_or(text);
@@ -256,7 +255,7 @@ pub(crate) fn mapped(text: &[u8], kind: Type) -> Option<Value<'_>> {
     }
 }
 
-/// A number that is written or that a variable has.
+/// The first argument as a number: a literal or a variable's value.
 fn operand(args: &[Arg], inputs: &Inputs<'_>) -> Option<i64> {
     match args.first()? {
         Arg::Int(number) => Some(*number),
@@ -279,12 +278,12 @@ fn controls(text: &[u8]) -> Option<u64> {
     }
 }
 
-/// What `when` asks for, each with its opposite behind it.
-const OCCASIONS: &str = "acl !acl error !error normal !normal forwarded !forwarded toapplet !toapplet \
+/// The conditions of `when`, each followed by its negation.
+const WHEN_CONDITIONS: &str = "acl !acl error !error normal !normal forwarded !forwarded toapplet !toapplet \
                          processed !processed stopping !stopping";
 
-/// Whether the arguments of `when` hold.
-fn is_occasion(args: &[Arg], inputs: &Inputs<'_>) -> Option<bool> {
+/// Evaluates the condition of `when`.
+fn evaluate_when(args: &[Arg], inputs: &Inputs<'_>) -> Option<bool> {
     let (record, word) = (inputs.record, args.int(0)?);
     let is_forwarded = inputs.server.is_some() || record.server_address.is_some();
     // `<STATS>`, `<CACHE>`, `<lua.name>`
@@ -301,7 +300,7 @@ fn is_occasion(args: &[Arg], inputs: &Inputs<'_>) -> Option<bool> {
     Some(holds == (word % 2 == 0))
 }
 
-/// A text that is written or that a variable has.
+/// A string argument: a literal or a variable's value.
 fn text_or_variable<'a>(args: &'a [Arg], at: usize, inputs: &Inputs<'_>) -> Option<Cow<'a, [u8]>> {
     match args.get(at)? {
         Arg::Text(text) => Some(Cow::Borrowed(text)),
@@ -310,8 +309,8 @@ fn text_or_variable<'a>(args: &'a [Arg], at: usize, inputs: &Inputs<'_>) -> Opti
     }
 }
 
-/// Whether it is a text with a length or a character that base64 does not have.
-fn is_no_base64(arg: &Arg) -> bool {
+/// Whether a literal has a length or a character that is invalid in base64.
+fn is_invalid_base64(arg: &Arg) -> bool {
     let Arg::Text(text) = arg else { return false };
     let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
     !text.len().is_multiple_of(4) || !text.iter().all(is_digit)
@@ -332,14 +331,14 @@ pub(crate) fn look_up<'a>(
     })
 }
 
-/// As [`look_up`], for the pattern that matches.
+/// Like [`look_up`], but returns the matching key.
 fn look_up_key<'a>(value: Value<'a>, args: &'a [Arg], inputs: &Inputs<'a>) -> Option<Value<'a>> {
     let Some(Arg::Map(patterns, _)) = args.first() else { return None };
     let found = patterns.find(&value, |entry| crate::raw::show(entry.key.as_bytes()).into_owned());
     inputs.checked(found)?.map(|key| Value::Text(Cow::Owned(key)))
 }
 
-/// As [`look_up`], with groups of the match in place of `\1` in what the map says.
+/// Like [`look_up`], but replaces `\1` and so on in the map's value with capture groups.
 fn look_up_groups<'a>(value: Value<'a>, args: &'a [Arg], inputs: &Inputs<'a>) -> Option<Value<'a>> {
     let Some(Arg::Map(patterns, _)) = args.first() else { return None };
     let text = value.bytes();

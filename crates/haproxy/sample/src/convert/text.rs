@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-/// Places between delimiters, with or without the empty ones.
-fn places<'a>(
+/// The ranges between delimiters, including empty ones if `empty` is set.
+fn ranges<'a>(
     text: &'a [u8],
     delimiters: &'a [u8],
     empty: bool,
@@ -15,11 +15,10 @@ fn places<'a>(
         next = end.map(|end| start + end + 1);
         Some(start..end.map_or(text.len(), |end| start + end))
     })
-    .filter(move |place| empty || !place.is_empty())
+    .filter(move |range| empty || !range.is_empty())
 }
 
-/// The parts from the `index`th on: 1 is the first, −1 the last, from which it goes back. `count` parts,
-/// all if it is 0.
+/// The range of `count` parts (0: all) from `index` on. 1 is the first part; −1 is the last, and counts backwards.
 pub(super) fn part(
     text: &[u8],
     delimiters: &[u8],
@@ -27,28 +26,28 @@ pub(super) fn part(
     index: i64,
     count: i64,
 ) -> Option<Range<usize>> {
-    let all = || places(text, delimiters, empty);
+    let all = || ranges(text, delimiters, empty);
     let more = usize::try_from(count).ok()?.wrapping_sub(1);
-    let place = |at: Option<usize>| all().nth(at?);
+    let range = |at: Option<usize>| all().nth(at?);
     // Where the parts run out, the delimiters at that end are included.
     let (start, end) = if index > 0 {
         let first = index as usize - 1;
-        (all().nth(first)?.start, place(first.checked_add(more)).map_or(text.len(), |it| it.end))
+        (all().nth(first)?.start, range(first.checked_add(more)).map_or(text.len(), |it| it.end))
     } else {
         let last = all().count().checked_sub(index.unsigned_abs() as usize)?;
-        (place(last.checked_sub(more)).map_or(0, |it| it.start), all().nth(last)?.end)
+        (range(last.checked_sub(more)).map_or(0, |it| it.start), all().nth(last)?.end)
     };
     Some(start..end)
 }
 
-/// Where the port begins in `host:port`, with its colon.
+/// The offset of the colon in `host:port`.
 fn colon(host: &[u8]) -> Option<usize> {
     let colon = host.iter().rposition(|&byte| byte == b':')?;
     // A colon within the brackets of IPv6 belongs to the address.
     (!host[colon..].contains(&b']')).then_some(colon)
 }
 
-/// A host without its port. Servers cut it off also where it is no number, so rules must not see another host then.
+/// A host without its port. Servers strip even a non-numeric port, so rules must do the same.
 pub(crate) fn host_of(host: &[u8]) -> &[u8] {
     &host[..colon(host).unwrap_or(host.len())]
 }
@@ -64,20 +63,20 @@ pub(crate) fn port_of(host: &[u8]) -> u32 {
         .fold(0_u32, |sum, byte| sum.saturating_mul(10).saturating_add(u32::from(byte - b'0')))
 }
 
-/// The one of `known` (`en;de`) that an `Accept-Language` field wants most.
-pub(super) fn language<'a>(field: &[u8], known: &'a [u8]) -> Option<&'a [u8]> {
+/// The language of `known` (`en;de`) that an `Accept-Language` header prefers.
+pub(super) fn language<'a>(header: &[u8], known: &'a [u8]) -> Option<&'a [u8]> {
     let mut best: Option<(f32, &[u8])> = None;
-    for wish in field.split(|&byte| byte == b',') {
-        let mut parts = wish.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
+    for item in header.split(|&byte| byte == b',') {
+        let mut parts = item.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
         let name = parts.next().unwrap_or_default();
         let weight = parts.find_map(|part| part.strip_prefix(b"q="));
         let weight = weight.map_or(Some(1.0), |it| std::str::from_utf8(it).ok()?.parse().ok());
         let Some(weight) = weight.filter(|it: &f32| *it > 0.0) else { continue };
-        // The first that the wish begins with: `zh-Hant` serves who asks for `zh-Hant-TW`.
+        // The first known language that is a prefix of the range: `zh-Hant` matches `zh-Hant-TW`.
         let serves = |it: &&[u8]| matches!(name.strip_prefix(*it), Some([] | [b'-', ..]));
         let found = known.split(|&byte| byte == b';').find(serves);
         if let Some(found) = found
-            && best.is_none_or(|(most, _)| weight > most)
+            && best.is_none_or(|(max, _)| weight > max)
         {
             best = Some((weight, found));
         }
@@ -85,7 +84,7 @@ pub(super) fn language<'a>(field: &[u8], known: &'a [u8]) -> Option<&'a [u8]> {
     best.map(|(_, name)| name)
 }
 
-/// Big-endian numbers or digits of so many bytes each, joined by `separator`.
+/// Formats chunks of `size` bytes with `write`, and joins them with `separator`.
 pub(super) fn chunks(
     bytes: &[u8],
     separator: &[u8],

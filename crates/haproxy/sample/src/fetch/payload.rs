@@ -19,7 +19,7 @@ pub(super) static ROWS: &[Row] = &[
         .needs(GROWING),
     Row::new(&["res.len"], Int, |inputs, _| length(inputs, inputs.response)).needs(GROWING),
     Row::new(&["wait_end"], Bool, |inputs, _| {
-        // Of the rules on a request of HTTP only `tcp-request content` waits.
+        // Among the rules on an HTTP request, only `tcp-request content` waits.
         let is_request =
             inputs.record.http && inputs.request.is_some() && inputs.response.is_none();
         let is_over = inputs.payload.complete || is_request;
@@ -45,23 +45,23 @@ pub(super) static ROWS: &[Row] = &[
     .needs(PAYLOAD),
     Row::new(&["res.ssl_hello_type", "rep_ssl_hello_type"], Int, |inputs, _| {
         match inputs.payload.data {
-            // All of the message: rules that come after this one read its session ID.
+            // Wait for the whole message: later rules read its session ID.
             [22, 3, _, _, _, kind, high, middle, low, rest @ ..]
                 if rest.len() >= u32::from_be_bytes([0, *high, *middle, *low]) as usize =>
             {
                 number(*kind).into()
             }
-            [22, 3, ..] | [22] | [] => open(inputs.payload),
+            [22, 3, ..] | [22] | [] => incomplete(inputs.payload),
             _ => Found::Nothing,
         }
     })
     .needs(PAYLOAD),
     Row::new(&["req.ssl_ver", "req_ssl_ver"], Int, |inputs, _| {
         match inputs.payload.data {
-            // The hello of SSL 2, with which old clients offer later versions too.
+            // An SSL 2 hello, with which old clients also offer later versions.
             [0x80..=0xff, _, 1, major @ (0 | 3), minor, ..] => version(*major, *minor).into(),
             [0x80..=0xff] | [0x80..=0xff, _] | [0x80..=0xff, _, 1] | [0x80..=0xff, _, 1, _] => {
-                open(inputs.payload)
+                incomplete(inputs.payload)
             }
             _ => hello(inputs, |hello| Some(version(*hello.get(4)?, *hello.get(5)?))),
         }
@@ -77,7 +77,7 @@ pub(super) static ROWS: &[Row] = &[
         hello(inputs, |hello| protocols(hello).next().map(Value::text))
     })
     .each(|inputs, _, visit| {
-        // Whether more may come the fetch itself has told.
+        // The main fetch has already reported whether more input is needed.
         let hello = hello(inputs, |hello| Some(Value::Binary(Cow::Borrowed(hello))));
         let Found::Value(Value::Binary(Cow::Borrowed(hello))) = hello else { return false };
         protocols(hello).any(|name| visit(Value::text(name)))
@@ -112,14 +112,14 @@ pub(super) static ROWS: &[Row] = &[
     })
     .needs(PAYLOAD),
     Row::new(&["req.rdp_cookie", "rdp_cookie", "req_rdp_cookie"], Text, |inputs, args| {
-        desktop(inputs, args.text(0))
+        rdp_cookie(inputs, args.text(0))
     })
     .args(0, &[Kind::Text])
     .needs(PAYLOAD),
     Row::new(
         &["req.rdp_cookie_cnt", "rdp_cookie_cnt", "req_rdp_cookie_cnt"],
         Int,
-        |inputs, args| match desktop(inputs, args.text(0)) {
+        |inputs, args| match rdp_cookie(inputs, args.text(0)) {
             Found::Value(_) => Value::Int(1).into(),
             Found::Nothing => Value::Int(0).into(),
             Found::NotYet => Found::NotYet,
@@ -143,14 +143,14 @@ pub(super) static ROWS: &[Row] = &[
         };
         match after.get(..length as usize) {
             Some(body) => Value::Binary(Cow::Borrowed(body)).into(),
-            None => open(inputs.payload),
+            None => incomplete(inputs.payload),
         }
     })
     .args(1, &[Kind::Text, Kind::Int])
     .needs(PAYLOAD),
 ];
 
-/// Bytes of the stream; of a message that was read already, what HAProxy holds of it.
+/// The length of the payload or, for a parsed message, of what HAProxy would have buffered.
 fn length<'a>(inputs: &Inputs<'a>, head: Option<&http::Head>) -> Found<'a> {
     let length = match head {
         Some(head) if inputs.record.http => {
@@ -161,16 +161,16 @@ fn length<'a>(inputs: &Inputs<'a>, head: Option<&http::Head>) -> Found<'a> {
     number(length as u64).into()
 }
 
-/// Tokens of distcc that have a number and nothing else; behind all others so many bytes follow.
+/// The distcc tokens that have only a number. In all others, the number is the length of a body.
 const BARE: [&[u8]; 5] = [b"DIST", b"ARGC", b"DONE", b"STAT", b"NFIL"];
 
-/// A token of distcc by its name and its place among those of that name: its number, and what follows it.
+/// Finds a distcc token by name and occurrence. Returns its number, and the bytes after it.
 fn token<'a>(inputs: &Inputs<'a>, args: &[Arg]) -> Result<(u32, &'a [u8]), Found<'a>> {
     let mut rest = inputs.payload.data;
     let mut left = args.int(1).unwrap_or(1).max(1);
     loop {
         let Some((head, after)) = rest.split_at_checked(12) else {
-            return Err(open(inputs.payload));
+            return Err(incomplete(inputs.payload));
         };
         let (name, digits) = head.split_at(4);
         let digits = std::str::from_utf8(digits).ok();
@@ -185,12 +185,12 @@ fn token<'a>(inputs: &Inputs<'a>, args: &[Arg]) -> Result<(u32, &'a [u8]), Found
         }
         rest = match BARE.contains(&name) {
             true => after,
-            false => after.get(number as usize..).ok_or_else(|| open(inputs.payload))?,
+            false => after.get(number as usize..).ok_or_else(|| incomplete(inputs.payload))?,
         };
     }
 }
 
-/// A version of SSL or TLS as patterns have it.
+/// An SSL or TLS version, encoded like version patterns.
 fn version(major: u8, minor: u8) -> Value<'static> {
     Value::Int(i64::from(major) << 16 | i64::from(minor))
 }
@@ -206,46 +206,48 @@ fn protocols(hello: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// A list of a ClientHello, behind the two bytes of its length.
+/// A ClientHello list with a two-byte length prefix.
 fn list(bytes: &[u8]) -> Option<Value<'_>> {
-    Some(Value::Binary(bytes.get(2..2 + usize::from(word(bytes)?))?.into()))
+    Some(Value::Binary(bytes.get(2..2 + usize::from(read_u16(bytes)?))?.into()))
 }
 
-/// The groups for which a ClientHello brings keys.
+/// The groups for which a ClientHello has key shares.
 fn key_groups(hello: &[u8]) -> Option<Value<'_>> {
     let (mut rest, mut groups) = (extension(hello, 51)?.get(2..)?, Vec::new());
     while let Some((group, key)) = rest.split_at_checked(2) {
         groups.extend_from_slice(group);
-        rest = key.get(2 + usize::from(word(key)?)..)?;
+        rest = key.get(2 + usize::from(read_u16(key)?)..)?;
     }
     Some(Value::Binary(groups.into()))
 }
 
-/// There is nothing yet, or never will be.
-fn open(payload: Bytes<'_>) -> Found<'static> {
+/// The result for truncated input: wait, unless no more will arrive.
+fn incomplete(payload: Bytes<'_>) -> Found<'static> {
     if payload.complete { Found::Nothing } else { Found::NotYet }
 }
 
-/// So many bytes from a place on; all that are there if `length` is 0.
+/// `length` bytes from `start`, or all available ones if `length` is 0.
 fn part<'a>(inputs: &Inputs<'a>, start: usize, length: usize) -> Found<'a> {
     let data = inputs.payload.data;
     let found = match length {
         0 => data.get(start..).filter(|it| !it.is_empty()),
         _ => data.get(start..start.saturating_add(length)),
     };
-    found.map_or_else(|| open(inputs.payload), |it| Value::Binary(Cow::Borrowed(it)).into())
+    found.map_or_else(|| incomplete(inputs.payload), |it| Value::Binary(Cow::Borrowed(it)).into())
 }
 
-/// Bytes of which the length stands in the stream, big-endian.
+/// `payload_lv`: bytes whose big-endian length is read from the stream.
 fn with_length<'a>(inputs: &Inputs<'a>, args: &'a [Arg]) -> Found<'a> {
-    let place = |at| args.int(at).and_then(|it| usize::try_from(it).ok());
-    let Some((start, size)) = place(0).zip(place(1)) else { return Found::Nothing };
+    let offset_arg = |at| args.int(at).and_then(|it| usize::try_from(it).ok());
+    let Some((start, size)) = offset_arg(0).zip(offset_arg(1)) else { return Found::Nothing };
     let end = start.saturating_add(size);
-    let Some(digits) = inputs.payload.data.get(start..end) else { return open(inputs.payload) };
+    let Some(digits) = inputs.payload.data.get(start..end) else {
+        return incomplete(inputs.payload);
+    };
     let length = digits
         .iter()
         .fold(0_usize, |sum, &byte| sum.saturating_mul(256).saturating_add(usize::from(byte)));
-    // A sign makes the second place relative to the length.
+    // A sign makes the second offset relative to the end of the length field.
     let text = std::str::from_utf8(args.text(2)).unwrap_or_default();
     let offset = text.parse::<i64>().unwrap_or(0);
     let start = match text.as_bytes().first() {
@@ -257,7 +259,7 @@ fn with_length<'a>(inputs: &Inputs<'a>, args: &'a [Arg]) -> Found<'a> {
 }
 
 fn is_http<'a>(inputs: &Inputs<'a>, _: &'a [Arg]) -> Found<'a> {
-    // Clients of HTTP/2 begin with what looks like a request.
+    // HTTP/2 clients start with a preface that looks like a request.
     let preface = &http::h2::PREFACE[..18];
     if inputs.request.is_some() || inputs.payload.data.starts_with(preface) {
         return Value::Bool(true).into();
@@ -266,7 +268,7 @@ fn is_http<'a>(inputs: &Inputs<'a>, _: &'a [Arg]) -> Found<'a> {
     let limits = http::h1::Limits { head: 64 * 1024, fields: 1000 };
     match http::h1::parse_request(inputs.payload.data, &mut head, &limits, false) {
         Ok(Some(_)) => Value::Bool(true).into(),
-        Ok(None) => open(inputs.payload),
+        Ok(None) => incomplete(inputs.payload),
         Err(_) => Value::Bool(false).into(),
     }
 }
@@ -274,7 +276,7 @@ fn is_http<'a>(inputs: &Inputs<'a>, _: &'a [Arg]) -> Found<'a> {
 /// The SNI name in the client's hello.
 fn sni<'a>(inputs: &Inputs<'a>) -> Found<'a> {
     hello(inputs, |hello| {
-        // A list of names; the first is that of a host.
+        // A list of names, of which the first is the host name.
         let names = extension(hello, 0)?;
         let length = usize::from(u16::from_be_bytes([*names.get(3)?, *names.get(4)?]));
         (names[2] == 0).then(|| names.get(5..5 + length).map(Value::text))?
@@ -285,16 +287,16 @@ fn sni<'a>(inputs: &Inputs<'a>) -> Found<'a> {
 fn hello<'a>(inputs: &Inputs<'a>, read: fn(&'a [u8]) -> Option<Value<'a>>) -> Found<'a> {
     let data = inputs.payload.data;
     match data {
-        // Some servers take records of any later version, which must not hide a name from rules.
+        // Some servers accept records of any later version, so these must not hide a name from rules.
         [22, 3..=255, _, high, low, rest @ ..] => {
             let length = usize::from(u16::from_be_bytes([*high, *low]));
             match rest.get(..length) {
                 Some(hello) if hello.first() == Some(&1) => read(hello).into(),
                 Some(_) => Found::Nothing,
-                None => open(inputs.payload),
+                None => incomplete(inputs.payload),
             }
         }
-        [22, 3..=255, ..] | [22] | [] => open(inputs.payload),
+        [22, 3..=255, ..] | [22] | [] => incomplete(inputs.payload),
         _ => Found::Nothing,
     }
 }
@@ -304,11 +306,11 @@ fn extension(hello: &[u8], wanted: u16) -> Option<&[u8]> {
     // Type, length, version, random.
     let rest = hello.get(38..)?;
     let rest = rest.get(1 + usize::from(*rest.first()?)..)?;
-    let rest = rest.get(2 + usize::from(word(rest)?)..)?;
+    let rest = rest.get(2 + usize::from(read_u16(rest)?)..)?;
     let rest = rest.get(1 + usize::from(*rest.first()?)..)?;
     let mut rest = rest.get(2..)?;
-    while let Some(kind) = word(rest) {
-        let length = usize::from(word(rest.get(2..)?)?);
+    while let Some(kind) = read_u16(rest) {
+        let length = usize::from(read_u16(rest.get(2..)?)?);
         let content = rest.get(4..4 + length)?;
         if kind == wanted {
             return Some(content);
@@ -318,21 +320,21 @@ fn extension(hello: &[u8], wanted: u16) -> Option<&[u8]> {
     None
 }
 
-fn word(bytes: &[u8]) -> Option<u16> {
+fn read_u16(bytes: &[u8]) -> Option<u16> {
     Some(u16::from_be_bytes([*bytes.first()?, *bytes.get(1)?]))
 }
 
-/// The cookie in the first packet of a remote desktop client: `Cookie: mstshash=value`.
-fn desktop<'a>(inputs: &Inputs<'a>, name: &[u8]) -> Found<'a> {
+/// The cookie in the first packet of an RDP client: `Cookie: mstshash=value`.
+fn rdp_cookie<'a>(inputs: &Inputs<'a>, name: &[u8]) -> Found<'a> {
     const START: usize = 11;
     const COOKIE: &[u8] = b"Cookie:";
     let data = inputs.payload.data;
-    let Some(rest) = data.get(START..) else { return open(inputs.payload) };
+    let Some(rest) = data.get(START..) else { return incomplete(inputs.payload) };
     if data[0] != 3 || !rest.starts_with(&COOKIE[..rest.len().min(COOKIE.len())]) {
         return Found::Nothing;
     }
     let Some(end) = rest.windows(2).position(|window| window == b"\r\n") else {
-        return open(inputs.payload);
+        return incomplete(inputs.payload);
     };
     let cookie = rest[COOKIE.len()..end].trim_ascii();
     let Some(equal) = cookie.iter().position(|&byte| byte == b'=') else { return Found::Nothing };

@@ -48,7 +48,7 @@ pub enum Method {
     Len,
     /// `str`
     Str,
-    /// `sub`: somewhere in it.
+    /// `sub`: a substring.
     Sub,
     /// `reg`
     Reg,
@@ -63,7 +63,7 @@ pub enum Method {
 }
 
 impl Method {
-    /// All methods with their words.
+    /// All methods with their keywords.
     pub const ALL: [(&'static str, Self); 13] = [
         ("found", Self::Found),
         ("bool", Self::Bool),
@@ -80,7 +80,7 @@ impl Method {
         ("dom", Self::Dom),
     ];
 
-    /// The method of this word.
+    /// Parses a method's keyword.
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.iter().find(|(known, _)| *known == word).map(|(_, method)| *method)
     }
@@ -96,8 +96,8 @@ impl Method {
         }
     }
 
-    /// The type that values are turned into before they are compared.
-    pub(crate) fn wants(self) -> Type {
+    /// The type to which values are cast before they are compared.
+    pub(crate) fn input_type(self) -> Type {
         match self {
             Self::Bool => Type::Bool,
             Self::Int => Type::Int,
@@ -108,7 +108,7 @@ impl Method {
     }
 }
 
-/// Patterns of one method from one or more lists. Copies share them.
+/// Patterns of one method from one or more lists. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Patterns {
     method: Method,
@@ -116,7 +116,7 @@ pub struct Patterns {
 }
 
 impl Patterns {
-    /// Patterns that stand in a rule, as in `del-header x- -m beg`.
+    /// Patterns that are written inline in a rule, as in `del-header x- -m beg`.
     ///
     /// # Errors
     /// The method cannot use one of them.
@@ -126,22 +126,21 @@ impl Patterns {
         Self::of_lists(method, ignore_case, vec![list]).map_err(|(_, _, error)| error)
     }
 
-    /// Patterns of lists. An error has the place of the list, and that of the pattern in it.
+    /// The patterns of these lists. An error has the index of the list, and that of the pattern in it.
     pub(crate) fn of_lists(
         method: Method,
         ignore_case: bool,
         lists: Vec<Arc<Reference>>,
     ) -> Result<Self, (usize, usize, String)> {
         let mut all = Vec::with_capacity(lists.len());
-        for (place, list) in lists.into_iter().enumerate() {
+        for (position, list) in lists.into_iter().enumerate() {
             let view = list.view(method, ignore_case);
-            let view = view.map_err(|(entry, error)| (place, entry, error))?;
+            let view = view.map_err(|(entry, error)| (position, entry, error))?;
             all.push((list, view));
         }
         Ok(Self { method, lists: all })
     }
 
-    /// How they are compared.
     pub fn method(&self) -> Method {
         self.method
     }
@@ -151,10 +150,10 @@ impl Patterns {
         self.lists.iter().map(|(list, _)| list)
     }
 
-    /// Whether one of them matches.
+    /// Whether any pattern matches.
     ///
     /// # Errors
-    /// A regular expression gave up.
+    /// A regular expression exceeded its step limit.
     pub fn matches(&self, value: &Value<'_>) -> Result<bool, TooManySteps> {
         Ok(match self.method {
             Method::Found => true,
@@ -163,10 +162,10 @@ impl Patterns {
         })
     }
 
-    /// Whether one of them matches a text.
+    /// Whether any pattern matches a text.
     ///
     /// # Errors
-    /// A regular expression gave up.
+    /// A regular expression exceeded its step limit.
     pub fn matches_text(&self, text: &[u8]) -> Result<bool, TooManySteps> {
         self.matches(&Value::Text(Cow::Borrowed(text)))
     }
@@ -175,15 +174,15 @@ impl Patterns {
     pub(crate) fn find<T>(
         &self,
         value: &Value<'_>,
-        look: impl Fn(&Entry) -> T,
+        extract: impl Fn(&Entry) -> T,
     ) -> Result<Option<T>, TooManySteps> {
         let find = |value: &Value<'_>| {
             self.lists.iter().find_map(|(_, view)| {
-                view.read(|index| index.find(value).map(|found| found.map(|it| look(it))))
+                view.read(|index| index.find(value).map(|found| found.map(|it| extract(it))))
                     .transpose()
             })
         };
-        let wanted = self.method.wants();
+        let wanted = self.method.input_type();
         let found = if value.kind() == wanted {
             find(value)
         } else {
@@ -192,14 +191,14 @@ impl Patterns {
         found.transpose()
     }
 
-    /// The first entry of which the regular expression matches, with that expression.
+    /// The first entry whose regular expression matches, with that expression.
     pub(crate) fn find_regex<T>(
         &self,
         text: &[u8],
-        look: impl Fn(&Regex, &Entry) -> T,
+        extract: impl Fn(&Regex, &Entry) -> T,
     ) -> Result<Option<T>, TooManySteps> {
         let find = |index: &index::Index| {
-            Ok(index.find_regex(text)?.map(|(regex, entry)| look(regex, entry)))
+            Ok(index.find_regex(text)?.map(|(regex, entry)| extract(regex, entry)))
         };
         self.lists.iter().find_map(|(_, view)| view.read(find).transpose()).transpose()
     }

@@ -7,12 +7,12 @@ use crate::Time;
 use crate::select::Usable;
 
 impl Health {
-    /// The words of the statistics: `UP`, `UP 1/3`, `DOWN 1/2`, `MAINT (via b/s)`, `no check`
+    /// The status in the statistics: `UP`, `UP 1/3`, `DOWN 1/2`, `MAINT (via b/s)`, `no check`
     pub fn status(&self) -> String {
         if self.admin & admin::UNRESOLVED != 0 {
             return "MAINT (resolution)".to_owned();
         }
-        if self.admin & admin::MAINTAINED_WITH != 0 {
+        if self.admin & admin::MAINTAINED_INHERITED != 0 {
             return format!("MAINT (via {})", self.settings.track.as_deref().unwrap_or_default());
         }
         if self.is_maintained() {
@@ -20,30 +20,30 @@ impl Health {
         }
         let Self { check, agent, .. } = self;
         let (check, agent) = self.tracked.map_or((*check, *agent), |view| (view.check, view.agent));
-        let certain = check.is_certain();
-        let partly = |word| {
-            let (count, needed) = check.share();
-            format!("{word} {count}/{needed}")
+        let is_stable = check.is_certain();
+        let with_count = |word| {
+            let (count, threshold) = check.share();
+            format!("{word} {count}/{threshold}")
         };
         match self.state {
             State::Running | State::Starting => {
                 let drained = self.admin & admin::ANY_DRAIN != 0;
-                match (drained, check.enabled && !certain) {
+                match (drained, check.enabled && !is_stable) {
                     (true, _) if agent.enabled && self.hold().is_none() => {
                         "DRAIN (agent)".to_owned()
                     }
-                    (true, true) => partly("DRAIN"),
+                    (true, true) => with_count("DRAIN"),
                     (true, false) => "DRAIN".to_owned(),
-                    (false, true) => partly("UP"),
+                    (false, true) => with_count("UP"),
                     (false, false) if check.enabled => "UP".to_owned(),
                     (false, false) => "no check".to_owned(),
                 }
             }
-            State::Stopping if certain || !check.enabled => "NOLB".to_owned(),
-            State::Stopping => partly("NOLB"),
+            State::Stopping if is_stable || !check.enabled => "NOLB".to_owned(),
+            State::Stopping => with_count("NOLB"),
             State::Stopped if agent.enabled && !agent.is_up() => "DOWN (agent)".to_owned(),
-            State::Stopped if certain || !(check.enabled || agent.enabled) => "DOWN".to_owned(),
-            State::Stopped => partly("DOWN"),
+            State::Stopped if is_stable || !(check.enabled || agent.enabled) => "DOWN".to_owned(),
+            State::Stopped => with_count("DOWN"),
         }
     }
 
@@ -54,11 +54,13 @@ impl Health {
         let (own, inherited) = match self.state {
             _ if has(admin::UNRESOLVED) => return None,
             _ if self.is_maintained() => {
-                (has(admin::MAINTAINED) && !has(admin::DISABLED), has(admin::MAINTAINED_WITH))
+                (has(admin::MAINTAINED) && !has(admin::DISABLED), has(admin::MAINTAINED_INHERITED))
             }
             State::Stopped => return None,
             State::Stopping => return Some("check"),
-            State::Starting | State::Running => (has(admin::DRAINED), has(admin::DRAINED_WITH)),
+            State::Starting | State::Running => {
+                (has(admin::DRAINED), has(admin::DRAINED_INHERITED))
+            }
         };
         match (own, self.agent.enabled) {
             (true, true) => Some("agent"),
@@ -67,7 +69,7 @@ impl Health {
         }
     }
 
-    /// What the pool may use it for.
+    /// Which requests the pool may send to the server.
     pub fn usable(&self) -> Usable {
         match self.state {
             _ if self.is_maintained() => Usable::No,
@@ -78,7 +80,7 @@ impl Health {
         }
     }
 
-    /// So many percent of its weight and `maxconn` it gets now; less than 100 during a slow start only.
+    /// The percentage of its weight and `maxconn` that applies now. Below 100 only during a slow start.
     pub fn throttle(&self, now: Time) -> u32 {
         match self.settings.slow_start {
             Some(length) if self.state == State::Starting && !length.is_zero() => {
@@ -89,8 +91,7 @@ impl Health {
         }
     }
 
-    /// How long until the next check: `fastinter` while a change of state is under way, otherwise as the
-    /// state wants it.
+    /// The time until the next check: `fastinter` during a transition, `downinter` while down, otherwise `inter`.
     pub fn interval(&self) -> Duration {
         let Settings { interval, fast, down, .. } = &self.settings;
         let special = match (self.check.is_certain(), self.check.is_up()) {
@@ -101,22 +102,20 @@ impl Health {
         special.unwrap_or(*interval)
     }
 
-    /// It is to be checked: not during maintenance.
+    /// Whether checks should run. They do not during maintenance.
     pub fn is_checked(&self) -> bool {
         self.check.enabled && !self.is_maintained()
     }
 
-    /// Its agent is to be asked, also during maintenance by the agent's own order.
+    /// Whether the agent should be polled. It is during maintenance too, which the agent itself may have set.
     pub fn is_asked(&self) -> bool {
         self.agent.enabled
     }
 
-    /// It is to get no new clients.
     pub fn is_drained(&self) -> bool {
         self.admin & admin::ANY_DRAIN != 0
     }
 
-    /// It is out of service.
     pub fn is_maintained(&self) -> bool {
         self.admin & admin::ANY_MAINTENANCE != 0
     }
@@ -126,10 +125,11 @@ impl Health {
         self.admin & (admin::MAINTAINED | admin::DRAINED) != 0 && !self.settings.disabled
     }
 
-    /// What commands, agents and state files can set, by name: a reload resets all of it.
+    /// The settings that commands, agents and state files can change, by name. A reload resets all of them.
     pub fn overrides(&self) -> [(&'static str, bool); 6] {
-        // Where checks run, the next one ends a forced health anyway.
-        let is_forced = !self.check.enabled && self.settings.track.is_none() && self.agent.allows();
+        // If checks are enabled, the next one replaces a forced health state anyway.
+        let is_forced =
+            !self.check.enabled && self.settings.track.is_none() && self.agent.allows_up();
         let is_out = matches!(self.state, State::Stopped | State::Stopping);
         [
             ("maintenance", self.admin & admin::MAINTAINED != 0),
@@ -141,9 +141,10 @@ impl Health {
         ]
     }
 
-    /// Whether an order concerns it, as HAProxy's statistics page counts: `state ready` always does, `enable` only in maintenance.
-    pub fn heeds(&self, order: Order) -> bool {
-        match order {
+    /// Whether a command applies, as HAProxy's statistics page counts: `state ready` always does, `enable` only in
+    /// maintenance.
+    pub fn heeds(&self, command: Order) -> bool {
+        match command {
             Order::Ready | Order::Drain | Order::Maintain => true,
             Order::Maintained(on) => on != (self.admin & admin::MAINTAINED != 0),
             Order::Drained(on) => on != (self.admin & admin::DRAINED != 0),
@@ -154,23 +155,23 @@ impl Health {
         }
     }
 
-    /// Whether it works (`srv_op_state`).
+    /// The operational state (`srv_op_state`).
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// Who has taken it out of service (`srv_admin_state`). An override appears as an inherited state, which is not
-    /// restored from a state file.
+    /// The administrative state (`srv_admin_state`). An override appears as an inherited state, which is not restored
+    /// from a state file.
     pub fn admin(&self) -> u8 {
         let inherited = match self.hold() {
-            Some(Hold::Maintain) => admin::MAINTAINED_WITH,
-            Some(Hold::Drain) => admin::DRAINED_WITH,
+            Some(Hold::Maintain) => admin::MAINTAINED_INHERITED,
+            Some(Hold::Drain) => admin::DRAINED_INHERITED,
             None => 0,
         };
         self.admin & !admin::ANY_OVERRIDE | inherited
     }
 
-    /// The state in which an override holds it.
+    /// The state that an override imposes, if any.
     pub fn hold(&self) -> Option<Hold> {
         match self.admin & admin::ANY_OVERRIDE {
             0 => None,
@@ -179,12 +180,11 @@ impl Health {
         }
     }
 
-    /// Its checks (`check_rise`, `check_fall`, `check_health`).
+    /// The health check counter (`check_rise`, `check_fall`, `check_health`).
     pub fn check(&self) -> Counter {
         self.check
     }
 
-    /// Its agent's answers.
     pub fn agent(&self) -> Counter {
         self.agent
     }
@@ -206,7 +206,7 @@ impl Health {
         self.changed
     }
 
-    /// What a server sees that tracks this one.
+    /// The state that is passed to servers that track this one.
     pub fn view(&self) -> View {
         let (check, agent) =
             self.tracked.map_or((self.check, self.agent), |view| (view.check, view.agent));

@@ -27,15 +27,15 @@ pub use types::{
 
 use crate::Time;
 use latency::Latency;
-use queue::{Line, Queues};
+use queue::{QueueId, Queues};
 use ring::{Map, Ring};
 use turns::Rank;
 
 /// Weights are counted in sixteenths, so that a slow start has steps.
 const SCALE: u32 = 16;
 
-/// The servers of a backend, each with what its owner knows it by. Places are those of the owner's list;
-/// [`Self::renew`] may change them, which is what [`Self::find`] is for.
+/// The servers of a backend, each with a handle chosen by the owner. Indexes match the owner's list. [`Self::renew`]
+/// may change them; [`Self::find`] returns the new index.
 #[derive(Debug)]
 pub struct Pool<T = ()> {
     settings: Settings,
@@ -45,23 +45,23 @@ pub struct Pool<T = ()> {
     group: Vec<usize>,
     /// See [`Self::sticky`].
     sticky: Option<usize>,
-    /// The group in the order in which its servers are chosen, if the algorithm has one.
+    /// The group in selection order, if the algorithm has one.
     order: BTreeSet<Rank>,
     /// No server of the group has a free slot. `false`: unknown.
     is_full: bool,
     /// Sum of the weights in the group.
     total: u32,
-    /// Servers that could get new requests: active ones and backups.
+    /// The numbers of usable active servers and of usable backups.
     usable: [usize; 2],
     map: Map,
     ring: Ring,
-    /// How far `roundrobin` has come, in parts of a [`turns::ROUND`].
+    /// The position of `roundrobin`, in fractions of a [`turns::ROUND`].
     position: i128,
-    /// Numbers the changes of servers: among equals the one that changed first has its turn.
+    /// A counter of server changes. It breaks ties: the server that changed first is selected.
     changes: u64,
-    /// Sum of slots taken.
+    /// The slots in use on all servers.
     served: u32,
-    /// Slots that were ever taken.
+    /// The number of slots ever acquired.
     chosen: u64,
     /// See [`Self::dequeued`].
     dequeued: u32,
@@ -71,40 +71,40 @@ pub struct Pool<T = ()> {
 #[derive(Debug)]
 struct Server<T> {
     member: Member,
-    who: T,
-    /// The weight that it gets back when the override of its weight ends.
+    handle: T,
+    /// The weight to restore when a weight override ends.
     hidden_weight: Option<u32>,
-    /// Slow start: so many percent of weight and `maxconn`.
+    /// Slow start: the percentage of weight and `maxconn` that applies.
     throttle: u32,
-    /// Slots taken.
+    /// The slots in use.
     served: u32,
     /// See [`Pool::dequeued`].
     dequeued: u32,
-    /// The position of its next turn or, while it is not used, how far that was away. `None`: it has had none yet.
+    /// The position of its next turn, or the distance to that while it is outside the group. `None`: no turn yet.
     turn: Option<i128>,
-    /// What is left of dividing the round by its weight.
-    rest: u32,
+    /// The remainder of dividing the round by its weight.
+    remainder: u32,
     changed: u64,
-    /// It gets new requests now: it is in the group.
+    /// The server is in the group, and so gets new requests.
     used: bool,
-    /// Sum of the weights of those that stand before it in the group, for who asks.
+    /// The sum of the weights before it in the group. Maintained only for `random` and `hash-balance-factor`.
     before: u32,
-    /// Where it stands in the order.
+    /// Its key in the selection order.
     rank: Option<Rank>,
     latency: Latency,
 }
 
 impl<T> Server<T> {
-    fn new(member: Member, who: T) -> Self {
+    fn new(member: Member, handle: T) -> Self {
         Self {
             member,
-            who,
+            handle,
             hidden_weight: None,
             throttle: 100,
             served: 0,
             dequeued: 0,
             turn: None,
-            rest: 0,
+            remainder: 0,
             changed: 0,
             used: false,
             before: 0,
@@ -113,7 +113,6 @@ impl<T> Server<T> {
         }
     }
 
-    /// It could get new requests.
     fn is_usable(&self) -> bool {
         self.member.is_usable()
     }
@@ -126,18 +125,21 @@ impl<T> Server<T> {
 }
 
 impl Pool {
-    /// Servers that are known by their places alone.
+    /// A pool whose servers are identified only by their indexes.
     pub fn new(settings: Settings, members: impl IntoIterator<Item = Member>) -> Self {
         Self::of(settings, members.into_iter().map(|member| (member, ())))
     }
 }
 
 impl<T> Pool<T> {
-    /// The servers of a backend, in the order of the file.
+    /// A pool of a backend's servers, in configuration order.
     pub fn of(settings: Settings, servers: impl IntoIterator<Item = (Member, T)>) -> Self {
         let mut pool = Self {
             settings,
-            servers: servers.into_iter().map(|(member, who)| Server::new(member, who)).collect(),
+            servers: servers
+                .into_iter()
+                .map(|(member, handle)| Server::new(member, handle))
+                .collect(),
             queues: Queues::default(),
             group: Vec::new(),
             sticky: None,
@@ -158,8 +160,8 @@ impl<T> Pool<T> {
         pool
     }
 
-    /// Replaces the settings, and the servers in `range`. Each new server comes with its previous index in that range, if
-    /// it had one: it keeps its slots and its queue. Requests that waited for a removed server wait for any. Call
+    /// Replaces the settings, and the servers in `range`. Each new server comes with its previous index in that range,
+    /// if it had one: it keeps its slots and its queue. Requests that waited for a removed server wait for any. Call
     /// [`Self::next`] afterwards.
     pub fn renew(
         &mut self,
@@ -170,25 +172,25 @@ impl<T> Pool<T> {
         let range = range.start.min(self.servers.len())..range.end.min(self.servers.len());
         // Servers are added and deleted in maintenance, which leaves the selection among the others as it is.
         let mut affects_selection = std::mem::replace(&mut self.settings, settings) != settings;
-        let (mut new, mut places) = (Vec::new(), vec![None; range.len()]);
-        for (place, (member, who, before)) in (range.start..).zip(servers) {
+        let (mut new, mut indexes) = (Vec::new(), vec![None; range.len()]);
+        for (index, (member, handle, before)) in (range.start..).zip(servers) {
             let Some(before) = before.filter(|before| range.contains(before)) else {
                 affects_selection |= member.is_usable();
-                new.push(Server::new(member, who));
+                new.push(Server::new(member, handle));
                 continue;
             };
-            places[before - range.start] = Some(place);
+            indexes[before - range.start] = Some(index);
             let known = &self.servers[before];
-            affects_selection |= member != known.member || place != before;
-            let mut it = Server { member, who, ..*known };
+            affects_selection |= member != known.member || index != before;
+            let mut it = Server { member, handle, ..*known };
             if member.weight > known.member.weight {
                 it.limit_wait(self.position);
             }
             new.push(it);
         }
         let end = range.start + new.len();
-        for (old, place) in self.servers.splice(range.clone(), new).zip(&places) {
-            if place.is_none() {
+        for (old, index) in self.servers.splice(range.clone(), new).zip(&indexes) {
+            if index.is_none() {
                 self.served -= old.served;
                 affects_selection |= old.is_usable();
                 if !old.used {
@@ -198,7 +200,7 @@ impl<T> Pool<T> {
         }
         let shifted = |old: usize| old.checked_sub(range.end).map_or(old, |after| end + after);
         let moved = |old: usize| match range.contains(&old) {
-            true => places[old - range.start],
+            true => indexes[old - range.start],
             false => Some(shifted(old)),
         };
         self.queues.rearrange(moved);
@@ -210,78 +212,77 @@ impl<T> Pool<T> {
             self.renumber_order(end, shifted);
             self.renumber_tables(shifted);
         }
-        self.hash_again();
+        self.rehash_queued();
     }
 
-    /// What the server at a place is known by.
+    /// The handle of the server at an index.
     pub fn who(&self, server: usize) -> Option<&T> {
-        self.servers.get(server).map(|it| &it.who)
+        self.servers.get(server).map(|it| &it.handle)
     }
 
-    /// Where a server is now that was at `place`. `None`: it is gone.
-    pub fn find(&self, place: usize, is_it: impl Fn(&T) -> bool) -> Option<usize> {
-        match self.who(place) {
-            Some(who) if is_it(who) => Some(place),
-            _ => self.servers.iter().position(|it| is_it(&it.who)),
+    /// The current index of a server that was at `index`. `None`: it was removed.
+    pub fn find(&self, index: usize, is_wanted: impl Fn(&T) -> bool) -> Option<usize> {
+        match self.who(index) {
+            Some(handle) if is_wanted(handle) => Some(index),
+            _ => self.servers.iter().position(|it| is_wanted(&it.handle)),
         }
     }
 
-    /// As configured.
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// A server for a request, or a place in a queue.
-    pub fn assign(&mut self, wish: &SelectionCriteria, now: Time) -> Assignment {
+    /// Assigns a request to a server, or queues it.
+    pub fn assign(&mut self, criteria: &SelectionCriteria, now: Time) -> Assignment {
         if let Some(server) =
-            wish.server.filter(|&server| self.serves_returning(server, wish.force))
+            criteria.server.filter(|&server| self.accepts_persistent(server, criteria.force))
         {
             if self.has_room(server) {
                 return self.take(server, now);
             }
-            if wish.force || !self.is_queue_full(server) {
-                return self.wait_at(server, true, wish, now);
+            if criteria.force || !self.is_queue_full(server) {
+                return self.wait_at(server, true, criteria, now);
             }
-            if wish.stays {
+            if criteria.stays {
                 return Assignment::Unavailable(Unavailable::QueueFull(server));
             }
-            // Nobody waits for a dying server for ever: the client loses its place there.
+            // The server's queue is full, so persistence is dropped and another server is selected.
         }
         if self.group.is_empty() {
             return Assignment::Unavailable(Unavailable::NoServer);
         }
-        let hashed = wish.hash.filter(|_| self.settings.algorithm == Algorithm::Hash);
-        if let Some(server) = hashed.and_then(|hash| self.by_hash(hash, wish.avoid)) {
+        let hashed = criteria.hash.filter(|_| self.settings.algorithm == Algorithm::Hash);
+        if let Some(server) = hashed.and_then(|hash| self.by_hash(hash, criteria.avoid)) {
             return if self.has_room(server) {
                 self.take(server, now)
             } else if self.is_queue_full(server) {
                 Assignment::Unavailable(Unavailable::QueueFull(server))
             } else {
-                self.wait_at(server, false, wish, now)
+                self.wait_at(server, false, criteria, now)
             };
         }
-        // Who came earlier goes first, as long as somebody is there who will give a slot back.
-        let must_wait = self.queues.len(Line::Backend) > 0 && self.served > 0;
-        match if must_wait { None } else { self.balance(wish.avoid, now) } {
+        // Queued requests go first, provided that a slot is in use and will be released.
+        let must_wait = self.queues.len(QueueId::Backend) > 0 && self.served > 0;
+        match if must_wait { None } else { self.balance(criteria.avoid, now) } {
             Some(server) => self.take(server, now),
-            None => Assignment::Wait(self.queues.enter(Line::Backend, false, wish, now)),
+            None => Assignment::Wait(self.queues.enter(QueueId::Backend, false, criteria, now)),
         }
     }
 
     fn wait_at(
         &mut self,
         server: usize,
-        returning: bool,
-        wish: &SelectionCriteria,
+        persistent: bool,
+        criteria: &SelectionCriteria,
         now: Time,
     ) -> Assignment {
-        let ticket = self.queues.enter(Line::Server(server), returning, wish, now);
+        let ticket = self.queues.enter(QueueId::Server(server), persistent, criteria, now);
         self.rank(server);
         Assignment::Wait(ticket)
     }
 
-    /// A slot is free again. Returns the waiter who has it now, and the server. With `minconn`, more
-    /// may have become free: [`Self::next`] tells.
+    /// Releases a slot. Returns the queued request that acquires it, and the server. With `minconn`, more slots may
+    /// have become free: call [`Self::next`].
     pub fn give_back(&mut self, server: usize, now: Time) -> Option<(Ticket, usize)> {
         if let Some(it) = self.servers.get_mut(server).filter(|it| it.served > 0) {
             it.served -= 1;
@@ -294,17 +295,17 @@ impl<T> Pool<T> {
         })
     }
 
-    /// The next waiter for whom there is a slot, and the server. To be called until there is none
+    /// Dequeues the next request that can get a slot, and returns it with its server. Call this until it returns `None`
     /// after each change of servers, and once a second during a slow start.
     pub fn next(&mut self, now: Time) -> Option<(Ticket, usize)> {
         if self.queues.is_empty() {
             return None;
         }
-        let free = if self.queues.len(Line::Backend) > 0 { self.first_free() } else { None };
+        let free = if self.queues.len(QueueId::Backend) > 0 { self.first_free() } else { None };
         // The lowest index goes first. Servers outside the group serve only their own queues.
         let mut from = 0;
         let is_earlier = |server: &usize| free.is_none_or(|free| *server < free);
-        while let Some(server) = self.queues.waited_for(from).filter(is_earlier) {
+        while let Some(server) = self.queues.first_with_queue(from).filter(is_earlier) {
             let next = self.next_at(server, now);
             if next.is_some() {
                 return next;
@@ -330,20 +331,20 @@ impl<T> Pool<T> {
         self.limit(server).is_none_or(|limit| self.served(server) < limit)
     }
 
-    /// A waiter has gone. `false`: it did not wait any more, so that it has a slot to give back.
+    /// Cancels a queued request. `false`: it was already dequeued, so the caller holds a slot and must release it.
     pub fn withdraw(&mut self, ticket: Ticket) -> bool {
-        let Some(line) = self.queues.leave(ticket) else { return false };
-        if let Line::Server(server) = line {
+        let Some(queue) = self.queues.leave(ticket) else { return false };
+        if let QueueId::Server(server) = queue {
             self.touch(server);
         }
         true
     }
 
-    /// What a server can be used for. Who waits for one that is drained or cannot be used goes elsewhere, unless the
-    /// client belongs to it and `redispatch` is off. One that is drained keeps them all where no other
-    /// server is left. Call [`Self::next`] afterwards.
+    /// Sets which requests a server accepts. Requests queued for a drained or unusable server are requeued, unless they
+    /// are persistent and `redispatch` is off. A drained server keeps its queue if no other server is left. Call
+    /// [`Self::next`] afterwards.
     ///
-    /// If no server is left, returns the clients that stop waiting: all that have no server of their own.
+    /// If no server is left, returns the rejected requests: all that were in the backend's queue.
     pub fn set_usable(&mut self, server: usize, usable: Usable) -> Vec<Ticket> {
         if self.servers.get(server).is_none_or(|it| it.member.usable == usable) {
             return Vec::new();
@@ -352,7 +353,7 @@ impl<T> Pool<T> {
         self.requeue(server, usable, self.settings.redispatch)
     }
 
-    /// Clients leave the queue of a server that cannot be used, also without `option redispatch`; those of `force-persist`
+    /// Requeues the requests of an unusable server, even without `option redispatch`; those with `force-persist`
     /// stay. The result is that of [`Self::set_usable`]. Call [`Self::next`] afterwards.
     pub fn evacuate(&mut self, server: usize) -> Vec<Ticket> {
         self.requeue(server, Usable::No, true)
@@ -388,23 +389,23 @@ impl<T> Pool<T> {
             Usable::OnlyReturning if is_last => {}
             Usable::OnlyReturning | Usable::No => self.queues.release(server, redispatch),
         }
-        self.hash_again();
+        self.rehash_queued();
         let refused: Vec<_> =
-            if is_last { self.queues.tickets(Line::Backend).collect() } else { Vec::new() };
+            if is_last { self.queues.tickets(QueueId::Backend).collect() } else { Vec::new() };
         for ticket in &refused {
             self.queues.leave(*ticket);
         }
         refused
     }
 
-    /// Who has lost the server that it waited for goes where its hash leads now, like the requests that come after it.
-    fn hash_again(&mut self) {
+    /// Rehashes requests that lost the server they waited for, so that they go where later requests with their hash go.
+    fn rehash_queued(&mut self) {
         if self.settings.algorithm != Algorithm::Hash || self.group.is_empty() {
             return;
         }
         for (ticket, hash) in self.queues.hashed() {
             if let Some(server) = self.by_hash(hash, None) {
-                self.queues.send_to(ticket, server);
+                self.queues.move_to_server(ticket, server);
             }
         }
     }
@@ -439,7 +440,7 @@ impl<T> Pool<T> {
         }
     }
 
-    /// Slow start: the server gets so many percent of its weight and `maxconn`, 1 to 100.
+    /// Slow start: sets the percentage (1 to 100) of weight and `maxconn` that applies.
     pub fn set_throttle(&mut self, server: usize, percent: u32) {
         if self.servers.get(server).is_some_and(|it| it.throttle != percent) {
             self.change(server, |it| it.throttle = percent.clamp(1, 100));
@@ -454,7 +455,7 @@ impl<T> Pool<T> {
         }
     }
 
-    /// How long a server took to answer a request, or that it failed. Only `leasttime` looks at it.
+    /// Records a server's response time or failure. Only `leasttime` uses it.
     pub fn report(&mut self, server: usize, took: Duration, failed: bool) {
         if let Some(it) = self.servers.get_mut(server) {
             it.latency.report(took, failed);
@@ -466,59 +467,59 @@ impl<T> Pool<T> {
         self.settings.is_static()
     }
 
-    /// Whether operators and agents may give this weight to a server that has `usual` in the file.
-    pub fn takes_weight(&self, weight: u32, usual: u32) -> bool {
-        self.settings.takes_weight(weight, usual)
+    /// Whether operators and agents may set this weight on a server whose weight in the file is `configured`.
+    pub fn takes_weight(&self, weight: u32, configured: u32) -> bool {
+        self.settings.takes_weight(weight, configured)
     }
 
-    /// A server as it is configured now, with what operators changed.
+    /// A server's current settings, including runtime changes.
     pub fn member(&self, server: usize) -> Option<&Member> {
         self.servers.get(server).map(|it| &it.member)
     }
 
-    /// Slots taken at a server.
+    /// The slots in use on a server.
     pub fn served(&self, server: usize) -> u32 {
         self.servers.get(server).map_or(0, |it| it.served)
     }
 
-    /// How many may be taken there now; `None`: without limit.
+    /// A server's current slot limit. `None`: unlimited.
     pub fn limit(&self, server: usize) -> Option<u32> {
         self.limit_with(server, self.served + self.queues.total() as u32)
     }
 
-    /// Likewise, while there are so many sessions.
+    /// A server's slot limit when the backend has this many sessions.
     fn limit_with(&self, server: usize, sessions: u32) -> Option<u32> {
         let it = self.servers.get(server)?;
-        let Member { maxconn: most, minconn, .. } = it.member;
-        if most == 0 {
+        let Member { maxconn: max, minconn, .. } = it.member;
+        if max == 0 {
             return None;
         }
-        let limit = if minconn == 0 || minconn >= most || sessions >= self.settings.fullconn {
-            most
+        let limit = if minconn == 0 || minconn >= max || sessions >= self.settings.fullconn {
+            max
         } else {
-            let share = u64::from(sessions) * u64::from(most) / u64::from(self.settings.fullconn);
+            let share = u64::from(sessions) * u64::from(max) / u64::from(self.settings.fullconn);
             minconn.max(share as u32)
         };
         let throttled = || (u64::from(limit) * u64::from(it.throttle) / 100).max(1) as u32;
         Some(if it.throttle < 100 { throttled() } else { limit })
     }
 
-    /// The server that somebody waits for. `None`: any.
+    /// The server that a request is queued for. `None`: any server.
     pub fn waits_for(&self, ticket: Ticket) -> Option<usize> {
-        match self.queues.line(ticket)? {
-            Line::Server(server) => Some(server),
-            Line::Backend => None,
+        match self.queues.queue(ticket)? {
+            QueueId::Server(server) => Some(server),
+            QueueId::Backend => None,
         }
     }
 
     /// Requests that wait for this server.
     pub fn queued_at(&self, server: usize) -> usize {
-        self.queues.len(Line::Server(server))
+        self.queues.len(QueueId::Server(server))
     }
 
     /// Requests that wait for any server.
     pub fn queued(&self) -> usize {
-        self.queues.len(Line::Backend)
+        self.queues.len(QueueId::Backend)
     }
 
     /// All requests that wait, for any server or for a certain one.
@@ -526,7 +527,7 @@ impl<T> Pool<T> {
         self.queues.total()
     }
 
-    /// How many have got a slot after they had waited for this server, or with `None` for any. The number wraps round.
+    /// How many requests were dequeued from this server's queue, or with `None` from the backend's. The count wraps.
     pub fn dequeued(&self, server: Option<usize>) -> u32 {
         server.map_or(self.dequeued, |server| self.servers.get(server).map_or(0, |it| it.dequeued))
     }
@@ -536,7 +537,7 @@ impl<T> Pool<T> {
         &self.group
     }
 
-    /// The server of `balance sticky`. It changes only at the moment that it goes out of use, to the first one in use.
+    /// The server of `balance sticky`. It changes only when it goes out of use, to the first server in use.
     pub fn sticky(&self) -> Option<usize> {
         self.sticky
     }
@@ -546,7 +547,7 @@ impl<T> Pool<T> {
         self.sticky = kept.or(self.group.first().copied());
     }
 
-    /// Servers that could get new requests: active ones and backups.
+    /// The numbers of usable active servers and of usable backups.
     pub fn usable(&self) -> (usize, usize) {
         self.usable.into()
     }
@@ -561,30 +562,30 @@ impl<T> Pool<T> {
         self.servers.get(server).map_or(0, |it| it.weight().div_ceil(SCALE))
     }
 
-    /// The client may come back to this server.
-    fn serves_returning(&self, server: usize, force: bool) -> bool {
+    /// Whether this server accepts persistent clients.
+    fn accepts_persistent(&self, server: usize, force: bool) -> bool {
         self.servers.get(server).is_some_and(|it| force || it.member.usable != Usable::No)
     }
 
     fn has_room(&self, server: usize) -> bool {
         let served = self.servers[server].served;
-        // Who asks is a session too.
+        // The new request counts as a session too.
         let sessions = self.served + self.queues.total() as u32 + 1;
         let Some(limit) = self.limit_with(server, sessions) else { return true };
-        // Where nobody is served nobody gives a slot back: then the queue is no reason to wait.
+        // A server without requests will release no slot, so its queue is no reason to wait.
         served < limit && (served == 0 || self.queued_at(server) == 0)
     }
 
     fn is_queue_full(&self, server: usize) -> bool {
-        let most = self.servers[server].member.maxqueue as usize;
-        most > 0 && self.queued_at(server) >= most
+        let max = self.servers[server].member.maxqueue as usize;
+        max > 0 && self.queued_at(server) >= max
     }
 
     fn take(&mut self, server: usize, now: Time) -> Assignment {
         self.chosen += 1;
         self.served += 1;
         let it = &mut self.servers[server];
-        it.latency.tried(it.served, now, self.chosen);
+        it.latency.record_request(it.served, now, self.chosen);
         it.served += 1;
         self.touch(server);
         Assignment::Server(server)
@@ -596,35 +597,35 @@ impl<T> Pool<T> {
         self.rank(server);
     }
 
-    /// The next waiter for this server, who takes a slot.
+    /// Dequeues the next request for this server and gives it a slot.
     fn next_at(&mut self, server: usize, now: Time) -> Option<(Ticket, usize)> {
         let it = self.servers.get(server)?;
         if self.queues.is_empty() || !self.has_free_slot(server) {
             return None;
         }
-        let (ticket, line) = self.queues.next(server, it.used)?;
-        let dequeued = match line {
-            Line::Backend => &mut self.dequeued,
-            Line::Server(_) => &mut self.servers[server].dequeued,
+        let (ticket, queue) = self.queues.next(server, it.used)?;
+        let dequeued = match queue {
+            QueueId::Backend => &mut self.dequeued,
+            QueueId::Server(_) => &mut self.servers[server].dequeued,
         };
         *dequeued = dequeued.wrapping_add(1);
         self.take(server, now);
         Some((ticket, server))
     }
 
-    /// One server changes. As long as two active servers are left the others stay where they are: thousands may go and
-    /// come within a moment.
+    /// Changes one server. While at least two active servers remain, the update is incremental: thousands of servers
+    /// may go down and up at once.
     fn change(&mut self, server: usize, change: impl FnOnce(&mut Server<T>)) {
         self.is_full = false;
         let is_static = self.is_static();
         let it = &mut self.servers[server];
-        let facts = |it: &Server<T>| {
+        let snapshot = |it: &Server<T>| {
             let share = if is_static { it.member.weight } else { it.weight() };
             (it.is_usable(), it.weight(), share)
         };
-        let (was_usable, weight_before, share_before) = facts(it);
+        let (was_usable, weight_before, share_before) = snapshot(it);
         change(it);
-        let (is_usable, weight, share) = facts(it);
+        let (is_usable, weight, share) = snapshot(it);
         if weight > weight_before {
             it.limit_wait(self.position);
         }
@@ -641,35 +642,35 @@ impl<T> Pool<T> {
             return;
         }
         it.set_used(is_usable, self.position);
-        let place = self.group.partition_point(|&other| other < server);
+        let index = self.group.partition_point(|&other| other < server);
         if was_usable {
             self.total -= weight_before;
-            self.group.remove(place);
+            self.group.remove(index);
         }
         if is_usable {
             self.total += weight;
-            self.group.insert(place, server);
+            self.group.insert(index, server);
         }
         self.update_sticky();
-        self.put_in_place(server);
+        self.update_order(server);
         if was_usable != is_usable || share != share_before {
-            self.lay_out(Some(server));
+            self.update_tables(Some(server));
         }
     }
 
-    /// Finds out who gets new requests, after a change.
+    /// Recomputes the group of servers that get new requests.
     fn regroup(&mut self) {
         self.is_full = false;
         let usable = |backup: bool| {
             let servers = self.servers.iter().enumerate();
-            let mine = servers.filter(move |(_, it)| it.member.backup == backup);
-            mine.filter(|(_, it)| it.is_usable()).map(|(place, _)| place)
+            let candidates = servers.filter(move |(_, it)| it.member.backup == backup);
+            candidates.filter(|(_, it)| it.is_usable()).map(|(index, _)| index)
         };
         self.usable = [false, true].map(|backup| usable(backup).count());
         self.group = usable(false).collect();
         if self.group.is_empty() {
-            let most = if self.settings.all_backups { usize::MAX } else { 1 };
-            self.group = usable(true).take(most).collect();
+            let max = if self.settings.all_backups { usize::MAX } else { 1 };
+            self.group = usable(true).take(max).collect();
         }
         self.servers.iter_mut().for_each(|it| it.set_used(false, self.position));
         self.total = 0;
@@ -679,8 +680,8 @@ impl<T> Pool<T> {
             self.total += it.weight();
         }
         self.update_sticky();
-        self.put_in_order();
-        self.lay_out(None);
+        self.rebuild_order();
+        self.update_tables(None);
     }
 }
 

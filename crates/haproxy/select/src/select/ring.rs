@@ -9,16 +9,16 @@ use crate::hash::avalanche;
 
 use super::{Affinity, Algorithm, Pool, SCALE, Server};
 
-/// One place for each unit of weight, evenly mixed.
+/// One entry for each unit of weight, evenly interleaved.
 #[derive(Debug, Default)]
 pub(super) struct Map {
-    places: Vec<u32>,
-    /// Where `static-rr` goes on.
+    entries: Vec<u32>,
+    /// The next position of `static-rr`.
     next: usize,
 }
 
 impl Map {
-    /// From places and weights of servers. `next`: where it goes on.
+    /// Builds the map from server indexes and weights. `next`: the position at which to resume.
     fn new(servers: impl Iterator<Item = (usize, u32)>, next: usize) -> Self {
         let mut servers: Vec<_> =
             servers.map(|(server, weight)| (server as u32, i64::from(weight), 0)).collect();
@@ -27,26 +27,26 @@ impl Map {
             .fold(0, |divisor, &(_, weight, _)| greatest_common_divisor(divisor, weight));
         let total: i64 = servers.iter().map(|(_, weight, _)| weight / divisor.max(1)).sum();
         if servers.iter().all(|&(_, weight, _)| weight == divisor) {
-            // One after the other.
-            return Self { places: servers.iter().map(|&(server, ..)| server).collect(), next };
+            // Equal weights need no interleaving.
+            return Self { entries: servers.iter().map(|&(server, ..)| server).collect(), next };
         }
-        let mut places = Vec::with_capacity(total as usize);
+        let mut entries = Vec::with_capacity(total as usize);
         for _ in 0..total {
-            // Each server earns its weight; the first one with the most full shares has the place.
+            // Each server accumulates its weight. The first one with the most whole shares gets the entry.
             let mut best: Option<(i64, usize)> = None;
-            for (number, (_, weight, earned)) in servers.iter_mut().enumerate() {
-                *earned += *weight / divisor;
-                let shares = (*earned + total).div_euclid(total);
-                if best.is_none_or(|(most, _)| shares > most) {
+            for (number, (_, weight, credit)) in servers.iter_mut().enumerate() {
+                *credit += *weight / divisor;
+                let shares = (*credit + total).div_euclid(total);
+                if best.is_none_or(|(max, _)| shares > max) {
                     best = Some((shares, number));
                 }
             }
             if let Some((_, number)) = best {
                 servers[number].2 -= total;
-                places.push(servers[number].0);
+                entries.push(servers[number].0);
             }
         }
-        Self { places, next }
+        Self { entries, next }
     }
 }
 
@@ -54,33 +54,33 @@ fn greatest_common_divisor(a: i64, b: i64) -> i64 {
     if b == 0 { a } else { greatest_common_divisor(b, a % b) }
 }
 
-/// Servers on a circle of all 32-bit numbers, each at as many points as its weight has sixteenths.
+/// The consistent hashing ring over all 32-bit numbers. A server has 16 points for each unit of weight.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
-    /// Where each point is, and the `id` of its server: that stays when another one is deleted.
+    /// The position of each point and its server's `id`, which is stable when other servers are deleted.
     points: BTreeSet<(u32, u32)>,
     /// By `id`.
     shares: BTreeMap<u32, Share>,
 }
 
-/// What a server has of the ring.
+/// A server's points on the ring.
 #[derive(Clone, Copy, Debug, Default)]
 struct Share {
-    place: usize,
-    /// What its points are made of, and how many there are.
+    index: usize,
+    /// The seed from which its points are derived.
     key: u32,
     count: u32,
 }
 
 impl Ring {
-    /// Has these servers from now on. Requests wait meanwhile, and mostly just one server comes or goes.
+    /// Replaces the set of servers. Requests are blocked meanwhile, and usually only one server differs.
     fn renew(&mut self, shares: BTreeMap<u32, Share>) {
         let is_same = |(id, new): &(&u32, &Share)| {
             self.shares.get(id).is_some_and(|old| (old.key, old.count) == (new.key, new.count))
         };
         let same = shares.iter().filter(is_same).count();
         if 4 * same < 3 * shares.len().max(self.shares.len()) {
-            // All at once is quicker than many one by one.
+            // A rebuild is faster than many single updates.
             let all = shares.iter().flat_map(|(id, it)| points(*id, it.key, 0..it.count));
             self.points = all.collect();
         } else {
@@ -97,7 +97,7 @@ impl Ring {
         self.shares.remove(&id);
     }
 
-    /// Gives a server its points. This takes time for the difference, not for the whole ring.
+    /// Sets a server's points. The cost depends on the difference, not on the size of the ring.
     fn set(&mut self, id: u32, share: Share) {
         let before = self.shares.insert(id, share).unwrap_or_default();
         let kept = if before.key == share.key { before.count.min(share.count) } else { 0 };
@@ -115,11 +115,11 @@ impl Ring {
             let (up, down) = (after.0.wrapping_sub(hash), hash.wrapping_sub(before.0));
             if down <= up { before } else { after }
         });
-        // Nearly always the first one is taken: the others are looked up only if it is not.
+        // The nearest server is nearly always accepted, so the others are looked up lazily.
         let parts = [(Excluded(nearest), Unbounded), (Unbounded, Excluded(nearest))];
         let others = parts.into_iter().flat_map(|part| self.points.range(part)).copied();
         let first = after.map(|_| nearest);
-        first.into_iter().chain(others).filter_map(|(_, id)| Some(self.shares.get(&id)?.place))
+        first.into_iter().chain(others).filter_map(|(_, id)| Some(self.shares.get(&id)?.index))
     }
 }
 
@@ -129,9 +129,9 @@ fn points(id: u32, key: u32, numbers: Range<u32>) -> impl Iterator<Item = (u32, 
 }
 
 impl<T> Server<T> {
-    fn share(&self, place: usize) -> Share {
+    fn share(&self, index: usize) -> Share {
         let key = self.member.key.unwrap_or(self.member.id.wrapping_mul(256 * SCALE));
-        Share { place, key, count: if self.used { self.weight() } else { 0 } }
+        Share { index, key, count: if self.used { self.weight() } else { 0 } }
     }
 }
 
@@ -143,46 +143,46 @@ impl<T> Pool<T> {
         };
         it.member.key = key;
         if self.has_ring() {
-            self.lay_out(Some(server));
+            self.update_tables(Some(server));
         }
     }
 
     /// Updates the map and the ring after servers have moved.
-    pub(super) fn renumber_tables(&mut self, place_of: impl Fn(usize) -> usize) {
-        self.map.places.iter_mut().for_each(|place| *place = place_of(*place as usize) as u32);
-        self.ring.shares.values_mut().for_each(|share| share.place = place_of(share.place));
+    pub(super) fn renumber_tables(&mut self, new_index: impl Fn(usize) -> usize) {
+        self.map.entries.iter_mut().for_each(|index| *index = new_index(*index as usize) as u32);
+        self.ring.shares.values_mut().for_each(|share| share.index = new_index(share.index));
     }
 
     fn has_ring(&self) -> bool {
         self.settings.algorithm == Algorithm::Hash && self.settings.hash.consistent
     }
 
-    /// Makes what follows from who is in the group with which weight. `changed`: the only server that differs.
-    pub(super) fn lay_out(&mut self, changed: Option<usize>) {
+    /// Updates the map, the ring and the cumulative weights from the group. `changed`: the only server that differs.
+    pub(super) fn update_tables(&mut self, changed: Option<usize>) {
         let has_ring = self.has_ring();
         let Self { settings, servers, group, map, ring, .. } = self;
         let is_hash = settings.algorithm == Algorithm::Hash;
         if has_ring {
-            let all = servers.iter().enumerate().map(|(place, it)| (it.member.id, it.share(place)));
+            let all = servers.iter().enumerate().map(|(index, it)| (it.member.id, it.share(index)));
             match changed {
-                Some(place) => ring.set(servers[place].member.id, servers[place].share(place)),
+                Some(index) => ring.set(servers[index].member.id, servers[index].share(index)),
                 None => ring.renew(all.collect()),
             }
         } else if is_hash || settings.algorithm == Algorithm::StaticRoundRobin {
-            let weights = group.iter().map(|&place| (place, servers[place].member.weight));
+            let weights = group.iter().map(|&index| (index, servers[index].member.weight));
             *map = Map::new(weights, map.next);
         }
         let is_random = matches!(settings.algorithm, Algorithm::Random(_));
         if is_random || has_ring && settings.balance_factor > 0 {
             let mut sum = 0;
-            for &place in &*group {
-                servers[place].before = sum;
-                sum += servers[place].weight();
+            for &index in &*group {
+                servers[index].before = sum;
+                sum += servers[index].weight();
             }
         }
     }
 
-    /// The server of a hash, whether it has room or not.
+    /// The server that a hash maps to, even if it has no free slot.
     pub(super) fn by_hash(&self, hash: u32, avoid: Option<usize>) -> Option<usize> {
         if let [only] = self.group[..] {
             return Some(only);
@@ -196,10 +196,10 @@ impl<T> Pool<T> {
             let first = servers.peek().copied();
             return servers.find(fits).or(first);
         }
-        let places = &self.map.places;
-        let first = hash as usize % places.len().max(1);
+        let entries = &self.map.entries;
+        let first = hash as usize % entries.len().max(1);
         let mut servers =
-            (0..places.len()).map(|step| places[(first + step) % places.len()] as usize);
+            (0..entries.len()).map(|step| entries[(first + step) % entries.len()] as usize);
         servers.find(is_other)
     }
 
@@ -229,25 +229,25 @@ impl<T> Pool<T> {
         u64::from(self.servers[server].served) < share.max(1)
     }
 
-    /// `static-rr`, and the next in turn where a request has no key.
+    /// Selects for `static-rr`, and for map-based hashing when a request has no key.
     pub(super) fn next_in_map(&mut self, avoid: Option<usize>) -> Option<usize> {
         debug_assert!(self.is_static() || self.settings.algorithm == Algorithm::Hash);
-        let count = self.map.places.len();
+        let count = self.map.entries.len();
         let mut avoided = None;
         for step in 0..count {
-            let place = (self.map.next + step) % count;
-            let server = self.map.places[place] as usize;
+            let index = (self.map.next + step) % count;
+            let server = self.map.entries[index] as usize;
             if !self.has_room(server) {
                 continue;
             }
             if Some(server) != avoid {
-                self.map.next = (place + 1) % count;
+                self.map.next = (index + 1) % count;
                 return Some(server);
             }
-            avoided = Some((place, server));
+            avoided = Some((index, server));
         }
-        let (place, server) = avoided?;
-        self.map.next = (place + 1) % count;
+        let (index, server) = avoided?;
+        self.map.next = (index + 1) % count;
         Some(server)
     }
 }

@@ -17,11 +17,11 @@ fn by(algorithm: Algorithm) -> Settings {
     Settings { algorithm, ..Settings::default() }
 }
 
-/// Requests one after the other, each answered before the next. Servers are numbered from 1.
-fn order(pool: &mut Pool, wishes: impl IntoIterator<Item = SelectionCriteria>) -> String {
+/// Sends requests one at a time, and returns the selected servers, numbered from 1.
+fn order(pool: &mut Pool, all_criteria: impl IntoIterator<Item = SelectionCriteria>) -> String {
     let mut order = String::new();
-    for wish in wishes {
-        match pool.assign(&wish, START) {
+    for criteria in all_criteria {
+        match pool.assign(&criteria, START) {
             Assignment::Server(server) => {
                 order += &(server + 1).to_string();
                 assert_eq!(pool.give_back(server, START), None);
@@ -33,7 +33,7 @@ fn order(pool: &mut Pool, wishes: impl IntoIterator<Item = SelectionCriteria>) -
 }
 
 #[test]
-fn sequences_are_haproxys() {
+fn selection_sequences_match_haproxy() {
     use Algorithm::{LeastConnections, RoundRobin, StaticRoundRobin};
     for (algorithm, weights, expected) in [
         (RoundRobin, &[1, 1, 1][..], "123123123123123123123123"),
@@ -61,7 +61,7 @@ fn sequences_are_haproxys() {
 }
 
 #[test]
-fn static_rounds_go_on_when_a_server_goes_or_comes() {
+fn static_round_robin_keeps_position_when_servers_change() {
     let mut pool = pool(by(Algorithm::StaticRoundRobin), &[1; 5]);
     assert_eq!(order(&mut pool, [SelectionCriteria::default(); 3]), "123");
     pool.set_usable(4, Usable::No);
@@ -71,7 +71,7 @@ fn static_rounds_go_on_when_a_server_goes_or_comes() {
 }
 
 #[test]
-fn hashes_lead_to_haproxys_servers() {
+fn hashes_select_the_same_servers_as_haproxy() {
     let keys = "a ab abc hello www.example.com Zürich user-12345 0 - /x/y key9 key10 key11 key12 key13 key14 key15 \
                 key16 key17 key18 key19 key20 12345 7";
     // Each with weights 1,1,1,1,1,1,1 and 3,1,5,2.
@@ -107,11 +107,11 @@ fn hashes_lead_to_haproxys_servers() {
         let settings = Settings { hash, ..by(Algorithm::Hash) };
         for (weights, expected) in [(&[1; 7][..], even), (&[3, 1, 5, 2], weighted)] {
             let mut pool = pool(settings, weights);
-            let wish = |key: &str| SelectionCriteria {
+            let criteria = |key: &str| SelectionCriteria {
                 hash: Some(hash.hash(key.as_bytes())),
                 ..SelectionCriteria::default()
             };
-            let found = order(&mut pool, keys.split(' ').map(wish));
+            let found = order(&mut pool, keys.split(' ').map(criteria));
             // A request without the header (`-`) has no key and goes round robin.
             let without_gap = |order: &str| [&order[..8], &order[9..]].concat();
             assert_eq!(without_gap(&found), without_gap(expected), "{word} {weights:?}");
@@ -120,7 +120,7 @@ fn hashes_lead_to_haproxys_servers() {
 }
 
 #[test]
-fn a_ring_that_was_changed_leads_where_a_new_one_leads() {
+fn updated_ring_selects_like_a_new_ring() {
     let hash = HashType { consistent: true, ..HashType::default() };
     let settings = Settings { hash, ..by(Algorithm::Hash) };
     let mut pool = pool(settings, &[3, 1, 5, 2, 4, 1]);
@@ -131,19 +131,23 @@ fn a_ring_that_was_changed_leads_where_a_new_one_leads() {
             1 => drop(pool.set_usable(number / 3 % 6, Usable::No)),
             _ => drop(pool.set_usable(number / 3 % 6, Usable::Yes)),
         }
-        let mut new = Pool::new(settings, (0..6).filter_map(|place| pool.member(place).copied()));
-        // From one end of the ring to the other, and past the nearest server too.
-        let wishes = (0..=51).map(|part| SelectionCriteria {
+        let mut new = Pool::new(settings, (0..6).filter_map(|index| pool.member(index).copied()));
+        // Covers the whole ring, including the fallback from the nearest server.
+        let all_criteria = (0..=51).map(|part| SelectionCriteria {
             hash: Some(u32::MAX / 51 * part),
             avoid: Some(part as usize % 7),
             ..SelectionCriteria::default()
         });
-        assert_eq!(order(&mut pool, wishes.clone()), order(&mut new, wishes), "step {step}");
+        assert_eq!(
+            order(&mut pool, all_criteria.clone()),
+            order(&mut new, all_criteria),
+            "step {step}"
+        );
     }
 }
 
 #[test]
-fn clients_addresses_lead_to_haproxys_servers() {
+fn client_addresses_select_the_same_servers_as_haproxy() {
     let plain = HashType::default();
     let spread = HashType { avalanche: true, ..plain };
     let ring = HashType { consistent: true, ..plain };
@@ -154,7 +158,7 @@ fn clients_addresses_lead_to_haproxys_servers() {
         (spread_ring, "213121311323331113111221", "242111344244444144141424"),
         (ring, "222222222222222222222222", "111111111111111111111111"),
     ] {
-        let wish = |last| {
+        let criteria = |last| {
             let address = Ipv4Addr::new(127, 0, 0, last);
             SelectionCriteria {
                 hash: Some(hash.hash_address(address.into())),
@@ -163,15 +167,15 @@ fn clients_addresses_lead_to_haproxys_servers() {
         };
         for (weights, expected) in [(&[1, 1, 1][..], even), (&[2, 2, 1, 7], weighted)] {
             let mut pool = pool(Settings { hash, ..by(Algorithm::Hash) }, weights);
-            assert_eq!(order(&mut pool, (1..=24).map(wish)), expected, "{hash:?} {weights:?}");
+            assert_eq!(order(&mut pool, (1..=24).map(criteria)), expected, "{hash:?} {weights:?}");
         }
     }
 }
 
-/// A small generator of numbers, so that each run is the same.
-struct Dice(u64);
+/// A small deterministic random number generator.
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, limit: usize) -> usize {
         self.0 =
             self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -180,12 +184,11 @@ impl Dice {
 }
 
 #[test]
-fn weights_hold_over_each_round() {
-    let mut dice = Dice(1);
+fn each_round_follows_the_weights() {
+    let mut rng = Rng(1);
     for algorithm in [Algorithm::RoundRobin, Algorithm::StaticRoundRobin] {
         for _ in 0..200 {
-            let weights: Vec<u32> =
-                (0..=dice.below(8)).map(|_| 1 + dice.below(20) as u32).collect();
+            let weights: Vec<u32> = (0..=rng.below(8)).map(|_| 1 + rng.below(20) as u32).collect();
             let mut pool = pool(by(algorithm), &weights);
             for _ in 0..3 {
                 let mut counts = vec![0_u32; weights.len()];
@@ -207,7 +210,7 @@ fn weights_hold_over_each_round() {
 }
 
 #[test]
-fn a_server_that_was_full_makes_up_for_nothing() {
+fn full_server_does_not_catch_up_on_missed_turns() {
     let members = (1..=3).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::RoundRobin), members);
     assert_eq!(pool.assign(&SelectionCriteria::default(), START), Assignment::Server(0));
@@ -219,11 +222,11 @@ fn a_server_that_was_full_makes_up_for_nothing() {
 
 #[test]
 fn a_server_that_flaps_takes_no_turns_from_the_others() {
-    let mut dice = Dice(1);
+    let mut rng = Rng(1);
     for _ in 0..100 {
         let weights: Vec<u32> =
-            (0..3 + dice.below(4)).map(|_| [1, 1, 2, 10, 100][dice.below(5)]).collect();
-        let (flaps, up, down) = (dice.below(weights.len()), 1 + dice.below(4), dice.below(4));
+            (0..3 + rng.below(4)).map(|_| [1, 1, 2, 10, 100][rng.below(5)]).collect();
+        let (flaps, up, down) = (rng.below(weights.len()), 1 + rng.below(4), rng.below(4));
         let mut pool = pool(by(Algorithm::RoundRobin), &weights);
         let (mut got, mut due) = (String::new(), vec![0.0; weights.len()]);
         for (usable, requests) in [(Usable::Yes, up), (Usable::No, down)].repeat(200) {
@@ -245,13 +248,13 @@ fn a_server_that_flaps_takes_no_turns_from_the_others() {
 }
 
 #[test]
-fn a_higher_weight_counts_at_once() {
-    let by_order: fn(&mut Pool) = |pool| pool.set_weight(2, 256);
+fn raised_weight_takes_effect_immediately() {
+    let by_command: fn(&mut Pool) = |pool| pool.set_weight(2, 256);
     let by_reload: fn(&mut Pool) = |pool| {
         let member = Member { weight: 256, ..Member::default() };
-        pool.renew(by(Algorithm::RoundRobin), 0..3, (0..3).map(|place| (member, (), Some(place))));
+        pool.renew(by(Algorithm::RoundRobin), 0..3, (0..3).map(|index| (member, (), Some(index))));
     };
-    for raise in [by_order, by_reload] {
+    for raise in [by_command, by_reload] {
         let mut pool = pool(by(Algorithm::RoundRobin), &[256, 256, 1]);
         (0..600).find(|_| order(&mut pool, [SelectionCriteria::default()]) == "3").expect("a turn");
         raise(&mut pool);
@@ -268,13 +271,13 @@ fn no_slot_and_no_waiter_is_lost() {
         [RoundRobin, StaticRoundRobin, LeastConnections, First, Random(2), Hash, LeastTime]
     {
         for seed in 0..20 {
-            let mut dice = Dice(seed);
+            let mut rng = Rng(seed);
             let members = (1..5).map(|id| Member {
                 id,
-                weight: 1 + dice.below(3) as u32,
+                weight: 1 + rng.below(3) as u32,
                 backup: id == 4,
-                maxconn: 1 + dice.below(3) as u32,
-                maxqueue: dice.below(4) as u32,
+                maxconn: 1 + rng.below(3) as u32,
+                maxqueue: rng.below(4) as u32,
                 ..Member::default()
             });
             let members: Vec<_> = members.collect();
@@ -282,13 +285,13 @@ fn no_slot_and_no_waiter_is_lost() {
             let balance_factor = if seed % 4 == 0 { 150 } else { 0 };
             let settings = Settings { redispatch: true, hash, balance_factor, ..by(algorithm) };
             let mut pool = Pool::new(settings, members);
-            churn(&mut pool, &mut dice);
+            churn(&mut pool, &mut rng);
         }
     }
 }
 
-/// The simple way to choose: a look at all servers. The order in which they are kept must lead to the same one.
-fn by_looking_at_all(pool: &Pool, avoid: Option<usize>) -> Option<usize> {
+/// A reference implementation that scans all servers. The sorted order must select the same one.
+fn select_by_scanning(pool: &Pool, avoid: Option<usize>) -> Option<usize> {
     let of = |server: usize| &pool.servers[server];
     let free = pool.group.iter().copied();
     let free = free.filter(|&server| Some(server) != avoid && pool.has_room(server));
@@ -299,7 +302,7 @@ fn by_looking_at_all(pool: &Pool, avoid: Option<usize>) -> Option<usize> {
         Algorithm::First => free.min_by_key(|&server| of(server).member.id),
         _ => free.min_by_key(|&server| {
             let (it, weight) = (of(server), i64::from(of(server).weight()));
-            let tie = (i64::from(it.rest) - weight).div_euclid(16);
+            let tie = (i64::from(it.remainder) - weight).div_euclid(16);
             match it.turn {
                 Some(turn) if turn <= pool.position => (0, turn, tie, it.changed),
                 None => (1, 0, -weight, 0),
@@ -309,75 +312,76 @@ fn by_looking_at_all(pool: &Pool, avoid: Option<usize>) -> Option<usize> {
     }
 }
 
-/// Random events, then the end of all requests: everybody who waited has been served.
-fn churn(pool: &mut Pool, dice: &mut Dice) {
+/// Applies random events, then completes all requests, and checks that every queued request was served.
+fn churn(pool: &mut Pool, rng: &mut Rng) {
     let (mut taken, mut waiting): (Vec<usize>, Vec<Ticket>) = (Vec::new(), Vec::new());
-    let grant =
-        |granted: Option<(Ticket, usize)>, taken: &mut Vec<usize>, waiting: &mut Vec<Ticket>| {
-            let Some((ticket, server)) = granted else { return false };
-            let place =
-                waiting.iter().position(|it| *it == ticket).expect("only who waits gets a slot");
-            waiting.swap_remove(place);
-            taken.push(server);
-            true
-        };
+    let grant = |granted: Option<(Ticket, usize)>,
+                 taken: &mut Vec<usize>,
+                 waiting: &mut Vec<Ticket>| {
+        let Some((ticket, server)) = granted else { return false };
+        let index =
+            waiting.iter().position(|it| *it == ticket).expect("only a queued request gets a slot");
+        waiting.swap_remove(index);
+        taken.push(server);
+        true
+    };
     for step in 0..400 {
         let now = START + Duration::from_millis(step);
-        match dice.below(10) {
+        match rng.below(10) {
             0..=4 => {
-                let wish = SelectionCriteria {
-                    hash: (dice.below(2) == 0).then_some(dice.below(1000) as u32),
-                    server: (dice.below(4) == 0).then_some(dice.below(4)),
-                    class: dice.below(3) as i32,
-                    offset: dice.below(50) as i32,
+                let criteria = SelectionCriteria {
+                    hash: (rng.below(2) == 0).then_some(rng.below(1000) as u32),
+                    server: (rng.below(4) == 0).then_some(rng.below(4)),
+                    class: rng.below(3) as i32,
+                    offset: rng.below(50) as i32,
                     ..SelectionCriteria::default()
                 };
-                match pool.assign(&wish, now) {
+                match pool.assign(&criteria, now) {
                     Assignment::Server(server) => taken.push(server),
                     Assignment::Wait(ticket) => waiting.push(ticket),
                     Assignment::Unavailable(_) => {}
                 }
             }
             5 | 6 if !taken.is_empty() => {
-                let server = taken.swap_remove(dice.below(taken.len()));
+                let server = taken.swap_remove(rng.below(taken.len()));
                 grant(pool.give_back(server, now), &mut taken, &mut waiting);
             }
             7 if !waiting.is_empty() => {
-                let ticket = waiting.swap_remove(dice.below(waiting.len()));
+                let ticket = waiting.swap_remove(rng.below(waiting.len()));
                 assert!(pool.withdraw(ticket) && !pool.withdraw(ticket));
             }
             8 => {
-                let usable = [Usable::Yes, Usable::OnlyReturning, Usable::No][dice.below(3)];
-                let refused = pool.set_usable(dice.below(4), usable);
+                let usable = [Usable::Yes, Usable::OnlyReturning, Usable::No][rng.below(3)];
+                let refused = pool.set_usable(rng.below(4), usable);
                 waiting.retain(|ticket| !refused.contains(ticket));
                 while grant(pool.next(now), &mut taken, &mut waiting) {}
             }
             _ => {
-                pool.set_weight(dice.below(4), dice.below(4) as u32);
-                pool.set_throttle(dice.below(4), [1, 30, 100][dice.below(3)]);
+                pool.set_weight(rng.below(4), rng.below(4) as u32);
+                pool.set_throttle(rng.below(4), [1, 30, 100][rng.below(3)]);
                 while grant(pool.next(now), &mut taken, &mut waiting) {}
             }
         }
         for server in 0..4 {
             let here = taken.iter().filter(|&&it| it == server).count();
             assert_eq!(pool.served(server) as usize, here);
-            let most = pool.limit(server).expect("a limit") as usize;
-            assert!(here <= most || pool.servers[server].throttle < 100, "more than maxconn");
+            let max = pool.limit(server).expect("a limit") as usize;
+            assert!(here <= max || pool.servers[server].throttle < 100, "more than maxconn");
         }
-        let laid_out = |pool: &Pool| {
+        let snapshot = |pool: &Pool| {
             let weights = pool.group.iter().map(|&it| pool.servers[it].before).collect::<Vec<_>>();
             format!(
                 "{:?}",
                 (&pool.group, &pool.order, pool.total, pool.usable, weights, &pool.map, &pool.ring)
             )
         };
-        let step_by_step = laid_out(pool);
+        let incremental = snapshot(pool);
         pool.ring = Ring::default();
         pool.regroup();
-        assert_eq!(step_by_step, laid_out(pool), "as if all had been looked at");
+        assert_eq!(incremental, snapshot(pool), "an incremental update equals a rebuild");
         if !pool.order.is_empty() {
-            let avoid = Some(dice.below(5));
-            assert_eq!(pool.best(avoid, now), by_looking_at_all(pool, avoid), "{pool:?}");
+            let avoid = Some(rng.below(5));
+            assert_eq!(pool.best(avoid, now), select_by_scanning(pool, avoid), "{pool:?}");
         }
         let queued = pool.queued() + (0..4).map(|server| pool.queued_at(server)).sum::<usize>();
         assert_eq!([queued, pool.queued_anywhere()], [waiting.len(); 2]);
@@ -391,22 +395,28 @@ fn churn(pool: &mut Pool, dice: &mut Dice) {
     while let Some(server) = taken.pop() {
         grant(pool.give_back(server, START), &mut taken, &mut waiting);
     }
-    assert_eq!(waiting, [], "nobody is forgotten");
+    assert_eq!(waiting, [], "no request remains queued");
     assert_eq!((0..4).map(|server| pool.served(server)).sum::<u32>(), 0);
 }
 
 #[test]
-fn who_came_first_is_served_first_unless_priorities_say_otherwise() {
+fn queue_is_ordered_by_priority_then_arrival() {
     let mut pool =
         Pool::new(by(Algorithm::RoundRobin), [Member { maxconn: 1, ..Member::default() }]);
-    let mut ask = |class, offset, at| {
+    let mut request = |class, offset, at| {
         pool.assign(
             &SelectionCriteria { class, offset, ..SelectionCriteria::default() },
             START + Duration::from_millis(at),
         )
     };
-    assert_eq!(ask(0, 0, 0), Assignment::Server(0));
-    let waits = [ask(0, 0, 1), ask(0, 0, 2), ask(0, -10, 3), ask(-1, 0, 4), ask(1, -900, 5)];
+    assert_eq!(request(0, 0, 0), Assignment::Server(0));
+    let waits = [
+        request(0, 0, 1),
+        request(0, 0, 2),
+        request(0, -10, 3),
+        request(-1, 0, 4),
+        request(1, -900, 5),
+    ];
     let served: Vec<_> =
         std::iter::from_fn(|| Some(Assignment::Wait(pool.give_back(0, START)?.0))).collect();
     assert_eq!(served, [3, 2, 0, 1, 4].map(|number: usize| waits[number]));
@@ -426,31 +436,31 @@ fn backups_serve_only_without_active_servers() {
 }
 
 #[test]
-fn a_returning_client_gets_its_server_or_a_place_in_its_queue() {
+fn persistent_client_gets_its_server_or_is_queued_for_it() {
     let member = Member { maxconn: 1, maxqueue: 1, ..Member::default() };
     let mut pool = Pool::new(by(Algorithm::RoundRobin), [member; 2]);
-    let back = SelectionCriteria { server: Some(1), ..SelectionCriteria::default() };
-    assert_eq!(pool.assign(&back, START), Assignment::Server(1));
-    let Assignment::Wait(first) = pool.assign(&back, START) else {
+    let persistent = SelectionCriteria { server: Some(1), ..SelectionCriteria::default() };
+    assert_eq!(pool.assign(&persistent, START), Assignment::Server(1));
+    let Assignment::Wait(first) = pool.assign(&persistent, START) else {
         panic!("it waits for its server")
     };
     assert_eq!(pool.queued_at(1), 1);
-    let stays = SelectionCriteria { stays: true, ..back };
+    let stays = SelectionCriteria { stays: true, ..persistent };
     assert_eq!(
         pool.assign(&stays, START),
         Assignment::Unavailable(Unavailable::QueueFull(1)),
         "without redispatch"
     );
     assert_eq!(
-        pool.assign(&back, START),
+        pool.assign(&persistent, START),
         Assignment::Server(0),
         "the queue is full: another server"
     );
     assert_eq!(pool.give_back(0, START), None, "the other server is not its own");
     assert_eq!(pool.give_back(1, START), Some((first, 1)));
     pool.set_usable(1, Usable::No);
-    assert_eq!(pool.assign(&back, START), Assignment::Server(0));
-    let forced = pool.assign(&SelectionCriteria { force: true, ..back }, START);
+    assert_eq!(pool.assign(&persistent, START), Assignment::Server(0));
+    let forced = pool.assign(&SelectionCriteria { force: true, ..persistent }, START);
     assert!(matches!(forced, Assignment::Wait(_)), "{forced:?}");
     pool.set_usable(0, Usable::No);
     assert_eq!(
@@ -463,32 +473,32 @@ fn a_returning_client_gets_its_server_or_a_place_in_its_queue() {
 fn a_drained_server_keeps_its_clients() {
     let mut pool = pool(by(Algorithm::RoundRobin), &[1, 1]);
     pool.set_usable(0, Usable::OnlyReturning);
-    let back = SelectionCriteria { server: Some(0), ..SelectionCriteria::default() };
+    let persistent = SelectionCriteria { server: Some(0), ..SelectionCriteria::default() };
     assert_eq!(
-        order(&mut pool, [SelectionCriteria::default(), back, SelectionCriteria::default()]),
+        order(&mut pool, [SelectionCriteria::default(), persistent, SelectionCriteria::default()]),
         "212"
     );
 }
 
 #[test]
-fn who_waits_for_a_drained_server_by_its_hash_goes_elsewhere() {
+fn hashed_request_leaves_the_queue_of_a_drained_server() {
     let members = (1..=2).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(Settings { redispatch: false, ..by(Algorithm::Hash) }, members);
     let new = SelectionCriteria { hash: Some(0), ..SelectionCriteria::default() };
     assert_eq!(pool.assign(&new, START), Assignment::Server(0));
-    let wishes = [SelectionCriteria { server: Some(0), ..new }, new];
-    let [Assignment::Wait(returning), Assignment::Wait(hashed)] =
-        wishes.map(|it| pool.assign(&it, START))
+    let all_criteria = [SelectionCriteria { server: Some(0), ..new }, new];
+    let [Assignment::Wait(persistent), Assignment::Wait(hashed)] =
+        all_criteria.map(|it| pool.assign(&it, START))
     else {
         panic!("the server is full");
     };
     pool.set_usable(0, Usable::OnlyReturning);
     assert_eq!([pool.next(START), pool.next(START)], [Some((hashed, 1)), None]);
-    assert_eq!(pool.give_back(0, START), Some((returning, 0)));
+    assert_eq!(pool.give_back(0, START), Some((persistent, 0)));
 }
 
 #[test]
-fn waiting_clients_are_refused_when_the_last_server_goes() {
+fn queued_requests_are_rejected_when_the_last_server_is_lost() {
     for gone in [Usable::No, Usable::OnlyReturning] {
         let member = Member { maxconn: 1, ..Member::default() };
         let mut pool = Pool::new(Settings::default(), [member; 2]);
@@ -529,16 +539,16 @@ fn a_server_that_failed_is_avoided_where_there_is_another() {
         [Algorithm::RoundRobin, Algorithm::StaticRoundRobin, Algorithm::Random(2), Algorithm::Hash]
     {
         let mut pool = pool(by(algorithm), &[1, 1]);
-        let wish =
+        let criteria =
             SelectionCriteria { avoid: Some(0), hash: Some(0), ..SelectionCriteria::default() };
-        assert_eq!(order(&mut pool, [wish; 4]), "2222", "{algorithm:?}");
+        assert_eq!(order(&mut pool, [criteria; 4]), "2222", "{algorithm:?}");
         pool.set_usable(1, Usable::No);
-        assert_eq!(order(&mut pool, [wish; 2]), "11", "{algorithm:?}");
+        assert_eq!(order(&mut pool, [criteria; 2]), "11", "{algorithm:?}");
     }
 }
 
 #[test]
-fn a_balance_factor_limits_how_unequal_hashes_may_be() {
+fn balance_factor_limits_hash_imbalance() {
     let hash = HashType { consistent: true, avalanche: true, ..HashType::default() };
     let settings = Settings { hash, balance_factor: 150, ..by(Algorithm::Hash) };
     let mut pool = pool(settings, &[1, 1, 1]);
@@ -554,7 +564,7 @@ fn a_balance_factor_limits_how_unequal_hashes_may_be() {
 }
 
 #[test]
-fn affinity_says_when_a_hash_leaves_its_busy_server() {
+fn affinity_decides_when_a_hash_skips_its_busy_server() {
     let hash = HashType { consistent: true, ..HashType::default() };
     for (affinity, expected) in [
         (Affinity::Always, "served waits refused refused"),
@@ -563,24 +573,24 @@ fn affinity_says_when_a_hash_leaves_its_busy_server() {
     ] {
         let members = (1..=2).map(|id| Member { id, maxconn: 1, maxqueue: 1, ..Member::default() });
         let mut pool: Pool = Pool::new(Settings { hash, affinity, ..by(Algorithm::Hash) }, members);
-        let wish = SelectionCriteria { hash: Some(12345), ..SelectionCriteria::default() };
-        let answers = [(); 4].map(|()| match pool.assign(&wish, START) {
+        let criteria = SelectionCriteria { hash: Some(12345), ..SelectionCriteria::default() };
+        let outcomes = [(); 4].map(|()| match pool.assign(&criteria, START) {
             Assignment::Server(_) => "served",
             Assignment::Wait(_) => "waits",
             Assignment::Unavailable(_) => "refused",
         });
-        assert_eq!(answers.join(" "), expected, "{affinity:?}");
+        assert_eq!(outcomes.join(" "), expected, "{affinity:?}");
     }
 }
 
 #[test]
-fn who_waits_for_a_server_that_dies_follows_its_hash() {
+fn queued_requests_are_rehashed_when_their_server_fails() {
     let members = (1..=3).map(|id| Member { id, maxconn: 1, ..Member::default() });
     let mut pool = Pool::new(by(Algorithm::Hash), members);
-    let wish = SelectionCriteria { hash: Some(3), ..SelectionCriteria::default() };
-    assert_eq!(pool.assign(&wish, START), Assignment::Server(0));
+    let criteria = SelectionCriteria { hash: Some(3), ..SelectionCriteria::default() };
+    assert_eq!(pool.assign(&criteria, START), Assignment::Server(0));
     let [Assignment::Wait(first), Assignment::Wait(second)] =
-        [(); 2].map(|()| pool.assign(&wish, START))
+        [(); 2].map(|()| pool.assign(&criteria, START))
     else {
         panic!("the server is full");
     };
@@ -606,7 +616,7 @@ fn fullconn_moves_the_limit_between_minconn_and_maxconn() {
 }
 
 #[test]
-fn minconn_outlasts_a_lower_maxconn() {
+fn minconn_survives_a_temporarily_lower_maxconn() {
     let member = Member { maxconn: 50, minconn: 20, ..Member::default() };
     let mut pool = Pool::new(Settings { fullconn: 1000, ..Settings::default() }, [member]);
     for (maxconn, limit) in [(1, Some(1)), (50, Some(20)), (0, None), (50, Some(20))] {
@@ -616,7 +626,7 @@ fn minconn_outlasts_a_lower_maxconn() {
 }
 
 #[test]
-fn who_asks_counts_towards_fullconn() {
+fn new_request_counts_towards_fullconn() {
     let member = Member { maxconn: 4, minconn: 1, ..Member::default() };
     let settings = Settings { fullconn: 4, ..Settings::default() };
     let mut pool = Pool::new(settings, [member]);
@@ -643,7 +653,7 @@ fn a_slow_start_lowers_weight_and_maxconn() {
 }
 
 #[test]
-fn least_time_leaves_slow_and_failing_servers_and_tries_them_again() {
+fn least_time_avoids_slow_and_failing_servers_and_probes_them() {
     let mut pool = pool(by(Algorithm::LeastTime), &[1, 1, 1]);
     let mut now = START;
     let mut run = |pool: &mut Pool, count: u64, times: [u64; 3], fails: usize| {
@@ -660,7 +670,7 @@ fn least_time_leaves_slow_and_failing_servers_and_tries_them_again() {
         counts
     };
     let counts = run(&mut pool, 1000, [10, 11, 200], 9);
-    assert!((2..=5).contains(&counts[2]), "20 seconds, a try every 5: {counts:?}");
+    assert!((2..=5).contains(&counts[2]), "20 seconds, a probe every 5: {counts:?}");
     let counts = run(&mut pool, 1000, [10, 200, 200], 0);
     assert!(counts[0] < 100, "it fails quickly, which is no reason to prefer it: {counts:?}");
     run(&mut pool, 3000, [50, 10, 10], 9);
@@ -671,33 +681,31 @@ fn least_time_leaves_slow_and_failing_servers_and_tries_them_again() {
     );
 }
 
-/// A reload takes the first server away, turns the others round and adds one.
+/// A reload removes the first server, reverses the others and adds one.
 #[test]
-fn slots_and_waiters_go_with_their_servers() {
+fn slots_and_queues_follow_their_servers_across_a_reload() {
     let member = |id| Member { id, maxconn: 1, ..Member::default() };
     let mut pool = Pool::of(by(Algorithm::RoundRobin), [1, 2, 3].map(|id| (member(id), id)));
     let to = |server| SelectionCriteria { server: Some(server), ..SelectionCriteria::default() };
     assert_eq!(
-        [0, 1, 2].map(|place| pool.assign(&to(place), START)),
+        [0, 1, 2].map(|index| pool.assign(&to(index), START)),
         [0, 1, 2].map(Assignment::Server)
     );
     let Assignment::Wait(lost) = pool.assign(&to(0), START) else { panic!("its server is full") };
-    let Assignment::Wait(faithful) = pool.assign(&to(1), START) else {
-        panic!("its server is full")
-    };
+    let Assignment::Wait(kept) = pool.assign(&to(1), START) else { panic!("its server is full") };
     let servers = [(3, Some(2)), (2, Some(1)), (4, None)];
     pool.renew(by(Algorithm::RoundRobin), 0..3, servers.map(|(id, old)| (member(id), id, old)));
-    assert_eq!([0, 1, 2].map(|place| pool.served(place)), [1, 1, 0]);
+    assert_eq!([0, 1, 2].map(|index| pool.served(index)), [1, 1, 0]);
     assert_eq!(
-        [1, 2, 3].map(|id| pool.find(id as usize - 1, |who| *who == id)),
+        [1, 2, 3].map(|id| pool.find(id as usize - 1, |handle| *handle == id)),
         [None, Some(1), Some(0)]
     );
-    assert_eq!(pool.next(START), Some((lost, 2)), "any server does for whose server is gone");
-    assert_eq!(pool.give_back(1, START), Some((faithful, 1)));
+    assert_eq!(pool.next(START), Some((lost, 2)), "its server was removed, so any will do");
+    assert_eq!(pool.give_back(1, START), Some((kept, 1)));
 }
 
 #[test]
-fn a_ring_that_follows_other_servers_is_like_a_new_one() {
+fn ring_with_replaced_servers_equals_a_new_ring() {
     let hash = HashType { consistent: true, ..HashType::default() };
     let settings = Settings { hash, ..by(Algorithm::Hash) };
     let mut members: Vec<_> = (1..20).map(|id| Member { id, ..Member::default() }).collect();
@@ -741,8 +749,8 @@ fn adding_and_deleting_single_servers_selects_like_a_rebuilt_pool() {
                     4 => pool.set_maxconn(at, 1 + step % 2),
                     5..=8 => {
                         let (hash, server) = (Some(number), (action == 5).then_some(at));
-                        let wish = SelectionCriteria { hash, server, ..Default::default() };
-                        if let Assignment::Server(server) = pool.assign(&wish, START) {
+                        let criteria = SelectionCriteria { hash, server, ..Default::default() };
+                        if let Assignment::Server(server) = pool.assign(&criteria, START) {
                             given.push(server);
                         }
                     }
