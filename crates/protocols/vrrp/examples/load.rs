@@ -1,4 +1,4 @@
-//! What an advert costs the engine, sent and received, with many routers.
+//! Measures the engine's cost per sent and per received advert, with many routers.
 //!
 //! ```text
 //! cargo run --release -p standfast-vrrp --example load -- 1000
@@ -52,26 +52,26 @@ fn main() {
     let (mut adverts, mut sent) = (0u64, Vec::new());
     while let Some(at) = master.poll_timeout().filter(|at| *at < Time::from_millis(TIME * 1000)) {
         let now = Now::new(at, Duration::from_nanos(at.0));
-        let begin = Instant::now();
+        let started = Instant::now();
         master.handle_timeout(now);
         drain(&mut master, &mut sent);
-        sending += begin.elapsed();
+        sending += started.elapsed();
         adverts += sent.len() as u64;
-        let begin = Instant::now();
+        let started = Instant::now();
         for packet in &sent {
             let datagram = Datagram::V4 { bytes: &packet.bytes };
             let interface = packet.interface.expect("multicast has one");
             backup.handle(Input::Packet { interface, datagram }, now);
         }
         backup.handle_timeout(now);
-        receiving += begin.elapsed();
+        receiving += started.elapsed();
         sent.clear();
         while backup.poll_output().is_some() {}
     }
-    let each = |time: Duration| time.as_nanos() as u64 / adverts.max(1);
+    let per_advert = |time: Duration| time.as_nanos() as u64 / adverts.max(1);
     println!(
         "{routers} routers, {adverts} adverts: {} ns to send one, {} ns to receive one",
-        each(sending),
-        each(receiving)
+        per_advert(sending),
+        per_advert(receiving)
     );
 }

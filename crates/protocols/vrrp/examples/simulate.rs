@@ -1,4 +1,4 @@
-//! The cluster simulation by hand: many seeds, or one seed with its log and a packet capture.
+//! Runs the cluster simulation: many seeds, or one seed with its log and a packet capture.
 //!
 //! ```text
 //! cargo run --release -p standfast-vrrp --example simulate -- --seeds 1000000 --start 1
@@ -39,13 +39,13 @@ fn main() -> ExitCode {
         }
     }
     match replay {
-        Some(seed) => one(seed, pcap),
+        Some(seed) => replay_seed(seed, pcap),
         None if is_load => under_load(start, seeds),
-        None => many(start, seeds),
+        None => run_seeds(start, seeds),
     }
 }
 
-/// Clusters in which nothing may change.
+/// Runs clusters under load, in which no router may change state.
 fn under_load(start: u64, seeds: u64) -> ExitCode {
     let threads = std::thread::available_parallelism().map_or(1, usize::from) as u64;
     let work = |first: u64| {
@@ -63,15 +63,15 @@ fn under_load(start: u64, seeds: u64) -> ExitCode {
     let (failures, alarms) = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|first| scope.spawn(move || work(first))).collect();
         workers.into_iter().fold((0, 0), |(failures, alarms), worker| {
-            let (more, wrong) = worker.join().unwrap_or((1, 0));
-            (failures + more, alarms + wrong)
+            let (new_failures, new_alarms) = worker.join().unwrap_or((1, 0));
+            (failures + new_failures, alarms + new_alarms)
         })
     });
     println!("{seeds} clusters from {start}: {failures} changed, BFD was wrong {alarms} times");
     if failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn one(seed: u64, pcap: Option<String>) -> ExitCode {
+fn replay_seed(seed: u64, pcap: Option<String>) -> ExitCode {
     let outcome = cluster::run(seed, true);
     for line in &outcome.log {
         println!("{line}");
@@ -96,7 +96,7 @@ fn one(seed: u64, pcap: Option<String>) -> ExitCode {
     }
 }
 
-fn many(start: u64, seeds: u64) -> ExitCode {
+fn run_seeds(start: u64, seeds: u64) -> ExitCode {
     // Panics are failures of a seed, reported with the seed.
     std::panic::set_hook(Box::new(|_| {}));
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
@@ -134,7 +134,7 @@ fn many(start: u64, seeds: u64) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let seed = failures[0];
-    println!("{} seeds fail; look at one with", failures.len());
+    println!("{} seeds fail; replay one with", failures.len());
     println!(
         "cargo run -p standfast-vrrp --example simulate -- --replay {seed} --pcap seed-{seed}.pcap"
     );

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use wire::vrrp::{AuthType, ChecksumForm, Type};
 use wire::{ah, hmac_ext, ipv4, vrrp};
 
-use crate::auth::{hmac_fresh, mark_counts, stamp_number};
+use crate::auth::{detects_replays, hmac_fresh, stamp_number};
 use crate::config::{Auth, Family, HmacMode, OldUnicastChecksum, Transport, Version};
 use crate::event::{ChecksumKind, Rejection};
 use crate::io::Datagram;
@@ -56,7 +56,6 @@ impl<'a> Packet<'a> {
         }
     }
 
-    /// IP version.
     pub(crate) fn family(&self) -> Family {
         Family::of(&self.from)
     }
@@ -65,11 +64,9 @@ impl<'a> Packet<'a> {
 /// An accepted advert.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Advert {
-    /// Its sender.
     pub from: IpAddr,
-    /// Its priority; 0: the sender resigns.
+    /// 0 means that the sender resigns.
     pub priority: u8,
-    /// Its interval.
     pub interval: Duration,
     /// Set if its address list differs from ours.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,9 +85,9 @@ pub struct Advert {
 
 impl Advert {
     /// Whether another advert of the same sender has the same content.
-    pub(crate) fn says_the_same(&self, other: &Self) -> bool {
-        let said = |it: &Self| (it.priority, it.interval, it.old_checksum);
-        said(self) == said(other) && self.list_differs == other.list_differs
+    pub(crate) fn has_same_content(&self, other: &Self) -> bool {
+        let content = |it: &Self| (it.priority, it.interval, it.old_checksum);
+        content(self) == content(other) && self.list_differs == other.list_differs
     }
 }
 
@@ -103,7 +100,7 @@ pub struct ListDiffers {
     pub extra: Vec<IpAddr>,
 }
 
-/// All checks, in order.
+/// Runs all checks, in order.
 pub(crate) fn examine(router: &Router, packet: &Packet<'_>, now: Now) -> Result<Advert, Rejection> {
     let config = &router.config;
     let vrrp = &packet.vrrp;
@@ -158,14 +155,14 @@ pub(crate) fn examine(router: &Router, packet: &Packet<'_>, now: Now) -> Result<
     } else {
         compare_lists(router.advertised(), vrrp)
     };
-    // Who followed the master of another group would leave its own addresses to nobody. A master that is known has
-    // only got other addresses, and who sends by unicast means us.
-    let is_stranger = !known_master && packet.to.is_multicast();
+    // Following the master of another group would leave our own addresses without a master. A known master has only
+    // changed its addresses, and a unicast advert is meant for us.
+    let is_unknown_sender = !known_master && packet.to.is_multicast();
     let shares_none = |list: &ListDiffers| {
         let ours = router.advertised().len();
         ours > 0 && list.missing.len() == ours && !list.extra.is_empty()
     };
-    if is_stranger && list_differs.as_ref().is_some_and(shares_none) {
+    if is_unknown_sender && list_differs.as_ref().is_some_and(shares_none) {
         return Err(Rejection::OtherGroup);
     }
     Ok(Advert {
@@ -234,12 +231,12 @@ fn check_hmac(
         return Err(Rejection::HmacInvalid);
     }
     let off = hmac_fresh(config, trailer.stamp(), now)?;
-    let mark = stamp_number(trailer.stamp());
-    let old = |last| mark <= last && mark_counts(config, last, now);
-    if router.peers.mark(packet.from).is_some_and(old) {
+    let number = stamp_number(trailer.stamp());
+    let is_replay = |last| number <= last && detects_replays(config, last, now);
+    if router.peers.last_stamp(packet.from).is_some_and(is_replay) {
         return Err(Rejection::HmacReplay);
     }
-    Ok(Some((mark, off)))
+    Ok(Some((number, off)))
 }
 
 /// v2: checks the authentication type, then password or AH. Returns the new AH sequence number.
@@ -260,7 +257,7 @@ fn check_v2_auth(router: &Router, packet: &Packet<'_>) -> Result<Option<u32>, Re
         // Over IPv6 there is only a type, without data.
         Auth::Pass(password)
             if router.config.family == Family::V4
-                && !packet.vrrp.auth_data_is(&password.eight()) =>
+                && !packet.vrrp.auth_data_is(&password.first_eight_bytes()) =>
         {
             Err(Rejection::Password)
         }
@@ -290,7 +287,7 @@ fn check_v2_auth(router: &Router, packet: &Packet<'_>) -> Result<Option<u32>, Re
 /// Checks the checksum (§2.2 of the reference). Returns whether a unicast peer uses the old format.
 fn check_checksum(router: &Router, packet: &Packet<'_>) -> Result<Option<bool>, Rejection> {
     let config = &router.config;
-    let right = |form| packet.vrrp.verify_checksum(form, packet.from, packet.to);
+    let is_valid = |form| packet.vrrp.verify_checksum(form, packet.from, packet.to);
     let v3_over_v4 = (config.version, config.family) == (Version::V3, Family::V4);
     if v3_over_v4 && config.v3_checksum_as_v2 {
         return Ok(None);
@@ -299,10 +296,10 @@ fn check_checksum(router: &Router, packet: &Packet<'_>) -> Result<Option<bool>, 
         && config.transport.is_unicast()
         && config.old_unicast_checksum != OldUnicastChecksum::Never;
     let family = packet.vrrp.family();
-    if right(ChecksumForm::usual(config.version.number(), family)) {
+    if is_valid(ChecksumForm::usual(config.version.number(), family)) {
         return Ok(old_possible.then_some(false));
     }
-    if old_possible && right(ChecksumForm::PseudoHeaderOfGroup) {
+    if old_possible && is_valid(ChecksumForm::PseudoHeaderOfGroup) {
         return Ok(Some(true));
     }
     // An IPv6 advert with HMAC may have the kernel's checksum, which includes the trailer.

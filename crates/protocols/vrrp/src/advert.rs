@@ -11,8 +11,8 @@ use crate::engine::Engine;
 use crate::io::{Output, Transmit};
 use crate::router::Router;
 
-/// Increment of the AH sequence number for the first advert after a restart: more than were sent
-/// since the state was saved. A BACKUP that hears its master first does not need it.
+/// Increment of the AH sequence number for the first advert after a restart: more than were sent since the state was
+/// saved. A BACKUP that first receives an advert from its master does not need it.
 const AH_JUMP: u32 = 1 << 16;
 
 impl Engine {
@@ -21,7 +21,7 @@ impl Engine {
         self.send_advert_to(id, priority, None);
     }
 
-    /// `only`: if that is a unicast peer, the others get no copy.
+    /// If `only` is a unicast peer, the other peers get no copy.
     fn send_advert_to(&mut self, id: RouterId, priority: u8, only: Option<IpAddr>) {
         let now = self.now;
         let Some(source) = self.routers[id].source else { return };
@@ -31,8 +31,8 @@ impl Engine {
         if priority == 0 {
             router.stats.pri_zero_sent += 1;
         }
-        // All copies of an advert have the same number, so that an answer to one copy exceeds it
-        // for all receivers. Otherwise two masters with many peers could reject each other forever.
+        // All copies of an advert have the same number, so that a response to one copy exceeds it for all receivers.
+        // Otherwise two masters with many peers could reject each other forever.
         match &router.config.auth {
             Auth::Hmac(config) => {
                 router.hmac_sent = stamp_number(next_stamp(config, router.hmac_sent, now));
@@ -47,7 +47,7 @@ impl Engine {
             }
             Auth::None | Auth::Pass(_) => {}
         }
-        // Behind a translation of addresses a peer's adverts come from another one than it gets ours at.
+        // Behind NAT, a peer's source address differs from the address that we send to.
         let only = only.filter(|&it| router.peers.find(it).is_some_and(|peer| peer.configured));
         let mut nth = 0;
         while let Some(destination) = destination(&self.routers[id], nth) {
@@ -62,14 +62,14 @@ impl Engine {
         }
     }
 
-    /// Sends an advert for the master to answer. `only`: that master, if other backups need not hear it.
+    /// Sends an advert that the master must respond to. `only`: that master, if other backups need no copy.
     pub(crate) fn send_advert_as_backup(
         &mut self,
         id: RouterId,
         priority: u8,
         only: Option<IpAddr>,
     ) {
-        // If this does not arrive, the master's next advert has the same number and must count.
+        // If this advert is lost, the master's next one has the same number and must still be accepted.
         let router = &self.routers[id];
         let ah = (router.ah_sequence, router.ah_stale, router.ah_from);
         self.send_advert_to(id, priority, only);
@@ -93,7 +93,7 @@ pub(crate) fn template(router: &Router) -> Option<vrrp::Repr> {
         Version::V2 => {
             let (auth_type, auth_data) = match &config.auth {
                 Auth::None | Auth::Hmac(_) => (AuthType::None, [0; 8]),
-                Auth::Pass(password) => (AuthType::Pass, password.eight()),
+                Auth::Pass(password) => (AuthType::Pass, password.first_eight_bytes()),
                 Auth::Ah(_) => (AuthType::Ah, [0; 8]),
             };
             // 1..=255 since normalise().

@@ -22,7 +22,9 @@ impl Keys {
     pub(crate) fn new(auth: &Auth) -> Self {
         match auth {
             Auth::None | Auth::Pass(_) => Self::default(),
-            Auth::Ah(secret) => Self { ah: Some(ah::Key::new(secret.eight())), ..Self::default() },
+            Auth::Ah(secret) => {
+                Self { ah: Some(ah::Key::new(secret.first_eight_bytes())), ..Self::default() }
+            }
             Auth::Hmac(config) => Self {
                 ah: None,
                 hmac: config
@@ -68,7 +70,7 @@ pub(crate) fn stamp_of(number: u64) -> Stamp {
 
 /// The timestamp for the next advert: the current time, but always greater than the last one. If
 /// the clock was set back by more than the window, receivers expect the new time instead; see
-/// [`mark_counts`]. The additional quarter of the window is for receivers whose clocks are slightly
+/// [`detects_replays`]. The additional quarter of the window is for receivers whose clocks are slightly
 /// ahead: they must have discarded our last timestamp before we send a smaller one.
 pub(crate) fn next_stamp(config: &HmacConfig, last: u64, now: Now) -> Stamp {
     let stamp = Stamp::new(now.unix, 0);
@@ -103,20 +105,20 @@ pub(crate) fn hmac_fresh(
 /// of our clock than the window, it would be rejected today: it was sent while both clocks were
 /// wrong, and the sender cannot exceed it until that time. With [`AntiReplay::Monotonic`] no
 /// timestamp is ever accepted twice, whatever the clocks do.
-pub(crate) fn mark_counts(config: &HmacConfig, mark: u64, now: Now) -> bool {
+pub(crate) fn detects_replays(config: &HmacConfig, number: u64, now: Now) -> bool {
     match config.anti_replay {
-        AntiReplay::Time => stamp_of(mark).since_epoch() <= now.unix + config.time_window,
+        AntiReplay::Time => stamp_of(number).since_epoch() <= now.unix + config.time_window,
         AntiReplay::Monotonic => true,
     }
 }
 
 impl Router {
-    /// After our clock was set back: forgets the timestamps that do not count now. They would count again when their
-    /// time comes a second time, against a sender that has been silent and has long forgotten them. Little is lost:
-    /// until then any advert that is played back in time is accepted, and takes their place.
-    pub(crate) fn forget_future_marks(&mut self, now: Now) {
+    /// Forgets timestamps that are in the future after our clock was set back. When the clock reaches them again, they
+    /// would reject a sender that has been silent and has long forgotten them. This costs little: until then, any
+    /// replayed advert within the window is accepted and replaces them.
+    pub(crate) fn forget_future_stamps(&mut self, now: Now) {
         if let Auth::Hmac(config) = &self.config.auth {
-            self.peers.retain_marks(|mark| mark_counts(config, mark, now));
+            self.peers.retain_stamps(|number| detects_replays(config, number, now));
         }
     }
 }
@@ -143,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn stamps_grow_even_if_the_clock_does_not() {
+    fn stamps_increase_while_clock_is_stopped() {
         let config = config(AntiReplay::Time);
         let mut last = 0;
         for _ in 0..100_000 {
@@ -153,7 +155,7 @@ mod tests {
         }
         assert!(stamp_number(next_stamp(&config, last, at(996))) > last, "a small step back");
         let back = next_stamp(&config, last, at(900));
-        assert_eq!(back.seconds, 900, "a big step back: the time counts");
+        assert_eq!(back.seconds, 900, "after a big step back, the current time is used");
     }
 
     #[test]
@@ -165,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_has_two_sides() {
+    fn window_applies_in_both_directions() {
         let config = config(AntiReplay::Time);
         let stamp = |secs| Stamp::new(Duration::from_secs(secs), 0);
         assert_eq!(hmac_fresh(&config, stamp(995), at(1000)), Ok(Duration::from_secs(5)));

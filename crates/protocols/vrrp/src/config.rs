@@ -30,7 +30,6 @@ pub struct RouterId(pub u32);
 #[serde(transparent)]
 pub struct TrackerId(pub u32);
 
-/// Version of the protocol.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -57,12 +56,11 @@ impl Version {
 pub struct Config {
     /// Virtual routers, in the order of the configuration file.
     pub routers: Vec<RouterConfig>,
-    /// Sync groups.
     pub groups: Vec<GroupConfig>,
     /// Log (rate-limited) adverts for unknown virtual router ids.
     pub log_unknown_vrids: bool,
-    /// What the whole node needs: it is unfit while one of these is [`TrackerState::Absent`]. Weights do not count, and
-    /// [`Track::holds_init`] only keeps routers from preempting.
+    /// Tracked objects that the whole node needs: it is unfit while one is [`TrackerState::Absent`]. Weights are
+    /// ignored, and [`Track::holds_init`] only keeps routers from preempting.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<Track>,
 }
@@ -70,7 +68,6 @@ pub struct Config {
 /// A sync group: its members are MASTER together or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupConfig {
-    /// Its name.
     pub name: String,
     /// Names of its members. Unknown names are ignored; a router belongs to the first group that
     /// names it.
@@ -79,14 +76,12 @@ pub struct GroupConfig {
     pub tracks: Vec<Track>,
 }
 
-/// One virtual router (Keepalived: `vrrp_instance`). Its [`Settings`] read as if they stood here.
+/// One virtual router (Keepalived: `vrrp_instance`). Dereferences to its [`Settings`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RouterConfig {
-    /// Its name.
     pub name: String,
-    /// The interface for adverts. Only a unicast router can do without.
+    /// The interface for adverts. Optional only for a unicast router.
     pub interface: Option<Interface>,
-    /// What the configuration alone decides.
     pub settings: Settings,
     /// Addresses in our adverts, in order, of [`Settings::family`]. Those that do not fit (255, MTU)
     /// are left out.
@@ -95,14 +90,15 @@ pub struct RouterConfig {
     /// there is none, which is a fault. [`Input::SourceAddress`](crate::Input::SourceAddress)
     /// changes it.
     pub source: Option<IpAddr>,
-    /// The objects that it tracks.
     pub tracks: Vec<Track>,
     /// MTU of the interface: limits the addresses in an advert.
     pub mtu: u32,
-    /// Two nodes that have its addresses at once harm each other: they go when it resigns, not when a successor is heard.
+    /// Its addresses must never be on two nodes at once, so they are removed when it resigns, without waiting for a
+    /// successor.
     #[serde(default)]
     pub is_exclusive: bool,
-    /// Its adverts leave from the virtual MAC that all its addresses have: each one draws the clients to its sender.
+    /// Its adverts are sent from the virtual MAC of all its addresses, so each advert redirects client traffic to its
+    /// sender.
     #[serde(default)]
     pub adverts_draw_clients: bool,
 }
@@ -145,15 +141,13 @@ impl DerefMut for RouterConfig {
     }
 }
 
-/// The settings of a virtual router that the configuration alone decides. A configuration language
-/// fills them and hands them on as they are: a new one needs no place anywhere else.
+/// The settings of a virtual router that depend only on the configuration. The parser fills them and passes them on
+/// unchanged, so a new setting needs no code in between.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
     /// IP version of adverts and advertised addresses.
     pub family: Family,
-    /// Version of the protocol.
     pub version: Version,
-    /// Virtual router id.
     pub vrid: NonZeroU8,
     /// Priority; 255 means owner of the addresses.
     pub priority: NonZeroU8,
@@ -168,7 +162,6 @@ pub struct Settings {
     pub preempt_delay: Duration,
     /// Adverts missed before a master counts as down, 1..=100.
     pub down_timer_adverts: u8,
-    /// Authentication.
     pub auth: Auth,
     /// Multicast or unicast.
     pub transport: Transport,
@@ -183,10 +176,10 @@ pub struct Settings {
     pub check_unicast_src: bool,
     /// Do not compare the address list in adverts of the current master.
     pub skip_check_adv_addr: bool,
-    /// Do not answer a lower-priority advert.
+    /// Do not respond to a lower-priority advert.
     pub lower_prio_no_advert: bool,
-    /// Have the path to the master watched by BFD, and take over soon after its loss. A master must
-    /// answer lower-priority adverts for this.
+    /// Monitor the path to the master with BFD, and take over soon after it fails. This requires a master that responds
+    /// to lower-priority adverts.
     #[serde(default)]
     pub fast_takeover: bool,
     /// Send one advert before yielding to a higher priority.
@@ -250,16 +243,13 @@ impl Default for Settings {
     }
 }
 
-/// An interface.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Interface {
-    /// The caller's number.
     pub id: InterfaceId,
-    /// Its name.
     pub name: String,
 }
 
-/// How adverts travel.
+/// How adverts are sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Transport {
     /// To all routers on the link.
@@ -268,10 +258,7 @@ pub enum Transport {
         group: IpAddr,
     },
     /// To each peer. Without peers the router is in FAULT (`unicast_fault_no_peer`).
-    Unicast {
-        /// The peers.
-        peers: Vec<UnicastPeer>,
-    },
+    Unicast { peers: Vec<UnicastPeer> },
 }
 
 impl Transport {
@@ -280,7 +267,6 @@ impl Transport {
         Self::Multicast { group: wire::vrrp::multicast(family) }
     }
 
-    /// Whether it is unicast.
     pub const fn is_unicast(&self) -> bool {
         matches!(self, Self::Unicast { .. })
     }
@@ -289,7 +275,6 @@ impl Transport {
 /// A unicast peer. TTLs (hop limits) are checked only if configured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnicastPeer {
-    /// Its address.
     pub address: IpAddr,
     /// Minimum TTL of its adverts.
     pub min_ttl: Option<u8>,
@@ -312,7 +297,6 @@ pub enum OldUnicastChecksum {
 /// How adverts are authenticated.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub enum Auth {
-    /// Not at all.
     #[default]
     None,
     /// A password in clear text (v2 only).
@@ -329,18 +313,16 @@ pub enum Auth {
 pub struct Secret(Vec<u8>);
 
 impl Secret {
-    /// Wraps the bytes.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Self {
         Self(bytes.into())
     }
 
-    /// The bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 
     /// The first eight bytes, padded with NUL, as used by PASS and AH.
-    pub fn eight(&self) -> [u8; 8] {
+    pub fn first_eight_bytes(&self) -> [u8; 8] {
         let mut out = [0; 8];
         for (to, from) in out.iter_mut().zip(&self.0) {
             *to = *from;
@@ -375,12 +357,12 @@ pub struct HmacConfig {
 pub struct HmacKey {
     /// Its id in adverts.
     pub id: NonZeroU8,
-    /// As many bytes as [`Self::LENGTHS`] allows.
+    /// Its length is within [`Self::LENGTHS`].
     pub secret: Secret,
 }
 
 impl HmacKey {
-    /// How many bytes a key may have.
+    /// Valid key lengths, in bytes.
     pub const LENGTHS: RangeInclusive<usize> = 32..=64;
 }
 
@@ -441,9 +423,7 @@ impl Default for Garp {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TrackKind {
-    /// A network interface.
     Interface,
-    /// A script.
     Script,
     /// A file containing a number.
     File,
@@ -486,9 +466,7 @@ impl fmt::Display for TrackKind {
 pub struct Track {
     /// The caller's id.
     pub id: TrackerId,
-    /// What it is.
     pub kind: TrackKind,
-    /// Its name.
     pub name: String,
     /// `None` or `Some(0)`: FAULT while it is down (or, for a value, not zero). Otherwise,
     /// -254..=254: a positive weight is added to the priority while it is up, a negative one while
@@ -502,7 +480,7 @@ pub struct Track {
 }
 
 impl Track {
-    /// Whether this state of it is a failure, if it has no weight.
+    /// Whether `state` is a failure for an unweighted track.
     pub const fn fails(&self, state: TrackerState) -> bool {
         let failed = match state {
             TrackerState::Unknown => return false,
@@ -521,9 +499,7 @@ pub enum TrackerState {
     /// No result yet: does not affect the priority and is no fault.
     #[default]
     Unknown,
-    /// It works.
     Up,
-    /// It does not.
     Down,
     /// It does not exist (an interface, IPVS), or cannot be run (a script, which then has no result).
     Absent,

@@ -13,12 +13,12 @@ use crate::router::Rival;
 use crate::timers::Timer;
 
 /// Interval for reporting a persistent second master again.
-const RIVAL_AGAIN: Duration = Duration::from_secs(60);
-/// Minimum interval between answers to adverts, so that nobody can make us flood the link.
-const ANSWER_GAP: Duration = Duration::from_millis(1);
+const RIVAL_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// Minimum interval between responses to adverts, so that a sender cannot make us flood the link.
+const MIN_RESPONSE_GAP: Duration = Duration::from_millis(1);
 
 impl Engine {
-    /// An advert that passed all checks.
+    /// Handles an advert that passed all checks.
     pub(crate) fn accepted(&mut self, id: RouterId, advert: &Advert) {
         let now = self.now.mono;
         let router = &mut self.routers[id];
@@ -30,8 +30,8 @@ impl Engine {
             return;
         }
         let before = router.peers.find(advert.from).and_then(|peer| peer.last_heard);
-        let first = router.peers.heard(advert.from, advert.priority, advert.interval, now);
-        router.heard_anybody = true;
+        let first = router.peers.accepted(advert.from, advert.priority, advert.interval, now);
+        router.has_received_advert = true;
         if advert.priority == 0 {
             router.stats.pri_zero_rcvd += 1;
         }
@@ -39,23 +39,24 @@ impl Engine {
             let (address, priority) = (advert.from, advert.priority);
             self.log_advert(id, EventKind::PeerSeen { address, priority });
         }
-        if self.routers[id].state == State::Backup && self.is_of_later_backup(id, advert, before) {
+        if self.routers[id].state == State::Backup && self.is_from_lower_backup(id, advert, before)
+        {
             return;
         }
         match self.routers[id].state {
-            State::Backup => self.heard_as_backup(id, advert),
+            State::Backup => self.receive_as_backup(id, advert),
             State::Master if self.routers[id].yielding.is_some() => {
                 if advert.priority > 0 {
-                    self.successor_heard(id, advert.from);
+                    self.successor_advertised(id, advert.from);
                 }
             }
-            State::Master => self.heard_as_master(id, advert),
+            State::Master => self.receive_as_master(id, advert),
             State::Init | State::Fault => {}
         }
     }
 
     /// RFC 9568 §6.4.2 (Backup).
-    fn heard_as_backup(&mut self, id: RouterId, advert: &Advert) {
+    fn receive_as_backup(&mut self, id: RouterId, advert: &Advert) {
         let now = self.now.mono;
         let from = advert.from;
         if self.routers[id].declines_offer(advert) {
@@ -71,8 +72,8 @@ impl Engine {
             return;
         }
         if let Some(lead) = self.master_of_unit(id) {
-            // We have joined a group that is MASTER. To follow another node would leave it split, so this is decided
-            // as between two masters, whatever `nopreempt` and `preempt_delay` say.
+            // This router has joined a group that is MASTER. Following another node would split the group, so this is
+            // decided as between two masters, regardless of `nopreempt` and `preempt_delay`.
             let router = &self.routers[id];
             if (advert.priority, Some(from)) <= (router.effective, router.source) {
                 self.discard_lower(id, advert, self.group_cause(lead));
@@ -98,7 +99,7 @@ impl Engine {
         }
         let router = &mut self.routers[id];
         router.wants_master = false;
-        router.told_held_back = false;
+        router.reported_held_back = false;
         router.pending = None;
         router.discarding = None;
         router.silent_since = now;
@@ -113,20 +114,20 @@ impl Engine {
         }
         self.plan_reminder(id);
         if advert.priority > 1 && before.is_none() && self.was_late_master(id) {
-            // The lowest priority: the master's may have fallen since this advert.
+            // Use the lowest priority: the master's may have dropped since this advert.
             self.send_advert_as_backup(id, 1, None);
         }
         let before = before.map(|(address, _)| address);
         if before != Some(from) {
             let priority = advert.priority;
             self.log_advert(id, EventKind::MasterChanged { from: before, to: from, priority });
-            self.judge_past_takeover(id, from);
+            self.check_past_takeover(id, from);
         }
     }
 
-    /// Whether we stepped down because we stood still. Our kernel may have answered for the addresses meanwhile,
-    /// or we were a second master before. The master must announce them again, which it does when it receives a
-    /// lower priority. But not in strict mode: there our advert would only draw a virtual MAC to us.
+    /// Whether we stepped down after a stall. Our kernel may have answered ARP requests meanwhile, or we were a second
+    /// master before. The master must announce the addresses again, which it does when it receives a lower priority.
+    /// False in strict mode, where our advert would only move a virtual MAC to us.
     fn was_late_master(&self, id: RouterId) -> bool {
         let router = &self.routers[id];
         let last = router.last_transition.as_ref();
@@ -153,8 +154,8 @@ impl Engine {
 
     /// Ignores a master that we are about to preempt: the timer keeps running.
     ///
-    /// It begins anew if the first such advert of our master is late. We may have stood still, and that itself changes
-    /// priorities (`track_bfd`): ours or the master's, and only until we run again.
+    /// The timer restarts if the first such advert of our master is late. This node may have stalled, and a stall
+    /// temporarily changes our priority or the master's (`track_bfd`).
     fn discard_lower(&mut self, id: RouterId, advert: &Advert, cause: Cause) {
         let now = self.now.mono;
         let (from, theirs) = (advert.from, advert.priority);
@@ -162,8 +163,8 @@ impl Engine {
         let ours = router.effective;
         let has_followed = router.pending.replace(cause).is_none()
             && router.master.is_some_and(|(master, _)| master == from);
-        let told = router.discarding.replace(from) == Some(from);
-        if told {
+        let is_reported = router.discarding.replace(from) == Some(from);
+        if is_reported {
             return;
         }
         if has_followed && now.since(router.silent_since) > router.master_interval * 5 / 4 {
@@ -181,14 +182,14 @@ impl Engine {
     }
 
     /// RFC 9568 §6.4.3 (Active; Master in RFC 3768).
-    fn heard_as_master(&mut self, id: RouterId, advert: &Advert) {
+    fn receive_as_master(&mut self, id: RouterId, advert: &Advert) {
         let (from, theirs) = (advert.from, advert.priority);
         if theirs == 0 {
             self.log_advert(id, EventKind::OtherResigned { from });
-            if self.may_answer(id) {
+            if self.may_respond(id) {
                 self.advertise(id);
             }
-            // Who resigns has had the addresses too.
+            // A router that resigns has held the addresses too.
             self.announce_when_rival_is_gone(id);
             return;
         }
@@ -200,10 +201,10 @@ impl Engine {
             self.event(id, EventKind::SamePriority { address: from, priority: theirs });
         }
         if self.routers[id].is_offering() {
-            // Also to the same priority: a working peer may have no higher one.
+            // Yield to an equal priority too: a fit peer may not have a higher one.
             self.yield_to(id, advert, Cause::HigherPriority { from, theirs, ours: 0 });
         } else if ours == 255 && theirs == 255 {
-            self.heard_second_owner(id, advert, higher_address);
+            self.receive_from_second_owner(id, advert, higher_address);
         } else if theirs > ours || (theirs == ours && higher_address) {
             let tie = theirs == ours;
             self.log_advert(id, EventKind::HigherPriority { from, theirs, ours });
@@ -217,7 +218,7 @@ impl Engine {
             };
             self.yield_to(id, advert, cause);
         } else {
-            self.heard_lower(id, advert);
+            self.receive_lower_priority(id, advert);
         }
     }
 
@@ -229,7 +230,7 @@ impl Engine {
         {
             self.advertise(id);
         }
-        self.judge_takeover(id, advert);
+        self.check_false_takeover(id, advert);
         let router = &mut self.routers[id];
         router.master = Some((advert.from, advert.priority));
         router.master_interval = advert.interval;
@@ -255,38 +256,38 @@ impl Engine {
         })
     }
 
-    /// Handles an advert of a router that must yield to us: answers it, and announces the addresses
-    /// that its sender has announced.
-    fn heard_lower(&mut self, id: RouterId, advert: &Advert) {
+    /// Handles an advert of a router that must yield to us: responds, and announces the addresses that its sender has
+    /// announced.
+    fn receive_lower_priority(&mut self, id: RouterId, advert: &Advert) {
         let now = self.now.mono;
         let (from, theirs) = (advert.from, advert.priority);
         let router = &mut self.routers[id];
         let ours = router.priority_as_master();
         let answered = !router.config.lower_prio_no_advert;
         // At most once per interval, however many adverts it sends.
-        let often = router.config.advert_interval / 2;
-        let fresh = router.rival.as_ref().is_none_or(|rival| now.since(rival.last) >= often);
+        let min_gap = router.config.advert_interval / 2;
+        let fresh = router.rival.as_ref().is_none_or(|rival| now.since(rival.last) >= min_gap);
         if fresh {
             self.log_advert(id, EventKind::LowerPriority { from, theirs, ours, answered });
         }
-        if answered && self.may_answer(id) {
+        if answered && self.may_respond(id) {
             self.advertise(id);
         }
         if !fresh {
             return self.announce_last_later(id);
         }
         if answered {
-            self.tell_sequence_numbers(id);
+            self.send_sequence_numbers(id);
         }
         self.note_rival(id, advert);
         self.announce_after_lower(id);
         self.notify(id, NotifyKind::MasterRxLowerPri);
     }
 
-    /// Whether an advert may be answered: not if we have just sent one.
-    pub(crate) fn may_answer(&self, id: RouterId) -> bool {
+    /// Whether we may respond to an advert: not if we have just sent one.
+    pub(crate) fn may_respond(&self, id: RouterId) -> bool {
         let last = self.routers[id].last_advert;
-        last.is_none_or(|last| self.now.mono.since(last) >= ANSWER_GAP)
+        last.is_none_or(|last| self.now.mono.since(last) >= MIN_RESPONSE_GAP)
     }
 
     /// Reports a second master after its second advert, which shows that it does not yield (the
@@ -295,16 +296,20 @@ impl Engine {
         let now = self.now.mono;
         let address = advert.from;
         let router = &mut self.routers[id];
-        // Who was not told yet must send steadily, as a MASTER does: a BACKUP may ask twice whether we are there.
-        let (gone, steady) = (router.down_time(), advert.interval * 3 / 2);
+        // A rival that was not reported yet must send regularly, like a MASTER: a BACKUP may probe us twice.
+        let (down_time, max_gap) = (router.down_time(), advert.interval * 3 / 2);
         let before = router.rival.take().filter(|rival| {
             let silent = now.since(rival.last);
-            // And one that has just yielded may remind us of that.
+            // A router that has just yielded may also send a reminder.
             let is_reminder = advert.priority == 1 && rival.priority > 1;
-            silent <= gone && (rival.told.is_some() || (silent <= steady && !is_reminder))
+            silent <= down_time
+                && (rival.reported_at.is_some() || (silent <= max_gap && !is_reminder))
         });
-        let (first, told) = before.map_or((now, None), |rival| (rival.first, rival.told));
-        let tell = first < now && told.is_none_or(|told| now.since(told) >= RIVAL_AGAIN);
+        let (first, reported_at) =
+            before.map_or((now, None), |rival| (rival.first, rival.reported_at));
+        let should_report = first < now
+            && reported_at
+                .is_none_or(|reported_at| now.since(reported_at) >= RIVAL_REPORT_INTERVAL);
         let ours = router.config.advert_interval;
         let mut differs = Vec::new();
         if advert.interval != ours {
@@ -318,19 +323,24 @@ impl Engine {
             differs.push(Difference::Nothing);
         }
         let (priority, lasting) = (advert.priority, now.since(first));
-        let told = if tell { Some(now) } else { told };
-        router.rival =
-            Some(Rival { address, priority, differs: differs.clone(), first, last: now, told });
-        if !tell {
+        let reported_at = if should_report { Some(now) } else { reported_at };
+        router.rival = Some(Rival {
+            address,
+            priority,
+            differs: differs.clone(),
+            first,
+            last: now,
+            reported_at,
+        });
+        if !should_report {
             return;
         }
         self.event(id, EventKind::SecondMaster { address, priority, differs, lasting });
     }
 
-    /// Two address owners: the one with the lower address yields. The other sends two more adverts;
-    /// if it still hears the first after 1.2 intervals, it uses priority 254 until that one is
-    /// gone.
-    fn heard_second_owner(&mut self, id: RouterId, advert: &Advert, higher_address: bool) {
+    /// Two address owners: the one with the lower address yields. The other sends two more adverts; if the first still
+    /// advertises after 1.2 intervals, it uses priority 254 until that one is gone.
+    fn receive_from_second_owner(&mut self, id: RouterId, advert: &Advert, higher_address: bool) {
         let now = self.now.mono;
         let address = advert.from;
         if higher_address {
@@ -339,19 +349,19 @@ impl Engine {
             return;
         }
         let router = &mut self.routers[id];
-        let patience = router.config.advert_interval * 12 / 10;
+        let timeout = router.config.advert_interval * 12 / 10;
         match router.rival_owner {
             None => {
-                router.rival_owner = Some(now + patience);
+                router.rival_owner = Some(now + timeout);
                 self.event(id, EventKind::TwoOwners { address, we_give_way: false });
                 self.advertise(id);
                 self.advertise(id);
             }
             Some(at) if now < at => {}
-            Some(at) if now.since(at) > patience * 4 => {
+            Some(at) if now.since(at) > timeout * 4 => {
                 // The last advert is old: this is a new conflict.
                 router.rival_owner = None;
-                self.heard_second_owner(id, advert, higher_address);
+                self.receive_from_second_owner(id, advert, higher_address);
             }
             Some(_) => {
                 router.rival_owner = None;

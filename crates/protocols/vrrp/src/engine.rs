@@ -35,7 +35,7 @@ pub struct Engine {
     /// The routers that track an object, directly or through their group.
     pub(crate) watchers: HashMap<TrackerId, Vec<RouterId>>,
     /// The routers that an advert may be for.
-    pub(crate) places: HashMap<ReceiveKey, Vec<RouterId>>,
+    pub(crate) receivers: HashMap<ReceiveKey, Vec<RouterId>>,
     queue: Queue,
     outputs: VecDeque<Output>,
     /// Senders of adverts for unknown routers, to report each one once.
@@ -62,7 +62,7 @@ impl Engine {
             needs: Vec::new(),
             fitness: Fitness::default(),
             watchers: HashMap::new(),
-            places: HashMap::new(),
+            receivers: HashMap::new(),
             queue: Queue::default(),
             outputs: VecDeque::new(),
             unknown_senders: Peers::new(&Transport::multicast(Family::V4)),
@@ -85,10 +85,12 @@ impl Engine {
         match input {
             Input::Start => self.start(),
             Input::Packet { interface, datagram } => self.packet(interface, datagram),
-            Input::Tracker { id, state } => self.facts([(id, state)], []),
-            Input::SourceAddress { router, address } => self.facts([], [(router, Ok(address))]),
-            Input::Obstacle { router, text } => self.facts([], [(router, Err(text))]),
-            Input::Changes(facts) => self.facts(facts.trackers, facts.sources),
+            Input::Tracker { id, state } => self.apply_changes([(id, state)], []),
+            Input::SourceAddress { router, address } => {
+                self.apply_changes([], [(router, Ok(address))])
+            }
+            Input::Obstacle { router, text } => self.apply_changes([], [(router, Err(text))]),
+            Input::Changes(changes) => self.apply_changes(changes.trackers, changes.sources),
             Input::Path { path, state } => self.path(path, state),
             Input::Reload(config) => self.reload(*config),
             Input::Stop if !self.stopping => self.stop(),
@@ -174,7 +176,7 @@ impl Engine {
         self.routers.get(router)?.source
     }
 
-    /// The addresses of the routers that this one has heard, and of its unicast peers.
+    /// The addresses of the routers that this one has received adverts from, and of its unicast peers.
     pub fn peers(&self, router: RouterId) -> impl Iterator<Item = IpAddr> {
         self.routers.get(router).into_iter().flat_map(|it| it.peers.iter()).map(|it| it.address)
     }
@@ -184,7 +186,6 @@ impl Engine {
         Some(&self.groups.get(self.routers.get(router)?.group?)?.config.name)
     }
 
-    /// State of a router.
     pub fn state(&self, router: RouterId) -> Option<State> {
         Some(self.routers.get(router)?.state)
     }
@@ -226,9 +227,9 @@ impl Engine {
 
     pub(crate) fn set_now(&mut self, now: Now) {
         if now.unix < self.now.unix {
-            self.routers.iter_mut().for_each(|router| router.forget_future_marks(now));
+            self.routers.iter_mut().for_each(|router| router.forget_future_stamps(now));
         }
-        // The monotonic clock must not go back; if it does, time stands still.
+        // The monotonic clock must not go back; if it does, the previous time is kept.
         self.now = Now { mono: now.mono.max(self.now.mono), unix: now.unix };
     }
 
@@ -241,9 +242,9 @@ impl Engine {
             return;
         }
         if self.started {
-            return self.wait_for_successors_anew();
+            return self.restart_successor_wait();
         }
-        // The first priorities are no changes.
+        // The initial priorities are not reported as changes.
         self.reassess_all();
         self.started = true;
         let mono = self.now.mono;
@@ -253,17 +254,17 @@ impl Engine {
         self.reassess_all();
     }
 
-    /// Takes note of all facts, and only then judges the routers for which one is news.
-    fn facts(
+    /// Stores all changes first, and then reassesses the affected routers.
+    fn apply_changes(
         &mut self,
         trackers: impl IntoIterator<Item = (TrackerId, TrackerState)>,
         sources: impl IntoIterator<Item = (RouterId, Source)>,
     ) {
         let mut watchers: Vec<RouterId> = Vec::new();
-        let mut is_news = false;
+        let mut has_changed = false;
         for (id, state) in trackers {
             if self.trackers.insert(id, state) != Some(state) {
-                is_news = true;
+                has_changed = true;
                 watchers.extend(self.watchers.get(&id).into_iter().flatten());
             }
         }
@@ -276,7 +277,7 @@ impl Engine {
         if self.stopping {
             return;
         }
-        if is_news && self.assess_fitness() {
+        if has_changed && self.assess_fitness() {
             self.reassess_all();
             self.start_owners();
         }
@@ -289,7 +290,7 @@ impl Engine {
         }
     }
 
-    /// Returns whether it is news.
+    /// Returns whether the source has changed.
     fn set_source(&mut self, id: RouterId, source: Source) -> bool {
         let Some(router) = self.routers.get_mut(id) else { return false };
         let (address, obstacle) = match source {
@@ -314,7 +315,7 @@ impl Engine {
             return;
         }
         let Some(id) = self.addressee(interface, &packet) else {
-            self.tell_unknown_vrid(&packet);
+            self.report_unknown_vrid(&packet);
             return;
         };
         let router = &mut self.routers[id];
@@ -328,14 +329,19 @@ impl Engine {
         // If we were suspended for too long, the advert must be handled as BACKUP.
         self.stepped_down_late(id);
         self.routers[id].stats.advert_rcvd += 1;
-        let judged = examine(&self.routers[id], &packet, self.now);
-        self.record_advert(id, packet.from, &judged);
-        self.judged(id, packet.from, judged);
+        let verdict = examine(&self.routers[id], &packet, self.now);
+        self.record_advert(id, packet.from, &verdict);
+        self.handle_verdict(id, packet.from, verdict);
     }
 
     /// Acts on an advert that was accepted or rejected.
-    pub(crate) fn judged(&mut self, id: RouterId, from: IpAddr, it: Result<Advert, Rejection>) {
-        match it {
+    pub(crate) fn handle_verdict(
+        &mut self,
+        id: RouterId,
+        from: IpAddr,
+        verdict: Result<Advert, Rejection>,
+    ) {
+        match verdict {
             Ok(advert) => {
                 self.learn(id, &advert);
                 self.accepted(id, &advert);
@@ -348,8 +354,8 @@ impl Engine {
     /// address, and of these the one that has the sender as peer.
     fn addressee(&self, interface: InterfaceId, packet: &Packet<'_>) -> Option<RouterId> {
         let (family, vrid) = (packet.family(), packet.vrrp.vrid());
-        let here = self.places.get(&(Some(interface), family, vrid));
-        let anywhere = self.places.get(&(None, family, vrid));
+        let on_interface = self.receivers.get(&(Some(interface), family, vrid));
+        let on_any_interface = self.receivers.get(&(None, family, vrid));
         let fit = |&id: &RouterId| {
             let router = &self.routers[id];
             match &router.config.transport {
@@ -361,7 +367,7 @@ impl Engine {
                 }
             }
         };
-        let candidates = here.into_iter().chain(anywhere).flatten().copied();
+        let candidates = on_interface.into_iter().chain(on_any_interface).flatten().copied();
         candidates.max_by_key(|id| (fit(id), std::cmp::Reverse(*id)))
     }
 
@@ -374,13 +380,13 @@ impl Engine {
             router.ah_stale = false;
             router.ah_from = Some(from);
         }
-        if let Some((mark, off)) = advert.hmac {
-            router.peers.set_mark(from, mark);
+        if let Some((stamp, off)) = advert.hmac {
+            router.peers.set_last_stamp(from, stamp);
             if let crate::config::Auth::Hmac(config) = &router.config.auth
                 && off > config.time_window / 2
             {
                 let window = config.time_window;
-                if router.peers.tell(from, SenderProblem::Clock, now) {
+                if router.peers.should_report(from, SenderProblem::Clock, now) {
                     self.event(id, EventKind::ClockSkew { from, skew: off, window });
                 }
             }
@@ -396,7 +402,7 @@ impl Engine {
         let router = &mut self.routers[id];
         if let Some(list) = &advert.list_differs {
             router.stats.addr_list_err += 1;
-            if router.peers.tell(from, SenderProblem::AddressList, now) {
+            if router.peers.should_report(from, SenderProblem::AddressList, now) {
                 let (missing, extra) = (list.missing.clone(), list.extra.clone());
                 self.event(id, EventKind::AddressListDiffers { from, missing, extra });
             }
@@ -405,7 +411,7 @@ impl Engine {
         let (theirs, ours) = (advert.interval, router.config.advert_interval);
         if theirs != ours && advert.priority > 0 {
             router.stats.advert_interval_err += 1;
-            if router.peers.tell(from, SenderProblem::Interval, now) {
+            if router.peers.should_report(from, SenderProblem::Interval, now) {
                 self.event(id, EventKind::IntervalDiffers { from, theirs, ours });
             }
         }
@@ -415,39 +421,39 @@ impl Engine {
         let router = &mut self.routers[id];
         router.stats.count(&reason);
         router.peers.rejected(from, &reason, self.now.mono);
-        if router.peers.tell(from, SenderProblem::from(&reason), self.now.mono) {
+        if router.peers.should_report(from, SenderProblem::from(&reason), self.now.mono) {
             self.event(id, EventKind::Rejected { from, reason });
         }
     }
 
-    /// Whether an advert with our source address may be one of ours that has come back. If not, it
-    /// counts as in Keepalived: files that were copied have the same `mcast_src_ip` on all nodes.
+    /// Whether an advert with our source address may be our own, looped back. If not, it is processed, as in
+    /// Keepalived: copied configurations have the same `mcast_src_ip` on all nodes.
     fn may_be_own(&mut self, id: RouterId, packet: &Packet<'_>) -> bool {
         let (address, now) = (packet.from, self.now.mono);
         let router = &mut self.routers[id];
         let priority = packet.vrrp.priority();
         if router.state == State::Master && priority == router.priority_as_master() {
-            if router.peers.tell(address, SenderProblem::Loop, now) {
+            if router.peers.should_report(address, SenderProblem::Loop, now) {
                 self.event(id, EventKind::PossibleLoop { address });
             }
             return true;
         }
-        // A resignation, a question, or an advert from before the priority or the state changed.
-        let has_just_spoken = router.last_priorities.contains(&Some(priority))
+        // A resignation, a probe, or an advert from before the priority or the state changed.
+        let was_just_sent = router.last_priorities.contains(&Some(priority))
             && router
                 .last_advert
                 .is_some_and(|last| now.since(last) < router.config.advert_interval);
-        // A list of peers may name ourselves, and no other machine can have a unicast source. What we have signed
-        // anybody could play back to us.
-        has_just_spoken
+        // The peer list may include this node, and no other machine can have our unicast source. Any host could replay
+        // an advert that we have signed.
+        was_just_sent
             || router.config.transport.is_unicast()
             || matches!(router.config.auth, Auth::Hmac(_))
     }
 
-    fn tell_unknown_vrid(&mut self, packet: &Packet<'_>) {
+    fn report_unknown_vrid(&mut self, packet: &Packet<'_>) {
         let (from, vrid) = (packet.from, packet.vrrp.vrid());
         if self.log_unknown_vrids
-            && self.unknown_senders.tell(from, SenderProblem::Interval, self.now.mono)
+            && self.unknown_senders.should_report(from, SenderProblem::Interval, self.now.mono)
         {
             let kind = EventKind::UnknownVrid { from, vrid };
             let event = Event { time: self.now, router: None, name: String::new(), kind };
@@ -537,24 +543,30 @@ impl Engine {
             waiting += usize::from(next.is_some());
             debug_assert!(
                 next.is_none_or(|at| self.queue.contains(at, id)),
-                "{name}: a timer that nobody waits for"
+                "{name}: timer is not in the queue"
             );
             let timer = |timer| router.timers.at(timer).is_some();
             let (advert, down) = (timer(Timer::Advert), timer(Timer::MasterDown));
             match router.state {
                 State::Init | State::Fault => {
-                    debug_assert!(next.is_none(), "{name}: idle, yet waits");
+                    debug_assert!(next.is_none(), "{name}: idle router has a timer");
                 }
                 State::Backup => {
-                    debug_assert!(down && !advert, "{name}: BACKUP waits for a master");
+                    debug_assert!(
+                        down && !advert,
+                        "{name}: BACKUP needs the master-down timer and no advert timer"
+                    );
                 }
                 State::Master if router.yielding.is_some() => {
                     debug_assert!(
                         timer(Timer::Yield) && !advert && !down,
-                        "{name}: yielding is short"
+                        "{name}: yielding router needs the yield timer only"
                     );
                 }
-                State::Master => debug_assert!(advert && !down, "{name}: MASTER advertises"),
+                State::Master => debug_assert!(
+                    advert && !down,
+                    "{name}: MASTER needs the advert timer and no master-down timer"
+                ),
             }
             debug_assert!(router.yielding.is_none() || router.state == State::Master);
             debug_assert!(!router.wants_master || router.state == State::Backup);
@@ -571,7 +583,7 @@ impl Engine {
     }
 }
 
-/// Routers by id. Ids within the engine (`order`, `places`, groups, queue) are always valid; ids
+/// Routers by id. Ids within the engine (`order`, `receivers`, groups, queue) are always valid; ids
 /// from callers are looked up with `get`.
 #[derive(Debug, Default)]
 pub(crate) struct Routers(Vec<Option<Box<Router>>>);

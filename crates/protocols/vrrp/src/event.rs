@@ -17,16 +17,16 @@ pub enum State {
     /// Not started yet.
     #[default]
     Init,
-    /// Another router has the addresses, or it waits to find out.
+    /// Another router has the addresses, or the election is still running.
     Backup,
     /// This router has the addresses.
     Master,
-    /// It cannot work.
+    /// The router cannot operate.
     Fault,
 }
 
 impl State {
-    /// The word in logs and scripts.
+    /// The name in logs and scripts.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Init => "INIT",
@@ -46,54 +46,39 @@ impl std::fmt::Display for State {
 /// An event. `Display` gives the log line.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Event {
-    /// When.
     pub time: Now,
-    /// The router concerned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub router: Option<RouterId>,
     /// Name of the router or group concerned; empty if there is none.
     pub name: String,
-    /// What happened.
     pub kind: EventKind,
 }
 
-/// The severity of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Normal operation.
     Info,
-    /// It works, but not as it should.
+    /// The router works, but something needs attention.
     Warning,
-    /// It does not work.
+    /// The router does not work.
     Error,
 }
 
-/// What happened.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "event")]
 pub enum EventKind {
     /// The state changed.
-    Transition {
-        /// Before.
-        from: State,
-        /// After.
-        to: State,
-        /// Why.
-        cause: Cause,
-    },
+    Transition { from: State, to: State, cause: Cause },
     /// All members of a sync group change to this state.
     GroupTransition {
-        /// After.
         to: State,
         /// The member that caused it; `None` if the group itself did.
         member: Option<String>,
     },
     /// The effective priority changed.
     PriorityChanged {
-        /// Before.
         from: u8,
-        /// After.
         to: u8,
         /// The sum before it is limited to 1..=254.
         total: i64,
@@ -107,112 +92,70 @@ pub enum EventKind {
         /// Group members that are not ready for MASTER, so that this one waits.
         held_back_by: Vec<String>,
     },
-    /// BACKUP: the way in which a loss of the master is noticed has changed.
+    /// BACKUP: the method for detecting a master failure has changed.
     MasterWatched {
-        /// The master.
         master: IpAddr,
         /// By a BFD session; otherwise by missing adverts alone.
         by_bfd: bool,
-        /// The longest time from its death until we take over.
+        /// The maximum time from its failure until we take over.
         within: Duration,
     },
-    /// BFD lost a master that was still there.
+    /// BFD reported the loss of a master that was alive.
     FalseAlarm {
-        /// The master.
         master: IpAddr,
-        /// How long adverts alone count now.
+        /// How long BFD is now ignored.
         lasting: Duration,
     },
     /// BACKUP: the master resigns.
     MasterResigned {
-        /// Who.
         from: IpAddr,
         /// Time until we take over, unless another advert arrives.
         skew: Duration,
     },
     /// BACKUP: the master has a lower priority than ours; its adverts are ignored.
-    DiscardingLower {
-        /// Who.
-        from: IpAddr,
-        /// Its priority.
-        theirs: u8,
-        /// Ours.
-        ours: u8,
-    },
+    DiscardingLower { from: IpAddr, theirs: u8, ours: u8 },
     /// MASTER: another router resigns.
-    OtherResigned {
-        /// Who.
-        from: IpAddr,
-    },
+    OtherResigned { from: IpAddr },
     /// MASTER: an advert that we must yield to.
-    HigherPriority {
-        /// Who.
-        from: IpAddr,
-        /// Its priority.
-        theirs: u8,
-        /// Our effective priority.
-        ours: u8,
-    },
-    /// MASTER: an advert that must yield to us.
+    HigherPriority { from: IpAddr, theirs: u8, ours: u8 },
+    /// MASTER: an advert from a router that must yield to us.
     LowerPriority {
-        /// Who.
         from: IpAddr,
-        /// Its priority.
         theirs: u8,
-        /// Our effective priority.
         ours: u8,
-        /// Whether we answered with an advert.
+        /// Whether we responded with an advert.
         answered: bool,
     },
     /// Two routers are MASTER at once.
     SecondMaster {
-        /// The other.
         address: IpAddr,
-        /// Its priority.
         priority: u8,
         /// How its advert differs from ours.
         differs: Vec<Difference>,
         /// How long this has lasted.
         lasting: Duration,
     },
-    /// Another router has the same priority: their addresses decide, whatever was wanted.
-    SamePriority {
-        /// The other.
-        address: IpAddr,
-        /// The priority of both.
-        priority: u8,
-    },
+    /// Another router has the same priority, so the higher address wins.
+    SamePriority { address: IpAddr, priority: u8 },
     /// An advert for this router was rejected. One event per reason and sender, until the sender is
     /// accepted again or five minutes have passed.
-    Rejected {
-        /// Who.
-        from: IpAddr,
-        /// Why.
-        reason: Rejection,
-    },
+    Rejected { from: IpAddr, reason: Rejection },
     /// It became MASTER without ever receiving an advert.
     NobodyHeard {
         /// How long it waited.
         listened: Duration,
         /// Configured unicast peers; empty with multicast.
         peers: Vec<IpAddr>,
-        /// Its interface.
         interface: String,
     },
     /// The first advert from a router.
-    PeerSeen {
-        /// Who.
-        address: IpAddr,
-        /// Its priority.
-        priority: u8,
-    },
+    PeerSeen { address: IpAddr, priority: u8 },
     /// BACKUP: another router is master now.
     MasterChanged {
-        /// The master before.
+        /// The previous master.
         from: Option<IpAddr>,
-        /// The master now.
+        /// The new master.
         to: IpAddr,
-        /// Its priority.
         priority: u8,
     },
     /// MASTER with `nopreempt`: our adverts were so late that another router must have taken over.
@@ -224,20 +167,15 @@ pub enum EventKind {
     },
     /// Another router is also configured as address owner.
     TwoOwners {
-        /// The other.
         address: IpAddr,
         /// We use priority 254 until it is gone.
         we_give_way: bool,
     },
     /// An advert with our source address and our priority: a loop, or two machines with one
     /// address.
-    PossibleLoop {
-        /// The address.
-        address: IpAddr,
-    },
+    PossibleLoop { address: IpAddr },
     /// The address list of an accepted advert differs from ours.
     AddressListDiffers {
-        /// Who.
         from: IpAddr,
         /// Our addresses that it does not list.
         missing: Vec<IpAddr>,
@@ -245,54 +183,26 @@ pub enum EventKind {
         extra: Vec<IpAddr>,
     },
     /// v3: an accepted advert has a different interval.
-    IntervalDiffers {
-        /// Who.
-        from: IpAddr,
-        /// Its interval.
-        theirs: Duration,
-        /// Ours.
-        ours: Duration,
-    },
+    IntervalDiffers { from: IpAddr, theirs: Duration, ours: Duration },
     /// v3 BACKUP: the master's interval is used from now on.
-    IntervalLearned {
-        /// Before.
-        from: Duration,
-        /// After.
-        to: Duration,
-    },
+    IntervalLearned { from: Duration, to: Duration },
     /// A unicast peer uses the checksum of Keepalived before 1.3.7; we use it for this peer too.
-    OldChecksum {
-        /// Who.
-        from: IpAddr,
-    },
+    OldChecksum { from: IpAddr },
     /// `auth_hmac`: the clock offset exceeds half of the window.
-    ClockSkew {
-        /// Who.
-        from: IpAddr,
-        /// By how much.
-        skew: Duration,
-        /// The window.
-        window: Duration,
-    },
-    /// A lower-priority master was heard; it is preempted after the delay.
-    PreemptDelayStarted {
-        /// Who.
-        from: IpAddr,
-        /// The delay.
-        delay: Duration,
-    },
-    /// An equal or higher priority was heard, so there is nothing to preempt.
+    ClockSkew { from: IpAddr, skew: Duration, window: Duration },
+    /// A lower-priority advert was received; its sender is preempted after the delay.
+    PreemptDelayStarted { from: IpAddr, delay: Duration },
+    /// An equal or higher priority was received, so there is nothing to preempt.
     PreemptDelayStopped,
-    /// It resigned (sent priority 0), and waits until a successor is heard.
+    /// The router resigned (sent priority 0), and waits for a successor's advert.
     Yielding {
-        /// Why.
         why: YieldReason,
         /// The maximum wait.
         longest: Duration,
     },
-    /// A successor was heard, or must have taken over.
+    /// A successor has advertised, or must have taken over.
     Yielded {
-        /// The successor, if one was heard.
+        /// The successor, if its advert was received.
         successor: Option<IpAddr>,
         /// How long this took.
         after: Duration,
@@ -302,21 +212,17 @@ pub enum EventKind {
         /// How long it waited.
         waited: Duration,
     },
-    /// The router does not preempt (as with `nopreempt`) until the master fails or it is told to
-    /// reclaim.
+    /// The router does not preempt (as with `nopreempt`) until the master fails or the handover is undone.
     HandedOver,
-    /// The router took over from its successor because of BFD, and that has not come back.
+    /// The router took over from its successor after a BFD loss, and the successor has not returned.
     HandoverEnded {
-        /// Who was MASTER before.
+        /// The previous master.
         successor: IpAddr,
     },
-    /// It takes part in elections again.
+    /// The router rejoins the election.
     Reclaimed,
     /// State restored after a crash.
-    Resumed {
-        /// The state.
-        state: State,
-    },
+    Resumed { state: State },
     /// A reload added this router.
     Added,
     /// A reload changed this router.
@@ -329,21 +235,14 @@ pub enum EventKind {
     /// All AH sequence numbers are used; another router must take over.
     SequenceExhausted,
     /// An advert for an unknown virtual router id.
-    UnknownVrid {
-        /// Who.
-        from: IpAddr,
-        /// The id.
-        vrid: u8,
-    },
+    UnknownVrid { from: IpAddr, vrid: u8 },
 }
 
 /// Why a router resigned but keeps its addresses for now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum YieldReason {
-    /// A planned stop.
     Stop,
-    /// A handover.
     Handover,
 }
 
@@ -351,9 +250,9 @@ pub enum YieldReason {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "because")]
 pub enum Cause {
-    /// It starts.
+    /// The router has started.
     Started,
-    /// It owns the addresses.
+    /// The router owns the addresses.
     Owner,
     /// No advert was accepted within the master-down time.
     MasterDown {
@@ -362,20 +261,18 @@ pub enum Cause {
         /// Time since the last advert.
         silent: Duration,
     },
-    /// BFD lost the master, and it did not answer.
+    /// BFD lost the master, and it did not respond to probes.
     PathLost {
         /// The last master.
         master: IpAddr,
-        /// Its priority.
         priority: u8,
-        /// How long BFD heard nothing.
+        /// How long no BFD packet was received.
         detection: Duration,
         /// Time since the last advert.
         silent: Duration,
     },
     /// Adverts were received, but all were rejected.
     MasterRejected {
-        /// Whose.
         from: IpAddr,
         /// Why the last one was rejected.
         reason: Rejection,
@@ -391,49 +288,24 @@ pub enum Cause {
     Preempted {
         /// The former master.
         from: IpAddr,
-        /// Its priority.
         theirs: u8,
-        /// Ours.
         ours: u8,
         /// If we were handed over: the priority that the master had before its checks failed.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         fell_from: Option<u8>,
     },
-    /// A higher priority was heard.
-    HigherPriority {
-        /// Whose.
-        from: IpAddr,
-        /// Its priority.
-        theirs: u8,
-        /// Ours.
-        ours: u8,
-    },
-    /// An equal priority was heard from a higher address.
-    HigherAddress {
-        /// Whose.
-        from: IpAddr,
-        /// The priority of both.
-        priority: u8,
-    },
-    /// Another address owner was heard.
-    TwoOwners {
-        /// Who.
-        from: IpAddr,
-    },
-    /// It cannot work.
-    Fault {
-        /// Why.
-        reasons: Vec<FaultReason>,
-    },
+    /// An advert with a higher priority was received.
+    HigherPriority { from: IpAddr, theirs: u8, ours: u8 },
+    /// An advert with an equal priority was received from a higher address.
+    HigherAddress { from: IpAddr, priority: u8 },
+    /// Another address owner advertises.
+    TwoOwners { from: IpAddr },
+    /// The router cannot operate.
+    Fault { reasons: Vec<FaultReason> },
     /// The last fault was cleared.
     FaultCleared,
     /// A sync group follows this member.
-    Group {
-        /// The group.
-        group: String,
-        /// The member.
-        member: String,
-    },
+    Group { group: String, member: String },
     /// With `nopreempt`: our adverts were this late.
     LateMaster {
         /// Time since our last advert.
@@ -441,10 +313,10 @@ pub enum Cause {
     },
     /// Handed over to another node.
     Handover {
-        /// The successor, if one was heard.
+        /// The successor, if its advert was received.
         successor: Option<IpAddr>,
     },
-    /// It takes part in elections again after a handover.
+    /// The router rejoins the election after a handover.
     Reclaimed,
     /// A planned stop.
     Stopped,
@@ -459,9 +331,8 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// Whether who becomes MASTER for this reason takes over from a node that works, and has the addresses for
-    /// a moment yet.
-    pub(crate) const fn names_a_living_master(&self) -> bool {
+    /// Whether the previous master is alive, and so keeps the addresses for a moment after this takeover.
+    pub(crate) const fn previous_master_is_alive(&self) -> bool {
         matches!(
             self,
             Self::MasterResigned { .. }
@@ -478,11 +349,8 @@ impl Cause {
 pub enum FaultReason {
     /// A tracked object is down (or, with `reverse`, up; or has a value that means failure).
     Tracker {
-        /// What.
         kind: TrackKind,
-        /// Its name.
         name: String,
-        /// Its state.
         state: TrackerState,
         /// The sync group that tracks it, if not the router itself.
         group: Option<String>,
@@ -496,22 +364,11 @@ pub enum FaultReason {
     /// Unicast without a peer.
     NoPeers,
     /// Another router uses the same VRID on the same interface.
-    DuplicateVrid {
-        /// The other.
-        other: String,
-    },
+    DuplicateVrid { other: String },
     /// An error in the configuration.
-    Configuration {
-        /// Why.
-        text: String,
-    },
+    Configuration { text: String },
     /// Another member of the sync group is in FAULT.
-    GroupMember {
-        /// The group.
-        group: String,
-        /// The member.
-        member: String,
-    },
+    GroupMember { group: String, member: String },
 }
 
 /// Why an advert was rejected, in the order of the checks.
@@ -524,59 +381,31 @@ pub enum Rejection {
     MissingAh,
     /// Shorter or longer than its header states.
     Length {
-        /// Bytes there are.
+        /// Received length in bytes.
         got: usize,
         /// Expected length in bytes.
         expected: usize,
     },
     /// TTL or hop limit outside the limits.
-    Ttl {
-        /// It is.
-        got: u8,
-        /// At least.
-        min: u8,
-        /// At most.
-        max: u8,
-    },
+    Ttl { got: u8, min: u8, max: u8 },
     /// A different version.
-    Version {
-        /// It is.
-        got: u8,
-        /// Ours.
-        expected: u8,
-    },
+    Version { got: u8, expected: u8 },
     /// `auth_hmac`: no trailer.
     HmacMissing,
     /// `auth_hmac`: an invalid trailer.
     HmacMalformed,
     /// `auth_hmac`: an unknown key id.
-    HmacUnknownKey {
-        /// The id.
-        id: u8,
-    },
+    HmacUnknownKey { id: u8 },
     /// `auth_hmac`: an invalid MAC (another secret, or forged).
     HmacInvalid,
     /// `auth_hmac`: the timestamp is outside the window.
-    HmacStale {
-        /// How far.
-        off: Duration,
-        /// The window.
-        window: Duration,
-    },
+    HmacStale { off: Duration, window: Duration },
     /// `auth_hmac`: the timestamp is not greater than the sender's last.
     HmacReplay,
     /// v2: an invalid authentication type.
-    AuthTypeInvalid {
-        /// The type.
-        got: u8,
-    },
+    AuthTypeInvalid { got: u8 },
     /// v2: a different authentication type.
-    AuthTypeMismatch {
-        /// The type.
-        got: u8,
-        /// Ours.
-        expected: u8,
-    },
+    AuthTypeMismatch { got: u8, expected: u8 },
     /// v2: a wrong password.
     Password,
     /// AH: an invalid header.
@@ -584,24 +413,16 @@ pub enum Rejection {
     /// AH: an invalid value (another password, or modified in transit).
     AhInvalid,
     /// AH: a sequence number that is not greater than the last.
-    AhReplay {
-        /// It is.
-        got: u32,
-        /// The last.
-        last: u32,
-    },
+    AhReplay { got: u32, last: u32 },
     /// v2: a different interval.
     Interval {
-        /// The received one, in seconds.
+        /// In seconds.
         got: u8,
-        /// Ours, in seconds.
+        /// In seconds.
         expected: u8,
     },
     /// Not an advertisement.
-    Type {
-        /// The type.
-        got: u8,
-    },
+    Type { got: u8 },
     /// Wrong checksum.
     Checksum {
         /// The format in which it would be valid.
@@ -635,14 +456,10 @@ pub enum ChecksumKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "differs")]
 pub enum Difference {
-    /// The interval.
     Interval {
-        /// Theirs.
         theirs: Duration,
-        /// Ours.
         ours: Duration,
     },
-    /// The address list.
     Addresses {
         /// Our addresses that it does not list.
         missing: Vec<IpAddr>,
@@ -656,16 +473,12 @@ pub enum Difference {
 /// One term of the priority sum.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Term {
-    /// What is tracked.
     pub kind: TrackKind,
-    /// Its name.
     pub name: String,
-    /// Its state.
     pub state: TrackerState,
     /// The configured weight; `None` where a failure means FAULT.
     pub weight: Option<i32>,
-    /// Whether the weight is reversed.
     pub reverse: bool,
-    /// Its current value.
+    /// Its current contribution to the priority.
     pub adds: i64,
 }

@@ -29,11 +29,11 @@ const OFFER_INTERVAL: Duration = Duration::from_secs(5);
 /// The state of the node's needs.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Fitness {
-    /// Those that are absent.
-    pub(crate) lacks: Vec<Track>,
-    /// Some have no state yet: an owner does not take over at once.
-    pub(crate) is_open: bool,
-    /// Some of those have [`Track::holds_init`]: no router preempts. A lone node serves all the same.
+    /// The needs that are absent.
+    pub(crate) absent: Vec<Track>,
+    /// Some needs have no state yet, so an owner does not take over at once.
+    pub(crate) is_undecided: bool,
+    /// Some of those have [`Track::holds_init`], so no router preempts. A lone node still becomes MASTER.
     pub(crate) bars_preemption: bool,
 }
 
@@ -43,7 +43,7 @@ impl Router {
         self.is_unfit && self.last_priorities[0] == Some(0)
     }
 
-    /// Sets the priority that its tracked objects give it, and the effective one that follows.
+    /// Sets the priority computed from the tracked objects, and derives the effective one.
     pub(crate) fn set_priority(&mut self, priority: u8, now: Time) {
         let rank = priority.clamp(RESIGNING + 1, 254);
         if rank < std::mem::replace(&mut self.rank, rank) {
@@ -52,8 +52,8 @@ impl Router {
         self.effective = if self.is_unfit { UNFIT } else { priority };
     }
 
-    /// Whether this advert is part of an offer that it declines. An unfit BACKUP may decline, and so does one that an
-    /// operator has handed over to an unfit node.
+    /// Whether this advert is part of an offer that the router declines. An unfit BACKUP may decline, and so does one
+    /// that an operator has handed over to an unfit node.
     pub(crate) fn declines_offer(&mut self, advert: &Advert) -> bool {
         let rank = self.offered_rank.take();
         let may_decline = self.is_unfit || self.best.is_some_and(|best| best.theirs == UNFIT);
@@ -75,9 +75,9 @@ impl Router {
 }
 
 impl Engine {
-    /// What makes this node unfit; empty if it is fit.
+    /// The absent needs that make this node unfit; empty if it is fit.
     pub fn lacks(&self) -> &[Track] {
-        &self.fitness.lacks
+        &self.fitness.absent
     }
 
     /// Evaluates the node's needs. Returns whether the routers have to be assessed again.
@@ -85,9 +85,9 @@ impl Engine {
         let mut now = Fitness::default();
         for need in &self.needs {
             match self.trackers.get(&need.id).copied().unwrap_or_default() {
-                TrackerState::Absent => now.lacks.push(need.clone()),
+                TrackerState::Absent => now.absent.push(need.clone()),
                 TrackerState::Unknown => {
-                    now.is_open = true;
+                    now.is_undecided = true;
                     now.bars_preemption |= need.holds_init;
                 }
                 _ => {}
@@ -96,7 +96,7 @@ impl Engine {
         std::mem::replace(&mut self.fitness, now) != self.fitness
     }
 
-    /// Owners that have waited as BACKUP until the node was known to be fit take over.
+    /// Lets owners take over that have waited as BACKUP until the node was known to be fit.
     pub(crate) fn start_owners(&mut self) {
         for id in self.order.clone() {
             if self.routers[id].state == State::Backup && self.starts_as_master(id) {
@@ -122,7 +122,7 @@ impl Engine {
         }
     }
 
-    /// An advert is due: sends the offer of the whole unit instead, if that is due too. Returns whether it did.
+    /// Sends the offer of the whole unit instead of a regular advert, if an offer is due. Returns whether it did.
     pub(crate) fn offer(&mut self, id: RouterId) -> bool {
         let now = self.now.mono;
         if !self.routers[id].is_unfit || now < self.routers[id].offer_at {

@@ -8,17 +8,17 @@ use crate::event::State;
 use crate::io::{Announced, Output};
 use crate::timers::Timer;
 
-/// Another master yields as soon as it hears us, but may keep the addresses for a moment, until
-/// its successor has them. Clients that send ARP requests meanwhile learn the wrong hardware
-/// address. With a VMAC it is the switch that learns the wrong port: the other master answers our
-/// announcement, which is a request, with the hardware address of both.
+/// Another master yields as soon as it receives our advert, but may keep the addresses for a moment, until its
+/// successor has them. Clients that send ARP requests meanwhile learn the wrong hardware address. With a VMAC the
+/// switch learns the wrong port: our announcement is an ARP request, and the other master replies from the shared
+/// hardware address.
 const REMOVAL_TIME: Duration = Duration::from_millis(150);
 /// Additional time for each address.
 const REMOVAL_TIME_EACH: Duration = Duration::from_millis(2);
 
 impl Engine {
-    /// Sends the first set on becoming MASTER, and starts the timers of the others. `has_rival`: the master before
-    /// us is alive.
+    /// Sends the first set on becoming MASTER, and starts the timers of the others. `has_rival`: the previous master is
+    /// alive.
     pub(crate) fn announce_takeover(&mut self, id: RouterId, has_rival: bool) {
         let garp = self.routers[id].config.garp;
         let now = self.now.mono;
@@ -70,7 +70,7 @@ impl Engine {
         }
     }
 
-    /// Another node may have had the addresses: the whole group announces again when that must have removed them.
+    /// Another node may have had the addresses: the whole group announces again once that node must have removed them.
     pub(crate) fn announce_when_rival_is_gone(&mut self, lead: RouterId) {
         for id in self.unit(lead) {
             let router = &self.routers[id];
@@ -93,12 +93,12 @@ impl Engine {
         }
     }
 
-    /// [`Input::Followed`](crate::Input::Followed). That router may have been MASTER until it heard us, while our
-    /// announcements were lost at a switch port that was still blocked. It yields without an advert, since it cannot
-    /// tell that from a preemption.
+    /// Handles [`Input::Followed`](crate::Input::Followed). The follower may have been MASTER until it received our
+    /// advert, while a switch port that was still blocked dropped our announcements. It yields without an advert,
+    /// because this looks like a preemption to it.
     ///
-    /// Our second set will do, unless the master before us has vanished. If only its daemon was killed, clients
-    /// may have stayed there, and the next daemon has just removed the addresses.
+    /// A pending second set is enough, unless the previous master vanished without resigning. If only its daemon was
+    /// killed, clients may have stayed there, and the next daemon has just removed the addresses.
     pub(crate) fn announce_for_follower(&mut self, id: RouterId) {
         let router = &self.routers[id];
         let is_due = router.timers.at(Timer::GarpSecond).is_some();
@@ -107,9 +107,9 @@ impl Engine {
         }
     }
 
-    /// [`Input::Missed`](crate::Input::Missed). That router may have had the addresses while we were cut off, and may
-    /// be in FAULT by now, where it sends no advert. Our next advert comes first: if it is still MASTER, and the better
-    /// one, we yield to its answer and leave the clients alone.
+    /// Handles [`Input::Missed`](crate::Input::Missed). The neighbour may have had the addresses while we were cut off,
+    /// and may now be in FAULT, where it sends no adverts. Our next advert goes first: if the neighbour is still MASTER
+    /// and has the higher priority, we yield to its response and announce nothing.
     pub(crate) fn announce_when_missed(&mut self, lead: RouterId) {
         for id in self.unit(lead) {
             let router = &self.routers[id];
@@ -125,8 +125,9 @@ impl Engine {
         }
     }
 
-    /// Sends a set while another node may still answer for the addresses. Its last announcement waits until that node
-    /// must have removed them. A set of one is sent now and then: clients can neither wait, nor do without the last.
+    /// Sends a set while another node may still answer ARP for the addresses. The last announcement waits until that
+    /// node must have removed them. A set of one is sent twice, because clients need both an immediate and a final
+    /// announcement.
     fn announce_over_rival(&mut self, id: RouterId, repeat: u32) {
         if repeat > 0 {
             self.announce(id, Announced::All, (repeat - 1).max(1));
@@ -134,7 +135,7 @@ impl Engine {
         }
     }
 
-    /// A second master has sent a further advert: our announcement must still be the last one.
+    /// Postpones the last announcement after a further advert of a second master, so that ours still comes last.
     pub(crate) fn announce_last_later(&mut self, lead: RouterId) {
         for id in self.unit(lead) {
             let router = &self.routers[id];
@@ -144,14 +145,14 @@ impl Engine {
         }
     }
 
-    /// How long another master may keep the addresses after it has heard us.
+    /// How long another master may keep the addresses after it has received our advert.
     fn removal_time(&self, id: RouterId) -> Duration {
         let addresses = self.routers[id].config.addresses.len();
         let addresses = u32::try_from(addresses).unwrap_or(u32::MAX);
         REMOVAL_TIME + REMOVAL_TIME_EACH * addresses.min(500)
     }
 
-    /// Asks for announcements.
+    /// Emits [`Output::Announce`], unless `repeat` is 0.
     pub(crate) fn announce(&mut self, id: RouterId, what: Announced, repeat: u32) {
         if repeat > 0 {
             self.out(Output::Announce { router: id, what, repeat });

@@ -18,8 +18,7 @@ pub(crate) struct Group {
     pub(crate) state: State,
 }
 
-/// Time for an advert and its answer, including delays: the unit of time for deciding which group
-/// yields.
+/// Time for an advert and its response, including delays: the unit of time for deciding which group yields.
 const STEP: Duration = Duration::from_millis(50);
 
 impl Engine {
@@ -67,61 +66,60 @@ impl Engine {
     /// Whether a MASTER yields to an advert of a better one (`tie`: with the same priority, from a
     /// higher address).
     ///
-    /// If two groups are both MASTER, each may win on some link: the order of addresses may differ
-    /// there, or between IPv6 and IPv4, or a member's priority has changed. If both yielded there
-    /// would be no MASTER for a master-down time. So the members decide in turn, in the same order
-    /// on all nodes. The first one yields to a higher priority at once; each further turn is two
-    /// steps later, by which time the other group has yielded if it lost an earlier turn. Groups
-    /// without turns (Keepalived's) yield as soon as they hear us, so our adverts are sent before
-    /// the first tie is decided.
+    /// If two groups are both MASTER, each may win on some link: the order of addresses may differ there, or between
+    /// IPv6 and IPv4, or a member's priority has changed. If both yielded there would be no MASTER for a master-down
+    /// time. So the members decide in turn, in the same order on all nodes. The first one yields to a higher priority
+    /// at once; each further turn is two steps later, by which time the other group has yielded if it lost an earlier
+    /// turn. Groups without turns (Keepalived's) yield on our first advert, so our adverts are sent before the first
+    /// tie is decided.
     ///
-    /// A BACKUP that has not heard yet that our priority fell may ask with a higher one whether we are there
-    /// (`ask_master`). It need not take over: its group may not be ready, or BFD hears us again. So just after a fall
-    /// the first member waits as for a tie, and so does a router without a group: questions are over by then.
+    /// A BACKUP that does not know yet that our priority dropped may probe with a higher one (`probe_master`). It does
+    /// not always take over: its group may not be ready, or BFD may recover. So just after a drop the first member
+    /// waits as for a tie, and so does a router without a group. The probes have ended by then.
     pub(crate) fn must_yield(&mut self, id: RouterId, tie: bool) -> bool {
         let now = self.now.mono;
         let unit = self.unit(id);
         let router = &self.routers[id];
-        let has_just_fallen =
-            router.fell_at.is_some_and(|at| now.since(at) < router.config.advert_interval * 2);
+        let has_just_dropped =
+            router.dropped_at.is_some_and(|at| now.since(at) < router.config.advert_interval * 2);
         let is_alone = unit.len() < 2;
         let turn = if is_alone {
-            // Whether a backup asks depends on its own settings. Who never answers cannot be asked.
-            u32::from(has_just_fallen && !router.config.lower_prio_no_advert)
+            // Whether a backup probes depends on its own settings, but a master that never responds cannot be probed.
+            u32::from(has_just_dropped && !router.config.lower_prio_no_advert)
         } else {
-            (2 * self.place_in_group(id, &unit) + u32::from(tie)).max(u32::from(has_just_fallen))
+            (2 * self.index_in_group(id, &unit) + u32::from(tie)).max(u32::from(has_just_dropped))
         };
         if turn == 0 {
             return true;
         }
         let step = self.step(id);
         let router = &mut self.routers[id];
-        let forgotten = router.down_time();
-        let before = router.contest.filter(|contest| now.since(contest.last) <= forgotten);
+        let expiry = router.down_time();
+        let before = router.contest.filter(|contest| now.since(contest.last) <= expiry);
         let turn = before.map_or(now + step * 2 * turn, |contest| contest.turn);
         router.contest = Some(Contest { turn, last: now });
         if before.is_none() {
             self.arm(id, Timer::Turn, Some(now + step));
-            // Who asks may have taken over after a step.
-            if is_alone && self.may_answer(id) {
+            // The probing backup may have taken over after one step.
+            if is_alone && self.may_respond(id) {
                 self.advertise(id);
             }
         }
-        // Clocks differ, and who has just sent an advert does not answer the one that we send then.
+        // Allow half a step: clocks differ, and a router that has just sent an advert does not respond to ours.
         turn <= now + step / 2
     }
 
-    /// The priority of a MASTER has fallen. A turn that is long over must not count for the next question.
-    pub(crate) fn note_fall(&mut self, id: RouterId) {
+    /// Records that a MASTER's priority has dropped. A turn that is long over must not apply to the next probe.
+    pub(crate) fn note_priority_drop(&mut self, id: RouterId) {
         let (now, step) = (self.now.mono, self.step(id));
         let router = &mut self.routers[id];
-        router.fell_at = Some(now);
+        router.dropped_at = Some(now);
         router.contest.take_if(|contest| contest.turn + step * 3 < now);
     }
 
-    /// Sends adverts to the other group: at each step while it is heard, and when it is the turn of
-    /// this router, which yields to the answer. A group that has lost an earlier turn must hear us
-    /// before ours, also if a packet is lost or we do not answer (`lower_prio_no_advert`).
+    /// Sends adverts to the other group: at each step while its adverts arrive, and at this router's turn, when it
+    /// yields to the response. A group that has lost an earlier turn must receive an advert before our turn, even if a
+    /// packet is lost or we do not respond (`lower_prio_no_advert`).
     pub(crate) fn advertise_in_turn(&mut self, id: RouterId) {
         let now = self.now.mono;
         let step = self.step(id);
@@ -134,20 +132,20 @@ impl Engine {
             }
         }
         let next = self.routers[id].contest.and_then(|Contest { turn, last }| {
-            let is_heard = now.since(last) <= step * 3;
-            let next = if is_heard { now + step } else { turn };
+            let is_recent = now.since(last) <= step * 3;
+            let next = if is_recent { now + step } else { turn };
             (now < next && next <= turn + step * 3 / 2).then_some(next)
         });
         self.arm(id, Timer::Turn, next);
     }
 
-    /// A member has heard another MASTER: those with AH send an advert too. After a partition they reject the other
-    /// group until that has learned their sequence numbers, and would have their turn too late.
-    pub(crate) fn tell_sequence_numbers(&mut self, id: RouterId) {
+    /// After an advert from another MASTER, lets the members with AH send an advert too. After a partition they reject
+    /// the other group until it has learned their sequence numbers, which would delay their turn.
+    pub(crate) fn send_sequence_numbers(&mut self, id: RouterId) {
         for member in self.unit(id) {
             let router = &self.routers[member];
             let is_master = router.state == State::Master && router.yielding.is_none();
-            if is_master && matches!(router.config.auth, Auth::Ah(_)) && self.may_answer(member) {
+            if is_master && matches!(router.config.auth, Auth::Ah(_)) && self.may_respond(member) {
                 self.advertise(member);
             }
         }
@@ -158,7 +156,7 @@ impl Engine {
     }
 
     /// The number of members before this one, in an order that is the same on all nodes.
-    fn place_in_group(&self, id: RouterId, unit: &[RouterId]) -> u32 {
+    fn index_in_group(&self, id: RouterId, unit: &[RouterId]) -> u32 {
         let key = |id: RouterId| {
             let config = &self.routers[id].config;
             (config.family, config.vrid, config.addresses.iter().min())
@@ -182,7 +180,7 @@ impl Engine {
     }
 
     /// Reports that the members of a group follow `lead`.
-    pub(crate) fn tell_group(&mut self, lead: RouterId, to: State) {
+    pub(crate) fn report_group_transition(&mut self, lead: RouterId, to: State) {
         let Some(group) = self.routers[lead].group else { return };
         if self.groups[group].state != to {
             let member = Some(self.routers[lead].config.name.clone());

@@ -17,8 +17,8 @@ use crate::engine::Engine;
 use crate::event::{EventKind, State};
 use crate::timers::Timer;
 
-/// Who spares a master says its own priority this much early. A third router with the same one discards lower adverts,
-/// and would take over at the same moment.
+/// A stand-in advertises its own priority this much early. A third router with the same priority discards lower
+/// adverts, and would otherwise take over at the same moment.
 const LEAD: Duration = Duration::from_millis(50);
 
 /// The highest priorities that a master and a handed-over router have had since it follows that master.
@@ -40,19 +40,19 @@ impl BestPriorities {
         }
     }
 
-    /// Whether the master has lost more priority than we have, by more than our lead. A rise of ours never counts: that
-    /// is a service that has come back during maintenance.
+    /// Whether the master's priority has dropped more than ours, by more than our lead. A rise of our priority is
+    /// ignored: it only means that a service has recovered during maintenance.
     pub(crate) fn has_master_failed(&self, theirs: u8, ours: u8) -> bool {
         let (their_loss, our_loss) = (self.theirs - theirs, self.ours - ours);
         let lead = self.ours.saturating_sub(self.theirs);
-        // A priority ends at 1, however large the weight is.
+        // A priority cannot drop below 1, however large the weight is.
         let is_at_bottom = theirs == 1 && their_loss > our_loss;
         is_at_bottom || their_loss.saturating_sub(our_loss) > lead
     }
 }
 
 impl Engine {
-    /// Sets the time until which a MASTER stands in: if it is still handed over, or spares the master before it.
+    /// Sets the time until which a MASTER is a stand-in: if it is still handed over, or defers to the previous master.
     pub(crate) fn wait_for_lost_master(&mut self, id: RouterId) {
         let (router, now) = (&self.routers[id], self.now.mono);
         let lost = router.lost_by_bfd;
@@ -61,7 +61,7 @@ impl Engine {
         self.arm(id, Timer::StandIn, until);
     }
 
-    /// [`Timer::StandIn`]: the lost master is gone indeed. The whole unit says its own priority from now on.
+    /// Handles [`Timer::StandIn`]: the lost master has not returned. The whole unit now advertises its own priority.
     pub(crate) fn stand_in_over(&mut self, lead: RouterId) {
         for id in self.unit_led_by(lead) {
             let router = &mut self.routers[id];

@@ -12,71 +12,47 @@ use crate::event::{Event, State};
 /// An external event.
 #[derive(Clone, Debug)]
 pub enum Input<'a> {
-    /// Starts the routers. Report known [`Input::Tracker`] states before. In an engine that runs, as a
-    /// resumed one does, only the wait of routers that have resigned begins anew.
+    /// Starts the routers. Report known [`Input::Tracker`] states first. In a running or resumed engine, it only
+    /// restarts the wait of routers that have resigned.
     Start,
     /// A packet of IP protocol 112 or 51. Process waiting packets before
     /// [`Engine::handle_timeout`](crate::Engine::handle_timeout), so that after a suspend the node
     /// does not take over from a master whose adverts are still queued.
-    Packet {
-        /// The interface it arrived on.
-        interface: InterfaceId,
-        /// The packet.
-        datagram: Datagram<'a>,
-    },
+    Packet { interface: InterfaceId, datagram: Datagram<'a> },
     /// State of a tracked object. May be reported before a configuration tracks it.
-    Tracker {
-        /// Which.
-        id: TrackerId,
-        /// Its state.
-        state: TrackerState,
-    },
+    Tracker { id: TrackerId, state: TrackerState },
     /// The source address for a router's adverts changed.
-    SourceAddress {
-        /// Whose.
-        router: RouterId,
-        /// The address, if any.
-        address: Option<IpAddr>,
-    },
-    /// The machine keeps a router from taking part. It has no source address until the next
-    /// [`Input::SourceAddress`], whatever a reload says.
+    SourceAddress { router: RouterId, address: Option<IpAddr> },
+    /// A problem on this machine keeps a router from running. It has no source address until the next
+    /// [`Input::SourceAddress`], even after a reload.
     Obstacle {
-        /// Which.
         router: RouterId,
-        /// Why: the reason that its FAULT shows.
+        /// The reason shown for its FAULT.
         text: String,
     },
-    /// Tracked objects and source addresses that have changed in the same moment. Routers are judged once, by all of
-    /// them: one after the other they could lead through a state that was never true.
+    /// Simultaneous changes of tracked objects and source addresses. Routers are assessed once, after all of them:
+    /// applied one by one, they could cause a transition for a state that never existed.
     Changes(Changes),
-    /// What became of a path that [`Output::Watch`] named. All routers with this path are concerned.
-    Path {
-        /// Which.
-        path: MasterPath,
-        /// What is known of it.
-        state: PathState,
-    },
+    /// The state of a path from [`Output::Watch`]. It applies to all routers with this path.
+    Path { path: MasterPath, state: PathState },
     /// A new configuration. Routers are matched by VRID, family, interface and (unicast) source.
     Reload(Box<Config>),
     /// A planned stop of all routers: masters hand over, [`Output::Stopped`] is the last output.
     Stop,
     /// Hands this router (with its sync group) over to another node; afterwards it preempts
     /// only a master whose checks fail.
-    Handover {
-        /// Which.
-        router: RouterId,
-    },
-    /// Takes part in elections again after a handover.
+    Handover { router: RouterId },
+    /// Rejoins the election after a handover.
     Reclaim {
         /// The router (with its sync group).
         router: RouterId,
     },
-    /// A BACKUP has begun to watch this MASTER.
+    /// A BACKUP has started monitoring this MASTER.
     Followed {
         /// The router (with its sync group).
         router: RouterId,
     },
-    /// A neighbour that may watch this MASTER has lost it, and is heard again.
+    /// A neighbour that may monitor this MASTER lost contact with it, and is reachable again.
     Missed {
         /// The router (with its sync group).
         router: RouterId,
@@ -89,19 +65,18 @@ pub enum Input<'a> {
 /// The content of [`Input::Changes`].
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
-    /// Each as by [`Input::Tracker`].
+    /// Each entry acts like [`Input::Tracker`].
     pub trackers: BTreeMap<TrackerId, TrackerState>,
-    /// Each as by [`Input::SourceAddress`] or [`Input::Obstacle`].
+    /// Each entry acts like [`Input::SourceAddress`] or [`Input::Obstacle`].
     pub sources: BTreeMap<RouterId, Source>,
 }
 
-/// The source address of a router, if any, or the obstacle that keeps it from taking part.
+/// The source address of a router, if any, or the obstacle that keeps it from running.
 pub type Source = Result<Option<IpAddr>, String>;
 
 /// The path from a BACKUP to its master, by the addresses of their adverts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MasterPath {
-    /// The interface.
     pub interface: InterfaceId,
     /// Our address.
     pub source: IpAddr,
@@ -109,20 +84,20 @@ pub struct MasterPath {
     pub master: IpAddr,
 }
 
-/// What is known of a [`MasterPath`].
+/// The BFD state of a [`MasterPath`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum PathState {
-    /// A BFD session is up: a loss is told after this time of silence.
+    /// A BFD session is up.
     Watched {
-        /// Its detection time (RFC 5880 §6.8.4).
+        /// A loss is reported after this time without packets (RFC 5880 §6.8.4).
         detection: Duration,
     },
-    /// The session is up no more, and not because of silence.
+    /// The session is no longer up, for a reason other than a timeout.
     Unwatched,
-    /// Nothing was heard for the detection time.
+    /// No packet was received for the detection time.
     Lost,
-    /// The session is not up, but the master has just spoken in it.
+    /// The session is not up, but a BFD packet from the master has just arrived.
     Heard,
 }
 
@@ -130,17 +105,11 @@ pub enum PathState {
 #[derive(Clone, Copy, Debug)]
 pub enum Datagram<'a> {
     /// A whole IPv4 packet, header included, as a raw socket delivers it.
-    V4 {
-        /// Its bytes.
-        bytes: &'a [u8],
-    },
+    V4 { bytes: &'a [u8] },
     /// The payload of an IPv6 packet of protocol 112.
     V6 {
-        /// Its source.
         src: Ipv6Addr,
-        /// Its destination.
         dst: Ipv6Addr,
-        /// Its hop limit.
         hop_limit: u8,
         /// The payload after the IPv6 header.
         payload: &'a [u8],
@@ -153,41 +122,25 @@ pub enum Output {
     /// Send a packet.
     Transmit(Transmit),
     /// Add the router's addresses, routes and rules.
-    Hold {
-        /// Whose.
-        router: RouterId,
-    },
+    Hold { router: RouterId },
     /// Remove the router's addresses, routes and rules.
-    Withdraw {
-        /// Whose.
-        router: RouterId,
-    },
+    Withdraw { router: RouterId },
     /// Announce addresses by gratuitous ARP or unsolicited neighbour advertisement.
     Announce {
-        /// Whose.
         router: RouterId,
-        /// Which addresses.
         what: Announced,
         /// How many rounds.
         repeat: u32,
     },
-    /// Watch this path to the router's master by BFD, instead of any other; `None`: none. Answer with
-    /// [`Input::Path`], at once if its session is up already.
-    Watch {
-        /// Whose.
-        router: RouterId,
-        /// The path.
-        path: Option<MasterPath>,
-    },
-    /// Tell scripts, FIFOs and mail.
+    /// Monitor this path to the router's master with BFD, replacing any other; `None` stops monitoring. Respond with
+    /// [`Input::Path`], at once if the session is already up.
+    Watch { router: RouterId, path: Option<MasterPath> },
+    /// Notify scripts, FIFOs and e-mail recipients.
     Notify(Notify),
-    /// Tell people.
+    /// Log an event.
     Event(Event),
     /// The router is no longer configured; this is the last output about it.
-    Removed {
-        /// Which.
-        router: RouterId,
-    },
+    Removed { router: RouterId },
     /// After [`Input::Stop`] or [`Input::Release`]: everything is removed, the process may exit.
     Stopped,
 }
@@ -199,11 +152,8 @@ pub struct Transmit {
     pub router: RouterId,
     /// Outgoing interface; `None`: according to the route to `dst` (unicast).
     pub interface: Option<InterfaceId>,
-    /// IP version.
     pub family: Family,
-    /// Source address.
     pub src: IpAddr,
-    /// Destination address: the multicast group or a unicast peer.
     pub dst: IpAddr,
     /// IP protocol: 112, or 51 with AH.
     pub protocol: u8,
@@ -228,52 +178,43 @@ pub enum Announced {
 /// A notification for scripts and FIFOs, in Keepalived's order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notify {
-    /// Instance or group.
     pub subject: Subject,
     /// The instance, unless it is a group.
     pub router: Option<RouterId>,
-    /// Its name.
     pub name: String,
-    /// What it became.
     pub kind: NotifyKind,
     /// Effective priority of an instance, 0 for a group.
     pub priority: u8,
 }
 
-/// The subject of a notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Subject {
-    /// A virtual router.
     Instance,
-    /// A sync group.
     Group,
 }
 
-/// What is notified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum NotifyKind {
-    /// It is MASTER.
     Master,
-    /// It is BACKUP.
     Backup,
-    /// It is in FAULT.
     Fault,
-    /// It ends.
+    /// The router has stopped.
     Stop,
     /// It is no longer configured (`notify_deleted`).
     Deleted,
-    /// It is no longer configured, without `notify_deleted`: told as a FAULT, but no case for `notify_fault`.
+    /// The router is no longer configured, without `notify_deleted`: reported as FAULT, but `notify_fault` does not
+    /// run.
     Removed,
     /// The priority changed while MASTER (`notify_priority_changes`).
     MasterPriority(u8),
     /// The priority changed while not MASTER.
     BackupPriority(u8),
-    /// A MASTER heard a lower-priority advert.
+    /// A MASTER received a lower-priority advert.
     MasterRxLowerPri,
 }
 
 impl NotifyKind {
-    /// That of a state; there is none for INIT.
+    /// The notification for a state; there is none for INIT.
     pub const fn of_state(state: State) -> Option<Self> {
         match state {
             State::Master => Some(Self::Master),
@@ -283,7 +224,7 @@ impl NotifyKind {
         }
     }
 
-    /// The word in notify scripts and FIFO lines.
+    /// The name in notify scripts and FIFO lines.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Master => "MASTER",

@@ -15,18 +15,18 @@ use crate::timers::Timer;
 /// once.
 pub(crate) const OWNER_START: Duration = Duration::from_micros(1);
 
-/// So many routers send their regular adverts at once. A receive buffer of the usual size holds them, even if each
-/// is charged with a page.
-const AT_ONCE: u32 = 32;
-/// Enough such sets for all routers of a link.
+/// How many routers send their regular adverts in one batch. A receive buffer of the default size holds them, even if
+/// each is charged a whole page.
+const BATCH_SIZE: u32 = 32;
+/// The number of batches, enough for all routers of a link.
 const PHASES: u32 = 8;
-/// An interval is so many times as long as the time between two sets.
+/// The advert interval divided by this is the time between two batches.
 const PHASE_DIVISOR: u32 = 64;
 
-/// How much earlier the next advert of a router is due when its schedule begins anew. Routers that begin together, or
-/// are late together, must not stay together: a receiver would lose the same adverts each time.
-fn ahead(id: RouterId, interval: Duration) -> Duration {
-    interval * (id.0 / AT_ONCE % PHASES) / PHASE_DIVISOR
+/// How much earlier a router's next advert is due when its schedule restarts. Routers that start or stall together must
+/// be spread out, or a receiver would lose the same adverts each time.
+fn phase_offset(id: RouterId, interval: Duration) -> Duration {
+    interval * (id.0 / BATCH_SIZE % PHASES) / PHASE_DIVISOR
 }
 
 impl Engine {
@@ -89,13 +89,13 @@ impl Engine {
         if matches!(&router.config.transport, Transport::Unicast { peers } if peers.is_empty()) {
             now.faults.push(FaultReason::NoPeers);
         }
-        let is_unfit = !self.fitness.lacks.is_empty();
+        let is_unfit = !self.fitness.absent.is_empty();
         let router = &mut self.routers[id];
         let before = router.effective;
         let was_unfit = std::mem::replace(&mut router.is_unfit, is_unfit);
         router.set_priority(now.effective, self.now.mono);
         if started && router.state == State::Master && router.effective < before {
-            self.note_fall(id);
+            self.note_priority_drop(id);
         }
         let router = &mut self.routers[id];
         router.total = now.total;
@@ -123,8 +123,8 @@ impl Engine {
         faulty
     }
 
-    /// A BACKUP that waits for adverts has the skew time of its new priority. Weighted checks have their first results
-    /// after the timer was started, and of nodes that start together the healthy one must be the first.
+    /// Adjusts a waiting BACKUP's timer to the skew time of its new priority. Weighted checks deliver their first
+    /// results after the timer has started, and if nodes start together, the healthy one must take over first.
     fn move_master_down(&mut self, id: RouterId, before: u8) {
         let router = &self.routers[id];
         if router.pending.is_none()
@@ -142,7 +142,7 @@ impl Engine {
         }
         let group = self.routers[culprit].group.map(|group| self.groups[group].config.name.clone());
         let culprit_name = self.routers[culprit].config.name.clone();
-        let mut told = false;
+        let mut reported = false;
         for &member in &unit {
             let router = &mut self.routers[member];
             if router.faults.is_empty()
@@ -156,9 +156,9 @@ impl Engine {
             if router.state == State::Fault || router.stopped {
                 continue;
             }
-            if member != culprit && !told {
-                self.tell_group(culprit, State::Fault);
-                told = true;
+            if member != culprit && !reported {
+                self.report_group_transition(culprit, State::Fault);
+                reported = true;
             }
             self.become_fault(member);
         }
@@ -181,24 +181,24 @@ impl Engine {
         let whole = new.len() == unit.len();
         let initial = self.routers[lead].state == State::Init;
         // Owners, and groups of owners, become MASTER immediately afterwards.
-        let told = whole && !new.iter().all(|&id| self.starts_as_master(id));
-        if told && initial {
+        let notifies = whole && !new.iter().all(|&id| self.starts_as_master(id));
+        if notifies && initial {
             self.settle_group(lead, State::Backup);
         }
         for &member in &new {
             if member != lead && whole && !initial && Some(&member) == new.get(1) {
-                self.tell_group(lead, State::Backup);
+                self.report_group_transition(lead, State::Backup);
             }
             self.enter_backup(member);
         }
-        if told {
+        if notifies {
             self.settle_group(lead, State::Backup);
         }
     }
 
     /// Whether a router changes from INIT to MASTER at once (RFC 9568 §6.4.1): an owner whose node is known to be fit.
     pub(crate) fn starts_as_master(&self, id: RouterId) -> bool {
-        self.routers[id].is_owner() && !self.routers[id].handed_over && !self.fitness.is_open
+        self.routers[id].is_owner() && !self.routers[id].handed_over && !self.fitness.is_undecided
     }
 
     /// INIT or FAULT → BACKUP (RFC 9568 §6.4.1). `state MASTER` has no effect; an owner's first
@@ -248,10 +248,10 @@ impl Engine {
             return;
         }
         self.arm(id, Timer::MasterDown, Some(again));
-        if self.routers[id].told_held_back {
+        if self.routers[id].reported_held_back {
             return;
         }
-        self.routers[id].told_held_back = true;
+        self.routers[id].reported_held_back = true;
         let name = |&blocker: &RouterId| self.routers[blocker].config.name.clone();
         let held_back_by = blockers.iter().map(name).collect();
         self.event(id, EventKind::AdvertTimeout { cause, held_back_by });
@@ -262,7 +262,7 @@ impl Engine {
         let unit = self.unit_led_by(lead);
         let is_by_bfd = unit.iter().all(|&member| self.routers[member].lost_master().is_some());
         let may_stand_in = unit.iter().all(|&member| self.routers[member].may_stand_in());
-        let mut told = false;
+        let mut reported = false;
         for &member in &unit {
             if self.routers[member].state != State::Backup {
                 continue;
@@ -271,9 +271,9 @@ impl Engine {
             if !is_by_bfd {
                 self.routers[member].end_handover();
             }
-            if member != lead && !told {
-                self.tell_group(lead, State::Master);
-                told = true;
+            if member != lead && !reported {
+                self.report_group_transition(lead, State::Master);
+                reported = true;
             }
             let cause = if member == lead { cause.clone() } else { self.group_cause(lead) };
             self.become_master(member, cause);
@@ -285,13 +285,13 @@ impl Engine {
     fn become_master(&mut self, id: RouterId, cause: Cause) {
         let now = self.now.mono;
         let router = &mut self.routers[id];
-        let alone = !router.heard_anybody
-            && !router.told_nobody
+        let alone = !router.has_received_advert
+            && !router.reported_no_adverts
             && matches!(cause, Cause::MasterDown { .. });
         let listened = now.since(router.started_at);
-        let is_succession = cause.names_a_living_master();
+        let is_succession = cause.previous_master_is_alive();
         router.stats.count_master(&cause);
-        router.told_nobody |= alone;
+        router.reported_no_adverts |= alone;
         router.acting_254 = false;
         router.watch.restart_reminders(now);
         router.master = None;
@@ -317,7 +317,7 @@ impl Engine {
         self.announce_takeover(id, is_succession);
         self.notify(id, NotifyKind::Master);
         if alone {
-            self.tell_nobody_heard(id, listened);
+            self.report_no_adverts(id, listened);
         }
     }
 
@@ -327,7 +327,7 @@ impl Engine {
         self.send_advert(id, priority);
         let interval = self.routers[id].config.advert_interval;
         // This shortens one interval only, because `advert_due` keeps the schedule.
-        self.arm(id, Timer::Advert, Some(self.now.mono + interval - ahead(id, interval)));
+        self.arm(id, Timer::Advert, Some(self.now.mono + interval - phase_offset(id, interval)));
     }
 
     /// The advert timer expired (RFC 9568 §6.4.3).
@@ -349,7 +349,8 @@ impl Engine {
         // Return to the regular schedule gradually: the advert after a late one must not follow too
         // soon.
         let interval = self.routers[id].config.advert_interval;
-        let next = (due + interval).max(self.now.mono + interval * 3 / 4 - ahead(id, interval));
+        let next =
+            (due + interval).max(self.now.mono + interval * 3 / 4 - phase_offset(id, interval));
         self.arm(id, Timer::Advert, Some(next));
     }
 
@@ -373,8 +374,8 @@ impl Engine {
         true
     }
 
-    /// Calls [`Engine::stepped_down_late`] for every router. This comes before adverts of all masters, because
-    /// a late one takes its group along.
+    /// Calls [`Engine::stepped_down_late`] for every router. This must precede the adverts of all masters, because a
+    /// late master's whole group steps down.
     pub(crate) fn step_down_late_masters(&mut self) {
         for id in self.order.clone() {
             self.stepped_down_late(id);
@@ -384,15 +385,15 @@ impl Engine {
     /// MASTER → BACKUP of the whole unit.
     pub(crate) fn step_down(&mut self, lead: RouterId, cause: Cause) {
         let unit = self.unit_led_by(lead);
-        let mut told = false;
+        let mut reported = false;
         for &member in &unit {
             if self.routers[member].state != State::Master {
                 self.routers[member].wants_master = false;
                 continue;
             }
-            if member != lead && !told {
-                self.tell_group(lead, State::Backup);
-                told = true;
+            if member != lead && !reported {
+                self.report_group_transition(lead, State::Backup);
+                reported = true;
             }
             let cause = if member == lead { cause.clone() } else { self.group_cause(lead) };
             self.become_backup(member, cause);
@@ -419,7 +420,7 @@ impl Engine {
         self.notify(id, NotifyKind::Backup);
     }
 
-    /// Anything → FAULT.
+    /// Any state → FAULT.
     fn become_fault(&mut self, id: RouterId) {
         let router = &mut self.routers[id];
         router.master = None;
@@ -431,7 +432,7 @@ impl Engine {
         self.notify(id, NotifyKind::Fault);
     }
 
-    /// Anything → FAULT or INIT. A MASTER resigns and withdraws at once.
+    /// Any state → FAULT or INIT. A MASTER resigns and withdraws at once.
     pub(crate) fn become_idle(&mut self, id: RouterId, to: State, cause: Cause) {
         let router = &self.routers[id];
         let (was_master, held) = (router.state == State::Master, router.holds());
@@ -474,7 +475,7 @@ impl Engine {
         let router = &mut self.routers[id];
         let from = std::mem::replace(&mut router.state, to);
         router.wants_master = false;
-        router.told_held_back = false;
+        router.reported_held_back = false;
         router.last_transition = Some(TransitionRecord { time, from, to, cause: cause.clone() });
         self.event(id, EventKind::Transition { from, to, cause });
         self.watch_master(id);
@@ -487,7 +488,7 @@ impl Engine {
         Cause::Group { group: group.unwrap_or_default(), member }
     }
 
-    fn tell_nobody_heard(&mut self, id: RouterId, listened: Duration) {
+    fn report_no_adverts(&mut self, id: RouterId, listened: Duration) {
         let router = &self.routers[id];
         let peers = match &router.config.transport {
             Transport::Unicast { peers } => peers.iter().map(|peer| peer.address).collect(),

@@ -27,58 +27,57 @@ use crate::router::Router;
 use crate::time::Time;
 use crate::timers::Timer;
 
-/// Adverts with which a silent master is asked whether it is still there.
-const QUESTIONS: u32 = 3;
-/// How long each of them may remain without an answer.
-const ANSWER: Duration = Duration::from_millis(15);
-/// What the skew after a loss is a part of, by the priority.
+/// The number of probe adverts sent to a silent master.
+const PROBES: u32 = 3;
+/// How long each probe waits for a response.
+const PROBE_WAIT: Duration = Duration::from_millis(15);
+/// The skew time after a BFD loss is a fraction of this, depending on the priority.
 const SKEW: Duration = Duration::from_millis(32);
-/// Questions follow each other sooner than this.
-const ALONE: Duration = ANSWER.saturating_mul(QUESTIONS).saturating_add(SKEW);
-/// How long a backup lets another one go first that may be better.
-const COURTESY: Duration = Duration::from_millis(10);
-/// Where adverts are missed this soon, somebody has chosen so, and nothing else is watched.
-const SOON: Duration = Duration::from_secs(1);
-/// How long BFD is not trusted after a false alarm, at first and at most. It is doubled if the next one comes
-/// soon: within ten times as long.
+/// Consecutive probes are less than this apart.
+const MAX_PROBE_GAP: Duration = PROBE_WAIT.saturating_mul(PROBES).saturating_add(SKEW);
+/// How long a backup waits for another one that may have a higher priority.
+const DEFER_TIME: Duration = Duration::from_millis(10);
+/// BFD is not used below this master-down time: the operator has already chosen fast adverts.
+const MIN_DOWN_TIME: Duration = Duration::from_secs(1);
+/// How long BFD is ignored after a false alarm: minimum and maximum. The time doubles if the next false alarm follows
+/// within ten times as long.
 const AFTER_ALARM: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(3600)];
-/// The same after a takeover from a master that was back before three adverts were missed. It stood still,
-/// as hypervisors let machines do each night, and its connections were lost for that.
+/// Like [`AFTER_ALARM`], after a takeover from a master that returned before three adverts were missed. It had only
+/// stalled, as virtual machines may do every night, and the takeover broke its connections.
 const AFTER_TAKEOVER: [Duration; 2] =
     [Duration::from_secs(3 * 3600), Duration::from_secs(7 * 86_400)];
-/// How often a master that does not answer is told of a false takeover, each time after twice as long: for a quarter
-/// of an hour with the usual interval.
+/// How many reminders an unresponsive master gets after a false takeover. The delay doubles each time, so they span a
+/// quarter of an hour with the default interval.
 const REMINDERS: u32 = 9;
 
-/// How the path to a router's master is watched.
+/// The BFD monitoring of the path to a router's master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Watch {
-    /// The path that is to be watched.
+    /// The path to monitor.
     pub(crate) path: Option<MasterPath>,
     /// Detection time of its BFD session; `None` while there is none.
     pub(crate) detection: Option<Duration>,
-    /// The path was lost, and the master is being asked.
+    /// The path was lost, and the master is being probed.
     #[serde(skip)]
     alarm: Option<Alarm>,
-    /// Until when another backup's question is not repeated: the master has just answered such a one.
+    /// Until then another backup's probe does not start ours, because the master has just responded to one.
     #[serde(skip)]
-    answered: Option<Time>,
-    /// Another backup has asked with the same priority as we: only our own ones tell who is better.
+    quiet_until: Option<Time>,
+    /// Another backup has probed with the same priority, so only the real priorities show which one should win.
     #[serde(skip)]
     is_contested: bool,
-    /// How long BFD was not trusted after the last false alarm, and when that ends.
+    /// How long BFD is ignored since the last false alarm, and when that ends.
     distrust: Option<(Duration, Time)>,
     #[serde(skip)]
     reminder: Option<Reminder>,
 }
 
-/// A master is to be told again that we have had its addresses.
+/// A pending advert that prompts a master to announce its addresses again, because we have held them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Reminder {
     master: IpAddr,
-    /// From when.
     at: Time,
-    /// How often it was told.
+    /// The number of reminders sent.
     sent: u32,
 }
 
@@ -88,53 +87,53 @@ pub struct LostMaster {
     pub(crate) address: IpAddr,
     /// The priority in its last advert.
     priority: u8,
-    /// When adverts alone would have missed it. If it is back before, it has only stood still.
+    /// When the master-down timer would have expired. A master that returns earlier had only stalled.
     pub(crate) missed_at: Time,
-    /// Until then the router stays below that priority, although its own is not lower.
+    /// Until then the router advertises less than that priority, although its own is not lower.
     pub(crate) is_spared: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Alarm {
-    /// The detection time that has passed in silence.
+    /// The detection time that has passed without a packet.
     detection: Duration,
-    /// Questions that can still be asked.
+    /// The number of probes left.
     left: u32,
-    /// Another backup asks; for us the path still works.
+    /// Another backup's probe started this alarm; our own session is still up.
     is_echo: bool,
-    /// A backup asks that may be better.
-    gives_way: bool,
+    /// A backup that may have a higher priority is probing too.
+    defers: bool,
 }
 
 impl Watch {
-    /// Whether the master is being asked.
-    pub(crate) fn is_asking(&self) -> bool {
+    /// Whether the master is being probed.
+    pub(crate) fn is_probing(&self) -> bool {
         self.alarm.is_some()
     }
 
     /// Whether this report may change anything.
-    pub(crate) fn is_news(&self, path: MasterPath, state: PathState) -> bool {
+    pub(crate) fn changes_state(&self, path: MasterPath, state: PathState) -> bool {
         let is_known = match state {
             PathState::Watched { detection } => self.detection == Some(detection),
             PathState::Unwatched => self.detection.is_none(),
             PathState::Lost | PathState::Heard => false,
         };
-        self.path == Some(path) && (self.is_asking() || !is_known)
+        self.path == Some(path) && (self.is_probing() || !is_known)
     }
 
-    /// Until when BFD is not trusted.
+    /// Until when BFD is ignored.
     pub(crate) fn distrusted(&self, now: Time) -> Option<Time> {
         self.distrust.map(|(_, until)| until).filter(|&until| now < until)
     }
 
-    /// We take the addresses once more. A master that is still to be told must not wait for that as long as by now.
+    /// Resets the backoff of a pending reminder, because we take the addresses again.
     pub(crate) fn restart_reminders(&mut self, now: Time) {
         self.reminder = self.reminder.map(|it| Reminder { at: now, sent: 0, ..it });
     }
 
-    fn distrust_from(&mut self, now: Time, [least, most]: [Duration; 2]) -> Duration {
+    fn distrust_from(&mut self, now: Time, [min, max]: [Duration; 2]) -> Duration {
         let recent = self.distrust.filter(|&(last, until)| now.since(until) < last * 10);
-        let lasting = recent.map_or(least, |(last, _)| (last * 2).clamp(least, most));
+        let lasting = recent.map_or(min, |(last, _)| (last * 2).clamp(min, max));
         self.distrust = Some((lasting, now + lasting));
         lasting
     }
@@ -142,40 +141,41 @@ impl Watch {
 
 impl Settings {
     pub(crate) fn allows_fast_takeover(&self) -> bool {
-        // A master that does not answer lower adverts cannot be asked whether it is still there.
-        let answers = !self.lower_prio_no_advert && !self.owner_ignore_adverts;
-        // And one that does not announce again would not get its clients back after a false alarm.
-        self.fast_takeover && answers && self.garp.lower_prio_repeat > 0
+        // A master that does not respond to lower-priority adverts cannot be probed.
+        let responds = !self.lower_prio_no_advert && !self.owner_ignore_adverts;
+        // A master that does not announce again would not get its clients back after a false alarm.
+        self.fast_takeover && responds && self.garp.lower_prio_repeat > 0
     }
 
-    /// Whether a backup with these settings has its master watched, whatever its skew time is.
+    /// Whether a backup with these settings monitors its master with BFD, whatever its skew time is.
     #[must_use]
     pub fn gains_by_bfd(&self) -> bool {
         let silence = self.advert_interval.saturating_mul(self.down_timer_adverts.into());
-        self.allows_fast_takeover() && !self.strict && silence >= SOON
+        self.allows_fast_takeover() && !self.strict && silence >= MIN_DOWN_TIME
     }
 }
 
 impl Router {
-    /// The path that a BFD session can watch with profit.
+    /// The path to the master, if monitoring it with BFD is useful.
     fn path_to_master(&self) -> Option<MasterPath> {
         let (master, priority) = self.master?;
-        // A master is asked with a priority below its own, and 0 would be a resignation.
+        // A probe needs a priority below the master's, and 0 would be a resignation.
         let useful = self.state == State::Backup
             && priority > 1
             && self.config.fast_takeover
-            && self.down_time() >= SOON
+            && self.down_time() >= MIN_DOWN_TIME
             && !self.stopped;
         let interface = self.config.interface.as_ref()?.id;
-        // With the same `mcast_src_ip` on both nodes the master has no address to call.
+        // With the same `mcast_src_ip` on both nodes, the master has no address of its own for BFD.
         let source = self.source.filter(|source| *source != master)?;
         useful.then_some(MasterPath { interface, source, master })
     }
 
-    /// The master of a BACKUP, if BFD has lost it and it does not answer.
+    /// The master of a BACKUP, if BFD has lost it and it does not respond to probes.
     pub(crate) fn lost_master(&self) -> Option<LostMaster> {
         let Some(Cause::PathLost { master, priority, .. }) = self.pending else { return None };
-        // By its own priority also if it is handed over: it must say that before a third router without BFD preempts.
+        // Use the real priority even after a handover: it must be advertised before a third router without BFD
+        // preempts.
         let skew = self.skew_of(self.effective);
         let missed_at = self.silent_since + (self.down_time().saturating_sub(self.skew()) + skew);
         Some(LostMaster { address: master, priority, missed_at, is_spared: false })
@@ -189,15 +189,15 @@ impl Router {
             && !self.watch.is_contested
     }
 
-    /// Notes from whom it takes over because of BFD, if it does.
+    /// Records the master that it takes over from, if the cause is a BFD loss.
     pub(crate) fn note_lost_master(&mut self, may_stand_in: bool) {
         let is_spared = |lost: LostMaster| may_stand_in && self.effective >= lost.priority;
         self.lost_by_bfd =
             self.lost_master().map(|lost| LostMaster { is_spared: is_spared(lost), ..lost });
     }
 
-    /// Whether it took over from this router because of BFD, and adverts alone would not have missed that yet.
-    fn took_over_in_vain(&self, from: IpAddr, now: Time) -> bool {
+    /// Whether it took over from `from` after a BFD loss, and the master-down timer would not have expired yet.
+    fn was_false_takeover(&self, from: IpAddr, now: Time) -> bool {
         self.lost_by_bfd.is_some_and(|lost| lost.address == from && now < lost.missed_at)
     }
 
@@ -206,8 +206,8 @@ impl Router {
         self.lost_by_bfd.filter(|lost| lost.is_spared && self.timers.at(Timer::StandIn).is_some())
     }
 
-    /// The priority with which it asks for the place of a master, and has it. One that is handed over comes last: a
-    /// successor that stood still reads its adverts later, and may have lost priority by the pause (`track_bfd`).
+    /// The priority that it advertises while probing and as MASTER. A handed-over router uses the lowest: a stalled
+    /// successor reads these adverts later, and the stall may have lowered its priority (`track_bfd`).
     pub(crate) fn priority_as_master(&self) -> u8 {
         match self.spared_master() {
             _ if self.handed_over => 1,
@@ -216,14 +216,14 @@ impl Router {
         }
     }
 
-    /// Skew_Time if the master is missed by BFD instead of after three adverts.
+    /// Skew_Time when BFD detects the loss of the master.
     fn fast_skew(&self) -> Duration {
         SKEW * (256 - u32::from(self.effective)) / 256
     }
 
-    /// How long a lost master may take to answer: all questions together.
+    /// How long a lost master may take to respond, over all probes.
     fn probe_timeout(&self) -> Duration {
-        ANSWER * QUESTIONS + self.fast_skew()
+        PROBE_WAIT * PROBES + self.fast_skew()
     }
 
     /// The master has resigned, and we are about to take over.
@@ -231,13 +231,13 @@ impl Router {
         matches!(self.pending, Some(Cause::MasterResigned { .. }))
     }
 
-    /// The priority with which a master is asked that has this one: it answers lower ones only.
-    fn asking_priority(&self, theirs: u8) -> u8 {
+    /// The priority for probing a master with priority `theirs`, which responds only to lower ones.
+    fn probe_priority(&self, theirs: u8) -> u8 {
         self.priority_as_master().min(theirs.saturating_sub(1)).max(1)
     }
 
-    /// The skew time after a master's resignation. If its path is watched, so are those of all other
-    /// backups, and they need no more time than after a loss.
+    /// The skew time after a master's resignation. If we monitor the master with BFD, so do all other backups, and they
+    /// need no more time than after a loss.
     pub(crate) fn skew_after_resignation(&self) -> Duration {
         let skew = self.skew();
         if self.watch.detection.is_none() {
@@ -247,15 +247,15 @@ impl Router {
         if self.lets_third_go_first() {
             return (SKEW + fast).min(skew);
         }
-        // High priorities have less time to give away, and must stay in order.
+        // High priorities have little time left to subtract, and must stay in order.
         fast.saturating_sub(self.head_start()).max(fast / 4).min(skew)
     }
 
-    /// Nobody asks after a resignation, and a step of priority is worth too little of [`SKEW`] for one backup to hear
-    /// the other in time. But all know the master's priority, and who is close to that can go early. A better backup
-    /// never has less of a head start than a worse one.
+    /// How much earlier this backup takes over after a resignation. There are no probes then, and one priority step is
+    /// too small a part of [`SKEW`] for one backup's advert to reach the other in time. But all backups know the
+    /// master's priority, so those close to it start early. A higher priority never gets a smaller head start.
     fn head_start(&self) -> Duration {
-        // A master that we were about to preempt has fallen below us since we noted its priority.
+        // If we were about to preempt the master, its stored priority is out of date.
         let master = self.master.filter(|&(address, _)| self.discarding != Some(address));
         match master.map_or(0, |(_, theirs)| theirs.saturating_sub(self.effective)) {
             0..=1 => Duration::from_millis(10),
@@ -283,7 +283,7 @@ impl Engine {
                     PathState::Watched { detection } => self.watched(id, Some(detection)),
                     PathState::Unwatched => self.watched(id, None),
                     PathState::Lost => self.path_lost(id),
-                    PathState::Heard => self.path_heard(id),
+                    PathState::Heard => self.bfd_packet_received(id),
                 }
             }
         }
@@ -306,7 +306,7 @@ impl Engine {
         self.log_advert(id, EventKind::MasterWatched { master, by_bfd, within });
     }
 
-    /// Nothing was heard of the master for the detection time.
+    /// No BFD packet was received from the master for the detection time.
     fn path_lost(&mut self, id: RouterId) {
         let router = &mut self.routers[id];
         if let Some(alarm) = &mut router.watch.alarm {
@@ -316,33 +316,33 @@ impl Engine {
         if router.master_resigned() {
             router.watch.detection = None;
         }
-        self.begin_to_ask(id, false);
+        self.start_probing(id, false);
     }
 
-    /// A sign of life by BFD is an answer too: a packet filter that is being loaded may let that pass before adverts.
-    fn path_heard(&mut self, id: RouterId) {
+    /// A BFD packet also counts as a response: a firewall that is being loaded may pass BFD before adverts.
+    fn bfd_packet_received(&mut self, id: RouterId) {
         if self.routers[id].watch.alarm.is_some_and(|alarm| !alarm.is_echo) {
             self.distrust_path(id);
         }
     }
 
-    fn begin_to_ask(&mut self, id: RouterId, is_echo: bool) {
+    fn start_probing(&mut self, id: RouterId, is_echo: bool) {
         let router = &mut self.routers[id];
         if let Some(detection) = router.watch.detection.take() {
-            let alarm = Alarm { detection, left: QUESTIONS, is_echo, gives_way: false };
+            let alarm = Alarm { detection, left: PROBES, is_echo, defers: false };
             router.watch.alarm = Some(alarm);
             router.watch.is_contested = false;
-            self.ask_master(id);
+            self.probe_master(id);
         }
     }
 
-    /// [`Timer::Path`]: the master did not answer, or BFD is trusted again.
+    /// Handles [`Timer::Path`]: the master did not respond, or BFD may be used again.
     pub(crate) fn path_due(&mut self, id: RouterId) {
         match self.routers[id].watch.alarm {
             None => self.watch_master(id),
-            Some(alarm @ Alarm { left: 0, gives_way: true, .. }) => {
-                self.routers[id].watch.alarm = Some(Alarm { gives_way: false, ..alarm });
-                self.arm(id, Timer::Path, Some(self.now.mono + COURTESY));
+            Some(alarm @ Alarm { left: 0, defers: true, .. }) => {
+                self.routers[id].watch.alarm = Some(Alarm { defers: false, ..alarm });
+                self.arm(id, Timer::Path, Some(self.now.mono + DEFER_TIME));
             }
             Some(Alarm { left: 0, detection, .. }) => {
                 let router = &mut self.routers[id];
@@ -353,27 +353,27 @@ impl Engine {
                 }
                 self.master_down(id);
             }
-            Some(_) => self.ask_master(id),
+            Some(_) => self.probe_master(id),
         }
     }
 
-    /// Sends an advert that a master has to answer, because its priority is lower.
-    fn ask_master(&mut self, id: RouterId) {
+    /// Sends a probe: an advert with a lower priority, to which a master must respond.
+    fn probe_master(&mut self, id: RouterId) {
         let router = &mut self.routers[id];
-        let master = router.master_as_heard();
+        let master = router.last_seen_master();
         let (Some(alarm), Some((_, theirs))) = (&mut router.watch.alarm, master) else {
             return;
         };
         alarm.left -= 1;
-        let next = self.now.mono + router.probe_timeout() / QUESTIONS;
-        let lower = router.asking_priority(theirs);
+        let next = self.now.mono + router.probe_timeout() / PROBES;
+        let lower = router.probe_priority(theirs);
         self.send_advert_as_backup(id, lower, None);
         self.arm(id, Timer::Path, Some(next));
     }
 
-    /// An advert while the master is watched or being asked. Returns whether it means nothing to us, because
-    /// its sender is another backup, and comes after us. `before`: when that sender was heard last.
-    pub(crate) fn is_of_later_backup(
+    /// Handles an advert while the master is monitored or probed. Returns whether to ignore it, because its sender is
+    /// another backup that ranks below us. `before` is the time of that sender's previous advert.
+    pub(crate) fn is_from_lower_backup(
         &mut self,
         id: RouterId,
         advert: &Advert,
@@ -383,14 +383,14 @@ impl Engine {
         let leads = group.is_none_or(|group| group.members.first() == Some(&id));
         let router = &self.routers[id];
         let (alarm, resigned) = (router.watch.alarm, router.master_resigned());
-        let Some((master, theirs)) = router.master_as_heard() else { return false };
+        let Some((master, theirs)) = router.last_seen_master() else { return false };
         if advert.from == master {
-            // Our questions are over, and only the sync group has kept us from taking over.
+            // Our probes have ended, and only the sync group has kept us from taking over.
             let is_back = router.lost_master().is_some_and(|lost| self.now.mono < lost.missed_at);
             match alarm {
                 Some(alarm) if alarm.is_echo || advert.priority == 0 => {
-                    self.routers[id].watch.answered = Some(self.now.mono + alarm.detection);
-                    self.stop_asking(id, true);
+                    self.routers[id].watch.quiet_until = Some(self.now.mono + alarm.detection);
+                    self.stop_probing(id, true);
                 }
                 Some(_) => self.distrust_path(id),
                 None if is_back && advert.priority > 0 => self.distrust_path(id),
@@ -398,25 +398,25 @@ impl Engine {
             }
             return false;
         }
-        // A worse backup has taken over while another member still asks. With `nopreempt` or `preempt_delay` we would
-        // follow it, and hold our group back.
+        // A lower-priority backup has taken over while another member still probes. With `nopreempt` or `preempt_delay`
+        // we would follow it, and block our group.
         if router.lost_master().is_some()
             && (theirs..router.priority_as_master()).contains(&advert.priority)
-            && self.unit(id).iter().any(|&member| self.routers[member].watch.is_asking())
+            && self.unit(id).iter().any(|&member| self.routers[member].watch.is_probing())
         {
             return true;
         }
         let is_watched = router.watch.detection.is_some() && !router.wants_master;
-        let is_question = (1..theirs).contains(&advert.priority);
-        if alarm.is_none() && !(is_watched && (resigned || is_question)) {
+        let is_probe = (1..theirs).contains(&advert.priority);
+        if alarm.is_none() && !(is_watched && (resigned || is_probe)) {
             return false;
         }
         let is_held_low = alarm.is_some() || (resigned && router.lets_third_go_first());
         let ours = if is_held_low { router.priority_as_master() } else { router.effective };
-        // Who may not say his priority, since the master's is not higher, may be better or not.
-        let asking = router.asking_priority(theirs);
-        let is_unsure = advert.priority == asking && asking < ours;
-        // Addresses may be in another order on each link of a group: those of its first member count.
+        // Probes are capped below the master's priority, so a sender at the cap may rank above or below us.
+        let probing = router.probe_priority(theirs);
+        let is_unsure = advert.priority == probing && probing < ours;
+        // Addresses may be in a different order on each link of a group, so those of its first member decide.
         let has_higher_address = leads && Some(advert.from) > router.source;
         let is_better = match advert.priority.cmp(&ours) {
             Ordering::Less => false,
@@ -425,39 +425,40 @@ impl Engine {
         };
         if is_better && !is_unsure {
             if alarm.is_some() {
-                self.stop_asking(id, false);
-                // Who replaces a lost successor is measured by that one: its checks may have failed.
+                self.stop_probing(id, false);
+                // The replacement of a lost successor is compared with that successor: its checks may have failed.
                 if let Some(best) = &mut self.routers[id].best {
                     best.master = advert.from;
                 }
             }
             return false;
         }
-        // Questions that come behind the master's answer would keep two backups asking after each other.
-        let is_answered = router.watch.answered.is_some_and(|until| self.now.mono < until);
-        // A reminder has the lowest priority and comes alone. It is for a master that may be deaf, and would not answer us.
-        let is_alone = before.is_none_or(|before| self.now.mono.since(before) > ALONE);
-        let is_reminder = advert.priority == 1 && is_alone;
-        if alarm.is_none() && !resigned && !is_answered && !is_reminder {
-            self.begin_to_ask(id, true);
+        // Probes that arrive after the master's response would keep two backups triggering each other.
+        let is_quiet = router.watch.quiet_until.is_some_and(|until| self.now.mono < until);
+        // A reminder is a single advert with the lowest priority. Its master may not receive adverts, and so would not
+        // respond to our probes.
+        let is_single = before.is_none_or(|before| self.now.mono.since(before) > MAX_PROBE_GAP);
+        let is_reminder = advert.priority == 1 && is_single;
+        if alarm.is_none() && !resigned && !is_quiet && !is_reminder {
+            self.start_probing(id, true);
         }
         let router = &mut self.routers[id];
         if let Some(alarm) = &mut router.watch.alarm {
-            alarm.gives_way |= is_unsure && has_higher_address;
+            alarm.defers |= is_unsure && has_higher_address;
             router.watch.is_contested |= is_unsure;
         }
         true
     }
 
-    /// Ends the questions. `is_watched`: BFD has the master as before.
-    fn stop_asking(&mut self, id: RouterId, is_watched: bool) {
+    /// Stops probing. `is_watched`: the BFD session is still up.
+    fn stop_probing(&mut self, id: RouterId, is_watched: bool) {
         let watch = &mut self.routers[id].watch;
         let detection = watch.alarm.take().map(|alarm| alarm.detection);
         watch.detection = detection.filter(|_| is_watched);
         self.arm(id, Timer::Path, None);
     }
 
-    /// The master is there, although BFD lost it.
+    /// Ignores BFD for a while, because it has lost a master that is alive.
     fn distrust_path(&mut self, id: RouterId) {
         let now = self.now.mono;
         let router = &mut self.routers[id];
@@ -469,21 +470,23 @@ impl Engine {
         self.watch_master(id);
     }
 
-    /// A MASTER is about to yield: if it took over because of BFD, and adverts alone would not have missed
-    /// the other router, that was a false alarm, for its whole group.
+    /// Called before a MASTER yields. If it took over after a BFD loss, and the master-down timer would not have
+    /// expired yet, that was a false alarm for its whole group.
     ///
-    /// What silenced that router, a firewall that is being loaded for instance, may still keep it from hearing us. It
-    /// would never announce its addresses again, and clients would stay with us. So it gets further adverts later.
-    pub(crate) fn judge_takeover(&mut self, id: RouterId, advert: &Advert) {
+    /// The cause of the loss, such as a firewall that is being loaded, may still keep the other router from receiving
+    /// our adverts. It would never announce its addresses again, and clients would stay with us. So it gets reminders
+    /// later.
+    pub(crate) fn check_false_takeover(&mut self, id: RouterId, advert: &Advert) {
         let now = self.now.mono;
-        // Firewalls of two nodes open soon after each other. But a single reminder waits, to have a better chance, and
-        // so does one that a third node would take for a question.
-        let is_soon = self.repeats_reminders(id, advert.priority) && advert.interval / 4 > ALONE;
+        // The firewalls of two nodes open soon after each other, so remind early. A single reminder waits, to have a
+        // better chance, and so does one that a third node would mistake for a probe.
+        let is_soon =
+            self.repeats_reminders(id, advert.priority) && advert.interval / 4 > MAX_PROBE_GAP;
         let router = &mut self.routers[id];
-        if !router.took_over_in_vain(advert.from, now) {
+        if !router.was_false_takeover(advert.from, now) {
             return;
         }
-        // In strict mode it announces nothing, and our advert would only draw a virtual MAC to us.
+        // In strict mode the master announces nothing, and our advert would only move a virtual MAC to us.
         let announces = router.config.garp.lower_prio_repeat > 0;
         let at = if is_soon { now } else { now + router.down_time() };
         let reminder = Reminder { master: advert.from, at, sent: 0 };
@@ -491,14 +494,14 @@ impl Engine {
         self.distrust_unit(id);
     }
 
-    /// A BACKUP follows a new master. It may have yielded before it could tell that its takeover from this one was false:
-    /// to the question of a better backup, or with its group.
-    pub(crate) fn judge_past_takeover(&mut self, id: RouterId, master: IpAddr) {
+    /// Called when a BACKUP follows a new master. It may have yielded, to a better backup's probe or with its group,
+    /// before it could detect that its takeover from this master was false.
+    pub(crate) fn check_past_takeover(&mut self, id: RouterId, master: IpAddr) {
         let (router, now) = (&self.routers[id], self.now.mono);
         let has_yielded =
             router.last_transition.as_ref().is_some_and(|it| it.from == State::Master);
-        let is_judged = router.watch.distrusted(now).is_some();
-        if has_yielded && !is_judged && router.took_over_in_vain(master, now) {
+        let is_distrusted = router.watch.distrusted(now).is_some();
+        if has_yielded && !is_distrusted && router.was_false_takeover(master, now) {
             self.distrust_unit(id);
             for member in self.unit(id) {
                 self.watch_master(member);
@@ -506,7 +509,7 @@ impl Engine {
         }
     }
 
-    /// After a false takeover, adverts alone count for all members that went by BFD.
+    /// After a false takeover, ignores BFD for all members that took over because of it.
     fn distrust_unit(&mut self, id: RouterId) {
         let now = self.now.mono;
         for member in self.unit_led_by(id) {
@@ -518,7 +521,8 @@ impl Engine {
         }
     }
 
-    /// A BACKUP has heard its master. A reminder leaves halfway between two adverts, where an answer can be told from them.
+    /// Called when a BACKUP receives its master's advert. A reminder is sent halfway between two adverts, so that the
+    /// response can be distinguished from them.
     pub(crate) fn plan_reminder(&mut self, id: RouterId) {
         let now = self.now.mono;
         let router = &mut self.routers[id];
@@ -533,10 +537,11 @@ impl Engine {
 
     /// Whether a master of this priority is reminded more than once.
     fn repeats_reminders(&self, id: RouterId, theirs: u8) -> bool {
-        // Then the master's own adverts bring the clients back, and each of ours takes them away for a while.
+        // With a virtual MAC, the master's own adverts bring the clients back, and each of ours diverts them for a
+        // while.
         let does_harm =
             self.unit(id).iter().all(|&it| self.routers[it].config.adverts_draw_clients);
-        // An owner may ignore adverts: its silence does not mean that it was deaf.
+        // An owner may ignore adverts, so a missing response does not mean that it received none.
         !does_harm && theirs != 255
     }
 
@@ -550,22 +555,23 @@ impl Engine {
         else {
             return;
         };
-        // Another master has announced the addresses when it took over.
+        // A different master announced the addresses when it took over.
         if router.master.is_some_and(|(address, _)| address != master) {
             return;
         }
         let wait = match sent {
-            // From when we yielded.
+            // Counted from when we yielded.
             0 => router.down_time().saturating_sub(router.master_interval / 2),
             _ => router.down_time() * (1 << sent),
         };
         let next = Reminder { master, at: self.now.mono + wait, sent: sent + 1 };
         router.watch.reminder = (repeats && next.sent < REMINDERS).then_some(next);
-        // The lowest priority: the master's may have fallen since its advert. A third node may take us for its master.
+        // Use the lowest priority: the master's may have dropped since its advert, and a third node may mistake us for
+        // its master.
         self.send_advert_as_backup(id, 1, Some(master));
     }
 
-    /// Asks the caller to watch the path to the router's master, if that has changed.
+    /// Asks the caller to monitor the path to the router's master, if that has changed.
     pub(crate) fn watch_master(&mut self, id: RouterId) {
         let now = self.now.mono;
         let router = &mut self.routers[id];
@@ -581,7 +587,7 @@ impl Engine {
         }
     }
 
-    /// Asks for the path of a resumed router anew. The caller says what has become of the session.
+    /// Requests monitoring again for a resumed router. The caller then reports the session's state.
     pub(crate) fn resume_watch(&mut self, id: RouterId) {
         let before = self.routers[id].watch.path;
         self.watch_master(id);

@@ -13,31 +13,29 @@ use crate::event::Rejection;
 use crate::time::Time;
 
 /// Maximum number of stored routers besides the configured ones.
-const HEARD: usize = 16;
+const MAX_LEARNED: usize = 16;
 /// Maximum number of senders with stored `auth_hmac` timestamps, with multicast.
-const MARKS: usize = 4;
+const MAX_STAMPS: usize = 4;
 /// Maximum number of stored senders of rejected adverts.
-const REJECTED: usize = 4;
+const MAX_REJECTED: usize = 4;
 /// Maximum number of stored reports, by sender and problem.
-const TOLD: usize = 32;
+const MAX_REPORTS: usize = 32;
 /// Interval for reporting a persistent problem again.
-const TELL_AGAIN: Duration = Duration::from_secs(300);
+const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 /// Minimum interval between reports of the same problem, even with accepted adverts in between.
-const TELL_GAP: Duration = Duration::from_secs(10);
+const MIN_REPORT_GAP: Duration = Duration::from_secs(10);
 
 /// Maximum burst of log lines about ordinary adverts per router.
 const LOG_BURST: u32 = 12;
 /// Time after which one more line is allowed.
 const LOG_REFILL: Duration = Duration::from_secs(5);
 
-/// Another router.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Peer {
-    /// Its address.
     pub address: IpAddr,
     /// Priority of its last advert (0: resigned).
     pub priority: Option<u8>,
-    /// The highest priority of all its adverts; 0 if none was heard.
+    /// The highest priority of all its adverts; 0 if none was received.
     pub highest_priority: u8,
     /// Interval of its last advert.
     pub interval: Option<Duration>,
@@ -50,7 +48,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// A router that was not heard yet.
+    /// A router from which no advert was received yet.
     pub fn new(address: IpAddr, configured: bool) -> Self {
         Self {
             address,
@@ -67,7 +65,6 @@ impl Peer {
 /// A router whose adverts are rejected.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RejectedSender {
-    /// Its address.
     pub address: IpAddr,
     /// Why the last one was rejected.
     pub reason: Rejection,
@@ -109,21 +106,21 @@ impl From<&Rejection> for SenderProblem {
 #[derive(Clone, Debug)]
 struct ReportedProblem {
     address: IpAddr,
-    trouble: SenderProblem,
+    problem: SenderProblem,
     at: Time,
     /// The sender was accepted since then.
     settled: bool,
 }
 
-/// The routers heard for one virtual router.
+/// The other routers known to one virtual router.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     list: Vec<Peer>,
     /// Sender and last timestamp, most recent last.
-    marks: Vec<(IpAddr, u64)>,
+    last_stamps: Vec<(IpAddr, u64)>,
     /// Senders not accepted since, least recent first.
     rejected: Vec<RejectedSender>,
-    told: Vec<ReportedProblem>,
+    reports: Vec<ReportedProblem>,
     /// Remaining log lines about ordinary adverts, and since when.
     log_advert: (u32, Time),
 }
@@ -133,9 +130,9 @@ impl Peers {
         let log_advert = (LOG_BURST, Time::ZERO);
         let mut peers = Self {
             list: Vec::new(),
-            marks: Vec::new(),
+            last_stamps: Vec::new(),
             rejected: Vec::new(),
-            told: Vec::new(),
+            reports: Vec::new(),
             log_advert,
         };
         peers.configure(transport);
@@ -172,22 +169,22 @@ impl Peers {
     }
 
     /// Registers an advert. Returns whether it is the first from this router.
-    pub(crate) fn heard(
+    pub(crate) fn accepted(
         &mut self,
         address: IpAddr,
         priority: u8,
         interval: Duration,
         now: Time,
     ) -> bool {
-        for told in &mut self.told {
-            told.settled |=
-                told.address == address && matches!(told.trouble, SenderProblem::Rejected(_));
+        for report in &mut self.reports {
+            report.settled |=
+                report.address == address && matches!(report.problem, SenderProblem::Rejected(_));
         }
         self.rejected.retain(|rejected| rejected.address != address);
         if self.find(address).is_none() {
-            let heard = self.list.iter().filter(|peer| !peer.configured);
-            if heard.clone().count() >= HEARD
-                && let Some(oldest) = heard.min_by_key(|peer| peer.last_heard)
+            let learned = self.list.iter().filter(|peer| !peer.configured);
+            if learned.clone().count() >= MAX_LEARNED
+                && let Some(oldest) = learned.min_by_key(|peer| peer.last_heard)
             {
                 let oldest = oldest.address;
                 self.list.retain(|peer| peer.address != oldest);
@@ -207,7 +204,7 @@ impl Peers {
     pub(crate) fn rejected(&mut self, address: IpAddr, reason: &Rejection, now: Time) {
         let at = self.rejected.iter().position(|rejected| rejected.address == address);
         let before = at.map(|at| self.rejected.remove(at));
-        if self.rejected.len() >= REJECTED {
+        if self.rejected.len() >= MAX_REJECTED {
             self.rejected.remove(0);
         }
         self.rejected.push(RejectedSender {
@@ -226,31 +223,38 @@ impl Peers {
     }
 
     /// Whether to report a problem now. Registers the report.
-    pub(crate) fn tell(&mut self, address: IpAddr, trouble: SenderProblem, now: Time) -> bool {
-        if let Some(told) =
-            self.told.iter_mut().find(|told| told.address == address && told.trouble == trouble)
+    pub(crate) fn should_report(
+        &mut self,
+        address: IpAddr,
+        problem: SenderProblem,
+        now: Time,
+    ) -> bool {
+        if let Some(report) = self
+            .reports
+            .iter_mut()
+            .find(|report| report.address == address && report.problem == problem)
         {
-            let gap = if told.settled { TELL_GAP } else { TELL_AGAIN };
-            if now.since(told.at) < gap {
+            let gap = if report.settled { MIN_REPORT_GAP } else { REPORT_INTERVAL };
+            if now.since(report.at) < gap {
                 return false;
             }
-            told.at = now;
-            told.settled = false;
+            report.at = now;
+            report.settled = false;
             return true;
         }
-        if self.told.len() >= TOLD {
+        if self.reports.len() >= MAX_REPORTS {
             // Many senders at once are a flood: report no more until the first ones have expired.
-            self.told.retain(|told| now.since(told.at) < TELL_AGAIN);
-            if self.told.len() >= TOLD {
+            self.reports.retain(|report| now.since(report.at) < REPORT_INTERVAL);
+            if self.reports.len() >= MAX_REPORTS {
                 return false;
             }
         }
-        self.told.push(ReportedProblem { address, trouble, at: now, settled: false });
+        self.reports.push(ReportedProblem { address, problem, at: now, settled: false });
         true
     }
 
-    /// Whether to log an ordinary advert. Normally always, but limited if two masters alternate or
-    /// somebody sends thousands of adverts.
+    /// Whether to log an ordinary advert. Normally always, but limited if two masters alternate or a host sends
+    /// thousands of adverts.
     pub(crate) fn may_log_advert(&mut self, now: Time) -> bool {
         let (left, since) = &mut self.log_advert;
         let earned = now.since(*since).as_nanos() / LOG_REFILL.as_nanos();
@@ -266,34 +270,35 @@ impl Peers {
     }
 
     /// The last `auth_hmac` timestamp accepted from a sender.
-    pub(crate) fn mark(&self, address: IpAddr) -> Option<u64> {
-        self.marks.iter().find(|mark| mark.0 == address).map(|mark| mark.1)
+    pub(crate) fn last_stamp(&self, address: IpAddr) -> Option<u64> {
+        self.last_stamps.iter().find(|entry| entry.0 == address).map(|entry| entry.1)
     }
 
     /// Stores an accepted timestamp: for all configured peers, and the last four other senders.
-    pub(crate) fn set_mark(&mut self, address: IpAddr, stamp: u64) {
-        self.marks.retain(|mark| mark.0 != address);
+    pub(crate) fn set_last_stamp(&mut self, address: IpAddr, stamp: u64) {
+        self.last_stamps.retain(|entry| entry.0 != address);
         let configured = |address| self.list.iter().any(|p| p.configured && p.address == address);
         if !configured(address) {
-            let others =
-                |marks: &[(IpAddr, u64)]| marks.iter().filter(|mark| !configured(mark.0)).count();
-            if others(&self.marks) >= MARKS
-                && let Some(oldest) = self.marks.iter().position(|mark| !configured(mark.0))
+            let others = |last_stamps: &[(IpAddr, u64)]| {
+                last_stamps.iter().filter(|entry| !configured(entry.0)).count()
+            };
+            if others(&self.last_stamps) >= MAX_STAMPS
+                && let Some(oldest) = self.last_stamps.iter().position(|entry| !configured(entry.0))
             {
-                self.marks.remove(oldest);
+                self.last_stamps.remove(oldest);
             }
         }
-        self.marks.push((address, stamp));
+        self.last_stamps.push((address, stamp));
     }
 
-    /// Forgets the timestamps that do not count.
-    pub(crate) fn retain_marks(&mut self, counts: impl Fn(u64) -> bool) {
-        self.marks.retain(|mark| counts(mark.1));
+    /// Keeps only the timestamps for which `keep` is true.
+    pub(crate) fn retain_stamps(&mut self, keep: impl Fn(u64) -> bool) {
+        self.last_stamps.retain(|entry| keep(entry.1));
     }
 
     /// All timestamps, oldest first.
-    pub(crate) fn marks(&self) -> &[(IpAddr, u64)] {
-        &self.marks
+    pub(crate) fn last_stamps(&self) -> &[(IpAddr, u64)] {
+        &self.last_stamps
     }
 }
 
@@ -319,63 +324,70 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_senders_pushes_out_no_configured_peer() {
+    fn sender_flood_evicts_no_configured_peer() {
         let mut peers = unicast(2);
         for n in 0..1000 {
-            peers.heard(address(100 + n), 50, Duration::from_secs(1), Time(u64::from(n)));
+            peers.accepted(address(100 + n), 50, Duration::from_secs(1), Time(u64::from(n)));
         }
-        assert_eq!(peers.iter().count(), 2 + HEARD);
+        assert_eq!(peers.iter().count(), 2 + MAX_LEARNED);
         assert!(peers.find(address(1)).is_some_and(|peer| peer.configured));
         assert!(peers.find(address(1099)).is_some());
     }
 
     #[test]
-    fn trouble_is_told_once_until_the_sender_is_accepted() {
+    fn problem_is_reported_once_until_sender_is_accepted() {
         let mut peers = unicast(1);
         let at = Time::from_millis;
-        let trouble = SenderProblem::from(&Rejection::Password);
-        assert!(peers.tell(address(1), trouble, at(0)));
-        assert!(!peers.tell(address(1), trouble, at(20_000)));
-        assert!(peers.tell(address(1), SenderProblem::from(&Rejection::HmacMissing), at(0)));
-        assert!(peers.tell(address(2), trouble, at(0)));
-        peers.heard(address(1), 100, Duration::from_secs(1), at(30_000));
-        assert!(peers.tell(address(1), trouble, at(30_001)));
-        peers.heard(address(1), 100, Duration::from_secs(1), at(30_002));
-        assert!(!peers.tell(address(1), trouble, at(30_003)), "not more often than every 10 s");
-        assert!(peers.tell(address(2), trouble, at(300_000)));
+        let problem = SenderProblem::from(&Rejection::Password);
+        assert!(peers.should_report(address(1), problem, at(0)));
+        assert!(!peers.should_report(address(1), problem, at(20_000)));
+        assert!(peers.should_report(
+            address(1),
+            SenderProblem::from(&Rejection::HmacMissing),
+            at(0)
+        ));
+        assert!(peers.should_report(address(2), problem, at(0)));
+        peers.accepted(address(1), 100, Duration::from_secs(1), at(30_000));
+        assert!(peers.should_report(address(1), problem, at(30_001)));
+        peers.accepted(address(1), 100, Duration::from_secs(1), at(30_002));
+        assert!(
+            !peers.should_report(address(1), problem, at(30_003)),
+            "not more often than every 10 s"
+        );
+        assert!(peers.should_report(address(2), problem, at(300_000)));
     }
 
     #[test]
-    fn a_flood_of_senders_is_not_a_flood_of_words() {
+    fn sender_flood_causes_limited_reports() {
         let mut peers = unicast(1);
-        let told = (0..10_000)
+        let reported = (0..10_000)
             .filter(|&n| {
-                peers.tell(
+                peers.should_report(
                     address(n),
                     SenderProblem::from(&Rejection::Password),
                     Time(u64::from(n)),
                 )
             })
             .count();
-        assert_eq!(told, TOLD);
+        assert_eq!(reported, MAX_REPORTS);
     }
 
     #[test]
-    fn chatter_has_an_end() {
+    fn advert_logging_is_rate_limited() {
         let mut peers = unicast(1);
         let lines = (0..3600).filter(|n| peers.may_log_advert(Time::from_millis(n * 1000))).count();
         assert!((700..=740).contains(&lines), "in an hour of a line a second: {lines}");
     }
 
     #[test]
-    fn marks_of_four_strangers_and_of_every_peer() {
+    fn stamps_are_kept_for_all_peers_and_four_other_senders() {
         let mut peers = unicast(6);
         for n in 1..=20 {
-            peers.set_mark(address(n), u64::from(n));
+            peers.set_last_stamp(address(n), u64::from(n));
         }
-        assert_eq!(peers.mark(address(1)), Some(1));
-        assert_eq!(peers.mark(address(16)), None);
-        assert_eq!(peers.mark(address(17)), Some(17));
-        assert_eq!(peers.marks().len(), 10);
+        assert_eq!(peers.last_stamp(address(1)), Some(1));
+        assert_eq!(peers.last_stamp(address(16)), None);
+        assert_eq!(peers.last_stamp(address(17)), Some(17));
+        assert_eq!(peers.last_stamps().len(), 10);
     }
 }

@@ -17,7 +17,6 @@ pub(crate) struct Assessment {
     pub(crate) terms: Vec<Term>,
     /// Base plus terms, before it is limited to 1..=254.
     pub(crate) total: i64,
-    /// The effective priority.
     pub(crate) effective: u8,
     pub(crate) faults: Vec<FaultReason>,
     pub(crate) waiting_for: Vec<String>,
@@ -34,7 +33,7 @@ pub(crate) fn assess(
     let mut out = Assessment { total: i64::from(config.priority.get()), ..Assessment::default() };
     let owner = config.priority.get() == 255;
     let of_group = group.map(|group| group.tracks.as_slice()).unwrap_or_default();
-    // What both track counts once: with the group's weight, unless the router tracks it without any.
+    // An object that both track counts once: with the group's weight, unless the router tracks it without a weight.
     for track in &config.tracks {
         if weight(track).is_none() || of_group.iter().all(|other| other.id != track.id) {
             out.add(track, None, trackers);
@@ -133,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_router_and_its_group_track_counts_once() {
+    fn object_tracked_by_router_and_group_counts_once() {
         let vrid = NonZeroU8::new(51).unwrap();
         let interface = Interface { id: InterfaceId(1), name: "eth0".into() };
         let mut config = RouterConfig::new("V", interface, Version::V2, Family::V4, vrid);
@@ -151,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn weights() {
+    fn weight_and_state_give_priority_change_or_fault() {
         use TrackerState::{Down, Unknown, Up, Value};
         let cases = [
             (Some(10), false, Up, (10, false)),

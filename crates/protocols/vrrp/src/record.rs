@@ -23,30 +23,28 @@ use crate::io::{Changes, Input, MasterPath, PathState};
 use crate::save::SavedRouter;
 use crate::time::{Now, Time};
 
-/// A timer that is handled this much later than due is recorded as late, or an eighth of the shortest
-/// interval later.
+/// A timer is recorded as late if it is handled this long after it was due, or an eighth of the shortest interval if
+/// that is less.
 const LATE: Duration = Duration::from_millis(20);
-/// Maximum number of senders that are compared, per router: anybody can send packets.
-const SENDERS: usize = 8;
-/// Maximum number of recorded inputs per period: some, and some for each router. Afterwards nothing is
-/// recorded until the period ends.
+/// Maximum number of senders that are compared, per router, because any host can send packets.
+const MAX_SENDERS: usize = 8;
+/// Maximum number of recorded inputs per period: a base, and an amount per router. Further inputs are dropped until the
+/// period ends.
 const BUDGET: (usize, usize) = (256, 32);
-/// Maximum number of runs of repeated adverts that are kept back.
-const MOST_RUNS: usize = 64;
-/// The period.
+/// Maximum number of buffered runs of repeated adverts.
+const MAX_RUNS: usize = 64;
+/// The period of [`BUDGET`].
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// A recorded input and its time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Recorded {
-    /// When the engine got it.
     pub time: Now,
-    /// What it was.
     #[serde(flatten)]
     pub step: Step,
 }
 
-/// An input, as far as it decides something. Routers are numbered in the order of the configuration.
+/// An input, reduced to what affects decisions. Routers are numbered in the order of the configuration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "step")]
 pub enum Step {
@@ -62,60 +60,24 @@ pub enum Step {
     /// [`Input::Start`]
     Start,
     /// An advert that was accepted.
-    Accepted {
-        /// By which router.
-        router: usize,
-        /// Its content.
-        advert: Advert,
-    },
+    Accepted { router: usize, advert: Advert },
     /// An advert that was rejected.
-    Rejected {
-        /// By which router.
-        router: usize,
-        /// Its sender.
-        from: IpAddr,
-        /// Why.
-        reason: Rejection,
-    },
-    /// Adverts that repeated what their senders had said before. Everything up to this time is
-    /// recorded.
-    Repeated {
-        /// The adverts.
-        adverts: Vec<Repeated>,
-    },
+    Rejected { router: usize, from: IpAddr, reason: Rejection },
+    /// Adverts that repeat their senders' previous ones. Everything up to this time is recorded.
+    Repeated { adverts: Vec<Repeated> },
     /// [`Input::Tracker`]
-    Tracker {
-        /// Which.
-        id: TrackerId,
-        /// Its state.
-        state: TrackerState,
-    },
+    Tracker { id: TrackerId, state: TrackerState },
     /// [`Input::SourceAddress`]
-    SourceAddress {
-        /// Whose.
-        router: usize,
-        /// The address.
-        address: Option<IpAddr>,
-    },
+    SourceAddress { router: usize, address: Option<IpAddr> },
     /// [`Input::Obstacle`]
-    Obstacle {
-        /// Whose.
-        router: usize,
-        /// Why.
-        text: String,
-    },
-    /// [`Input::Changes`], if more than one is news.
+    Obstacle { router: usize, text: String },
+    /// [`Input::Changes`] with more than one actual change.
     Facts {
-        /// Each as the step that it would be alone.
+        /// One step for each change.
         steps: Vec<Step>,
     },
     /// [`Input::Path`]
-    Path {
-        /// Which.
-        path: MasterPath,
-        /// What is known of it.
-        state: PathState,
-    },
+    Path { path: MasterPath, state: PathState },
     /// [`Input::Reload`]
     Reload {
         /// The configuration, without secrets.
@@ -124,15 +86,9 @@ pub enum Step {
     /// [`Input::Stop`]
     Stop,
     /// [`Input::Handover`]
-    Handover {
-        /// Which router.
-        router: usize,
-    },
+    Handover { router: usize },
     /// [`Input::Reclaim`]
-    Reclaim {
-        /// Which router.
-        router: usize,
-    },
+    Reclaim { router: usize },
     /// [`Input::Release`]
     Release,
     /// The timers from `due` on had not been handled yet at this time.
@@ -140,26 +96,24 @@ pub enum Step {
         /// When the first of them was due.
         due: Time,
     },
-    /// Too much happened: nothing is recorded until the next [`Step::Begin`].
+    /// The budget is exhausted: nothing is recorded until the next [`Step::Begin`].
     Gap,
 }
 
 /// Adverts that repeat the last recorded one of their sender at a steady pace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repeated {
-    /// The router that heard them.
+    /// The router that received them.
     pub router: usize,
-    /// Their sender.
     pub from: IpAddr,
-    /// When the first one came.
+    /// When the first one arrived.
     pub first: Time,
-    /// When the last one came.
+    /// When the last one arrived.
     pub last: Time,
-    /// How many.
     pub count: u64,
 }
 
-/// What is recorded and not taken yet, and what was heard last.
+/// The steps that the caller has not polled yet, and the last advert of each sender.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
     steps: VecDeque<Recorded>,
@@ -170,9 +124,9 @@ pub(crate) struct Recorder {
     repeated: Vec<Repeated>,
     /// Number of steps in this period, and when it began.
     spent: (usize, Time),
-    /// Nothing is recorded until then.
-    resting: Option<Time>,
-    /// When timers were late last.
+    /// Recording is paused until then.
+    paused_until: Option<Time>,
+    /// When timers were last late.
     late_at: Option<Time>,
     /// How late a timer must be to be recorded.
     late: Duration,
@@ -180,16 +134,16 @@ pub(crate) struct Recorder {
 
 #[derive(Debug)]
 struct Sender {
-    /// The number of the router that hears it.
+    /// The index of the receiving router.
     router: usize,
-    said: Result<Advert, Rejection>,
+    last_verdict: Result<Advert, Rejection>,
     repeated: Option<Repeated>,
     pace: Duration,
 }
 
 impl Engine {
-    /// Records all further inputs, beginning with the current state. Another call begins anew, for a
-    /// reader who does not have the earlier steps.
+    /// Records all further inputs, starting with the current state. Another call restarts the recording, for a reader
+    /// that does not have the earlier steps.
     pub fn record(&mut self) {
         let mut trackers: Vec<_> = self.trackers.iter().map(|(id, it)| (*id, *it)).collect();
         trackers.sort_unstable_by_key(|(id, _)| *id);
@@ -217,7 +171,6 @@ impl Engine {
         self.recorder = Some(Box::new(Recorder { steps, spent, late, ..Recorder::default() }));
     }
 
-    /// Records nothing more.
     pub fn stop_recording(&mut self) {
         self.recorder = None;
     }
@@ -227,11 +180,11 @@ impl Engine {
         self.recorder.as_mut()?.steps.pop_front()
     }
 
-    /// Whether this input is recorded. After a rest the recording begins anew.
-    fn records(&mut self) -> bool {
+    /// Whether this input is recorded. After a pause the recording restarts.
+    fn is_recording(&mut self) -> bool {
         match &self.recorder {
             None => false,
-            Some(recorder) => match recorder.resting {
+            Some(recorder) => match recorder.paused_until {
                 None => true,
                 Some(until) if until > self.now.mono => false,
                 Some(_) => {
@@ -250,7 +203,7 @@ impl Engine {
 
     /// Records an input other than an advert, before it is handled.
     pub(crate) fn record_input(&mut self, input: &Input<'_>) {
-        if !self.records() {
+        if !self.is_recording() {
             return;
         }
         let Some(step) = self.step_of(input) else { return };
@@ -258,43 +211,45 @@ impl Engine {
         self.record_lateness(Duration::ZERO);
         self.record_step(step);
         if is_reload && let Some(recorder) = &mut self.recorder {
-            // Routers have other numbers now.
+            // The router indexes have changed.
             recorder.senders.clear();
         }
     }
 
-    /// What is recorded of an input, if it decides anything.
+    /// The step for an input, if it affects decisions.
     fn step_of(&self, input: &Input<'_>) -> Option<Step> {
-        let place = |id: &RouterId| self.order.iter().position(|other| other == id);
+        let index_of = |id: &RouterId| self.order.iter().position(|other| other == id);
         match input {
-            // A packet is recorded once it is judged, and announcements decide nothing.
+            // A packet is recorded with its verdict, and announcements affect no decision.
             Input::Packet { .. } | Input::Followed { .. } | Input::Missed { .. } => None,
             Input::Start => {
                 let waits = self.order.iter().any(|&id| self.is_yielding(id));
                 (!self.started || waits).then_some(Step::Start)
             }
             Input::Tracker { id, state } => {
-                let is_news = self.trackers.get(id) != Some(state);
-                is_news.then_some(Step::Tracker { id: *id, state: *state })
+                let has_changed = self.trackers.get(id) != Some(state);
+                has_changed.then_some(Step::Tracker { id: *id, state: *state })
             }
             Input::SourceAddress { router, address } => {
                 let known = self.routers.get(*router);
-                let is_news =
+                let has_changed =
                     known.is_some_and(|it| it.source != *address || it.obstacle.is_some());
-                let router = place(router).filter(|_| is_news);
+                let router = index_of(router).filter(|_| has_changed);
                 router.map(|router| Step::SourceAddress { router, address: *address })
             }
             Input::Obstacle { router, text } => {
                 let known = self.routers.get(*router);
-                let is_news = known.is_some_and(|it| it.obstacle.as_ref() != Some(text));
-                let router = place(router).filter(|_| is_news);
+                let has_changed = known.is_some_and(|it| it.obstacle.as_ref() != Some(text));
+                let router = index_of(router).filter(|_| has_changed);
                 router.map(|router| Step::Obstacle { router, text: text.clone() })
             }
-            Input::Changes(facts) => self.step_of_facts(facts),
+            Input::Changes(changes) => self.step_of_changes(changes),
             Input::Path { path, state } => {
-                let is_news =
-                    self.order.iter().any(|&id| self.routers[id].watch.is_news(*path, *state));
-                is_news.then_some(Step::Path { path: *path, state: *state })
+                let has_changed = self
+                    .order
+                    .iter()
+                    .any(|&id| self.routers[id].watch.changes_state(*path, *state));
+                has_changed.then_some(Step::Path { path: *path, state: *state })
             }
             Input::Reload(config) => {
                 let mut config = config.clone();
@@ -303,15 +258,15 @@ impl Engine {
                 Some(Step::Reload { config })
             }
             Input::Stop => Some(Step::Stop),
-            Input::Handover { router } => place(router).map(|router| Step::Handover { router }),
-            Input::Reclaim { router } => place(router).map(|router| Step::Reclaim { router }),
+            Input::Handover { router } => index_of(router).map(|router| Step::Handover { router }),
+            Input::Reclaim { router } => index_of(router).map(|router| Step::Reclaim { router }),
             Input::Release => Some(Step::Release),
         }
     }
 
-    fn step_of_facts(&self, facts: &Changes) -> Option<Step> {
-        let trackers = facts.trackers.iter().map(|(&id, &state)| Input::Tracker { id, state });
-        let sources = facts.sources.iter().map(|(&router, source)| match source.clone() {
+    fn step_of_changes(&self, changes: &Changes) -> Option<Step> {
+        let trackers = changes.trackers.iter().map(|(&id, &state)| Input::Tracker { id, state });
+        let sources = changes.sources.iter().map(|(&router, source)| match source.clone() {
             Ok(address) => Input::SourceAddress { router, address },
             Err(text) => Input::Obstacle { router, text },
         });
@@ -320,28 +275,29 @@ impl Engine {
         if steps.len() > 1 { Some(Step::Facts { steps }) } else { steps.pop() }
     }
 
-    /// Records an advert that was judged, before it has any effect.
+    /// Records an advert with its verdict, before it has any effect.
     pub(crate) fn record_advert(
         &mut self,
         id: RouterId,
         from: IpAddr,
-        judged: &Result<Advert, Rejection>,
+        verdict: &Result<Advert, Rejection>,
     ) {
-        if !self.records() {
+        if !self.is_recording() {
             return;
         }
         let now = self.now.mono;
-        // Where a delay is about to end, the exact moment of each advert decides.
+        // Near the end of a delay, the exact time of each advert matters.
         let router = &self.routers[id];
-        let is_exact = router.preempt_at.is_some() || router.watch.is_asking();
+        let is_exact = router.preempt_at.is_some() || router.watch.is_probing();
         let Some(recorder) = &mut self.recorder else { return };
         let known = recorder.senders.get_mut(&(id, from));
-        let Some(sender) = known.filter(|sender| is_repetition(&sender.said, judged)) else {
-            return self.record_news(id, from, judged);
+        let Some(sender) = known.filter(|sender| is_repetition(&sender.last_verdict, verdict))
+        else {
+            return self.record_new_advert(id, from, verdict);
         };
-        let begun = Repeated { router: sender.router, from, first: now, last: now, count: 1 };
+        let new_run = Repeated { router: sender.router, from, first: now, last: now, count: 1 };
         let Some(run) = &mut sender.repeated else {
-            sender.repeated = Some(begun);
+            sender.repeated = Some(new_run);
             recorder.repeating.push((id, from));
             return;
         };
@@ -349,36 +305,41 @@ impl Engine {
             (run.last, run.count) = (now, run.count + 1);
             return;
         }
-        recorder.repeated.push(std::mem::replace(run, begun));
-        if recorder.repeated.len() >= MOST_RUNS {
+        recorder.repeated.push(std::mem::replace(run, new_run));
+        if recorder.repeated.len() >= MAX_RUNS {
             self.record_moment();
         }
     }
 
-    /// Records an advert that says something new.
-    fn record_news(&mut self, id: RouterId, from: IpAddr, judged: &Result<Advert, Rejection>) {
+    /// Records an advert that differs from its sender's previous one.
+    fn record_new_advert(
+        &mut self,
+        id: RouterId,
+        from: IpAddr,
+        verdict: &Result<Advert, Rejection>,
+    ) {
         let Some(router) = self.order.iter().position(|&other| other == id) else { return };
-        self.record_step(match judged.clone() {
+        self.record_step(match verdict.clone() {
             Ok(advert) => Step::Accepted { router, advert },
             Err(reason) => Step::Rejected { router, from, reason },
         });
-        let most = self.order.len() * SENDERS;
+        let limit = self.order.len() * MAX_SENDERS;
         let Some(recorder) = &mut self.recorder else { return };
-        if recorder.senders.len() >= most {
+        if recorder.senders.len() >= limit {
             recorder.senders.clear();
         }
-        let said = judged.clone();
-        let sender = Sender { router, said, repeated: None, pace: Duration::ZERO };
+        let last_verdict = verdict.clone();
+        let sender = Sender { router, last_verdict, repeated: None, pace: Duration::ZERO };
         recorder.senders.insert((id, from), sender);
     }
 
-    /// Records that due timers were not handled yet, if the first one is at least `least` late. This comes
-    /// before all that is recorded at this moment, repetitions included.
-    fn record_lateness(&mut self, least: Duration) {
-        let Some(due) = self.poll_timeout().filter(|due| *due + least <= self.now.mono) else {
+    /// Records that due timers were not handled yet, if the first one is at least `threshold` late. This precedes all
+    /// other steps with the same time, including repetitions.
+    fn record_lateness(&mut self, threshold: Duration) {
+        let Some(due) = self.poll_timeout().filter(|due| *due + threshold <= self.now.mono) else {
             return;
         };
-        // At one moment the first one counts: all later timers wait with it.
+        // One record per point in time is enough: all later timers are delayed with the first.
         let Some(recorder) = &mut self.recorder else { return };
         if recorder.late_at.replace(self.now.mono) != Some(self.now.mono) {
             self.push_step(Step::Late { due });
@@ -388,28 +349,28 @@ impl Engine {
 
     /// An advert is about to be handled: records it if it overtakes a timer.
     pub(crate) fn record_arrival(&mut self) {
-        if self.records() {
+        if self.is_recording() {
             self.record_lateness(Duration::ZERO);
         }
     }
 
     /// Timers are about to be handled: records it if the caller is late.
     pub(crate) fn record_timeout(&mut self) {
-        if self.records() {
+        if self.is_recording() {
             let late = self.recorder.as_ref().map_or(LATE, |recorder| recorder.late);
             self.record_lateness(late);
         }
     }
 
-    /// Something is decided: records everything up to now.
+    /// Records everything up to now, because a decision is being made.
     pub(crate) fn record_moment(&mut self) {
         let Some(recorder) = &mut self.recorder else { return };
         recorder.flush();
         let adverts = std::mem::take(&mut recorder.repeated);
-        // After lateness this says that the timers were handled all the same.
-        let is_told =
+        // After a `Late` step, this one shows that the timers were handled after all.
+        let is_recorded =
             |last: &Recorded| last.time == self.now && !matches!(last.step, Step::Late { .. });
-        if !adverts.is_empty() || !recorder.steps.back().is_some_and(is_told) {
+        if !adverts.is_empty() || !recorder.steps.back().is_some_and(is_recorded) {
             self.push_step(Step::Repeated { adverts });
         }
     }
@@ -430,17 +391,17 @@ impl Engine {
 
     /// Adds a step, within the budget.
     fn push_step(&mut self, step: Step) {
-        let (time, most) = (self.now, BUDGET.0 + BUDGET.1 * self.order.len());
-        let Some(recorder) = self.recorder.as_mut().filter(|it| it.resting.is_none()) else {
+        let (time, limit) = (self.now, BUDGET.0 + BUDGET.1 * self.order.len());
+        let Some(recorder) = self.recorder.as_mut().filter(|it| it.paused_until.is_none()) else {
             return;
         };
         if time.mono.since(recorder.spent.1) >= PERIOD {
             recorder.spent = (0, time.mono);
         }
         recorder.spent.0 += if let Step::Facts { steps } = &step { steps.len() } else { 1 };
-        let is_spent = recorder.spent.0 > most;
+        let is_spent = recorder.spent.0 > limit;
         if is_spent {
-            recorder.resting = Some(recorder.spent.1 + PERIOD);
+            recorder.paused_until = Some(recorder.spent.1 + PERIOD);
         }
         let step = if is_spent { Step::Gap } else { step };
         recorder.steps.push_back(Recorded { time, step });
@@ -457,17 +418,16 @@ impl Recorder {
     }
 }
 
-/// Whether an advert says the same as an earlier one; its numbers against replay do not matter.
+/// Whether an advert has the same content as an earlier one, ignoring its anti-replay numbers.
 fn is_repetition(before: &Result<Advert, Rejection>, now: &Result<Advert, Rejection>) -> bool {
     match (before, now) {
-        (Ok(before), Ok(now)) => before.says_the_same(now),
+        (Ok(before), Ok(now)) => before.has_same_content(now),
         (Err(before), Err(now)) => discriminant(before) == discriminant(now),
         _ => false,
     }
 }
 
-/// Whether an advert comes when the others of a run let expect it, within an eighth. The second one
-/// sets the pace.
+/// Whether an advert arrives at the pace of its run, within an eighth. The second advert sets the pace.
 fn keeps_pace(run: &Repeated, pace: &mut Duration, now: Time) -> bool {
     let gap = now.since(run.last);
     if run.count == 1 {
@@ -476,8 +436,8 @@ fn keeps_pace(run: &Repeated, pace: &mut Duration, now: Time) -> bool {
     gap.abs_diff(*pace) <= *pace / 8
 }
 
-/// The configuration of a router without its passwords and keys, which a replay does not need: adverts
-/// are recorded as they were judged.
+/// The configuration of a router without its passwords and keys. A replay does not need them, because adverts are
+/// recorded with their verdicts.
 fn without_secrets(mut config: RouterConfig) -> RouterConfig {
     match &mut config.auth {
         Auth::None => {}

@@ -15,7 +15,7 @@ use crate::save::{RouterKey, predecessors};
 use crate::timers::Timer;
 
 impl Engine {
-    /// The first configuration.
+    /// Applies the first configuration.
     pub(crate) fn configure(&mut self, config: Config) {
         for router in config.routers {
             let id = self.routers.add(router, self.now.mono);
@@ -31,11 +31,11 @@ impl Engine {
         if self.stopping {
             return;
         }
-        // By the interval that the other routers know.
+        // Check with the old interval, which is the one that the other routers know.
         self.step_down_late_masters();
         self.log_unknown_vrids = config.log_unknown_vrids;
         let mut old = std::mem::take(&mut self.order);
-        let matches = self.running_ones(&old, &config.routers);
+        let matches = self.match_running(&old, &config.routers);
         let kept: HashSet<RouterId> = matches.iter().flatten().copied().collect();
         old.retain(|id| !kept.contains(id));
         // Remove routers first, so that their VRIDs can be reused.
@@ -75,11 +75,11 @@ impl Engine {
     }
 
     /// The running router that matches each configured one.
-    fn running_ones(&self, old: &[RouterId], new: &[RouterConfig]) -> Vec<Option<RouterId>> {
+    fn match_running(&self, old: &[RouterId], new: &[RouterConfig]) -> Vec<Option<RouterId>> {
         let running = old.iter().map(|&id| &self.routers[id]);
         let running = running.map(|it| (it.key(), it.config.name.as_str()));
         let wanted = new.iter().map(|it| (RouterKey::of(it), it.name.as_str()));
-        predecessors(running, wanted).into_iter().map(|place| place.map(|at| old[at])).collect()
+        predecessors(running, wanted).into_iter().map(|index| index.map(|at| old[at])).collect()
     }
 
     /// Applies the new configuration of a running router.
@@ -96,14 +96,14 @@ impl Engine {
             router.preempt_at = None;
         }
         let refresh = after.garp.refresh;
-        let refreshes_anew = before.garp.refresh != refresh && router.holds();
+        let restarts_refresh = before.garp.refresh != refresh && router.holds();
         let timing = |config: &RouterConfig| (config.advert_interval, config.down_timer_adverts);
         if router.state == State::Backup && timing(&before) != timing(after) {
             let wait = router.down_time();
             self.arm(id, Timer::MasterDown, Some(self.now.mono + wait));
         }
-        if refreshes_anew {
-            // The first one at once: it is often written because clients have a stale entry now.
+        if restarts_refresh {
+            // Send the first refresh at once: operators often add this setting because clients have stale entries.
             self.arm(id, Timer::GarpRefresh, (!refresh.is_zero()).then_some(self.now.mono));
         }
         self.watch_master(id);
@@ -166,7 +166,7 @@ impl Engine {
     fn fill_tables(&mut self) {
         self.watchers.clear();
         self.watchers.extend(self.needs.iter().map(|need| (need.id, Vec::new())));
-        self.places.clear();
+        self.receivers.clear();
         for &id in &self.order {
             let router = &self.routers[id];
             let group = router.group.map(|group| &self.groups[group].config.tracks);
@@ -182,15 +182,15 @@ impl Engine {
                 }
             }
             let interface = router.config.interface.as_ref().map(|interface| interface.id);
-            let place = (interface, router.config.family, router.config.vrid.get());
-            self.places.entry(place).or_default().push(id);
+            let key = (interface, router.config.family, router.config.vrid.get());
+            self.receivers.entry(key).or_default().push(id);
         }
         let watchers = &self.watchers;
         if self.started {
             self.trackers.retain(|id, _| watchers.contains_key(id));
         }
         let mut duplicates = Vec::new();
-        for ids in self.places.values() {
+        for ids in self.receivers.values() {
             for (n, &id) in ids.iter().enumerate() {
                 let earlier = ids[..n].iter().find(|&&other| self.collide(other, id));
                 duplicates
@@ -228,8 +228,8 @@ impl Engine {
                 (state == State::Backup && other == State::Master)
                     || (state == State::Master && other == State::Backup)
             });
-            // A new router has just started to listen: it will follow its group, or take it along
-            // to BACKUP if it hears a better master (`heard_as_backup`).
+            // A new router has just started to listen. It will follow its group, or make the group BACKUP if a better
+            // master advertises (`receive_as_backup`).
             let ran = |id: RouterId| self.routers[id].started_at < self.now.mono;
             if mixed && unit.iter().all(|&member| ran(member)) {
                 let lead = unit

@@ -14,49 +14,46 @@ use crate::io::{Changes, Input, Output};
 use crate::record::{Recorded, Repeated, Step};
 use crate::time::{Now, Time};
 
-/// Repeats what an engine did with the recorded inputs, and returns its events. Steps before the first
-/// [`Step::Begin`] are passed over.
+/// Replays recorded inputs and returns the engine's events. Steps before the first [`Step::Begin`] are skipped.
 ///
-/// One damaged digit can put centuries between two steps. So no more than `turns` timers and repeated adverts are
-/// handled in all.
+/// One damaged digit can put centuries between two steps, so at most `budget` timers and repeated adverts are handled.
 ///
 /// # Errors
-/// They were too few: the events until then.
+/// The budget ran out. The error contains the events up to that point.
 pub fn replay(
     steps: impl IntoIterator<Item = Recorded>,
-    mut turns: u64,
+    mut budget: u64,
 ) -> Result<Vec<Event>, Vec<Event>> {
     let mut events = Vec::new();
-    let mut life = Vec::new();
+    let mut segment = Vec::new();
     for step in steps {
         if matches!(step.step, Step::Begin { .. }) {
-            Replay::run(std::mem::take(&mut life), &mut events, &mut turns);
+            Replay::run(std::mem::take(&mut segment), &mut events, &mut budget);
         }
-        life.push(step);
+        segment.push(step);
     }
-    Replay::run(life, &mut events, &mut turns);
-    if turns > 0 { Ok(events) } else { Err(events) }
+    Replay::run(segment, &mut events, &mut budget);
+    if budget > 0 { Ok(events) } else { Err(events) }
 }
 
-/// What an advert said, or why it was rejected.
-type Judged = Result<Advert, Rejection>;
+/// An accepted advert, or the reason for its rejection.
+type Verdict = Result<Advert, Rejection>;
 
 /// An engine between two [`Step::Begin`].
 struct Replay<'a> {
     engine: Engine,
-    /// The moment at which timers were late, and the first of them.
+    /// When timers were late, and when the first of them was due.
     late: Option<(Time, Time)>,
     events: &'a mut Vec<Event>,
-    /// How many are left.
-    turns: &'a mut u64,
+    /// The remaining number of timers and repeated adverts.
+    budget: &'a mut u64,
 }
 
-/// A run of equal adverts, with the next one's time first. Of several things at one moment the one that
-/// was recorded first comes first.
+/// A run of equal adverts, ordered by the time of its next advert and then by the order of recording.
 type Run = Reverse<(Time, usize, usize)>;
 
 impl<'a> Replay<'a> {
-    fn run(steps: Vec<Recorded>, events: &'a mut Vec<Event>, turns: &'a mut u64) {
+    fn run(steps: Vec<Recorded>, events: &'a mut Vec<Event>, budget: &'a mut u64) {
         let mut steps = steps.into_iter();
         let Some(Recorded { time, step: Step::Begin { config, routers, trackers } }) = steps.next()
         else {
@@ -66,33 +63,33 @@ impl<'a> Replay<'a> {
             [] => Engine::new(*config, time),
             saved => Engine::resume(*config, saved, time),
         };
-        let mut replay = Self { engine, late: None, events, turns };
+        let mut replay = Self { engine, late: None, events, budget };
         for (id, state) in trackers {
             replay.engine.handle(Input::Tracker { id, state }, time);
         }
-        replay.tell();
+        replay.collect_events();
         let steps: Vec<Recorded> = steps.collect();
         let (runs, mut next) = runs(&steps);
         let mut last = None;
-        for (place, Recorded { time, step }) in steps.into_iter().enumerate() {
-            // What is repeated came before the step that tells it.
-            while let Some(Reverse((at, of, run))) = next.peek().copied()
-                && (at, of) <= (time.mono, place)
-                && replay.take_turn()
+        for (index, Recorded { time, step }) in steps.into_iter().enumerate() {
+            // Repeated adverts arrived before the step that records them.
+            while let Some(Reverse((at, step_index, run))) = next.peek().copied()
+                && (at, step_index) <= (time.mono, index)
+                && replay.spend_budget()
             {
                 next.pop();
-                let (repeated, judged) = &runs[run];
-                replay.advert(repeated.router, repeated.from, judged.clone(), earlier(time, at));
-                next.extend(after(repeated, at).map(|at| Reverse((at, of, run))));
+                let (repeated, verdict) = &runs[run];
+                replay.advert(repeated.router, repeated.from, verdict.clone(), earlier(time, at));
+                next.extend(after(repeated, at).map(|at| Reverse((at, step_index, run))));
             }
-            if matches!(step, Step::Gap) || *replay.turns == 0 {
+            if matches!(step, Step::Gap) || *replay.budget == 0 {
                 return;
             }
             let decides = matches!(&step, Step::Repeated { adverts } if adverts.is_empty());
             replay.step(step, time);
             last = decides.then_some(time);
         }
-        // Late timers wait for the next moment, and behind the last decision there is none.
+        // Late timers are deferred to the next step, and none follows the last decision.
         if let Some(last) = last {
             replay.late = None;
             replay.advance(last, None);
@@ -115,21 +112,21 @@ impl<'a> Replay<'a> {
             }
             Step::Start => Some(Input::Start),
             Step::Tracker { id, state } => Some(Input::Tracker { id, state }),
-            Step::SourceAddress { router: place, address } => {
-                router(place).map(|router| Input::SourceAddress { router, address })
+            Step::SourceAddress { router: index, address } => {
+                router(index).map(|router| Input::SourceAddress { router, address })
             }
-            Step::Obstacle { router: place, text } => {
-                router(place).map(|router| Input::Obstacle { router, text })
+            Step::Obstacle { router: index, text } => {
+                router(index).map(|router| Input::Obstacle { router, text })
             }
-            Step::Facts { steps } => Some(Input::Changes(self.facts(steps))),
+            Step::Facts { steps } => Some(Input::Changes(self.collect_changes(steps))),
             Step::Path { path, state } => Some(Input::Path { path, state }),
             Step::Reload { config } => Some(Input::Reload(config)),
             Step::Stop => Some(Input::Stop),
-            Step::Handover { router: place } => {
-                router(place).map(|router| Input::Handover { router })
+            Step::Handover { router: index } => {
+                router(index).map(|router| Input::Handover { router })
             }
-            Step::Reclaim { router: place } => {
-                router(place).map(|router| Input::Reclaim { router })
+            Step::Reclaim { router: index } => {
+                router(index).map(|router| Input::Reclaim { router })
             }
             Step::Release => Some(Input::Release),
             Step::Repeated { .. } | Step::Begin { .. } | Step::Gap | Step::Late { .. } => None,
@@ -137,37 +134,37 @@ impl<'a> Replay<'a> {
         self.advance(now, None);
         if let Some(input) = input {
             self.engine.handle(input, now);
-            self.tell();
+            self.collect_events();
         }
     }
 
     /// The content of a [`Step::Facts`].
-    fn facts(&self, steps: Vec<Step>) -> Changes {
-        let mut facts = Changes::default();
+    fn collect_changes(&self, steps: Vec<Step>) -> Changes {
+        let mut changes = Changes::default();
         for step in steps {
-            let (place, source) = match step {
+            let (index, source) = match step {
                 Step::SourceAddress { router, address } => (router, Ok(address)),
                 Step::Obstacle { router, text } => (router, Err(text)),
                 Step::Tracker { id, state } => {
-                    facts.trackers.insert(id, state);
+                    changes.trackers.insert(id, state);
                     continue;
                 }
                 _ => continue,
             };
-            facts.sources.extend(self.engine.routers().nth(place).map(|id| (id, source)));
+            changes.sources.extend(self.engine.routers().nth(index).map(|id| (id, source)));
         }
-        facts
+        changes
     }
 
-    /// An advert for a router, by its place in the configuration.
-    fn advert(&mut self, router: usize, from: IpAddr, judged: Judged, now: Now) {
+    /// Replays an advert for the router with this index in the configuration.
+    fn advert(&mut self, router: usize, from: IpAddr, verdict: Verdict, now: Now) {
         self.advance(now, None);
         self.engine.set_now(now);
         let Some(id) = self.engine.routers().nth(router) else { return };
         if matches!(self.engine.state(id), Some(State::Backup | State::Master)) {
             self.engine.stepped_down_late(id);
-            self.engine.judged(id, from, judged);
-            self.tell();
+            self.engine.handle_verdict(id, from, verdict);
+            self.collect_events();
         }
     }
 
@@ -178,26 +175,26 @@ impl<'a> Replay<'a> {
         while let Some(due) = self.engine.poll_timeout()
             && due <= now.mono
             && late.is_none_or(|late| due < late)
-            && self.take_turn()
+            && self.spend_budget()
         {
             let at = due.max(self.engine.now.mono);
             self.engine.handle_timeout(earlier(now, at));
-            self.tell();
+            self.collect_events();
         }
         self.engine.set_now(now);
     }
 
-    /// `false`: none is left.
-    fn take_turn(&mut self) -> bool {
-        *self.turns = self.turns.saturating_sub(1);
-        *self.turns > 0
+    /// Returns `false` if the budget is exhausted.
+    fn spend_budget(&mut self) -> bool {
+        *self.budget = self.budget.saturating_sub(1);
+        *self.budget > 0
     }
 
-    fn tell(&mut self) {
+    fn collect_events(&mut self) {
         while let Some(output) = self.engine.poll_output() {
-            // An engine that has missed timers decides otherwise.
+            // An engine that has skipped timers would make different decisions.
             if let Output::Event(event) = output
-                && *self.turns > 0
+                && *self.budget > 0
             {
                 self.events.push(event);
             }
@@ -206,23 +203,23 @@ impl<'a> Replay<'a> {
 }
 
 /// All runs of repeated adverts with their content, and when each begins.
-fn runs(steps: &[Recorded]) -> (Vec<(Repeated, Judged)>, BinaryHeap<Run>) {
-    let mut said: HashMap<(usize, IpAddr), Judged> = HashMap::new();
+fn runs(steps: &[Recorded]) -> (Vec<(Repeated, Verdict)>, BinaryHeap<Run>) {
+    let mut verdicts: HashMap<(usize, IpAddr), Verdict> = HashMap::new();
     let (mut runs, mut next) = (Vec::new(), BinaryHeap::new());
-    for (place, step) in steps.iter().enumerate() {
+    for (index, step) in steps.iter().enumerate() {
         match &step.step {
             Step::Accepted { router, advert } => {
-                said.insert((*router, advert.from), Ok(advert.clone()));
+                verdicts.insert((*router, advert.from), Ok(advert.clone()));
             }
             Step::Rejected { router, from, reason } => {
-                said.insert((*router, *from), Err(reason.clone()));
+                verdicts.insert((*router, *from), Err(reason.clone()));
             }
-            Step::Reload { .. } => said.clear(),
+            Step::Reload { .. } => verdicts.clear(),
             Step::Repeated { adverts } => {
                 for repeated in adverts.iter().filter(|repeated| repeated.count > 0) {
-                    if let Some(judged) = said.get(&(repeated.router, repeated.from)) {
-                        next.push(Reverse((repeated.first, place, runs.len())));
-                        runs.push((repeated.clone(), judged.clone()));
+                    if let Some(verdict) = verdicts.get(&(repeated.router, repeated.from)) {
+                        next.push(Reverse((repeated.first, index, runs.len())));
+                        runs.push((repeated.clone(), verdict.clone()));
                     }
                 }
             }
@@ -240,12 +237,12 @@ fn after(run: &Repeated, at: Time) -> Option<Time> {
     let whole = run.last.since(run.first).as_nanos() as u64;
     let pace = whole / run.count.saturating_sub(1).max(1);
     let next = Time(at.nanos().saturating_add(pace.max(1)));
-    // The last one is exact, whatever the division left.
+    // The last advert has its exact time, regardless of rounding.
     let is_last = next.nanos().saturating_add(pace / 2) >= run.last.nanos();
     Some(if is_last { run.last } else { next })
 }
 
-/// An earlier moment, as both clocks showed it.
+/// The time of both clocks at an earlier monotonic time.
 fn earlier(now: Now, at: Time) -> Now {
     Now::new(at, now.unix.saturating_sub(now.mono.since(at)))
 }

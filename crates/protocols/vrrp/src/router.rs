@@ -19,7 +19,6 @@ use crate::timers::Timers;
 /// scheduling.
 pub(crate) const YIELD_MARGIN: Duration = Duration::from_millis(50);
 
-/// A virtual router.
 #[derive(Debug)]
 pub(crate) struct Router {
     pub(crate) id: RouterId,
@@ -31,7 +30,7 @@ pub(crate) struct Router {
     /// BACKUP whose master-down timer expired while its group is not ready.
     pub(crate) wants_master: bool,
     /// It was reported that the group is not ready.
-    pub(crate) told_held_back: bool,
+    pub(crate) reported_held_back: bool,
     /// Resigned and waiting for the successor. The state is still MASTER.
     pub(crate) yielding: Option<Yielding>,
     pub(crate) handed_over: bool,
@@ -41,7 +40,7 @@ pub(crate) struct Router {
     pub(crate) stopped: bool,
     pub(crate) timers: Timers,
     pub(crate) source: Option<IpAddr>,
-    /// Why it has no source, if not for want of an address.
+    /// Why it has no source, if the reason is not a missing address.
     pub(crate) obstacle: Option<String>,
     pub(crate) effective: u8,
     /// The node is unfit, as of the last assessment.
@@ -52,8 +51,8 @@ pub(crate) struct Router {
     pub(crate) offered_rank: Option<u8>,
     /// While unfit and MASTER: when it offers its addresses next.
     pub(crate) offer_at: Time,
-    /// When its priority last fell while it was MASTER.
-    pub(crate) fell_at: Option<Time>,
+    /// When its priority last dropped while it was MASTER.
+    pub(crate) dropped_at: Option<Time>,
     pub(crate) total: i64,
     pub(crate) terms: Vec<Term>,
     pub(crate) faults: Vec<FaultReason>,
@@ -62,7 +61,7 @@ pub(crate) struct Router {
     pub(crate) waited: bool,
     /// Another router of this engine with the same VRID on the same interface.
     pub(crate) duplicate_of: Option<String>,
-    /// The last master heard while BACKUP: address and priority.
+    /// The last master seen while BACKUP: address and priority.
     pub(crate) master: Option<(IpAddr, u8)>,
     /// The master's interval (v3: learned), or ours.
     pub(crate) master_interval: Duration,
@@ -71,13 +70,14 @@ pub(crate) struct Router {
     /// The reason for taking over when the master-down timer expires, if not missing adverts.
     pub(crate) pending: Option<Cause>,
     pub(crate) preempt_at: Option<Time>,
-    /// How the path to the master is watched.
+    /// BFD monitoring of the path to the master.
     pub(crate) watch: Watch,
-    /// While MASTER: the master before, if it was missed by BFD. A member that follows its group has another cause.
+    /// While MASTER: the previous master, if BFD lost it. Separate from the cause, which differs for a member that
+    /// follows its group.
     pub(crate) lost_by_bfd: Option<LostMaster>,
     /// The lower-priority master whose adverts we ignore; reported once.
     pub(crate) discarding: Option<IpAddr>,
-    /// Owners: from then on another owner makes us use priority 254.
+    /// For an owner: after this time, another owner's advert makes it use priority 254.
     pub(crate) rival_owner: Option<Time>,
     /// An owner that yields to another owner.
     pub(crate) acting_254: bool,
@@ -92,8 +92,8 @@ pub(crate) struct Router {
     /// The priorities in its last two adverts, which a loop in the network may still bring back.
     pub(crate) last_priorities: [Option<u8>; 2],
     pub(crate) started_at: Time,
-    pub(crate) heard_anybody: bool,
-    pub(crate) told_nobody: bool,
+    pub(crate) has_received_advert: bool,
+    pub(crate) reported_no_adverts: bool,
     pub(crate) peers: Peers,
     /// Last AH sequence number sent or accepted: shared by all routers of a VRID.
     pub(crate) ah_sequence: u32,
@@ -116,7 +116,7 @@ pub(crate) struct Yielding {
     pub(crate) why: YieldReason,
     pub(crate) since: Time,
     /// Its addresses are withdrawn already.
-    pub(crate) has_let_go: bool,
+    pub(crate) has_withdrawn: bool,
 }
 
 /// A second master that must yield to us.
@@ -128,13 +128,13 @@ pub(crate) struct Rival {
     pub(crate) differs: Vec<Difference>,
     pub(crate) first: Time,
     pub(crate) last: Time,
-    pub(crate) told: Option<Time>,
+    pub(crate) reported_at: Option<Time>,
 }
 
 /// State while the group decides whether to yield to another master.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Contest {
-    /// From then on the other master's next advert decides.
+    /// After this time, the other master's next advert decides.
     pub(crate) turn: Time,
     pub(crate) last: Time,
 }
@@ -147,7 +147,7 @@ impl Router {
             group: None,
             state: State::Init,
             wants_master: false,
-            told_held_back: false,
+            reported_held_back: false,
             yielding: None,
             handed_over: false,
             best: None,
@@ -160,7 +160,7 @@ impl Router {
             rank: config.priority.get(),
             offered_rank: None,
             offer_at: now,
-            fell_at: None,
+            dropped_at: None,
             total: i64::from(config.priority.get()),
             terms: Vec::new(),
             faults: Vec::new(),
@@ -184,8 +184,8 @@ impl Router {
             last_advert: None,
             last_priorities: [None; 2],
             started_at: now,
-            heard_anybody: false,
-            told_nobody: false,
+            has_received_advert: false,
+            reported_no_adverts: false,
             peers: Peers::new(&config.transport),
             ah_sequence: 0,
             ah_stale: false,
@@ -207,7 +207,7 @@ impl Router {
         if let Some(best) = &mut self.best
             && (self.config.priority, &self.config.tracks) != (config.priority, &config.tracks)
         {
-            // What it loses by this is no failure. The next advert sets it again.
+            // A priority change by reload is not a failure. The next advert sets the value again.
             best.ours = 0;
         }
         self.config = normalise(config);
@@ -228,7 +228,7 @@ impl Router {
         self.template = crate::advert::template(self);
     }
 
-    /// Its identifier over reloads. Its source may have come or changed after its configuration.
+    /// Its identifier across reloads. Its source may have been set or changed since it was configured.
     pub(crate) fn key(&self) -> RouterKey {
         let mut key = RouterKey::of(&self.config);
         if self.config.transport.is_unicast() {
@@ -239,7 +239,7 @@ impl Router {
 
     /// Whether it must have its addresses.
     pub(crate) fn holds(&self) -> bool {
-        self.state == State::Master && !self.yielding.is_some_and(|it| it.has_let_go)
+        self.state == State::Master && !self.yielding.is_some_and(|it| it.has_withdrawn)
     }
 
     /// Whether it is the address owner and has priority 255.
@@ -255,7 +255,7 @@ impl Router {
     /// Why it takes over from the sender of this advert, if it does. Notes the priorities after a handover.
     pub(crate) fn preemption(&mut self, from: IpAddr, theirs: u8) -> Option<Cause> {
         let ours = self.effective;
-        // Who takes over from a failed master is measured by that one: it may have failed too.
+        // The replacement of a failed master is compared with that master: it may have failed too.
         let has_failed = self.discarding.is_some() || self.preempt_at.is_some();
         let before = self.best.filter(|best| best.master == from || has_failed);
         self.best = self.handed_over.then(|| BestPriorities::after(before, from, theirs, ours));
@@ -268,16 +268,16 @@ impl Router {
         preempts.then_some(Cause::Preempted { from, theirs, ours, fell_from })
     }
 
-    /// The master and the priority in its last advert before any resignation, also if we discard its adverts. That lasts
-    /// while another member holds the sync group back.
-    pub(crate) fn master_as_heard(&self) -> Option<(IpAddr, u8)> {
+    /// The master and the priority of its last advert before any resignation, even if we discard its adverts. That can
+    /// last while another member blocks the sync group.
+    pub(crate) fn last_seen_master(&self) -> Option<(IpAddr, u8)> {
         let address = self.master.map(|(address, _)| address).or(self.discarding)?;
         let peer = self.peers.find(address).filter(|_| self.discarding == Some(address));
         let priority = peer.and_then(|peer| peer.priority).filter(|priority| *priority > 0);
         priority.map(|priority| (address, priority)).or(self.master)
     }
 
-    /// Forgets a running `preempt_delay`, unless it only stands in: that must not put off the preemption.
+    /// Clears a running `preempt_delay`, unless the router is only a stand-in, which must not postpone the preemption.
     pub(crate) fn end_preempt_delay(&mut self) {
         self.preempt_at = self.preempt_at.filter(|_| self.spared_master().is_some());
     }
@@ -293,7 +293,7 @@ impl Router {
         self.skew_with(self.master_interval, priority)
     }
 
-    /// The same with this interval between a master's adverts.
+    /// Skew_Time for this advert interval and priority.
     fn skew_with(&self, interval: Duration, priority: u8) -> Duration {
         let unit = match self.config.version {
             Version::V2 => Duration::from_secs(1),
@@ -307,8 +307,8 @@ impl Router {
         self.skew_at(self.effective)
     }
 
-    /// The same with this priority. One that is handed over comes after a third router, and a part of its priority
-    /// keeps it apart from another one that is handed over.
+    /// Our Skew_Time at this priority. A handed-over router waits for a third router, and a fraction of its priority
+    /// separates it from other handed-over routers.
     pub(crate) fn skew_at(&self, priority: u8) -> Duration {
         if !self.lets_third_go_first() {
             return self.skew_of(priority);
@@ -317,8 +317,8 @@ impl Router {
         longest.saturating_sub(longest.saturating_sub(self.skew_of(priority)) / 16)
     }
 
-    /// Whether it is handed over, and there may be a third router. Only a list of peers rules that out: backups are silent.
-    /// Not where checks have weights: a lower priority may then mean that the third router has failed.
+    /// Whether it is handed over, and there may be a third router. Backups are silent, so only a peer list rules that
+    /// out. False with weighted checks: a lower priority may then mean that the third router has failed.
     pub(crate) fn lets_third_go_first(&self) -> bool {
         self.handed_over
             && self.terms.iter().all(|term| term.weight.is_none())
@@ -413,10 +413,10 @@ impl RouterKey {
     /// How well two keys match: `None` if they are different routers. If the unicast source has
     /// changed the names decide.
     pub(crate) fn match_quality(&self, name: &str, other: &Self, other_name: &str) -> Option<u8> {
-        let place = |key: &Self| (key.vrid, key.family);
+        let vrid_of = |key: &Self| (key.vrid, key.family);
         let (same_source, same_name) =
             (self.unicast_source == other.unicast_source, name == other_name);
-        let same = place(self) == place(other)
+        let same = vrid_of(self) == vrid_of(other)
             && self.interface == other.interface
             && (same_source || same_name);
         same.then_some(u8::from(same_source) * 2 + u8::from(same_name))
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_comes_late_belongs_to_the_key() {
+    fn late_source_address_is_part_of_key() {
         let mut router = router(Version::V2, 100, Duration::from_secs(1));
         let address = "198.51.100.1".parse().ok();
         router.source = address;
@@ -509,7 +509,7 @@ mod tests {
     }
 
     #[test]
-    fn intervals_fit_the_wire() {
+    fn intervals_are_rounded_to_wire_format() {
         let of = |version, millis| {
             router(version, 100, Duration::from_millis(millis)).config.advert_interval
         };

@@ -23,9 +23,7 @@ use crate::timers::Timer;
 /// Identifies a virtual router over reloads and restarts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RouterKey {
-    /// Virtual router id.
     pub vrid: u8,
-    /// IP version.
     pub family: Family,
     /// Name of the interface, if it has one.
     pub interface: Option<String>,
@@ -33,33 +31,33 @@ pub struct RouterKey {
     pub unicast_source: Option<IpAddr>,
 }
 
-/// For each `new` router, given by key and name, the index of the `old` one that it continues. Routers with other peers or
-/// multicast groups may share a key, so the best pairs are made first, and each old router is in one at most.
+/// For each `new` router, given by key and name, the index of the `old` one that it continues. Routers with different
+/// peers or multicast groups may share a key, so the best matches are paired first, and each old router at most once.
 pub(crate) fn predecessors<'a>(
     old: impl Iterator<Item = (RouterKey, &'a str)>,
     new: impl ExactSizeIterator<Item = (RouterKey, &'a str)>,
 ) -> Vec<Option<usize>> {
     let old: Vec<_> = old.collect();
     let mut by_vrid: HashMap<u8, Vec<usize>> = HashMap::new();
-    for (place, (key, _)) in old.iter().enumerate() {
-        by_vrid.entry(key.vrid).or_default().push(place);
+    for (old_index, (key, _)) in old.iter().enumerate() {
+        by_vrid.entry(key.vrid).or_default().push(old_index);
     }
     let mut found: Vec<Option<usize>> = vec![None; new.len()];
     let mut pairs = Vec::new();
-    for (heir, (key, name)) in new.enumerate() {
-        for &place in by_vrid.get(&key.vrid).into_iter().flatten() {
-            let (old_key, old_name) = &old[place];
+    for (new_index, (key, name)) in new.enumerate() {
+        for &old_index in by_vrid.get(&key.vrid).into_iter().flatten() {
+            let (old_key, old_name) = &old[old_index];
             if let Some(quality) = old_key.match_quality(old_name, &key, name) {
-                pairs.push((Reverse(quality), heir, place));
+                pairs.push((Reverse(quality), new_index, old_index));
             }
         }
     }
     pairs.sort_unstable();
     let mut taken = vec![false; old.len()];
-    for (_, heir, place) in pairs {
-        if found[heir].is_none() && !taken[place] {
-            found[heir] = Some(place);
-            taken[place] = true;
+    for (_, new_index, old_index) in pairs {
+        if found[new_index].is_none() && !taken[old_index] {
+            found[new_index] = Some(old_index);
+            taken[old_index] = true;
         }
     }
     found
@@ -71,11 +69,9 @@ pub(crate) fn predecessors<'a>(
 /// that had none must stay.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SavedRouter {
-    /// Which router.
     pub key: RouterKey,
     /// Its name in the configuration.
     pub name: String,
-    /// Its state.
     pub state: State,
     /// Whether it had resigned and was waiting for a successor.
     pub yielding: bool,
@@ -83,7 +79,7 @@ pub struct SavedRouter {
     pub handed_over: bool,
     /// Source address of its adverts.
     pub source: Option<IpAddr>,
-    /// The last master heard: address and priority.
+    /// The last master seen: address and priority.
     pub master: Option<(IpAddr, u8)>,
     /// The master's interval.
     pub master_interval: Duration,
@@ -95,18 +91,16 @@ pub struct SavedRouter {
     pub hmac_sent: u64,
     /// Last `auth_hmac` stamp accepted from each sender.
     pub hmac_seen: Vec<(IpAddr, u64)>,
-    /// Routers heard, so that they are not reported as new.
+    /// Known routers, so that they are not reported as new.
     pub peers: Vec<Peer>,
     /// States of tracked objects (its own and its group's), used until there are new ones.
     pub trackers: Vec<(TrackKind, String, TrackerState)>,
-    /// The same for what the node lacks. Release 0.1.0 could not read the router with [`TrackKind::Ipvs`] in `trackers`.
+    /// The node's absent needs, separate because release 0.1.0 cannot read [`TrackKind::Ipvs`] in `trackers`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs: Vec<(TrackKind, String, TrackerState)>,
-    /// The last transition.
     pub last_transition: Option<TransitionRecord>,
-    /// Counters.
     pub statistics: Statistics,
-    /// How the path to the master is watched.
+    /// BFD monitoring of the path to the master.
     pub watch: Watch,
     /// It owns the addresses and is about to take them.
     pub is_starting: bool,
@@ -116,9 +110,9 @@ pub struct SavedRouter {
     pub best: Option<BestPriorities>,
     /// When `preempt_delay` ends, or has ended.
     pub preempt_at: Option<Time>,
-    /// The master before, if it was missed by BFD.
+    /// The previous master, if BFD lost it.
     pub lost_by_bfd: Option<LostMaster>,
-    /// [`Input::Obstacle`](crate::Input::Obstacle): a FAULT for it lasts until the caller has looked again.
+    /// The [`Input::Obstacle`](crate::Input::Obstacle). Its FAULT lasts until the caller has checked again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,
 }
@@ -131,8 +125,8 @@ impl Engine {
     /// [`Input::Start`](crate::Input::Start), which is not needed any more. Report tracker states
     /// as they become known; until then the saved ones apply.
     ///
-    /// A MASTER that had resigned does so again: a successor answers at once.
-    /// A caller that sends this advert later gives [`Input::Start`](crate::Input::Start) then.
+    /// A MASTER that had resigned resigns again, and a successor responds at once. A caller that sends this advert
+    /// later passes [`Input::Start`](crate::Input::Start) at that time.
     ///
     /// A MASTER with `nopreempt` whose last advert is so old that another router has taken over
     /// becomes BACKUP. With AH, save at least every 65,000 adverts.
@@ -140,12 +134,12 @@ impl Engine {
         let mut engine = Self::new(config, now);
         let mut yielding = Vec::new();
         let wanted = engine.order.iter().map(|&id| &engine.routers[id]);
-        let places = predecessors(
+        let indexes = predecessors(
             saved.iter().map(|it| (it.key.clone(), it.name.as_str())),
             wanted.map(|it| (it.key(), it.config.name.as_str())),
         );
-        for (id, place) in engine.order.clone().into_iter().zip(places) {
-            if let Some(saved) = place.and_then(|at| saved.get(at)) {
+        for (id, old_index) in engine.order.clone().into_iter().zip(indexes) {
+            if let Some(saved) = old_index.and_then(|at| saved.get(at)) {
                 engine.restore(id, saved);
                 yielding.extend(saved.yielding.then_some(id));
             }
@@ -154,7 +148,7 @@ impl Engine {
         engine.started = true;
         for group in &mut engine.groups {
             let mut states = group.members.iter().map(|&id| engine.routers[id].state);
-            // The others were just added by a reload, or have heard their successors already.
+            // The other members were just added by a reload, or have already yielded to their successors.
             if states.clone().any(|state| state == State::Master) {
                 group.state = State::Master;
             } else if let Some(first) = states.next()
@@ -182,8 +176,8 @@ impl Engine {
                     engine.wait_for_lost_master(id);
                     engine.advertise(id);
                     engine.out(Output::Hold { router: id });
-                    // The process before may have died before it announced, or another router may have had
-                    // the addresses meanwhile. Keepalived gives them back without a word.
+                    // The previous process may have died before it announced, or another router may have had the
+                    // addresses meanwhile. Keepalived releases them without an advert.
                     engine.announce_takeover(id, false);
                 }
                 State::Backup => {
@@ -227,19 +221,19 @@ impl Engine {
             router.master_interval = saved.master_interval.max(Duration::from_millis(10));
         }
         router.silent_since = now;
-        router.heard_anybody = saved.peers.iter().any(|peer| peer.last_heard.is_some());
+        router.has_received_advert = saved.peers.iter().any(|peer| peer.last_heard.is_some());
         router.ah_sequence = saved.ah_sequence;
         router.ah_stale = true;
         router.ip_id = saved.ip_id;
         router.hmac_sent = saved.hmac_sent;
-        for &(address, mark) in &saved.hmac_seen {
-            router.peers.set_mark(address, mark);
+        for &(address, stamp) in &saved.hmac_seen {
+            router.peers.set_last_stamp(address, stamp);
         }
-        router.forget_future_marks(self.now);
+        router.forget_future_stamps(self.now);
         for saved in &saved.peers {
-            let heard = saved.last_heard.unwrap_or(now).min(now);
+            let received = saved.last_heard.unwrap_or(now).min(now);
             if let (Some(priority), Some(interval)) = (saved.priority, saved.interval) {
-                router.peers.heard(saved.address, priority, interval, heard);
+                router.peers.accepted(saved.address, priority, interval, received);
             }
             if let Some(peer) = router.peers.find_mut(saved.address) {
                 peer.old_checksum = saved.old_checksum;
@@ -261,7 +255,7 @@ impl Engine {
     pub fn save(&self, router: RouterId) -> Option<SavedRouter> {
         let router = self.routers.get(router)?;
         let terms = router.terms.iter().map(|term| (term.kind, term.name.clone(), term.state));
-        let lacks = self.lacks().iter().map(|it| (it.kind, it.name.clone(), TrackerState::Absent));
+        let absent = self.lacks().iter().map(|it| (it.kind, it.name.clone(), TrackerState::Absent));
         Some(SavedRouter {
             key: router.key(),
             name: router.config.name.clone(),
@@ -274,10 +268,10 @@ impl Engine {
             ah_sequence: router.ah_sequence,
             ip_id: router.ip_id,
             hmac_sent: router.hmac_sent,
-            hmac_seen: router.peers.marks().to_vec(),
+            hmac_seen: router.peers.last_stamps().to_vec(),
             peers: router.peers.iter().cloned().collect(),
             trackers: terms.collect(),
-            needs: lacks.collect(),
+            needs: absent.collect(),
             last_transition: router.last_transition.clone(),
             statistics: router.stats,
             watch: router.watch,

@@ -14,10 +14,9 @@ use crate::stats::Statistics;
 use crate::time::{Now, Time};
 use crate::timers::Timer;
 
-/// Everything.
+/// The state of all routers and groups.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// When it was made.
     pub time: Now,
     /// Routers, in the order of the configuration.
     pub routers: Vec<RouterSnapshot>,
@@ -25,24 +24,17 @@ pub struct Snapshot {
     pub groups: Vec<GroupSnapshot>,
 }
 
-/// A virtual router.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RouterSnapshot {
-    /// Its number.
     pub id: RouterId,
-    /// Its name.
     pub name: String,
     /// Name of the interface.
     pub interface: Option<String>,
-    /// IP version.
     pub family: Family,
-    /// Protocol version.
     pub version: Version,
-    /// Virtual router id.
     pub vrid: u8,
     /// Name of its sync group.
     pub group: Option<String>,
-    /// What it is.
     pub state: State,
     /// The state that it would have without its sync group.
     pub wanted: State,
@@ -50,11 +42,11 @@ pub struct RouterSnapshot {
     pub holds: bool,
     /// Resigned: when it stops waiting for a successor.
     pub yielding_until: Option<Time>,
-    /// Handed over: does not preempt until the master fails or it is told to reclaim.
+    /// Handed over: does not preempt until the master fails or the handover is undone.
     pub handed_over: bool,
     /// Configured priority.
     pub base_priority: u8,
-    /// Priority in force.
+    /// The priority after applying the tracked objects.
     pub effective_priority: u8,
     /// The sum before it is limited to 1..=254.
     pub total_priority: i64,
@@ -80,7 +72,7 @@ pub struct RouterSnapshot {
     /// Detection time of the BFD session with the master, if there is one.
     #[serde(default)]
     pub watched: Option<Duration>,
-    /// BFD lost a master that was there, and is not trusted until then.
+    /// BFD is ignored until then, after a false alarm.
     #[serde(default)]
     pub distrusted_until: Option<Time>,
     /// When the master counts as down.
@@ -91,7 +83,7 @@ pub struct RouterSnapshot {
     pub preempt_at: Option<Time>,
     /// The current master, if it is another router.
     pub master: Option<Peer>,
-    /// Routers heard, oldest first, and configured unicast peers.
+    /// Routers that have sent adverts, oldest first, and configured unicast peers.
     pub peers: Vec<Peer>,
     /// While MASTER: another one that should yield but does not.
     #[serde(default)]
@@ -101,49 +93,38 @@ pub struct RouterSnapshot {
     pub rejected: Vec<RejectedSender>,
     /// The last transition; `None` before the first.
     pub last_transition: Option<TransitionRecord>,
-    /// Counters.
     pub statistics: Statistics,
 }
 
 /// Another MASTER, of lower priority or address.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SecondMaster {
-    /// Its address.
     pub address: IpAddr,
-    /// Its priority.
     pub priority: u8,
-    /// When it was first heard.
+    /// When its first advert was received.
     pub since: Time,
     /// How its advert differs from ours.
     pub differs: Vec<Difference>,
 }
 
-/// A transition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TransitionRecord {
-    /// When.
     pub time: Now,
-    /// Before.
     pub from: State,
-    /// After.
     pub to: State,
-    /// Why.
     pub cause: Cause,
 }
 
-/// A sync group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct GroupSnapshot {
-    /// Its name.
     pub name: String,
     /// Its state as last notified.
     pub state: State,
-    /// Its members.
     pub members: Vec<RouterId>,
 }
 
 impl Engine {
-    /// Everything.
+    /// The state of all routers and groups.
     pub fn snapshot(&self, now: Now) -> Snapshot {
         Snapshot {
             time: now,
@@ -167,7 +148,7 @@ impl Engine {
 
     fn view(&self, router: &Router, now: Time) -> RouterSnapshot {
         let config = &router.config;
-        let master = router.master_as_heard().map(|(address, priority)| Peer {
+        let master = router.last_seen_master().map(|(address, priority)| Peer {
             priority: Some(priority),
             interval: Some(router.master_interval),
             ..router.peers.find(address).cloned().unwrap_or_else(|| Peer::new(address, false))

@@ -62,40 +62,38 @@ pub struct Statistics {
     pub last_error: LastError,
 }
 
-/// Why a router became MASTER, as SNMP has it (RFC 6527, `vrrpv3StatisticsNewMasterReason`).
+/// Why a router became MASTER, as defined for SNMP (RFC 6527, `vrrpv3StatisticsNewMasterReason`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MasterReason {
-    /// It never did.
+    /// It has never been MASTER.
     #[default]
     NotMaster,
     /// The master had resigned.
     Priority,
     /// The master had a lower priority.
     Preempted,
-    /// The master was not heard any more.
+    /// The master stopped sending adverts.
     MasterNoResponse,
 }
 
-/// What was wrong with an advert, as SNMP has it (RFC 2787, `vrrpTrapAuthErrorType`; RFC 6527,
+/// What was wrong with an advert, as defined for SNMP (RFC 2787, `vrrpTrapAuthErrorType`; RFC 6527,
 /// `vrrpv3StatisticsProtoErrReason`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LastError {
-    /// Nothing that these know.
+    /// No error that the MIBs define.
     #[default]
     None,
     /// TTL or hop limit.
     Ttl,
-    /// The version.
     Version,
-    /// The checksum.
     Checksum,
     /// An invalid authentication type.
     AuthType,
     /// A different authentication type.
     AuthTypeMismatch,
-    /// The password.
+    /// A wrong password, or a failed AH check.
     AuthFailure,
 }
 

@@ -99,11 +99,11 @@ impl Engine {
         }
         // If it stands in for a lost master, this is a new attempt.
         router.end_handover();
-        let has_let_go = router.config.is_exclusive;
-        router.yielding = Some(Yielding { why, since: now, has_let_go });
+        let has_withdrawn = router.config.is_exclusive;
+        router.yielding = Some(Yielding { why, since: now, has_withdrawn });
         let longest = self.yield_time(id);
         self.resign(id);
-        if has_let_go {
+        if has_withdrawn {
             self.out(Output::Withdraw { router: id });
         }
         self.disarm_all(id);
@@ -117,7 +117,8 @@ impl Engine {
         times.max().unwrap_or_default() + self.time_for_distance(id)
     }
 
-    /// A handover that is called off too early deposes its successor. Waiting costs nothing while all addresses are here.
+    /// Extra wait for distant peers: a handover that is cancelled too early preempts its successor. Waiting costs
+    /// nothing while this node still has all addresses.
     fn time_for_distance(&self, id: RouterId) -> Duration {
         let unit = self.unit(id);
         let configs = || unit.iter().map(|&member| &self.routers[member].config);
@@ -130,8 +131,8 @@ impl Engine {
         unicast.map(|it| it.advert_interval.min(ROUND_TRIP)).max().unwrap_or_default()
     }
 
-    /// The resignations of a resumed engine are sent only now: successors count their time from here.
-    pub(crate) fn wait_for_successors_anew(&mut self) {
+    /// Restarts the wait for successors: a resumed engine's resignations are sent only now.
+    pub(crate) fn restart_successor_wait(&mut self) {
         for id in self.order.clone() {
             if self.is_yielding(id) {
                 let until = self.now.mono + self.yield_time(id);
@@ -141,12 +142,12 @@ impl Engine {
     }
 
     /// The successor's first advert was received.
-    pub(crate) fn successor_heard(&mut self, id: RouterId, from: IpAddr) {
-        let heard = self.routers[id].peers.find(from).cloned();
+    pub(crate) fn successor_advertised(&mut self, id: RouterId, from: IpAddr) {
+        let successor_peer = self.routers[id].peers.find(from).cloned();
         self.yielded(id, Some(from));
         let router = &mut self.routers[id];
         if router.state == State::Backup
-            && let Some(peer) = heard
+            && let Some(peer) = successor_peer
         {
             router.master = peer.priority.map(|priority| (from, priority));
             let ours = router.effective;
@@ -161,8 +162,8 @@ impl Engine {
     /// The maximum wait for a successor is over.
     pub(crate) fn yield_over(&mut self, id: RouterId) {
         let Some(yielding) = self.routers[id].yielding else { return };
-        let partners_gone = self.unit(id).iter().any(|&member| self.has_gone(member));
-        if yielding.why == YieldReason::Handover && !partners_gone {
+        let has_member_left = self.unit(id).iter().any(|&member| self.has_left(member));
+        if yielding.why == YieldReason::Handover && !has_member_left {
             // No successor: keep the addresses, so that they stay reachable.
             let waited = self.now.mono.since(yielding.since);
             self.hold_again(id);
@@ -180,7 +181,7 @@ impl Engine {
     }
 
     /// Whether a member has left its addresses to another node. One that a reload has just added never had them.
-    fn has_gone(&self, id: RouterId) -> bool {
+    fn has_left(&self, id: RouterId) -> bool {
         let router = &self.routers[id];
         let is_new = router.last_transition.as_ref().is_some_and(|it| it.from == State::Init);
         match router.state {
@@ -190,13 +191,13 @@ impl Engine {
         }
     }
 
-    /// A handover comes to nothing: what the unit has let go comes back. Scripts are told, because routes that they have
-    /// added went with the addresses.
+    /// Restores the addresses that the unit has withdrawn for a failed or cancelled handover. Scripts are notified,
+    /// because the routes that they added were removed with the addresses.
     fn hold_again(&mut self, lead: RouterId) {
         let mut members = self.unit_led_by(lead);
         members.retain(|&id| {
             let yielding = self.routers[id].yielding;
-            yielding.is_some_and(|it| it.has_let_go && it.why == YieldReason::Handover)
+            yielding.is_some_and(|it| it.has_withdrawn && it.why == YieldReason::Handover)
         });
         for &id in &members {
             self.out(Output::Hold { router: id });
@@ -256,7 +257,7 @@ impl Engine {
     }
 
     fn finish_stop(&mut self) {
-        // This is asked after each router, and they mostly end in their order.
+        // Check in reverse: this runs after each router, and routers mostly stop in order.
         let done = self.order.iter().rev().all(|&id| self.routers[id].stopped);
         if done && self.stopping && !self.stopped {
             self.stopped = true;

@@ -11,7 +11,6 @@ use crate::event::{
 use crate::snapshot::SecondMaster;
 
 impl Event {
-    /// The severity of the event.
     pub const fn severity(&self) -> Severity {
         match self.kind {
             EventKind::SecondMaster { .. }

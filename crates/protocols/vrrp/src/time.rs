@@ -70,7 +70,6 @@ pub struct Now {
 }
 
 impl Now {
-    /// Both clocks.
     pub const fn new(mono: Time, unix: Duration) -> Self {
         Self { mono, unix }
     }

@@ -26,11 +26,11 @@ pub(crate) enum Timer {
     Turn,
     /// Resigned: the maximum wait for a successor.
     Yield,
-    /// BACKUP: a master that BFD lost has not answered, or BFD is trusted again.
+    /// BACKUP: a probe of a lost master times out, or BFD may be used again.
     Path,
-    /// MASTER that stands in: adverts alone would have missed the master before.
+    /// Stand-in MASTER: the master-down timer for the previous master would have expired.
     StandIn,
-    /// BACKUP: the master is told again that we have had its addresses.
+    /// BACKUP: the next advert that prompts the master to announce its addresses again.
     Reminder,
 }
 
@@ -67,7 +67,6 @@ impl Timers {
         self.0[timer as usize] = at;
     }
 
-    /// Clears all.
     pub(crate) fn clear(&mut self) {
         self.0 = Default::default();
     }
@@ -94,7 +93,6 @@ impl Timers {
 pub(crate) struct Queue(BTreeSet<(Time, RouterId)>);
 
 impl Queue {
-    /// The first entry.
     pub(crate) fn first(&self) -> Option<(Time, RouterId)> {
         self.0.first().copied()
     }
@@ -112,12 +110,10 @@ impl Queue {
         }
     }
 
-    /// Number of entries.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether an entry exists.
     pub(crate) fn contains(&self, at: Time, router: RouterId) -> bool {
         self.0.contains(&(at, router))
     }

@@ -1,4 +1,4 @@
-//! PASS, AH and `auth_hmac` between nodes that agree, disagree, restart and wrap round.
+//! PASS, AH and `auth_hmac`: matching and mismatched settings, restarts, and sequence number wraparound.
 
 use std::num::NonZeroU8;
 use std::time::Duration;
@@ -53,7 +53,7 @@ fn states(lan: &Lan) -> Vec<State> {
     (0..lan.nodes.len()).map(|node| lan.state(node, V)).collect()
 }
 
-/// Reasons of rejection that a node told.
+/// The rejection reasons that a node has reported.
 fn rejections(lan: &Lan, node: usize) -> Vec<Rejection> {
     lan.nodes[node]
         .events
@@ -78,7 +78,7 @@ fn agree(version: Version, a: Auth, b: Auth) -> bool {
 }
 
 #[test]
-fn who_understands_whom() {
+fn nodes_form_a_group_only_with_compatible_authentication() {
     let pass = |text: &str| Auth::Pass(Secret::new(text));
     let ah = |text: &str| Auth::Ah(Secret::new(text));
     let v2 = Version::V2;
@@ -101,7 +101,10 @@ fn who_understands_whom() {
         assert!(!agree(version, enforce(1), hmac(HmacMode::Enforce, &[(1, NEW)], 1)));
         assert!(!agree(version, Auth::None, enforce(1)));
         assert!(agree(version, enforce(1), permissive.clone()));
-        assert!(!agree(version, permissive, Auth::None), "who does not know the trailer drops it");
+        assert!(
+            !agree(version, permissive, Auth::None),
+            "a node without auth_hmac rejects the trailer"
+        );
         assert!(agree(version, receive_only.clone(), Auth::None));
         assert!(agree(version, enforce(1), receive_only.clone()));
         assert!(!agree(version, receive_only, enforce(1)), "unsigned is not enough for enforce");
@@ -109,7 +112,7 @@ fn who_understands_whom() {
 }
 
 #[test]
-fn clocks_too_far_apart_are_told() {
+fn clock_skew_is_reported() {
     let auth = hmac(HmacMode::Enforce, &[(1, OLD)], 1);
     for (seconds, accepted) in [(2, true), (4, true), (8, false)] {
         let routers = vec![
@@ -135,17 +138,17 @@ fn clocks_too_far_apart_are_told() {
 }
 
 #[test]
-fn clocks_that_are_set_right_make_no_second_master() {
+fn correcting_clocks_causes_no_second_master() {
     let hour = 3_600_000;
-    // Both clocks are wrong by so many milliseconds, and then right, one after the other.
-    for wrong in [hour, -hour, 1000, 4900, 5100, 5900, 6100, 6500, 7000, 9000, 24 * hour] {
+    // Both clocks are off by this many milliseconds, and are then corrected one after the other.
+    for offset in [hour, -hour, 1000, 4900, 5100, 5900, 6100, 6500, 7000, 9000, 24 * hour] {
         let auth = hmac(HmacMode::Enforce, &[(1, OLD)], 1);
         let mut lan = lan(vec![
             with_auth(0, Version::V3, 150, auth.clone()),
             with_auth(1, Version::V3, 100, auth),
         ]);
         for node in [0, 1] {
-            lan.set_wall(node, wrong);
+            lan.set_wall(node, offset);
         }
         lan.run(ms(10_000));
         for node in [0, 1] {
@@ -153,16 +156,16 @@ fn clocks_that_are_set_right_make_no_second_master() {
             lan.run(ms(700));
         }
         lan.run(ms(10_000));
-        assert_eq!(states(&lan), [Master, Backup], "{wrong}");
+        assert_eq!(states(&lan), [Master, Backup], "{offset}");
         let engine = lan.nodes[1].engine.as_ref().unwrap();
         let view = engine.router(lan.id(1, V)).unwrap();
-        assert_eq!(view.statistics.become_master, 0, "{wrong}: two masters for a while");
+        assert_eq!(view.statistics.become_master, 0, "{offset}: two masters for a while");
     }
 }
 
-/// The clocks come to the last stamp of a node that has been silent, and has forgotten it, a second time.
+/// The clocks reach the last stamp of a node a second time. That node has been silent and has forgotten the stamp.
 #[test]
-fn a_stamp_from_before_the_clocks_were_set_back_hinders_no_handover() {
+fn stamp_from_before_clock_reset_does_not_block_handover() {
     for crashes in [false, true] {
         let auth = hmac(HmacMode::Enforce, &[(1, OLD)], 1);
         let router = |node, priority| with_auth(node, Version::V3, priority, auth.clone());
@@ -247,7 +250,7 @@ fn single(config: RouterConfig) -> Engine {
     engine
 }
 
-fn hear(engine: &mut Engine, packet: &Transmit, millis: u64) -> Option<Rejection> {
+fn receive(engine: &mut Engine, packet: &Transmit, millis: u64) -> Option<Rejection> {
     let datagram = Datagram::V4 { bytes: &packet.bytes };
     engine.handle(Input::Packet { interface: InterfaceId(1), datagram }, now(millis));
     let mut rejected = None;
@@ -262,28 +265,28 @@ fn hear(engine: &mut Engine, packet: &Transmit, millis: u64) -> Option<Rejection
 }
 
 #[test]
-fn a_nodes_own_signed_adverts_do_not_keep_it_waiting() {
+fn replay_of_own_signed_advert_does_not_reset_timer() {
     let config = with_auth(0, Version::V2, 150, hmac(HmacMode::Enforce, &[(1, OLD)], 1));
     let sent = run_to(&mut single(config.clone()), 6000);
     let mut engine = single(config);
     let id = engine.find(V).unwrap();
     let before = engine.router(id).unwrap().master_down_at;
-    hear(&mut engine, &sent[0], 2000);
+    receive(&mut engine, &sent[0], 2000);
     assert_eq!(engine.router(id).unwrap().master_down_at, before);
 }
 
 #[test]
-fn a_repeated_advert_is_old() {
+fn replayed_advert_is_rejected() {
     for auth in [Auth::Ah(Secret::new("secret")), hmac(HmacMode::Enforce, &[(1, OLD)], 1)] {
         let sent = run_to(&mut single(with_auth(0, Version::V2, 150, auth.clone())), 6000);
         assert!(sent.len() >= 2);
         let mut engine = single(with_auth(1, Version::V2, 100, auth));
         let id = engine.find(V).unwrap();
-        assert_eq!(hear(&mut engine, &sent[1], 2000), None);
+        assert_eq!(receive(&mut engine, &sent[1], 2000), None);
         let before = engine.router(id).unwrap().master_down_at;
         assert!(before.is_some());
         for packet in [&sent[1], &sent[0]] {
-            let reason = hear(&mut engine, packet, 2500);
+            let reason = receive(&mut engine, packet, 2500);
             let counted = engine.router(id).unwrap().statistics;
             assert!(counted.auth_failure + counted.auth_ext_replay > 0, "{reason:?}");
             assert_eq!(engine.router(id).unwrap().master_down_at, before);
@@ -306,20 +309,20 @@ fn sequence(packet: &Transmit) -> u32 {
 }
 
 #[test]
-fn at_the_end_of_the_numbers_the_master_yields_and_they_begin_anew() {
+fn master_yields_when_ah_sequence_is_exhausted_and_sequence_restarts() {
     let mut master = resumed(0, 150, 0xffff_fff8, Master);
     let mut backup = resumed(1, 100, 0xffff_fff8, Backup);
     let sent = run_to(&mut master, 6000);
     assert_eq!(sequence(sent.last().unwrap()), wire::ah::LAST_SEQUENCE);
     assert_eq!(master.state(master.find(V).unwrap()), Some(Backup), "silent");
     for (packet, at) in sent.iter().zip(1..) {
-        assert_eq!(hear(&mut backup, packet, at), None);
+        assert_eq!(receive(&mut backup, packet, at), None);
     }
-    let answer = run_to(&mut backup, 6000);
-    assert_eq!(sequence(&answer[0]), 1);
-    assert_eq!(hear(&mut master, &answer[0], 6000), None);
+    let response = run_to(&mut backup, 6000);
+    assert_eq!(sequence(&response[0]), 1);
+    assert_eq!(receive(&mut master, &response[0], 6000), None);
     let view = master.router(master.find(V).unwrap()).unwrap();
-    assert_eq!(view.peers[0].priority, Some(100), "heard, if not accepted as master");
+    assert_eq!(view.peers[0].priority, Some(100), "the advert is accepted, even if not followed");
 }
 
 #[test]
@@ -330,7 +333,7 @@ fn ah_numbers_jump_at_a_resume() {
 }
 
 #[test]
-fn a_backup_that_resumes_goes_on_believing_its_master() {
+fn resumed_backup_still_accepts_its_master() {
     for auth in [Auth::Ah(Secret::new("secret")), hmac(HmacMode::Enforce, &[(1, OLD)], 1)] {
         let of = |node, priority| with_auth(node, Version::V2, priority, auth.clone());
         let mut lan = lan(vec![of(0, 150), of(1, 100)]);
@@ -345,8 +348,8 @@ fn a_backup_that_resumes_goes_on_believing_its_master() {
 }
 
 #[test]
-fn two_masters_with_many_peers_and_ah_find_together() {
-    // With a number for each copy, the answer to one peer could be old for another.
+fn two_masters_with_many_peers_and_ah_converge() {
+    // With a separate number for each copy, the response to one peer could look like a replay to another.
     let routers = [150, 100, 50, 20]
         .into_iter()
         .enumerate()
@@ -359,20 +362,20 @@ fn two_masters_with_many_peers_and_ah_find_together() {
         .collect();
     let mut lan = lan(routers);
     lan.run(ms(10_000));
-    // Node 1 is master of its part and counts on for longer.
-    lan.faults[0].cell = vec![0, 1, 1, 1];
+    // Node 1 is master of its partition, and its sequence number grows for longer.
+    lan.faults[0].partition = vec![0, 1, 1, 1];
     lan.kill(0);
     lan.run(ms(60_000));
     lan.boot(0);
     lan.run(ms(10_000));
     assert_eq!(states(&lan)[..2], [Master, Master]);
-    lan.faults[0].cell = vec![0; 4];
+    lan.faults[0].partition = vec![0; 4];
     lan.run(ms(3000));
     assert_eq!(states(&lan), [Master, Backup, Backup, Backup]);
 }
 
 #[test]
-fn secrets_do_not_show() {
+fn debug_output_hides_secrets() {
     let auth = hmac(HmacMode::Enforce, &[(1, OLD)], 1);
     let config = with_auth(0, Version::V3, 150, auth);
     let mut engine = single(config.clone());
@@ -385,9 +388,9 @@ fn secrets_do_not_show() {
     );
 }
 
-/// Each wins on one link. The members advertise at other moments, and their numbers have drifted apart.
+/// Each group wins on one link. The members advertise at different times, and their numbers have drifted apart.
 #[test]
-fn groups_with_ah_that_meet_after_a_partition_do_not_both_give_way() {
+fn groups_with_ah_do_not_both_yield_after_partition() {
     let members = ["A", "B"];
     let config = |node| {
         let member = |segment: usize| {
@@ -417,11 +420,11 @@ fn groups_with_ah_that_meet_after_a_partition_do_not_both_give_way() {
             lan.boot(node);
             lan.run(ms(20_000));
         }
-        lan.faults.iter_mut().for_each(|it| it.cell[1] = 1);
+        lan.faults.iter_mut().for_each(|it| it.partition[1] = 1);
         lan.pause(1, ms(seed % 16 * 1000));
         lan.run(ms(30_000 + seed * 5));
         assert_eq!(lan.holders("A"), [0, 1]);
-        lan.faults.iter_mut().for_each(|it| it.cell[1] = 0);
+        lan.faults.iter_mut().for_each(|it| it.partition[1] = 0);
         assert!(!lan.run_until(ms(10_000), |lan| lan.holders("A").is_empty()), "seed {seed}");
         assert_eq!(lan.holders("A").len(), 1, "seed {seed}");
     }

@@ -1,4 +1,4 @@
-//! What the fuzz target `engine` does, over its seeds and over every prefix of them.
+//! Runs the fuzz target `engine` on its seeds and on their prefixes.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! The packets that Keepalived sends, byte for byte, in both directions: our engine sends the
-//! same, and believes them. (Captured from Keepalived 2.2.7 and 2.4.3, source 10.9.0.1.)
+//! Keepalived's packets, byte for byte: our engine sends the same ones, and accepts them. (Captured from Keepalived
+//! 2.2.7 and 2.4.3, source 10.9.0.1.)
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::num::NonZeroU8;
@@ -19,7 +19,7 @@ fn hex(text: &str) -> Vec<u8> {
         .collect()
 }
 
-/// A router of Keepalived's captures, and the wall clock at the time.
+/// The configuration of a router in Keepalived's captures.
 fn capture(
     version: Version,
     vrid: u8,
@@ -138,7 +138,7 @@ fn first_advert(config: RouterConfig) -> Transmit {
 }
 
 #[test]
-fn we_send_what_keepalived_sends() {
+fn sent_adverts_match_keepalived() {
     for (name, config, payload) in cases() {
         let advert = first_advert(config.clone());
         let expected = match advert.src {
@@ -151,7 +151,7 @@ fn we_send_what_keepalived_sends() {
             }
         };
         if name == "v2 AH" {
-            // The captured ICV covers an identification that was not written down.
+            // The captured ICV covers an IP identification that was not recorded.
             assert_eq!(advert.bytes[..32], expected[..32], "{name}");
             assert_eq!(advert.bytes[44..], expected[44..], "{name}");
         } else {
@@ -179,7 +179,7 @@ fn listener(mut config: RouterConfig) -> Engine {
     engine
 }
 
-fn hear(engine: &mut Engine, config: &RouterConfig, packet: &[u8]) {
+fn receive(engine: &mut Engine, config: &RouterConfig, packet: &[u8]) {
     let group: IpAddr = match &config.transport {
         Transport::Multicast { group } => *group,
         Transport::Unicast { .. } => "10.9.0.2".parse().unwrap(),
@@ -211,26 +211,26 @@ fn hear(engine: &mut Engine, config: &RouterConfig, packet: &[u8]) {
 }
 
 #[test]
-fn we_believe_what_keepalived_sends() {
+fn keepalived_adverts_are_accepted() {
     for (name, config, payload) in cases() {
         let mut engine = listener(config.clone());
         let id = engine.find("V").unwrap();
         // For AH the captured packet is complete with identification 1, as the first one sent.
-        hear(&mut engine, &config, &payload);
+        receive(&mut engine, &config, &payload);
         let view = engine.router(id).unwrap();
-        let mut told = String::new();
+        let mut rejection = String::new();
         while let Some(output) = engine.poll_output() {
             if let Output::Event(event) = output
                 && matches!(event.kind, EventKind::Rejected { .. })
             {
-                told = event.to_string();
+                rejection = event.to_string();
             }
         }
-        let master = view.master.unwrap_or_else(|| panic!("{name}: {told}"));
+        let master = view.master.unwrap_or_else(|| panic!("{name}: {rejection}"));
         assert_eq!(master.address, config.source.unwrap(), "{name}");
         assert_eq!(master.priority, Some(config.priority.get()), "{name}");
         assert_eq!(view.state, State::Backup);
-        // And with any bit changed it is not believed, except where no checksum covers it.
+        // With any bit changed the advert is rejected, unless the checksum is ignored.
         if config.v3_checksum_as_v2 {
             continue;
         }
@@ -238,7 +238,7 @@ fn we_believe_what_keepalived_sends() {
             let mut changed = payload.clone();
             changed[bit / 8] ^= 1 << (bit % 8);
             let mut engine = listener(config.clone());
-            hear(&mut engine, &config, &changed);
+            receive(&mut engine, &config, &changed);
             let view = engine.router(id).unwrap();
             assert_eq!(view.master, None, "{name}: bit {bit}");
         }
@@ -246,7 +246,7 @@ fn we_believe_what_keepalived_sends() {
 }
 
 #[test]
-fn an_old_unicast_checksum_is_recognised_and_answered_in_kind() {
+fn old_unicast_checksum_is_recognised_and_used_for_that_peer() {
     let config = capture(Version::V3, 57, 100, &["10.9.0.107"], |config| {
         config.transport = unicast(Ipv4Addr::new(10, 9, 0, 2));
     });
@@ -263,42 +263,42 @@ fn an_old_unicast_checksum_is_recognised_and_answered_in_kind() {
     let (src, dst) = ("10.9.0.1".parse().unwrap(), "10.9.0.2".parse().unwrap());
     message.emit(wire::vrrp::ChecksumForm::PseudoHeaderOfGroup, src, dst, &mut old);
     let mut engine = listener(config.clone());
-    hear(&mut engine, &config, &old);
+    receive(&mut engine, &config, &old);
     let id = engine.find("V").unwrap();
     assert!(engine.router(id).unwrap().master.is_some());
-    let mut answer = None;
-    while answer.is_none() {
+    let mut response = None;
+    while response.is_none() {
         let at = engine.poll_timeout().unwrap();
         engine.handle_timeout(Now::new(at, signed_at()));
         while let Some(output) = engine.poll_output() {
             if let Output::Transmit(transmit) = output {
-                answer = Some(transmit);
+                response = Some(transmit);
             }
         }
     }
-    let answer = answer.unwrap();
-    let packet = wire::vrrp::Packet::new_checked(&answer.bytes[20..], wire::Family::V4).unwrap();
+    let response = response.unwrap();
+    let packet = wire::vrrp::Packet::new_checked(&response.bytes[20..], wire::Family::V4).unwrap();
     assert!(packet.verify_checksum(
         wire::vrrp::ChecksumForm::PseudoHeaderOfGroup,
-        answer.src,
-        answer.dst
+        response.src,
+        response.dst
     ));
 }
 
 #[test]
-fn a_checksum_of_rfc_9568_is_named() {
+fn rfc_9568_checksum_is_identified_in_rejection() {
     let config = capture(Version::V3, 54, 100, &["10.9.0.103"], |_| {});
     let mut engine = listener(config.clone());
-    hear(&mut engine, &config, &hex("31366401 00645ff4 0a090067"));
-    let mut told = Vec::new();
+    receive(&mut engine, &config, &hex("31366401 00645ff4 0a090067"));
+    let mut rejections = Vec::new();
     while let Some(output) = engine.poll_output() {
         if let Output::Event(event) = output
             && matches!(event.kind, EventKind::Rejected { .. })
         {
-            told.push((event.to_string(), event.hint().unwrap()));
+            rejections.push((event.to_string(), event.hint().unwrap()));
         }
     }
-    assert_eq!(told.len(), 1);
-    assert!(told[0].0.contains("right for one without pseudo-header"), "{told:?}");
-    assert!(told[0].1.contains("v3_checksum_as_v2"), "{told:?}");
+    assert_eq!(rejections.len(), 1);
+    assert!(rejections[0].0.contains("right for one without pseudo-header"), "{rejections:?}");
+    assert!(rejections[0].1.contains("v3_checksum_as_v2"), "{rejections:?}");
 }

@@ -46,8 +46,8 @@ fn view(engine: &Engine) -> RouterSnapshot {
     engine.router(engine.find("V").unwrap()).unwrap()
 }
 
-/// Feeds a packet that must be rejected: nothing but counters and the list of the rejected may change,
-/// and nothing is sent.
+/// Feeds a packet that must be rejected: only counters and the list of rejected senders may change, and nothing is
+/// sent.
 fn rejected(engine: &mut Engine, datagram: Datagram<'_>, now: Now) -> Statistics {
     let before = (view(engine), engine.poll_timeout());
     engine.handle(Input::Packet { interface: InterfaceId(1), datagram }, now);
@@ -57,19 +57,19 @@ fn rejected(engine: &mut Engine, datagram: Datagram<'_>, now: Now) -> Statistics
     after.0.rejected.clone_from(&before.0.rejected);
     assert_eq!(before, after);
     while let Some(output) = engine.poll_output() {
-        let told = matches!(
+        let is_report = matches!(
             &output,
             Output::Event(event) if matches!(
                 event.kind,
                 EventKind::Rejected { .. } | EventKind::PossibleLoop { .. }
             )
         );
-        assert!(told, "a rejected packet caused {output:?}");
+        assert!(is_report, "a rejected packet caused {output:?}");
     }
     statistics
 }
 
-/// A right advert of a higher priority, to be spoiled.
+/// A valid advert with a higher priority, for tests to corrupt.
 fn advert(version: Version) -> Vec<u8> {
     let message = codec::Repr {
         vrid: 51,
@@ -115,7 +115,7 @@ fn with_payload(ttl: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn the_right_advert_is_believed() {
+fn valid_advert_is_accepted() {
     // Otherwise the tests below prove nothing.
     for version in [Version::V2, Version::V3] {
         let mut engine = engine(version, Family::V4, State::Master, Auth::None);
@@ -127,10 +127,10 @@ fn the_right_advert_is_believed() {
 }
 
 #[test]
-fn each_way_of_being_wrong_has_its_counter() {
-    type Spoil = fn(Version) -> Vec<u8>;
+fn each_rejection_reason_has_its_counter() {
+    type Corrupt = fn(Version) -> Vec<u8>;
     type Counter = fn(&Statistics) -> u64;
-    let cases: [(&str, Spoil, Counter); 7] = [
+    let cases: [(&str, Corrupt, Counter); 7] = [
         ("TTL", |v| with_payload(254, &advert(v)[20..]), |s| s.ip_ttl_err),
         (
             "version",
@@ -186,9 +186,9 @@ fn each_way_of_being_wrong_has_its_counter() {
     ];
     for version in [Version::V2, Version::V3] {
         for state in [State::Master, State::Backup] {
-            for (name, spoil, counter) in cases {
+            for (name, corrupt, counter) in cases {
                 let mut engine = engine(version, Family::V4, state, Auth::None);
-                let bytes = spoil(version);
+                let bytes = corrupt(version);
                 let datagram = Datagram::V4 { bytes: &bytes };
                 let statistics = rejected(&mut engine, datagram, at(4100));
                 assert_eq!(statistics.advert_rcvd, 1, "{name} {version:?}");
@@ -203,7 +203,7 @@ fn a_flood_of_bad_packets_neither_silences_a_master_nor_fills_the_log() {
     let mut engine = engine(Version::V2, Family::V4, State::Master, Auth::None);
     let mut bytes = advert(Version::V2);
     bytes[26] ^= 1;
-    let (mut sent, mut told) = (0, 0);
+    let (mut sent, mut logged) = (0, 0);
     // 20 s, a bad packet every millisecond.
     for millis in 4001..24_001 {
         let now = at(millis);
@@ -215,12 +215,12 @@ fn a_flood_of_bad_packets_neither_silences_a_master_nor_fills_the_log() {
         while let Some(output) = engine.poll_output() {
             match output {
                 Output::Transmit(_) => sent += 1,
-                Output::Event(_) => told += 1,
+                Output::Event(_) => logged += 1,
                 _ => {}
             }
         }
     }
-    assert_eq!((sent, told), (20, 1));
+    assert_eq!((sent, logged), (20, 1));
     assert_eq!(view(&engine).state, State::Master);
 }
 
@@ -234,7 +234,7 @@ fn a_wrong_password_changes_nothing() {
 }
 
 #[test]
-fn a_router_in_fault_hears_nothing() {
+fn router_in_fault_ignores_adverts() {
     let mut engine = engine(Version::V2, Family::V4, State::Master, Auth::None);
     let router = engine.find("V").unwrap();
     engine.handle(Input::SourceAddress { router, address: None }, at(4050));
@@ -274,14 +274,14 @@ proptest! {
         payload[0] = version.number() << 4 | 1;
         payload[1] = 51;
         let mut engine = engine(version, Family::V4, state, Auth::None);
-        // One in 65,536 has a right checksum, and the right length besides.
+        // One payload in 65,536 has a valid checksum, and may have a valid length too.
         let view = codec::Packet::new_checked(&payload, wire::Family::V4).unwrap();
-        let right = view.verify_checksum(
+        let is_valid = view.verify_checksum(
             codec::ChecksumForm::usual(version.number(), wire::Family::V4),
             THEIRS.into(),
             codec::MULTICAST_V4.into(),
         );
-        prop_assume!(!right);
+        prop_assume!(!is_valid);
         let bytes = with_payload(255, &payload);
         rejected(&mut engine, Datagram::V4 { bytes: &bytes }, at(4100));
     }
@@ -300,7 +300,7 @@ proptest! {
         rejected(&mut engine, Datagram::V4 { bytes: &short }, at(4100));
         let mut changed = payload.to_vec();
         let bit = bit % (changed.len() * 8);
-        // Another VRID is not for us; everything else must be noticed.
+        // An advert for another VRID is ignored; every other change must be detected.
         changed[bit / 8] ^= 1 << (bit % 8);
         rejected(&mut engine, Datagram::V4 { bytes: &with_payload(255, &changed) }, at(4100));
     }
@@ -326,7 +326,7 @@ proptest! {
         rejected(&mut engine, Datagram::V6 { src, dst, hop_limit, payload: &payload }, at(4100));
     }
 
-    /// Some switches bring adverts back, and a busy machine reads them late.
+    /// Some switches reflect adverts, and a busy machine reads them late.
     #[test]
     fn our_own_advert_changes_nothing(version in versions(), resigns in any::<bool>(), is_last in any::<bool>()) {
         let mut engine = engine(version, Family::V4, State::Master, Auth::None);

@@ -30,14 +30,14 @@ fn pair() -> Lan {
     lan
 }
 
-fn of(lan: &Lan, node: usize) -> (Vec<String>, Vec<String>) {
+fn real_and_replayed(lan: &Lan, node: usize) -> (Vec<String>, Vec<String>) {
     let real = transitions(lan.nodes[node].events.iter().map(|(_, event)| event));
     let recorded = lan.nodes[node].recorded.clone();
     (real, transitions(&replay(recorded, u64::MAX).unwrap()))
 }
 
 #[test]
-fn a_takeover_is_decided_again_for_the_same_reason() {
+fn replay_reproduces_takeover_and_its_cause() {
     let mut lan = pair();
     lan.run(Duration::from_secs(3600));
     lan.kill(0);
@@ -57,7 +57,7 @@ fn a_takeover_is_decided_again_for_the_same_reason() {
 }
 
 #[test]
-fn facts_of_one_moment_are_judged_once_and_so_again() {
+fn simultaneous_changes_are_assessed_once_and_replayed() {
     use vrrp::TrackerState::{Down, Up};
     let mut lan = pair();
     lan.nodes[0].config.routers[0].tracks = vec![support::script(1, None)];
@@ -68,8 +68,8 @@ fn facts_of_one_moment_are_judged_once_and_so_again() {
     let address = support::address(0, 0, Family::V4);
     let mut feed = |state, source| {
         let trackers = [(vrrp::TrackerId(1), state)].into();
-        let facts = vrrp::Changes { trackers, sources: [(router, source)].into() };
-        lan.input(0, vrrp::Input::Changes(facts));
+        let changes = vrrp::Changes { trackers, sources: [(router, source)].into() };
+        lan.input(0, vrrp::Input::Changes(changes));
         lan.run(ms(1000));
     };
     feed(Down, Ok(None));
@@ -77,7 +77,7 @@ fn facts_of_one_moment_are_judged_once_and_so_again() {
     feed(Up, Err("no socket".to_owned()));
     feed(Down, Ok(Some(address)));
     feed(Up, Ok(Some(address)));
-    let (real, replayed) = of(&lan, 0);
+    let (real, replayed) = real_and_replayed(&lan, 0);
     let since_master: Vec<_> = real.iter().skip_while(|it| !it.ends_with("MASTER")).collect();
     assert_eq!(since_master, ["A BACKUP -> MASTER", "A MASTER -> FAULT", "A FAULT -> BACKUP"]);
     assert_eq!(real, replayed);
@@ -90,7 +90,7 @@ fn facts_of_one_moment_are_judged_once_and_so_again() {
 fn a_damaged_time_ends_the_replay() {
     let mut lan = pair();
     lan.run(Duration::from_secs(10));
-    let (real, _) = of(&lan, 0);
+    let (real, _) = real_and_replayed(&lan, 0);
     let mut recorded = lan.nodes[0].recorded.clone();
     let mut stop = vrrp::Recorded { time: recorded[0].time, step: vrrp::Step::Stop };
     stop.time.mono += Duration::from_secs(100 * 365 * 86_400);
@@ -99,7 +99,7 @@ fn a_damaged_time_ends_the_replay() {
 }
 
 #[test]
-fn a_quiet_hour_costs_next_to_nothing() {
+fn stable_hour_records_no_steps() {
     let mut lan = pair();
     lan.run(Duration::from_secs(60));
     let steps = |lan: &Lan| lan.nodes[1].recorded.len();
@@ -130,7 +130,7 @@ fn a_recording_survives_its_json_and_has_no_secrets() {
 }
 
 #[test]
-fn a_flood_of_changes_is_left_out_and_told() {
+fn flood_of_changes_is_recorded_as_gap() {
     let mut lan = pair();
     lan.run(ms(5_000));
     for n in 0..5_000 {
@@ -142,15 +142,19 @@ fn a_flood_of_changes_is_left_out_and_told() {
     assert_eq!(gaps(&lan), 1);
     assert!(lan.nodes[1].recorded.len() < 400);
     lan.run(Duration::from_secs(120));
-    let (_, replayed) = of(&lan, 1);
+    let (_, replayed) = real_and_replayed(&lan, 1);
     lan.kill(0);
     lan.run(ms(10_000));
-    assert_eq!(of(&lan, 1).1.len(), replayed.len() + 1, "recorded again after a minute");
+    assert_eq!(
+        real_and_replayed(&lan, 1).1.len(),
+        replayed.len() + 1,
+        "recorded again after a minute"
+    );
 }
 
-/// Clusters of every kind, with all that can go wrong.
+/// Uses random clusters with all kinds of faults.
 #[test]
-fn whatever_happens_to_a_cluster_its_decisions_can_be_repeated() {
+fn replay_reproduces_decisions_of_random_clusters() {
     let (mut same, mut all) = (0, 0);
     let mut first = None;
     for seed in 0..600 {

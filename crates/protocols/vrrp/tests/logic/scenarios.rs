@@ -1,5 +1,4 @@
-//! Scenarios with two or three nodes: what is done, how much time passes, who is master and who holds the
-//! addresses.
+//! Scenarios with two or three nodes, which check timing, states and the holder of the addresses.
 
 mod bursts;
 mod election;
@@ -36,7 +35,7 @@ fn pair(a: u8, b: u8) -> Lan {
     lan(vec![router(V, 0, Version::V2, Family::V4, a), router(V, 1, Version::V2, Family::V4, b)])
 }
 
-/// All boot, and the first election is over.
+/// Boots all nodes and runs until the first election is over.
 fn settled(mut lan: Lan) -> Lan {
     for node in 0..lan.nodes.len() {
         lan.boot(node);
@@ -50,7 +49,7 @@ fn states(lan: &Lan) -> Vec<State> {
     (0..lan.nodes.len()).map(|node| lan.state(node, V)).collect()
 }
 
-/// Milliseconds until something is true.
+/// Runs until `done` is true, and returns the elapsed milliseconds.
 fn until(lan: &mut Lan, done: impl FnMut(&Lan) -> bool) -> f64 {
     let start = lan.now;
     assert!(lan.run_until(Duration::from_secs(60), done), "within a minute");

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::support::{cluster, load};
 
-#[expect(clippy::disallowed_methods, reason = "the test runner is told how much to do")]
+#[expect(clippy::disallowed_methods, reason = "the environment selects the seeds")]
 fn number(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")),
@@ -14,7 +14,7 @@ fn number(name: &str, default: u64) -> u64 {
 }
 
 #[test]
-fn clusters_come_to_rest_with_one_master() {
+fn clusters_converge_to_one_master() {
     let seeds = number("STANDFAST_SEEDS", 10_000);
     let start = number("START", 0);
     let end = start + seeds;
@@ -52,25 +52,25 @@ fn clusters_come_to_rest_with_one_master() {
         );
     }
     assert!(failures.is_empty(), "\n{report}");
-    assert!(packets.into_inner() > seeds * 20, "clusters that hardly speak prove nothing");
+    assert!(packets.into_inner() > seeds * 20, "too few packets for a meaningful test");
 }
 
-/// Where adverts alone hold, a master that is watched by BFD is not missed either. More of them:
-/// `cargo run --release -p standfast-vrrp --example simulate -- --load 1000000`.
+/// BFD must not cause a takeover under conditions that adverts tolerate. For more seeds:
+/// `payload run --release -p standfast-vrrp --example simulate -- --load 1000000`.
 #[test]
-fn nobody_takes_over_under_load() {
+fn load_causes_no_takeover() {
     let mut alarms = 0;
     for seed in 0..300 {
         let (failure, false_alarms) = load::run(seed);
         assert_eq!(failure, None, "seed {seed}");
         alarms += false_alarms;
     }
-    assert!(alarms > 50, "there was next to nothing to get over: {alarms}");
+    assert!(alarms > 50, "too few false alarms for a meaningful test: {alarms}");
 }
 
-/// Seeds beyond the first 10,000 that have found something.
+/// Seeds beyond the first 10,000 that have exposed bugs.
 #[test]
-fn what_long_runs_have_found_stays_mended() {
+fn regression_seeds_pass() {
     let seeds = [20_283, 21_493, 222_001, 461_623, 853_652, 863_210, 33_275_035];
     for seed in
         seeds.into_iter().chain([38_502_263, 38_586_056, 39_123_653, 40_752_214, 46_840_576])

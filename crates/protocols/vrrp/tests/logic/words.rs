@@ -18,7 +18,7 @@ fn lan(routers: Vec<RouterConfig>) -> Lan {
 }
 
 /// Line, cause and hint of each event of a node since the last call.
-fn told(lan: &mut Lan, node: usize) -> Vec<String> {
+fn messages(lan: &mut Lan, node: usize) -> Vec<String> {
     lan.nodes[node]
         .events
         .drain(..)
@@ -35,12 +35,12 @@ fn router_v2(node: usize, priority: u8) -> RouterConfig {
 }
 
 #[test]
-fn a_life_in_lines() {
+fn router_life_cycle_is_logged() {
     let mut first = router_v2(0, 150);
     first.tracks = vec![script(1, Some(-60))];
     let mut lan = lan(vec![first, router_v2(1, 100)]);
     assert_eq!(
-        told(&mut lan, 0),
+        messages(&mut lan, 0),
         [
             "(V) Entering BACKUP STATE (init) | it is starting",
             "(V) Receive advertisement timeout | no advert was received from a master for 3.414 s",
@@ -52,7 +52,7 @@ fn a_life_in_lines() {
         ]
     );
     assert_eq!(
-        told(&mut lan, 1),
+        messages(&mut lan, 1),
         [
             "(V) Entering BACKUP STATE (init) | it is starting",
             "(V) first advert from 198.51.100.1 (priority 150)",
@@ -62,7 +62,7 @@ fn a_life_in_lines() {
     lan.input(0, Input::Tracker { id: TrackerId(1), state: TrackerState::Down });
     lan.run(ms(8000));
     assert_eq!(
-        told(&mut lan, 0),
+        messages(&mut lan, 0),
         [
             "(V) Changing effective priority from 150 to 90 | base 150 - 60 (script chk1)",
             "(V) first advert from 198.51.100.2 (priority 100)",
@@ -71,7 +71,7 @@ fn a_life_in_lines() {
         ]
     );
     assert_eq!(
-        told(&mut lan, 1),
+        messages(&mut lan, 1),
         [
             "(V) received lower priority (90) advert from 198.51.100.1 - discarding",
             "(V) Receive advertisement timeout | the master 198.51.100.1 has priority 90, ours is \
@@ -81,7 +81,7 @@ fn a_life_in_lines() {
     );
     lan.kill(1);
     lan.run(ms(5000));
-    let lines = told(&mut lan, 0);
+    let lines = messages(&mut lan, 0);
     assert!(
         lines[1].starts_with(
             "(V) Entering MASTER STATE | no advert was received from the master 198.51.100.2 (priority \
@@ -92,7 +92,7 @@ fn a_life_in_lines() {
     lan.input(0, Input::Stop);
     lan.run(ms(2000));
     assert_eq!(
-        told(&mut lan, 0),
+        messages(&mut lan, 0),
         [
             "(V) sent 0 priority; waiting up to 1.046 s for a new master",
             "(V) no advert from a successor within 1.046 s",
@@ -102,14 +102,14 @@ fn a_life_in_lines() {
 }
 
 #[test]
-fn faults_say_what_is_broken() {
+fn fault_messages_name_the_cause() {
     let mut first = router_v2(0, 150);
     first.tracks = vec![script(1, None)];
     let mut lan = lan(vec![first]);
     lan.input(0, Input::Tracker { id: TrackerId(1), state: TrackerState::Up });
-    told(&mut lan, 0);
+    messages(&mut lan, 0);
     lan.input(0, Input::Tracker { id: TrackerId(1), state: TrackerState::Down });
-    assert_eq!(told(&mut lan, 0), ["(V) Entering FAULT STATE | script chk1 is down"]);
+    assert_eq!(messages(&mut lan, 0), ["(V) Entering FAULT STATE | script chk1 is down"]);
     let router = lan.id(0, V);
     lan.input(0, Input::SourceAddress { router, address: None });
     let view = lan.nodes[0].engine.as_ref().unwrap().router(router).unwrap();
@@ -118,12 +118,12 @@ fn faults_say_what_is_broken() {
 }
 
 #[test]
-fn an_obstacle_is_named_and_outlasts_a_reload() {
+fn obstacle_is_reported_and_survives_reload() {
     let mut lan = lan(vec![router_v2(0, 150)]);
-    told(&mut lan, 0);
+    messages(&mut lan, 0);
     let router = lan.id(0, V);
     lan.input(0, Input::Obstacle { router, text: "cannot listen".to_owned() });
-    assert_eq!(told(&mut lan, 0), ["(V) Entering FAULT STATE | cannot listen"]);
+    assert_eq!(messages(&mut lan, 0), ["(V) Entering FAULT STATE | cannot listen"]);
     let faults = |lan: &Lan| -> Vec<String> {
         let view = lan.nodes[0].engine.as_ref().unwrap().router(router).unwrap();
         view.faults.iter().map(ToString::to_string).collect()
@@ -138,22 +138,22 @@ fn an_obstacle_is_named_and_outlasts_a_reload() {
 }
 
 #[test]
-fn what_does_not_fit_is_named() {
+fn address_list_mismatch_is_reported() {
     let mut other = router_v2(1, 100);
     other.addresses = vec![vip(51, Family::V4), vip(52, Family::V4)];
     let mut lan = lan(vec![router_v2(0, 150), other]);
     assert!(
-        told(&mut lan, 1).contains(
+        messages(&mut lan, 1).contains(
             &"(V) address list of 198.51.100.1 differs from ours (without 203.0.113.52) | hint: the \
           virtual_ipaddress lists of all routers of a group must be the same"
                 .to_owned()
         )
     );
-    // The other hears nobody: it becomes a second master.
-    told(&mut lan, 0);
-    lan.faults[0].mute = vec![true, false];
+    // The other node receives no adverts, so it becomes a second master.
+    messages(&mut lan, 0);
+    lan.faults[0].drop_out = vec![true, false];
     lan.run(ms(6000));
-    let lines = told(&mut lan, 0);
+    let lines = messages(&mut lan, 0);
     assert_eq!(
         lines[..5],
         [

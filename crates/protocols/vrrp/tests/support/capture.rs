@@ -12,13 +12,14 @@ pub struct Capture(pcap::Writer<Vec<u8>>);
 impl Capture {
     pub fn new() -> Self {
         let writer = pcap::Writer::new(Vec::new(), pcap::LinkType::Ethernet);
-        Self(writer.expect("memory takes everything"))
+        Self(writer.expect("writing to memory cannot fail"))
     }
 
     /// Adds a packet that `node` sent.
     pub fn packet(&mut self, now: Time, node: usize, packet: &Transmit) {
         let mut frame = Vec::new();
-        let destination = ethernet::multicast(packet.dst).unwrap_or_else(|| station(packet.dst));
+        let destination =
+            ethernet::multicast(packet.dst).unwrap_or_else(|| mac_address(packet.dst));
         let ethertype = match packet.dst {
             IpAddr::V4(_) => ethernet::EtherType::Ipv4,
             IpAddr::V6(_) => ethernet::EtherType::Ipv6,
@@ -38,16 +39,16 @@ impl Capture {
             header.emit(&mut frame).expect("an advert is shorter than 64 KiB");
         }
         frame.extend_from_slice(&packet.bytes);
-        self.0.packet(Duration::from_nanos(now.0), &frame).expect("memory takes everything");
+        self.0.packet(Duration::from_nanos(now.0), &frame).expect("writing to memory cannot fail");
     }
 
-    /// The file.
+    /// Returns the pcap file.
     pub fn finish(self) -> Vec<u8> {
-        self.0.finish().expect("memory takes everything")
+        self.0.finish().expect("writing to memory cannot fail")
     }
 }
 
 /// The hardware address of the node that has this address.
-fn station(address: IpAddr) -> [u8; 6] {
+fn mac_address(address: IpAddr) -> [u8; 6] {
     [2, 0, 0, 0, 0, super::node_of(address) as u8 + 1]
 }

@@ -1,12 +1,12 @@
-//! Random clusters, random misfortunes, and what must be true all the same.
+//! Random clusters with random faults, and the invariants that must hold.
 //!
-//! A seed makes a cluster (versions, transports, authentication, priorities, groups, clocks), a
-//! list of misfortunes, and a calm afterwards. What is checked:
+//! A seed determines a cluster (versions, transports, authentication, priorities, groups, clocks) and a list of faults,
+//! followed by a period without faults. The checks are:
 //!
-//! - always: Hold and Withdraw alternate, the kernel has what the engine says, no flood of packets;
-//! - in the calm: one master for each virtual router, and the right one; nothing changes any more;
-//! - after the calm: a planned stop or a handover leaves no gap (but in exclusive addresses), nor does the end of a
-//!   partition, and a death is made up for in time.
+//! - always: Hold and Withdraw alternate, the kernel matches the engine, and there is no packet flood;
+//! - after recovery: each virtual router has one master, the right one, and no state changes any more;
+//! - finally: a planned stop, a handover or the end of a partition leaves no gap (except for exclusive addresses), and
+//!   a dead master is replaced in time.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -33,8 +33,8 @@ pub struct Outcome {
 
 /// Runs one seed. With `record`, log and capture are kept.
 pub fn run(seed: u64, record: bool) -> Outcome {
-    let mut story = Story::new(seed, record);
-    let result = catch_unwind(AssertUnwindSafe(|| story.tell()));
+    let mut scenario = Scenario::new(seed, record);
+    let result = catch_unwind(AssertUnwindSafe(|| scenario.play()));
     let failure = match result {
         Ok(Ok(())) => None,
         Ok(Err(failure)) => Some(failure),
@@ -49,24 +49,24 @@ pub fn run(seed: u64, record: bool) -> Outcome {
     };
     Outcome {
         failure,
-        packets: story.lan.packets,
-        log: story.lan.log.take().unwrap_or_default(),
-        capture: story.lan.capture.take().map(Capture::finish),
+        packets: scenario.lan.packets,
+        log: scenario.lan.log.take().unwrap_or_default(),
+        capture: scenario.lan.capture.take().map(Capture::finish),
     }
 }
 
 /// Runs one seed. Returns what each node decided, and its recording.
 pub fn recordings(seed: u64) -> Vec<(Vec<Event>, Vec<Recorded>)> {
-    let mut story = Story::new(seed, false);
-    story.lan.record = true;
-    let told = story.tell();
-    assert_eq!(told, Ok(()), "seed {seed}");
-    let nodes = std::mem::take(&mut story.lan.nodes).into_iter();
+    let mut scenario = Scenario::new(seed, false);
+    scenario.lan.record = true;
+    let result = scenario.play();
+    assert_eq!(result, Ok(()), "seed {seed}");
+    let nodes = std::mem::take(&mut scenario.lan.nodes).into_iter();
     nodes.map(|node| (node.decided, node.recorded)).collect()
 }
 
 /// A cluster and what happens to it.
-struct Story {
+struct Scenario {
     rng: Rng,
     lan: Lan,
     names: Vec<String>,
@@ -76,17 +76,18 @@ struct Story {
     grouped: bool,
     preempt: bool,
     owner: bool,
-    /// Distance of the segments of one router and the next.
+    /// The segment distance between consecutive routers.
     stride: usize,
-    /// Whether a cluster can get over clocks that are set back.
+    /// Whether the cluster tolerates clocks that are set back.
     clocks_may_jump: bool,
-    /// Whether several facts change in one moment. Not for the seeds that tests name, which keep their stories.
-    has_facts: bool,
-    /// Nodes that were told to run.
+    /// Whether several inputs may change at once. False for the seeds that tests name, so that their events stay the
+    /// same.
+    has_batched_changes: bool,
+    /// Nodes that are meant to be running.
     up: Vec<bool>,
 }
 
-impl Story {
+impl Scenario {
     fn new(seed: u64, record: bool) -> Self {
         let mut rng = Rng::with_seed(seed);
         let nodes = *[2, 2, 2, 3, 3, 4].get(rng.usize(0..6)).unwrap_or(&2);
@@ -132,7 +133,7 @@ impl Story {
                         config.higher_prio_send_advert = higher_advert;
                         config.down_timer_adverts = down_adverts;
                         config.owner_ignore_adverts = owner && node == 0 && equal;
-                        // All routers of some clusters, and in others the first one beside ordinary ones.
+                        // In some clusters all routers are exclusive, in others only the first.
                         config.is_exclusive = seed % 8 == 6 || seed % 8 == 7 && n == 0;
                         if is_unicast {
                             unicast(&mut config, node, segment, nodes);
@@ -161,7 +162,7 @@ impl Story {
             let origin = Duration::from_secs(rng.u64(0..1_000_000));
             lan.set_clock(node, rng.i64(-2000..=2000), origin, small_error(&mut rng, interval));
         }
-        lan.bfd.answers = rng.bool();
+        lan.bfd.responds = rng.bool();
         lan.bfd.interval = interval / *[8, 20].get(rng.usize(0..2)).unwrap_or(&8);
         if record {
             lan.log = Some(vec![format!(
@@ -172,7 +173,7 @@ impl Story {
             lan.capture = Some(Capture::new());
         }
         let up = vec![false; nodes];
-        // Monotonic stamps promise that no clock makes an old one new.
+        // Monotonic stamps reject old adverts regardless of the clock, so clocks must not be set back.
         let clocks_may_jump =
             !matches!(&auth, Auth::Hmac(config) if config.anti_replay == AntiReplay::Monotonic);
         Self {
@@ -187,34 +188,34 @@ impl Story {
             owner,
             stride,
             clocks_may_jump,
-            has_facts: matches!(seed % 10, 7 | 8),
+            has_batched_changes: matches!(seed % 10, 7 | 8),
             up,
         }
     }
 
-    fn tell(&mut self) -> Result<(), String> {
+    fn play(&mut self) -> Result<(), String> {
         for node in 0..self.up.len() {
             self.boot(node);
             if self.rng.bool() {
-                let wait = self.some_time(2);
+                let wait = self.random_time(2);
                 self.lan.run(wait);
             }
         }
         for _ in 0..self.rng.usize(4..=16) {
-            self.misfortune();
-            let wait = self.some_time(8);
+            self.inject_fault();
+            let wait = self.random_time(8);
             let packets = self.lan.packets;
             let start = self.lan.now;
             self.lan.run(wait);
-            self.look()?;
-            self.check_quantity(packets, secs(self.lan.now) - secs(start))?;
+            self.check_invariants()?;
+            self.check_packet_rate(packets, secs(self.lan.now) - secs(start))?;
         }
-        self.calm()?;
-        self.afterwards()
+        self.recover()?;
+        self.final_failover()
     }
 
-    /// Up to `intervals` intervals.
-    fn some_time(&mut self, intervals: u32) -> Duration {
+    /// A random time of up to `intervals` advert intervals.
+    fn random_time(&mut self, intervals: u32) -> Duration {
         self.interval * intervals * self.rng.u32(1..=1000) / 1000
     }
 
@@ -226,8 +227,8 @@ impl Story {
 
     /// The segment of a router.
     fn segment(&self, name: &str) -> usize {
-        let place = self.names.iter().position(|other| other == name).unwrap_or(0);
-        place * self.stride % self.lan.faults.len()
+        let index = self.names.iter().position(|other| other == name).unwrap_or(0);
+        index * self.stride % self.lan.faults.len()
     }
 
     /// The longest time that a BACKUP waits for a master.
@@ -240,7 +241,7 @@ impl Story {
         self.interval * u32::from(adverts) + skew
     }
 
-    fn misfortune(&mut self) {
+    fn inject_fault(&mut self) {
         let node = self.rng.usize(0..self.up.len());
         let nodes = self.up.len();
         let segment = self.rng.usize(0..self.lan.faults.len());
@@ -250,15 +251,17 @@ impl Story {
             1 => self.lan.faults[segment].duplicates = self.rng.u32(0..=300),
             2 => {
                 self.lan.faults[segment].ordered = false;
-                let most = self.interval.as_micros() as u64;
+                let max = self.interval.as_micros() as u64;
                 self.lan.faults[segment].delay.1 =
-                    Duration::from_micros(self.rng.u64(200..=most.max(201)));
+                    Duration::from_micros(self.rng.u64(200..=max.max(201)));
             }
-            3 => self.lan.faults[segment].cell = (0..nodes).map(|_| self.rng.u8(0..2)).collect(),
-            4 => self.lan.faults[segment].mute[node] = self.rng.bool(),
+            3 => {
+                self.lan.faults[segment].partition = (0..nodes).map(|_| self.rng.u8(0..2)).collect()
+            }
+            4 => self.lan.faults[segment].drop_out[node] = self.rng.bool(),
             5 => self.lan.faults[segment] = Faults::none(nodes),
             6 => {
-                let time = self.some_time(12);
+                let time = self.random_time(12);
                 self.lan.pause(node, time);
             }
             7 if self.up[node] => {
@@ -289,7 +292,7 @@ impl Story {
                 let address = ours.filter(|_| back);
                 self.lan.input(node, Input::SourceAddress { router, address });
             }
-            18 => self.lan.faults[segment].deaf[node] = self.rng.bool(),
+            18 => self.lan.faults[segment].drop_in[node] = self.rng.bool(),
             24 => self.lan.faults[segment].no_bfd = self.rng.bool(),
             19 | 20 if self.clocks_may_jump => self.set_clocks(node),
             21 if self.up[node] && !self.lan.nodes[node].stopped => {
@@ -302,51 +305,51 @@ impl Story {
                 self.lan.track(node, FILE, TrackerState::Value(value));
             }
             23 if self.up[node] => {
-                // A key file vanishes, and somebody reloads.
+                // A reload after a key file has vanished.
                 let mut config = self.lan.nodes[node].config.clone();
                 let router = self.rng.usize(0..config.routers.len());
                 config.routers[router].broken = Some("no key".into());
                 self.lan.input(node, Input::Reload(Box::new(config)));
             }
-            _ if self.has_facts && self.up[node] && !self.lan.nodes[node].stopped => {
-                self.facts(node);
+            _ if self.has_batched_changes && self.up[node] && !self.lan.nodes[node].stopped => {
+                self.change_all_inputs(node);
             }
             _ => {}
         }
     }
 
-    /// The script, the file and all source addresses, in one moment.
-    fn facts(&mut self, node: usize) {
+    /// Changes the script, the file and all source addresses at once.
+    fn change_all_inputs(&mut self, node: usize) {
         let script = if self.rng.bool() { TrackerState::Up } else { TrackerState::Down };
         let file = TrackerState::Value(if self.rng.bool() { self.rng.i64(-300..=100) } else { 0 });
         let trackers = [(TrackerId(SCRIPT), script), (TrackerId(FILE), file)];
-        let mut facts = Changes { trackers: trackers.into(), ..Changes::default() };
+        let mut changes = Changes { trackers: trackers.into(), ..Changes::default() };
         for name in &self.names {
             let source = match self.rng.u8(0..6) {
                 0 => Ok(None),
                 1 => Err("no socket".to_owned()),
                 _ => Ok(Some(address(node, self.segment(name), self.family))),
             };
-            facts.sources.insert(self.lan.id(node, name), source);
+            changes.sources.insert(self.lan.id(node, name), source);
         }
         self.lan.nodes[node].trackers.extend(trackers);
-        self.lan.input(node, Input::Changes(facts));
+        self.lan.input(node, Input::Changes(changes));
     }
 
-    /// One clock or all of them are set: a little or much, ahead or back.
+    /// Sets one clock or all of them forward or back, by a small or large amount.
     fn set_clocks(&mut self, node: usize) {
         let interval = self.interval.as_millis() as i64;
-        let most = *[interval, 20 * interval, 3_600_000].get(self.rng.usize(0..3)).unwrap_or(&0);
-        let wrong = self.rng.i64(-most..=most);
+        let max = *[interval, 20 * interval, 3_600_000].get(self.rng.usize(0..3)).unwrap_or(&0);
+        let offset = self.rng.i64(-max..=max);
         let all = self.rng.bool();
         for other in 0..self.up.len() {
             if all || other == node {
-                self.lan.set_wall(other, wrong + small_error(&mut self.rng, self.interval));
+                self.lan.set_wall(other, offset + small_error(&mut self.rng, self.interval));
             }
         }
     }
 
-    /// Another priority, another address, or a router less, or the same again.
+    /// Reloads with a new priority, an added address, a removed router, or no change.
     fn reload(&mut self, node: usize) {
         let mut config = self.lan.nodes[node].config.clone();
         for router in &mut config.routers {
@@ -371,7 +374,7 @@ impl Story {
                 if self.lan.log.is_some() {
                     self.lan.note(node, &format!("lost {}", gone.name));
                 }
-                let wait = self.some_time(3);
+                let wait = self.random_time(3);
                 self.lan.run(wait);
                 config = whole;
             }
@@ -380,32 +383,32 @@ impl Story {
         self.lan.input(node, Input::Reload(Box::new(config)));
     }
 
-    fn look(&mut self) -> Result<(), String> {
+    fn check_invariants(&mut self) -> Result<(), String> {
         self.lan.check_held();
         self.lan.broken.clone().map_or(Ok(()), Err)
     }
 
-    /// Nobody floods: in any time at most a few packets for each interval, node, peer and router.
-    fn check_quantity(&self, before: u64, time: f64) -> Result<(), String> {
+    /// Checks that there is no flood: at most a few packets per interval, node, peer and router.
+    fn check_packet_rate(&self, before: u64, time: f64) -> Result<(), String> {
         let nodes = self.up.len() as f64;
         let routers = self.names.len() as f64;
         let intervals = time / self.interval.as_secs_f64() + 2.0;
-        let most = intervals * nodes * nodes * routers * 8.0 + 100.0;
+        let max = intervals * nodes * nodes * routers * 8.0 + 100.0;
         let sent = (self.lan.packets - before) as f64;
-        if sent > most {
-            return Err(format!("{sent} packets within {time} s, at most {most} make sense"));
+        if sent > max {
+            return Err(format!("{sent} packets within {time} s, expected at most {max}"));
         }
         Ok(())
     }
 
-    /// Everything works again; the cluster must come to rest.
-    fn calm(&mut self) -> Result<(), String> {
+    /// Clears all faults; the cluster must then converge.
+    fn recover(&mut self) -> Result<(), String> {
         let nodes = self.up.len();
         for faults in &mut self.lan.faults {
             *faults = Faults::none(nodes);
         }
         for node in 0..nodes {
-            self.lan.note(node, "calm");
+            self.lan.note(node, "recovers");
             self.lan.nodes[node].death = None;
             if !self.up[node] || self.lan.nodes[node].stopped {
                 self.boot(node);
@@ -416,8 +419,8 @@ impl Story {
                 self.lan.run_until(longest, |lan| lan.nodes[node].stopped);
                 self.boot(node);
             }
-            let right = small_error(&mut self.rng, self.interval);
-            self.lan.set_wall(node, right);
+            let error = small_error(&mut self.rng, self.interval);
+            self.lan.set_wall(node, error);
             self.lan.track(node, SCRIPT, TrackerState::Up);
             self.lan.track(node, FILE, TrackerState::Value(0));
             let mut config = self.lan.nodes[node].config.clone();
@@ -431,19 +434,19 @@ impl Story {
                 self.lan.input(node, Input::SourceAddress { router, address });
             }
         }
-        // Pauses end, timers run out, groups agree, preempt_delay passes.
+        // Long enough for pauses and timers to end, groups to agree, and `preempt_delay` to pass.
         let rest = self.interval * 12 + self.down_time() * 8;
         self.lan.run(rest);
-        self.look()?;
+        self.check_invariants()?;
         self.check_masters()?;
         let events: usize = self.lan.nodes.iter().map(transitions).sum();
         let packets = self.lan.packets;
         let time = self.interval * 6;
         self.lan.run(time);
-        self.look()?;
+        self.check_invariants()?;
         self.check_masters()?;
         if events != self.lan.nodes.iter().map(transitions).sum::<usize>() {
-            return Err("no rest: states still change in the calm".into());
+            return Err("states still change after recovery".into());
         }
         let adverts = 7 * self.names.len() * (nodes - 1).max(1) + self.names.len();
         if (self.lan.packets - packets) as usize > adverts {
@@ -473,7 +476,8 @@ impl Story {
                 return Err(format!("{name} has the masters {masters:?}"));
             };
             let view = |node: usize| {
-                let engine = self.lan.nodes[node].engine.as_ref().expect("all run in the calm");
+                let engine =
+                    self.lan.nodes[node].engine.as_ref().expect("all nodes run after recovery");
                 engine.router(self.lan.id(node, name)).expect("configured")
             };
             let ours = view(master);
@@ -516,14 +520,14 @@ impl Story {
         if self.grouped {
             let first = self.lan.holders(&self.names[0]);
             if self.names.iter().any(|name| self.lan.holders(name) != first) {
-                return Err("the group is torn apart".into());
+                return Err("the group is split".into());
             }
         }
         Ok(())
     }
 
-    /// A planned stop, a handover, or a death, on a LAN that works.
-    fn afterwards(&mut self) -> Result<(), String> {
+    /// Checks a planned stop, a handover, a partition or a node failure on a working LAN.
+    fn final_failover(&mut self) -> Result<(), String> {
         let master = self.lan.holders(&self.names[0])[0];
         let routers: Vec<String> = if self.grouped {
             self.names.clone()
@@ -567,11 +571,11 @@ impl Story {
                 let time = self.down_time() * 3 + self.interval * 6;
                 self.lan.run(time);
                 self.lan.no_gap.clear();
-                self.look()?;
+                self.check_invariants()?;
                 self.check_masters()?;
                 let engine = self.lan.nodes[master].engine.as_ref().expect("it runs");
                 if engine.router(router).expect("configured").handed_over {
-                    return Err(format!("node {master} keeps back though it was reclaimed"));
+                    return Err(format!("node {master} is still handed over after a reclaim"));
                 }
             }
             2 => self.split_and_join(master)?,
@@ -587,26 +591,26 @@ impl Story {
                     names.iter().all(|name| !lan.holders(name).is_empty())
                 });
                 if !found {
-                    return Err(format!("nobody took over from node {master} within {longest:?}"));
+                    return Err(format!("no node took over from node {master} within {longest:?}"));
                 }
             }
         }
-        self.look()
+        self.check_invariants()
     }
 }
 
-impl Story {
-    /// A master is cut off until there is another one. Once they hear each other again, one of them
-    /// goes and one stays, and at no moment is there none.
+impl Scenario {
+    /// Isolates the master until another node takes over. When the partition ends, exactly one must yield, and the
+    /// addresses must always have a holder.
     fn split_and_join(&mut self, master: usize) -> Result<(), String> {
         for faults in &mut self.lan.faults {
-            faults.cell[master] = 1;
+            faults.partition[master] = 1;
         }
-        let time = self.down_time() * 2 + self.some_time(2);
+        let time = self.down_time() * 2 + self.random_time(2);
         self.lan.run(time);
         self.lan.no_gap.clone_from(&self.names);
         for faults in &mut self.lan.faults {
-            faults.cell[master] = 0;
+            faults.partition[master] = 0;
         }
         let names = self.names.clone();
         let one = |lan: &Lan| names.iter().all(|name| lan.holders(name).len() == 1);
@@ -617,14 +621,14 @@ impl Story {
         let time = self.down_time() * 3 + self.interval * 6;
         self.lan.run(time);
         self.lan.no_gap.clear();
-        self.look()?;
+        self.check_invariants()?;
         self.check_masters()
     }
 }
 
-/// What a check script says.
+/// The tracker id of the check script.
 const SCRIPT: u32 = 1;
-/// What a file says that is 0 but for maintenance.
+/// The tracker id of a file that contains 0 except during maintenance.
 const FILE: u32 = 2;
 
 fn maintenance_file() -> Track {
@@ -636,10 +640,10 @@ fn maintenance_file() -> Track {
     }
 }
 
-/// How far a clock may be off, in milliseconds, and still count as right.
+/// A random clock error in milliseconds, small enough to be tolerated.
 fn small_error(rng: &mut Rng, interval: Duration) -> i64 {
-    let most = interval.as_millis() as i64 / 4;
-    rng.i64(-most..=most)
+    let max = interval.as_millis() as i64 / 4;
+    rng.i64(-max..=max)
 }
 
 fn transitions(node: &super::lan::Node) -> usize {
@@ -670,7 +674,7 @@ fn random_auth(rng: &mut Rng, version: Version, family: Family, interval: Durati
     }
 }
 
-/// What the router configuration of a seed looks like; for people who replay.
+/// The router configuration of a seed, for debugging a replay.
 pub fn describe(config: &RouterConfig) -> String {
     format!("{config:#?}")
 }

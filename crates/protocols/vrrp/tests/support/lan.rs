@@ -20,20 +20,20 @@ const EPOCH: Duration = Duration::from_secs(1_700_000_000);
 /// What a segment does to packets.
 #[derive(Clone, Debug)]
 pub struct Faults {
-    /// Of a thousand packets, this many are lost.
+    /// Lost packets per thousand.
     pub loss: u32,
-    /// Of a thousand packets, this many come twice.
+    /// Duplicated packets per thousand.
     pub duplicates: u32,
-    /// Least and greatest delay.
+    /// Minimum and maximum delay.
     pub delay: (Duration, Duration),
     /// Packets do not overtake each other, as in a switch.
     pub ordered: bool,
-    /// Nodes with different numbers do not hear each other.
-    pub cell: Vec<u8>,
-    /// Nodes that are not heard (but hear).
-    pub mute: Vec<bool>,
-    /// Nodes that hear nobody (but are heard).
-    pub deaf: Vec<bool>,
+    /// The partition of each node. Packets pass only within a partition.
+    pub partition: Vec<u8>,
+    /// Nodes whose outgoing packets are dropped.
+    pub drop_out: Vec<bool>,
+    /// Nodes whose incoming packets are dropped.
+    pub drop_in: Vec<bool>,
     /// A packet filter drops BFD.
     pub no_bfd: bool,
 }
@@ -42,55 +42,64 @@ impl Faults {
     /// A segment that works.
     pub fn none(nodes: usize) -> Self {
         let delay = (Duration::from_micros(50), Duration::from_micros(150));
-        let (cell, mute, deaf) = (vec![0; nodes], vec![false; nodes], vec![false; nodes]);
-        Self { loss: 0, duplicates: 0, delay, ordered: true, cell, mute, deaf, no_bfd: false }
+        let (partition, drop_out, drop_in) =
+            (vec![0; nodes], vec![false; nodes], vec![false; nodes]);
+        Self {
+            loss: 0,
+            duplicates: 0,
+            delay,
+            ordered: true,
+            partition,
+            drop_out,
+            drop_in,
+            no_bfd: false,
+        }
     }
 }
 
-/// What travels.
+/// The content of a simulated packet.
 #[derive(Clone, Debug)]
-pub enum Cargo {
-    /// An advert.
+pub enum Payload {
     Advert(Transmit),
-    /// A BFD packet to the node that watches this path.
+    /// A BFD packet to the node that monitors this path.
     Bfd(MasterPath),
-    /// A question of that node to the master.
-    BfdQuestion(MasterPath),
+    /// A BFD poll from that node to the master.
+    BfdPoll(MasterPath),
 }
 
-/// A packet on its way.
+/// A packet in flight.
 #[derive(Debug)]
-struct Flight {
+struct InFlight {
     at: Time,
     seq: u64,
     to: usize,
     segment: usize,
-    cargo: Cargo,
+    payload: Payload,
 }
 
-impl PartialEq for Flight {
+impl PartialEq for InFlight {
     fn eq(&self, other: &Self) -> bool {
         self.seq == other.seq
     }
 }
-impl Eq for Flight {}
-impl PartialOrd for Flight {
+impl Eq for InFlight {}
+impl PartialOrd for InFlight {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
-impl Ord for Flight {
+impl Ord for InFlight {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.at, self.seq).cmp(&(other.at, other.seq))
     }
 }
 
-/// Where in its work a daemon dies.
+/// The point at which a daemon crashes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Death {
-    /// Before it has done anything of what the engine asked for: what it kept is older.
+    /// Before it has carried out any of the engine's outputs, so its saved state is older.
     BeforeAll,
-    /// Once its adverts are sent and its state is kept, before the kernel hears of anything.
+    /// After it has sent its adverts and saved its state, but before any change to the kernel.
     AfterAdverts,
 }
 
@@ -102,12 +111,12 @@ pub struct Node {
     pub held: BTreeMap<String, bool>,
     pub stopped: bool,
     pub saved: Vec<SavedRouter>,
-    /// What the daemon's worker has found out last about tracked things.
+    /// The latest tracker states that the daemon's worker has found.
     pub trackers: BTreeMap<TrackerId, TrackerState>,
     /// The daemon dies at its next step.
     pub death: Option<Death>,
     pub events: Vec<(Time, Event)>,
-    /// With [`Lan::record`]: the inputs that decided, and the events that followed.
+    /// With [`Lan::record`]: the recorded inputs, and the events that followed.
     pub recorded: Vec<Recorded>,
     pub decided: Vec<Event>,
     pub notified: Vec<(Time, Notify)>,
@@ -115,12 +124,12 @@ pub struct Node {
     pub sent: u64,
     /// Parts per million that its clock runs fast.
     drift: i64,
-    /// What its monotonic clock said at the start.
+    /// Its monotonic time at the start.
     origin: u64,
-    /// What its wall clock is wrong by.
+    /// The offset of its wall clock, in nanoseconds.
     wall: i64,
     pub paused_until: Option<Time>,
-    inbox: VecDeque<(usize, Cargo)>,
+    inbox: VecDeque<(usize, Payload)>,
 }
 
 impl Node {
@@ -141,7 +150,7 @@ impl Node {
     }
 }
 
-/// The whole.
+/// The simulated network with all its nodes.
 pub struct Lan {
     pub now: Time,
     pub nodes: Vec<Node>,
@@ -149,18 +158,18 @@ pub struct Lan {
     pub rng: Rng,
     pub rng_of_bfd: Rng,
     pub bfd: Bfd,
-    /// What went wrong, if something did.
+    /// The violated invariant, if any.
     pub broken: Option<String>,
     /// Packets sent.
     pub packets: u64,
-    /// Everything that happened, if it is wanted.
+    /// A log of all events, if enabled.
     pub log: Option<Vec<String>>,
     pub capture: Option<Capture>,
-    /// Nodes record what decides, from their next start on.
+    /// Nodes record their inputs, from their next start on.
     pub record: bool,
-    /// While set: at every moment somebody must hold this router's addresses.
+    /// Routers whose addresses must be held by some node at all times.
     pub no_gap: Vec<String>,
-    flights: BinaryHeap<Reverse<Flight>>,
+    flights: BinaryHeap<Reverse<InFlight>>,
     seq: u64,
     /// When the last packet from one node arrives at another.
     last_arrival: BTreeMap<(usize, usize, usize), Time>,
@@ -223,7 +232,7 @@ impl Lan {
         node.wall = wall_millis * 1_000_000;
     }
 
-    /// Somebody sets a node's wall clock: from now on it is wrong by this much.
+    /// Sets the offset of a node's wall clock.
     pub fn set_wall(&mut self, node: usize, millis: i64) {
         self.note(node, &format!("has a clock that is {millis} ms ahead"));
         self.nodes[node].wall = millis * 1_000_000;
@@ -253,7 +262,7 @@ impl Lan {
         self.input(node, Input::Start);
     }
 
-    /// The machine is gone, with its addresses.
+    /// Powers a node off, which removes its addresses.
     pub fn kill(&mut self, node: usize) {
         self.note(node, "dies");
         self.bfd.forget(node);
@@ -264,28 +273,28 @@ impl Lan {
         machine.paused_until = None;
     }
 
-    /// The daemon crashes and goes on in its state after a while too short for anything else.
+    /// Crashes the daemon and resumes it immediately from its saved state.
     pub fn crash_and_resume(&mut self, node: usize) {
-        self.keep(node);
+        self.save_state(node);
         self.resume(node);
     }
 
-    /// The daemon will die like this when it has something to do next, and be started again at once.
+    /// Makes the daemon crash at its next output, and restart at once.
     pub fn die_at_next_step(&mut self, node: usize, death: Death) {
-        self.keep(node);
+        self.save_state(node);
         self.nodes[node].death = Some(death);
     }
 
-    /// What survives a daemon.
-    fn keep(&mut self, node: usize) {
+    /// Saves the state that survives a crash.
+    fn save_state(&mut self, node: usize) {
         let machine = &mut self.nodes[node];
         let Some(engine) = &machine.engine else { return };
         let saved: Vec<SavedRouter> = engine.routers().filter_map(|id| engine.save(id)).collect();
         let json = serde_json::to_string(&saved).expect("saved state has a JSON form");
-        machine.saved = serde_json::from_str(&json).expect("and it can be read back");
+        machine.saved = serde_json::from_str(&json).expect("saved state can be read back");
     }
 
-    /// Dies in the middle of its work, if it is to.
+    /// Carries out a scheduled crash. Returns whether the daemon crashed.
     fn dies(&mut self, node: usize) -> bool {
         let machine = &mut self.nodes[node];
         let (Some(death), Some(engine)) = (machine.death, &mut machine.engine) else {
@@ -297,7 +306,7 @@ impl Lan {
         }
         machine.death = None;
         if death == Death::AfterAdverts {
-            self.keep(node);
+            self.save_state(node);
             for output in outputs {
                 if let Output::Transmit(packet) = output {
                     self.transmit(node, packet);
@@ -308,7 +317,7 @@ impl Lan {
         true
     }
 
-    /// A new daemon goes on with what was kept.
+    /// Starts a new daemon from the saved state.
     fn resume(&mut self, node: usize) {
         self.note(node, "crashes and resumes");
         self.bfd.forget(node);
@@ -318,7 +327,8 @@ impl Lan {
             return;
         }
         let config = machine.config.clone();
-        // It may have died in a reload. A real one resumes with the file before, and removes these when it reloads again.
+        // The crash may have interrupted a reload. A real daemon resumes with the previous file, and removes these when
+        // it reloads again.
         machine.held.retain(|name, _| config.routers.iter().any(|router| router.name == *name));
         let mut engine = Engine::resume(config, &machine.saved, machine.now(now));
         if self.record {
@@ -329,7 +339,7 @@ impl Lan {
         self.drain(node);
         self.resuming = died_while_resuming;
         let engine = self.nodes[node].engine.as_ref();
-        // A configuration that keeps it in FAULT may have come since.
+        // A configuration that keeps it in FAULT may have been loaded since.
         let broken = self.nodes[node].config.routers.iter().any(|router| router.broken.is_some());
         // A MASTER with `nopreempt` that was paused before it died has a successor.
         let mut fresh = self.nodes[node].events.iter().rev().take_while(|(at, _)| *at == now);
@@ -341,29 +351,29 @@ impl Lan {
             let id = engine.and_then(|engine| engine.routers().find(of));
             let state = id.and_then(|id| engine?.state(id));
             let expected = saved.state;
-            let went_on = state.is_none_or(|state| state == expected); // or was removed since
-            let gave_way = late && state == Some(State::Backup);
-            if matches!(expected, State::Backup | State::Master) && !went_on && !gave_way {
+            let is_unchanged = state.is_none_or(|state| state == expected); // or was removed since
+            let has_yielded = late && state == Some(State::Backup);
+            if matches!(expected, State::Backup | State::Master) && !is_unchanged && !has_yielded {
                 self.broken = Some(format!("node {node} was {expected}, resumes as {state:?}"));
             }
         }
-        // The resume that was interrupted checks the state too, and only then tells of trackers.
+        // The interrupted resume checks the state too, and only then reports the trackers.
         if died_while_resuming {
             return;
         }
-        // The new worker finds out anew.
+        // The new worker checks all trackers again.
         for (id, state) in self.nodes[node].trackers.clone() {
             self.input(node, Input::Tracker { id, state });
         }
     }
 
-    /// The worker of a node finds something out.
+    /// Reports a tracker state from a node's worker.
     pub fn track(&mut self, node: usize, id: u32, state: TrackerState) {
         self.nodes[node].trackers.insert(TrackerId(id), state);
         self.input(node, Input::Tracker { id: TrackerId(id), state });
     }
 
-    /// The machine does nothing for a while; packets wait.
+    /// Suspends a node; its packets are queued.
     pub fn pause(&mut self, node: usize, duration: Duration) {
         self.note(node, &format!("is paused for {duration:?}"));
         self.nodes[node].paused_until = Some(self.now + duration);
@@ -411,7 +421,7 @@ impl Lan {
         self.now = end;
     }
 
-    /// Runs until something is true. False if it was not within that time.
+    /// Runs until `done` is true. Returns false if `limit` passes first.
     pub fn run_until(&mut self, limit: Duration, mut done: impl FnMut(&Self) -> bool) -> bool {
         let end = self.now + limit;
         while !done(self) {
@@ -423,7 +433,7 @@ impl Lan {
         true
     }
 
-    /// Does the next thing, if it is due before `end`.
+    /// Processes the next event, if it is due before `end`.
     fn step(&mut self, end: Time) -> bool {
         if self.broken.is_some() {
             return false;
@@ -440,7 +450,7 @@ impl Lan {
             return true;
         }
         match (flight, timer) {
-            // Packets first: this is what the engine asks of its caller.
+            // Packets go first, as the engine requires of its caller.
             (Some(at), timer) if at <= end && timer.is_none_or(|(due, _)| at <= due) => {
                 let Some(Reverse(flight)) = self.flights.pop() else { return false };
                 self.now = self.now.max(at);
@@ -471,8 +481,8 @@ impl Lan {
     fn wake(&mut self, node: usize) {
         if self.nodes[node].paused_until.is_some_and(|until| until <= self.now) {
             self.nodes[node].paused_until = None;
-            while let Some((segment, cargo)) = self.nodes[node].inbox.pop_front() {
-                self.deliver(node, segment, &cargo);
+            while let Some((segment, payload)) = self.nodes[node].inbox.pop_front() {
+                self.deliver(node, segment, &payload);
             }
         }
         self.expire_bfd(node);
@@ -485,27 +495,27 @@ impl Lan {
         self.drain(node);
     }
 
-    fn arrive(&mut self, flight: Flight) {
-        let Flight { to, segment, cargo, .. } = flight;
-        if let Cargo::Bfd(path) = cargo {
+    fn arrive(&mut self, flight: InFlight) {
+        let InFlight { to, segment, payload, .. } = flight;
+        if let Payload::Bfd(path) = payload {
             self.bfd.stamp(to, path, self.now);
         }
         match self.nodes[to].paused_until {
             Some(until) if until > self.now => {
-                // A socket buffer has an end.
+                // The socket buffer is limited.
                 if self.nodes[to].inbox.len() < 64 {
-                    self.nodes[to].inbox.push_back((segment, cargo));
+                    self.nodes[to].inbox.push_back((segment, payload));
                 }
             }
-            _ => self.deliver(to, segment, &cargo),
+            _ => self.deliver(to, segment, &payload),
         }
     }
 
-    fn deliver(&mut self, to: usize, segment: usize, cargo: &Cargo) {
-        let packet = match cargo {
-            Cargo::Advert(packet) => packet,
-            Cargo::Bfd(path) => return self.hear_bfd(to, *path),
-            Cargo::BfdQuestion(path) => return self.answer_bfd(*path),
+    fn deliver(&mut self, to: usize, segment: usize, payload: &Payload) {
+        let packet = match payload {
+            Payload::Advert(packet) => packet,
+            Payload::Bfd(path) => return self.receive_bfd(to, *path),
+            Payload::BfdPoll(path) => return self.respond_to_bfd_poll(*path),
         };
         let datagram = match (packet.src, packet.dst) {
             (IpAddr::V6(src), IpAddr::V6(dst)) => {
@@ -517,7 +527,7 @@ impl Lan {
         self.input(to, Input::Packet { interface, datagram });
     }
 
-    /// Does what a node's engine asks for.
+    /// Carries out the outputs of a node's engine.
     fn drain(&mut self, node: usize) {
         if self.dies(node) {
             return;
@@ -556,14 +566,14 @@ impl Lan {
                     {
                         machine.held.insert(event.name.clone(), held);
                     }
-                    // What a resumed engine decides at once comes before its recording.
+                    // A resumed engine makes its first decisions before its recording starts.
                     if self.record && !self.resuming {
                         machine.decided.push(event.clone());
                     }
                     machine.events.push((now, event));
                 }
                 Output::Watch { router, path } => {
-                    known.extend(self.bfd.wish((node, router), path, now));
+                    known.extend(self.bfd.request_watch((node, router), path, now));
                 }
                 Output::Removed { .. } => {}
                 Output::Stopped => machine.stopped = true,
@@ -611,15 +621,15 @@ impl Lan {
             if to == from || !self.reaches(segment, from, to, packet.dst) {
                 continue;
             }
-            self.fly(segment, from, to, &Cargo::Advert(packet.clone()));
+            self.enqueue(segment, from, to, &Payload::Advert(packet.clone()));
         }
     }
 
-    /// Puts a packet on its way, as the faults of the segment allow.
-    pub fn fly(&mut self, segment: usize, from: usize, to: usize, cargo: &Cargo) {
-        let rng = match cargo {
-            Cargo::Advert(_) => &mut self.rng,
-            Cargo::Bfd(_) | Cargo::BfdQuestion(_) => &mut self.rng_of_bfd,
+    /// Queues a packet for delivery, subject to the faults of the segment.
+    pub fn enqueue(&mut self, segment: usize, from: usize, to: usize, payload: &Payload) {
+        let rng = match payload {
+            Payload::Advert(_) => &mut self.rng,
+            Payload::Bfd(_) | Payload::BfdPoll(_) => &mut self.rng_of_bfd,
         };
         let faults = &self.faults[segment];
         let copies = 1 + u32::from(rng.u32(0..1000) < faults.duplicates);
@@ -636,7 +646,7 @@ impl Lan {
                 at = at.max(*last);
             }
             *last = at;
-            let flight = Flight { at, seq: self.seq, to, segment, cargo: cargo.clone() };
+            let flight = InFlight { at, seq: self.seq, to, segment, payload: payload.clone() };
             self.flights.push(Reverse(flight));
         }
     }
@@ -645,20 +655,20 @@ impl Lan {
         let faults = &self.faults[segment];
         let addressed =
             dst.is_multicast() || dst == super::address(to, segment, vrrp::Family::of(&dst));
-        let hears = !faults.mute[from] && !faults.deaf[to];
-        addressed && hears && faults.cell[from] == faults.cell[to]
+        let passes = !faults.drop_out[from] && !faults.drop_in[to];
+        addressed && passes && faults.partition[from] == faults.partition[to]
     }
 
     fn check_gap(&mut self) {
         for n in 0..self.no_gap.len() {
             if self.holders(&self.no_gap[n]).is_empty() {
                 self.broken =
-                    Some(format!("nobody holds {} at {:.6}", self.no_gap[n], secs(self.now)));
+                    Some(format!("no node holds {} at {:.6}", self.no_gap[n], secs(self.now)));
             }
         }
     }
 
-    /// What an engine says and what the kernel has must agree.
+    /// Checks that each node's kernel holds exactly the addresses that its engine expects.
     pub fn check_held(&mut self) {
         for (n, machine) in self.nodes.iter().enumerate() {
             let Some(engine) = &machine.engine else { continue };
@@ -685,7 +695,6 @@ impl Lan {
     }
 }
 
-/// Seconds.
 pub fn secs(time: Time) -> f64 {
     time.0 as f64 / 1e9
 }

@@ -9,7 +9,7 @@ use vrrp::{Config, EventKind, Family, GroupConfig, Version};
 use super::lan::{Lan, secs};
 use super::{router_at, unicast};
 
-/// Runs one seed. Returns what went wrong, and how often BFD was wrong.
+/// Runs one seed. Returns the failure, if any, and the number of false BFD alarms.
 pub fn run(seed: u64) -> (Option<String>, usize) {
     let mut rng = Rng::with_seed(seed);
     let nodes = rng.usize(2..=4);
@@ -28,7 +28,7 @@ pub fn run(seed: u64) -> (Option<String>, usize) {
         match rng.u8(0..8) {
             0 => lan.faults[0].no_bfd = rng.bool(),
             1 => {
-                // A role that is started again says nothing meanwhile.
+                // A restarting role sends nothing for a moment.
                 lan.pause(node, Duration::from_millis(rng.u64(0..=80)));
                 lan.crash_and_resume(node);
             }
@@ -78,6 +78,6 @@ fn cluster(rng: &mut Rng, nodes: usize) -> Lan {
         Config { routers: (0..count).map(router).collect(), groups, ..Config::default() }
     };
     let mut lan = Lan::new((0..nodes).map(config).collect(), 1, rng.u64(..));
-    lan.bfd.answers = true;
+    lan.bfd.responds = true;
     lan
 }

@@ -1,7 +1,7 @@
-//! A LAN of nodes in virtual time: each node is an [`Engine`] with its own clock; between them are
-//! segments that lose, delay, duplicate and cut. Used by the scenario tests, the cluster simulation
-//! and the `simulate` example.
-#![allow(dead_code, unreachable_pub)] // each of these uses a part of it
+//! A LAN of nodes in virtual time. Each node is an [`Engine`] with its own clock, and the segments between them can
+//! lose, delay and duplicate packets or be partitioned. Used by the scenario tests, the cluster simulation and the
+//! `simulate` example.
+#![allow(dead_code, unreachable_pub)] // each user needs only a part
 
 pub mod bfd;
 pub mod capture;
@@ -96,7 +96,7 @@ pub fn unicast(config: &mut RouterConfig, node: usize, segment: usize, nodes: us
     config.transport = Transport::Unicast { peers };
 }
 
-/// Something tracked.
+/// A tracked script.
 pub fn script(id: u32, weight: Option<i32>) -> Track {
     Track {
         id: TrackerId(id),
@@ -108,7 +108,6 @@ pub fn script(id: u32, weight: Option<i32>) -> Track {
     }
 }
 
-/// Milliseconds.
 pub fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }

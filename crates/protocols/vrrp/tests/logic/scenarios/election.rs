@@ -1,4 +1,4 @@
-//! Who becomes master: priorities, owners, preemption, intervals that differ, and late nodes.
+//! Master election: priorities, owners, preemption, different intervals, and late nodes.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::support::lan::{Lan, secs};
 use crate::support::{ms, router, script, unicast, vip};
 
 #[test]
-fn start_waits_the_master_down_time_whatever_state_says() {
+fn start_waits_master_down_time_regardless_of_configured_state() {
     let mut first = router(V, 0, Version::V2, Family::V4, 150);
     first.state_master = true;
     let mut lan = lan(vec![first]);
@@ -53,7 +53,7 @@ fn the_higher_priority_wins_and_its_death_is_noticed() {
 }
 
 #[test]
-fn nodes_with_the_same_source_address_hear_each_other() {
+fn nodes_with_same_source_address_elect_one_master() {
     let first = router(V, 0, Version::V2, Family::V4, 150);
     let mut copied = router(V, 1, Version::V2, Family::V4, 100);
     copied.source = first.source;
@@ -122,7 +122,7 @@ fn preempt_delay_starts_with_the_first_lower_advert() {
 
 /// The master may have its low priority because its service has failed.
 #[test]
-fn preempt_delay_neither_ends_nor_begins_again_at_a_crash() {
+fn preempt_delay_continues_after_crash() {
     let mut lan = joined_with_preempt_delay();
     lan.run(ms(10_000));
     lan.crash_and_resume(0);
@@ -180,14 +180,14 @@ fn a_v2_interval_that_differs_is_rejected() {
     lan.boot(0);
     lan.boot(1);
     lan.run(ms(20_000));
-    assert_eq!(states(&lan), [Master, Master], "as Keepalived: they do not understand each other");
+    assert_eq!(states(&lan), [Master, Master], "as in Keepalived, they reject each other");
     let text = lines(&mut lan, 1);
     let rejected = text.iter().filter(|line| line.contains("rejected")).count();
-    assert_eq!(rejected, 1, "told once: {text:?}");
+    assert_eq!(rejected, 1, "reported once: {text:?}");
 }
 
 #[test]
-fn two_owners_do_not_both_stay() {
+fn only_one_of_two_owners_stays_master() {
     let mut lan = lan(vec![
         router(V, 0, Version::V3, Family::V4, 255),
         router(V, 1, Version::V3, Family::V4, 255),
@@ -203,20 +203,20 @@ fn two_owners_do_not_both_stay() {
 }
 
 #[test]
-fn an_owner_gives_way_to_one_that_does_not() {
-    // The other owner does not hear us.
+fn owner_yields_to_owner_that_does_not_receive_its_adverts() {
+    // The other owner does not receive our adverts.
     let mut lan = lan(vec![
         router(V, 0, Version::V3, Family::V4, 255),
         router(V, 1, Version::V3, Family::V4, 255),
     ]);
-    lan.faults[0].mute[1] = true;
+    lan.faults[0].drop_out[1] = true;
     lan.boot(0);
     lan.boot(1);
     lan.run(ms(500));
     assert_eq!(states(&lan), [Master, Master]);
-    lan.faults[0].mute = vec![false, true];
-    // Now node 0 is heard by nobody; node 1 (the higher address) still sends.
-    lan.faults[0].mute = vec![true, false];
+    lan.faults[0].drop_out = vec![false, true];
+    // Now node 0's adverts are dropped; those of node 1 (the higher address) arrive.
+    lan.faults[0].drop_out = vec![true, false];
     lan.run(ms(3000));
     assert_eq!(states(&lan), [Backup, Master]);
 }
@@ -229,7 +229,7 @@ fn a_late_master_with_nopreempt_yields() {
     assert_eq!(states(&lan), [Master, Backup]);
     lan.pause(0, ms(10_000));
     lan.run(ms(20_000));
-    assert_eq!(states(&lan), [Backup, Master], "whoever took over stays");
+    assert_eq!(states(&lan), [Backup, Master], "the new master stays");
     assert!(lines(&mut lan, 0).iter().any(|line| line.contains("our last advert was")));
 }
 
@@ -239,11 +239,11 @@ fn the_master_announces_again_when_a_late_second_one_has_stepped_down() {
     let mut low = router(V, 1, Version::V2, Family::V4, 100);
     low.preempt = false;
     let mut lan = settled(lan(vec![router(V, 0, Version::V2, Family::V4, 150), low]));
-    lan.faults[0].mute = vec![true, true];
+    lan.faults[0].drop_out = vec![true, true];
     lan.run(ms(20_000));
     assert_eq!(states(&lan), [Master, Master]);
     lan.pause(1, ms(5000));
-    lan.faults[0].mute = vec![false, false];
+    lan.faults[0].drop_out = vec![false, false];
     lan.run(ms(4900));
     lan.nodes[0].announced.clear();
     lan.run(ms(1000));
@@ -252,7 +252,7 @@ fn the_master_announces_again_when_a_late_second_one_has_stepped_down() {
     lan.run(ms(10_000));
     lan.nodes[0].announced.clear();
     lan.run(ms(10_000));
-    assert!(lan.nodes[0].announced.is_empty(), "it is asked once");
+    assert!(lan.nodes[0].announced.is_empty(), "only one reminder is sent");
 }
 
 #[test]
@@ -262,16 +262,16 @@ fn a_late_master_with_nopreempt_yields_when_it_resumes_or_reloads() {
         let config = Box::new(lan.nodes[0].config.clone());
         lan.input(0, Input::Reload(config));
     };
-    for go_on in [resume, reload] {
+    for action in [resume, reload] {
         let mut high = router(V, 0, Version::V2, Family::V4, 150);
         high.preempt = false;
         let mut lan = settled(lan(vec![high, router(V, 1, Version::V2, Family::V4, 100)]));
         fifo(&mut lan, 0);
-        go_on(&mut lan);
+        action(&mut lan);
         assert_eq!(states(&lan), [Master, Backup], "it is not late");
         lan.pause(0, ms(10_001));
         lan.run(ms(10_000));
-        go_on(&mut lan);
+        action(&mut lan);
         assert_eq!(lan.holders(V), [1]);
         lan.run(ms(10_000));
         assert_eq!((states(&lan), lan.broken.clone()), (vec![Backup, Master], None));
@@ -291,7 +291,7 @@ fn a_reload_that_shortens_the_interval_makes_no_master_late() {
 }
 
 #[test]
-fn a_backup_that_slept_reads_before_it_takes_over() {
+fn paused_backup_reads_queued_adverts_before_taking_over() {
     let mut lan = settled(pair(150, 100));
     lan.pause(1, ms(30_000));
     lan.run(ms(40_000));
@@ -299,8 +299,9 @@ fn a_backup_that_slept_reads_before_it_takes_over() {
     assert_eq!(fifo(&mut lan, 1), ["INSTANCE V BACKUP 100"]);
 }
 
-/// A BACKUP stands still. Before it reads its adverts it learns that a session is down, which makes it the better one.
-fn risen_by_a_standstill(millis: u64) -> Lan {
+/// A BACKUP stalls. Before it reads the queued adverts, a tracked session goes down and raises its priority above the
+/// master's.
+fn backup_raised_by_stall(millis: u64) -> Lan {
     let mut low = router(V, 1, Version::V2, Family::V4, 100);
     low.tracks = vec![Track { reverse: true, ..script(1, Some(-20)) }];
     let mut lan = settled(lan(vec![router(V, 0, Version::V2, Family::V4, 110), low]));
@@ -311,15 +312,15 @@ fn risen_by_a_standstill(millis: u64) -> Lan {
 }
 
 #[test]
-fn a_priority_that_rises_by_a_standstill_counts_from_its_end() {
+fn priority_raised_by_stall_counts_from_end_of_stall() {
     for millis in [1000, 2000, 2700, 5000, 30_000] {
-        let mut lan = risen_by_a_standstill(millis);
+        let mut lan = backup_raised_by_stall(millis);
         lan.run(ms(2000));
         tracker(&mut lan, 1, 1, TrackerState::Up);
         lan.run(ms(10_000));
         assert_eq!(fifo(&mut lan, 1), ["INSTANCE V BACKUP 100"], "{millis}");
 
-        let mut lan = risen_by_a_standstill(millis);
+        let mut lan = backup_raised_by_stall(millis);
         let waited = until(&mut lan, |lan| lan.state(1, V) == Master);
         // Three intervals and the skew of priority 120.
         assert!((3531.0..3533.0).contains(&waited), "{millis}: {waited}");
@@ -327,7 +328,7 @@ fn a_priority_that_rises_by_a_standstill_counts_from_its_end() {
 }
 
 #[test]
-fn a_master_that_is_lower_only_while_its_backup_stands_still_stays() {
+fn master_stays_if_its_priority_is_lower_only_during_backup_stall() {
     for millis in [2700, 3300, 5000, 30_000] {
         let mut high = router(V, 0, Version::V2, Family::V4, 110);
         high.tracks = vec![script(1, Some(-20))];
@@ -342,25 +343,25 @@ fn a_master_that_is_lower_only_while_its_backup_stands_still_stays() {
 }
 
 #[test]
-fn a_second_master_is_told_with_a_hint() {
+fn second_master_is_reported_with_hint() {
     let mut lan = settled(pair(150, 100));
     lan.nodes[0].events.clear();
-    // Node 1 hears nobody, but is heard.
-    lan.faults[0].mute = vec![true, false];
+    // Node 1 receives no adverts, but its own arrive.
+    lan.faults[0].drop_out = vec![true, false];
     lan.run(ms(200_000));
     assert_eq!(states(&lan), [Master, Master]);
-    let told: Vec<_> = lan.nodes[0]
+    let reports: Vec<_> = lan.nodes[0]
         .events
         .iter()
         .map(|(_, event)| event)
         .filter(|event| matches!(event.kind, EventKind::SecondMaster { .. }))
         .collect();
-    assert!((3..=5).contains(&told.len()), "about once a minute: {}", told.len());
-    assert!(told[0].hint().unwrap().contains("198.51.100.2"));
+    assert!((3..=5).contains(&reports.len()), "about once a minute: {}", reports.len());
+    assert!(reports[0].hint().unwrap().contains("198.51.100.2"));
     let fifo = fifo(&mut lan, 0);
     assert!(fifo.iter().any(|line| line == "INSTANCE V MASTER_RX_LOWER_PRI 150"));
     let announced = lan.nodes[0].announced.len();
-    assert!(announced > 100, "repairs what the other announces: {announced}");
+    assert!(announced > 100, "overrides the other's announcements: {announced}");
 }
 
 #[test]
@@ -384,9 +385,9 @@ fn announcements_keep_their_schedule() {
     );
 }
 
-/// The former master has the addresses for a moment yet, and answers for them.
+/// The former master keeps the addresses for a moment, and answers ARP requests for them.
 #[test]
-fn who_follows_a_living_master_announces_again_when_that_one_has_let_go() {
+fn successor_of_live_master_announces_again_after_addresses_are_removed() {
     let config = |node, priority| router(V, node, Version::V2, Family::V4, priority);
     let mut lan = lan(vec![config(0, 150), config(1, 100)]);
     lan.boot(1);
@@ -416,7 +417,7 @@ fn sets(lan: &Lan, node: usize) -> Vec<u32> {
 }
 
 #[test]
-fn a_successor_sends_as_many_announcements_as_the_file_says() {
+fn successor_sends_configured_number_of_announcements() {
     for (repeat, expected) in [(5, [4, 1]), (2, [1, 1]), (1, [1, 1])] {
         let mut lan = pair_with(Garp { repeat, delay: Duration::ZERO, ..Garp::default() });
         lan.input(0, Input::Stop);
@@ -426,21 +427,21 @@ fn a_successor_sends_as_many_announcements_as_the_file_says() {
 }
 
 #[test]
-fn a_lower_priority_advert_causes_as_many_announcements_as_the_file_says() {
+fn lower_priority_advert_causes_configured_number_of_announcements() {
     for (delay, expected) in [(0, &[2, 1][..]), (2000, &[2, 1, 3])] {
         let garp = Garp { lower_prio_repeat: 3, lower_prio_delay: ms(delay), ..Garp::default() };
         let mut lan = pair_with(garp);
         lan.nodes[0].announced.clear();
-        lan.faults[0].mute[0] = true;
+        lan.faults[0].drop_out[0] = true;
         until(&mut lan, |lan| lan.state(1, V) == Master);
-        lan.faults[0].mute[0] = false;
+        lan.faults[0].drop_out[0] = false;
         lan.run(ms(10_000));
         assert_eq!(sets(&lan, 0), expected, "garp_lower_prio_delay of {delay} ms");
     }
 }
 
 #[test]
-fn unicast_nodes_elect_and_miss_nobody_silently() {
+fn unicast_nodes_elect_master_and_report_silent_peers() {
     let mut configs = Vec::new();
     for (node, priority) in [150, 100, 50].into_iter().enumerate() {
         let mut config = router(V, node, Version::V3, Family::V4, priority);
@@ -450,8 +451,8 @@ fn unicast_nodes_elect_and_miss_nobody_silently() {
     let mut lan = lan(configs);
     lan.boot(0);
     lan.run(ms(5000));
-    let told = lines(&mut lan, 0);
-    assert!(told.iter().any(|line| line.contains("any of the 2 unicast peers")), "{told:?}");
+    let log = lines(&mut lan, 0);
+    assert!(log.iter().any(|line| line.contains("any of the 2 unicast peers")), "{log:?}");
     lan.boot(1);
     lan.boot(2);
     lan.run(ms(10_000));
@@ -471,14 +472,14 @@ fn two_groups_with_one_vrid_both_hold_their_addresses() {
         (0..2).for_each(|node| lan.boot(node));
         lan.run(ms(10_000));
         assert_eq!(states(&lan), [Master, expected]);
-        let is_told =
+        let is_reported =
             lines(&mut lan, 1).iter().any(|it| it.contains("none of our virtual addresses"));
-        assert_eq!(is_told, !by_unicast);
+        assert_eq!(is_reported, !by_unicast);
     }
 }
 
 #[test]
-fn a_group_that_gets_another_address_node_by_node_has_one_master() {
+fn changing_the_address_node_by_node_keeps_one_master() {
     for first in [0, 1] {
         let mut lan = settled(pair(150, 100));
         let mut config = lan.nodes[first].config.clone();
@@ -489,8 +490,8 @@ fn a_group_that_gets_another_address_node_by_node_has_one_master() {
     }
 }
 
-/// Does what ends the second master, and expects the first one to call the clients back in time.
-fn clients_are_called_back(mut lan: Lan, within: u64, end: impl FnOnce(&mut Lan)) {
+/// Runs `end` to remove the second master, and expects the first one to announce its addresses in time.
+fn assert_announces_after(mut lan: Lan, within: u64, end: impl FnOnce(&mut Lan)) {
     lan.run(ms(20_000));
     assert_eq!(states(&lan), [Master, Master]);
     end(&mut lan);
@@ -514,14 +515,14 @@ fn set_password(lan: &mut Lan, node: usize) {
 fn clients_return_when_the_master_gets_the_new_password_too() {
     let mut lan = settled(pair(150, 100));
     set_password(&mut lan, 1);
-    clients_are_called_back(lan, 300, |lan| set_password(lan, 0));
+    assert_announces_after(lan, 300, |lan| set_password(lan, 0));
 }
 
 #[test]
 fn clients_return_when_a_master_with_the_old_password_stops() {
     let mut lan = settled(pair(150, 100));
     set_password(&mut lan, 0);
-    clients_are_called_back(lan, 5000, |lan| lan.input(1, Input::Stop));
+    assert_announces_after(lan, 5000, |lan| lan.input(1, Input::Stop));
 }
 
 #[test]
@@ -533,16 +534,16 @@ fn a_rejected_master_with_a_long_interval_is_not_silent_between_its_adverts() {
     lan.nodes[0].announced.clear();
     lan.run(ms(30_000));
     assert_eq!(lan.nodes[0].announced, []);
-    clients_are_called_back(lan, 9000, |lan| lan.input(1, Input::Release));
+    assert_announces_after(lan, 9000, |lan| lan.input(1, Input::Release));
 }
 
 /// Keepalived 2.2.7 may send no adverts while it rejects ours.
 #[test]
 fn clients_return_when_a_silent_second_master_resigns() {
     let mut lan = settled(pair(150, 100));
-    (lan.faults[0].mute[1], lan.faults[0].deaf[1]) = (true, true);
-    clients_are_called_back(lan, 300, |lan| {
-        lan.faults[0].mute[1] = false;
+    (lan.faults[0].drop_out[1], lan.faults[0].drop_in[1]) = (true, true);
+    assert_announces_after(lan, 300, |lan| {
+        lan.faults[0].drop_out[1] = false;
         lan.input(1, Input::Release);
     });
 }

@@ -30,7 +30,7 @@ fn weights_change_the_priority_and_so_the_master() {
 }
 
 #[test]
-fn of_nodes_that_start_together_the_one_with_the_better_checks_is_master() {
+fn healthier_node_wins_when_nodes_start_together() {
     for (weight, state, expected) in
         [(-60, TrackerState::Down, [Backup, Master]), (60, TrackerState::Up, [Master, Backup])]
     {
@@ -131,7 +131,7 @@ fn a_missing_source_address_is_a_fault() {
 }
 
 #[test]
-fn a_duplicate_vrid_is_a_fault_of_the_second() {
+fn duplicate_vrid_puts_second_router_in_fault() {
     let config = Config {
         routers: vec![
             router("V", 0, Version::V2, Family::V4, 150),

@@ -8,14 +8,14 @@ use crate::support::lan::Lan;
 use crate::support::{ms, router_at, script};
 
 #[test]
-fn a_group_of_owners_is_never_told_as_backup() {
+fn group_of_owners_is_never_notified_as_backup() {
     let mut lan = group(255, 100);
     lan.boot(0);
     lan.run(ms(1000));
-    let mut told = fifo(&mut lan, 0);
-    assert_eq!(told.pop().as_deref(), Some("GROUP G MASTER 0"));
-    told.sort();
-    assert_eq!(told, ["INSTANCE A MASTER 255", "INSTANCE B MASTER 255"]);
+    let mut notified = fifo(&mut lan, 0);
+    assert_eq!(notified.pop().as_deref(), Some("GROUP G MASTER 0"));
+    notified.sort();
+    assert_eq!(notified, ["INSTANCE A MASTER 255", "INSTANCE B MASTER 255"]);
 }
 
 /// Two nodes with routers A (segment 0) and B (segment 1) in a group G.
@@ -23,12 +23,12 @@ fn group(a: u8, b: u8) -> Lan {
     group_of([[a, a], [b, b]])
 }
 
-/// The same with a priority for each node's A and B.
+/// Like [`group`], with separate priorities for each node's A and B.
 fn group_of(priorities: [[u8; 2]; 2]) -> Lan {
     group_with(priorities, |_| {})
 }
 
-/// The same with a change to the routers of both nodes.
+/// Like [`group_of`], with a change to the routers of both nodes.
 fn group_with(priorities: [[u8; 2]; 2], change: impl Fn(&mut RouterConfig)) -> Lan {
     let changed = |mut router| {
         change(&mut router);
@@ -49,7 +49,7 @@ fn group_with(priorities: [[u8; 2]; 2], change: impl Fn(&mut RouterConfig)) -> L
     Lan::new(vec![config(0, priorities[0]), config(1, priorities[1])], 2, 1)
 }
 
-/// The skew time grows with the interval in version 3 only, which IPv6 has beside IPv4 with version 2.
+/// The skew time grows with the interval only in version 3. A group often mixes v3 for IPv6 with v2 for IPv4.
 #[test]
 fn a_group_waits_for_a_successor_as_long_as_its_slowest_member() {
     for is_stop in [false, true] {
@@ -69,7 +69,7 @@ fn a_group_waits_for_a_successor_as_long_as_its_slowest_member() {
 }
 
 #[test]
-fn a_group_goes_together() {
+fn group_members_change_state_together() {
     let mut lan = settled(group(150, 100));
     assert_eq!((lan.state(0, "A"), lan.state(0, "B")), (Master, Master));
     assert_eq!(
@@ -78,7 +78,7 @@ fn a_group_goes_together() {
             "GROUP G BACKUP 0",
             "INSTANCE A BACKUP 150",
             "INSTANCE B BACKUP 150",
-            // B was the last one to want it.
+            // B was the last member to become ready.
             "INSTANCE B MASTER 150",
             "INSTANCE A MASTER 150",
             "GROUP G MASTER 0",
@@ -86,24 +86,24 @@ fn a_group_goes_together() {
     );
     let text = lines(&mut lan, 0);
     assert!(text.contains(&"VRRP_Group(G) Syncing instances to MASTER state".into()), "{text:?}");
-    // One segment is cut: node 1 hears nothing of A, but it hears B.
-    lan.faults[0].cell = vec![0, 1];
+    // One segment is cut: node 1 receives adverts for B, but not for A.
+    lan.faults[0].partition = vec![0, 1];
     lan.run(ms(20_000));
     assert_eq!((lan.state(1, "A"), lan.state(1, "B")), (Backup, Backup), "B holds A back");
     lan.no_gap = vec!["A".into(), "B".into()];
-    lan.faults[0].cell = vec![0, 0];
+    lan.faults[0].partition = vec![0, 0];
     lan.input(0, Input::Stop);
     until(&mut lan, |lan| lan.nodes[0].stopped);
     assert_eq!((lan.state(1, "A"), lan.state(1, "B")), (Master, Master));
-    let mut told = fifo(&mut lan, 0);
-    assert_eq!(told.last().unwrap(), "GROUP G STOP 0");
-    // Each member as soon as its successor was heard.
-    told.sort();
-    assert_eq!(told[1..], ["INSTANCE A STOP 150", "INSTANCE B STOP 150"]);
+    let mut notified = fifo(&mut lan, 0);
+    assert_eq!(notified.last().unwrap(), "GROUP G STOP 0");
+    // Each member stops as soon as its successor advertises.
+    notified.sort();
+    assert_eq!(notified[1..], ["INSTANCE A STOP 150", "INSTANCE B STOP 150"]);
 }
 
 #[test]
-fn a_member_that_is_held_back_shows_the_master_as_it_is_heard() {
+fn blocked_member_shows_current_priority_of_master() {
     let shown = |lan: &Lan| {
         let view = lan.nodes[1].engine.as_ref().unwrap().router(lan.id(1, "A")).unwrap();
         (view.state, view.wanted, view.master.and_then(|master| master.priority))
@@ -122,20 +122,20 @@ fn a_member_that_is_held_back_shows_the_master_as_it_is_heard() {
 }
 
 #[test]
-fn groups_that_find_together_agree_who_goes() {
+fn exactly_one_group_yields_after_partition() {
     // Equal priorities: node 0 has the lower address on one segment, node 1 on the other. Or A is
     // better on node 0, and B on node 1.
     for priorities in [[[100, 100], [100, 100]], [[150, 100], [100, 150]]] {
         for phase in 0..25 {
             let mut lan = settled(group_of(priorities));
             for faults in &mut lan.faults {
-                faults.cell = vec![0, 1];
+                faults.partition = vec![0, 1];
             }
             lan.run(ms(10_000 + 40 * phase));
             assert_eq!((lan.holders("A"), lan.holders("B")), (vec![0, 1], vec![0, 1]));
             lan.no_gap = vec!["A".into(), "B".into()];
             for faults in &mut lan.faults {
-                faults.cell = vec![0, 0];
+                faults.partition = vec![0, 0];
             }
             until(&mut lan, |lan| lan.holders("A").len() + lan.holders("B").len() == 2);
             let (a, b) = (lan.holders("A"), lan.holders("B"));
@@ -147,37 +147,37 @@ fn groups_that_find_together_agree_who_goes() {
 }
 
 #[test]
-fn a_group_decides_on_the_segments_that_there_are() {
+fn group_decides_on_working_segments() {
     let mut lan = settled(group(100, 100));
     for faults in &mut lan.faults {
-        faults.cell = vec![0, 1];
+        faults.partition = vec![0, 1];
     }
     lan.run(ms(10_000));
-    // Only B can hear the other, whose turn would be the second.
-    lan.faults[1].cell = vec![0, 0];
+    // Only the adverts of B arrive, and its turn would be the second.
+    lan.faults[1].partition = vec![0, 0];
     let waited = until(&mut lan, |lan| lan.holders("B").len() == 1);
     assert!(waited < 1500.0, "{waited}");
     lan.run(ms(10_000));
     assert_eq!((lan.holders("A"), lan.holders("B")), (vec![0], vec![0]));
 }
 
-/// The backup has not heard of the fall, and asks with its own priority. Its other member is not ready to take over.
+/// The backup does not know of the drop, and probes with its own priority. Its other member is not ready to take over.
 #[test]
-fn a_question_does_not_depose_a_group_whose_priority_has_just_fallen() {
-    for (segment, is_mute) in [(0, true), (0, false), (1, true)] {
+fn probe_does_not_preempt_group_whose_priority_just_dropped() {
+    for (segment, is_dropped) in [(0, true), (0, false), (1, true)] {
         for phase in 0..20 {
             let mut lan = group(150, 100);
             for router in &mut lan.nodes[0].config.routers {
                 router.tracks = vec![script(1, Some(-60))];
             }
-            lan.bfd.answers = true;
+            lan.bfd.responds = true;
             let mut lan = settled(lan);
             lan.no_gap = vec!["A".into(), "B".into()];
             tracker(&mut lan, 0, 1, TrackerState::Down);
             lan.run(ms(50 * phase));
-            (lan.faults[segment].mute[0], lan.faults[segment].no_bfd) = (is_mute, true);
+            (lan.faults[segment].drop_out[0], lan.faults[segment].no_bfd) = (is_dropped, true);
             lan.run(ms(10_000));
-            assert_eq!(lan.broken, None, "{segment} {is_mute} {phase}");
+            assert_eq!(lan.broken, None, "{segment} {is_dropped} {phase}");
             assert_eq!((lan.holders("A"), lan.holders("B")), (vec![1], vec![1]));
         }
     }
@@ -188,31 +188,34 @@ fn a_group_whose_priority_has_just_fallen_yields_to_a_master() {
     let mut lan = group(150, 100);
     lan.nodes[0].config.routers[0].tracks = vec![script(1, Some(-60))];
     let mut lan = settled(lan);
-    lan.faults.iter_mut().for_each(|faults| faults.cell = vec![0, 1]);
+    lan.faults.iter_mut().for_each(|faults| faults.partition = vec![0, 1]);
     lan.run(ms(10_000));
     lan.no_gap = vec!["A".into(), "B".into()];
     tracker(&mut lan, 0, 1, TrackerState::Down);
     // B is still the better one on node 0, and A decides first.
-    lan.faults.iter_mut().for_each(|faults| faults.cell = vec![0, 0]);
+    lan.faults.iter_mut().for_each(|faults| faults.partition = vec![0, 0]);
     let waited = until(&mut lan, |lan| lan.holders("A") == [1] && lan.holders("B") == [1]);
     assert!(waited < 1200.0, "{waited}");
 }
 
 #[test]
-fn the_last_word_about_the_addresses_is_the_masters() {
+fn remaining_master_announces_last() {
     for phase in 0..10 {
         let mut lan = settled(pair(150, 100));
-        lan.faults[0].cell = vec![0, 1];
+        lan.faults[0].partition = vec![0, 1];
         lan.run(ms(10_000 + 100 * phase));
         assert_eq!(states(&lan), [Master, Master]);
         lan.nodes[0].announced.clear();
-        lan.faults[0].cell = vec![0, 0];
+        lan.faults[0].partition = vec![0, 0];
         until(&mut lan, |lan| lan.state(1, V) == Backup);
         let gone = lan.now;
         lan.run(ms(1000));
-        // The other may answer for the addresses for 50 ms more.
-        let word = lan.nodes[0].announced.iter().find(|(at, ..)| *at > gone + ms(60));
-        assert!(word.is_some(), "in phase {phase} clients keep what they learned from node 1");
+        // The other node may answer ARP for the addresses for another 50 ms.
+        let announcement = lan.nodes[0].announced.iter().find(|(at, ..)| *at > gone + ms(60));
+        assert!(
+            announcement.is_some(),
+            "in phase {phase} clients keep what they learned from node 1"
+        );
     }
 }
 
@@ -298,7 +301,7 @@ fn a_handover_right_after_a_reload_that_adds_a_member_leaves_no_gap() {
 }
 
 #[test]
-fn a_member_that_is_added_during_a_handover_is_no_sign_of_a_successor() {
+fn member_added_during_handover_does_not_count_as_taken_over() {
     let mut lan = settled(group(150, 100));
     lan.no_gap = vec!["A".into(), "B".into()];
     lan.input(1, Input::Stop);
@@ -346,7 +349,7 @@ fn a_member_that_a_reload_has_just_added_resigns_with_its_group() {
 }
 
 #[test]
-fn a_group_that_resumes_while_a_member_joins_is_not_told_master_again() {
+fn group_resumed_while_member_joins_is_not_notified_again() {
     let mut lan = settled(group(150, 100));
     let mut config = lan.nodes[0].config.clone();
     config.routers.push(router_at("C", 0, 0, 53, Version::V2, Family::V4, 150));

@@ -35,19 +35,19 @@ fn a_planned_stop_leaves_no_gap() {
 }
 
 #[test]
-fn a_planned_stop_ends_if_nobody_answers() {
+fn planned_stop_completes_without_successor() {
     let mut lan = lan(vec![router(V, 0, Version::V2, Family::V4, 150)]);
     lan.boot(0);
     lan.run(ms(5000));
     lan.input(0, Input::Stop);
     let waited = until(&mut lan, |lan| lan.nodes[0].stopped);
-    // The longest skew there is, and the margin.
+    // The maximum skew time plus the margin.
     assert!((996.0..1047.0).contains(&waited), "{waited}");
     assert_eq!(lan.holders(V), Vec::<usize>::new());
 }
 
 #[test]
-fn exclusive_addresses_go_at_once_and_come_back_if_nobody_takes_them() {
+fn exclusive_addresses_are_removed_at_once_and_restored_without_successor() {
     let mut config = router(V, 0, Version::V2, Family::V4, 150);
     config.is_exclusive = true;
     let mut lan = lan(vec![config]);
@@ -55,11 +55,11 @@ fn exclusive_addresses_go_at_once_and_come_back_if_nobody_takes_them() {
     lan.run(ms(5000));
     fifo(&mut lan, 0);
     let router = lan.id(0, V);
-    for is_called_off in [false, true] {
+    for is_cancelled in [false, true] {
         lan.input(0, Input::Handover { router });
         assert_eq!(lan.holders(V), Vec::<usize>::new());
         lan.check_held();
-        if is_called_off {
+        if is_cancelled {
             lan.input(0, Input::Reclaim { router });
         } else {
             lan.run(ms(1050));
@@ -87,14 +87,14 @@ fn a_release_withdraws_at_once() {
 }
 
 #[test]
-fn a_handover_keeps_back_until_it_is_reclaimed() {
+fn handed_over_router_does_not_preempt_until_reclaimed() {
     let mut lan = settled(pair(150, 100));
     lan.no_gap = vec![V.into()];
     let router = lan.id(0, V);
     lan.input(0, Input::Handover { router });
     until(&mut lan, |lan| lan.holders(V) == [1]);
     lan.run(ms(60_000));
-    assert_eq!(states(&lan), [Backup, Master], "priority 150 keeps back");
+    assert_eq!(states(&lan), [Backup, Master], "priority 150 does not preempt");
     let view = lan.nodes[0].engine.as_ref().unwrap().router(router).unwrap();
     assert!(view.handed_over);
     lan.input(0, Input::Reclaim { router });
@@ -158,7 +158,7 @@ fn a_failure_that_would_have_moved_the_addresses_ends_a_handover() {
 }
 
 #[test]
-fn maintenance_of_the_own_service_does_not_end_a_handover() {
+fn maintenance_of_local_service_does_not_end_handover() {
     for (priorities, weight) in [([101, 100], 2), ([150, 100], -60), ([100, 50], -60)] {
         let mut lan = handed_over(priorities, weight, |_| {});
         // In between the service fails on both nodes.
@@ -265,7 +265,7 @@ fn only_a_node_with_several_peers_waits_for_a_third() {
 }
 
 #[test]
-fn a_third_node_that_has_failed_does_not_stay_in_the_place_of_a_successor() {
+fn failed_third_node_does_not_replace_successor() {
     for depart in DEPARTURES {
         let mut lan = handed_over([150, 100, 90], -60, |_| {});
         lan.track(2, 1, Down);
@@ -276,7 +276,7 @@ fn a_third_node_that_has_failed_does_not_stay_in_the_place_of_a_successor() {
 }
 
 #[test]
-fn with_weights_the_addresses_do_not_come_back_by_way_of_a_third_node() {
+fn with_weights_addresses_return_without_passing_through_third_node() {
     for depart in DEPARTURES {
         let mut lan = handed_over([150, 140, 100], -60, |_| {});
         fifo(&mut lan, 2);
@@ -287,7 +287,7 @@ fn with_weights_the_addresses_do_not_come_back_by_way_of_a_third_node() {
 }
 
 #[test]
-fn the_last_node_hands_over_to_the_best_of_those_before() {
+fn last_node_hands_over_to_best_earlier_node() {
     for prepare in [settled, watched] {
         let mut lan = prepare(lan(routers(&[150, 100, 50], Version::V2)));
         lan.no_gap = vec![V.into()];
@@ -300,7 +300,7 @@ fn the_last_node_hands_over_to_the_best_of_those_before() {
 }
 
 #[test]
-fn a_priority_that_a_reload_lowers_is_no_failure_of_the_node_that_was_handed_over() {
+fn priority_lowered_by_reload_is_not_a_failure_after_handover() {
     let mut lan = handed_over([150, 100], -20, |_| {});
     let mut config = lan.nodes[0].config.clone();
     config.routers[0].priority = 110.try_into().unwrap();
@@ -313,7 +313,7 @@ fn a_priority_that_a_reload_lowers_is_no_failure_of_the_node_that_was_handed_ove
 }
 
 #[test]
-fn a_small_loss_of_our_own_does_not_hide_a_master_at_the_lowest_priority() {
+fn small_local_priority_drop_does_not_hide_master_at_lowest_priority() {
     let mut lan = handed_over([100, 50], -60, |config| config.tracks.push(script(2, Some(-2))));
     lan.track(0, 2, Down);
     lan.track(1, 1, Down);
@@ -331,7 +331,7 @@ fn the_end_of_a_handover_is_saved_as_a_preemption() {
 }
 
 #[test]
-fn a_handover_to_nobody_changes_nothing() {
+fn handover_without_successor_keeps_master() {
     let mut lan = lan(vec![router(V, 0, Version::V3, Family::V4, 150)]);
     lan.boot(0);
     lan.run(ms(5000));
@@ -344,8 +344,8 @@ fn a_handover_to_nobody_changes_nothing() {
 }
 
 #[test]
-fn a_handover_goes_on_after_a_crash() {
-    // Before the successor has answered, and without one.
+fn handover_continues_after_crash() {
+    // The crash comes before the successor responds, or there is no successor.
     for (is_alone, holder) in [(false, 1), (true, 0)] {
         let mut lan = settled(pair(150, 100));
         if is_alone {
@@ -359,12 +359,12 @@ fn a_handover_goes_on_after_a_crash() {
         lan.crash_and_resume(0);
         lan.run(ms(10_000));
         assert_eq!((lan.holders(V), lan.broken.clone()), (vec![holder], None));
-        let told: &[&str] = if is_alone { &[] } else { &["INSTANCE V BACKUP 150"] };
-        assert_eq!(fifo(&mut lan, 0), told);
+        let notified: &[&str] = if is_alone { &[] } else { &["INSTANCE V BACKUP 150"] };
+        assert_eq!(fifo(&mut lan, 0), notified);
     }
 }
 
-/// The role sets up the machine first, and a successor of low priority needs nearly all of the time.
+/// The role configures the kernel before it sends, and a low-priority successor needs nearly the whole wait.
 #[test]
 fn a_resumed_handover_waits_from_the_moment_that_its_advert_is_sent() {
     let mut lan = settled(pair(150, 1));
@@ -394,8 +394,8 @@ fn a_crash_goes_unnoticed() {
         lan.run(ms(700));
     }
     assert_eq!((states(&lan), lan.broken.clone()), (vec![Master, Backup], None));
-    let told = lines(&mut lan, 1);
-    assert!(told.iter().all(|line| line.contains("resumed")), "{told:?}");
+    let log = lines(&mut lan, 1);
+    assert!(log.iter().all(|line| line.contains("resumed")), "{log:?}");
 }
 
 /// Clients may have learned the other node's hardware address while the role was away.
@@ -460,7 +460,7 @@ fn a_reload_that_lowers_the_priority_moves_the_master() {
 }
 
 #[test]
-fn a_reload_begins_and_ends_periodic_announcements() {
+fn reload_starts_and_stops_periodic_announcements() {
     let mut lan = settled(pair(150, 100));
     for (refresh, expected) in [(2000, 6), (60_000, 1), (1000, 11), (0, 0)] {
         let mut config = lan.nodes[0].config.clone();

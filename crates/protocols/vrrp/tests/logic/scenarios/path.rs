@@ -1,4 +1,4 @@
-//! Fast takeover: masters whose path is watched by BFD, and what BFD alone must not do.
+//! Fast takeover: masters that are monitored with BFD, and the limits on what a BFD loss may cause.
 
 use std::time::Duration;
 
@@ -11,16 +11,16 @@ use crate::scenarios::{V, cause, lan, states, until};
 use crate::support::lan::Lan;
 use crate::support::{ms, router, router_at, script, unicast};
 
-/// All boot, with BFD on every node, and the master is watched.
+/// Boots all nodes with BFD, and runs until the backups monitor the master.
 pub(crate) fn watched(mut lan: Lan) -> Lan {
-    lan.bfd.answers = true;
+    lan.bfd.responds = true;
     for node in 0..lan.nodes.len() {
         lan.boot(node);
     }
     lan.run(ms(10_000));
     assert_eq!(lan.broken, None);
     let watching = (0..lan.nodes.len()).filter(|&node| lan.bfd.is_up(node)).count();
-    assert_eq!(watching, lan.nodes.len() - 1, "all but the master watch");
+    assert_eq!(watching, lan.nodes.len() - 1, "all backups monitor the master");
     lan.nodes.iter_mut().for_each(|node| node.events.clear());
     lan
 }
@@ -44,7 +44,7 @@ pub(crate) fn transitions(lan: &Lan) -> usize {
 }
 
 #[test]
-fn a_dead_master_is_missed_within_a_fifth_of_a_second() {
+fn dead_master_is_detected_within_a_fifth_of_a_second() {
     for version in [Version::V2, Version::V3] {
         for (preempt, delay, is_unicast) in
             [(true, 0, false), (false, 0, false), (true, 60, false), (true, 0, true)]
@@ -60,7 +60,7 @@ fn a_dead_master_is_missed_within_a_fifth_of_a_second() {
             let mut lan = watched(lan(routers));
             lan.kill(0);
             let waited = until(&mut lan, |lan| lan.state(1, V) == Master);
-            // 60 to 185 ms without a packet, 45 ms to answer, and the skew of priority 100: 19.5 ms.
+            // 60 to 185 ms without a packet, 45 ms for the probes, and the skew of priority 100: 19.5 ms.
             assert!((124.0..250.0).contains(&waited), "{version:?}: {waited}");
             assert!(matches!(cause(&lan, 1), Cause::PathLost { priority: 150, .. }));
         }
@@ -68,11 +68,11 @@ fn a_dead_master_is_missed_within_a_fifth_of_a_second() {
 }
 
 #[test]
-fn who_turns_it_off_waits_for_three_adverts() {
+fn backup_without_fast_takeover_waits_for_three_adverts() {
     let mut routers = routers(&[150, 100], Version::V2);
     routers[1].fast_takeover = false;
     let mut lan = lan(routers);
-    lan.bfd.answers = true;
+    lan.bfd.responds = true;
     lan.boot(0);
     lan.boot(1);
     lan.run(ms(10_000));
@@ -83,19 +83,19 @@ fn who_turns_it_off_waits_for_three_adverts() {
 }
 
 #[test]
-fn backups_keep_to_their_order() {
+fn backups_take_over_in_priority_order() {
     let mut lan = watched(lan(routers(&[150, 60, 100, 90, 80], Version::V2)));
     for _ in 0..20 {
         lan.kill(0);
         lan.run(ms(2_000));
         assert_eq!(states(&lan)[1..], [Backup, Master, Backup, Backup]);
-        assert!(lan.bfd.is_up(1) && lan.bfd.is_up(4), "they watch the new one");
+        assert!(lan.bfd.is_up(1) && lan.bfd.is_up(4), "they monitor the new master");
         lan.boot(0);
         lan.run(ms(9_000));
         assert_eq!(states(&lan), [Master, Backup, Backup, Backup, Backup]);
     }
     assert_eq!(lan.broken, None);
-    // Each death and return: node 2 is MASTER and BACKUP again; nobody else changes.
+    // In each round, node 2 becomes MASTER and then BACKUP again; no other backup changes state.
     let of = |node: usize| {
         let events = lan.nodes[node].events.iter();
         events.filter(|(_, event)| matches!(event.kind, EventKind::Transition { .. })).count()
@@ -103,10 +103,10 @@ fn backups_keep_to_their_order() {
     assert_eq!([of(1), of(2), of(3), of(4)], [0, 40, 0, 0]);
 }
 
-/// The best one takes over: the highest priority, among equals the highest address. Who notices the death
-/// first, because a packet to it was lost, changes nothing.
+/// The best backup takes over: the highest priority, then the highest address. It does not matter which one detects the
+/// failure first because of a lost packet.
 #[test]
-fn the_order_holds_whoever_notices_first() {
+fn best_backup_wins_regardless_of_detection_order() {
     for priorities in [&[150, 100, 100], &[100, 100, 100], &[150, 100, 120], &[150, 1, 100]] {
         for (preempt, first) in [(true, 0), (false, 0), (true, 1), (false, 1), (false, 2)] {
             let mut routers = routers(priorities, Version::V2);
@@ -115,9 +115,9 @@ fn the_order_holds_whoever_notices_first() {
             for round in 0..12 {
                 let master = lan.holders(V)[0];
                 lan.run(ms(round * 11));
-                lan.faults[0].deaf[first] = true;
+                lan.faults[0].drop_in[first] = true;
                 lan.run(ms(60));
-                lan.faults[0].deaf[first] = false;
+                lan.faults[0].drop_in[first] = false;
                 lan.kill(master);
                 let best =
                     (0..3).filter(|&node| node != master).max_by_key(|&n| (priorities[n], n));
@@ -152,13 +152,13 @@ fn a_filter_that_drops_bfd_alone_changes_no_state() {
     }
 }
 
-/// Weights can bring a master down to it, which stays with `nopreempt`.
+/// Weights can lower a master to priority 1, and with `nopreempt` it stays master.
 #[test]
-fn a_master_of_priority_1_is_not_asked() {
+fn master_with_priority_1_is_not_probed() {
     let mut routers = routers(&[1, 100], Version::V2);
     routers.iter_mut().for_each(|router| router.preempt = false);
     let mut lan = lan(routers);
-    lan.bfd.answers = true;
+    lan.bfd.responds = true;
     for node in [0, 1] {
         lan.boot(node);
         lan.run(ms(10_000));
@@ -169,28 +169,28 @@ fn a_master_of_priority_1_is_not_asked() {
 }
 
 #[test]
-fn a_question_soon_after_an_election_is_no_second_master() {
+fn probe_soon_after_election_is_not_reported_as_second_master() {
     let mut lan = lan(routers(&[150, 100], Version::V2));
     lan.boot(0);
     lan.boot(1);
     lan.run(ms(10_000));
-    // Node 1 hears nothing until it is MASTER as well, and yields when it hears again.
-    lan.faults[0].mute = vec![true, false];
+    // Node 1 receives nothing until it is MASTER too, and yields when adverts arrive again.
+    lan.faults[0].drop_out = vec![true, false];
     until(&mut lan, |lan| lan.state(1, V) == Master);
-    lan.faults[0].mute = vec![false, false];
-    lan.bfd.answers = true;
+    lan.faults[0].drop_out = vec![false, false];
+    lan.bfd.responds = true;
     lan.run(ms(2000));
     assert!(lan.bfd.is_up(1));
     lan.faults[0].no_bfd = true;
     lan.run(ms(1000));
-    assert_eq!(false_alarms(&lan, 1), [5], "it has asked");
+    assert_eq!(false_alarms(&lan, 1), [5], "node 1 has probed");
     assert_eq!(states(&lan), [Master, Backup]);
-    let told = |kind: &EventKind| matches!(kind, EventKind::SecondMaster { .. });
-    assert!(!lan.nodes[0].events.iter().any(|(_, event)| told(&event.kind)));
+    let is_second_master = |kind: &EventKind| matches!(kind, EventKind::SecondMaster { .. });
+    assert!(!lan.nodes[0].events.iter().any(|(_, event)| is_second_master(&event.kind)));
 }
 
 #[test]
-fn false_alarms_that_come_soon_double_the_distrust() {
+fn repeated_false_alarms_double_the_backoff() {
     let mut lan = watched(lan(routers(&[150, 100], Version::V2)));
     let cut = |lan: &mut Lan| {
         assert!(lan.run_until(Duration::from_secs(4000), |lan| lan.bfd.is_up(1)));
@@ -208,14 +208,14 @@ fn false_alarms_that_come_soon_double_the_distrust() {
 }
 
 #[test]
-fn a_frozen_master_that_thaws_stays_alone() {
+fn stalled_master_is_sole_master_after_it_resumes() {
     let mut lan = watched(lan(routers(&[150, 100], Version::V2)));
     lan.pause(0, ms(1_000));
     lan.run(ms(900));
     assert_eq!(lan.holders(V), [0, 1]);
     lan.run(ms(110));
     assert_eq!((lan.holders(V), states(&lan)), (vec![0], vec![Master, Backup]));
-    assert_eq!(false_alarms(&lan, 1), [3 * 3600], "adverts alone would have held");
+    assert_eq!(false_alarms(&lan, 1), [3 * 3600], "without BFD there would be no takeover");
     lan.run(ms(60_000));
     assert_eq!(lan.holders(V), [0]);
 }
@@ -233,13 +233,13 @@ fn a_false_takeover_is_recognised_after_a_crash() {
 }
 
 #[test]
-fn a_backup_that_was_suspended_asks_before_it_takes_over() {
+fn suspended_backup_probes_before_taking_over() {
     let mut lan = watched(lan(routers(&[150, 100], Version::V2)));
-    // All that came meanwhile is lost, as in a machine that was moved.
+    // All packets during the pause are lost, as in a migrated virtual machine.
     lan.pause(1, ms(2_000));
-    lan.faults[0].deaf[1] = true;
+    lan.faults[0].drop_in[1] = true;
     lan.run(ms(1_999));
-    lan.faults[0].deaf[1] = false;
+    lan.faults[0].drop_in[1] = false;
     lan.run(ms(10_000));
     assert_eq!((transitions(&lan), false_alarms(&lan, 1)), (0, vec![]));
 }
@@ -254,7 +254,7 @@ fn after_a_resignation_the_skew_is_short_too() {
 
 /// Without BFD one step of priority is worth 3.9 ms.
 #[test]
-fn backups_with_close_priorities_hear_each_other_after_a_resignation() {
+fn only_one_of_backups_with_close_priorities_takes_over_after_resignation() {
     for priorities in [[101, 100, 99], [100, 99, 98], [150, 149, 148], [110, 100, 90]] {
         let mut lan = watched(lan(routers(&priorities, Version::V2)));
         lan.faults[0].delay = (ms(5), ms(5));
@@ -267,7 +267,7 @@ fn backups_with_close_priorities_hear_each_other_after_a_resignation() {
     }
 }
 
-/// One backup has followed it down, the other one was about to preempt it.
+/// One backup has accepted the lower priority, and the other was about to preempt.
 #[test]
 fn the_order_holds_if_a_master_resigns_whose_priority_has_just_fallen() {
     let mut routers = routers(&[150, 100, 90], Version::V2);
@@ -288,13 +288,13 @@ fn a_handed_over_router_takes_over_as_fast() {
     lan.input(0, Input::Handover { router });
     lan.run(ms(5_000));
     assert_eq!(states(&lan), [Backup, Master]);
-    assert!(lan.bfd.is_up(0), "now it watches");
+    assert!(lan.bfd.is_up(0), "node 0 now monitors the master");
     lan.kill(1);
     let waited = until(&mut lan, |lan| lan.state(0, V) == Master);
     assert!(waited < 250.0, "{waited}");
 }
 
-/// The first node hands over to the second, and watches it.
+/// The first node hands over to the second, and monitors it.
 fn hand_over(lan: &mut Lan) {
     let router = lan.id(0, V);
     lan.input(0, Input::Handover { router });
@@ -305,13 +305,13 @@ fn hand_over(lan: &mut Lan) {
 
 fn is_handed_over(lan: &Lan) -> bool {
     let engine = lan.nodes[0].engine.as_ref().unwrap();
-    let marks: Vec<_> = engine.routers().map(|id| engine.router(id).unwrap().handed_over).collect();
-    assert!(marks.iter().all(|mark| *mark == marks[0]));
-    marks[0]
+    let flags: Vec<_> = engine.routers().map(|id| engine.router(id).unwrap().handed_over).collect();
+    assert!(flags.iter().all(|mark| *mark == flags[0]));
+    flags[0]
 }
 
 #[test]
-fn a_handover_outlasts_a_successor_that_stands_still() {
+fn handover_survives_stall_of_successor() {
     let pair = |priorities: [u8; 2], preempt| {
         let mut routers = routers(&priorities, Version::V2);
         routers.iter_mut().for_each(|router| router.preempt = preempt);
@@ -329,7 +329,7 @@ fn a_handover_outlasts_a_successor_that_stands_still() {
             lan.no_gap = vec![V.into()];
             lan.pause(1, ms(pause));
             lan.run(ms(300));
-            assert_eq!(lan.holders(V), [0, 1], "it may be dead");
+            assert_eq!(lan.holders(V), [0, 1], "the backup takes over during the outage");
             if crashes {
                 lan.crash_and_resume(0);
             }
@@ -343,7 +343,7 @@ fn a_handover_outlasts_a_successor_that_stands_still() {
 }
 
 #[test]
-fn a_third_node_and_one_that_stands_in_agree() {
+fn third_node_and_stand_in_agree_on_master() {
     for priorities in [[150, 100, 50], [102, 101, 100], [150, 100, 99], [150, 120, 100]] {
         for pause in [400, 2_000, 3_300, 3_700, 10_000] {
             let mut lan = watched(lan(routers(&priorities, Version::V2)));
@@ -351,7 +351,11 @@ fn a_third_node_and_one_that_stands_in_agree() {
             lan.no_gap = vec![V.into()];
             lan.pause(1, ms(pause));
             lan.run(ms(350));
-            assert_eq!(lan.holders(V).len(), 2, "{priorities:?}: one beside the lost master");
+            assert_eq!(
+                lan.holders(V).len(),
+                2,
+                "{priorities:?}: one holder besides the lost master"
+            );
             lan.run(ms(30_000));
             let holder = usize::from(is_handed_over(&lan));
             assert_eq!((lan.holders(V), &lan.broken), (vec![holder], &None), "{priorities:?}");
@@ -360,9 +364,9 @@ fn a_third_node_and_one_that_stands_in_agree() {
     }
 }
 
-/// The pause costs it a BFD session that it tracks. It reads the adverts that have waited before that is up again.
+/// The pause breaks a BFD session that the successor tracks. It reads the queued adverts before the session recovers.
 #[test]
-fn a_handover_outlasts_a_weight_that_the_pause_of_the_successor_costs() {
+fn handover_survives_priority_drop_caused_by_stall_of_successor() {
     for (priorities, weight) in [([150, 100], -20), ([101, 100], -2), ([150, 100], -98)] {
         for preempt in [true, false] {
             let mut routers = routers(&priorities, Version::V2);
@@ -384,7 +388,7 @@ fn a_handover_outlasts_a_weight_that_the_pause_of_the_successor_costs() {
 #[test]
 fn a_third_node_replaces_a_dead_successor_before_one_that_was_handed_over() {
     for priorities in [[150, 100, 50], [102, 101, 100], [150, 100, 99]] {
-        // Who notices the death first changes nothing.
+        // It does not matter which node detects the failure first.
         for phase in (0..125).step_by(5) {
             let mut lan = watched(lan(routers(&priorities, Version::V2)));
             hand_over(&mut lan);
@@ -399,7 +403,7 @@ fn a_third_node_replaces_a_dead_successor_before_one_that_was_handed_over() {
 }
 
 #[test]
-fn a_third_node_whose_check_fails_does_not_keep_the_place_of_a_dead_successor() {
+fn third_node_with_failed_check_does_not_replace_dead_successor() {
     for (priorities, weight) in [([150, 100, 90], -60), ([102, 101, 100], -20)] {
         let mut routers = routers(&priorities, Version::V2);
         routers[2].tracks = vec![script(1, Some(weight))];
@@ -413,13 +417,13 @@ fn a_third_node_whose_check_fails_does_not_keep_the_place_of_a_dead_successor() 
 }
 
 #[test]
-fn a_third_node_without_bfd_leaves_the_addresses_to_one_that_stands_in() {
+fn third_node_without_bfd_leaves_addresses_to_stand_in() {
     for priorities in [[150, 100, 50], [102, 101, 100]] {
         for (pause, holder) in [(400, 1), (2_000, 1), (10_000, 0)] {
             let mut routers = routers(&priorities, Version::V2);
             routers[2].fast_takeover = false;
             let mut lan = lan(routers);
-            lan.bfd.answers = true;
+            lan.bfd.responds = true;
             (0..3).for_each(|node| lan.boot(node));
             lan.run(ms(10_000));
             hand_over(&mut lan);
@@ -458,7 +462,7 @@ fn a_handover_ends_if_a_lost_successor_is_not_back_in_time() {
     }
 }
 
-/// Earlier versions cannot read a router that lacks one of these, and start it anew: without its addresses.
+/// Earlier versions cannot read a router without these fields, and would restart it without its addresses.
 #[test]
 fn a_takeover_is_saved_so_that_a_downgrade_can_read_it() {
     let mut lan = watched(lan(routers(&[150, 100], Version::V2)));
@@ -472,7 +476,7 @@ fn a_takeover_is_saved_so_that_a_downgrade_can_read_it() {
 }
 
 #[test]
-fn who_preempts_a_failed_master_is_not_taken_for_a_backup_that_asks() {
+fn router_that_preempts_failed_master_is_not_mistaken_for_probing_backup() {
     let mut routers = routers(&[150, 100, 50], Version::V2);
     routers.iter_mut().for_each(|router| router.tracks = vec![script(1, Some(-60))]);
     let mut lan = watched(lan(routers));
@@ -487,7 +491,7 @@ fn who_preempts_a_failed_master_is_not_taken_for_a_backup_that_asks() {
 }
 
 #[test]
-fn a_false_alarm_does_not_depose_a_group_whose_member_is_to_be_preempted() {
+fn false_alarm_does_not_move_group_whose_member_is_being_preempted() {
     let config = |node: usize, priority| Config {
         routers: [(V, 51), ("W", 52)]
             .map(|(name, vrid)| router_at(name, node, 0, vrid, Version::V2, Family::V4, priority))
@@ -509,18 +513,18 @@ fn a_false_alarm_does_not_depose_a_group_whose_member_is_to_be_preempted() {
     assert_eq!((transitions(&lan), &lan.broken), (0, &None));
 }
 
-/// The advert of the worse backup makes the better one ask, and that may come before the master's answer.
+/// The lower backup's advert makes the higher one probe, and that probe may arrive before the master's response.
 #[test]
 fn a_false_takeover_counts_although_another_backup_ended_it() {
     let mut lan = watched(lan(routers(&[150, 100, 70], Version::V2)));
-    lan.faults[0].cell[2] = 1;
+    lan.faults[0].partition[2] = 1;
     until(&mut lan, |lan| lan.state(2, V) == Master);
     lan.run(ms(995));
-    lan.faults[0].cell[2] = 0;
-    lan.faults[0].mute[0] = true;
+    lan.faults[0].partition[2] = 0;
+    lan.faults[0].drop_out[0] = true;
     until(&mut lan, |lan| lan.state(2, V) == Backup);
     assert!(matches!(cause(&lan, 2), Cause::HigherPriority { theirs: 100, .. }));
-    lan.faults[0].mute[0] = false;
+    lan.faults[0].drop_out[0] = false;
     lan.run(ms(10_000));
     assert_eq!((false_alarms(&lan, 2), lan.holders(V)), (vec![3 * 3600], vec![0]));
     assert!(!lan.bfd.is_up(2));
@@ -548,11 +552,11 @@ fn watched_group() -> Lan {
 #[test]
 fn a_group_follows_when_all_its_paths_are_lost() {
     let mut lan = watched_group();
-    // One path alone is no reason for a group whose other member hears the master.
-    lan.faults[1].cell[0] = 1;
+    // The loss of one path must not move a group whose other member still receives adverts.
+    lan.faults[1].partition[0] = 1;
     lan.run(ms(8_000));
     assert_eq!(states(&lan), [Master, Backup]);
-    lan.faults[1].cell[0] = 0;
+    lan.faults[1].partition[0] = 0;
     lan.run(ms(60_000));
     assert_eq!(transitions(&lan), 0);
     lan.kill(0);
@@ -560,32 +564,32 @@ fn a_group_follows_when_all_its_paths_are_lost() {
     assert!(waited < 250.0, "{waited}");
 }
 
-/// Else a link that loses packets is asked about all the time, until the other one drops a few too.
+/// Otherwise a lossy link would be probed constantly, until the other link drops a few packets too.
 #[test]
 fn a_false_alarm_counts_although_the_group_held_its_member_back() {
     for (cut, expected) in [(500, vec![5]), (8_000, vec![])] {
         let mut lan = watched_group();
-        lan.faults[1].cell[0] = 1;
+        lan.faults[1].partition[0] = 1;
         lan.run(ms(cut));
-        lan.faults[1].cell[0] = 0;
+        lan.faults[1].partition[0] = 0;
         lan.run(ms(2_000));
         assert_eq!((false_alarms(&lan, 1), transitions(&lan)), (expected, 0), "{cut}");
     }
 }
 
-/// The member that misses the master last takes the group along, and need not be the one that hears it first.
+/// The member that loses the master last moves the group, and may not be the first to receive its adverts again.
 #[test]
-fn a_group_is_not_taken_twice_from_a_master_that_stood_still() {
+fn group_is_not_taken_twice_from_stalled_master() {
     for early in [0, 1] {
         let mut lan = watched_group();
         lan.faults[early].no_bfd = true;
-        lan.faults[early].mute[0] = true;
+        lan.faults[early].drop_out[0] = true;
         lan.run(ms(300));
         lan.pause(0, ms(600));
         lan.run(ms(500));
         assert_eq!(lan.holders(V), [0, 1]);
         lan.faults[early].no_bfd = false;
-        lan.faults[early].mute[0] = false;
+        lan.faults[early].drop_out[0] = false;
         lan.run(ms(60_000));
         assert_eq!(false_alarms(&lan, 1), [3 * 3600; 2], "{early}");
         let before = transitions(&lan);
@@ -595,7 +599,7 @@ fn a_group_is_not_taken_twice_from_a_master_that_stood_still() {
     }
 }
 
-/// The kernel of a daemon that was killed goes on answering for the addresses, until the next daemon removes them.
+/// After a daemon is killed, its kernel keeps answering ARP for the addresses until the next daemon removes them.
 #[test]
 fn a_master_that_was_killed_and_is_back_causes_an_announcement() {
     let mut lan = watched(lan(routers(&[150, 100], Version::V2)));
@@ -608,26 +612,26 @@ fn a_master_that_was_killed_and_is_back_causes_an_announcement() {
     assert_eq!(lan.nodes[1].announced.len(), 1);
 }
 
-/// Who has missed the master may be a better one by now, and must be heard before the clients are called back.
+/// The node that lost the master may be a better master by now, and must be able to respond before we announce.
 #[test]
-fn a_master_that_was_missed_announces_after_its_next_advert() {
-    // The better one has ceased to stand in.
+fn master_lost_by_neighbour_announces_after_next_advert() {
+    // With the longer cut, the higher-priority backup is no longer a stand-in.
     for (backup, cut, expected) in [(90, 300, 1), (150, 4_000, 0)] {
         let mut routers = routers(&[100, backup], Version::V2);
         routers.iter_mut().for_each(|router| router.preempt = false);
         let mut lan = lan(routers);
-        lan.bfd.answers = true;
+        lan.bfd.responds = true;
         for node in [0, 1] {
             lan.boot(node);
             lan.run(ms(10_000));
         }
-        (lan.faults[0].mute[0], lan.faults[0].deaf[0]) = (true, true);
+        (lan.faults[0].drop_out[0], lan.faults[0].drop_in[0]) = (true, true);
         lan.run(ms(cut));
         assert_eq!(lan.holders(V), [0, 1]);
         if expected == 1 {
             lan.kill(1);
         }
-        (lan.faults[0].mute[0], lan.faults[0].deaf[0]) = (false, false);
+        (lan.faults[0].drop_out[0], lan.faults[0].drop_in[0]) = (false, false);
         lan.nodes[0].announced.clear();
         let router = lan.id(0, V);
         lan.input(0, Input::Missed { router });

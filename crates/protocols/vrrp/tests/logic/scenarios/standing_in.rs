@@ -1,4 +1,4 @@
-//! A backup that would win an election does not depose a master that only BFD has missed.
+//! A backup that would win an election does not permanently replace a master that only BFD has lost.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::support::{ms, router_at, script};
 
 const NAMES: [&str; 2] = [V, "W"];
 
-/// The first node is MASTER, and the others watch it. Two links make a sync group. Without `delay`: `nopreempt`.
+/// The first node is MASTER, and the others monitor it. Two links make a sync group. No `delay` means `nopreempt`.
 fn cluster(priorities: &[u8], links: usize, delay: Option<u64>) -> Lan {
     let config = |(node, &priority): (usize, &u8)| {
         let router = |n: usize| {
@@ -29,7 +29,7 @@ fn cluster(priorities: &[u8], links: usize, delay: Option<u64>) -> Lan {
         Config { routers: (0..links).map(router).collect(), groups, ..Config::default() }
     };
     let mut lan = Lan::new(priorities.iter().enumerate().map(config).collect(), 2, 1);
-    lan.bfd.answers = true;
+    lan.bfd.responds = true;
     for node in 0..priorities.len() {
         lan.boot(node);
         lan.run(ms(10_000));
@@ -40,7 +40,7 @@ fn cluster(priorities: &[u8], links: usize, delay: Option<u64>) -> Lan {
 }
 
 fn cut_off(lan: &mut Lan, node: usize, is_cut: bool) {
-    lan.faults.iter_mut().for_each(|faults| faults.cell[node] = is_cut.into());
+    lan.faults.iter_mut().for_each(|faults| faults.partition[node] = is_cut.into());
 }
 
 fn transitions(lan: &Lan, node: usize) -> usize {
@@ -49,7 +49,7 @@ fn transitions(lan: &Lan, node: usize) -> usize {
 }
 
 #[test]
-fn a_port_that_loses_packets_for_a_moment_does_not_depose_the_master() {
+fn brief_packet_loss_does_not_replace_master() {
     for (priorities, delay) in [
         (&[100, 150][..], None),
         (&[100, 150], Some(300)),
@@ -63,7 +63,7 @@ fn a_port_that_loses_packets_for_a_moment_does_not_depose_the_master() {
             lan.no_gap = vec![V.into()];
             cut_off(&mut lan, node, true);
             lan.run(ms(400));
-            assert_eq!(lan.holders(V), [0, 1], "it may be dead");
+            assert_eq!(lan.holders(V), [0, 1], "the backup takes over during the outage");
             if crashes {
                 lan.crash_and_resume(1);
             }
@@ -75,9 +75,9 @@ fn a_port_that_loses_packets_for_a_moment_does_not_depose_the_master() {
     }
 }
 
-/// Around the time at which adverts alone miss the master, either may stay. Never both go.
+/// If the master returns near the master-down time, either node may stay MASTER, but both must never yield.
 #[test]
-fn one_master_remains_whenever_the_lost_one_is_back() {
+fn one_master_remains_whenever_lost_master_returns() {
     for (links, is_paused) in [(1, false), (1, true), (2, false), (2, true)] {
         for away in (300..5_000).step_by(47) {
             let mut lan = cluster(&[100, 150], links, None);
@@ -102,7 +102,7 @@ fn one_master_remains_whenever_the_lost_one_is_back() {
 }
 
 #[test]
-fn a_dead_master_is_replaced_as_fast_and_for_good() {
+fn dead_master_is_replaced_quickly_and_permanently() {
     let interruptions: [fn(&mut Lan); 4] = [
         |_| {},
         |lan| lan.boot(0),
@@ -128,9 +128,9 @@ fn a_dead_master_is_replaced_as_fast_and_for_good() {
     }
 }
 
-/// Both ask with the same priority. If they went on with it, the better one would not be known.
+/// Both probe with the same priority. If they kept it as MASTER, the better one could not be determined.
 #[test]
-fn of_two_such_backups_the_better_one_replaces_a_dead_master() {
+fn better_of_two_stand_ins_replaces_dead_master() {
     for (priorities, best) in [([100, 150, 120], 1), ([100, 120, 150], 2), ([100, 100, 100], 2)] {
         let mut lan = cluster(&priorities, 1, None);
         lan.kill(0);
@@ -141,9 +141,9 @@ fn of_two_such_backups_the_better_one_replaces_a_dead_master() {
     }
 }
 
-/// Only its first member lets the one with the higher address go first.
+/// Only a group's first member defers to the higher address.
 #[test]
-fn of_two_such_groups_the_better_one_replaces_a_dead_master() {
+fn better_of_two_stand_in_groups_replaces_dead_master() {
     for priorities in [[100, 150, 120], [100, 110, 100]] {
         for delay in [None, Some(300)] {
             let mut lan = cluster(&priorities, 2, delay);
@@ -158,9 +158,9 @@ fn of_two_such_groups_the_better_one_replaces_a_dead_master() {
     }
 }
 
-/// It may wait for a master whose check has failed.
+/// The delay may be running because the master's check has failed.
 #[test]
-fn a_preempt_delay_goes_on_meanwhile() {
+fn preempt_delay_continues_during_stand_in() {
     for (links, crashes) in [(1, false), (1, true), (2, false)] {
         let mut lan = cluster(&[100, 150], links, Some(30));
         cut_off(&mut lan, 1, true);
@@ -177,9 +177,9 @@ fn a_preempt_delay_goes_on_meanwhile() {
     }
 }
 
-/// The clients would stay with a backup that has given the addresses back.
+/// Otherwise the clients would stay with a backup that has released the addresses.
 #[test]
-fn adverts_alone_count_where_a_master_does_not_announce_again() {
+fn bfd_is_unused_if_master_does_not_announce_again() {
     for backup in [90, 150] {
         let routers = [100, backup].into_iter().enumerate().map(|(node, priority)| {
             let mut it = router_at(V, node, 0, 51, Version::V2, Family::V4, priority);
@@ -187,7 +187,7 @@ fn adverts_alone_count_where_a_master_does_not_announce_again() {
             it
         });
         let mut lan = crate::scenarios::lan(routers.collect());
-        lan.bfd.answers = true;
+        lan.bfd.responds = true;
         for node in [0, 1] {
             lan.boot(node);
             lan.run(ms(10_000));
@@ -198,7 +198,7 @@ fn adverts_alone_count_where_a_master_does_not_announce_again() {
     }
 }
 
-/// It discards the adverts of one that stands in, and misses the master at the same time.
+/// The third node discards the stand-in's adverts, and its master-down timer expires at the same time.
 #[test]
 fn a_third_node_of_the_same_priority_without_bfd_does_not_move_the_addresses_again() {
     let mut lan = cluster(&[100, 100, 100], 1, Some(0));
@@ -212,7 +212,8 @@ fn a_third_node_of_the_same_priority_without_bfd_does_not_move_the_addresses_aga
     assert_eq!((lan.holders(V), transitions(&lan, 2)), (vec![1], 0));
 }
 
-/// BFD fails for half a second. That costs the master a weight (`track_bfd`), of which the backup has not heard when it asks.
+/// BFD fails for half a second. This lowers the master's priority (`track_bfd`), which the backup does not know yet
+/// when it probes.
 fn disturb_bfd(lan: &mut Lan) {
     lan.track(0, 1, TrackerState::Down);
     lan.faults[0].no_bfd = true;
@@ -222,7 +223,7 @@ fn disturb_bfd(lan: &mut Lan) {
 }
 
 #[test]
-fn a_question_does_not_depose_a_master_whose_priority_has_just_fallen() {
+fn probe_does_not_preempt_master_whose_priority_just_dropped() {
     for delay in [None, Some(0)] {
         for phase in 0..20 {
             let mut lan = cluster(&[110, 100], 1, delay);
@@ -235,10 +236,10 @@ fn a_question_does_not_depose_a_master_whose_priority_has_just_fallen() {
     }
 }
 
-/// With a long interval BFD is trusted again before the first question is forgotten. The master's own setting does not
-/// keep a backup from asking.
+/// With a long interval, BFD is used again before the first probe has expired. The master's own `fast_takeover` does
+/// not keep a backup from probing.
 #[test]
-fn a_second_question_does_not_depose_such_a_master() {
+fn second_probe_does_not_preempt_master_whose_priority_just_dropped() {
     let mut routers = routers(&[110, 100], Version::V2);
     for router in &mut routers {
         router.advert_interval = Duration::from_secs(5);
@@ -246,7 +247,7 @@ fn a_second_question_does_not_depose_such_a_master() {
     }
     routers[0].fast_takeover = false;
     let mut lan = lan(routers);
-    lan.bfd.answers = true;
+    lan.bfd.responds = true;
     (0..2).for_each(|node| lan.boot(node));
     lan.run(ms(32_000));
     lan.nodes.iter_mut().for_each(|node| node.events.clear());

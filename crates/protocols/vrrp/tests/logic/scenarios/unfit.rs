@@ -30,7 +30,7 @@ fn boot_unfit(lan: &mut Lan, node: usize) {
     lan.track(node, NEED, Absent);
 }
 
-/// For a minute only this node has the addresses, and no script is run.
+/// Asserts that for a minute only this node has the addresses, and no notification is sent.
 fn stays_with(lan: &mut Lan, node: usize) {
     lan.nodes.iter_mut().for_each(|it| it.notified.clear());
     assert!(!lan.run_until(ms(60_000), |lan| lan.holders(V) != [node]));
@@ -39,7 +39,7 @@ fn stays_with(lan: &mut Lan, node: usize) {
 }
 
 #[test]
-fn an_unfit_node_takes_nothing_from_a_working_peer_until_it_is_fit() {
+fn unfit_node_does_not_preempt_until_it_is_fit() {
     for priority in [150, 255] {
         let mut lan = nodes(&[priority, 100], |router| router.state_master = true);
         lan.boot(1);
@@ -63,7 +63,7 @@ fn a_backup_that_becomes_unfit_stops_preempting() {
 }
 
 #[test]
-fn a_master_that_becomes_unfit_gives_way_without_a_gap() {
+fn master_that_becomes_unfit_yields_without_gap() {
     for (priorities, preempt) in [([150, 100], true), ([150, 100], false), ([255, 100], true)] {
         let mut lan = settled(nodes(&priorities, |router| {
             router.preempt = preempt;
@@ -165,7 +165,7 @@ fn a_sync_group_moves_together() {
 }
 
 #[test]
-fn a_script_that_cannot_be_run_is_no_fault_and_a_crash_does_not_end_that() {
+fn unrunnable_script_is_not_a_fault_even_after_crash() {
     let mut lan = nodes(&[150, 100], |router| router.tracks = vec![script(NEED, None)]);
     boot_unfit(&mut lan, 0);
     lan.boot(1);
@@ -194,7 +194,7 @@ fn a_node_that_may_be_unfit_does_not_preempt_but_serves_alone() {
 }
 
 #[test]
-fn a_replay_decides_the_same() {
+fn replay_reproduces_decisions() {
     let mut lan = nodes(&[150, 100], |router| router.preempt = false);
     lan.record = true;
     let mut lan = settled(lan);
