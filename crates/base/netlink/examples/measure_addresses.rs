@@ -1,5 +1,5 @@
-//! Adds and removes many addresses in the current network namespace and prints the times.
-//! Run it inside one of its own: `unshare -rn cargo run --release --example measure_addresses`.
+//! Adds and removes many addresses in the current network namespace and prints the times. Run it in a new namespace:
+//! `unshare -rn cargo run --release --example measure_addresses`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Instant;

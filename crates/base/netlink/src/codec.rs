@@ -181,7 +181,7 @@ impl Writer {
         self.close(at);
     }
 
-    /// The same without the "nested" flag: for content that is not only attributes.
+    /// Like [`Self::nest`], without the "nested" flag: for content that is not only attributes.
     pub(crate) fn enclose(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) {
         let at = self.open(kind);
         fill(self);
@@ -226,7 +226,7 @@ pub(crate) struct Message<'a> {
     pub(crate) kind: u16,
     pub(crate) flags: u16,
     pub(crate) seq: u32,
-    /// The port of the socket whose request has caused it.
+    /// The port of the socket whose request caused this message.
     pub(crate) port: u32,
     pub(crate) payload: &'a [u8],
 }
@@ -253,7 +253,7 @@ impl<'a> Iterator for Messages<'a> {
     }
 }
 
-/// A message of a datagram.
+/// The status in an acknowledgement or at the end of a dump.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {
     /// Positive error number, 0 for success.
@@ -274,7 +274,7 @@ impl<'a> Message<'a> {
         } else if self.flags & NLM_F_CAPPED != 0 {
             4 + HEADER
         } else {
-            // The answer contains the request, header included.
+            // The response contains the request, header included.
             4 + align(usize::try_from(u32_at(self.payload, 4)?).ok()?)
         };
         for attribute in Attributes(self.payload.get(skip..).unwrap_or_default()) {
@@ -286,14 +286,13 @@ impl<'a> Message<'a> {
         Some(outcome)
     }
 
-    /// The fixed part of the payload and the attributes behind it.
+    /// The fixed part of the payload and the attributes after it.
     pub(crate) fn split(&self, fixed: usize) -> Option<(&'a [u8], Attributes<'a>)> {
         let head = self.payload.get(..fixed)?;
         Some((head, Attributes(self.payload.get(align(fixed)..).unwrap_or_default())))
     }
 }
 
-/// One attribute.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Attribute<'a> {
     pub(crate) kind: u16,
@@ -384,7 +383,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn written_messages_round_trip() {
         let mut writer = Writer::default();
         writer.begin(20, NLM_F_REQUEST, 7);
         writer.put(&[1, 2, 3, 4]);
@@ -407,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attribute_that_is_too_long_takes_its_message_back() {
+    fn oversized_attribute_discards_its_message() {
         let mut writer = Writer::default();
         writer.begin(20, 0, 1);
         assert!(writer.end());
@@ -440,7 +439,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_can_be_read(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
+        fn arbitrary_bytes_parse_without_panic(bytes in proptest::collection::vec(any::<u8>(), 0..400)) {
             let mut count = 0;
             for message in Messages(&bytes) {
                 count += 1;

@@ -14,7 +14,7 @@ use crate::{Address, Kernel, KernelError, Link, ReceiveBuffer, Request, Route, R
 
 /// Maximum number of attempts for a dump that is interrupted by changes.
 const DUMP_ATTEMPTS: usize = 8;
-/// So many interrupted dumps of interfaces or addresses do for one that is not.
+/// How many interrupted dumps of interfaces or addresses are merged in place of an uninterrupted one.
 const JOINED_DUMPS: usize = 3;
 
 /// The kernel of the network namespace in which it was opened.
@@ -23,39 +23,33 @@ pub struct Netlink(CommandSocket);
 
 impl Netlink {
     /// Opens a command socket with the default receive buffer (`vrrp_netlink_cmd_rcv_bufs`).
-    ///
-    /// # Errors
-    /// [`KernelError::Socket`] when the system refuses.
     pub fn open() -> Result<Self, KernelError> {
         Self::with(ReceiveBuffer::default())
     }
 
     /// Opens a command socket.
-    ///
-    /// # Errors
-    /// [`KernelError::Socket`] when the system refuses.
     pub fn with(buffer: ReceiveBuffer) -> Result<Self, KernelError> {
         CommandSocket::open(SockProtocol::NetlinkRoute, buffer).map(Self)
     }
 
-    /// Reads the answer to a dump request, and whether nothing has changed meanwhile. `request` is what follows the
-    /// header of the request, `read` parses messages of the `kind`.
+    /// Reads the response to a dump request, and whether it was consistent. `request` is the payload of the request,
+    /// and `read` parses messages of type `kind`.
     fn dump_once<T>(
         &mut self,
-        (ask, kind): (u16, u16),
+        (request_kind, kind): (u16, u16),
         request: &[u8],
         read: impl Fn(&Message<'_>) -> Option<T>,
     ) -> Result<Option<(Vec<T>, bool)>, KernelError> {
         let socket = &mut self.0;
         let seq = socket.next_seq();
         socket.writer.clear();
-        socket.writer.begin(ask, NLM_F_REQUEST | NLM_F_DUMP, seq);
+        socket.writer.begin(request_kind, NLM_F_REQUEST | NLM_F_DUMP, seq);
         socket.writer.put(request);
         socket.writer.end();
-        socket.ask_amid_changes(seq, kind, true, read)
+        socket.query_unchecked(seq, kind, true, read)
     }
 
-    /// Reads a dump during which nothing has changed.
+    /// Reads a dump that no change has interrupted.
     fn dump<T>(
         &mut self,
         kinds: (u16, u16),
@@ -70,9 +64,9 @@ impl Netlink {
         Err(KernelError::Unstable)
     }
 
-    /// Reads a table that may never be calm for the time of a dump: containers come and go, VLANs are made at a boot.
-    /// An interrupted dump may skip or repeat an entry next to the change, so several are joined by `key`. What has
-    /// changed meanwhile is told by the monitor.
+    /// Reads a table that may never stay unchanged for a whole dump, such as while containers start or VLANs are
+    /// created at boot. An interrupted dump may skip or repeat an entry next to the change, so several are merged by
+    /// `key`. The monitor reports what has changed meanwhile.
     fn dump_busy<T, K: Eq + Hash>(
         &mut self,
         kinds: (u16, u16),
@@ -80,15 +74,17 @@ impl Netlink {
         read: impl Fn(&Message<'_>) -> Option<T>,
         key: impl Fn(&T) -> K,
     ) -> Result<Vec<T>, KernelError> {
-        let (mut joined, mut places, mut count) = (Vec::new(), HashMap::new(), 0);
+        let (mut joined, mut indexes, mut count) = (Vec::new(), HashMap::new(), 0);
         for _ in 0..DUMP_ATTEMPTS {
-            let Some((items, is_calm)) = self.dump_once(kinds, request, &read)? else { continue };
-            if is_calm {
+            let Some((items, is_consistent)) = self.dump_once(kinds, request, &read)? else {
+                continue;
+            };
+            if is_consistent {
                 return Ok(items);
             }
             for item in items {
-                let place = *places.entry(key(&item)).or_insert(joined.len());
-                match joined.get_mut(place) {
+                let index = *indexes.entry(key(&item)).or_insert(joined.len());
+                match joined.get_mut(index) {
                     Some(older) => *older = item,
                     None => joined.push(item),
                 }
@@ -118,15 +114,15 @@ impl Kernel for Netlink {
         let seq = socket.next_seq();
         socket.writer.clear();
         socket.writer.begin(link::RTM_GETLINK, NLM_F_REQUEST, seq);
-        link::put_question(name, &mut socket.writer);
+        link::put_query(name, &mut socket.writer);
         socket.writer.end();
-        match socket.ask(seq, link::RTM_NEWLINK, false, link::parse) {
+        match socket.query(seq, link::RTM_NEWLINK, false, link::parse) {
             Err(error) if error.errno() == Some(Errno::ENODEV) => Ok(None),
-            answer => Ok(answer?.ok_or(KernelError::Overrun)?.pop()),
+            response => Ok(response?.ok_or(KernelError::Overrun)?.pop()),
         }
     }
 
-    // A request of zeros is for all families.
+    // An all-zero request selects all families.
 
     fn addresses(&mut self) -> Result<Vec<Address>, KernelError> {
         let kinds = (address::RTM_GETADDR, address::RTM_NEWADDR);
@@ -143,9 +139,9 @@ impl Kernel for Netlink {
         let seq = socket.next_seq();
         socket.writer.clear();
         socket.writer.begin(route::RTM_GETROUTE, NLM_F_REQUEST, seq);
-        route::put_question(ip, ifindex, &mut socket.writer);
+        route::put_query(ip, ifindex, &mut socket.writer);
         socket.writer.end();
-        socket.ask(seq, route::RTM_NEWROUTE, false, route::parse).ok().flatten()?.pop()
+        socket.query(seq, route::RTM_NEWROUTE, false, route::parse).ok().flatten()?.pop()
     }
 
     fn rules(&mut self) -> Result<Vec<Rule>, KernelError> {

@@ -15,25 +15,22 @@ use crate::socket::{DATAGRAM, ReceiveBuffer, Received, Socket, Switch};
 
 /// Maximum size of a datagram of requests in bytes.
 const CHUNK: usize = 48 * 1024;
-/// Maximum space of an answer in the receive buffer in bytes: the kernel counts the packet's memory,
-/// not its length.
-const ANSWER_COST: usize = 1536;
+/// Maximum space of a response in the receive buffer in bytes: the kernel counts the packet's memory, not its length.
+const RESPONSE_COST: usize = 1536;
 /// Requested size of the receive buffer in bytes.
 const RECEIVE_BUFFER: usize = 1024 * 1024;
-/// Minimum size, whatever is configured: some answers must fit.
+/// Minimum size, whatever is configured, so that a few responses fit.
 const SMALLEST_BUFFER: usize = 8 * 1024;
 
 /// Default of [`CommandSocket::timeout`].
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The socket.
 #[derive(Debug)]
 pub(crate) struct CommandSocket {
     socket: Socket,
-    /// How long the kernel may stay silent.
+    /// How long to wait for the kernel's next response.
     pub(crate) timeout: Duration,
-    /// Number of requests whose answers certainly fit into the receive buffer, even if all are
-    /// refused.
+    /// Number of requests whose responses always fit into the receive buffer, even if all are refused.
     window: usize,
     seq: u32,
     pub(crate) writer: Writer,
@@ -41,7 +38,6 @@ pub(crate) struct CommandSocket {
 }
 
 impl CommandSocket {
-    /// Opens the socket.
     pub(crate) fn open(protocol: SockProtocol, buffer: ReceiveBuffer) -> Result<Self, KernelError> {
         let socket = Socket::open(protocol, 0).map_err(KernelError::Socket)?;
         socket.switch_on(Switch::CapAck);
@@ -52,7 +48,7 @@ impl CommandSocket {
         Ok(Self {
             socket,
             timeout: TIMEOUT,
-            window: (granted / ANSWER_COST).clamp(1, 1024),
+            window: (granted / RESPONSE_COST).clamp(1, 1024),
             seq: 0,
             writer: Writer::with_capacity(4096),
             buffer: vec![0; DATAGRAM].into_boxed_slice(),
@@ -64,12 +60,12 @@ impl CommandSocket {
         self.socket.interface_index(name)
     }
 
-    /// Requests room for a large datagram; returns the room in bytes.
-    pub(crate) fn make_room(&self, bytes: usize) -> Result<usize, KernelError> {
+    /// Requests a large send buffer; returns the granted size in bytes.
+    pub(crate) fn request_send_buffer(&self, bytes: usize) -> Result<usize, KernelError> {
         self.socket.set_send_buffer(bytes).map_err(KernelError::Socket)
     }
 
-    /// The port by which notifications name it.
+    /// The port that identifies this socket in notifications.
     pub(crate) fn port(&self) -> Result<u32, KernelError> {
         self.socket.port().map_err(KernelError::Socket)
     }
@@ -107,16 +103,15 @@ impl CommandSocket {
         results
     }
 
-    /// Sends the written requests: `pending` has their sequence numbers and places in `results`. The
-    /// kernel answers to those that it refuses and to the empty message at the end; the others have
-    /// succeeded.
+    /// Sends the written requests: `pending` has their sequence numbers and indexes in `results`. The kernel responds
+    /// only to those that it refuses and to the empty message at the end; the others have succeeded.
     fn execute(&mut self, pending: &[(u32, usize)], results: &mut [Result<(), KernelError>]) {
         let end = self.next_seq();
         self.writer.begin(NLMSG_NOOP, NLM_F_REQUEST | NLM_F_ACK, end);
         self.writer.end();
-        let answers = self.exchange(false, |message, lost| {
+        let responses = self.exchange(false, |message, lost| {
             if message.kind == NLMSG_ERROR {
-                // Unexpected answers belong to an earlier request that timed out.
+                // Unexpected responses belong to an earlier request that timed out.
                 if let Some((_, position)) = pending.iter().find(|(seq, _)| *seq == message.seq) {
                     results[*position] = result_of(message);
                 }
@@ -130,28 +125,28 @@ impl CommandSocket {
             }
             Ok(ControlFlow::Continue(()))
         });
-        if let Err(error) = answers {
+        if let Err(error) = responses {
             for (_, position) in pending {
                 results[*position] = results[*position].clone().and(Err(error.clone()));
             }
         }
     }
 
-    /// Sends a question that the writer has, and reads the answer to its end: messages of a `kind`,
-    /// one or (`dump`) many. `None` if it was interrupted by a change or messages were lost.
-    pub(crate) fn ask<T>(
+    /// Sends the query in the writer, and reads the whole response: one message of type `kind`, or many for a `dump`.
+    /// `None` if a change interrupted it or messages were lost.
+    pub(crate) fn query<T>(
         &mut self,
         seq: u32,
         kind: u16,
         dump: bool,
         read: impl Fn(&Message<'_>) -> Option<T>,
     ) -> Result<Option<Vec<T>>, KernelError> {
-        let answer = self.ask_amid_changes(seq, kind, dump, read)?;
-        Ok(answer.and_then(|(items, is_calm)| is_calm.then_some(items)))
+        let response = self.query_unchecked(seq, kind, dump, read)?;
+        Ok(response.and_then(|(items, is_consistent)| is_consistent.then_some(items)))
     }
 
-    /// As [`Self::ask`], but also returns a dump that was interrupted by a change, with `false`.
-    pub(crate) fn ask_amid_changes<T>(
+    /// Like [`Self::query`], but also returns a dump that a change interrupted, with `false`.
+    pub(crate) fn query_unchecked<T>(
         &mut self,
         seq: u32,
         kind: u16,
@@ -159,13 +154,13 @@ impl CommandSocket {
         read: impl Fn(&Message<'_>) -> Option<T>,
     ) -> Result<Option<(Vec<T>, bool)>, KernelError> {
         let mut items = Vec::new();
-        let (mut intact, mut is_calm) = (true, true);
+        let (mut intact, mut is_consistent) = (true, true);
         let end = self.exchange(dump, |message, lost| {
             if message.seq != seq {
                 return Ok(ControlFlow::Continue(()));
             }
             intact &= !lost;
-            is_calm &= message.flags & NLM_F_DUMP_INTR == 0;
+            is_consistent &= message.flags & NLM_F_DUMP_INTR == 0;
             if matches!(message.kind, NLMSG_DONE | NLMSG_ERROR) {
                 return result_of(message).map(ControlFlow::Break);
             }
@@ -179,12 +174,12 @@ impl CommandSocket {
         });
         match end {
             Err(KernelError::Overrun) => Ok(None),
-            end => end.map(|()| intact.then_some((items, is_calm))),
+            end => end.map(|()| intact.then_some((items, is_consistent))),
         }
     }
 
-    /// Sends the writer's messages, and passes on the answers until one is the last; the flag says
-    /// that some were lost before it.
+    /// Sends the writer's messages, and passes each response to `each` until that breaks. Its flag is set if earlier
+    /// responses were lost.
     pub(crate) fn exchange<T>(
         &mut self,
         has_end: bool,
@@ -205,8 +200,8 @@ impl CommandSocket {
                 }
                 Received::Junk => {}
                 Received::Overrun => lost = true,
-                // The kernel executes requests inside `send`, so missing answers will not arrive.
-                // Only a dump goes on, and certainly has an end.
+                // The kernel executes requests inside `send`, so missing responses will not arrive. Only a dump
+                // continues, and it always has an end marker.
                 Received::Empty if lost && !has_end => return Err(KernelError::Overrun),
                 Received::Empty => {
                     if !self.socket.wait(deadline).map_err(KernelError::Socket)? {
@@ -218,7 +213,7 @@ impl CommandSocket {
     }
 }
 
-/// The result that an acknowledgement or the end of a dump tells.
+/// The result in an acknowledgement or at the end of a dump.
 pub(crate) fn result_of(message: &Message<'_>) -> Result<(), KernelError> {
     // The end of a dump may have no error code.
     if message.kind == NLMSG_DONE && message.payload.len() < 4 {

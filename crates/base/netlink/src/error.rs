@@ -8,7 +8,6 @@ pub enum KernelError {
     /// The kernel refused the request.
     #[error("{}{}", errno.desc(), explanation(message.as_deref()))]
     Refused {
-        /// The error number.
         errno: Errno,
         /// The kernel's explanation (extended acknowledgement), if any.
         message: Option<String>,
@@ -16,11 +15,11 @@ pub enum KernelError {
     /// The socket failed.
     #[error("netlink socket: {}", .0.desc())]
     Socket(Errno),
-    /// Answers were lost because the receive buffer was full. It is unknown whether the request was
-    /// executed: dump and compare.
+    /// Responses were lost because the receive buffer was full. It is unknown whether the request was executed: dump
+    /// and compare.
     #[error("the kernel's response was lost (receive buffer overrun)")]
     Overrun,
-    /// No answer within the time limit.
+    /// No response within the time limit.
     #[error("the kernel did not respond in time")]
     TimedOut,
     /// A dump was repeatedly interrupted by changes.

@@ -11,7 +11,6 @@ use crate::{
     Network, NextHop, Request, Route, RouteMode, Rule,
 };
 
-/// A simulated kernel.
 #[derive(Debug, Clone, Default)]
 pub struct FakeKernel {
     links: Vec<Link>,
@@ -23,7 +22,7 @@ pub struct FakeKernel {
     dump_failures: VecDeque<KernelError>,
     /// Interfaces without IPv6.
     ipv6_off: BTreeSet<u32>,
-    /// As kernels before 5.18: does not store who added an address.
+    /// Like kernels before 5.18, it does not store the origin of an address.
     forgets_marks: bool,
     batches: usize,
     requests: usize,
@@ -42,25 +41,25 @@ impl FakeKernel {
         kernel
     }
 
-    /// Does not store the marks of addresses, as kernels before 5.18.
+    /// Does not store the marks of addresses, like kernels before 5.18.
     #[must_use]
     pub fn without_marks(mut self) -> Self {
         self.forgets_marks = true;
         self
     }
 
-    /// Answers the next request with this error; several calls are queued. The request is not
-    /// executed, except with [`KernelError::Overrun`], where only the answer is lost.
+    /// Fails the next request with this error; several calls are queued. The request is not executed, except with
+    /// [`KernelError::Overrun`], where only the response is lost.
     pub fn refuse_next(&mut self, error: KernelError) {
         self.refusals.push_back(error);
     }
 
-    /// Answers the next dump with this error; several calls are queued.
+    /// Fails the next dump with this error; several calls are queued.
     pub fn fail_next_dump(&mut self, error: KernelError) {
         self.dump_failures.push_back(error);
     }
 
-    /// Stops refusing requests.
+    /// Discards all queued errors.
     pub fn relent(&mut self) {
         self.refusals.clear();
         self.dump_failures.clear();
@@ -216,15 +215,15 @@ impl FakeKernel {
             return Err(Errno::EINVAL);
         }
         let mode = route.mode;
-        let route = as_kept(route);
+        let route = as_reported(route);
         let key = RouteKey::of(&route);
-        let mut here = self
+        let mut same_key = self
             .routes
             .iter()
             .enumerate()
             .filter(|(_, known)| RouteKey::of(known) == key)
             .map(|(position, _)| position);
-        let (first, last) = (here.clone().next(), here.clone().next_back());
+        let (first, last) = (same_key.clone().next(), same_key.clone().next_back());
         match mode {
             RouteMode::Add if first.is_some() => return Err(Errno::EEXIST),
             RouteMode::Replace => {
@@ -236,7 +235,7 @@ impl FakeKernel {
             }
             _ => {}
         }
-        if here.any(|position| self.routes[position] == route) {
+        if same_key.any(|position| self.routes[position] == route) {
             return Err(Errno::EEXIST);
         }
         if let Some(position) = first.filter(|position| joins(&self.routes[*position], &route)) {
@@ -259,7 +258,7 @@ impl FakeKernel {
     }
 
     fn del_route(&mut self, route: &Route) -> Result<(), Errno> {
-        let route = &as_kept(route);
+        let route = &as_reported(route);
         let key = RouteKey::of(route);
         let hop_named = |known: &NextHop, named: &NextHop| {
             (named.ifindex.is_none() || named.ifindex == known.ifindex)
@@ -329,7 +328,7 @@ impl FakeKernel {
         mac: Option<[u8; 6]>,
     ) -> Result<(), Errno> {
         let below = self.links.iter().find(|link| link.index == parent).ok_or(Errno::ENODEV)?;
-        // As Linux: one on another of its kind is put beside it.
+        // As in Linux, a macvlan or IPVLAN on another of its kind is attached to that one's parent.
         let below = if below.kind == kind { below.parent } else { Some(parent) };
         if self.links.iter().any(|link| link.name == name) {
             return Err(Errno::EEXIST);
@@ -458,7 +457,7 @@ impl RouteKey {
 }
 
 /// A route as the kernel reports it.
-fn as_kept(route: &Route) -> Route {
+fn as_reported(route: &Route) -> Route {
     let mut route = route.clone();
     if route.table == 0 {
         route.table = 254;

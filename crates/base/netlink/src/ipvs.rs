@@ -49,24 +49,14 @@ pub trait IpvsKernel {
     /// ones. Returns one result for each.
     fn apply(&mut self, requests: &[Request]) -> Vec<Result<(), KernelError>>;
 
-    /// All services, including those of others. If others change the kernel's table at the same
-    /// moment, in any namespace, some can be missing or be there twice: the kernel writes a long list
-    /// in parts, and continues it by a number.
-    ///
-    /// # Errors
-    /// The kernel's error, or a timeout.
+    /// All services, including those of other programs. A concurrent change in any namespace can make some missing or
+    /// duplicate: the kernel sends a long list in parts, and continues by position.
     fn services(&mut self) -> Result<Vec<ServiceState>, KernelError>;
 
     /// One service, if it exists.
-    ///
-    /// # Errors
-    /// The kernel's error, or a timeout.
     fn service(&mut self, key: &ServiceKey) -> Result<Option<ServiceState>, KernelError>;
 
-    /// The existing ones of some services, each once. What the list lacks is asked for by its key.
-    ///
-    /// # Errors
-    /// The kernel's error, or a timeout.
+    /// Those of the given services that exist, each once. Services missing from the list are queried by key.
     fn services_of(
         &mut self,
         keys: &BTreeSet<ServiceKey>,
@@ -81,40 +71,25 @@ pub trait IpvsKernel {
     }
 
     /// The destinations of a service; empty if it does not exist.
-    ///
-    /// # Errors
-    /// The kernel's error, or a timeout.
     fn destinations(&mut self, key: &ServiceKey) -> Result<Vec<DestinationState>, KernelError>;
 
-    /// Time-outs of connections.
-    ///
-    /// # Errors
-    /// The kernel's error, or a timeout.
+    /// The connection timeouts.
     fn timeouts(&mut self) -> Result<Timeouts, KernelError>;
 
     /// The running synchronisation daemons.
-    ///
-    /// # Errors
-    /// The kernel's error, or a timeout.
     fn daemons(&mut self) -> Result<Vec<SyncDaemon>, KernelError>;
 
-    /// The index of an interface where this IPVS is, if there is one of this name.
+    /// The index of the interface with this name in the namespace of this IPVS.
     fn interface_index(&mut self, name: &str) -> Option<u32>;
 
-    /// Stops the synchronisation daemons of both roles. One that does not run is no error.
-    ///
-    /// # Errors
-    /// The kernel's first error, or a timeout.
+    /// Stops the synchronisation daemons of both roles. It is not an error if one is not running.
     fn stop_daemons(&mut self) -> Result<(), KernelError> {
         let requests = [SyncRole::Master, SyncRole::Backup].map(Request::StopDaemon);
         let mut errors = self.apply(&requests).into_iter().filter_map(Result::err);
         errors.find(|error| !error.already_gone()).map_or(Ok(()), Err)
     }
 
-    /// Everything, with counters.
-    ///
-    /// # Errors
-    /// The kernel's error, or a timeout.
+    /// All services and destinations, with counters.
     fn state(&mut self) -> Result<Vec<(ServiceState, Vec<DestinationState>)>, KernelError> {
         let mut all = Vec::new();
         for service in self.services()? {
@@ -124,18 +99,12 @@ pub trait IpvsKernel {
         Ok(all)
     }
 
-    /// Everything, without counters.
-    ///
-    /// # Errors
-    /// The kernel's error, or a timeout.
+    /// All services and destinations, without counters.
     fn table(&mut self) -> Result<Table, KernelError> {
         Ok(self.state()?.into_iter().collect())
     }
 
-    /// The existing ones of some services, without counters. Useful if others have large tables.
-    ///
-    /// # Errors
-    /// The kernel's error, or a timeout.
+    /// Those of the given services that exist, without counters. Useful if other programs have large tables.
     fn table_of(&mut self, keys: &BTreeSet<ServiceKey>) -> Result<Table, KernelError> {
         let mut all = Vec::new();
         for service in self.services_of(keys)? {

@@ -12,7 +12,7 @@
 //! [`Kernel`] is the common trait: [`Netlink`] is the real kernel, [`FakeKernel`] a simulated one
 //! with the same rules about duplicates and missing entries.
 
-// The one exception is `socket`.
+// Only the `socket` module has unsafe code.
 #![deny(unsafe_code)]
 
 mod codec;

@@ -2,21 +2,18 @@
 
 use bitflags::bitflags;
 
-/// A network interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Link {
     /// Interface index, above 0.
     pub index: u32,
     /// Name, at most 15 bytes.
     pub name: String,
-    /// Flags.
     pub flags: LinkFlags,
     /// Largest payload in bytes.
     pub mtu: u32,
     /// Hardware address; empty where the interface has none, 6 bytes on Ethernet, 20 on
     /// InfiniBand.
     pub hw_address: Vec<u8>,
-    /// What it is.
     pub kind: LinkKind,
     /// Index of the interface below; of a veth, its other end.
     pub parent: Option<u32>,
@@ -24,7 +21,7 @@ pub struct Link {
     pub master: Option<u32>,
     /// Its group, which rules can name; 0 by default.
     pub group: u32,
-    /// Somebody has taken its carrier away: `ip link set NAME protodown on`.
+    /// Its carrier was turned off with `ip link set NAME protodown on`.
     pub is_proto_down: bool,
 }
 
@@ -55,19 +52,14 @@ impl Link {
     }
 }
 
-/// What an interface is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LinkKind {
-    /// Macvlan.
     Macvlan,
-    /// IPVLAN.
     Ipvlan,
     /// A VRF: its interfaces use this routing table.
     Vrf {
-        /// The table.
         table: u32,
     },
-    /// Anything else.
     Other,
 }
 
@@ -77,7 +69,6 @@ bitflags! {
     pub struct LinkFlags: u32 {
         /// Administratively up.
         const UP = 0x1;
-        /// Loopback.
         const LOOPBACK = 0x8;
         /// Operationally up, by RFC 2863.
         const RUNNING = 0x40;

@@ -63,7 +63,7 @@ pub enum MonitorEvent {
     RuleAdded(Rule),
     /// A rule was removed.
     RuleRemoved(Rule),
-    /// The interface with this index has got a reverse path filter (`rp_filter` 1 or 2); `None`: `all` has.
+    /// The reverse path filter (`rp_filter` 1 or 2) was enabled on the interface with this index; `None` means `all`.
     PathFilter(Option<u32>),
     /// Events were lost: dump and compare. Those that follow are newer than this one.
     Overrun,
@@ -85,17 +85,10 @@ pub struct Monitor {
 
 impl Monitor {
     /// Subscribes to everything, with default options.
-    ///
-    /// # Errors
-    /// [`KernelError::Socket`] when the system refuses.
     pub fn open() -> Result<Self, KernelError> {
         Self::with(Groups::all(), ReceiveBuffer::default())
     }
 
-    /// Subscribes.
-    ///
-    /// # Errors
-    /// [`KernelError::Socket`] when the system refuses.
     pub fn with(groups: Groups, buffer: ReceiveBuffer) -> Result<Self, KernelError> {
         const RECEIVE_BUFFER: usize = 4 * 1024 * 1024;
         let socket =
@@ -112,9 +105,6 @@ impl Monitor {
     }
 
     /// Subscribes to these groups too.
-    ///
-    /// # Errors
-    /// [`KernelError::Socket`] when the system refuses.
     pub fn subscribe(&mut self, more: Groups) -> Result<(), KernelError> {
         let groups = self.groups | more;
         self.socket.set_groups(groups.bits()).map_err(KernelError::Socket)?;
@@ -122,14 +112,14 @@ impl Monitor {
         Ok(())
     }
 
-    /// The process that asked for the change that was returned last, if the kernel tells: only a program's
-    /// first netlink socket has the number of its process, and IPv6 addresses come without one.
+    /// The process that requested the last returned change, if known: only a program's first netlink socket has the
+    /// process id as its port, and events for IPv6 addresses have no port.
     pub fn author(&self) -> Option<u32> {
         self.author
     }
 
-    /// Drops the events that wait. They are older than the dump that follows, and until they are gone the kernel
-    /// drops further ones without saying so again.
+    /// Discards the queued events. They are older than the dump that follows, and until the queue is empty the kernel
+    /// drops further events without reporting another overrun.
     fn overrun(&mut self) -> MonitorEvent {
         /// More than a buffer holds.
         const OLD_EVENTS: usize = 1 << 20;
@@ -203,15 +193,15 @@ fn event(message: &Message<'_>) -> Option<MonitorEvent> {
         route::RTM_DELROUTE => route::parse(message).map(MonitorEvent::RouteRemoved),
         rule::RTM_NEWRULE => rule::parse(message).map(MonitorEvent::RuleAdded),
         rule::RTM_DELRULE => rule::parse(message).map(MonitorEvent::RuleRemoved),
-        RTM_NEWNETCONF => filtered(message).map(|index| {
+        RTM_NEWNETCONF => parse_rp_filter(message).map(|index| {
             MonitorEvent::PathFilter((index != NETCONFA_IFINDEX_ALL).then_some(index))
         }),
         _ => None,
     }
 }
 
-/// The interface of which a message tells that its `rp_filter` is on.
-fn filtered(message: &Message<'_>) -> Option<u32> {
+/// The interface index, if the message reports that its `rp_filter` is on.
+fn parse_rp_filter(message: &Message<'_>) -> Option<u32> {
     // `struct netconfmsg` is the family, padded.
     let value = |kind| message.split(4)?.1.find(|it| it.kind == kind)?.u32();
     value(NETCONFA_IFINDEX).filter(|_| value(NETCONFA_RP_FILTER) > Some(0))
@@ -228,7 +218,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_can_be_an_event(
+        fn arbitrary_event_bytes_parse_without_panic(
             kind in prop_oneof![16..18_u16, 20..22_u16, 24..26_u16, 32..34_u16],
             payload in proptest::collection::vec(any::<u8>(), 0..300),
         ) {
@@ -236,7 +226,7 @@ mod tests {
         }
 
         #[test]
-        fn a_damaged_event_is_read_or_passed_over(
+        fn damaged_event_is_parsed_or_skipped(
             which in 0..4_usize,
             damage in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 1..6),
             keep in any::<proptest::sample::Index>(),
@@ -271,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_reads_back_as_the_same() {
+    fn encoded_requests_parse_as_matching_events() {
         let [Request::AddAddress { address, .. }, Request::AddRoute(route), ..] = samples() else {
             panic!("samples changed")
         };

@@ -1,8 +1,8 @@
-//! Our tables of nftables, over nfnetlink: the firewall rules of VRRP, and those that mark packets for
-//! IPVS (`marks`). A drain has tables of its own: [`Forwarder`], [`ArpGuard`] and [`Detour`].
+//! Our nftables tables, over nfnetlink: the firewall rules of VRRP, and the rules that mark packets for IPVS (`marks`).
+//! A drain has its own tables: [`Forwarder`], [`ArpGuard`] and [`Detour`].
 //!
-//! The former are for virtual addresses that do not accept traffic, and for multicast membership reports
-//! of VMAC interfaces, which must be sent by the parent.
+//! The VRRP rules are for virtual addresses that do not accept traffic, and for multicast membership reports of VMAC
+//! interfaces, which must be sent by the parent.
 //!
 //! ```text
 //! table ip T {                                    table ip6 T { likewise, with
@@ -55,7 +55,7 @@ pub use fate::{Fate, Packet, RuleLocation, TCP, UDP};
 pub use forwarder::{Flow, Forwarder, ForwardingRules, Hop};
 pub use listing::Ruleset;
 pub use marks::{Marked, Marks};
-use table::{Change, KNOWN_BY, Table};
+use table::{Change, IDENTIFYING_SETS, Table};
 use transaction::Transactions;
 pub use watch::Watch;
 
@@ -83,8 +83,8 @@ impl Default for NftablesOptions {
 pub struct Firewall {
     /// Addresses that do not accept traffic (`no_accept`).
     pub closed: BTreeSet<Closed>,
-    /// Families that have their table also without an address: to make or remove one takes longer than
-    /// a takeover may.
+    /// Families whose table exists even without an address, because creating or removing a table is too slow for a
+    /// takeover.
     pub prepared: BTreeSet<Family>,
     /// VMAC interfaces.
     pub vmacs: BTreeSet<Vmac>,
@@ -93,7 +93,6 @@ pub struct Firewall {
 /// An address to and from which packets are dropped, except for neighbour discovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Closed {
-    /// The address.
     pub ip: IpAddr,
     /// Index of the interface to which this is limited; needed for link-local addresses, which may
     /// be in use elsewhere.
@@ -104,18 +103,18 @@ pub struct Closed {
 /// instead, so that switches do not learn the virtual MAC of a BACKUP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Vmac {
-    /// Whose reports.
+    /// The family of the reports.
     pub family: Family,
     /// Index of the macvlan.
     pub ifindex: u32,
-    /// Index of the interface that it sits on.
+    /// Index of its parent interface.
     pub parent: u32,
 }
 
-/// What the tables of an owner hold.
+/// The content of one owner's tables.
 trait Rules: Clone + Default + PartialEq {
-    /// Whether they need a table of this family.
-    fn concern(&self, family: Family) -> bool;
+    /// Whether the rules need a table of this family.
+    fn need_table(&self, family: Family) -> bool;
     /// Creates the table with its sets (still empty), chains and rules.
     fn creation(table: &Table<'_>) -> Change;
     /// Adds and removes elements to update the sets.
@@ -146,11 +145,8 @@ impl<R: Rules> Nftables<R> {
         Ok(Self { socket: Transactions::open()?, options, installed: None })
     }
 
-    /// Applies the desired rules. The first call replaces tables of the same name that an earlier
-    /// process has left.
-    ///
-    /// # Errors
-    /// The kernel's error; the next call replaces the tables completely.
+    /// Applies the desired rules. The first call replaces tables of the same name that an earlier process has left, and
+    /// so does the call after an error.
     pub fn apply(&mut self, wanted: &R) -> Result<(), KernelError> {
         if self.installed.as_ref() == Some(wanted) {
             return Ok(());
@@ -163,17 +159,14 @@ impl<R: Rules> Nftables<R> {
         Ok(())
     }
 
-    /// Like [`Self::apply`], and reads the events that this causes. Tables that others have removed before or
-    /// meanwhile are replaced, since `watch` does not report that any more.
-    ///
-    /// # Errors
-    /// As [`Self::apply`].
+    /// Like [`Self::apply`], and reads the resulting events. Tables that other programs have removed before or
+    /// meanwhile are replaced, because `watch` no longer reports that.
     pub fn apply_watched(
         &mut self,
         wanted: &R,
         watch: Option<&mut Watch>,
     ) -> Result<(), KernelError> {
-        /// Somebody who removes them without end must not hold up the caller.
+        /// A program that keeps removing the tables must not block the caller.
         const ATTEMPTS: usize = 3;
         let Some(watch) = watch else { return self.apply(wanted) };
         let own = self.socket.port()?;
@@ -191,26 +184,20 @@ impl<R: Rules> Nftables<R> {
         applied
     }
 
-    /// Others have changed the tables: the next [`Self::apply`] replaces them completely.
+    /// Makes the next [`Self::apply`] replace the tables completely, after another program has changed them.
     pub fn distrust(&mut self) {
         self.installed = None;
     }
 
     /// Removes the tables.
-    ///
-    /// # Errors
-    /// The kernel's error.
     pub fn remove(&mut self) -> Result<(), KernelError> {
         self.apply(&R::default())
     }
 
     /// Removes tables of this name that an earlier process has left. Where there are none, the kernel does nothing.
-    ///
-    /// # Errors
-    /// The kernel's error.
     pub fn remove_leftovers(&mut self) -> Result<(), KernelError> {
         for family in [Family::V4, Family::V6] {
-            for set in KNOWN_BY {
+            for set in IDENTIFYING_SETS {
                 let deletion = Table::new(family, &self.options).deletion_with(set);
                 match self.socket.commit(&[deletion]) {
                     Err(error) if !error.already_gone() => return Err(error),
@@ -228,22 +215,22 @@ impl<R: Rules> Nftables<R> {
         before: Option<&R>,
         wanted: &R,
     ) -> Result<(), KernelError> {
-        let nothing = R::default();
-        let had_table = before.is_some_and(|before| before.concern(family));
+        let empty = R::default();
+        let had_table = before.is_some_and(|before| before.need_table(family));
         let table = Table::new(family, &self.options);
         let mut changes = Vec::new();
-        let base = if had_table && wanted.concern(family) {
-            before.unwrap_or(&nothing)
+        let base = if had_table && wanted.need_table(family) {
+            before.unwrap_or(&empty)
         } else {
             if before.is_none() || had_table {
                 changes.push(table.removal());
             }
-            if wanted.concern(family) {
+            if wanted.need_table(family) {
                 changes.push(R::creation(&table));
             }
-            &nothing
+            &empty
         };
-        if wanted.concern(family) {
+        if wanted.need_table(family) {
             R::changes(&table, base, wanted, &mut changes);
         }
         self.socket.commit_all(changes)

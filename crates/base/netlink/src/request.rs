@@ -7,14 +7,13 @@ use crate::{Address, Route, Rule};
 pub enum Request {
     /// Adds an address.
     AddAddress {
-        /// The address.
         address: Address,
         /// What to do if it exists already.
         mode: AddMode,
     },
-    /// Removes an address: interface, local address, prefix length and peer count.
+    /// Removes an address, identified by interface, local address, prefix length and peer.
     DelAddress(Address),
-    /// Adds a route as its [mode](crate::RouteMode) says.
+    /// Adds a route according to its [mode](crate::RouteMode).
     AddRoute(Route),
     /// Removes a route.
     DelRoute(Route),
@@ -28,7 +27,6 @@ pub enum Request {
         parent: u32,
         /// Name, at most 15 bytes.
         name: String,
-        /// Its MAC.
         mac: [u8; 6],
         /// Interface group (`group` of `use_vmac`); none is 0.
         group: Option<u32>,
@@ -45,36 +43,24 @@ pub enum Request {
         group: Option<u32>,
     },
     /// Brings an interface up.
-    SetLinkUp {
-        /// Its index.
-        ifindex: u32,
-    },
+    SetLinkUp { ifindex: u32 },
     /// Puts an interface into a VRF, or another interface that has ports.
     SetMaster {
-        /// Its index.
         ifindex: u32,
-        /// Index of the other one.
+        /// Index of the VRF or other master.
         master: u32,
     },
-    /// Lets an interface make no IPv6 link-local address of its own.
-    WithoutLinkLocal {
-        /// Its index.
-        ifindex: u32,
-    },
+    /// Keeps an interface from generating an IPv6 link-local address.
+    WithoutLinkLocal { ifindex: u32 },
     /// Changes an IPv4 setting of an interface, also where /proc/sys is read-only.
     SetIpv4 {
-        /// The interface.
         name: String,
         /// The file in its directory below /proc/sys/net/ipv4/conf; only those that VMACs need are known.
         setting: String,
-        /// The new value.
         value: u32,
     },
     /// Removes an interface.
-    DelLink {
-        /// Its index.
-        ifindex: u32,
-    },
+    DelLink { ifindex: u32 },
 }
 
 /// What to do if an address to be added exists already.

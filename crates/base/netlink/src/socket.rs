@@ -92,7 +92,7 @@ impl Socket {
         result == 0
     }
 
-    /// The index of an interface in the socket's network namespace, whichever the thread is in.
+    /// The index of an interface in the socket's network namespace, regardless of the thread's.
     pub(crate) fn interface_index(&self, name: &str) -> Option<u32> {
         // SAFETY: a C struct of bytes, integers and a pointer: zero is valid for all.
         let mut request: libc::ifreq = unsafe { std::mem::zeroed() };

@@ -65,7 +65,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Reads a `struct inet_diag_msg`. `None`: it is invalid, or its program has closed it and the peer has everything.
+    /// Parses a `struct inet_diag_msg`. `None` if it is invalid, or if its program has closed the socket and the peer
+    /// has acknowledged all data.
     fn parse(message: &[u8]) -> Option<Self> {
         let family = codec::family(*message.first()?)?;
         let state = *message.get(1)?;

@@ -1,6 +1,5 @@
-//! IPVS of the real kernel; `ipvsadm` is the second opinion. Each test has a network namespace for
-//! itself. It needs root and a kernel with IPVS: `make balancing` runs it in a virtual machine
-//! (tools/vm) if this one has none.
+//! IPVS of the real kernel, cross-checked with `ipvsadm`. Each test has its own network namespace. It needs root and a
+//! kernel with IPVS: `make balancing` runs it in a virtual machine (tools/vm) if this one has none.
 
 mod ipvs_support;
 
@@ -24,15 +23,15 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 use standfast_netlink as netlink;
 
-/// Nothing here waits longer for something that is to happen.
+/// The timeout of every wait.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
-    // One after the other, in this thread: each has a namespace for itself.
+    // Run the tests one by one in this thread, because each enters its own namespace.
     arguments.test_threads = Some(1);
     if !arguments.list
-        && let Err(reason) = possible()
+        && let Err(reason) = check_prerequisites()
     {
         eprintln!("ipvs_kernel: {reason}");
         return ExitCode::FAILURE;
@@ -40,19 +39,28 @@ fn main() -> ExitCode {
     let tests: [(&str, fn()); 15] = [
         ("every_scheduler_is_set_and_changed", every_scheduler_is_set_and_changed),
         ("every_method_and_tunnel_is_set_and_changed", every_method_and_tunnel_is_set_and_changed),
-        ("flags_persistence_and_engine", flags_persistence_and_engine),
-        ("families_protocols_and_marks", families_protocols_and_marks),
+        (
+            "flags_persistence_and_engine_are_set_and_changed",
+            flags_persistence_and_engine_are_set_and_changed,
+        ),
+        (
+            "all_families_protocols_and_marks_round_trip",
+            all_families_protocols_and_marks_round_trip,
+        ),
         ("thresholds_are_set_and_changed", thresholds_are_set_and_changed),
         ("timeouts_are_set", timeouts_are_set),
         ("daemons_start_and_stop", daemons_start_and_stop),
-        ("refusals_have_their_number", refusals_have_their_number),
+        ("refused_requests_return_their_errno", refused_requests_return_their_errno),
         ("edits_keep_connections_and_counters", edits_keep_connections_and_counters),
         ("weight_0_takes_no_new_connections", weight_0_takes_no_new_connections),
-        ("small_buffers_are_no_obstacle", small_buffers_are_no_obstacle),
-        ("a_thousand_services_with_ten_servers_each", a_thousand_services_with_ten_servers_each),
-        ("the_one_in_memory_behaves_like_the_kernel", the_one_in_memory_behaves_like_the_kernel),
-        ("any_state_leads_to_any_desired_state", any_state_leads_to_any_desired_state),
-        ("a_namespace_has_a_table_of_its_own", a_namespace_has_a_table_of_its_own),
+        ("small_receive_buffer_loses_no_response", small_receive_buffer_loses_no_response),
+        (
+            "thousand_services_with_ten_servers_each_round_trip",
+            thousand_services_with_ten_servers_each_round_trip,
+        ),
+        ("fake_behaves_like_kernel", fake_behaves_like_kernel),
+        ("plan_reaches_any_desired_state", plan_reaches_any_desired_state),
+        ("each_namespace_has_its_own_table", each_namespace_has_its_own_table),
     ];
     let trials = tests
         .into_iter()
@@ -68,13 +76,13 @@ fn main() -> ExitCode {
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-fn possible() -> Result<(), String> {
+fn check_prerequisites() -> Result<(), String> {
     if !nix::unistd::geteuid().is_root() {
         return Err("only root can change the kernel's IPVS".into());
     }
     Ipvs::open().map_err(|error| format!("{error}; remedy: {}", error.remedy()))?;
-    let there = Command::new("ipvsadm").arg("--version").output();
-    there.map(|_| ()).map_err(|error| format!("ipvsadm is needed for comparison: {error}"))
+    let version = Command::new("ipvsadm").arg("--version").output();
+    version.map(|_| ()).map_err(|error| format!("ipvsadm is needed for comparison: {error}"))
 }
 
 /// Addresses and a route, so that connections can be made.
@@ -110,7 +118,7 @@ fn open() -> Ipvs {
 }
 
 #[track_caller]
-fn done(kernel: &mut Ipvs, requests: &[Request]) {
+fn apply_ok(kernel: &mut Ipvs, requests: &[Request]) {
     for (request, result) in requests.iter().zip(kernel.apply(requests)) {
         if let Err(error) = result {
             panic!("{request:?}: {error}");
@@ -137,14 +145,14 @@ const WEB: &str = "TCP 198.51.100.1:80";
 fn every_scheduler_is_set_and_changed() {
     let mut kernel = open();
     let web = key(WEB);
-    done(&mut kernel, &[Request::NewService(web, Service::new("rr"))]);
+    apply_ok(&mut kernel, &[Request::NewService(web, Service::new("rr"))]);
     for name in SCHEDULERS {
-        done(&mut kernel, &[Request::SetService(web, Service::new(name))]);
+        apply_ok(&mut kernel, &[Request::SetService(web, Service::new(name))]);
         assert_eq!(saved(), [format!("-A -t 198.51.100.1:80 -s {name}")]);
         assert_eq!(kernel.services().unwrap()[0].service, Service::new(name));
         let other = key("UDP 198.51.100.1:53");
-        done(&mut kernel, &[Request::NewService(other, Service::new(name))]);
-        done(&mut kernel, &[Request::DelService(other)]);
+        apply_ok(&mut kernel, &[Request::NewService(other, Service::new(name))]);
+        apply_ok(&mut kernel, &[Request::DelService(other)]);
     }
     // Many kernels are built without this one.
     let twos = Service::new("twos");
@@ -152,8 +160,8 @@ fn every_scheduler_is_set_and_changed() {
         Ok(()) => assert_eq!(kernel.services().unwrap()[0].service, twos),
         Err(error) => assert_eq!(error.errno(), Some(Errno::ENOENT)),
     }
-    // None at all, too.
-    done(&mut kernel, &[Request::SetService(web, Service::new(""))]);
+    // A service may have no scheduler.
+    apply_ok(&mut kernel, &[Request::SetService(web, Service::new(""))]);
     assert_eq!(kernel.services().unwrap()[0].service, Service::new(""));
 }
 
@@ -174,18 +182,18 @@ fn every_method_and_tunnel_is_set_and_changed() {
     let mut kernel = open();
     let web = key(WEB);
     let changing = socket("203.0.113.10:80");
-    done(
+    apply_ok(
         &mut kernel,
         &[
             Request::NewService(web, Service::new("rr")),
             Request::NewDestination(web, changing, nat(1)),
         ],
     );
-    for (n, (forwarding, words)) in methods.into_iter().enumerate() {
+    for (n, (forwarding, options)) in methods.into_iter().enumerate() {
         let port = 1000 + u16::try_from(n).unwrap();
         let fresh = SocketAddr::new(changing.ip(), port);
         let settings = Destination::new(forwarding, 1);
-        done(
+        apply_ok(
             &mut kernel,
             &[
                 Request::SetDestination(web, changing, settings),
@@ -194,14 +202,14 @@ fn every_method_and_tunnel_is_set_and_changed() {
         );
         let saved = saved();
         for address in [changing, fresh] {
-            let line = format!("-a -t 198.51.100.1:80 -r {address} {words}");
+            let line = format!("-a -t 198.51.100.1:80 -r {address} {options}");
             assert!(saved.contains(&line), "no {line:?} in {saved:#?}");
             assert_eq!(kernel.table().unwrap().destination(&web, &address), Some(&settings));
         }
     }
 }
 
-fn flags_persistence_and_engine() {
+fn flags_persistence_and_engine_are_set_and_changed() {
     let plain = |scheduler: &str| Service::new(scheduler);
     let sticky = |timeout, granularity| Some(Persistence { timeout, granularity });
     let flags = |scheduler: &str, flags| Service { flags, ..plain(scheduler) };
@@ -237,23 +245,23 @@ fn flags_persistence_and_engine() {
         ("UDP 198.51.100.1:53", Service { one_packet: true, ..plain("rr") }, "-s rr -o"),
     ];
     let mut kernel = open();
-    for (name, service, words) in cases {
+    for (name, service, options) in cases {
         let key = key(name);
         let option = if name.starts_with("TCP") { "-t" } else { "-u" };
-        let line = format!("-A {option} {} {words}", name.split(' ').nth(1).unwrap());
-        done(&mut kernel, &[Request::NewService(key, service.clone())]);
+        let line = format!("-A {option} {} {options}", name.split(' ').nth(1).unwrap());
+        apply_ok(&mut kernel, &[Request::NewService(key, service.clone())]);
         assert_eq!(saved(), [line.as_str()]);
         assert_eq!(kernel.services().unwrap()[0].service, service);
-        // Everything off, and on again, in place.
-        done(&mut kernel, &[Request::SetService(key, plain(&service.scheduler))]);
+        // Turn all options off and on again, in place.
+        apply_ok(&mut kernel, &[Request::SetService(key, plain(&service.scheduler))]);
         assert_eq!(kernel.services().unwrap()[0].service, plain(&service.scheduler));
-        done(&mut kernel, &[Request::SetService(key, service)]);
+        apply_ok(&mut kernel, &[Request::SetService(key, service)]);
         assert_eq!(saved(), [line]);
-        done(&mut kernel, &[Request::DelService(key)]);
+        apply_ok(&mut kernel, &[Request::DelService(key)]);
     }
 }
 
-fn families_protocols_and_marks() {
+fn all_families_protocols_and_marks_round_trip() {
     let keys = [
         ("TCP 198.51.100.1:80", "-t 198.51.100.1:80"),
         ("UDP 198.51.100.1:80", "-u 198.51.100.1:80"),
@@ -265,13 +273,13 @@ fn families_protocols_and_marks() {
     let mut kernel = open();
     let mut expected = Vec::new();
     let ipip = Destination::new(Forwarding::Tunnel(Tunnel::Ipip), 3);
-    for (name, words) in keys {
+    for (name, options) in keys {
         let key = key(name);
         let (own, other) = match key.family() {
             Family::V4 => ("203.0.113.10:80", "[2001:db8::10]:80"),
             Family::V6 => ("[2001:db8::10]:80", "203.0.113.10:80"),
         };
-        done(
+        apply_ok(
             &mut kernel,
             &[
                 Request::NewService(key, Service::new("rr")),
@@ -280,9 +288,9 @@ fn families_protocols_and_marks() {
                 Request::NewDestination(key, socket(other), ipip),
             ],
         );
-        expected.push(format!("-A {words} -s rr"));
-        expected.push(format!("-a {words} -r {own} -m -w 2"));
-        expected.push(format!("-a {words} -r {other} -i -w 3 --tun-type ipip"));
+        expected.push(format!("-A {options} -s rr"));
+        expected.push(format!("-a {options} -r {own} -m -w 2"));
+        expected.push(format!("-a {options} -r {other} -i -w 3 --tun-type ipip"));
     }
     let mut lines = saved();
     lines.sort();
@@ -290,14 +298,14 @@ fn families_protocols_and_marks() {
     assert_eq!(lines, expected);
     let read = kernel.table().unwrap();
     assert_eq!(read.len(), keys.len());
-    // What was read builds the same again.
-    done(&mut kernel, &[Request::Flush]);
+    // The table that was read recreates the same rules.
+    apply_ok(&mut kernel, &[Request::Flush]);
     assert!(saved().is_empty());
-    done(&mut kernel, &build(&read));
+    apply_ok(&mut kernel, &build(&read));
     let mut lines = saved();
     lines.sort();
     assert_eq!(lines, expected);
-    // Others' services are read one by one where one asks for them.
+    // Selected services can be read without the others.
     let some = [key("FWM 7"), key("TCP 198.51.100.9:80")].into();
     let part = kernel.table_of(&some).unwrap();
     assert_eq!(part.services().map(|(key, _)| *key).collect::<Vec<_>>(), [key("FWM 7")]);
@@ -309,7 +317,7 @@ fn thresholds_are_set_and_changed() {
     let mut kernel = open();
     let (web, server) = (key(WEB), socket("203.0.113.10:80"));
     let limits = |upper, lower| Destination { upper, lower, ..nat(1) };
-    done(
+    apply_ok(
         &mut kernel,
         &[
             Request::NewService(web, Service::new("rr")),
@@ -317,7 +325,7 @@ fn thresholds_are_set_and_changed() {
         ],
     );
     for (upper, lower) in [(100, 50), (200, 0), (0, 0), (70, 70)] {
-        done(&mut kernel, &[Request::SetDestination(web, server, limits(upper, lower))]);
+        apply_ok(&mut kernel, &[Request::SetDestination(web, server, limits(upper, lower))]);
         let text = run("ipvsadm -Ln --thresholds");
         let line = text.lines().find(|line| line.contains("203.0.113.10:80")).expect("a line");
         let numbers: Vec<_> = line.split_whitespace().skip(2).take(2).collect();
@@ -329,7 +337,7 @@ fn timeouts_are_set() {
     let mut kernel = open();
     let before = kernel.timeouts().unwrap();
     assert_eq!(before, Timeouts { tcp: 900, tcp_fin: 120, udp: 300 });
-    done(&mut kernel, &[Request::SetTimeouts(Timeouts { tcp: 100, tcp_fin: 0, udp: 30 })]);
+    apply_ok(&mut kernel, &[Request::SetTimeouts(Timeouts { tcp: 100, tcp_fin: 0, udp: 30 })]);
     assert_eq!(kernel.timeouts().unwrap(), Timeouts { tcp: 100, tcp_fin: 120, udp: 30 });
     let text = run("ipvsadm -Ln --timeout");
     assert!(text.contains("Timeout (tcp tcpfin udp): 100 120 30"), "{text}");
@@ -352,7 +360,7 @@ fn daemons_start_and_stop() {
         group: Some("ff02::81".parse().unwrap()),
         ..SyncDaemon::new(SyncRole::Backup, "d0", 255)
     };
-    done(
+    apply_ok(
         &mut kernel,
         &[Request::StartDaemon(master.clone()), Request::StartDaemon(backup.clone())],
     );
@@ -377,7 +385,7 @@ fn daemons_start_and_stop() {
     let expected = [Some(Errno::EEXIST), None, Some(Errno::ESRCH), Some(Errno::ENODEV), None];
     assert_eq!(errnos(results), expected);
     assert_eq!(kernel.daemons().unwrap(), []);
-    // What the kernel makes of our settings is known: nothing is started twice.
+    // The kernel's adjustments to our settings are expected, so no daemon is restarted.
     for (group, max_len) in [
         (None, None),
         (None, Some(1000)),
@@ -391,22 +399,22 @@ fn daemons_start_and_stop() {
             max_len,
             ..SyncDaemon::new(role, "d0", 0)
         });
-        done(&mut kernel, &plan_daemons(&[], &wanted));
+        apply_ok(&mut kernel, &plan_daemons(&[], &wanted));
         let running = kernel.daemons().unwrap();
         assert_eq!(plan_daemons(&running, &wanted), [], "{running:?}");
-        done(&mut kernel, &plan_daemons(&running, &[]));
+        apply_ok(&mut kernel, &plan_daemons(&running, &[]));
     }
 }
 
-fn refusals_have_their_number() {
+fn refused_requests_return_their_errno() {
     let mut kernel = open();
     let (web, server) = (key(WEB), socket("203.0.113.10:80"));
-    let unheard = Service::new("unheard-of");
+    let unknown = Service::new("unheard-of");
     let long = Service::new("a-name-of-more-than-fifteen-bytes");
     let results = kernel.apply(&[
         Request::NewDestination(web, server, nat(1)),
         Request::DelService(web),
-        Request::NewService(web, unheard),
+        Request::NewService(web, unknown),
         Request::NewService(web, Service::new("rr")),
         Request::NewService(web, Service::new("rr")),
         Request::SetDestination(web, server, nat(1)),
@@ -433,17 +441,17 @@ fn refusals_have_their_number() {
         Some(Errno::ENOENT),
     ];
     assert_eq!(errnos(results[..11].to_vec()), expected);
-    // Requests that cannot be expressed do not hold up those around them, wherever they are.
+    // A request that cannot be encoded does not affect the others, at any position.
     let mark = |mark| ServiceKey::mark(Family::V4, mark);
     let impossible = Request::NewService(mark(9), long);
-    for place in 0..3 {
-        done(&mut kernel, &[Request::Flush]);
+    for position in 0..3 {
+        apply_ok(&mut kernel, &[Request::Flush]);
         let mut requests: Vec<_> =
             (1..3).map(|n| Request::NewService(mark(n), Service::new("rr"))).collect();
-        requests.insert(place, impossible.clone());
+        requests.insert(position, impossible.clone());
         let results = kernel.apply(&requests);
         for (n, result) in results.iter().enumerate() {
-            assert_eq!(result.is_err(), n == place, "{result:?}");
+            assert_eq!(result.is_err(), n == position, "{result:?}");
         }
         assert_eq!(kernel.services().unwrap().len(), 2);
     }
@@ -452,17 +460,17 @@ fn refusals_have_their_number() {
     assert!(kernel.apply(&[]).is_empty());
 }
 
-/// A connection through a service to a server behind it, both ends.
+/// Opens a connection through a service, and returns the client's and the server's end.
 fn connect(service: &str, listener: &TcpListener) -> (TcpStream, TcpStream) {
     let client = TcpStream::connect_timeout(&socket(service), WAIT_LIMIT).expect("connected");
     let (server, _) = listener.accept().expect("accepted");
     for stream in [&client, &server] {
-        stream.set_read_timeout(Some(WAIT_LIMIT)).expect("a time-out");
+        stream.set_read_timeout(Some(WAIT_LIMIT)).expect("a timeout");
     }
     (client, server)
 }
 
-fn say((client, server): &mut (TcpStream, TcpStream)) {
+fn exchange_bytes((client, server): &mut (TcpStream, TcpStream)) {
     let mut byte = [0];
     client.write_all(b"?").expect("written");
     server.read_exact(&mut byte).expect("read");
@@ -483,7 +491,7 @@ fn edits_keep_connections_and_counters() {
     run("sysctl -qw net.ipv4.vs.conntrack=1");
     let (web, server) = (key(WEB), "203.0.113.11:80");
     let listener = TcpListener::bind(server).expect("a listener");
-    done(
+    apply_ok(
         &mut kernel,
         &[
             Request::NewService(web, Service::new("rr")),
@@ -491,7 +499,7 @@ fn edits_keep_connections_and_counters() {
         ],
     );
     let mut open = connect("198.51.100.1:80", &listener);
-    say(&mut open);
+    exchange_bytes(&mut open);
     let sticky = Persistence { timeout: 60, granularity: Granularity::Host };
     let limited = Destination { upper: 10, lower: 5, ..nat(7) };
     let edits = [
@@ -502,13 +510,13 @@ fn edits_keep_connections_and_counters() {
         Request::SetDestination(web, socket(server), nat(0)),
     ];
     for edit in edits {
-        done(&mut kernel, &[edit]);
-        say(&mut open);
+        apply_ok(&mut kernel, &[edit]);
+        exchange_bytes(&mut open);
         let states = states(&mut kernel, &web);
         assert_eq!((states.len(), states[0].active), (1, 1));
         assert_eq!(states[0].service, web);
     }
-    // The kernel adds up every two seconds.
+    // The kernel updates the counters every two seconds.
     let deadline = Instant::now() + WAIT_LIMIT;
     loop {
         let counters = states(&mut kernel, &web)[0].counters;
@@ -528,7 +536,7 @@ fn weight_0_takes_no_new_connections() {
     let one = TcpListener::bind("203.0.113.11:80").expect("a listener");
     let two = TcpListener::bind("203.0.113.12:80").expect("a listener");
     let (first, second) = (one.local_addr().unwrap(), two.local_addr().unwrap());
-    done(
+    apply_ok(
         &mut kernel,
         &[
             Request::NewService(web, Service::new("rr")),
@@ -536,7 +544,7 @@ fn weight_0_takes_no_new_connections() {
         ],
     );
     let mut old = connect("198.51.100.1:80", &one);
-    done(
+    apply_ok(
         &mut kernel,
         &[
             Request::NewDestination(web, second, nat(1)),
@@ -544,40 +552,40 @@ fn weight_0_takes_no_new_connections() {
         ],
     );
     let mut new: Vec<_> = (0..4).map(|_| connect("198.51.100.1:80", &two)).collect();
-    say(&mut old);
-    new.iter_mut().for_each(say);
+    exchange_bytes(&mut old);
+    new.iter_mut().for_each(exchange_bytes);
     let states = states(&mut kernel, &web);
     assert_eq!(states.iter().map(|state| state.active).collect::<Vec<_>>(), [1, 4]);
     assert_eq!(states.iter().map(|state| state.destination.weight).collect::<Vec<_>>(), [0, 1]);
-    // A UDP service beside it is another service.
+    // A UDP service on the same address and port is independent.
     let udp = UdpSocket::bind("203.0.113.12:80").expect("a socket");
     let dns = key("UDP 198.51.100.1:80");
     let service = Service { one_packet: true, ..Service::new("rr") };
-    done(
+    apply_ok(
         &mut kernel,
         &[Request::NewService(dns, service), Request::NewDestination(dns, second, nat(1))],
     );
     let client = UdpSocket::bind("198.51.100.1:0").expect("a socket");
     client.send_to(b"x", "198.51.100.1:80").expect("sent");
-    udp.set_read_timeout(Some(WAIT_LIMIT)).expect("a time-out");
+    udp.set_read_timeout(Some(WAIT_LIMIT)).expect("a timeout");
     let mut buffer = [0; 8];
     assert_eq!(udp.recv_from(&mut buffer).expect("a packet").0, 1);
 }
 
-fn small_buffers_are_no_obstacle() {
+fn small_receive_buffer_loses_no_response() {
     let buffer = ReceiveBuffer { bytes: Some(2048), force: false };
     let mut kernel = Ipvs::with(buffer, true).expect("IPVS");
     let mark = |n| ServiceKey::mark(Family::V4, n);
     let new: Vec<_> = (1..=300).map(|n| Request::NewService(mark(n), Service::new("rr"))).collect();
-    done(&mut kernel, &new);
-    // Every one of them is refused, and each answer arrives.
+    apply_ok(&mut kernel, &new);
+    // All requests are refused, and every response arrives.
     let again = errnos(kernel.apply(&new));
     assert!(again.iter().all(|it| *it == Some(Errno::EEXIST)), "{again:?}");
     assert_eq!(kernel.services().unwrap().len(), 300);
     assert_eq!(kernel.table().unwrap().len(), 300);
 }
 
-fn a_thousand_services_with_ten_servers_each() {
+fn thousand_services_with_ten_servers_each_round_trip() {
     let mut wanted = Table::new();
     for n in 0..1000_u32 {
         let [_, _, high, low] = n.to_be_bytes();
@@ -592,7 +600,7 @@ fn a_thousand_services_with_ten_servers_each() {
     assert_eq!(requests.len(), 11_000);
     let mut kernel = open();
     let start = Instant::now();
-    done(&mut kernel, &requests);
+    apply_ok(&mut kernel, &requests);
     println!("1,000 x 10 loaded in {:?}", start.elapsed());
     let start = Instant::now();
     let read = kernel.table().unwrap();
@@ -602,21 +610,21 @@ fn a_thousand_services_with_ten_servers_each() {
     let lines = saved();
     assert_eq!(lines.len(), 11_000);
     assert!(lines.contains(&"-a -t 198.18.3.231:80 -r 203.0.113.10:80 -m -w 1".to_owned()));
-    // All refused: one answer each.
+    // All requests are refused, with one response each.
     let again = errnos(kernel.apply(&requests));
     assert!(again.iter().all(|it| *it == Some(Errno::EEXIST)));
     let start = Instant::now();
-    done(&mut kernel, &[Request::Flush]);
+    apply_ok(&mut kernel, &[Request::Flush]);
     println!("1,000 x 10 flushed in {:?}", start.elapsed());
     assert_eq!(kernel.table().unwrap(), Table::new());
 }
 
-/// A machine that is emulated is slow: fewer cases than in memory.
+/// An emulated machine is slow, so run fewer cases than against the fake.
 fn runner(cases: u32) -> TestRunner {
     TestRunner::new(Config { cases, failure_persistence: None, ..Config::default() })
 }
 
-fn the_one_in_memory_behaves_like_the_kernel() {
+fn fake_behaves_like_kernel() {
     let sequences = (table(), proptest::collection::vec(request(), 1..40));
     let tested = runner(60).run(&sequences, |(start, requests)| {
         let (mut real, mut fake) = (open(), FakeIpvs::new());
@@ -634,25 +642,25 @@ fn the_one_in_memory_behaves_like_the_kernel() {
     tested.unwrap_or_else(|error| panic!("{error}"));
 }
 
-fn any_state_leads_to_any_desired_state() {
+fn plan_reaches_any_desired_state() {
     let sequences = (table(), proptest::collection::vec((table(), strays()), 1..5));
     let tested = runner(40).run(&sequences, |(foreign, sequence)| {
         let mut kernel = open();
-        done(&mut kernel, &[Request::Flush]);
-        done(&mut kernel, &build(&foreign));
+        apply_ok(&mut kernel, &[Request::Flush]);
+        apply_ok(&mut kernel, &build(&foreign));
         walk(&mut kernel, &sequence);
         Ok(())
     });
     tested.unwrap_or_else(|error| panic!("{error}"));
 }
 
-fn a_namespace_has_a_table_of_its_own() {
+fn each_namespace_has_its_own_table() {
     let mut outside = open();
-    done(&mut outside, &[Request::NewService(key(WEB), Service::new("rr"))]);
+    apply_ok(&mut outside, &[Request::NewService(key(WEB), Service::new("rr"))]);
     unshare(CloneFlags::CLONE_NEWNET).expect("a namespace");
     let mut inside = open();
     assert!(inside.services().unwrap().is_empty());
-    done(&mut inside, &[Request::NewService(key("FWM 1"), Service::new("rr"))]);
+    apply_ok(&mut inside, &[Request::NewService(key("FWM 1"), Service::new("rr"))]);
     assert_eq!(outside.services().unwrap().len(), 1, "it stays where it was opened");
     assert_eq!(outside.services().unwrap()[0].key, key(WEB));
 }

@@ -18,15 +18,15 @@ pub struct Counters {
     pub bytes_in: u64,
     /// Bytes to clients, if they pass through this host.
     pub bytes_out: u64,
-    /// Connections a second, estimated over the last seconds; so are the next four.
+    /// Connections per second. All rates are estimates over the last seconds.
     pub connection_rate: u64,
-    /// Packets from clients a second.
+    /// Packets per second from clients.
     pub packet_rate_in: u64,
-    /// Packets to clients a second.
+    /// Packets per second to clients.
     pub packet_rate_out: u64,
-    /// Bytes from clients a second.
+    /// Bytes per second from clients.
     pub byte_rate_in: u64,
-    /// Bytes to clients a second.
+    /// Bytes per second to clients.
     pub byte_rate_out: u64,
 }
 
@@ -54,7 +54,6 @@ pub enum SyncRole {
 /// each role.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SyncDaemon {
-    /// Which of the two.
     pub role: SyncRole,
     /// Interface of the multicast, up to 15 bytes.
     pub interface: String,
@@ -120,17 +119,14 @@ impl SyncDaemon {
     }
 }
 
-/// The interface of the daemons, with the index that it had last. If it is deleted and made anew the kernel still
-/// lists them, but they send and receive nothing.
+/// The interface of the daemons, with its last known index. If it is deleted and created again, the kernel still lists
+/// the daemons, but they send and receive nothing.
 #[derive(Debug, Default)]
 pub struct SyncInterface(Option<(String, u32)>);
 
 impl SyncInterface {
-    /// The daemons that work; those of an interface that was replaced are stopped. Call this before `wanted`, which
-    /// have the same interface, are started.
-    ///
-    /// # Errors
-    /// The kernel's error, or a timeout.
+    /// Stops the daemons if their interface was replaced, and returns the running ones. Call this before starting
+    /// `wanted`, which all have the same interface.
     pub fn working(
         &mut self,
         kernel: &mut (impl IpvsKernel + ?Sized),
@@ -186,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_kernel_fills_in_is_no_difference() {
+    fn kernel_defaults_are_not_a_difference() {
         let v6 = Some("ff02::81".parse().unwrap());
         for role in [SyncRole::Master, SyncRole::Backup] {
             let plain = SyncDaemon::new(role, "eth0", 51);
@@ -224,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn both_are_stopped_whichever_runs() {
+    fn stop_daemons_stops_either_role() {
         use crate::ipvs::{FakeIpvs, IpvsKernel as _};
         let mut kernel = FakeIpvs::default();
         for role in [SyncRole::Master, SyncRole::Backup] {
@@ -236,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn one_role_after_the_other_both_or_none() {
+    fn plan_switches_between_one_role_both_and_none() {
         let master = SyncDaemon::new(SyncRole::Master, "eth0", 51);
         let backup = SyncDaemon::new(SyncRole::Backup, "eth0", 51);
         let running = reported(&backup, 1472);

@@ -11,7 +11,6 @@ use super::{Counters, ServiceKey};
 /// part of a log line: `Masq, weight 1`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Destination {
-    /// The forwarding method.
     pub forwarding: Forwarding,
     /// Share of the connections, 0 to 2³¹−1 (the kernel's limit). 0: no new connections, open ones
     /// continue.
@@ -67,7 +66,6 @@ impl fmt::Display for Forwarding {
     }
 }
 
-/// Kind of tunnel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Tunnel {
     /// IP in IP (RFC 2003, RFC 2473).
@@ -127,11 +125,9 @@ impl fmt::Display for TunnelChecksum {
 /// A destination with its counters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DestinationState {
-    /// Its service.
     pub service: ServiceKey,
     /// Address and port.
     pub address: SocketAddr,
-    /// Its settings.
     pub destination: Destination,
     /// Connections that are established.
     pub active: u32,
@@ -139,6 +135,5 @@ pub struct DestinationState {
     pub inactive: u32,
     /// Clients that are bound to it by persistence.
     pub persistent: u32,
-    /// Traffic.
     pub counters: Counters,
 }

@@ -1,4 +1,4 @@
-//! Detects changes by others to our services.
+//! Detects changes that other programs have made to our services.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -13,7 +13,6 @@ pub enum Drift {
     ServiceRemoved(ServiceKey),
     /// The settings of one of our services were changed.
     ServiceChanged {
-        /// The service.
         key: ServiceKey,
         /// Our settings.
         set: Service,
@@ -21,17 +20,10 @@ pub enum Drift {
         found: Service,
     },
     /// A destination was removed.
-    DestinationRemoved {
-        /// The service.
-        key: ServiceKey,
-        /// The destination.
-        address: SocketAddr,
-    },
+    DestinationRemoved { key: ServiceKey, address: SocketAddr },
     /// The settings of a destination were changed.
     DestinationChanged {
-        /// The service.
         key: ServiceKey,
-        /// The destination.
         address: SocketAddr,
         /// Our settings.
         set: Destination,
@@ -39,14 +31,7 @@ pub enum Drift {
         found: Destination,
     },
     /// A destination was added.
-    DestinationAdded {
-        /// The service.
-        key: ServiceKey,
-        /// The destination.
-        address: SocketAddr,
-        /// Its settings.
-        found: Destination,
-    },
+    DestinationAdded { key: ServiceKey, address: SocketAddr, found: Destination },
 }
 
 impl Drift {

@@ -23,10 +23,9 @@ pub struct FakeCounts {
     /// Requests that were refused.
     pub refused: usize,
     /// Queries: services, destinations of one service, timeouts, daemons.
-    pub questions: usize,
+    pub queries: usize,
 }
 
-/// A simulated IPVS.
 #[derive(Debug, Clone)]
 pub struct FakeIpvs {
     table: Table,
@@ -39,8 +38,8 @@ pub struct FakeIpvs {
     interfaces: Option<BTreeMap<String, u32>>,
     last_index: u32,
     refusals: VecDeque<KernelError>,
-    unanswered: Option<KernelError>,
-    overlooked: Option<ServiceKey>,
+    failure: Option<KernelError>,
+    omitted: Option<ServiceKey>,
     counts: FakeCounts,
 }
 
@@ -59,8 +58,8 @@ impl Default for FakeIpvs {
             interfaces: None,
             last_index: 1,
             refusals: VecDeque::new(),
-            unanswered: None,
-            overlooked: None,
+            failure: None,
+            omitted: None,
             counts: FakeCounts::default(),
         }
     }
@@ -84,14 +83,14 @@ impl FakeIpvs {
         self.refusals.push_back(error);
     }
 
-    /// Lets every further call fail with this error; `None` ends this.
+    /// Makes every further call fail with this error; `None` ends this.
     pub fn fail(&mut self, error: Option<KernelError>) {
-        self.unanswered = error;
+        self.failure = error;
     }
 
-    /// The next list of services lacks this one, as if others changed the table meanwhile.
+    /// Omits this service from the next list, as a concurrent change can.
     pub fn overlook(&mut self, key: ServiceKey) {
-        self.overlooked = Some(key);
+        self.omitted = Some(key);
     }
 
     /// Removes a scheduler, as if its module were missing.
@@ -254,9 +253,9 @@ impl FakeIpvs {
         Ok(())
     }
 
-    fn question(&mut self) -> Result<(), KernelError> {
-        self.counts.questions += 1;
-        self.unanswered.clone().map_or(Ok(()), Err)
+    fn count_query(&mut self) -> Result<(), KernelError> {
+        self.counts.queries += 1;
+        self.failure.clone().map_or(Ok(()), Err)
     }
 }
 
@@ -274,7 +273,7 @@ impl IpvsKernel for FakeIpvs {
         self.counts.requests += requests.len();
         let mut results = Vec::with_capacity(requests.len());
         for request in requests {
-            let result = match self.unanswered.clone().or_else(|| self.refusals.pop_front()) {
+            let result = match self.failure.clone().or_else(|| self.refusals.pop_front()) {
                 Some(error) => Err(error),
                 None => message::check(request).and_then(|()| {
                     let refused = |errno| KernelError::Refused { errno, message: None };
@@ -288,19 +287,19 @@ impl IpvsKernel for FakeIpvs {
     }
 
     fn services(&mut self) -> Result<Vec<ServiceState>, KernelError> {
-        self.question()?;
+        self.count_query()?;
         let state = |(key, entry): (&ServiceKey, &Entry)| ServiceState {
             key: *key,
             service: entry.service.clone(),
             counters: Counters::default(),
         };
-        let overlooked = self.overlooked.take();
-        let listed = self.table.services().filter(|(key, _)| Some(**key) != overlooked);
+        let omitted = self.omitted.take();
+        let listed = self.table.services().filter(|(key, _)| Some(**key) != omitted);
         Ok(listed.map(state).collect())
     }
 
     fn service(&mut self, key: &ServiceKey) -> Result<Option<ServiceState>, KernelError> {
-        self.question()?;
+        self.count_query()?;
         Ok(self.table.get(key).map(|entry| ServiceState {
             key: *key,
             service: entry.service.clone(),
@@ -309,7 +308,7 @@ impl IpvsKernel for FakeIpvs {
     }
 
     fn destinations(&mut self, key: &ServiceKey) -> Result<Vec<DestinationState>, KernelError> {
-        self.question()?;
+        self.count_query()?;
         let Some(entry) = self.table.get(key) else { return Ok(Vec::new()) };
         let state = |(address, destination): (SocketAddr, &Destination)| {
             let at = (*key, address);
@@ -330,12 +329,12 @@ impl IpvsKernel for FakeIpvs {
     }
 
     fn timeouts(&mut self) -> Result<Timeouts, KernelError> {
-        self.question()?;
+        self.count_query()?;
         Ok(self.timeouts)
     }
 
     fn daemons(&mut self) -> Result<Vec<SyncDaemon>, KernelError> {
-        self.question()?;
+        self.count_query()?;
         Ok(self.daemons.values().cloned().collect())
     }
 

@@ -27,9 +27,9 @@ const MODULE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     /// The kernel has no IPVS, and loading it failed.
-    #[error("the kernel has no IPVS{}", because(.0.as_ref()))]
+    #[error("the kernel has no IPVS{}", cause_suffix(.0.as_ref()))]
     Missing(Option<ModuleError>),
-    /// The network namespace that has IPVS cannot be entered: which, and why.
+    /// The network namespace of IPVS cannot be entered. The text has its name and the reason.
     #[error("net_namespace_ipvs {0}")]
     Namespace(String),
     /// Netlink failed.
@@ -64,7 +64,7 @@ impl OpenError {
     }
 }
 
-fn because(error: Option<&ModuleError>) -> String {
+fn cause_suffix(error: Option<&ModuleError>) -> String {
     error.map(|error| format!(": {error}")).unwrap_or_default()
 }
 
@@ -78,18 +78,12 @@ pub struct Ipvs {
 
 impl Ipvs {
     /// Opens with the default receive buffer, and loads the module if needed.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
     pub fn open() -> Result<Self, OpenError> {
         Self::with(ReceiveBuffer::default(), true)
     }
 
     /// Opens the socket and looks up the netlink family; loads the module if needed and wanted.
     /// Blocks meanwhile.
-    ///
-    /// # Errors
-    /// See [`OpenError`].
     pub fn with(buffer: ReceiveBuffer, load: bool) -> Result<Self, OpenError> {
         let socket = CommandSocket::open(SockProtocol::NetlinkGeneric, buffer)?;
         let mut ipvs = Self { socket, family: 0 };
@@ -105,15 +99,12 @@ impl Ipvs {
     }
 
     /// Version and size of the kernel's IPVS.
-    ///
-    /// # Errors
-    /// The kernel's error, or a timeout.
     pub fn info(&mut self) -> Result<Info, KernelError> {
-        self.ask_one(Query::Info, message::parse_info)
+        self.query_one(Query::Info, message::parse_info)
     }
 
     fn read_services(&mut self, depth: Depth) -> Result<Vec<ServiceState>, KernelError> {
-        self.ask(Query::Services, |message| message::parse_service(message, depth))
+        self.query(Query::Services, |message| message::parse_service(message, depth))
     }
 
     fn read_destinations(
@@ -122,7 +113,7 @@ impl Ipvs {
         depth: Depth,
     ) -> Result<Vec<DestinationState>, KernelError> {
         let read = |message: &Message<'_>| message::parse_destination(message, key, depth);
-        self.ask(Query::Destinations(key), read)
+        self.query(Query::Destinations(key), read)
     }
 
     /// Reads the settings of the destinations of these services.
@@ -142,7 +133,7 @@ impl Ipvs {
         let seq = self.socket.next_seq();
         self.socket.writer.clear();
         message::put_get_family(FAMILY, seq, &mut self.socket.writer);
-        match self.socket.ask(seq, message::GENL_ID_CTRL, false, message::parse_family) {
+        match self.socket.query(seq, message::GENL_ID_CTRL, false, message::parse_family) {
             Ok(Some(families)) => match families.first() {
                 Some(family) => {
                     self.family = *family;
@@ -156,35 +147,35 @@ impl Ipvs {
         }
     }
 
-    /// Sends a query with a single answer.
-    fn ask_one<T>(
+    /// Sends a query with a single response.
+    fn query_one<T>(
         &mut self,
-        question: Query<'_>,
+        query: Query<'_>,
         read: impl Fn(&Message<'_>) -> Option<T>,
     ) -> Result<T, KernelError> {
-        let all = self.ask(question, read)?;
+        let all = self.query(query, read)?;
         all.into_iter().next().ok_or(KernelError::Malformed("IPVS response"))
     }
 
-    /// Sends a query and reads the whole answer.
-    fn ask<T>(
+    /// Sends a query and reads the whole response.
+    fn query<T>(
         &mut self,
-        question: Query<'_>,
+        query: Query<'_>,
         read: impl Fn(&Message<'_>) -> Option<T>,
     ) -> Result<Vec<T>, KernelError> {
-        let dump = question.is_dump();
+        let dump = query.is_dump();
         let flags = if dump { NLM_F_REQUEST | NLM_F_DUMP } else { NLM_F_REQUEST };
-        let mut again = true;
+        let mut may_retry = true;
         for _ in 0..DUMP_ATTEMPTS {
             let (family, seq) = (self.family, self.socket.next_seq());
             self.socket.writer.clear();
-            message::put_question(question, (family, flags, seq), &mut self.socket.writer);
-            match self.socket.ask(seq, family, dump, &read) {
+            message::put_query(query, (family, flags, seq), &mut self.socket.writer);
+            match self.socket.query(seq, family, dump, &read) {
                 Ok(Some(items)) => return Ok(items),
                 Ok(None) => {}
                 // The module may have been reloaded: then the family has another number.
-                Err(error) if again && error.errno() == Some(Errno::ENOENT) => {
-                    again = false;
+                Err(error) if may_retry && error.errno() == Some(Errno::ENOENT) => {
+                    may_retry = false;
                     if !self.resolve()? || self.family == family {
                         return Err(error);
                     }
@@ -226,7 +217,7 @@ impl IpvsKernel for Ipvs {
 
     fn service(&mut self, key: &ServiceKey) -> Result<Option<ServiceState>, KernelError> {
         let read = |message: &Message<'_>| message::parse_service(message, Depth::Counters);
-        match self.ask_one(Query::Service(key), read) {
+        match self.query_one(Query::Service(key), read) {
             Ok(state) => Ok(Some(state)),
             Err(error) if error.errno() == Some(Errno::ESRCH) => Ok(None),
             Err(error) => Err(error),
@@ -238,11 +229,11 @@ impl IpvsKernel for Ipvs {
     }
 
     fn timeouts(&mut self) -> Result<Timeouts, KernelError> {
-        self.ask_one(Query::Config, message::parse_config)
+        self.query_one(Query::Config, message::parse_config)
     }
 
     fn daemons(&mut self) -> Result<Vec<SyncDaemon>, KernelError> {
-        self.ask(Query::Daemons, message::parse_daemon)
+        self.query(Query::Daemons, message::parse_daemon)
     }
 
     fn interface_index(&mut self, name: &str) -> Option<u32> {

@@ -125,7 +125,6 @@ const NAME: usize = 15;
 /// The kernel's name for a service without scheduler.
 const NO_SCHEDULER: &str = "none";
 
-/// A query.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Query<'a> {
     Services,
@@ -137,7 +136,7 @@ pub(super) enum Query<'a> {
 }
 
 impl Query<'_> {
-    /// Whether the answer is a dump: any number of messages and an end.
+    /// Whether the response is a dump: any number of messages and an end marker.
     pub(super) const fn is_dump(self) -> bool {
         matches!(self, Self::Services | Self::Destinations(_) | Self::Daemons)
     }
@@ -146,13 +145,9 @@ impl Query<'_> {
 /// A decoded message of the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// A service.
     Service(ServiceState),
-    /// A destination.
     Destination(DestinationState),
-    /// A synchronisation daemon.
     Daemon(SyncDaemon),
-    /// Time-outs.
     Timeouts(Timeouts),
     /// Version and size.
     Info(Info),
@@ -199,14 +194,14 @@ pub(super) fn parse_family(message: &Message<'_>) -> Option<u16> {
     attributes.find(|attribute| attribute.kind == CTRL_ATTR_FAMILY_ID)?.u16()
 }
 
-/// Writes a question.
-pub(super) fn put_question(
-    question: Query<'_>,
+/// Writes a query.
+pub(super) fn put_query(
+    query: Query<'_>,
     (family, flags, seq): (u16, u16, u32),
     writer: &mut Writer,
 ) -> bool {
     writer.begin(family, flags, seq);
-    match question {
+    match query {
         Query::Services => header(cmd::GET_SERVICE, writer),
         Query::Service(key) => {
             header(cmd::GET_SERVICE, writer);
@@ -427,7 +422,7 @@ fn put_daemon(daemon: &SyncDaemon, writer: &mut Writer) {
     writer.optional(daemon::MCAST_TTL, daemon.ttl, Writer::attr_u8);
 }
 
-/// The attribute of a command's answer.
+/// Finds an attribute in the response to a command.
 fn find<'a>(message: &Message<'a>, command: u8, kind: u16) -> Option<Attribute<'a>> {
     let (head, mut attributes) = message.split(GENL_HEADER)?;
     if head[0] != command {
@@ -493,7 +488,7 @@ pub(super) fn parse_service(message: &Message<'_>, depth: Depth) -> Option<Servi
     Some(ServiceState { key, service, counters })
 }
 
-/// Reads a destination of a dump of those of a service.
+/// Parses one destination from the dump for a service.
 pub(super) fn parse_destination(
     message: &Message<'_>,
     service: &ServiceKey,
@@ -552,7 +547,7 @@ fn parse_tunnel(kind: u8, port: u16, flags: u16) -> Tunnel {
     }
 }
 
-/// Reads a synchronisation daemon of a dump.
+/// Parses one synchronisation daemon from a dump.
 pub(super) fn parse_daemon(message: &Message<'_>) -> Option<SyncDaemon> {
     let mut role = None;
     let mut daemon = SyncDaemon::new(SyncRole::Master, "", 0);
@@ -577,7 +572,7 @@ pub(super) fn parse_daemon(message: &Message<'_>) -> Option<SyncDaemon> {
     Some(SyncDaemon { role: role?, ..daemon })
 }
 
-/// Reads the time-outs.
+/// Parses the timeouts.
 pub(super) fn parse_config(message: &Message<'_>) -> Option<Timeouts> {
     let read = |kind| find(message, cmd::SET_CONFIG, kind)?.u32();
     Some(Timeouts {
@@ -587,7 +582,7 @@ pub(super) fn parse_config(message: &Message<'_>) -> Option<Timeouts> {
     })
 }
 
-/// Reads version and size.
+/// Parses the version and the size of the connection table.
 pub(super) fn parse_info(message: &Message<'_>) -> Option<Info> {
     const VERSION: u16 = 1;
     const CONN_TAB_SIZE: u16 = 2;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 const MODPROBE: &str = "/proc/sys/kernel/modprobe";
 const MODULE: &str = "ip_vs";
 /// Maximum length of the stored error output in bytes.
-const COMPLAINT: u64 = 512;
+const MAX_ERROR_OUTPUT: u64 = 512;
 
 /// Why the module could not be loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -18,35 +18,21 @@ pub enum ModuleError {
     NoLoader,
     /// The program could not be started.
     #[error("{program} cannot be started: {}", io::Error::from(*kind))]
-    NotStarted {
-        /// Its path.
-        program: String,
-        /// Why.
-        kind: io::ErrorKind,
-    },
+    NotStarted { program: String, kind: io::ErrorKind },
     /// The program timed out and was killed.
     #[error("{program} ip_vs did not exit within {} s", limit.as_secs_f32())]
-    TimedOut {
-        /// Its path.
-        program: String,
-        /// The time limit.
-        limit: Duration,
-    },
+    TimedOut { program: String, limit: Duration },
     /// The program failed.
-    #[error("{program} ip_vs: {complaint}")]
+    #[error("{program} ip_vs: {output}")]
     Failed {
-        /// Its path.
         program: String,
         /// Its error output in one line, or else its exit status.
-        complaint: String,
+        output: String,
     },
 }
 
 /// Loads the module `ip_vs` with the kernel's own program. Blocks up to `limit`. Needs
 /// CAP_SYS_MODULE, or root.
-///
-/// # Errors
-/// See [`ModuleError`].
 pub fn load_module(limit: Duration) -> Result<(), ModuleError> {
     let program = std::fs::read_to_string(MODPROBE).unwrap_or_default();
     let program = program.trim();
@@ -72,8 +58,8 @@ fn run(program: &str, arguments: &[&str], limit: Duration) -> Result<(), ModuleE
     match wait(&mut child, limit) {
         Ok(Some(status)) if status.success() => Ok(()),
         Ok(Some(status)) => {
-            let complaint = complaint(&mut child, status);
-            Err(ModuleError::Failed { program: program.into(), complaint })
+            let output = error_output(&mut child, status);
+            Err(ModuleError::Failed { program: program.into(), output })
         }
         Ok(None) => Err(ModuleError::TimedOut { program: program.into(), limit }),
         Err(error) => Err(not_started(error)),
@@ -101,11 +87,11 @@ fn wait(child: &mut Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
 }
 
 /// The error output of a program that has ended.
-fn complaint(child: &mut Child, status: ExitStatus) -> String {
+fn error_output(child: &mut Child, status: ExitStatus) -> String {
     let mut text = Vec::new();
     if let Some(stderr) = child.stderr.take() {
         // This only blocks if a grandchild holds the pipe, and modprobe has none.
-        let _ = stderr.take(COMPLAINT).read_to_end(&mut text);
+        let _ = stderr.take(MAX_ERROR_OUTPUT).read_to_end(&mut text);
     }
     let text = String::from_utf8_lossy(&text);
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -119,7 +105,7 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(20);
 
     #[test]
-    fn the_loader_s_complaint_is_passed_on_in_one_line() {
+    fn loader_error_is_reported_in_one_line() {
         let script =
             "echo 'modprobe: FATAL: Module ip_vs not found' >&2; echo 'in directory' >&2; exit 1";
         let error = run("/bin/sh", &["-c", script], LIMIT).unwrap_err();
@@ -128,13 +114,13 @@ mod tests {
     }
 
     #[test]
-    fn a_loader_that_fails_silently_is_named_with_its_status() {
+    fn silent_loader_failure_is_reported_with_exit_status() {
         let error = run("/bin/sh", &["-c", "exit 3"], LIMIT).unwrap_err();
         assert_eq!(error.to_string(), "/bin/sh ip_vs: exit status: 3");
     }
 
     #[test]
-    fn a_loader_that_is_not_there_is_named() {
+    fn missing_loader_is_reported() {
         let error = run("/nonexistent/modprobe", &[], LIMIT).unwrap_err();
         let kind = io::ErrorKind::NotFound;
         assert_eq!(
@@ -153,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loader_that_succeeds_succeeds() {
+    fn successful_loader_returns_ok() {
         assert_eq!(run("/bin/sh", &["-c", "exit 0"], LIMIT), Ok(()));
     }
 }

@@ -19,7 +19,7 @@ pub enum UnknownDestinations {
     /// Keep them as long as we hold the service.
     #[default]
     Keep,
-    /// They are removed.
+    /// Remove them.
     Remove,
 }
 
@@ -31,7 +31,6 @@ pub struct HeldServices {
 }
 
 impl HeldServices {
-    /// Nothing is ours.
     #[must_use]
     pub const fn new() -> Self {
         Self { services: BTreeMap::new() }
@@ -89,7 +88,7 @@ impl HeldServices {
             }
         }
         // Services that could not be created: further requests for them fail as a consequence.
-        let mut stillborn = BTreeSet::new();
+        let mut not_created = BTreeSet::new();
         let lost = std::iter::repeat(&Err(KernelError::Overrun));
         for (request, result) in plan.requests.into_iter().zip(results.iter().chain(lost)) {
             match result {
@@ -98,21 +97,21 @@ impl HeldServices {
                     if !copied || matches!(request, Request::DelService(_)) {
                         observed.absorb(&request);
                     }
-                    self.done(&request);
+                    self.update_ownership(&request);
                 }
                 Err(error) => match verdict(&request, error) {
                     Verdict::Done => {
                         observed.absorb(&request);
-                        self.done(&request);
+                        self.update_ownership(&request);
                     }
                     Verdict::Stale => settled.uncertain = true,
                     Verdict::Failed => {
                         match &request {
                             Request::NewService(key, _) => {
-                                stillborn.insert(*key);
+                                not_created.insert(*key);
                             }
                             Request::NewDestination(key, ..)
-                                if stillborn.contains(key)
+                                if not_created.contains(key)
                                     && error.errno() == Some(Errno::ESRCH) =>
                             {
                                 continue;
@@ -127,7 +126,7 @@ impl HeldServices {
         settled
     }
 
-    fn done(&mut self, request: &Request) {
+    fn update_ownership(&mut self, request: &Request) {
         match request {
             // A new service has no unknown destinations.
             Request::NewService(key, _) => {
@@ -143,7 +142,7 @@ impl HeldServices {
 enum Verdict {
     /// The kernel already has the requested state.
     Done,
-    /// The last known state was wrong, or the answer was lost: read the kernel and plan again.
+    /// The last known state was wrong, or the response was lost: read the kernel and plan again.
     Stale,
     Failed,
 }
@@ -168,8 +167,8 @@ fn verdict(request: &Request, error: &KernelError) -> Verdict {
 pub struct PlanResult {
     /// Refused requests. Destinations of a service that could not be created are omitted.
     pub failures: Vec<(Request, KernelError)>,
-    /// Answers were lost, or others changed the same objects: the last known state may be wrong;
-    /// read the kernel and plan again.
+    /// Responses were lost, or other programs changed the same objects. The last known state may be wrong: read the
+    /// kernel and plan again.
     pub uncertain: bool,
 }
 
@@ -207,7 +206,7 @@ pub fn plan(
 ) -> Plan {
     let mut plan = Plan::default();
     for (key, wanted) in desired.shared() {
-        plan.want(key, wanted, observed.get(key), held.services.get(key), strays);
+        plan.plan_service(key, wanted, observed.get(key), held.services.get(key), strays);
     }
     plan.remove(held.services.keys().filter(|key| desired.get(key).is_none()));
     plan
@@ -227,7 +226,7 @@ pub fn plan_for<'a>(
     let keys: BTreeSet<_> = keys.into_iter().collect();
     for key in &keys {
         if let Some(wanted) = desired.share(key) {
-            plan.want(key, wanted, observed.get(key), held.services.get(key), strays);
+            plan.plan_service(key, wanted, observed.get(key), held.services.get(key), strays);
         }
     }
     plan.remove(keys.into_iter().filter(|key| desired.get(key).is_none() && held.contains(key)));
@@ -235,7 +234,7 @@ pub fn plan_for<'a>(
 }
 
 impl Plan {
-    fn want(
+    fn plan_service(
         &mut self,
         key: &ServiceKey,
         wanted: &Arc<Entry>,
@@ -264,7 +263,7 @@ impl Plan {
             let set = now.map(|(address, it)| Request::SetDestination(*key, address, *it));
             self.requests.extend(set);
         }
-        let mut stay = BTreeSet::new();
+        let mut tolerated_strays = BTreeSet::new();
         for (address, destination) in found.destinations() {
             if wanted.get(&address).is_some() {
                 continue;
@@ -278,7 +277,7 @@ impl Plan {
                 }
             };
             if keep {
-                stay.insert(address);
+                tolerated_strays.insert(address);
             } else {
                 self.requests.push(Request::DelDestination(*key, address));
             }
@@ -286,14 +285,13 @@ impl Plan {
         if held.is_none() {
             self.adopted.push(*key);
         }
-        if stay.is_empty() {
+        if tolerated_strays.is_empty() {
             self.goals.push((*key, Arc::clone(wanted)));
         }
-        self.claims.push((*key, stay));
+        self.claims.push((*key, tolerated_strays));
     }
 
-    /// Removes services of ours, also those that were not observed: a list of the kernel's services
-    /// can lack some.
+    /// Removes our services, even those that were not observed: the kernel's list can be incomplete.
     fn remove<'a>(&mut self, keys: impl Iterator<Item = &'a ServiceKey>) {
         self.requests.extend(keys.map(|key| Request::DelService(*key)));
     }
@@ -308,26 +306,26 @@ impl Plan {
     }
 }
 
-/// A service as it is wanted, with its undecided destinations as far as the kernel has them.
+/// The desired service, with its undecided destinations as they are in the kernel.
 fn with_undecided(wanted: &Arc<Entry>, found: &Entry) -> Arc<Entry> {
     let mut goal = Arc::clone(wanted);
     for address in wanted.undecided() {
-        let stays = match (wanted.get(address), found.get(address)) {
-            (Some(ours), Some(there)) if ours.weight < there.weight => {
-                Destination { weight: there.weight, ..*ours }
+        let kept = match (wanted.get(address), found.get(address)) {
+            (Some(ours), Some(current)) if ours.weight < current.weight => {
+                Destination { weight: current.weight, ..*ours }
             }
-            (None, Some(there)) if !wanted.excludes(address) => *there,
+            (None, Some(current)) if !wanted.excludes(address) => *current,
             _ => continue,
         };
-        Arc::make_mut(&mut goal).insert(*address, stays);
+        Arc::make_mut(&mut goal).insert(*address, kept);
     }
     let serves = |at| found.get(at).is_some_and(|it| it.weight > 0) && !wanted.excludes(at);
     if wanted.undecided().iter().any(serves) {
         for address in wanted.held_back() {
             let goal = Arc::make_mut(&mut goal);
             goal.remove(address);
-            if let Some(there) = found.get(address) {
-                goal.insert(*address, *there);
+            if let Some(current) = found.get(address) {
+                goal.insert(*address, *current);
             }
         }
     }

@@ -11,19 +11,19 @@ use crate::{Family, KernelError};
 /// A change. Displayed as part of a log line: `TCP 198.51.100.1:80: add server 198.51.100.11:80`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// Adds a service; `EEXIST` when it is there.
+    /// Adds a service; `EEXIST` if it exists.
     NewService(ServiceKey, Service),
     /// Changes a service in place, with connections and counters kept; `ESRCH` when there is none.
     SetService(ServiceKey, Service),
     /// Removes a service with its destinations; `ESRCH` when there is none.
     DelService(ServiceKey),
-    /// Adds a destination; `EEXIST` when it is there, `ESRCH` without the service.
+    /// Adds a destination; `EEXIST` if it exists, `ESRCH` without the service.
     NewDestination(ServiceKey, SocketAddr, Destination),
     /// Changes a destination in place; `ENOENT` when there is none, `ESRCH` without the service.
     SetDestination(ServiceKey, SocketAddr, Destination),
     /// Removes a destination; `ENOENT` when there is none, `ESRCH` without the service.
     DelDestination(ServiceKey, SocketAddr),
-    /// Sets time-outs.
+    /// Sets the connection timeouts.
     SetTimeouts(Timeouts),
     /// Starts a synchronisation daemon; `EEXIST` when one of this role runs, `ENODEV` without the
     /// interface.
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_read_like_log_lines() {
+    fn requests_are_displayed_as_log_lines() {
         let web: ServiceKey = "TCP 198.51.100.1:80".parse().unwrap();
         let server = "198.51.100.11:80".parse().unwrap();
         let limited = Destination { upper: 9, lower: 5, ..Destination::new(Forwarding::Dr, 3) };

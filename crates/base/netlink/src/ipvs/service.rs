@@ -22,7 +22,6 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Tcp, Self::Udp, Self::Sctp];
 
     /// The number in the IP header.
@@ -35,7 +34,7 @@ impl Protocol {
         }
     }
 
-    /// The word in logs and FIFO lines.
+    /// The name in logs and FIFO lines.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -68,7 +67,6 @@ impl fmt::Display for Protocol {
 pub enum ServiceKey {
     /// Packets to an address and port.
     Address {
-        /// Transport protocol.
         protocol: Protocol,
         /// Address and port; port 0 means all ports without their own service (persistent services
         /// only). Scope and flow label of an IPv6 address must be 0.
@@ -76,7 +74,6 @@ pub enum ServiceKey {
     },
     /// Packets with a firewall mark.
     FwMark {
-        /// Of which family.
         family: Family,
         /// The mark, not 0.
         mark: u32,
@@ -148,7 +145,7 @@ impl FromStr for ServiceKey {
     }
 }
 
-/// The schedulers of Linux, as the kernel and keepalived.conf call them.
+/// The schedulers of Linux, by their names in the kernel and in keepalived.conf.
 pub const SCHEDULERS: [&str; 14] =
     ["rr", "wrr", "lc", "wlc", "lblc", "sh", "mh", "dh", "fo", "ovf", "lblcr", "sed", "nq", "twos"];
 
@@ -208,7 +205,6 @@ impl From<u32> for SchedulerFlags {
     }
 }
 
-/// Settings of persistence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Persistence {
     /// Seconds after the last connection.
@@ -220,7 +216,7 @@ pub struct Persistence {
 /// The relevant part of a client's address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Granularity {
-    /// All of it.
+    /// The whole address.
     Host,
     /// An IPv4 mask. 255.255.255.255 is [`Granularity::Host`].
     Mask(Ipv4Addr),
@@ -229,7 +225,7 @@ pub enum Granularity {
 }
 
 impl Granularity {
-    /// A prefix length; those that the kernel does not take mean the whole address.
+    /// The granularity for a prefix length. Lengths that the kernel does not accept mean the whole address.
     #[must_use]
     pub fn prefix(family: Family, len: u8) -> Self {
         match family {
@@ -245,9 +241,7 @@ impl Granularity {
 /// A service with its counters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceState {
-    /// What identifies it.
     pub key: ServiceKey,
-    /// Its settings.
     pub service: Service,
     /// Traffic of all its servers.
     pub counters: Counters,

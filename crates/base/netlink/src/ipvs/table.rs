@@ -15,17 +15,16 @@ pub struct Table {
     services: BTreeMap<ServiceKey, Arc<Entry>>,
 }
 
-/// A service of a [`Table`] with its destinations. Equal entries are the same in the kernel, whatever
-/// they exclude or leave undecided.
+/// A service of a [`Table`] with its destinations. Equality ignores excluded and undecided destinations, which the
+/// kernel does not store.
 #[derive(Debug, Clone, Eq)]
 pub struct Entry {
-    /// Settings.
     pub service: Service,
     /// Sorted by address: for about ten entries this is faster and smaller than a tree.
     destinations: Vec<(Endpoint, Destination)>,
-    /// All destinations are excluded that are neither wanted nor undecided.
+    /// Excludes all destinations that are neither wanted nor undecided.
     pub exclusive: bool,
-    /// Most services have none.
+    /// Boxed, because most services have none.
     marked: Option<Box<Marked>>,
 }
 
@@ -71,26 +70,25 @@ impl Entry {
         Self::with_capacity(service, 0)
     }
 
-    /// The same, with capacity for this many destinations.
+    /// Like [`Self::new`], with capacity for this many destinations.
     #[must_use]
     pub fn with_capacity(service: Service, destinations: usize) -> Self {
         let destinations = Vec::with_capacity(destinations);
         Self { service, destinations, exclusive: false, marked: None }
     }
 
-    /// Registers a destination that is known and not wanted now. If it is there when the service is
-    /// taken over, it is removed, and not kept as somebody else's.
+    /// Registers a known destination that is not wanted now. If it exists when the service is taken over, it is removed
+    /// instead of being kept as another program's.
     pub fn exclude(&mut self, address: SocketAddr) {
         self.marked.get_or_insert_default().excluded.push(plain(address));
     }
 
-    /// What is excluded.
     #[must_use]
     pub fn excluded(&self) -> &[SocketAddr] {
         self.marked.as_ref().map_or(&[], |it| &it.excluded)
     }
 
-    /// Whether a destination must not stay.
+    /// Whether a destination must be removed.
     #[must_use]
     pub fn excludes(&self, address: &SocketAddr) -> bool {
         let address = &plain(*address);
@@ -98,25 +96,23 @@ impl Entry {
         (foreign || self.excluded().contains(address)) && self.get(address).is_none()
     }
 
-    /// Registers a destination that is missing or has weight 0 only because nothing is known of it yet. If the
-    /// kernel has it with another weight, that stays.
+    /// Registers a destination that is missing or has weight 0 only because its state is not known yet. If the kernel
+    /// has it with another weight, that weight is kept.
     pub fn leave_undecided(&mut self, address: SocketAddr) {
         self.marked.get_or_insert_default().undecided.push(plain(address));
     }
 
-    /// What is undecided.
     #[must_use]
     pub fn undecided(&self) -> &[SocketAddr] {
         self.marked.as_ref().map_or(&[], |it| &it.undecided)
     }
 
-    /// Registers a destination that is wanted only in place of the undecided ones. While the kernel sends
-    /// clients to one of those, it stays as the kernel has it.
+    /// Registers a destination that is wanted only as a replacement for the undecided ones. While the kernel sends
+    /// clients to one of those, this destination is left unchanged.
     pub fn hold_back(&mut self, address: SocketAddr) {
         self.marked.get_or_insert_default().held_back.push(plain(address));
     }
 
-    /// What is held back.
     #[must_use]
     pub fn held_back(&self) -> &[SocketAddr] {
         self.marked.as_ref().map_or(&[], |it| &it.held_back)
@@ -124,36 +120,35 @@ impl Entry {
 
     /// Adds a destination, or replaces its settings.
     pub fn insert(&mut self, address: SocketAddr, destination: Destination) {
-        match self.place(address) {
-            Ok(place) => self.destinations[place].1 = destination,
-            Err(place) => self.destinations.insert(place, (address.into(), destination)),
+        match self.search(address) {
+            Ok(index) => self.destinations[index].1 = destination,
+            Err(index) => self.destinations.insert(index, (address.into(), destination)),
         }
     }
 
-    /// Registers a destination that the kernel is to get after those that were registered before. Some
-    /// schedulers share clients out by that order. Either all destinations are registered, each once, or none.
+    /// Appends a destination to the order in which they are added to the kernel, which some schedulers use to
+    /// distribute clients. Register either all destinations, each once, or none.
     pub fn put_next(&mut self, address: SocketAddr) {
         self.marked.get_or_insert_default().order.push(plain(address));
     }
 
-    /// The destinations in the order in which the kernel is to get them.
+    /// The destinations in the order in which they are added to the kernel.
     pub fn in_order(&self) -> impl Iterator<Item = (SocketAddr, &Destination)> {
         let order = self.marked.as_ref().map_or(&[][..], |it| &it.order);
         let registered = order.iter().filter_map(|at| Some((*at, self.get(at)?)));
         registered.chain(self.destinations().filter(|_| order.is_empty()))
     }
 
-    /// Takes a destination out.
+    /// Removes a destination.
     pub fn remove(&mut self, address: &SocketAddr) -> Option<Destination> {
-        let place = self.place(*address).ok()?;
-        Some(self.destinations.remove(place).1)
+        let index = self.search(*address).ok()?;
+        Some(self.destinations.remove(index).1)
     }
 
-    /// A destination.
     #[must_use]
     pub fn get(&self, address: &SocketAddr) -> Option<&Destination> {
-        let place = self.place(*address).ok()?;
-        Some(&self.destinations[place].1)
+        let index = self.search(*address).ok()?;
+        Some(&self.destinations[index].1)
     }
 
     /// The destinations, by address.
@@ -161,7 +156,7 @@ impl Entry {
         self.destinations.iter().map(|(address, destination)| ((*address).into(), destination))
     }
 
-    fn place(&self, address: SocketAddr) -> Result<usize, usize> {
+    fn search(&self, address: SocketAddr) -> Result<usize, usize> {
         let address = &Endpoint::from(address);
         // Sorted input is appended.
         if self.destinations.last().is_none_or(|(last, _)| last < address) {
@@ -182,12 +177,12 @@ impl Table {
     pub fn insert(&mut self, key: ServiceKey, service: Service) -> &mut Entry {
         use std::collections::btree_map::Entry as MapEntry;
         match self.services.entry(key.plain()) {
-            MapEntry::Occupied(place) => {
-                let entry = Arc::make_mut(place.into_mut());
+            MapEntry::Occupied(slot) => {
+                let entry = Arc::make_mut(slot.into_mut());
                 entry.service = service;
                 entry
             }
-            MapEntry::Vacant(place) => Arc::make_mut(place.insert(Arc::new(Entry::new(service)))),
+            MapEntry::Vacant(slot) => Arc::make_mut(slot.insert(Arc::new(Entry::new(service)))),
         }
     }
 
@@ -202,23 +197,20 @@ impl Table {
         self.services.get(&key.plain())
     }
 
-    /// Takes a service out, with its destinations.
+    /// Removes a service with its destinations.
     pub fn remove(&mut self, key: &ServiceKey) -> Option<Arc<Entry>> {
         self.services.remove(&key.plain())
     }
 
-    /// A service.
     #[must_use]
     pub fn get(&self, key: &ServiceKey) -> Option<&Entry> {
         self.share(key).map(|entry| &**entry)
     }
 
-    /// A service, to change it.
     pub fn get_mut(&mut self, key: &ServiceKey) -> Option<&mut Entry> {
         self.services.get_mut(&key.plain()).map(Arc::make_mut)
     }
 
-    /// A destination.
     #[must_use]
     pub fn destination(&self, key: &ServiceKey, address: &SocketAddr) -> Option<&Destination> {
         self.get(key)?.get(address)
@@ -229,18 +221,16 @@ impl Table {
         self.services.iter().map(|(key, entry)| (key, &**entry))
     }
 
-    /// Likewise, to be shared.
+    /// The services by key, for sharing with another table.
     pub(super) fn shared(&self) -> impl Iterator<Item = (&ServiceKey, &Arc<Entry>)> {
         self.services.iter()
     }
 
-    /// How many services.
     #[must_use]
     pub fn len(&self) -> usize {
         self.services.len()
     }
 
-    /// Whether there are no services.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.services.is_empty()

@@ -53,7 +53,7 @@ pub(crate) fn put_head(ifindex: u32, flags: LinkFlags, change: LinkFlags, writer
     writer.put_u32(change.bits());
 }
 
-/// What a dump request has after its header.
+/// The payload of a dump request.
 pub(crate) fn dump_request() -> Vec<u8> {
     let mut writer = Writer::default();
     put_head(0, LinkFlags::empty(), LinkFlags::empty(), &mut writer);
@@ -61,8 +61,8 @@ pub(crate) fn dump_request() -> Vec<u8> {
     writer.bytes().to_vec()
 }
 
-/// Writes the question for one interface.
-pub(crate) fn put_question(name: &str, writer: &mut Writer) {
+/// Writes the query for one interface.
+pub(crate) fn put_query(name: &str, writer: &mut Writer) {
     writer.put(&dump_request());
     writer.attr_str(IFLA_IFNAME, name);
 }

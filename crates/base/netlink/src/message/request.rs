@@ -1,4 +1,4 @@
-//! A [`Request`] as a message: which command, which flags, which body.
+//! Encodes a [`Request`]: its command, flags and body.
 
 use super::{address, link, route, rule};
 use crate::codec::{NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, Writer};
@@ -33,13 +33,13 @@ fn command(request: &Request) -> (u16, u16) {
         }
         Request::DelAddress(_) => (address::RTM_DELADDR, 0),
         Request::AddRoute(route) => {
-            let place = match route.mode {
+            let mode_flag = match route.mode {
                 RouteMode::Add => NLM_F_EXCL,
                 RouteMode::Prepend => 0,
                 RouteMode::Append => NLM_F_APPEND,
                 RouteMode::Replace => NLM_F_REPLACE,
             };
-            (route::RTM_NEWROUTE, NLM_F_CREATE | place)
+            (route::RTM_NEWROUTE, NLM_F_CREATE | mode_flag)
         }
         Request::DelRoute(_) => (route::RTM_DELROUTE, 0),
         Request::AddRule(_) => (rule::RTM_NEWRULE, NLM_F_CREATE | NLM_F_EXCL),

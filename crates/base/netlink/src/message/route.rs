@@ -92,8 +92,8 @@ pub(crate) fn put(route: &Route, removal: bool, writer: &mut Writer) -> Result<(
     Ok(())
 }
 
-/// Writes the question of `ip route get fibmatch IP oif INTERFACE`.
-pub(crate) fn put_question(ip: IpAddr, ifindex: u32, writer: &mut Writer) {
+/// Writes the query of `ip route get fibmatch IP oif INTERFACE`.
+pub(crate) fn put_query(ip: IpAddr, ifindex: u32, writer: &mut Writer) {
     let family = Family::of(&ip);
     writer.put(&[codec::family_number(family), family.bits(), 0, 0, 0, 0, 0, 0]);
     writer.put_u32(RTM_F_FIB_MATCH);
@@ -183,7 +183,7 @@ fn put_encap(encap: &Encap, writer: &mut Writer) -> Result<(), KernelError> {
             }
             let kind = if *family == Family::V4 { ENCAP_IP } else { ENCAP_IP6 };
             writer.attr_u16(RTA_ENCAP_TYPE, kind);
-            // The attributes of both have the same numbers.
+            // The IPv4 and IPv6 attributes have the same numbers.
             writer.nest(RTA_ENCAP, |inner| {
                 if let Some(id) = id {
                     inner.attr(1, &id.to_be_bytes());

@@ -1,7 +1,7 @@
 //! Keeps addresses that this machine accepts out of its ARP packets.
 //!
 //! Linux answers ARP requests for every local address on every interface, and uses the source of a waiting packet as
-//! the sender of its own requests. Either would draw the clients of a draining node back to it.
+//! the sender of its own requests. Either would redirect clients back to a draining node.
 //!
 //! Linux also ignores a request whose sender is a local address, as the new master's may be. It does answer one without
 //! a sender (RFC 5227).
@@ -40,7 +40,7 @@ const HIDDEN: &str = "hidden";
 const SENDERS: &str = "senders";
 /// The offset of the sender's IP address in an ARP packet for Ethernet.
 const SENDER: u32 = 14;
-/// The same for the target.
+/// The offset of the target's IP address.
 const TARGET: u32 = 24;
 
 /// The table. The kernel removes it when this is dropped, or when the process dies.
@@ -86,9 +86,6 @@ impl ArpGuard {
     }
 
     /// Ignores gratuitous ARP for exactly these addresses, which another node may take over at any moment.
-    ///
-    /// # Errors
-    /// The kernel's error.
     pub fn offer(&mut self, wanted: BTreeSet<Ipv4Addr>) -> Result<(), KernelError> {
         let element =
             |ip: &Ipv4Addr| Element { key: ip.octets().to_vec(), last: None, value: None };
@@ -103,10 +100,7 @@ impl ArpGuard {
         Ok(())
     }
 
-    /// Hides exactly these addresses. Each comes with the sender that requests get instead.
-    ///
-    /// # Errors
-    /// The kernel's error.
+    /// Hides exactly these addresses. Each maps to the sender address that requests use instead.
     pub fn hide(&mut self, wanted: BTreeMap<Ipv4Addr, Ipv4Addr>) -> Result<(), KernelError> {
         let only_in = |these: &BTreeMap<Ipv4Addr, Ipv4Addr>, others: &BTreeMap<_, _>| -> Vec<_> {
             let pairs = these.iter().filter(|&(ip, sender)| others.get(ip) != Some(sender));

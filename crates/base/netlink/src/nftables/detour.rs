@@ -1,7 +1,7 @@
-//! Sends this machine's own new traffic for addresses that it only drains to the node that has them now.
+//! Sends this machine's own new traffic for draining addresses to the node that holds them now.
 //!
-//! A `local` route delivers that traffic through `lo`, so it is taken from there. Connections that are older than the
-//! drain stay local whatever their source is, because no SYN of theirs was seen.
+//! A `local` route delivers that traffic through `lo`, so it is intercepted there. Connections that are older than the
+//! drain stay local whatever their source is, because their SYN was not seen.
 //!
 //! ```text
 //! table netdev T { flags owner              # each set and rule exists for IPv4 and for IPv6
@@ -79,9 +79,6 @@ impl Detour {
     }
 
     /// Treats these connections as new ones, although their SYNs were sent before the tables existed.
-    ///
-    /// # Errors
-    /// The kernel's error.
     pub fn adopt(&mut self, connections: &[Connection]) -> Result<(), KernelError> {
         let table = Table::of_link(LinkFamily::Netdev, &self.options);
         let mut changes = Vec::new();
@@ -97,10 +94,7 @@ impl Detour {
         self.socket.commit_all(changes)
     }
 
-    /// Diverts the traffic for exactly these addresses. Each comes with the index of the interface that leads to it.
-    ///
-    /// # Errors
-    /// The kernel's error.
+    /// Diverts the traffic for exactly these addresses. Each maps to the index of its outgoing interface.
     pub fn divert(&mut self, wanted: BTreeMap<IpAddr, u32>) -> Result<(), KernelError> {
         let link = Table::of_link(LinkFamily::Netdev, &self.options);
         let ip = Table::new(Family::V4, &self.options);
@@ -145,7 +139,7 @@ fn tagging(table: &Table<'_>, id: u32) -> Vec<Message> {
     ]
 }
 
-/// What differs between the IP versions.
+/// The header layout and set names of one IP version.
 struct Version {
     header: IpHeader,
     kept: &'static str,

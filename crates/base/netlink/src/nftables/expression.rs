@@ -10,18 +10,15 @@ const NFTA_DATA_VALUE: u16 = 1;
 const NFTA_DATA_VERDICT: u16 = 2;
 const NFTA_VERDICT_CODE: u16 = 1;
 
-/// The first 16-byte register.
+/// The 16-byte registers.
 const REG_1: u32 = 1;
-/// The second one.
 const REG_2: u32 = 2;
-/// The third one.
 const REG_3: u32 = 3;
-/// The last one.
 const REG_4: u32 = 4;
-/// The first 4-byte part of the first one; the others follow.
+/// The first of the 4-byte registers, which overlay the 16-byte ones.
 const REG32_00: u32 = 8;
 const REG32_01: u32 = 9;
-/// The register that a verdict goes to.
+/// The register for the verdict.
 const REG_VERDICT: u32 = 0;
 
 const NFT_META_PROTOCOL: u32 = 1;
@@ -38,24 +35,56 @@ pub(super) const INDEX_BIT: u32 = 1 << 30;
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Expression<'a> {
     /// Continues if one byte of a header is within a range.
-    Byte { base: Base, offset: u32, from: u8, to: u8 },
+    Byte {
+        base: Base,
+        offset: u32,
+        from: u8,
+        to: u8,
+    },
     /// Continues if these bits of one byte of a header have this value.
-    Bits { base: Base, offset: u32, mask: u8, value: u8 },
+    Bits {
+        base: Base,
+        offset: u32,
+        mask: u8,
+        value: u8,
+    },
     /// Continues if a header has these bytes.
-    Equal { base: Base, offset: u32, bytes: &'a [u8] },
+    Equal {
+        base: Base,
+        offset: u32,
+        bytes: &'a [u8],
+    },
     /// Continues if the layer 4 protocol matches.
     Protocol(u8),
     /// Continues if this part of the network header is in the set. Before Linux 6.5, that cannot be a map.
-    Address { offset: u32, len: u32, set: &'a str },
+    Address {
+        offset: u32,
+        len: u32,
+        set: &'a str,
+    },
     /// Continues if this part of the network header together with an interface is in the set.
-    AddressOn { offset: u32, len: u32, interface: Interface, set: &'a str },
+    AddressOn {
+        offset: u32,
+        len: u32,
+        interface: Interface,
+        set: &'a str,
+    },
     /// Continues if the outgoing interface is in the set.
-    OutgoingIn { set: &'a str },
+    OutgoingIn {
+        set: &'a str,
+    },
     /// Continues if the outgoing interface is in the map, and sends a copy to the destination (this
     /// part of the network header) through the interface in the map.
-    Duplicate { offset: u32, len: u32, map: &'a str },
+    Duplicate {
+        offset: u32,
+        len: u32,
+        map: &'a str,
+    },
     /// Continues if the key of these fields is in the map, and gives the packet the mark in the map.
-    Mark { key: &'a [Field], map: &'a str },
+    Mark {
+        key: &'a [Field],
+        map: &'a str,
+    },
     /// Continues if the packet has no mark.
     Unmarked,
     /// Continues if the frame has this EtherType.
@@ -69,16 +98,31 @@ pub(super) enum Expression<'a> {
     /// Continues if the TCP flag SYN is set, or if it is clear.
     Syn(bool),
     /// Continues if the key of these fields is in the set, or if it is not.
-    Member { key: &'a [Field], set: &'a str, is: bool },
+    Member {
+        key: &'a [Field],
+        set: &'a str,
+        is: bool,
+    },
     /// Adds the key of these fields to a dynamic set, or renews it. Continues unless the set is full.
-    Remember { key: &'a [Field], set: &'a str },
+    Remember {
+        key: &'a [Field],
+        set: &'a str,
+    },
     /// Continues if this part of the network header is in the map, and replaces it with the value.
-    Translate { offset: u32, len: u32, map: &'a str },
+    Translate {
+        offset: u32,
+        len: u32,
+        map: &'a str,
+    },
     /// Overwrites a part of the packet.
     Write(Span, &'a [u8]),
-    /// Gives these bits of the IPv4 TOS this value.
-    Tos { mask: u8, value: u8 },
-    /// Keeps a copy of a part of the packet for [`Self::Restore`]: one of the link header, and one of another.
+    /// Sets these bits of the IPv4 TOS to this value.
+    Tos {
+        mask: u8,
+        value: u8,
+    },
+    /// Keeps a copy of a part of the packet for [`Self::Restore`]. There is room for one part of the link header and
+    /// one of another header.
     Save(Span),
     /// Writes that copy back.
     Restore(Span),
@@ -86,12 +130,16 @@ pub(super) enum Expression<'a> {
     Forward,
     /// If this part of the network header is in the map, sends the packet to the neighbour with that address, on the
     /// interface in the map.
-    ForwardToNeighbour { family: Family, offset: u32, len: u32, map: &'a str },
+    ForwardToNeighbour {
+        family: Family,
+        offset: u32,
+        len: u32,
+        map: &'a str,
+    },
     /// Sends a copy of the frame on the interface on which it arrived.
     Mirror,
-    /// Counts.
     Counter,
-    /// Ends with "drop".
+    /// Drops the packet.
     Drop,
     /// Accepts the packet in this chain.
     Accept,
@@ -115,7 +163,7 @@ pub(super) enum Field {
     EtherType,
     /// Bytes of a header: their offset and length.
     Bytes(Base, u32, u32),
-    /// The same for the IPv6 fragment header. The rule ends if there is none.
+    /// Bytes of the IPv6 fragment header. The rule ends if there is none.
     Fragment(u32, u32),
 }
 
@@ -130,13 +178,13 @@ pub(super) struct Span {
 }
 
 impl Span {
-    /// Where [`Expression::Save`] keeps it.
+    /// The register in which [`Expression::Save`] keeps it.
     fn register(self) -> u32 {
         if matches!(self.base, Base::Link) { REG_3 } else { REG_4 }
     }
 }
 
-/// Which interface of a packet.
+/// The incoming or outgoing interface of a packet.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Interface {
     Incoming = 4,
@@ -324,7 +372,7 @@ fn payload(writer: &mut Writer, register: u32, base: Base, offset: u32, len: u32
     });
 }
 
-/// Loads the fields one after the other. Each begins a register of four bytes.
+/// Loads the fields one after the other, each starting at a 4-byte register.
 fn load_key(writer: &mut Writer, key: &[Field]) {
     let mut register = REG32_00;
     for field in key {

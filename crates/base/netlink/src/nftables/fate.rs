@@ -10,53 +10,49 @@ const IPV4: u8 = 2;
 const IPV6: u8 = 10;
 /// The protocol number of TCP.
 pub const TCP: u8 = 6;
-/// That of UDP.
+/// The protocol number of UDP.
 pub const UDP: u8 = 17;
-/// Chains may lead to each other so deep.
-const DEPTH: usize = 16;
-/// Bytes of all registers together.
+/// Maximum depth of jumps between chains.
+const MAX_DEPTH: usize = 16;
+/// The total size of the registers in bytes.
 const REGISTERS: usize = 64;
 /// `ct state new`, as the kernel stores it.
 const STATE_NEW: u32 = 8;
 
-/// A packet that arrives here, or leaves.
+/// An incoming or outgoing packet.
 #[derive(Debug, Clone)]
 pub struct Packet<'a> {
-    /// Its family.
     pub family: Family,
-    /// The interface: name and index; 0: there is none yet.
+    /// The interface's name and index; index 0 means that it does not exist yet.
     pub interface: (&'a str, u32),
-    /// It is sent from here; otherwise it arrives for this machine.
+    /// Whether this machine sends it; otherwise this machine is its destination.
     pub leaves: bool,
     /// The protocol above IP.
     pub protocol: u8,
-    /// It begins a connection for certain; otherwise it may be an answer.
+    /// Whether it certainly starts a connection; otherwise it may be a reply.
     pub is_new: bool,
-    /// The header of IP. `None`, and what is behind the end: a byte that is not known.
+    /// The IP header. `None` and bytes past the end are unknown.
     pub network: &'a [Option<u8>],
-    /// What follows it.
+    /// The transport header, in the same form.
     pub transport: &'a [Option<u8>],
 }
 
-/// What becomes of it.
+/// What a ruleset does with a packet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fate {
-    /// It passes.
     Passes,
-    /// That depends on what is not known here.
+    /// The result depends on something unknown.
     Unknown,
-    /// It is dropped.
+    /// It is dropped by this rule or policy.
     Dropped(RuleLocation),
 }
 
-/// Where it is decided.
+/// A rule, or the policy of a chain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RuleLocation {
     /// `ip`, `ip6`, `inet`
     pub family: &'static str,
-    /// The table.
     pub table: String,
-    /// The chain.
     pub chain: String,
     /// The handle of the rule; `None`: the policy of the chain.
     pub rule: Option<u64>,
@@ -73,20 +69,20 @@ impl std::fmt::Display for RuleLocation {
     }
 }
 
-/// How a chain may end.
+/// The possible outcomes of a chain.
 #[derive(Debug, Default)]
-struct Ends {
+struct Outcomes {
     accepts: bool,
     drops: Option<RuleLocation>,
-    /// It goes on behind the rule that led here.
+    /// Evaluation continues after the calling rule.
     returns: bool,
 }
 
-impl Ends {
+impl Outcomes {
     fn join(&mut self, other: Self) {
         self.accepts |= other.accepts;
         self.returns |= other.returns;
-        // The last one gets what all before it may let go on.
+        // Keep the last drop: it catches whatever the earlier ones let through.
         self.drops = other.drops.or(self.drops.take());
     }
 }
@@ -96,12 +92,12 @@ enum Evaluation {
     No,
     Maybe,
     Decides(Verdict),
-    /// One of these.
+    /// One of these verdicts may apply.
     MayDecide(Vec<Verdict>),
 }
 
 impl Ruleset {
-    /// What becomes of a packet.
+    /// Evaluates the ruleset for a packet.
     #[must_use]
     pub fn fate(&self, packet: &Packet<'_>) -> Fate {
         // `NF_INET_PRE_ROUTING`, `LOCAL_IN`, `LOCAL_OUT`, `POST_ROUTING`
@@ -110,109 +106,110 @@ impl Ruleset {
             Family::V4 => IPV4,
             Family::V6 => IPV6,
         };
-        let concerned = |it: &&Chain| [INET, own].contains(&it.family) && it.kind != "nat";
+        let applies = |it: &&Chain| [INET, own].contains(&it.family) && it.kind != "nat";
         let mut bases: Vec<((u32, i32), &Chain)> = self
             .chains
             .iter()
-            .filter(concerned)
+            .filter(applies)
             .filter_map(|chain| Some((chain.hook.filter(|(hook, _)| hooks.contains(hook))?, chain)))
             .collect();
         bases.sort_by_key(|(order, _)| *order);
         let untracks = |it: &Chain| it.rules.iter().any(|rule| self.untracks(it, rule, packet));
         let is_tracked = !self.chains.iter().any(untracks);
         let packet = &Packet { is_new: packet.is_new && is_tracked, ..packet.clone() };
-        let mut sure = true;
+        let mut is_certain = true;
         for (_, chain) in bases {
-            let mut ends = self.run(chain, packet, 0);
-            if ends.returns && chain.drops {
-                ends.drops = Some(place(chain, None));
-            } else if ends.returns {
-                ends.accepts = true;
+            let mut outcomes = self.run(chain, packet, 0);
+            if outcomes.returns && chain.drops {
+                outcomes.drops = Some(location_of(chain, None));
+            } else if outcomes.returns {
+                outcomes.accepts = true;
             }
-            match ends.drops {
-                Some(place) if !ends.accepts => return Fate::Dropped(place),
-                Some(_) => sure = false,
+            match outcomes.drops {
+                Some(location) if !outcomes.accepts => return Fate::Dropped(location),
+                Some(_) => is_certain = false,
                 None => {}
             }
         }
-        if sure { Fate::Passes } else { Fate::Unknown }
+        if is_certain { Fate::Passes } else { Fate::Unknown }
     }
 
-    fn run(&self, chain: &Chain, packet: &Packet<'_>, depth: usize) -> Ends {
-        let mut ends = Ends::default();
-        if depth > DEPTH {
-            return Ends { accepts: true, ..ends };
+    fn run(&self, chain: &Chain, packet: &Packet<'_>, depth: usize) -> Outcomes {
+        let mut outcomes = Outcomes::default();
+        if depth > MAX_DEPTH {
+            return Outcomes { accepts: true, ..outcomes };
         }
         for rule in &chain.rules {
-            let (sure, verdicts) = self.apply(chain, rule, packet);
-            let mut goes_on = !sure || verdicts.is_empty();
+            let (is_certain, verdicts) = self.apply(chain, rule, packet);
+            let mut continues = !is_certain || verdicts.is_empty();
             for verdict in verdicts {
                 match verdict {
-                    Verdict::Accept => ends.accepts = true,
+                    Verdict::Accept => outcomes.accepts = true,
                     Verdict::Drop => {
-                        ends.drops = Some(place(chain, Some(rule.handle)));
+                        outcomes.drops = Some(location_of(chain, Some(rule.handle)));
                     }
-                    Verdict::Return => ends.returns = true,
-                    Verdict::Continue => goes_on = true,
+                    Verdict::Return => outcomes.returns = true,
+                    Verdict::Continue => continues = true,
                     Verdict::Jump(name) => {
-                        let mut there = self.enter(chain, &name, packet, depth);
-                        goes_on |= std::mem::take(&mut there.returns);
-                        ends.join(there);
+                        let mut called = self.enter(chain, &name, packet, depth);
+                        continues |= std::mem::take(&mut called.returns);
+                        outcomes.join(called);
                     }
-                    Verdict::Goto(name) => ends.join(self.enter(chain, &name, packet, depth)),
+                    Verdict::Goto(name) => outcomes.join(self.enter(chain, &name, packet, depth)),
                 }
             }
-            if !goes_on {
-                return ends;
+            if !continues {
+                return outcomes;
             }
         }
-        ends.returns = true;
-        ends
+        outcomes.returns = true;
+        outcomes
     }
 
-    fn enter(&self, from: &Chain, name: &str, packet: &Packet<'_>, depth: usize) -> Ends {
+    fn enter(&self, from: &Chain, name: &str, packet: &Packet<'_>, depth: usize) -> Outcomes {
         let same =
             |it: &&Chain| it.family == from.family && it.table == from.table && it.name == *name;
         match self.chains.iter().find(same) {
             Some(chain) => self.run(chain, packet, depth + 1),
-            None => Ends { returns: true, accepts: true, ..Ends::default() },
+            None => Outcomes { returns: true, accepts: true, ..Outcomes::default() },
         }
     }
 
-    /// Whether a rule may take a packet out of the tracking of connections.
+    /// Whether a rule may exempt a packet from connection tracking.
     fn untracks(&self, chain: &Chain, rule: &Rule, packet: &Packet<'_>) -> bool {
         let end = rule.expressions.iter().position(|it| *it == Expression::Untracks);
         let Some(end) = end else { return false };
         let mut registers = Registers([None; REGISTERS]);
-        let mut answers =
-            rule.expressions[..end].iter().map(|it| self.ask(chain, it, packet, &mut registers));
-        !answers.any(|answer| matches!(answer, Evaluation::No))
+        let mut results = rule.expressions[..end]
+            .iter()
+            .map(|it| self.evaluate_expression(chain, it, packet, &mut registers));
+        !results.any(|result| matches!(result, Evaluation::No))
     }
 
-    /// What a rule decides, and whether that is sure.
+    /// Whether the rule's result is certain, and its possible verdicts.
     fn apply(&self, chain: &Chain, rule: &Rule, packet: &Packet<'_>) -> (bool, Vec<Verdict>) {
         let mut registers = Registers([None; REGISTERS]);
-        let mut sure = true;
+        let mut is_certain = true;
         for expression in &rule.expressions {
-            match self.ask(chain, expression, packet, &mut registers) {
+            match self.evaluate_expression(chain, expression, packet, &mut registers) {
                 Evaluation::Yes => {}
                 Evaluation::No => return (true, Vec::new()),
-                Evaluation::Maybe => sure = false,
-                Evaluation::Decides(verdict) => return (sure, vec![verdict]),
+                Evaluation::Maybe => is_certain = false,
+                Evaluation::Decides(verdict) => return (is_certain, vec![verdict]),
                 Evaluation::MayDecide(verdicts) => return (false, verdicts),
             }
         }
         (true, Vec::new())
     }
 
-    fn ask(
+    fn evaluate_expression(
         &self,
         chain: &Chain,
         expression: &Expression,
         packet: &Packet<'_>,
         registers: &mut Registers,
     ) -> Evaluation {
-        let holds = |known: Option<bool>| match known {
+        let from_option = |known: Option<bool>| match known {
             Some(true) => Evaluation::Yes,
             Some(false) => Evaluation::No,
             None => Evaluation::Maybe,
@@ -247,7 +244,7 @@ impl Ruleset {
             Expression::Conntrack { to, key } => {
                 match key {
                     0 if packet.is_new => registers.store(*to, &STATE_NEW.to_ne_bytes()),
-                    // `ct status`: nothing is known yet of a connection that begins. firewalld asks for `dnat`.
+                    // `ct status`: a new connection has no status bits yet. firewalld tests for `dnat`.
                     2 if packet.is_new => registers.store(*to, &[0; 4]),
                     _ => registers.forget(*to, 16),
                 }
@@ -266,16 +263,16 @@ impl Ruleset {
             }
             Expression::Compare { from, how, value } => {
                 let order = registers.load(*from, value.len()).map(|it| it.cmp(value));
-                // One byte is enough to tell that they differ.
+                // One known byte can be enough to show a difference.
                 let differs = || {
                     value.iter().enumerate().any(|(at, byte)| {
                         registers.byte(from + at).is_some_and(|known| known != *byte)
                     })
                 };
                 if order.is_none() && *how <= 1 && differs() {
-                    return holds(Some(*how == 1));
+                    return from_option(Some(*how == 1));
                 }
-                holds(order.map(|order| match how {
+                from_option(order.map(|order| match how {
                     0 => order.is_eq(),
                     1 => order.is_ne(),
                     2 => order.is_lt(),
@@ -286,29 +283,29 @@ impl Ruleset {
             }
             Expression::Range { from, outside, first, last } => {
                 let value = registers.load(*from, first.len());
-                holds(value.map(|it| (*first <= it && it <= *last) != *outside))
+                from_option(value.map(|it| (*first <= it && it <= *last) != *outside))
             }
             Expression::Lookup { from, set, inverted, maps } => {
                 let key = (chain.family, chain.table.clone(), set.clone());
-                // What a map that was not read decides may be anything.
-                let anything = || Evaluation::MayDecide(vec![Verdict::Accept]);
+                // A map that was not read may give any verdict.
+                let any_verdict = || Evaluation::MayDecide(vec![Verdict::Accept]);
                 let Some(elements) = self.sets.get(&key) else {
-                    return if *maps { anything() } else { Evaluation::Maybe };
+                    return if *maps { any_verdict() } else { Evaluation::Maybe };
                 };
                 let len = elements.iter().map(|it| it.key.len()).max().unwrap_or(0);
                 let verdicts = || elements.iter().filter_map(|it| it.verdict.clone()).collect();
-                match (registers.load(*from, len).map(|key| within(elements, &key)), maps) {
+                match (registers.load(*from, len).map(|key| find_element(elements, &key)), maps) {
                     (None | Some(None), true) => Evaluation::MayDecide(verdicts()),
                     (None | Some(None), false) => Evaluation::Maybe,
-                    (Some(Some(found)), false) => holds(Some(found.is_some() != *inverted)),
+                    (Some(Some(found)), false) => from_option(Some(found.is_some() != *inverted)),
                     (Some(Some(None)), true) => Evaluation::No,
                     (Some(Some(Some(found))), true) => {
-                        found.verdict.clone().map_or_else(anything, Evaluation::Decides)
+                        found.verdict.clone().map_or_else(any_verdict, Evaluation::Decides)
                     }
                 }
             }
             Expression::Verdict(verdict) => Evaluation::Decides(verdict.clone()),
-            // Their ports are not read.
+            // The ports of these matches are not parsed.
             Expression::Match { name, .. }
                 if matches!(
                     (packet.protocol, name.as_str()),
@@ -317,7 +314,7 @@ impl Ruleset {
             {
                 Evaluation::Maybe
             }
-            Expression::Match { name, info } => holds(matches(name, info, packet.is_new)),
+            Expression::Match { name, info } => from_option(matches(name, info, packet.is_new)),
             Expression::Harmless | Expression::Untracks => Evaluation::Yes,
             Expression::Unknown => {
                 *registers = Registers([None; REGISTERS]);
@@ -327,7 +324,7 @@ impl Ruleset {
     }
 }
 
-fn place(chain: &Chain, rule: Option<u64>) -> RuleLocation {
+fn location_of(chain: &Chain, rule: Option<u64>) -> RuleLocation {
     let family = match chain.family {
         IPV4 => "ip",
         IPV6 => "ip6",
@@ -336,7 +333,7 @@ fn place(chain: &Chain, rule: Option<u64>) -> RuleLocation {
     RuleLocation { family, table: chain.table.clone(), chain: chain.name.clone(), rule }
 }
 
-/// What `meta` says of a packet; `None`: that is not known here.
+/// The value of a `meta` key for a packet; `None` if unknown.
 fn meta(key: u32, packet: &Packet<'_>) -> Option<Vec<u8>> {
     let (name, index) = packet.interface;
     let name = || {
@@ -362,32 +359,32 @@ fn meta(key: u32, packet: &Packet<'_>) -> Option<Vec<u8>> {
     }
 }
 
-/// The element that a key is in. Outer `None`: that cannot be told.
-fn within<'a>(elements: &'a [Element], key: &[u8]) -> Option<Option<&'a Element>> {
-    let usual = elements.iter().find(|it| it.catches_all);
+/// The element that contains a key. The outer `None` means unknown.
+fn find_element<'a>(elements: &'a [Element], key: &[u8]) -> Option<Option<&'a Element>> {
+    let catch_all = elements.iter().find(|it| it.catches_all);
     if elements.iter().any(|it| it.last.is_some()) {
-        // Joined keys with a range for each.
+        // Concatenated keys with a range for each field are not evaluated.
         return None;
     }
     let mut plain = elements.iter().filter(|it| !it.catches_all);
     let found = if elements.iter().any(|it| it.ends_interval) {
-        // The border before the key decides; where one interval ends and the next begins, the beginning.
+        // The last boundary before the key decides. If one interval ends where the next starts, the start wins.
         let before = plain.filter(|it| *it.key <= *key);
         before.max_by_key(|it| (&it.key, !it.ends_interval)).filter(|it| !it.ends_interval)
     } else {
         plain.find(|it| it.key == key)
     };
-    Some(found.or(usual))
+    Some(found.or(catch_all))
 }
 
-/// A match of `iptables`, as far as it can be told for a packet that is neither TCP nor UDP.
+/// Evaluates an `iptables` match for a packet that is neither TCP nor UDP; `None` if unknown.
 fn matches(name: &str, info: &[u8], is_new: bool) -> Option<bool> {
     let number = |at: usize| info.get(at..at + 2).map(|it| u16::from_ne_bytes([it[0], it[1]]));
     match name {
         "comment" => Some(true),
         "tcp" | "udp" | "multiport" | "icmp" | "icmp6" => Some(false),
         "state" if is_new => Some(u32::from(number(0)?) & STATE_NEW != 0),
-        // `struct xt_conntrack_mtinfo3`: which parts count, which are turned round, and the states.
+        // `struct xt_conntrack_mtinfo3`: the match flags, the invert flags and the state mask.
         "conntrack" if is_new && number(146)? == 1 => {
             let is_in = u32::from(number(150)?) & STATE_NEW != 0;
             Some(is_in != (number(148)? & 1 != 0))
@@ -396,7 +393,7 @@ fn matches(name: &str, info: &[u8], is_new: bool) -> Option<bool> {
     }
 }
 
-/// What rules keep while they look; `None`: a byte that is not known.
+/// The registers of a rule during evaluation; `None` is an unknown byte.
 struct Registers([Option<u8>; REGISTERS]);
 
 impl Registers {
@@ -405,8 +402,8 @@ impl Registers {
     }
 
     fn set(&mut self, at: usize, byte: Option<u8>) {
-        if let Some(place) = self.0.get_mut(at) {
-            *place = byte;
+        if let Some(slot) = self.0.get_mut(at) {
+            *slot = byte;
         }
     }
 

@@ -86,7 +86,7 @@ pub struct Hop {
     pub destination: [u8; 6],
 }
 
-/// What is forwarded.
+/// The traffic to forward.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForwardingRules {
     /// The other node's connections.
@@ -153,14 +153,14 @@ impl Forwarder {
         Ok(Self { socket, options, serial, hops, rules })
     }
 
-    /// Where the packets that arrive on this interface are forwarded to, if they are.
+    /// The next hop for packets that arrive on this interface, if it is attached.
     pub fn hop(&self, device: &str) -> Option<Hop> {
         self.hops.get(device).copied()
     }
 
     /// Applies the rules to an interface that has no [hop](Self::hop) yet. `device` is the name of the hop's interface.
     ///
-    /// A VMAC belongs into [`ForwardingRules::vmacs`] instead. It does not exist at boot, and Debian 12 then refuses a
+    /// A VMAC belongs in [`ForwardingRules::vmacs`] instead. It does not exist at boot, and Debian 12 then refuses a
     /// saved ruleset with a chain on it.
     ///
     /// # Errors
@@ -186,7 +186,7 @@ impl Forwarder {
         Ok(())
     }
 
-    /// What is forwarded now.
+    /// The current rules.
     pub fn rules(&self) -> &ForwardingRules {
         &self.rules
     }
@@ -221,7 +221,7 @@ impl Forwarder {
     }
 }
 
-/// What differs between the IP versions.
+/// The header layout and set names of one IP version.
 struct Version {
     header: IpHeader,
     /// The protocol number of ICMP, and the range of its types that report a packet as undeliverable or too big.
@@ -238,7 +238,7 @@ struct Version {
     received: &'static str,
 }
 
-/// Where a packet says which fragment of which datagram it is.
+/// The header fields that identify a fragment and its datagram.
 struct Fragment {
     /// The offset and the flags.
     position: Field,
@@ -330,7 +330,7 @@ impl Version {
         let readdress =
             [Write(ttl, &[1]), Write(mac(0), &hop.destination), Write(mac(6), &hop.source)];
         let forward = [&readdress[..], &[Forward]].concat();
-        // The destination MAC address selects the VMAC that receives the original. The TTL takes the next byte along,
+        // The destination MAC address selects the VMAC that receives the original. The TTL is saved with the next byte,
         // because `nft` cannot load `ip ttl set ip ttl`.
         let kept = [Span { len: 2, ..ttl }, mac(0)];
         let (save, restore) = (kept.map(Save), kept.map(Restore));
@@ -353,7 +353,7 @@ impl Version {
                 &[Return],
             ),
             rule(listed, &[is_later, is_for_vip], &mirror),
-            // Older kernels take the payload of a later fragment for ports.
+            // Older kernels mistake the payload of a later fragment for ports.
             rule(listed, &[is_later], &[Return]),
             rule(listed, &[tcp, opens, is_theirs], &remember(flow, opened)),
             rule(listed, &[has_more, is_theirs], &remember(datagram, forwarded)),

@@ -1,4 +1,4 @@
-//! What differs between IPv4 and IPv6 packets, for the rules that match and edit them.
+//! The header layouts of IPv4 and IPv6, for the rules that match and edit packets.
 
 use super::expression::{Base, Field, Span};
 use super::table::{TYPE_IPV4, TYPE_IPV6};

@@ -16,10 +16,10 @@ const NFT_MSG_NEWRULE: u16 = 6;
 const NFT_MSG_GETRULE: u16 = 7;
 const NFT_MSG_NEWSETELEM: u16 = 12;
 const NFT_MSG_GETSETELEM: u16 = 13;
-/// An element that is the end of an interval, and not in it.
+/// Marks an element as the exclusive end of an interval.
 const NFT_SET_ELEM_INTERVAL_END: u32 = 1;
 const NFT_SET_ELEM_CATCHALL: u32 = 2;
-/// Rules may change while they are read.
+/// Maximum number of attempts for a dump, because rules may change while they are read.
 const ATTEMPTS: usize = 8;
 /// Length of `struct nfgenmsg`.
 const HEAD: usize = 4;
@@ -28,20 +28,19 @@ const HEAD: usize = 4;
 #[derive(Debug, Clone, Default)]
 pub struct Ruleset {
     pub(super) chains: Vec<Chain>,
-    /// By family, table and name. Those that no rule uses, and that could not be read, are missing.
+    /// By family, table and name. Unused and unreadable sets are missing.
     pub(super) sets: HashMap<(u8, String, String), Vec<Element>>,
 }
 
-/// A chain.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Chain {
     /// `NFPROTO_*`
     pub(super) family: u8,
     pub(super) table: String,
     pub(super) name: String,
-    /// Where packets enter it, and its priority there; `None`: other chains lead here.
+    /// The hook and priority of a base chain; `None` for a regular chain.
     pub(super) hook: Option<(u32, i32)>,
-    /// What is not decided is dropped.
+    /// Whether its policy is `drop`.
     pub(super) drops: bool,
     /// `filter`, `nat`, `route`
     pub(super) kind: String,
@@ -55,7 +54,7 @@ pub(super) struct Rule {
     pub(super) expressions: Vec<Expression>,
 }
 
-/// A part of a rule, as far as it matters here. Registers are byte offsets.
+/// A part of a rule, reduced to what the evaluation needs. Registers are byte offsets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Expression {
     Payload {
@@ -93,7 +92,7 @@ pub(super) enum Expression {
         first: Vec<u8>,
         last: Vec<u8>,
     },
-    /// `maps`: the element's verdict counts.
+    /// `maps`: the set is a verdict map.
     Lookup {
         from: usize,
         set: String,
@@ -106,15 +105,14 @@ pub(super) enum Expression {
         name: String,
         info: Vec<u8>,
     },
-    /// Matches always, and decides nothing.
+    /// Always matches, and has no verdict.
     Harmless,
-    /// The same, but what passes it may belong to no connection: `notrack`.
+    /// Like `Harmless`, but disables connection tracking: `notrack`.
     Untracks,
     /// May match, and may store anything.
     Unknown,
 }
 
-/// What a rule decides.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
     Accept,
@@ -128,7 +126,7 @@ pub(super) enum Verdict {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Element {
     pub(super) key: Vec<u8>,
-    /// The last key of a range of joined keys.
+    /// The last key of a range of concatenated keys.
     pub(super) last: Option<Vec<u8>>,
     pub(super) ends_interval: bool,
     pub(super) catches_all: bool,
@@ -153,20 +151,20 @@ impl Ruleset {
                 if sets.contains_key(&key) {
                     continue;
                 }
-                let ask = |writer: &mut Writer| {
+                let select_set = |writer: &mut Writer| {
                     writer.attr_str(1, &table);
                     writer.attr_str(2, set);
                 };
                 let kinds = (NFT_MSG_GETSETELEM, NFT_MSG_NEWSETELEM);
-                // A set that vanished meanwhile is an unknown one.
-                if let Ok(parts) = dump(&mut socket, family, kinds, ask, elements) {
+                // A set that was deleted meanwhile counts as unknown.
+                if let Ok(parts) = dump(&mut socket, family, kinds, select_set, elements) {
                     sets.insert(key, parts.into_iter().flatten().collect());
                 }
             }
             let same =
                 |it: &&mut Chain| (it.family, &it.table, &it.name) == (family, &table, &chain);
-            if let Some(home) = chains.iter_mut().find(same) {
-                home.rules.push(rule);
+            if let Some(owner) = chains.iter_mut().find(same) {
+                owner.rules.push(rule);
             }
         }
         Ok(Self { chains, sets })
@@ -182,18 +180,22 @@ impl Ruleset {
 fn dump<T>(
     socket: &mut CommandSocket,
     family: u8,
-    (ask, kind): (u16, u16),
+    (request_kind, kind): (u16, u16),
     fill: impl Fn(&mut Writer),
     read: impl Fn(&Message<'_>) -> Option<T>,
 ) -> Result<Vec<T>, KernelError> {
     for _ in 0..ATTEMPTS {
         let seq = socket.next_seq();
         socket.writer.clear();
-        socket.writer.begin(NFNL_SUBSYS_NFTABLES << 8 | ask, NLM_F_REQUEST | NLM_F_DUMP, seq);
+        socket.writer.begin(
+            NFNL_SUBSYS_NFTABLES << 8 | request_kind,
+            NLM_F_REQUEST | NLM_F_DUMP,
+            seq,
+        );
         socket.writer.put(&[family, 0, 0, 0]);
         fill(&mut socket.writer);
         socket.writer.end();
-        if let Some(items) = socket.ask(seq, NFNL_SUBSYS_NFTABLES << 8 | kind, true, &read)? {
+        if let Some(items) = socket.query(seq, NFNL_SUBSYS_NFTABLES << 8 | kind, true, &read)? {
             return Ok(items);
         }
     }
@@ -248,7 +250,7 @@ fn rule(message: &Message<'_>) -> Option<(u8, String, String, Rule)> {
     Some((head[0], table, chain, rule))
 }
 
-/// `None`: it is not understood.
+/// Parses an expression; `None` if it is not supported.
 fn expression(attributes: Attributes<'_>) -> Option<Expression> {
     let name = find(attributes.clone(), 1)?.text();
     let data = find(attributes, 2).map_or(Attributes(&[]), |it| it.nested());
@@ -278,7 +280,7 @@ fn expression(attributes: Attributes<'_>) -> Option<Expression> {
             let (first, last) = (value(3)?, value(4)?);
             Expression::Range { from: register(1)?, outside: number(2)? == 1, first, last }
         }
-        // A map of values: what it stores is not looked at.
+        // A map of values: its result is not evaluated.
         "lookup" if number(3).is_some_and(|to| to != 0) => return None,
         "lookup" => Expression::Lookup {
             set: text(1)?,
@@ -294,7 +296,7 @@ fn expression(attributes: Attributes<'_>) -> Option<Expression> {
         "match" => Expression::Match { name: text(1)?, info: find(data.clone(), 3)?.data.to_vec() },
         "target" => match text(1)?.as_str() {
             "REJECT" | "DROP" => Expression::Verdict(Verdict::Drop),
-            // Whoever takes it from a queue may let it go on.
+            // The program that reads the queue may accept the packet.
             "ACCEPT" | "NFQUEUE" => Expression::Verdict(Verdict::Accept),
             "NOTRACK" => Expression::Untracks,
             // `struct xt_ct_target_info` begins with its flags; the first is `--notrack`.
@@ -311,7 +313,7 @@ fn expression(attributes: Attributes<'_>) -> Option<Expression> {
     })
 }
 
-/// Registers of 16 bytes have the numbers 1 to 4, the same in parts of 4 bytes 8 to 23.
+/// The byte offset of a register. Numbers 1 to 4 are the 16-byte registers, and 8 to 23 their 4-byte parts.
 fn register(number: u32) -> Option<usize> {
     let number = usize::try_from(number).ok()?;
     match number {
@@ -331,7 +333,7 @@ fn verdict(data: Attributes<'_>) -> Option<Verdict> {
         -3 => Verdict::Jump(chain()?),
         -4 => Verdict::Goto(chain()?),
         -5 => Verdict::Return,
-        // Whoever takes it from a queue may let it go on.
+        // A queue verdict: the program that reads the queue may accept the packet.
         _ => Verdict::Accept,
     })
 }

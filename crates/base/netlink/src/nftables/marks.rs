@@ -25,7 +25,7 @@ use super::{Rules, TCP, UDP};
 use crate::Family;
 
 const SCTP: u8 = 132;
-/// The name and the protocol of each map, and whether it has ports. Those that do come first.
+/// The name and the protocol of each map, and whether it has ports. Maps with ports come first.
 const MAPS: [(&str, u8, bool); 6] = [
     ("tcp_ports", TCP, true),
     ("udp_ports", UDP, true),
@@ -34,16 +34,15 @@ const MAPS: [(&str, u8, bool); 6] = [
     ("udp_addresses", UDP, false),
     ("sctp_addresses", SCTP, false),
 ];
-/// Behind the rules that change packets, before IPVS takes those of this machine's own clients
-/// (`NF_IP_PRI_MANGLE`).
+/// After the mangle rules, and before IPVS handles the packets of local clients (`NF_IP_PRI_MANGLE`).
 const OUTPUT_PRIORITY: i32 = -150;
 /// nft's numbers for types, which it uses for printing.
 const TYPE_MARK: u32 = 19;
 
-/// Which packets get a mark.
+/// The packets to mark.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Marks {
-    /// No two of them may share a packet: the kernel refuses that.
+    /// Entries must not overlap, or the kernel refuses them.
     pub packets: BTreeSet<Marked>,
 }
 
@@ -54,9 +53,9 @@ pub struct Marked {
     pub protocol: u8,
     /// The first address.
     pub first: IpAddr,
-    /// The last one, of the same family.
+    /// The last address, of the same family.
     pub last: IpAddr,
-    /// `None`: every port that no other one of [`Marks::packets`] names.
+    /// `None`: every port that no other entry of [`Marks::packets`] has.
     pub port: Option<NonZeroU16>,
     /// The mark; 0 is none.
     pub mark: u32,
@@ -77,7 +76,7 @@ impl Marked {
 }
 
 impl Rules for Marks {
-    fn concern(&self, family: Family) -> bool {
+    fn need_table(&self, family: Family) -> bool {
         self.packets.iter().any(|it| Family::of(&it.first) == family)
     }
 

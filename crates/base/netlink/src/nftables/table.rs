@@ -44,9 +44,8 @@ const VMAC_PARENT: &str = "vmac_parent";
 const VMACS: &str = "vmacs";
 const SAVED: &str = "saved_copy";
 
-/// By each of these sets a table is known as one of ours or of Keepalived: an administrator may have another one
-/// of that name.
-pub(super) const KNOWN_BY: [&str; 3] = [CLOSED, "vips", "vmac_map"];
+/// A table with one of these sets is ours or Keepalived's. An administrator may have another table of the same name.
+pub(super) const IDENTIFYING_SETS: [&str; 3] = [CLOSED, "vips", "vmac_map"];
 
 /// A message of a transaction.
 #[derive(Debug, Clone)]
@@ -75,30 +74,30 @@ impl Change {
     }
 }
 
-/// Where the packets of a chain come from (`NF_INET_*`).
+/// The hook of a chain (`NF_INET_*`).
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Hook {
-    /// They are for this machine.
+    /// Packets for this machine.
     Input = 1,
-    /// They are from it.
+    /// Packets from this machine.
     Output = 3,
 }
 
-/// The tables that are not for one IP version (`NFPROTO_*`).
+/// The table families below IP (`NFPROTO_*`).
 #[derive(Debug, Clone, Copy)]
 pub(super) enum LinkFamily {
     Arp = 3,
     Netdev = 5,
 }
 
-/// What a map gives: nft's number of the type, and its length.
+/// The value type of a map: nft's number for the type, and its length.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Map {
     pub(super) kind: u32,
     pub(super) len: u32,
 }
 
-/// What a set of [`Table::tuples`] is.
+/// The kind of set that [`Table::tuples`] creates.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SetKind {
     Plain,
@@ -157,7 +156,7 @@ impl<'a> Table<'a> {
             writer.attr_str(2, set);
         };
         Change(vec![
-            // Without elements: all of the set.
+            // Without a list of elements, this flushes the set.
             self.message(NFT_MSG_DELSETELEM, 0, elements),
             self.message(NFT_MSG_DELTABLE, 0, name),
         ])
@@ -186,7 +185,7 @@ impl<'a> Table<'a> {
     }
 
     /// A chain of a [persistent](Self::persistent) table that has no effect when `nft` loads it from a saved ruleset.
-    /// `priority`: another one than the configured.
+    /// `priority` overrides the configured one.
     pub(super) fn guarded_chain(
         &self,
         name: &str,
@@ -336,7 +335,7 @@ impl<'a> Table<'a> {
         self.tuples_with(id, name, fields, kind, &[])
     }
 
-    /// The same, with [`user_data`] that describes the keys.
+    /// Like [`Self::tuples`], with [`user_data`] that describes the keys.
     pub(super) fn tuples_with(
         &self,
         id: u32,
@@ -465,7 +464,7 @@ fn concatenation(fields: &[(u32, u32)]) -> (u32, u32) {
         return *field;
     }
     let kind = fields.iter().fold(0, |joined, (kind, _)| joined << TYPE_BITS | kind);
-    // Each field begins a register of four bytes.
+    // Each field starts at a 4-byte register.
     (kind, fields.iter().map(|(_, len)| len.next_multiple_of(4)).sum())
 }
 
@@ -502,7 +501,7 @@ impl Element {
 }
 
 impl Rules for Firewall {
-    fn concern(&self, family: Family) -> bool {
+    fn need_table(&self, family: Family) -> bool {
         self.prepared.contains(&family)
             || self.closed.iter().any(|closed| Family::of(&closed.ip) == family)
             || self.vmacs.iter().any(|vmac| vmac.family == family)

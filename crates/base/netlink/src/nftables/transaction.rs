@@ -13,7 +13,7 @@ use crate::{KernelError, ReceiveBuffer};
 
 /// Size of the send buffer in bytes: a transaction must fit to be atomic. 40,000 elements do.
 const SEND_BUFFER: usize = 4 * 1024 * 1024;
-/// What the frame of a transaction may take of it.
+/// The part of the send buffer that is reserved for a transaction's framing.
 const FRAME: usize = 64 * 1024;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const NFNL_MSG_BATCH_BEGIN: u16 = 0x10;
@@ -24,7 +24,7 @@ const NFNL_MSG_BATCH_END: u16 = 0x11;
 pub(super) struct Transactions {
     socket: CommandSocket,
     /// Maximum size of a transaction in bytes.
-    room: usize,
+    max_size: usize,
 }
 
 impl Transactions {
@@ -32,8 +32,8 @@ impl Transactions {
         let mut socket =
             CommandSocket::open(SockProtocol::NetlinkNetFilter, ReceiveBuffer::default())?;
         socket.timeout = TIMEOUT;
-        let room = socket.make_room(SEND_BUFFER)?.saturating_sub(FRAME);
-        Ok(Self { socket, room })
+        let max_size = socket.request_send_buffer(SEND_BUFFER)?.saturating_sub(FRAME);
+        Ok(Self { socket, max_size })
     }
 
     pub(super) fn port(&self) -> Result<u32, KernelError> {
@@ -46,7 +46,7 @@ impl Transactions {
         let mut size = 0;
         for change in changes {
             let more = change.size();
-            if size + more > self.room && !transaction.is_empty() {
+            if size + more > self.max_size && !transaction.is_empty() {
                 self.commit(&transaction)?;
                 transaction.clear();
                 size = 0;
@@ -78,7 +78,7 @@ impl Transactions {
         let end = self.socket.exchange(false, |message, _| {
             if message.kind == NLMSG_ERROR && is_between(message.seq, first, last) {
                 refused = refused.clone().and(result_of(message));
-                // An error about the batch itself is the only answer.
+                // An error about the batch itself is the only response.
                 if message.seq == last || message.seq == first {
                     return Ok(ControlFlow::Break(()));
                 }

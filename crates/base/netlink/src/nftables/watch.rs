@@ -1,5 +1,5 @@
-//! Detects when others remove a table or something in it, as `nft flush ruleset` does: most firewall
-//! services start a reload with it.
+//! Detects when another program removes a table or a part of it, as `nft flush ruleset` does. Most firewall services
+//! start a reload with that command.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
@@ -13,8 +13,9 @@ use crate::socket::{DATAGRAM, Received, Socket};
 
 /// `NFNLGRP_NFTABLES`, as a bit.
 const GROUP: u32 = 1 << (7 - 1);
-/// Each has the name of the table as its first attribute. No chain or set that is in use goes without its rules.
-/// A saved ruleset that is loaded without a flush removes nothing, but adds the element that disables the rules.
+/// Each of these messages has the table's name as its first attribute. A chain or set that is in use cannot be removed
+/// without its rules. A saved ruleset that is loaded without a flush removes nothing, but adds the element that
+/// disables the rules.
 const REMOVALS: [u16; 4] =
     [NFT_MSG_DELTABLE, NFT_MSG_DELRULE, NFT_MSG_DELSETELEM, NFT_MSG_NEWSETELEM];
 
@@ -26,10 +27,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Subscribes.
-    ///
-    /// # Errors
-    /// [`KernelError::Socket`] when the system refuses.
+    /// Opens the subscription.
     pub fn open() -> Result<Self, KernelError> {
         let socket =
             Socket::open(SockProtocol::NetlinkNetFilter, GROUP).map_err(KernelError::Socket)?;
@@ -43,8 +41,8 @@ impl Watch {
         self.read(table, None)
     }
 
-    /// The same after a change by the socket with the port `own`. Its removals do not count, nor do lost
-    /// events: a large change loses some each time.
+    /// Like [`Self::saw_removal`], after a change by the socket with the port `own`. Its removals are ignored, and so
+    /// are lost events, because a large change always loses some.
     pub(super) fn read(&mut self, table: &str, own: Option<u32>) -> bool {
         let is_removal = |kind| REMOVALS.iter().any(|it| NFNL_SUBSYS_NFTABLES << 8 | it == kind);
         let mut removed = false;

@@ -10,10 +10,9 @@ use super::Family;
 /// The `IFA_PROTO` value that marks an address as added by us (kernels since 5.18 keep it).
 pub const ADDRESS_PROTO: u8 = 0x5f;
 
-/// A lifetime without end.
+/// An infinite lifetime.
 pub const FOREVER: u32 = u32::MAX;
 
-/// An address on an interface.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Address {
     /// Index of the interface; 0 until it has been looked up.
@@ -38,7 +37,7 @@ pub struct Address {
     pub preferred_lft: u32,
     /// Seconds for which the address stays; [`FOREVER`]; not 0.
     pub valid_lft: u32,
-    /// Who added it (`IFA_PROTO`); [`ADDRESS_PROTO`] for ours, 0 if not set.
+    /// Its origin (`IFA_PROTO`); [`ADDRESS_PROTO`] for ours, 0 if not set.
     pub proto: u8,
     /// Metric of the route that comes with the address (`metric` of `ip address`); 0 is the default.
     pub metric: u32,
@@ -64,7 +63,6 @@ impl Address {
         }
     }
 
-    /// The family of the address.
     #[must_use]
     pub fn family(&self) -> Family {
         Family::of(&self.ip)
@@ -91,9 +89,9 @@ bitflags! {
         const DADFAILED = 0x08;
         /// Mobile IPv6 home address.
         const HOME = 0x10;
-        /// Not a source address for new connections; reported only, ask with `preferred_lft` 0.
+        /// Not a source address for new connections; reported only, requested with `preferred_lft` 0.
         const DEPRECATED = 0x20;
-        /// Duplicate address detection is going on; reported only.
+        /// Duplicate address detection is in progress; reported only.
         const TENTATIVE = 0x40;
         /// No finite lifetime; reported only.
         const PERMANENT = 0x80;

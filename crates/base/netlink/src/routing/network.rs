@@ -32,7 +32,6 @@ impl Network {
         Self { address: family.unspecified(), prefix: 0 }
     }
 
-    /// The family.
     pub const fn family(&self) -> Family {
         Family::of(&self.address)
     }

@@ -7,22 +7,21 @@ use serde::{Deserialize, Serialize};
 
 use super::{Family, Network, ROUTE_PROTO};
 
-/// A route.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Route {
     /// What happens to packets that match.
     pub kind: RouteKind,
-    /// Where to; its family is the route's.
+    /// The destination prefix, which determines the route's family.
     pub destination: Network,
-    /// Where from (`from`); IPv6 only.
+    /// The source prefix (`from`); IPv6 only.
     pub source: Option<Network>,
     /// Type of service; IPv4 only (IPv6 ignores it).
     pub tos: u8,
     /// Routing table: 254 main, 255 local, 253 default; 0 is taken as main.
     pub table: u32,
-    /// Name of the VRF whose table it is, where that was configured ([`Route::resolve`]).
+    /// Name of the VRF whose table is used, if one was configured ([`Route::resolve`]).
     pub vrf: Option<String>,
-    /// Who added the route: 18 is Keepalived's and ours, 3 boot, 4 static.
+    /// The route's origin: 18 is Keepalived's and ours, 3 boot, 4 static.
     pub protocol: u8,
     /// Scope, as in rt_scopes; IPv4 only. `None`: [by type](Route::default_scope).
     pub scope: Option<u8>,
@@ -68,7 +67,6 @@ impl Route {
         }
     }
 
-    /// The family of the route.
     #[must_use]
     pub fn family(&self) -> Family {
         self.destination.family()
@@ -89,7 +87,8 @@ impl Route {
         }
     }
 
-    /// The first hop, if all name the same interface, or none. A route over several interfaces needs none of them.
+    /// The first hop, if all hops have the same interface or none. A route over several interfaces does not depend on
+    /// any single one.
     #[must_use]
     pub fn common_way(&self) -> Option<&NextHop> {
         let first = self.hops.first()?;
@@ -98,9 +97,8 @@ impl Route {
         self.hops.iter().all(is_alike).then_some(first)
     }
 
-    /// The route as the kernel takes it: with the indexes of its interfaces, the table of its VRF, and without
-    /// what the kernel ignores. Hops whose interface does not exist are left out. `None` while none is left, or the
-    /// VRF does not exist.
+    /// The route in the kernel's form: with interface indexes and the VRF's table, and without fields that the kernel
+    /// ignores. Hops whose interface does not exist are omitted. `None` if no hop is left, or the VRF does not exist.
     #[must_use]
     pub fn resolve(
         &self,
@@ -119,7 +117,8 @@ impl Route {
         (self.hops.is_empty() || !resolved.hops.is_empty()).then(|| resolved.normalised())
     }
 
-    /// Without what the kernel ignores in a new route. It does not report that, and may not find the route by it.
+    /// Clears the fields that the kernel ignores in a new route. It does not report them, and may not find the route by
+    /// them.
     fn normalised(mut self) -> Self {
         use RouteKind::{Blackhole, Prohibit, Throw, Unreachable};
 
@@ -151,7 +150,6 @@ pub enum RouteKind {
     Broadcast = 3,
     /// Received as unicast, for this host.
     Anycast = 4,
-    /// Multicast.
     Multicast = 5,
     /// Dropped silently.
     Blackhole = 6,
@@ -166,7 +164,7 @@ pub enum RouteKind {
 }
 
 impl RouteKind {
-    /// All kinds, with their words in keepalived.conf and `ip route`.
+    /// All kinds, with their keywords in keepalived.conf and `ip route`.
     pub const ALL: [(&'static str, Self); 10] = [
         ("unicast", Self::Unicast),
         ("local", Self::Local),
@@ -180,14 +178,14 @@ impl RouteKind {
         ("nat", Self::Nat),
     ];
 
-    /// Its word.
+    /// Its keyword.
     #[must_use]
     pub fn word(self) -> &'static str {
         Self::ALL.iter().find(|(_, kind)| *kind == self).map_or("", |(word, _)| word)
     }
 }
 
-/// How a route is put beside those with the same destination, type of service and metric.
+/// How a route is added if others have the same destination, type of service and metric.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RouteMode {
     /// Refused if there is one (`ip route add`).
@@ -197,22 +195,22 @@ pub enum RouteMode {
     Prepend,
     /// After the others (for IPv6: as a further next hop).
     Append,
-    /// In place of the first one.
+    /// Replaces the first one.
     Replace,
 }
 
-/// One way out of a route.
+/// A next hop of a route.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct NextHop {
-    /// Name of the outgoing interface, where it was configured.
+    /// Name of the outgoing interface, if one was configured.
     pub interface: Option<String>,
-    /// Its index, which the kernel wants ([`Route::resolve`]).
+    /// Its index, which the kernel needs ([`Route::resolve`]).
     pub ifindex: Option<u32>,
     /// Address of the gateway; may be IPv6 for an IPv4 route.
     pub gateway: Option<IpAddr>,
-    /// The gateway is taken as directly connected even if no prefix says so.
+    /// The gateway counts as directly connected even if no prefix covers it.
     pub onlink: bool,
-    /// Share of the traffic among several (`nexthop`), 1..=256; 0 for a route's only way.
+    /// Share of the traffic among several hops (`nexthop`), 1..=256; 0 for a route's only hop.
     pub weight: u16,
     /// Realms: the source in the upper half, the destination in the lower; IPv4 only.
     pub realms: Option<u32>,
@@ -221,19 +219,19 @@ pub struct NextHop {
 }
 
 impl NextHop {
-    /// Out of an interface, without a gateway.
+    /// A hop through an interface, without a gateway.
     #[must_use]
     pub fn dev(ifindex: u32) -> Self {
         Self { ifindex: Some(ifindex), ..Self::default() }
     }
 
-    /// By a gateway; the kernel finds the interface.
+    /// A hop through a gateway; the kernel finds the interface.
     #[must_use]
     pub fn via(gateway: IpAddr) -> Self {
         Self { gateway: Some(gateway), ..Self::default() }
     }
 
-    /// By a gateway out of an interface.
+    /// A hop through a gateway on an interface.
     #[must_use]
     pub fn via_dev(gateway: IpAddr, ifindex: u32) -> Self {
         Self { ifindex: Some(ifindex), ..Self::via(gateway) }
@@ -252,7 +250,7 @@ pub enum Encap {
     },
     /// Metadata of an IP tunnel.
     Ip {
-        /// Of the outer header.
+        /// The family of the outer header.
         family: Family,
         /// Tunnel id.
         id: Option<u64>,
@@ -268,10 +266,7 @@ pub enum Encap {
         flags: Option<u16>,
     },
     /// Identifier-locator addressing; the request is refused with `Unsupported`.
-    Ila {
-        /// The locator.
-        locator: u64,
-    },
+    Ila { locator: u64 },
     /// Another tunnel that the kernel reported, by its `LWTUNNEL_ENCAP_*` number.
     Other(u16),
 }
@@ -282,9 +277,7 @@ pub enum Encap {
 pub enum RouterPreference {
     /// Medium, the default.
     Medium = 0,
-    /// High.
     High = 1,
-    /// Low.
     Low = 3,
 }
 
@@ -293,7 +286,7 @@ pub enum RouterPreference {
 pub struct Metrics {
     /// Values by metric, in the kernel's units.
     pub values: BTreeMap<Metric, u32>,
-    /// Metrics that may not be updated by what the network says (`lock`).
+    /// Metrics that the kernel must not update, as by path MTU discovery (`lock`).
     pub locked: BTreeSet<Metric>,
     /// TCP congestion control algorithm, at most 15 bytes.
     pub congestion_control: Option<String>,

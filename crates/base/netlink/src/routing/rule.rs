@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Family, Network, ROUTE_PROTO};
 
-/// A policy routing rule.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Rule {
     /// Family of the packets.
@@ -47,13 +46,13 @@ pub struct Rule {
     pub suppress_prefixlength: Option<u32>,
     /// Refuses routes out of interfaces of this group.
     pub suppress_ifgroup: Option<u32>,
-    /// Who added the rule: 18 is Keepalived's and ours, 2 the kernel.
+    /// The rule's origin: 18 is Keepalived's and ours, 2 the kernel.
     pub protocol: u8,
 }
 
 impl Rule {
-    /// How many selectors and options it has. To remove a rule, the kernel takes the first that has all which are asked
-    /// for, even if it has more.
+    /// The number of its selectors and options. When deleting, the kernel removes the first rule that has all the
+    /// requested ones, even if it has more.
     #[must_use]
     pub fn details(&self) -> usize {
         let network = |it: Option<Network>| it.is_some_and(|it| it.prefix > 0);
@@ -104,7 +103,7 @@ impl Rule {
         }
     }
 
-    /// The same rule as the kernel reports it: without host bits, and without selectors that every packet fits.
+    /// The rule as the kernel reports it: without host bits, and without selectors that match every packet.
     #[must_use]
     pub fn normalised(&self) -> Self {
         let masked =
@@ -124,9 +123,9 @@ impl Rule {
 pub enum RuleAction {
     /// Its route is looked up in this table; 0 with [`Rule::l3mdev`].
     Lookup(u32),
-    /// Goes on with the rule of this priority.
+    /// Continues with the rule of this priority.
     Goto(u32),
-    /// Nothing.
+    /// No action.
     Nop,
     /// Dropped silently.
     Blackhole,

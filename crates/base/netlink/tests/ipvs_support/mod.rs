@@ -1,5 +1,5 @@
-//! Random IPVS tables and requests in a small world, so that they meet; and the promises that the
-//! plan must keep on any kernel.
+//! Random IPVS tables and requests over a few keys, so that they collide, and the invariants that a plan must keep on
+//! any kernel.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use netlink::ipvs::{
 use proptest::prelude::*;
 use standfast_netlink as netlink;
 
-/// Those that any kernel with IPVS has; "twos" is often left out.
+/// The schedulers that every kernel with IPVS has; "twos" is often missing.
 pub(crate) const SCHEDULERS: [&str; 13] =
     ["rr", "wrr", "lc", "wlc", "lblc", "lblcr", "sh", "mh", "dh", "fo", "ovf", "sed", "nq"];
 
@@ -24,7 +24,7 @@ pub(crate) fn key(text: &str) -> ServiceKey {
     text.parse().expect("a service")
 }
 
-/// The services of the small world.
+/// The service keys that all random tables use.
 pub(crate) fn keys() -> Vec<ServiceKey> {
     let texts = [
         "TCP 198.51.100.1:80",
@@ -117,14 +117,14 @@ pub(crate) fn strays() -> impl Strategy<Value = UnknownDestinations> {
     prop_oneof![Just(UnknownDestinations::Keep), Just(UnknownDestinations::Remove)]
 }
 
-/// A request, sensible or not.
+/// A valid or invalid request.
 pub(crate) fn request() -> impl Strategy<Value = Request> {
     let service_request = proptest::sample::select(keys()).prop_flat_map(|key| {
-        let odd = service(key.family()).prop_map(|mut service| {
+        let invalid = service(key.family()).prop_map(|mut service| {
             service.scheduler = "unheard-of".to_owned();
             service
         });
-        let service = prop_oneof![9 => service(key.family()), 1 => odd];
+        let service = prop_oneof![9 => service(key.family()), 1 => invalid];
         (service, any::<bool>()).prop_map(move |(service, new)| {
             if new { Request::NewService(key, service) } else { Request::SetService(key, service) }
         })
@@ -138,7 +138,7 @@ pub(crate) fn request() -> impl Strategy<Value = Request> {
 
 fn destination_request() -> impl Strategy<Value = Request> {
     let families = prop_oneof![Just(Family::V4), Just(Family::V6)];
-    // Of either family: what a service of the other one cannot have is among it.
+    // Use both families, so that some destinations are invalid for the service.
     let destination = families.prop_flat_map(destination);
     (proptest::sample::select(keys()), destination, 0..20_u8, 0..3_u8).prop_map(
         |(key, (mut address, mut destination), flaw, verb)| {
@@ -164,7 +164,7 @@ fn destination_request() -> impl Strategy<Value = Request> {
     )
 }
 
-/// Requests that make a table out of nothing.
+/// The requests that create a table from an empty one.
 pub(crate) fn build(table: &Table) -> Vec<Request> {
     plan(&Table::new(), &HeldServices::new(), table, UnknownDestinations::Remove).requests
 }
@@ -176,35 +176,34 @@ fn serves(table: &Table, key: &ServiceKey) -> bool {
         .is_some_and(|entry| entry.destinations().any(|(_, destination)| destination.weight > 0))
 }
 
-/// Leads a kernel through a sequence of desired states, and holds the plan to its promises at
-/// each.
+/// Applies a sequence of desired states to a kernel, and checks the plan's invariants at each.
 pub(crate) fn walk(kernel: &mut impl IpvsKernel, sequence: &[(Table, UnknownDestinations)]) {
     let mut held = HeldServices::new();
     let mut mirror = kernel.table().expect("the kernel's table");
     for (desired, strays) in sequence {
         let before = mirror.clone();
         let plan = plan(&before, &held, desired, *strays);
-        promises(&plan, &before, &held, desired);
+        check_plan(&plan, &before, &held, desired);
         let results = kernel.apply(&plan.requests);
         let settled = held.settle(plan, &results, &mut mirror);
         assert_eq!(settled, Default::default(), "from {before:#?} to {desired:#?}");
         let fresh = kernel.table().expect("the kernel's table");
-        assert_eq!(mirror, fresh, "the mirror is the kernel");
-        reached(&fresh, &before, &held, desired);
+        assert_eq!(mirror, fresh, "the mirror must match the kernel");
+        check_result(&fresh, &before, &held, desired);
         let again = netlink::ipvs::plan(&fresh, &held, desired, *strays);
         assert!(again.is_empty(), "not idempotent: {:#?}", again.requests);
     }
 }
 
-/// What is true of a plan before it is carried out.
-fn promises(plan: &Plan, before: &Table, held: &HeldServices, desired: &Table) {
+/// Checks a plan before it is applied.
+fn check_plan(plan: &Plan, before: &Table, held: &HeldServices, desired: &Table) {
     let mut state = before.clone();
     let mut touched = BTreeSet::new();
     for request in &plan.requests {
         let key = request.service().expect("a plan is about services");
         assert!(
             desired.get(key).is_some() || held.contains(key),
-            "{request:?} is not our business"
+            "{request:?} affects a foreign service"
         );
         if let Request::DelService(key) = request {
             assert!(desired.get(key).is_none(), "{key} would lose connections and counters");
@@ -215,7 +214,10 @@ fn promises(plan: &Plan, before: &Table, held: &HeldServices, desired: &Table) {
             | Request::DelDestination(_, address) => Some(*address),
             _ => None,
         };
-        assert!(touched.insert((*key, address)), "{request:?} is the second about the same");
+        assert!(
+            touched.insert((*key, address)),
+            "{request:?} is the second request for this object"
+        );
         let was = state.clone();
         state.absorb(request);
         assert_ne!(state, was, "{request:?} changes nothing");
@@ -227,18 +229,19 @@ fn promises(plan: &Plan, before: &Table, held: &HeldServices, desired: &Table) {
     }
 }
 
-/// What is true after a plan was carried out.
-fn reached(fresh: &Table, before: &Table, held: &HeldServices, desired: &Table) {
+/// Checks the state after a plan was applied.
+fn check_result(fresh: &Table, before: &Table, held: &HeldServices, desired: &Table) {
     for (key, wanted) in desired.services() {
-        let entry = fresh.get(key).expect("it is there");
+        let entry = fresh.get(key).expect("the service exists");
         assert_eq!(entry.service, wanted.service, "{key}");
-        let (_, stay) = held.services().find(|(ours, _)| *ours == key).expect("it is ours");
+        let (_, tolerated) =
+            held.services().find(|(ours, _)| *ours == key).expect("the service is held");
         for (address, destination) in wanted.destinations() {
             assert_eq!(entry.get(&address), Some(destination), "{key} {address}");
         }
         for (address, destination) in entry.destinations() {
             if wanted.get(&address).is_none() {
-                assert!(stay.contains(&address), "{key}: {address} is not wanted");
+                assert!(tolerated.contains(&address), "{key}: {address} is not wanted");
                 assert_eq!(before.destination(key, &address), Some(destination), "{key} {address}");
             }
         }
@@ -249,6 +252,6 @@ fn reached(fresh: &Table, before: &Table, held: &HeldServices, desired: &Table) 
         }
     }
     for (key, _) in held.services() {
-        assert!(desired.get(key).is_some(), "{key} was let go");
+        assert!(desired.get(key).is_some(), "{key} is held but not desired");
     }
 }

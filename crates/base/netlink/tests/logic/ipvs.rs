@@ -1,5 +1,4 @@
-//! The plan on an IPVS in memory: from any state to any desired state; what is ours and what is
-//! not; what somebody else changed.
+//! Plans against the fake IPVS: reaching any desired state, ownership of services, and changes by other programs.
 
 use std::net::SocketAddr;
 
@@ -19,7 +18,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1500, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_state_leads_to_any_desired_state(
+    fn plan_reaches_any_desired_state(
         foreign in table(),
         sequence in proptest::collection::vec((table(), strays()), 1..5),
     ) {
@@ -50,7 +49,7 @@ proptest! {
     }
 
     #[test]
-    fn a_plan_for_some_services_is_that_part_of_the_plan_for_all(
+    fn partial_plan_is_subset_of_full_plan(
         from in table(), to in table(), mode in strays(), pick in 0..64_u32,
     ) {
         let mut held = HeldServices::new();
@@ -70,8 +69,8 @@ proptest! {
     }
 
     #[test]
-    fn what_somebody_did_is_told_and_undone(
-        wanted in table(), meddling in proptest::collection::vec(request(), 0..12),
+    fn foreign_changes_are_reported_and_reverted(
+        wanted in table(), foreign_changes in proptest::collection::vec(request(), 0..12),
     ) {
         let mut kernel = FakeIpvs::new();
         let (mut held, mut mirror) = (HeldServices::new(), Table::new());
@@ -80,7 +79,7 @@ proptest! {
         held.settle(plan1, &results, &mut mirror);
         prop_assert_eq!(&mirror, &wanted);
 
-        kernel.apply(&meddling);
+        kernel.apply(&foreign_changes);
         let found = kernel.table().unwrap();
         let differences = drift(&mirror, &found, &held);
         let ours = |table: &Table| -> Vec<_> {
@@ -105,7 +104,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_is_refused_the_mirror_is_the_kernel(
+    fn mirror_matches_kernel_after_refused_requests(
         from in table(), to in table(), mode in strays(), flaws in proptest::collection::vec(any::<bool>(), 0..12),
     ) {
         let mut kernel = FakeIpvs::with_table(from.clone());
@@ -126,7 +125,7 @@ proptest! {
         prop_assert!(!settled.uncertain);
         prop_assert_eq!(settled.failures.len(), wrong);
         prop_assert_eq!(&mirror, kernel.contents());
-        // Tried again it succeeds.
+        // A retry succeeds.
         let second = plan(&mirror, &held, &to, mode);
         prop_assert!(second.requests.len() >= wrong);
         let results = kernel.apply(&second.requests);
@@ -169,7 +168,7 @@ impl Fixture {
         Self { kernel, held: HeldServices::new(), mirror }
     }
 
-    fn want(&mut self, desired: &Table, strays: UnknownDestinations) -> netlink::ipvs::Plan {
+    fn converge(&mut self, desired: &Table, strays: UnknownDestinations) -> netlink::ipvs::Plan {
         let plan = plan(&self.mirror, &self.held, desired, strays);
         let copy = plan.clone();
         let results = self.kernel.apply(&plan.requests);
@@ -198,19 +197,19 @@ fn one_changed_server_is_one_request() {
             entry.insert(server(host), nat(1));
         }
     }
-    let mut world = Fixture::new(Table::new());
-    assert_eq!(world.want(&wanted, UnknownDestinations::Keep).requests.len(), 11_000);
+    let mut fixture = Fixture::new(Table::new());
+    assert_eq!(fixture.converge(&wanted, UnknownDestinations::Keep).requests.len(), 11_000);
     let seven = key("FWM 700");
     wanted.get_mut(&seven).unwrap().insert(server(4), nat(2));
-    let plan = world.want(&wanted, UnknownDestinations::Keep);
+    let plan = fixture.converge(&wanted, UnknownDestinations::Keep);
     assert_eq!(plan.requests, [Request::SetDestination(seven, server(4), nat(2))]);
 }
 
 #[test]
 fn servers_are_added_and_raised_before_others_are_lowered_and_removed() {
-    let mut world = Fixture::new(Table::new());
-    world.want(&web("wlc", &[(1, 1), (2, 1), (3, 0)]), UnknownDestinations::Keep);
-    let plan = world.want(&web("wlc", &[(1, 0), (3, 1), (4, 1)]), UnknownDestinations::Keep);
+    let mut fixture = Fixture::new(Table::new());
+    fixture.converge(&web("wlc", &[(1, 1), (2, 1), (3, 0)]), UnknownDestinations::Keep);
+    let plan = fixture.converge(&web("wlc", &[(1, 0), (3, 1), (4, 1)]), UnknownDestinations::Keep);
     let web = key(WEB);
     let expected = [
         Request::NewDestination(web, server(4), nat(1)),
@@ -222,13 +221,13 @@ fn servers_are_added_and_raised_before_others_are_lowered_and_removed() {
 }
 
 #[test]
-fn another_scheduler_is_an_edit_and_so_are_thresholds_and_the_method() {
-    let mut world = Fixture::new(Table::new());
-    world.want(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
+fn scheduler_thresholds_and_method_are_changed_in_place() {
+    let mut fixture = Fixture::new(Table::new());
+    fixture.converge(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
     let mut wanted = web("rr", &[]);
     let changed = Destination { upper: 100, lower: 50, ..Destination::new(Forwarding::Dr, 1) };
     wanted.get_mut(&key(WEB)).unwrap().insert(server(1), changed);
-    let plan = world.want(&wanted, UnknownDestinations::Keep);
+    let plan = fixture.converge(&wanted, UnknownDestinations::Keep);
     let expected = [
         Request::SetService(key(WEB), Service::new("rr")),
         Request::SetDestination(key(WEB), server(1), changed),
@@ -237,94 +236,94 @@ fn another_scheduler_is_an_edit_and_so_are_thresholds_and_the_method() {
 }
 
 #[test]
-fn strays_of_an_adopted_service_stay_or_go_as_asked() {
+fn strays_of_adopted_service_are_kept_or_removed_as_requested() {
     for (strays, left) in [
         (UnknownDestinations::Keep, vec![(1, 1), (9, 7)]),
         (UnknownDestinations::Remove, vec![(1, 1)]),
     ] {
-        let mut world = Fixture::new(web("rr", &[(1, 5), (9, 7)]));
+        let mut fixture = Fixture::new(web("rr", &[(1, 5), (9, 7)]));
         let wanted = web("wlc", &[(1, 1)]);
-        let plan = world.want(&wanted, strays);
+        let plan = fixture.converge(&wanted, strays);
         assert_eq!(plan.adopted, [key(WEB)]);
         assert_eq!(plan.strays, [(key(WEB), server(9), nat(7))]);
-        assert_eq!(world.servers(), left);
-        assert_eq!(world.kernel.contents().get(&key(WEB)).unwrap().service.scheduler, "wlc");
-        // Once it is ours it is not reported again, and later strays go.
+        assert_eq!(fixture.servers(), left);
+        assert_eq!(fixture.kernel.contents().get(&key(WEB)).unwrap().service.scheduler, "wlc");
+        // Once the service is ours it is not reported again, and later strays are removed.
         let add = Request::NewDestination(key(WEB), server(8), nat(1));
-        world.kernel.apply(std::slice::from_ref(&add));
-        world.mirror = world.kernel.table().unwrap();
-        let plan = world.want(&wanted, strays);
+        fixture.kernel.apply(std::slice::from_ref(&add));
+        fixture.mirror = fixture.kernel.table().unwrap();
+        let plan = fixture.converge(&wanted, strays);
         assert_eq!(plan.requests, [Request::DelDestination(key(WEB), server(8))]);
         assert_eq!((plan.adopted, plan.strays), (vec![], vec![]));
-        assert_eq!(world.servers(), left);
-        // In the end the whole service goes.
-        world.want(&Table::new(), strays);
-        assert!(world.kernel.contents().is_empty());
+        assert_eq!(fixture.servers(), left);
+        // Finally the whole service is removed.
+        fixture.converge(&Table::new(), strays);
+        assert!(fixture.kernel.contents().is_empty());
     }
 }
 
 #[test]
-fn a_stray_that_was_wanted_for_a_while_is_none_afterwards() {
-    let mut world = Fixture::new(web("wlc", &[(9, 7)]));
-    world.want(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
-    world.want(&web("wlc", &[(1, 1), (9, 1)]), UnknownDestinations::Keep);
-    assert_eq!(world.servers(), [(1, 1), (9, 1)]);
-    world.want(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
-    assert_eq!(world.servers(), [(1, 1)]);
+fn stray_that_was_once_desired_is_removed_afterwards() {
+    let mut fixture = Fixture::new(web("wlc", &[(9, 7)]));
+    fixture.converge(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
+    fixture.converge(&web("wlc", &[(1, 1), (9, 1)]), UnknownDestinations::Keep);
+    assert_eq!(fixture.servers(), [(1, 1), (9, 1)]);
+    fixture.converge(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
+    assert_eq!(fixture.servers(), [(1, 1)]);
 }
 
 #[test]
-fn a_stray_that_is_known_and_not_wanted_goes() {
+fn excluded_stray_is_removed() {
     let excluding = |hosts: &[u8]| {
         let mut wanted = web("wlc", &[(1, 1)]);
         let entry = wanted.get_mut(&key(WEB)).unwrap();
         hosts.iter().for_each(|host| entry.exclude(server(*host)));
         wanted
     };
-    let mut world = Fixture::new(web("wlc", &[(7, 1), (8, 1), (9, 1)]));
-    let plan = world.want(&excluding(&[7, 1]), UnknownDestinations::Keep);
+    let mut fixture = Fixture::new(web("wlc", &[(7, 1), (8, 1), (9, 1)]));
+    let plan = fixture.converge(&excluding(&[7, 1]), UnknownDestinations::Keep);
     assert_eq!(plan.strays, [(key(WEB), server(8), nat(1)), (key(WEB), server(9), nat(1))]);
-    assert_eq!(world.servers(), [(1, 1), (8, 1), (9, 1)]);
-    // Also when that is known only later.
-    world.want(&excluding(&[8]), UnknownDestinations::Keep);
-    assert_eq!(world.servers(), [(1, 1), (9, 1)]);
+    assert_eq!(fixture.servers(), [(1, 1), (8, 1), (9, 1)]);
+    // This also applies if the exclusion is added later.
+    fixture.converge(&excluding(&[8]), UnknownDestinations::Keep);
+    assert_eq!(fixture.servers(), [(1, 1), (9, 1)]);
 }
 
 #[test]
-fn what_was_held_before_a_restart_goes_when_it_is_not_wanted() {
-    let mut world = Fixture::new(web("wlc", &[(1, 1), (2, 1), (9, 1)]));
-    world.held.hold(key(WEB));
-    world.held.tolerate(key(WEB), server(9));
-    world.want(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
-    assert_eq!(world.servers(), [(1, 1), (9, 1)]);
-    world.want(&Table::new(), UnknownDestinations::Keep);
-    assert!(world.kernel.contents().is_empty());
-    assert_eq!(world.held, HeldServices::new());
+fn entries_held_before_restart_are_removed_when_not_desired() {
+    let mut fixture = Fixture::new(web("wlc", &[(1, 1), (2, 1), (9, 1)]));
+    fixture.held.hold(key(WEB));
+    fixture.held.tolerate(key(WEB), server(9));
+    fixture.converge(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
+    assert_eq!(fixture.servers(), [(1, 1), (9, 1)]);
+    fixture.converge(&Table::new(), UnknownDestinations::Keep);
+    assert!(fixture.kernel.contents().is_empty());
+    assert_eq!(fixture.held, HeldServices::new());
 }
 
 #[test]
-fn a_service_that_is_let_go_stays_as_it_is() {
-    let mut world = Fixture::new(Table::new());
-    world.want(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
-    world.held.release(&key(WEB));
-    assert!(world.want(&Table::new(), UnknownDestinations::Keep).is_empty());
-    assert_eq!(world.servers(), [(1, 1)]);
+fn released_service_stays_unchanged() {
+    let mut fixture = Fixture::new(Table::new());
+    fixture.converge(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
+    fixture.held.release(&key(WEB));
+    assert!(fixture.converge(&Table::new(), UnknownDestinations::Keep).is_empty());
+    assert_eq!(fixture.servers(), [(1, 1)]);
 }
 
 #[test]
 fn a_service_that_vanished_is_created_again_or_forgotten() {
-    let mut world = Fixture::new(Table::new());
+    let mut fixture = Fixture::new(Table::new());
     let wanted = web("wlc", &[(1, 1), (2, 1)]);
-    world.want(&wanted, UnknownDestinations::Keep);
-    world.kernel.apply(&[Request::Flush]);
-    world.mirror = world.kernel.table().unwrap();
-    assert_eq!(world.want(&wanted, UnknownDestinations::Keep).requests, build(&wanted));
-    world.kernel.apply(&[Request::Flush]);
-    world.mirror = world.kernel.table().unwrap();
-    // The kernel's list may lack what is there.
-    let removal = world.want(&Table::new(), UnknownDestinations::Keep);
+    fixture.converge(&wanted, UnknownDestinations::Keep);
+    fixture.kernel.apply(&[Request::Flush]);
+    fixture.mirror = fixture.kernel.table().unwrap();
+    assert_eq!(fixture.converge(&wanted, UnknownDestinations::Keep).requests, build(&wanted));
+    fixture.kernel.apply(&[Request::Flush]);
+    fixture.mirror = fixture.kernel.table().unwrap();
+    // The kernel's list may be incomplete, so the removal is still sent.
+    let removal = fixture.converge(&Table::new(), UnknownDestinations::Keep);
     assert_eq!(removal.requests, [Request::DelService(key(WEB))]);
-    assert_eq!(world.held, HeldServices::new());
+    assert_eq!(fixture.held, HeldServices::new());
 }
 
 #[test]
@@ -344,8 +343,8 @@ fn a_service_that_the_kernel_refuses_is_one_failure() {
 }
 
 #[test]
-fn what_somebody_did_meanwhile_or_lost_answers_make_uncertain() {
-    // Somebody else was quicker.
+fn concurrent_changes_and_lost_responses_make_result_uncertain() {
+    // Another program has created the service first.
     let mut kernel = FakeIpvs::with_table(web("rr", &[]));
     let (mut held, mut mirror) = (HeldServices::new(), Table::new());
     let wanted = web("wlc", &[(1, 1)]);
@@ -356,31 +355,31 @@ fn what_somebody_did_meanwhile_or_lost_answers_make_uncertain() {
     mirror = kernel.table().unwrap();
     let second = plan(&mirror, &held, &wanted, UnknownDestinations::Keep);
     assert_eq!(second.requests, [Request::SetService(key(WEB), Service::new("wlc"))]);
-    // The kernel did it, but the answer was lost.
+    // The kernel executed the request, but the response was lost.
     kernel.apply(&second.requests);
     let settled = held.settle(second, &[Err(KernelError::Overrun)], &mut mirror);
     assert!(settled.uncertain && settled.failures.is_empty());
     mirror = kernel.table().unwrap();
     assert!(plan(&mirror, &held, &wanted, UnknownDestinations::Keep).is_empty());
-    // A result that is missing altogether is a lost answer, too.
+    // A missing result also counts as a lost response.
     let third = plan(&mirror, &held, &web("rr", &[(1, 1)]), UnknownDestinations::Keep);
     assert!(held.settle(third, &[], &mut mirror).uncertain);
 }
 
 #[test]
-fn a_removal_of_what_is_gone_is_done() {
-    let mut world = Fixture::new(Table::new());
-    world.want(&web("wlc", &[(1, 1), (2, 1)]), UnknownDestinations::Keep);
-    world.kernel.apply(&[Request::DelDestination(key(WEB), server(2))]);
-    // The mirror does not know; `want` asserts that nothing failed.
-    world.want(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
-    world.kernel.apply(&[Request::Flush]);
-    world.want(&Table::new(), UnknownDestinations::Keep);
-    assert_eq!((world.held, world.mirror), (HeldServices::new(), Table::new()));
+fn removing_missing_entry_succeeds() {
+    let mut fixture = Fixture::new(Table::new());
+    fixture.converge(&web("wlc", &[(1, 1), (2, 1)]), UnknownDestinations::Keep);
+    fixture.kernel.apply(&[Request::DelDestination(key(WEB), server(2))]);
+    // The mirror is stale; `converge` asserts that nothing failed.
+    fixture.converge(&web("wlc", &[(1, 1)]), UnknownDestinations::Keep);
+    fixture.kernel.apply(&[Request::Flush]);
+    fixture.converge(&Table::new(), UnknownDestinations::Keep);
+    assert_eq!((fixture.held, fixture.mirror), (HeldServices::new(), Table::new()));
 }
 
 #[test]
-fn drift_reads_like_a_log_line() {
+fn drift_is_displayed_as_log_line() {
     let mut held = HeldServices::new();
     held.hold(key(WEB));
     held.hold(key("FWM 5 IPv6"));
@@ -403,7 +402,7 @@ fn drift_reads_like_a_log_line() {
 }
 
 #[test]
-fn keys_are_read_as_they_are_shown() {
+fn service_keys_round_trip_through_text() {
     for text in ["TCP 198.51.100.1:80", "SCTP [2001:db8::1]:0", "FWM 4294967295", "FWM 5 IPv6"] {
         assert_eq!(key(text).to_string(), text);
     }
@@ -433,7 +432,7 @@ fn scope_and_flow_label_are_not_part_of_an_address() {
 }
 
 #[test]
-fn the_one_in_memory_keeps_timeouts_and_daemons_like_the_kernel() {
+fn fake_keeps_timeouts_and_daemons_like_kernel() {
     let mut kernel = FakeIpvs::new();
     kernel.with_interfaces(["eth0"]);
     let timeouts = Timeouts { tcp: 100, tcp_fin: 0, udp: 30 };
@@ -465,12 +464,14 @@ fn real_time_forty_thousand_servers_are_planned_in_reasonable_time() {
             entry.insert(server(host), nat(1));
         }
     }
-    let mut world = Fixture::new(Table::new());
-    world.want(&wanted, UnknownDestinations::Keep);
-    // Quadratic work would be 16 million steps a time, and show as minutes.
+    let mut fixture = Fixture::new(Table::new());
+    fixture.converge(&wanted, UnknownDestinations::Keep);
+    // A quadratic algorithm would take 16 million steps per plan, which would take minutes.
     let start = std::time::Instant::now();
     for _ in 0..10 {
-        assert!(plan(&world.mirror, &world.held, &wanted, UnknownDestinations::Keep).is_empty());
+        assert!(
+            plan(&fixture.mirror, &fixture.held, &wanted, UnknownDestinations::Keep).is_empty()
+        );
     }
     assert!(start.elapsed() < std::time::Duration::from_secs(30), "{:?}", start.elapsed());
     println!("plan without a change, 4,000 x 10: {:?}", start.elapsed() / 10);

@@ -1,4 +1,4 @@
-//! What the fuzz target `ipvs` does, over its seeds, their prefixes and small changes of them.
+//! Runs the fuzz target `ipvs` on its seeds, their prefixes and small mutations.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +17,7 @@ fn seeds_pass() {
         for len in 0..bytes.len() {
             ipvs::run(&bytes[..len]);
         }
-        // Every byte takes a few other values; lengths and types are among them.
+        // Mutate every byte, including lengths and types.
         for at in 0..bytes.len() {
             for value in [0x00, 0x01, 0x0a, 0x7f, 0x80, 0xff] {
                 let mut changed = bytes.clone();

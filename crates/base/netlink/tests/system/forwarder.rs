@@ -36,7 +36,7 @@ impl Lan {
             let node = Peer::new();
             veth(&format!("port{number}"), "eth0");
             run(&format!("ip link set port{number} master br0"));
-            node.takes("eth0");
+            node.move_interface("eth0");
             node.run(move || {
                 run(&format!("ip link set eth0 address {} up", mac(number)));
                 run(&format!("ip address add 198.51.100.1{number}/24 dev eth0"));

@@ -1,4 +1,4 @@
-//! The engine on the real kernel, in network namespaces; `ip` is the second opinion.
+//! Requests, dumps and the monitor on the real kernel, in network namespaces, cross-checked with `ip`.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ fn open() -> Netlink {
 }
 
 #[track_caller]
-fn done(kernel: &mut Netlink, request: Request) {
+fn apply_ok(kernel: &mut Netlink, request: Request) {
     let mut results = kernel.apply(std::slice::from_ref(&request));
     if let Some(Err(error)) = results.pop() {
         panic!("{request:?}: {error}");
@@ -26,7 +26,7 @@ fn done(kernel: &mut Netlink, request: Request) {
 }
 
 fn link(kernel: &mut Netlink, name: &str) -> Link {
-    kernel.link(name).expect("an answer").expect("the interface exists")
+    kernel.link(name).expect("a response").expect("the interface exists")
 }
 
 fn ip(text: &str) -> IpAddr {
@@ -43,7 +43,7 @@ fn add(address: &Address) -> Request {
 }
 
 #[test]
-fn addresses_with_every_option_are_added_as_asked_and_removed() {
+fn addresses_with_every_option_are_added_and_removed() {
     inside(|| {
         veth("v0", "v1");
         let mut kernel = open();
@@ -76,19 +76,20 @@ fn addresses_with_every_option_are_added_as_asked_and_removed() {
         };
         let all = [plain, rich, peer, v6, v6_peer];
         for address in &all {
-            done(&mut kernel, add(address));
+            apply_ok(&mut kernel, add(address));
         }
         let dumped = kernel.addresses().expect("addresses");
         for wanted in &all {
-            let have = dumped.iter().find(|have| have.ip == wanted.ip).expect("it is there");
-            assert_eq!(have.prefix_len, wanted.prefix_len);
-            assert_eq!(have.peer, wanted.peer);
-            assert_eq!(have.broadcast, wanted.broadcast);
-            assert_eq!(have.scope, wanted.scope);
-            assert!(wanted.metric == 0 || have.metric == wanted.metric);
-            assert_eq!(have.flags & AddressFlags::SETTABLE, wanted.flags, "{wanted:?}");
-            assert!(wanted.label.is_none() || have.label == wanted.label);
-            assert!(have.is_ours(), "the kernel keeps the mark");
+            let actual =
+                dumped.iter().find(|actual| actual.ip == wanted.ip).expect("the address exists");
+            assert_eq!(actual.prefix_len, wanted.prefix_len);
+            assert_eq!(actual.peer, wanted.peer);
+            assert_eq!(actual.broadcast, wanted.broadcast);
+            assert_eq!(actual.scope, wanted.scope);
+            assert!(wanted.metric == 0 || actual.metric == wanted.metric);
+            assert_eq!(actual.flags & AddressFlags::SETTABLE, wanted.flags, "{wanted:?}");
+            assert!(wanted.label.is_none() || actual.label == wanted.label);
+            assert!(actual.is_ours(), "the kernel keeps the mark");
         }
         let text = run("ip -o address show dev v0");
         for expected in [
@@ -113,7 +114,7 @@ fn addresses_with_every_option_are_added_as_asked_and_removed() {
 }
 
 #[test]
-fn refusals_carry_the_number_and_the_kernel_s_words() {
+fn refusals_carry_errno_and_kernel_message() {
     inside(|| {
         let mut kernel = open();
         let lo = link(&mut kernel, "lo").index;
@@ -135,11 +136,11 @@ fn refusals_carry_the_number_and_the_kernel_s_words() {
         assert!(matches!(results[3], Err(KernelError::Unsupported(_))));
         let text = results[4].as_ref().unwrap_err().to_string();
         assert!(text.contains("Nexthop has invalid gateway"), "{text}");
-        assert_eq!(results[5], Ok(()), "what follows a refusal is carried out");
+        assert_eq!(results[5], Ok(()), "requests after a refusal are executed");
     });
 }
 
-/// Routes and what `ip` says of them.
+/// Routes and their expected form in the output of `ip`.
 fn routes(v0: u32, v1: u32) -> Vec<(Route, &'static str)> {
     let via = NextHop::via_dev(ip("198.51.100.254"), v0);
     let to = |text: &str, hop: NextHop| Route::new(prefix(text), vec![hop]);
@@ -263,23 +264,23 @@ fn routes(v0: u32, v1: u32) -> Vec<(Route, &'static str)> {
 }
 
 #[test]
-fn routes_of_every_kind_are_added_as_asked_and_removed() {
+fn routes_of_every_kind_are_added_and_removed() {
     inside(|| {
         veth("v0", "v1");
         let mut kernel = open();
         let (v0, v1) = (link(&mut kernel, "v0").index, link(&mut kernel, "v1").index);
-        done(&mut kernel, add(&Address::new(v0, ip("198.51.100.1"), 24)));
+        apply_ok(&mut kernel, add(&Address::new(v0, ip("198.51.100.1"), 24)));
         for (route, expected) in routes(v0, v1) {
-            done(&mut kernel, Request::AddRoute(route.clone()));
+            apply_ok(&mut kernel, Request::AddRoute(route.clone()));
             let show = format!("ip -{} route show table all", version(&route));
             let text = squeezed(&run(&show));
             assert!(text.contains(expected), "no {expected:?} in {text}");
 
             let dumped = ours(&mut kernel);
-            let [have] = dumped.as_slice() else { panic!("{route:?} became {dumped:#?}") };
-            assert_eq!(told(have), told(&route));
+            let [actual] = dumped.as_slice() else { panic!("{route:?} became {dumped:#?}") };
+            assert_eq!(comparable_fields(actual), comparable_fields(&route));
 
-            done(&mut kernel, Request::DelRoute(route.clone()));
+            apply_ok(&mut kernel, Request::DelRoute(route.clone()));
             let text = run(&show);
             assert!(!text.contains("keepalived"), "{text} after removing {route:?}");
         }
@@ -292,9 +293,9 @@ fn ours(kernel: &mut Netlink) -> Vec<Route> {
     all.into_iter().filter(|route| route.protocol == ROUTE_PROTO).collect()
 }
 
-/// What the kernel tells as it was asked for. It fills the rest with defaults, and gives IPv6 routes
-/// that reject a hop through the loopback interface.
-fn told(route: &Route) -> impl PartialEq + std::fmt::Debug {
+/// The fields that the kernel reports as requested. It fills the others with defaults, and gives rejecting IPv6 routes
+/// a hop through the loopback interface.
+fn comparable_fields(route: &Route) -> impl PartialEq + std::fmt::Debug {
     let hops = route.hops.iter().filter(|hop| hop.gateway.is_some() || hop.encap.is_some());
     let hops: Vec<_> = hops.map(|hop| (hop.gateway, hop.encap.clone())).collect();
     (route.destination, route.kind, route.prefsrc, hops, route.metrics.clone())
@@ -314,27 +315,27 @@ fn routes_are_placed_and_replaced() {
         veth("v0", "v1");
         let mut kernel = open();
         let v0 = link(&mut kernel, "v0").index;
-        done(&mut kernel, add(&Address::new(v0, ip("198.51.100.1"), 24)));
+        apply_ok(&mut kernel, add(&Address::new(v0, ip("198.51.100.1"), 24)));
         let by = |host: u8, mode: RouteMode| {
             let hop = NextHop::via_dev([198, 51, 100, host].into(), v0);
             Route { table: 100, mode, ..Route::new(prefix("203.0.113.0/24"), vec![hop]) }
         };
         let order = |kernel: &mut Netlink| -> Vec<IpAddr> {
             let routes = kernel.routes().expect("routes");
-            let here = routes.iter().filter(|route| route.table == 100);
-            here.filter_map(|route| route.hops[0].gateway).collect()
+            let in_table = routes.iter().filter(|route| route.table == 100);
+            in_table.filter_map(|route| route.hops[0].gateway).collect()
         };
         assert_eq!(order(&mut kernel), Vec::<IpAddr>::new(), "a table that does not exist");
-        done(&mut kernel, Request::AddRoute(by(2, RouteMode::Add)));
+        apply_ok(&mut kernel, Request::AddRoute(by(2, RouteMode::Add)));
         let refused = kernel.apply(&[Request::AddRoute(by(3, RouteMode::Add))]);
         assert!(refused[0].as_ref().is_err_and(KernelError::already_exists));
-        done(&mut kernel, Request::AddRoute(by(3, RouteMode::Prepend)));
-        done(&mut kernel, Request::AddRoute(by(4, RouteMode::Append)));
+        apply_ok(&mut kernel, Request::AddRoute(by(3, RouteMode::Prepend)));
+        apply_ok(&mut kernel, Request::AddRoute(by(4, RouteMode::Append)));
         let gateways = |hosts: &[u8]| -> Vec<IpAddr> {
             hosts.iter().map(|host| IpAddr::from([198, 51, 100, *host])).collect()
         };
         assert_eq!(order(&mut kernel), gateways(&[3, 2, 4]));
-        done(&mut kernel, Request::AddRoute(by(5, RouteMode::Replace)));
+        apply_ok(&mut kernel, Request::AddRoute(by(5, RouteMode::Replace)));
         assert_eq!(order(&mut kernel), gateways(&[5, 2, 4]));
         assert_eq!(ours(&mut kernel).len(), 3);
     });
@@ -393,11 +394,11 @@ fn rules() -> Vec<(Rule, &'static str)> {
 }
 
 #[test]
-fn rules_of_every_kind_are_added_as_asked_and_removed() {
+fn rules_of_every_kind_are_added_and_removed() {
     inside(|| {
         let mut kernel = open();
         for (rule, expected) in rules() {
-            done(&mut kernel, Request::AddRule(rule.clone()));
+            apply_ok(&mut kernel, Request::AddRule(rule.clone()));
             let again = kernel.apply(&[Request::AddRule(rule.clone())]);
             assert!(again[0].as_ref().is_err_and(KernelError::already_exists), "{again:?}");
             let version = if rule.family == Family::V4 { 4 } else { 6 };
@@ -405,10 +406,10 @@ fn rules_of_every_kind_are_added_as_asked_and_removed() {
             assert!(text.contains(expected), "no {expected:?} in {text}");
             let dumped = kernel.rules().expect("rules");
             assert!(dumped.contains(&rule), "{rule:#?} is not in {dumped:#?}");
-            done(&mut kernel, Request::DelRule(rule.clone()));
+            apply_ok(&mut kernel, Request::DelRule(rule.clone()));
             assert!(!kernel.rules().expect("rules").contains(&rule));
         }
-        // Kernels without realms or l3mdev refuse these; they are never taken for something else.
+        // Kernels without realms or l3mdev refuse these rules; they must never be misinterpreted.
         let realms = Rule {
             realms: Some(0x1_0002),
             priority: Some(600),
@@ -435,7 +436,7 @@ fn a_macvlan_is_made_changed_and_removed() {
         let parent = link(&mut kernel, "v0").index;
         let mac = [0, 0, 0x5e, 0, 1, 51];
         let create = Request::CreateMacvlan { parent, name: "vrrp.51".into(), mac, group: Some(5) };
-        done(&mut kernel, create);
+        apply_ok(&mut kernel, create);
         let vmac = link(&mut kernel, "vrrp.51");
         assert_eq!(vmac.kind, LinkKind::Macvlan);
         let text = run("ip -d link show vrrp.51");
@@ -444,13 +445,13 @@ fn a_macvlan_is_made_changed_and_removed() {
         assert_eq!(vmac.hw_address, mac);
         assert!(!vmac.flags.contains(LinkFlags::UP));
         let ifindex = vmac.index;
-        done(&mut kernel, Request::WithoutLinkLocal { ifindex });
-        done(&mut kernel, Request::SetLinkUp { ifindex });
+        apply_ok(&mut kernel, Request::WithoutLinkLocal { ifindex });
+        apply_ok(&mut kernel, Request::SetLinkUp { ifindex });
         let vmac = link(&mut kernel, "vrrp.51");
         assert!(vmac.is_running());
         let all = kernel.addresses().expect("addresses");
         assert!(all.iter().all(|address| address.ifindex != ifindex), "no link-local address");
-        done(&mut kernel, Request::DelLink { ifindex });
+        apply_ok(&mut kernel, Request::DelLink { ifindex });
         assert!(kernel.links().expect("links").iter().all(|link| link.index != ifindex));
         let veth = link(&mut kernel, "v0");
         assert_eq!((veth.kind, veth.mtu), (LinkKind::Other, 1500));
@@ -459,7 +460,7 @@ fn a_macvlan_is_made_changed_and_removed() {
 }
 
 #[test]
-fn a_bridge_port_is_enslaved_and_let_go_without_vanishing() {
+fn releasing_bridge_port_does_not_report_link_removal() {
     inside(|| {
         veth("v0", "v1");
         run("ip link add br0 type bridge");
@@ -473,7 +474,7 @@ fn a_bridge_port_is_enslaved_and_let_go_without_vanishing() {
                 .iter()
                 .any(|event| matches!(event, MonitorEvent::LinkChanged(link) if link.name == "v0"))
         );
-        // The kernel says "removed" of the port, not of the interface.
+        // The kernel's "removed" event is about the bridge port, not the interface.
         assert!(!events.iter().any(|event| matches!(event, MonitorEvent::LinkRemoved(_))));
         link(&mut kernel, "v0");
     });
@@ -490,7 +491,7 @@ fn the_monitor_reports_every_change_once() {
         let address = Address::new(v0, ip("198.51.100.1"), 24);
         let hop = NextHop::via_dev(ip("198.51.100.9"), v0);
         let route = Route::new(prefix("203.0.113.0/24"), vec![hop]);
-        // As the kernel tells it.
+        // In the form that the kernel reports.
         let route = Route { table: 254, scope: Some(0), ..route };
         let rule = Rule { priority: Some(500), ..Rule::new(Family::V6, RuleAction::Lookup(100)) };
         for request in [
@@ -501,7 +502,7 @@ fn the_monitor_reports_every_change_once() {
             Request::DelRoute(route.clone()),
             Request::DelAddress(address.clone()),
         ] {
-            done(&mut kernel, request);
+            apply_ok(&mut kernel, request);
         }
         let events: Vec<_> = monitor.by_ref().collect();
         let count =
@@ -539,18 +540,18 @@ fn await_event(monitor: &mut Monitor, wanted: impl Fn(MonitorEvent) -> bool) {
         let mut fds = [PollFd::new(monitor.as_fd(), PollFlags::POLLIN)];
         poll(&mut fds, PollTimeout::from(100_u8)).expect("poll");
     }
-    panic!("the event did not come");
+    panic!("the event did not arrive");
 }
 
 #[test]
-fn groups_limit_what_is_heard() {
+fn monitor_reports_only_subscribed_groups() {
     inside(|| {
         let mut kernel = open();
         let lo = link(&mut kernel, "lo").index;
         let mut monitor =
             Monitor::with(Groups::ADDRESSES_V6, ReceiveBuffer::default()).expect("monitor");
-        done(&mut kernel, add(&Address::new(lo, ip("198.51.100.1"), 32)));
-        done(&mut kernel, add(&Address::new(lo, ip("2001:db8::1"), 128)));
+        apply_ok(&mut kernel, add(&Address::new(lo, ip("198.51.100.1"), 32)));
+        apply_ok(&mut kernel, add(&Address::new(lo, ip("2001:db8::1"), 128)));
         let events: Vec<_> = monitor.by_ref().collect();
         // Once as added, perhaps once more as usable.
         let expected = |event: &MonitorEvent| matches!(event, MonitorEvent::AddressAdded(only) if only.ip == ip("2001:db8::1"));
@@ -559,7 +560,7 @@ fn groups_limit_what_is_heard() {
 }
 
 #[test]
-fn an_overrun_is_reported_and_a_dump_tells_everything() {
+fn overrun_is_reported_and_dump_is_complete() {
     inside(|| {
         let mut kernel = open();
         let lo = link(&mut kernel, "lo").index;
@@ -573,14 +574,14 @@ fn an_overrun_is_reported_and_a_dump_tells_everything() {
         assert!(kernel.apply(&adds).iter().all(Result::is_ok));
         let overrun = monitor.by_ref().any(|event| event == MonitorEvent::Overrun);
         assert!(overrun, "500 events cannot fit into 8 KiB");
-        assert_eq!(monitor.next(), None, "it is older than the dump");
+        assert_eq!(monitor.next(), None, "events older than the dump are discarded");
         let addresses = kernel.addresses().expect("addresses");
         assert_eq!(addresses.iter().filter(|address| address.is_ours()).count(), 500);
     });
 }
 
 #[test]
-fn a_small_receive_buffer_still_gives_every_answer() {
+fn small_receive_buffer_loses_no_response() {
     inside(|| {
         let buffer = ReceiveBuffer { bytes: Some(4096), force: false };
         let mut kernel = Netlink::with(buffer).expect("netlink");
@@ -604,38 +605,38 @@ fn a_small_receive_buffer_still_gives_every_answer() {
     });
 }
 
-/// [`netlink::FakeKernel`] does the same.
+/// [`netlink::FakeKernel`] behaves the same way.
 #[test]
-fn routes_go_along_with_their_address_or_interface() {
+fn routes_are_removed_with_their_address_or_interface() {
     inside(|| {
         veth("v0", "v1");
         let mut kernel = open();
         let v0 = link(&mut kernel, "v0").index;
         let address = Address::new(v0, ip("198.51.100.1"), 32);
         let other = Address::new(v0, ip("198.51.100.2"), 32);
-        done(&mut kernel, add(&address));
-        done(&mut kernel, add(&other));
+        apply_ok(&mut kernel, add(&address));
+        apply_ok(&mut kernel, add(&other));
         let from = Route {
             prefsrc: Some(address.ip),
             ..Route::new(prefix("203.0.113.0/28"), vec![NextHop::dev(v0)])
         };
         let through = Route::new(prefix("203.0.113.16/28"), vec![NextHop::dev(v0)]);
-        done(&mut kernel, Request::AddRoute(from));
-        done(&mut kernel, Request::AddRoute(through.clone()));
+        apply_ok(&mut kernel, Request::AddRoute(from));
+        apply_ok(&mut kernel, Request::AddRoute(through.clone()));
         assert_eq!(ours(&mut kernel).len(), 2);
-        done(&mut kernel, Request::DelAddress(address));
+        apply_ok(&mut kernel, Request::DelAddress(address));
         assert_eq!(ours(&mut kernel).len(), 1);
         run("ip link set v0 down");
         assert_eq!(ours(&mut kernel), []);
-        done(&mut kernel, Request::SetLinkUp { ifindex: v0 });
-        done(&mut kernel, Request::AddRoute(through));
-        done(&mut kernel, Request::DelAddress(other));
-        assert_eq!(ours(&mut kernel), [], "the last IPv4 address takes all along");
+        apply_ok(&mut kernel, Request::SetLinkUp { ifindex: v0 });
+        apply_ok(&mut kernel, Request::AddRoute(through));
+        apply_ok(&mut kernel, Request::DelAddress(other));
+        assert_eq!(ours(&mut kernel), [], "removing the last IPv4 address removes all routes");
     });
 }
 
 #[test]
-fn five_thousand_virtual_addresses_come_and_go() {
+fn five_thousand_addresses_are_added_and_removed() {
     inside(|| {
         veth("v0", "v1");
         let mut kernel = open();

@@ -1,4 +1,4 @@
-//! The firewall on the real kernel, with real packets; `nft list` is the second opinion.
+//! The firewall on the real kernel, with real packets, cross-checked with `nft list`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::{Duration, Instant};
@@ -59,7 +59,7 @@ fn add(kernel: &mut Netlink, ifindex: u32, address: &str, prefix_len: u8) {
 }
 
 #[test]
-fn the_tables_read_as_documented() {
+fn tables_are_listed_as_documented() {
     inside(|| {
         let (v0, v1) = (3, 2);
         let options =
@@ -103,7 +103,7 @@ fn the_tables_read_as_documented() {
 }
 
 #[test]
-fn elements_follow_and_foreign_tables_stay() {
+fn elements_are_updated_and_foreign_tables_stay() {
     inside(|| {
         run("nft add table ip other");
         let mut nftables = nftables();
@@ -117,7 +117,7 @@ fn elements_follow_and_foreign_tables_stay() {
         nftables.apply(&firewall(&[closed("198.51.100.2"), closed("198.51.100.3")], &[])).unwrap();
         assert!(ruleset().contains("elements = { 198.51.100.2, 198.51.100.3 }"));
         assert_eq!(handle(), before, "the table was kept, not replaced");
-        assert!(!ruleset().contains("ip6"), "no table for a family without need");
+        assert!(!ruleset().contains("ip6"), "an unused family has no table");
         let vmac = |parent| Vmac { family: Family::V4, ifindex: 7, parent };
         nftables.apply(&firewall(&[], &[vmac(1)])).unwrap();
         nftables.apply(&firewall(&[], &[vmac(2)])).unwrap();
@@ -160,13 +160,13 @@ fn packets_to_ranges_are_marked() {
         ] {
             assert!(text.contains(expected), "no {expected:?} in\n{text}");
         }
-        // One range makes room for another one that has a part of it.
+        // Replace a range with one that overlaps it.
         let other = marked(("198.51.100.10", "198.51.100.30"), 80, 1001);
         nftables.apply(&Marks { packets: [one, other].into() }).expect("changed");
         let text = ruleset();
         assert!(text.contains("198.51.100.10-198.51.100.30 . 80 : 0x000003e9 }"), "{text}");
         assert!(!text.contains("ip6") && !text.contains("100.64"), "{text}");
-        // A large group is one transaction too, so that a successor leaves no gap.
+        // A large group is replaced in one transaction too, so that a restarted process leaves no gap.
         let single = |n: u32| {
             let ip = IpAddr::from(Ipv4Addr::from_bits(0xc633_0000 + 2 * n));
             Marked { first: ip, last: ip, ..one }
@@ -209,7 +209,7 @@ fn a_table_left_by_an_earlier_daemon_is_replaced_at_once() {
 }
 
 #[test]
-fn a_refused_change_is_reported_and_mended_by_the_next() {
+fn refused_change_is_reported_and_repaired_by_next_apply() {
     inside(|| {
         let mut nftables = nftables();
         nftables.apply(&firewall(&[closed("198.51.100.1")], &[])).unwrap();
@@ -223,12 +223,12 @@ fn a_refused_change_is_reported_and_mended_by_the_next() {
 }
 
 #[test]
-fn a_flush_by_others_is_noticed_and_mended() {
+fn foreign_flush_is_detected_and_repaired() {
     inside(|| {
         let (mut nftables, mut watch) = (nftables(), Watch::open().unwrap());
         let wanted = firewall(&[closed("198.51.100.1")], &[]);
         nftables.apply(&wanted).unwrap();
-        // The first change replaces what may be there: all news of it is here when it is done.
+        // The first change replaces any existing table, and its events have all arrived when it returns.
         assert!(watch.saw_removal("keepalived"));
         run("nft add table ip other");
         run("nft delete table ip other");
@@ -242,12 +242,12 @@ fn a_flush_by_others_is_noticed_and_mended() {
         run("nft flush ruleset");
         nftables.apply_watched(&wanted, Some(&mut watch)).unwrap();
         assert!(ruleset().contains("elements = { 198.51.100.1 }"));
-        assert!(!watch.saw_removal("keepalived"), "our own changes are no news");
+        assert!(!watch.saw_removal("keepalived"), "our own changes are not reported");
     });
 }
 
 #[test]
-fn what_others_remove_from_the_table_is_put_back() {
+fn removed_parts_of_table_are_restored() {
     inside(|| {
         let (mut nftables, mut watch) = (nftables(), Watch::open().unwrap());
         let wanted = firewall(&[closed("198.51.100.1")], &[]);
@@ -297,8 +297,8 @@ fn five_thousand_addresses_fit() {
     });
 }
 
-/// Sends to an address of this namespace from the peer, `tries` times at most, and says whether it
-/// arrives. The first packets may be lost while the address is resolved.
+/// Sends from the peer to an address of this namespace, at most `tries` times, and returns whether a packet arrives.
+/// The first packets may be lost while the address is resolved.
 fn arrives(peer: &Peer, to: &str, tries: u32) -> bool {
     let to = ip(to);
     let any: IpAddr = if to.is_ipv4() { ip("0.0.0.0") } else { ip("::") };
@@ -319,11 +319,11 @@ fn arrives(peer: &Peer, to: &str, tries: u32) -> bool {
 }
 
 #[test]
-fn closed_addresses_take_no_packets_but_are_resolved() {
+fn closed_addresses_drop_packets_but_are_resolved() {
     inside(|| {
         veth("v0", "v1");
         let peer = Peer::new();
-        peer.takes("v1");
+        peer.move_interface("v1");
         peer.run(|| {
             run("ip link set v1 up");
             run("ip address add 198.51.100.1/24 dev v1");
@@ -349,15 +349,15 @@ fn closed_addresses_take_no_packets_but_are_resolved() {
         for open in ["198.51.100.2", "2001:db8::2"] {
             assert!(arrives(&peer, open, 40), "{open}");
         }
-        for shut in ["198.51.100.9", "198.51.100.10", "2001:db8::9", "2001:db8::10"] {
-            assert!(!arrives(&peer, shut, 3), "{shut}");
+        for blocked in ["198.51.100.9", "198.51.100.10", "2001:db8::9", "2001:db8::10"] {
+            assert!(!arrives(&peer, blocked, 3), "{blocked}");
         }
         let neighbours = peer.run(|| run("ip neighbour show"));
-        for shut in ["198.51.100.9", "2001:db8::9", "2001:db8::10"] {
-            let entry = neighbours.lines().find(|line| line.starts_with(&format!("{shut} ")));
-            assert!(entry.is_some_and(|line| line.contains("lladdr")), "{shut} in {neighbours}");
+        for blocked in ["198.51.100.9", "2001:db8::9", "2001:db8::10"] {
+            let entry = neighbours.lines().find(|line| line.starts_with(&format!("{blocked} ")));
+            assert!(entry.is_some_and(|line| line.contains("lladdr")), "{blocked} in {neighbours}");
         }
-        // Limited to another interface, it does not concern this one.
+        // An entry for another interface does not affect this one.
         nftables.apply(&firewall(&[closed_on("198.51.100.9", v0 + 100)], &[])).expect("changed");
         for open in ["198.51.100.9", "198.51.100.10", "2001:db8::9", "2001:db8::10"] {
             assert!(arrives(&peer, open, 40), "{open}");
@@ -365,7 +365,7 @@ fn closed_addresses_take_no_packets_but_are_resolved() {
     });
 }
 
-/// Frames with a membership report (IGMP, or MLD behind its hop-by-hop header) for a group.
+/// The source MACs of frames with a membership report (IGMP, or MLD after its hop-by-hop header) for a group.
 fn reports(frames: &[Vec<u8>], group: IpAddr) -> Vec<[u8; 6]> {
     let needle: Vec<u8> = match group {
         IpAddr::V4(group) => group.octets().to_vec(),
@@ -388,7 +388,7 @@ fn reports_of_a_vmac_leave_by_its_parent() {
     inside(|| {
         veth("v0", "v1");
         let peer = Peer::new();
-        peer.takes("v1");
+        peer.move_interface("v1");
         peer.run(|| run("ip link set v1 up"));
         let mut kernel = Netlink::open().expect("netlink");
         let parent = index(&mut kernel, "v0");
@@ -403,7 +403,7 @@ fn reports_of_a_vmac_leave_by_its_parent() {
         assert_eq!(kernel.apply(&[Request::SetLinkUp { ifindex }]), [Ok(())]);
         add(&mut kernel, ifindex, "198.51.100.51", 32);
 
-        // Without the firewall the virtual MAC shows; so the test sees what it should.
+        // Without the firewall the virtual MAC is visible, which shows that the test can detect it.
         let seen = sources(&peer, ifindex, 71);
         assert_eq!(seen, [vmac, vmac]);
 
@@ -415,8 +415,8 @@ fn reports_of_a_vmac_leave_by_its_parent() {
     });
 }
 
-/// Joins an IPv4 and an IPv6 group on an interface, and tells from which MACs the first reports
-/// of each come to the peer.
+/// Joins an IPv4 and an IPv6 group on an interface, and returns the source MACs of the first reports that the peer
+/// receives.
 fn sources(peer: &Peer, ifindex: u32, number: u8) -> [[u8; 6]; 2] {
     let v4 = Ipv4Addr::new(239, 1, 1, number);
     let v6 = format!("ff02::1:{number:x}").parse().expect("a group");
@@ -428,8 +428,8 @@ fn sources(peer: &Peer, ifindex: u32, number: u8) -> [[u8; 6]; 2] {
                 let ethernet = SockProtocol::EthAll;
                 let fd = socket(AddressFamily::Packet, SockType::Raw, SockFlag::empty(), ethernet)
                     .expect("packet socket");
-                let patience = TimeVal::milliseconds(200);
-                setsockopt(&fd, sockopt::ReceiveTimeout, &patience).expect("timeout");
+                let timeout = TimeVal::milliseconds(200);
+                setsockopt(&fd, sockopt::ReceiveTimeout, &timeout).expect("timeout");
                 ready.send(()).expect("the test waits");
                 let mut frames = Vec::new();
                 let mut buffer = [0; 2048];
@@ -460,8 +460,8 @@ fn sources(peer: &Peer, ifindex: u32, number: u8) -> [[u8; 6]; 2] {
     })
 }
 
-/// What becomes of a packet of 192.0.2.2 that arrives on v0, after these commands of `nft`.
-fn fate(commands: &[&str], protocol: u8) -> Fate {
+/// Runs these `nft` commands, and evaluates a packet from 192.0.2.2 that arrives on v0.
+fn evaluate(commands: &[&str], protocol: u8) -> Fate {
     run("nft flush ruleset");
     run("nft add table inet f");
     for command in commands {
@@ -481,7 +481,7 @@ fn fate(commands: &[&str], protocol: u8) -> Fate {
 }
 
 #[test]
-fn what_the_rules_of_others_do_is_known_without_a_packet() {
+fn foreign_rules_are_evaluated_without_sending_a_packet() {
     inside(|| {
         const STRICT: &str =
             "chain inet f input { type filter hook input priority 0 ; policy drop ; }";
@@ -493,10 +493,13 @@ fn what_the_rules_of_others_do_is_known_without_a_packet() {
             "rule inet f input tcp dport { 22, 80-90 } accept",
             "rule inet f input ct state vmap { invalid : drop, established : accept }",
         ];
-        match fate(&usual, 112) {
-            Fate::Dropped(place) => {
-                assert_eq!((place.family, &*place.table, &*place.chain), ("inet", "f", "input"));
-                assert_eq!(place.rule, None, "it is the policy");
+        match evaluate(&usual, 112) {
+            Fate::Dropped(location) => {
+                assert_eq!(
+                    (location.family, &*location.table, &*location.chain),
+                    ("inet", "f", "input")
+                );
+                assert_eq!(location.rule, None, "it is the policy");
             }
             other => panic!("{other:?}"),
         }
@@ -512,10 +515,10 @@ fn what_the_rules_of_others_do_is_known_without_a_packet() {
         ] {
             let rule = format!("rule inet f input {rule}");
             let rules: Vec<&str> = usual.into_iter().chain([rule.as_str()]).collect();
-            assert_eq!(fate(&rules, 112), Fate::Passes, "{rule}");
+            assert_eq!(evaluate(&rules, 112), Fate::Passes, "{rule}");
         }
         let limited = [STRICT, "rule inet f input limit rate 5/second accept"];
-        assert_eq!(fate(&limited, 112), Fate::Unknown);
+        assert_eq!(evaluate(&limited, 112), Fate::Unknown);
         let open = "chain inet f input { type filter hook input priority 0 ; }";
         let rules = [
             open,
@@ -523,8 +526,10 @@ fn what_the_rules_of_others_do_is_known_without_a_packet() {
             "rule inet f checks ip protocol vrrp reject",
             "rule inet f input jump checks",
         ];
-        assert!(matches!(fate(&rules, 112), Fate::Dropped(place) if place.rule.is_some()));
-        assert_eq!(fate(&rules, 89), Fate::Passes);
+        assert!(
+            matches!(evaluate(&rules, 112), Fate::Dropped(location) if location.rule.is_some())
+        );
+        assert_eq!(evaluate(&rules, 89), Fate::Passes);
     });
 }
 
@@ -533,7 +538,7 @@ fn the_guard_against_saved_copies_does_not_hide_our_drops() {
     inside(|| {
         nftables().apply(&firewall(&[closed("198.51.100.1")], &[])).unwrap();
         let header = [0x45, 0, 0, 28, 0, 0, 0, 0, 64, 17, 0, 0, 198, 51, 100, 9, 198, 51, 100, 1];
-        let fate = Ruleset::read().expect("the rules").fate(&Packet {
+        let result = Ruleset::read().expect("the rules").fate(&Packet {
             family: Family::V4,
             interface: ("lo", 1),
             leaves: false,
@@ -542,6 +547,6 @@ fn the_guard_against_saved_copies_does_not_hide_our_drops() {
             network: &header.map(Some),
             transport: &[],
         });
-        assert!(matches!(fate, Fate::Dropped(_)), "{fate:?}");
+        assert!(matches!(result, Fate::Dropped(_)), "{result:?}");
     });
 }

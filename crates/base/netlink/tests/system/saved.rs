@@ -17,7 +17,7 @@ use crate::forwarder::{HOSTS, Lan, TIMEOUT, VIPS, service, uninterrupted};
 use crate::namespace::{inside, run};
 use crate::peer::Peer;
 
-/// It drops what our rules have marked.
+/// An administrator's table that drops the packets that our rules have marked.
 const USER_TABLE: &str = "table inet user {
     chain input { type filter hook input priority 10; meta mark != 0 drop; }
 }
@@ -100,8 +100,8 @@ fn install() -> (ArpGuard, Detour) {
     (guard, detour)
 }
 
-/// Sends a SYN, whatever becomes of it.
-fn knock(ip: &str) {
+/// Sends a SYN and ignores the result.
+fn send_syn(ip: &str) {
     let _ = TcpStream::connect_timeout(&service(ip), Duration::from_millis(10));
 }
 
@@ -127,8 +127,8 @@ fn full_ruleset() -> String {
     };
     let _tables = (lan.forwarder(1, rules), lan.nodes[1].run(install));
     let save = |_| {
-        lan.nodes[1].run(|| VIPS.into_iter().chain(HOSTS).for_each(knock));
-        VIPS.into_iter().for_each(knock);
+        lan.nodes[1].run(|| VIPS.into_iter().chain(HOSTS).for_each(send_syn));
+        VIPS.into_iter().for_each(send_syn);
         for (client, vip) in clients.iter().zip(vips()) {
             for port in [80, 81] {
                 client.send_to(&[0; 2000], (vip, port)).unwrap();

@@ -52,7 +52,7 @@ fn transparent(address: &str) -> Socket {
     socket
 }
 
-fn far() -> Instant {
+fn distant_deadline() -> Instant {
     Instant::now() + Duration::from_secs(60)
 }
 
@@ -72,8 +72,8 @@ fn only_connections_on_the_addresses_are_listed_and_reset() {
         let expected: HashSet<(SocketAddr, _)> = affected.iter().map(|it| ends(&it.0)).collect();
         assert_eq!(listed, expected);
 
-        assert_eq!(tcp::reset(&addresses, far(), |_| false), Ok(0));
-        assert_eq!(tcp::reset(&addresses, far(), |_| true), Ok(3));
+        assert_eq!(tcp::reset(&addresses, distant_deadline(), |_| false), Ok(0));
+        assert_eq!(tcp::reset(&addresses, distant_deadline(), |_| true), Ok(3));
         for (client, server) in &mut affected {
             assert_eq!(client.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
             assert_eq!(server.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionAborted);
@@ -95,7 +95,7 @@ fn a_reset_stops_at_its_deadline_after_some_progress() {
         let _open: Vec<_> = (0..300).map(|_| connect(&listener, VIRTUAL[0])).collect();
         let first = tcp::reset(&addresses, Instant::now(), |_| true).unwrap();
         assert!((1..300).contains(&first), "{first}");
-        assert_eq!(tcp::reset(&addresses, far(), |_| true), Ok(300 - first));
+        assert_eq!(tcp::reset(&addresses, distant_deadline(), |_| true), Ok(300 - first));
     });
 }
 
@@ -115,7 +115,7 @@ fn peers_select_by_address_and_port_with_and_without_a_kernel_filter() {
             assert_eq!(listed(&selection), expected, "{selection:?}");
             selection.local.insert(ip(&format!("203.0.113.{unused}")));
         }
-        assert_eq!(tcp::reset(&selection, far(), |_| true), Ok(2));
+        assert_eq!(tcp::reset(&selection, distant_deadline(), |_| true), Ok(2));
     });
 }
 
@@ -148,7 +148,7 @@ fn transparent_sockets_are_selected_only_with_a_foreign_address() {
         assert_eq!(listed(&foreign), ends.map(|it| it.0.parse().unwrap()).into());
         let all = tcp::connections(&Selection { local: own, ..foreign.clone() }).unwrap();
         assert_eq!(all.len(), 4);
-        assert_eq!(tcp::reset(&foreign, far(), |_| true), Ok(2));
+        assert_eq!(tcp::reset(&foreign, distant_deadline(), |_| true), Ok(2));
 
         // The clients' sockets are not transparent, whatever their address.
         run("ip route replace local 198.51.100.100 dev lo src 198.51.100.100 table local");

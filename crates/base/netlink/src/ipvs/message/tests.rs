@@ -21,9 +21,8 @@ fn framed(payload: &[u8]) -> Vec<u8> {
     writer.bytes().to_vec()
 }
 
-/// Command, then attributes: by path, and without those that are empty or all zero, which say the
-/// same as their absence.
-fn said(payload: &[u8]) -> (u8, BTreeMap<(u16, u16), Vec<u8>>) {
+/// The command and the attributes by path. Empty and all-zero attributes are omitted, because they equal absent ones.
+fn normalised(payload: &[u8]) -> (u8, BTreeMap<(u16, u16), Vec<u8>>) {
     let mut all = BTreeMap::new();
     for outer in Attributes(&payload[GENL_HEADER..]) {
         if !matches!(outer.kind, top::SERVICE | top::DEST | top::DAEMON) {
@@ -54,19 +53,19 @@ fn address(text: &str) -> SocketAddr {
 }
 
 #[track_caller]
-fn says(request: &Request, captured: &str) {
+fn assert_encodes(request: &Request, captured: &str) {
     let ours = encode(request).unwrap();
-    assert_eq!(said(&ours[16..]), said(&bytes(captured)));
+    assert_eq!(normalised(&ours[16..]), normalised(&bytes(captured)));
 }
 
 /// A destination's message names the service; `ipvsadm` adds its own blank settings.
 #[track_caller]
-fn says_of_destination(request: &Request, captured: &str) {
+fn assert_encodes_destination(request: &Request, captured: &str) {
     let ours = encode(request).unwrap();
-    let (command, mut theirs) = said(&bytes(captured));
+    let (command, mut theirs) = normalised(&bytes(captured));
     let identifying = [svc::AF, svc::PROTOCOL, svc::ADDR, svc::PORT, svc::FWMARK];
     theirs.retain(|(outer, inner), _| *outer != top::SERVICE || identifying.contains(inner));
-    assert_eq!(said(&ours[16..]), (command, theirs));
+    assert_eq!(normalised(&ours[16..]), (command, theirs));
 }
 
 #[test]
@@ -78,14 +77,14 @@ fn services_are_written_as_ipvsadm_writes_them() {
         persistence: sticky(300, Granularity::prefix(Family::V4, 24)),
         ..Service::new("sh")
     };
-    says(
+    assert_encodes(
         &Request::NewService(key("TCP 198.51.100.1:80"), service),
         "01010000540001800600010002000000060002000600000014000300c63364010000000000000000000000000\
          60004000050000007000600736800000c00070019000000ffffffff080008002c01000008000900ffffff00",
     );
     // -A -u [2001:db8::1]:53 -s rr -o
     let service = Service { one_packet: true, ..Service::new("rr") };
-    says(
+    assert_encodes(
         &Request::NewService(key("UDP [2001:db8::1]:53"), service),
         "0101000054000180060001000a00000006000200110000001400030020010db8000000000000000000000001\
          060004000035000007000600727200000c00070004000000ffffffff08000800000000000800090080000000",
@@ -95,7 +94,7 @@ fn services_are_written_as_ipvsadm_writes_them() {
         persistence: sticky(60, Granularity::prefix(Family::V6, 64)),
         ..Service::new("wlc")
     };
-    says(
+    assert_encodes(
         &Request::SetService(key("UDP [2001:db8::1]:53"), service),
         "0201000054000180060001000a00000006000200110000001400030020010db8000000000000000000000001\
          060004000035000008000600776c63000c00070001000000ffffffff080008003c0000000800090040000000",
@@ -106,7 +105,7 @@ fn services_are_written_as_ipvsadm_writes_them() {
         engine: Some("sip".into()),
         ..Service::new("wrr")
     };
-    says(
+    assert_encodes(
         &Request::NewService(key("FWM 7"), service),
         "010100004000018006000100020000000800050007000000080006007772720008000b00736970000c000700\
          01000000ffffffff080008003200000008000900ffffffff",
@@ -121,7 +120,7 @@ fn destinations_are_written_as_ipvsadm_writes_them() {
     let gue = Tunnel::Gue { port: 6080, checksum: TunnelChecksum::Full };
     let forwarding = Forwarding::Tunnel(gue);
     let settings = Destination { forwarding, weight: 5, upper: 100, lower: 50 };
-    says_of_destination(
+    assert_encodes_destination(
         &Request::NewDestination(web, address("198.51.100.11:80"), settings),
         "05010000540001800600010002000000060002000600000014000300c6336401000000000000000000000000\
          060004000050000005000600000000000c00070000000000ffffffff080008000000000008000900ffffffff\
@@ -130,7 +129,7 @@ fn destinations_are_written_as_ipvsadm_writes_them() {
          0800060032000000",
     );
     // -e … -g -w 0
-    says_of_destination(
+    assert_encodes_destination(
         &Request::SetDestination(
             web,
             address("198.51.100.11:80"),
@@ -144,7 +143,7 @@ fn destinations_are_written_as_ipvsadm_writes_them() {
     );
     // -a -f 7 -r 198.51.100.13 -i --tun-type gre --tun-csum
     let gre = Forwarding::Tunnel(Tunnel::Gre { checksum: TunnelChecksum::Full });
-    says_of_destination(
+    assert_encodes_destination(
         &Request::NewDestination(
             key("FWM 7"),
             address("198.51.100.13:0"),
@@ -160,8 +159,8 @@ fn destinations_are_written_as_ipvsadm_writes_them() {
 }
 
 #[test]
-fn the_rest_is_written_as_ipvsadm_writes_it() {
-    says(
+fn timeouts_daemons_and_flush_are_written_as_ipvsadm_writes_them() {
+    assert_encodes(
         &Request::SetTimeouts(Timeouts { tcp: 100, tcp_fin: 50, udp: 30 }),
         "0c01000008000400640000000800050032000000080006001e000000",
     );
@@ -172,22 +171,22 @@ fn the_rest_is_written_as_ipvsadm_writes_it() {
         ttl: Some(3),
         ..SyncDaemon::new(SyncRole::Master, "d0", 9)
     };
-    says(
+    assert_encodes(
         &Request::StartDaemon(daemon),
         "090100003c00038008000100010000000700020064300000080003000900000006000400e803000006000700\
          28230000050008000300000008000500e0010203",
     );
     let group = Some("ff02::81".parse().unwrap());
-    says(
+    assert_encodes(
         &Request::StartDaemon(SyncDaemon { group, ..SyncDaemon::new(SyncRole::Backup, "d0", 9) }),
         "090100003000038008000100020000000700020064300000080003000900000014000600ff02000000000000\
          0000000000000081",
     );
-    says(
+    assert_encodes(
         &Request::StopDaemon(SyncRole::Master),
         "0a0100001c000380080001000100000005000200000000000800030000000000",
     );
-    says(&Request::Flush, "11010000");
+    assert_encodes(&Request::Flush, "11010000");
 }
 
 const COUNTERS: &str = "5c000a00080001000000000008000200000000000800030000000000\
@@ -248,7 +247,7 @@ fn destinations_of_the_kernel_are_read() {
         counters: COUNTED,
     };
     assert_eq!(decode(&framed(&payload), &mark), [Reply::Destination(expected.clone())]);
-    // The kernel's own flags beside the method are not looked at: an inactive masquerading one.
+    // The kernel's own flags next to the method are ignored: here "inactive" with masquerading.
     let method = payload.windows(8).position(|it| it == bytes("0800030002000000")).unwrap() + 4;
     payload[method..method + 4].copy_from_slice(&0x100_u32.to_ne_bytes());
     let nat = Destination { forwarding: Forwarding::Nat, ..expected.destination };
@@ -278,7 +277,7 @@ fn daemons_timeouts_and_versions_are_read() {
 }
 
 #[test]
-fn what_the_kernel_would_mistake_is_not_sent() {
+fn values_that_kernel_would_misinterpret_are_rejected() {
     let web = key("TCP 198.51.100.1:80");
     let service = |scheduler: &str| Service::new(scheduler);
     let bits = Persistence { timeout: 1, granularity: Granularity::Bits(64) };
@@ -297,7 +296,7 @@ fn what_the_kernel_would_mistake_is_not_sent() {
 
 proptest! {
     #[test]
-    fn any_bytes_can_be_read(
+    fn arbitrary_bytes_decode_without_panic(
         payload in proptest::collection::vec(any::<u8>(), 0..400), command in 0..18_u8,
     ) {
         let mut payload = payload;

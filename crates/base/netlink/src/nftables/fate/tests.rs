@@ -1,4 +1,4 @@
-//! Rules as the kernel lists them, and an advert that meets them.
+//! Evaluates rules, in the form in which the kernel lists them, for a VRRP advert.
 
 use super::*;
 
@@ -18,12 +18,12 @@ fn chain(name: &str, hook: Option<(u32, i32)>, drops: bool, rules: &[&[Expressio
     }
 }
 
-/// An advert that arrives on eth0, from nobody knows where.
-fn fate(chains: Vec<Chain>) -> Fate {
-    fate_of(chains, true)
+/// Evaluates an advert that arrives on eth0 from an unknown source.
+fn evaluate(chains: Vec<Chain>) -> Fate {
+    evaluate_with(chains, true)
 }
 
-fn fate_of(chains: Vec<Chain>, is_new: bool) -> Fate {
+fn evaluate_with(chains: Vec<Chain>, is_new: bool) -> Fate {
     let mut header =
         [0x45, 0xc0, 0, 40, 0, 0, 0, 0, 255, 112, 0, 0, 0, 0, 0, 0, 224, 0, 0, 18].map(Some);
     header[12..16].fill(None);
@@ -62,16 +62,16 @@ fn dropped(chain: &str, rule: Option<u64>) -> Fate {
 }
 
 #[test]
-fn a_policy_drops_what_no_rule_accepts() {
+fn policy_drops_packet_that_no_rule_accepts() {
     let tcp = and(protocol(6).to_vec(), Verdict::Accept);
     let vrrp = and(protocol(112).to_vec(), Verdict::Accept);
-    assert_eq!(fate(vec![chain("input", INPUT, true, &[&tcp])]), dropped("input", None));
-    assert_eq!(fate(vec![chain("input", INPUT, true, &[&tcp, &vrrp])]), Fate::Passes);
-    assert_eq!(fate(vec![chain("input", INPUT, false, &[&tcp])]), Fate::Passes);
+    assert_eq!(evaluate(vec![chain("input", INPUT, true, &[&tcp])]), dropped("input", None));
+    assert_eq!(evaluate(vec![chain("input", INPUT, true, &[&tcp, &vrrp])]), Fate::Passes);
+    assert_eq!(evaluate(vec![chain("input", INPUT, false, &[&tcp])]), Fate::Passes);
 }
 
 #[test]
-fn an_advert_belongs_to_no_connection() {
+fn advert_does_not_match_established_state() {
     let mask = 6_u32.to_ne_bytes().to_vec();
     let established = vec![
         Expression::Conntrack { to: 0, key: 0 },
@@ -80,18 +80,18 @@ fn an_advert_belongs_to_no_connection() {
     ];
     let rule = and(established, Verdict::Accept);
     let input = chain("input", INPUT, true, &[&rule]);
-    assert_eq!(fate(vec![input.clone()]), dropped("input", None));
-    // Unless it may be the answer to one of ours, or nothing is tracked.
-    assert_eq!(fate_of(vec![input.clone()], false), Fate::Unknown);
+    assert_eq!(evaluate(vec![input.clone()]), dropped("input", None));
+    // The result is unknown if the packet may be a reply, or if tracking is off.
+    assert_eq!(evaluate_with(vec![input.clone()], false), Fate::Unknown);
     let mut untracked = protocol(17).to_vec();
     untracked.push(Expression::Untracks);
     let raw = |rule: &[Expression]| chain("raw", Some((0, -300)), false, &[rule]);
-    assert_eq!(fate(vec![raw(&untracked), input.clone()]), dropped("input", None));
-    assert_eq!(fate(vec![raw(&untracked[2..]), input]), Fate::Unknown);
+    assert_eq!(evaluate(vec![raw(&untracked), input.clone()]), dropped("input", None));
+    assert_eq!(evaluate(vec![raw(&untracked[2..]), input]), Fate::Unknown);
 }
 
 #[test]
-fn what_firewalld_accepts_first_is_no_advert() {
+fn advert_does_not_match_firewalld_dnat_rule() {
     let flag = 0x20_u32.to_ne_bytes().to_vec();
     let dnat = vec![
         Expression::Conntrack { to: 0, key: 2 },
@@ -100,38 +100,38 @@ fn what_firewalld_accepts_first_is_no_advert() {
     ];
     let rules = [and(dnat, Verdict::Accept), vec![Expression::Verdict(Verdict::Drop)]];
     let input = chain("input", INPUT, false, &[&rules[0], &rules[1]]);
-    assert_eq!(fate(vec![input]), dropped("input", Some(2)));
+    assert_eq!(evaluate(vec![input]), dropped("input", Some(2)));
 }
 
 #[test]
-fn who_sent_it_may_decide() {
+fn rule_on_unknown_source_gives_unknown_result() {
     let from = |how, value: &[u8], verdict| {
         let load = Expression::Payload { to: 0, base: 1, offset: 12, len: value.len() };
         and(vec![load, Expression::Compare { from: 0, how, value: value.to_vec() }], verdict)
     };
-    let run = |drops, rule: &[Expression]| fate(vec![chain("input", INPUT, drops, &[rule])]);
+    let run = |drops, rule: &[Expression]| evaluate(vec![chain("input", INPUT, drops, &[rule])]);
     let peer = [198, 51, 100, 2];
     assert_eq!(run(true, &from(0, &peer, Verdict::Accept)), Fate::Unknown);
     assert_eq!(run(false, &from(1, &peer, Verdict::Drop)), Fate::Unknown);
-    // Where it goes is known: to another group than this.
+    // The destination is known, and the rule is for another multicast group.
     let elsewhere = [&peer[..], &[224, 0, 0, 5]].concat();
     assert_eq!(run(true, &from(0, &elsewhere, Verdict::Accept)), dropped("input", None));
-    // What drops it for certain is named, not what might have done so before.
+    // The certain drop is reported, not an earlier possible one.
     assert_eq!(run(true, &from(0, &peer, Verdict::Drop)), dropped("input", None));
 }
 
 #[test]
-fn chains_lead_to_others_and_back() {
+fn jumps_and_returns_are_followed() {
     let jump = [Expression::Verdict(Verdict::Jump("more".into()))];
     let drop = and(protocol(112).to_vec(), Verdict::Drop);
     let back = [Expression::Verdict(Verdict::Return)];
-    let with = |more: Chain| fate(vec![chain("input", INPUT, false, &[&jump]), more]);
+    let with = |more: Chain| evaluate(vec![chain("input", INPUT, false, &[&jump]), more]);
     assert_eq!(with(chain("more", None, false, &[&drop])), dropped("more", Some(1)));
     assert_eq!(with(chain("more", None, false, &[&back, &drop])), Fate::Passes);
 }
 
 #[test]
-fn sets_are_looked_into() {
+fn set_lookups_are_evaluated() {
     let meta = Expression::Meta { to: 0, key: 16 };
     let lookup = |set: &str, inverted| Expression::Lookup {
         from: 0,
@@ -140,32 +140,32 @@ fn sets_are_looked_into() {
         maps: false,
     };
     let rule = |set, inverted| and(vec![meta.clone(), lookup(set, inverted)], Verdict::Accept);
-    let run = |set, inverted| fate(vec![chain("input", INPUT, true, &[&rule(set, inverted)])]);
+    let run = |set, inverted| evaluate(vec![chain("input", INPUT, true, &[&rule(set, inverted)])]);
     assert_eq!(run("protocols", false), Fate::Passes);
     assert_eq!(run("protocols", true), dropped("input", None));
     assert_eq!(run("unread", false), Fate::Unknown);
     let map = Expression::Lookup { from: 0, set: "unread".into(), inverted: false, maps: true };
     let rule = [meta.clone(), map];
-    assert_eq!(fate(vec![chain("input", INPUT, true, &[&rule])]), Fate::Unknown);
+    assert_eq!(evaluate(vec![chain("input", INPUT, true, &[&rule])]), Fate::Unknown);
 }
 
 #[test]
-fn what_is_not_known_is_not_claimed() {
+fn unknown_expression_gives_unknown_result() {
     let rule = and(vec![Expression::Unknown], Verdict::Drop);
-    assert_eq!(fate(vec![chain("input", INPUT, false, &[&rule])]), Fate::Unknown);
+    assert_eq!(evaluate(vec![chain("input", INPUT, false, &[&rule])]), Fate::Unknown);
 }
 
 #[test]
-fn an_interval_holds_what_lies_between_its_borders() {
-    let border =
+fn interval_contains_keys_between_its_boundaries() {
+    let boundary =
         |key: u8, ends_interval| Element { key: vec![key], ends_interval, ..Element::default() };
-    let all = [border(20, true), border(10, false), border(20, false), border(30, true)];
-    let is_in = |key: u8| within(&all, &[key]).unwrap().is_some();
+    let all = [boundary(20, true), boundary(10, false), boundary(20, false), boundary(30, true)];
+    let is_in = |key: u8| find_element(&all, &[key]).unwrap().is_some();
     assert_eq!([9, 10, 19, 20, 29, 30].map(is_in), [false, true, true, true, true, false]);
 }
 
 #[test]
-fn states_of_iptables_are_read() {
+fn iptables_conntrack_match_is_evaluated() {
     let mut info = vec![0; 160];
     info[146] = 1;
     info[150] = 6;

@@ -44,7 +44,7 @@ pub(crate) fn run(command: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// A veth pair whose both ends are up.
+/// Creates a veth pair with both ends up.
 pub(crate) fn veth(one: &str, two: &str) {
     run(&format!("ip link add {one} type veth peer name {two}"));
     run(&format!("ip link set {one} up"));

@@ -1,4 +1,4 @@
-//! Another network namespace, kept by a thread that carries out what it is given.
+//! A second network namespace, kept alive by a thread that runs jobs in it.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
@@ -10,7 +10,7 @@ use crate::namespace::run;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// A thread in a namespace of its own; it ends, and the namespace with it, when this is dropped.
+/// A thread in its own namespace. Dropping this ends the thread and the namespace.
 pub(crate) struct Peer {
     jobs: Sender<Job>,
     tid: Pid,
@@ -38,12 +38,12 @@ impl Peer {
         let job = Box::new(move || {
             let _ = done.send(job());
         });
-        self.jobs.send(job).expect("the peer lives");
-        result.recv().expect("the peer has carried it out")
+        self.jobs.send(job).expect("the peer is running");
+        result.recv().expect("the peer has run the job")
     }
 
     /// Moves an interface of this namespace to the peer.
-    pub(crate) fn takes(&self, interface: &str) {
+    pub(crate) fn move_interface(&self, interface: &str) {
         run(&format!("ip link set {interface} netns {}", self.tid));
     }
 }
